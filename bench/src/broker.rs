@@ -21,6 +21,8 @@ use crate::{
     process::{self, Memory, Sampler},
 };
 
+/// The file in a broker's directory that contains its key and certificate.
+pub const KEYSTORE: &str = "keystore.pem";
 /// How long a broker may take to end after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -51,11 +53,20 @@ pub struct Installed {
     pub ottla: Option<Ottla>,
 }
 
+/// A second listener of a broker, with TLS.
+pub struct TlsListener {
+    /// The address.
+    pub addr: SocketAddr,
+    /// The key and the certificate in PEM. The broker reads them from [`KEYSTORE`].
+    pub keystore: String,
+}
+
 /// A broker that is prepared but not started, with its directory for data, settings and log.
 pub struct Prepared {
     kind: Kind,
     dir: PathBuf,
     addr: SocketAddr,
+    tls: Option<TlsListener>,
     command: Command,
 }
 
@@ -64,6 +75,7 @@ pub struct Broker {
     kind: Kind,
     dir: PathBuf,
     addr: SocketAddr,
+    tls: Option<TlsListener>,
     command: Command,
     child: Child,
     sampler: Sampler,
@@ -73,31 +85,51 @@ pub struct Broker {
 impl Prepared {
     /// Creates an empty directory in `parent`, with everything that the broker needs before its first start.
     pub fn new(installed: &Installed, kind: Kind, parent: &Path) -> Result<Prepared> {
+        Prepared::with_keystore(installed, kind, parent, None)
+    }
+
+    /// The same. With a key and a certificate in PEM, the broker also gets a [`TlsListener`].
+    pub fn with_keystore(
+        installed: &Installed,
+        kind: Kind,
+        parent: &Path,
+        keystore: Option<String>,
+    ) -> Result<Prepared> {
         match kind {
-            Kind::Kafka => Prepared::kafka(installed.kafka.as_ref().expect("installed"), parent),
+            Kind::Kafka => Prepared::kafka(installed.kafka.as_ref().expect("installed"), parent, keystore),
             Kind::Ottla => {
                 let ottla = installed.ottla.as_ref().expect("installed");
-                Prepared::with(kind, parent, |dir, addr| Ok(ottla.prepare(dir, addr)))
+                Prepared::with(kind, parent, keystore, |dir, addr, tls| Ok(ottla.prepare(dir, addr, tls)))
             }
         }
     }
 
     /// The same for a given Apache Kafka.
-    pub fn kafka(kafka: &Kafka, parent: &Path) -> Result<Prepared> {
-        Prepared::with(Kind::Kafka, parent, |dir, addr| kafka.prepare(dir, addr, free_port()?))
+    pub fn kafka(kafka: &Kafka, parent: &Path, keystore: Option<String>) -> Result<Prepared> {
+        Prepared::with(Kind::Kafka, parent, keystore, |dir, addr, tls| {
+            kafka.prepare(dir, addr, tls, free_port()?)
+        })
     }
 
     fn with(
         kind: Kind,
         parent: &Path,
-        command: impl FnOnce(&Path, SocketAddr) -> Result<Command>,
+        keystore: Option<String>,
+        command: impl FnOnce(&Path, SocketAddr, Option<SocketAddr>) -> Result<Command>,
     ) -> Result<Prepared> {
         let dir = parent.join(kind.name());
         disk::delete(&dir).doing(format_args!("delete {}", dir.display()))?;
         fs::create_dir_all(&dir).doing(format_args!("create {}", dir.display()))?;
         let addr = free_port()?;
-        let command = command(&dir, addr)?;
-        Ok(Prepared { kind, dir, addr, command })
+        let tls = match keystore {
+            Some(keystore) => {
+                fs::write(dir.join(KEYSTORE), &keystore).doing("write the broker's key")?;
+                Some(TlsListener { addr: free_port()?, keystore })
+            }
+            None => None,
+        };
+        let command = command(&dir, addr, tls.as_ref().map(|tls| tls.addr))?;
+        Ok(Prepared { kind, dir, addr, tls, command })
     }
 
     /// Starts the process, without waiting until the broker responds.
@@ -105,8 +137,8 @@ impl Prepared {
         let started = Instant::now();
         let child = spawn(&mut self.command, &self.dir).doing(format_args!("start {}", self.kind.name()))?;
         let sampler = Sampler::start(child.id());
-        let Prepared { kind, dir, addr, command } = self;
-        Ok(Broker { kind, dir, addr, command, child, sampler, started })
+        let Prepared { kind, dir, addr, tls, command } = self;
+        Ok(Broker { kind, dir, addr, tls, command, child, sampler, started })
     }
 }
 
@@ -116,9 +148,14 @@ impl Broker {
         self.kind
     }
 
-    /// The address on which it listens.
+    /// The address on which it listens without TLS.
     pub fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Its listener with TLS, if it has one.
+    pub fn tls(&self) -> Option<&TlsListener> {
+        self.tls.as_ref()
     }
 
     /// The data directory.

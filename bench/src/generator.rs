@@ -6,12 +6,15 @@
 //! rate always means that all requests succeeded.
 //!
 //! The latency is measured from just before the write of a request's first byte to just after the read of its
-//! response's last byte.
+//! response's last byte. With TLS, it includes encryption and decryption, and rustls allocates each record.
 
 use std::{
     io::{self, IoSlice, Read, Write},
     net::{SocketAddr, TcpStream},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -20,10 +23,12 @@ use rustix::{
     event::{Timespec, epoll},
     fd::OwnedFd,
 };
+use rustls::ClientConfig;
 
 use crate::{
     failure::{Doing, Failure, Result},
     frames::Template,
+    tls::{self, Session},
 };
 
 /// The maximum number of requests in flight per connection.
@@ -33,6 +38,7 @@ const ANSWER_MAX: usize = 64 << 20;
 /// A run fails if no response arrives for this long.
 const STALL: Duration = Duration::from_secs(60);
 const SCRATCH: usize = 256 << 10;
+const _: () = assert!(SCRATCH >= tls::READ_MAX);
 
 /// The requests of a load, and the check of their responses.
 pub trait Work {
@@ -95,10 +101,22 @@ impl<'a, W: Work> Generator<'a, W> {
         work: W,
         interrupted: &'a AtomicBool,
     ) -> Result<Generator<'a, W>> {
+        Generator::connect_with(addr, None, connections, in_flight, work, interrupted)
+    }
+
+    /// The same, optionally with TLS. All handshakes are complete when it returns.
+    pub fn connect_with(
+        addr: SocketAddr,
+        tls: Option<&Arc<ClientConfig>>,
+        connections: usize,
+        in_flight: usize,
+        work: W,
+        interrupted: &'a AtomicBool,
+    ) -> Result<Generator<'a, W>> {
         assert!((1..=IN_FLIGHT_MAX).contains(&in_flight), "{in_flight} requests in flight");
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).doing("create an epoll")?;
         let connections = (0..connections)
-            .map(|index| Connection::open(addr, index, in_flight, &work, &epoll))
+            .map(|index| Connection::open(addr, tls, index, in_flight, &work, &epoll))
             .collect::<io::Result<Vec<_>>>()
             .doing(format_args!("connect to {addr}"))?;
         Ok(Generator { work, connections, in_flight, epoll, scratch: vec![0; SCRATCH], interrupted })
@@ -183,7 +201,7 @@ impl<'a, W: Work> Generator<'a, W> {
     /// Reads once. Checks and counts the responses that are now complete.
     fn receive(&mut self, index: usize, count: &mut Count) -> Result<Instant> {
         let connection = &mut self.connections[index];
-        let read = match connection.stream.read(&mut self.scratch) {
+        let read = match connection.read(&mut self.scratch) {
             Ok(0) => return Err("the broker closed a connection".to_owned().into()),
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Instant::now()),
@@ -206,7 +224,7 @@ impl<'a, W: Work> Generator<'a, W> {
         if more && !connection.exhausted {
             connection.fill(index, self.in_flight, &mut self.work);
         }
-        if connection.written < connection.queued {
+        if connection.wants_write() {
             let tail = &self.work.template(index).tail;
             connection.write(self.in_flight, tail).doing("send a request")?;
         }
@@ -241,12 +259,14 @@ impl Count {
 
 struct Connection {
     stream: TcpStream,
+    tls: Option<Box<Session>>,
     /// A copy of the template's head for each slot, one after the other.
     heads: Vec<u8>,
     head_len: usize,
     sent_at: [Instant; IN_FLIGHT_MAX],
     /// The numbers of requests that were prepared, completely written, and answered. Requests are numbered
-    /// from 0. Their slot is their number modulo the number of requests in flight.
+    /// from 0. Their slot is their number modulo the number of requests in flight. With TLS, a request
+    /// counts as written when it is encrypted.
     queued: u64,
     written: u64,
     answered: u64,
@@ -278,6 +298,7 @@ impl Answer {
 impl Connection {
     fn open(
         addr: SocketAddr,
+        tls: Option<&Arc<ClientConfig>>,
         index: usize,
         in_flight: usize,
         work: &impl Work,
@@ -285,12 +306,14 @@ impl Connection {
     ) -> io::Result<Connection> {
         let stream = TcpStream::connect(addr)?;
         stream.set_nodelay(true)?;
+        let tls = tls.map(|config| Session::open(config, &stream).map(Box::new)).transpose()?;
         stream.set_nonblocking(true)?;
         let data = epoll::EventData::new_u64(index as u64);
         epoll::add(poll, &stream, data, epoll::EventFlags::IN)?;
         let head = &work.template(index).head;
         Ok(Connection {
             stream,
+            tls,
             heads: head.repeat(in_flight),
             head_len: head.len(),
             sent_at: [Instant::now(); IN_FLIGHT_MAX],
@@ -306,6 +329,17 @@ impl Connection {
 
     fn busy(&self) -> bool {
         self.answered < self.queued
+    }
+
+    fn wants_write(&self) -> bool {
+        self.written < self.queued || self.tls.as_deref().is_some_and(Session::wants_write)
+    }
+
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            Some(session) => session.read(&self.stream, buffer),
+            None => self.stream.read(buffer),
+        }
     }
 
     fn fill(&mut self, index: usize, in_flight: usize, work: &mut impl Work) {
@@ -327,6 +361,14 @@ impl Connection {
 
     /// Writes prepared requests, several at a time, until the socket accepts no more.
     fn write(&mut self, in_flight: usize, tail: &[u8]) -> io::Result<()> {
+        if let Some(session) = &mut self.tls {
+            for number in self.written..self.queued {
+                let slot = number as usize % in_flight;
+                session.encrypt(&self.heads[slot * self.head_len..(slot + 1) * self.head_len], tail)?;
+            }
+            self.written = self.queued;
+            return session.flush(&self.stream);
+        }
         let frame_len = self.head_len + tail.len();
         while self.written < self.queued {
             let mut slices = [IoSlice::new(&[]); 2 * IN_FLIGHT_MAX];
@@ -358,7 +400,7 @@ impl Connection {
 
     /// Waits for writability only while something is left to write.
     fn watch(&mut self, index: usize, poll: &OwnedFd) -> io::Result<()> {
-        let wants = self.written < self.queued;
+        let wants = self.wants_write();
         if wants != self.watches_write {
             let data = epoll::EventData::new_u64(index as u64);
             let write = if wants { epoll::EventFlags::OUT } else { epoll::EventFlags::empty() };
@@ -412,6 +454,8 @@ impl Connection {
 mod tests {
     use std::{net::TcpListener, thread};
 
+    use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::pem::PemObject};
+
     use super::*;
     use crate::{
         frames::{Batch, produce},
@@ -420,9 +464,12 @@ mod tests {
 
     /// A broker with one connection that answers each Produce request, and returns all requests at the end.
     /// The response number `bad.0` has the error code `bad.1`.
-    fn fake(listener: TcpListener, bad: (u32, i16)) -> thread::JoinHandle<Vec<u8>> {
+    fn fake<S: Read + Write>(
+        accept: impl FnOnce() -> S + Send + 'static,
+        bad: (u32, i16),
+    ) -> thread::JoinHandle<Vec<u8>> {
         thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
+            let mut stream = accept();
             let mut received = Vec::new();
             for number in 0.. {
                 let mut length = [0; 4];
@@ -449,13 +496,32 @@ mod tests {
         })
     }
 
-    fn check(batch: &Batch, requests: u64, bad: (u32, i16)) -> (Result<Outcome>, Vec<u8>) {
+    fn tls_server(keystore: &[u8]) -> ServerConnection {
+        let chain = vec![PemObject::from_pem_slice(keystore).unwrap()];
+        let key = PemObject::from_pem_slice(keystore).unwrap();
+        let builder =
+            ServerConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions();
+        let config = builder.unwrap().with_no_client_auth().with_single_cert(chain, key).unwrap();
+        ServerConnection::new(Arc::new(config)).unwrap()
+    }
+
+    fn check(
+        keystore: Option<&str>,
+        batch: &Batch,
+        requests: u64,
+        bad: (u32, i16),
+    ) -> (Result<Outcome>, Vec<u8>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
-        let broker = fake(listener, bad);
+        let accept = move || listener.accept().unwrap().0;
+        let broker = match keystore.map(str::as_bytes).map(tls_server) {
+            Some(server) => fake(move || StreamOwned::new(server, accept()), bad),
+            None => fake(accept, bad),
+        };
+        let tls = keystore.map(|keystore| tls::trusting(keystore).unwrap());
         let interrupted = AtomicBool::new(false);
         let work = Writes::new(produce("t", batch), 3, 1, Spread::Own { requests });
-        let mut generator = Generator::connect(addr, 1, 5, work, &interrupted).unwrap();
+        let mut generator = Generator::connect_with(addr, tls.as_ref(), 1, 5, work, &interrupted).unwrap();
         let outcome = generator.run(Until::Done);
         drop(generator);
         (outcome, broker.join().unwrap())
@@ -465,7 +531,7 @@ mod tests {
     fn every_frame_arrives_complete_and_is_counted_once() {
         for batch in [Batch::single(100, 0), Batch::filled(16_384, 100, 0), Batch::filled(1_000_000, 1024, 0)]
         {
-            let (outcome, received) = check(&batch, 33, (u32::MAX, 0));
+            let (outcome, received) = check(None, &batch, 33, (u32::MAX, 0));
             let outcome = outcome.unwrap();
             assert_eq!((outcome.requests, outcome.bytes), (33, 33 * batch.bytes.len() as u64));
             assert_eq!(outcome.latency.len(), 33);
@@ -480,8 +546,19 @@ mod tests {
     }
 
     #[test]
+    fn the_same_frames_arrive_over_tls() {
+        let keystore = tls::keystore().unwrap();
+        // Five of the large requests do not fit into the socket's buffer.
+        for batch in [Batch::single(100, 0), Batch::filled(1_000_000, 1024, 0)] {
+            let (outcome, received) = check(Some(&keystore), &batch, 33, (u32::MAX, 0));
+            assert_eq!(outcome.unwrap().requests, 33);
+            assert!(received == check(None, &batch, 33, (u32::MAX, 0)).1);
+        }
+    }
+
+    #[test]
     fn one_error_code_fails_the_run() {
-        let (outcome, _) = check(&Batch::single(100, 0), 33, (20, 56));
+        let (outcome, _) = check(None, &Batch::single(100, 0), 33, (20, 56));
         let message = outcome.err().unwrap().to_string();
         assert!(message.contains("KAFKA_STORAGE_ERROR"), "{message}");
     }

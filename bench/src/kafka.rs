@@ -12,6 +12,7 @@ use std::{
 };
 
 use crate::{
+    broker::KEYSTORE,
     failure::{Doing, Result},
     options::Options,
 };
@@ -54,10 +55,17 @@ impl Kafka {
     }
 
     /// Writes the settings and formats the data directory. Returns the command that starts the broker at
-    /// `addr`.
-    pub fn prepare(&self, dir: &Path, addr: SocketAddr, controller: SocketAddr) -> Result<Command> {
+    /// `addr`, and with TLS at `tls`.
+    pub fn prepare(
+        &self,
+        dir: &Path,
+        addr: SocketAddr,
+        tls: Option<SocketAddr>,
+        controller: SocketAddr,
+    ) -> Result<Command> {
         let properties = dir.join("server.properties");
-        fs::write(&properties, self.properties(dir, addr, controller)).doing("write Kafka's settings")?;
+        fs::write(&properties, self.properties(dir, addr, tls, controller))
+            .doing("write Kafka's settings")?;
         let output = self
             .java("kafka.tools.StorageTool")
             .args(["format", "--standalone", "-t", CLUSTER_ID, "-c"])
@@ -88,16 +96,23 @@ impl Kafka {
         command
     }
 
-    fn properties(&self, dir: &Path, addr: SocketAddr, controller: SocketAddr) -> String {
+    fn properties(
+        &self,
+        dir: &Path,
+        addr: SocketAddr,
+        tls: Option<SocketAddr>,
+        controller: SocketAddr,
+    ) -> String {
         let data = dir.join("data");
+        let ssl = tls.map(|tls| format!(",SSL://{tls}")).unwrap_or_default();
         let mut text = format!(
             "process.roles=broker,controller\n\
              node.id=1\n\
-             listeners=PLAINTEXT://{addr},CONTROLLER://{controller}\n\
-             advertised.listeners=PLAINTEXT://{addr}\n\
+             listeners=PLAINTEXT://{addr}{ssl},CONTROLLER://{controller}\n\
+             advertised.listeners=PLAINTEXT://{addr}{ssl}\n\
              controller.quorum.bootstrap.servers={controller}\n\
              controller.listener.names=CONTROLLER\n\
-             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n\
+             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL\n\
              log.dirs={}\n\
              offsets.topic.replication.factor=1\n\
              transaction.state.log.replication.factor=1\n\
@@ -108,6 +123,10 @@ impl Kafka {
              log.segment.delete.delay.ms=1000\n",
             data.display()
         );
+        if tls.is_some() {
+            let keystore = dir.join(KEYSTORE);
+            let _ = writeln!(text, "ssl.keystore.type=PEM\nssl.keystore.location={}", keystore.display());
+        }
         for setting in &self.settings {
             let _ = writeln!(text, "{setting}");
         }

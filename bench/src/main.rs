@@ -20,6 +20,7 @@ mod ottla;
 mod process;
 mod report;
 mod rows;
+mod tls;
 mod trace;
 
 use std::{

@@ -47,7 +47,7 @@ pub struct Options {
     pub kill_bytes: u64,
     /// The number of groups in rows m and n.
     pub groups: usize,
-    /// The size of the data in row f, in bytes. Each topic that row o fetches has a quarter of it.
+    /// The size of the data in rows f and p, in bytes. Each topic that row o fetches has a quarter of it.
     pub hot_bytes: u64,
     /// The size of the data in row g, in bytes.
     pub cold_bytes: u64,

@@ -7,6 +7,7 @@ use std::{
 };
 
 use crate::{
+    broker::KEYSTORE,
     failure::{Doing, Result},
     options::Options,
 };
@@ -35,11 +36,15 @@ impl Ottla {
         Ok(Ottla { binary, memory: options.memory.clone(), settings })
     }
 
-    /// The command that starts the broker at `addr`, with its data in `dir`/data.
-    pub fn prepare(&self, dir: &Path, addr: SocketAddr) -> Command {
+    /// The command that starts the broker at `addr`, and with TLS at `tls`. Its data is in `dir`/data.
+    pub fn prepare(&self, dir: &Path, addr: SocketAddr, tls: Option<SocketAddr>) -> Command {
         let mut command = Command::new(&self.binary);
         command.arg("serve").arg("--data").arg(dir.join("data"));
         command.arg("--listen").arg(addr.to_string()).arg("--memory").arg(&self.memory);
+        if let Some(tls) = tls {
+            command.arg("--listen").arg(format!("SSL://{tls}"));
+            command.arg("--set").arg(format!("ssl.keystore.location={}", dir.join(KEYSTORE).display()));
+        }
         for setting in &self.settings {
             command.arg("--set").arg(setting);
         }

@@ -281,16 +281,23 @@ fn lines() -> Vec<Line> {
     lines.extend(rebalances());
     lines.extend(many_groups());
     lines.extend(old_clients());
-    for row in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o"] {
+    lines.extend(encrypted());
+    for row in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o", "p"] {
         lines.push(line(row, "peak resident memory", "resident_peak_mib", "MiB", Budget(64.0)));
         lines.push(line(row, "peak anonymous memory", "anonymous_peak_mib", "MiB", Nothing));
     }
     lines.sort_by_key(|line| line.row);
     let sequential = ("durable 1 MiB writes by themselves", "durable_sequential_mb_per_s", "MB/s");
     let small = ("durable 4 KiB write by itself, p50", "durable_4k_p50_ms", "ms");
-    for (row, (what, figure, unit)) in
-        [("a", sequential), ("b", sequential), ("a", small), ("d", small), ("h", small), ("k", small)]
-    {
+    for (row, (what, figure, unit)) in [
+        ("a", sequential),
+        ("b", sequential),
+        ("p", sequential),
+        ("a", small),
+        ("d", small),
+        ("h", small),
+        ("k", small),
+    ] {
         let at = lines.iter().position(|line| line.row == row).expect("a row of the table");
         lines.insert(at, line(row, what, figure, unit, Nothing));
     }
@@ -417,6 +424,23 @@ fn old_clients() -> Vec<Line> {
             let (what, figure) = (format!("{what}: {name}"), format!("{prefix}{figure}"));
             lines.push(line("o", what, figure, unit, Required::Nothing));
         }
+    }
+    lines
+}
+
+/// Row p.
+fn encrypted() -> Vec<Line> {
+    use Required::{AtLeast, AtMost, Nothing};
+    let mut lines = Vec::new();
+    for (what, prefix) in [("TLS, produce 16 KiB", "produce."), ("TLS, fetch", "fetch.")] {
+        let mut add = |name, figure, unit, required| {
+            lines.push(line("p", format!("{what}: {name}"), format!("{prefix}{figure}"), unit, required));
+        };
+        add("throughput", "mb_per_s", "MB/s", AtLeast(1.5));
+        add("p50", "p50_ms", "ms", Nothing);
+        add("p99", "p99_ms", "ms", Nothing);
+        add("broker CPU per GB", "broker_cpu_ms_per_gb", "ms", AtMost(0.5));
+        add("generator cores", "generator_cores", "", Nothing);
     }
     lines
 }

@@ -137,28 +137,39 @@ impl Work for Reads {
 pub fn hot(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
-    let filled = fill(context, &mut broker, "hot", context.options.hot_bytes)?;
+    measure_hot(context, &mut broker, &[(1, "1."), (4, "4.")], &mut figures)?;
+    figures.set_memory(&broker)?;
+    Ok(figures)
+}
+
+/// Fills a topic, reads it once, and runs all rounds of each case. A case is a number of connections, and the
+/// prefix of its figures.
+pub fn measure_hot(
+    context: &Context,
+    broker: &mut Broker,
+    cases: &[(i32, &str)],
+    figures: &mut Figures,
+) -> Result<()> {
+    let filled = fill(context, broker, "hot", context.options.hot_bytes)?;
     let mut run = || -> Result<()> {
         context.settle()?;
-        fetch(context, &broker, Reads::new(&filled, 1, false, context.options.verify), Until::Done)?;
-        for (connections, prefix) in [(1, "1."), (4, "4.")] {
+        fetch(context, broker, Reads::new(&filled, 1, false, context.options.verify), Until::Done)?;
+        for &(connections, prefix) in cases {
             for _ in 1..context.options.rounds {
                 fetch(
                     context,
-                    &broker,
+                    broker,
                     endless(context, &filled, connections),
                     Until::Elapsed(context.round()),
                 )?;
             }
             let reads = endless(context, &filled, connections);
-            let (outcome, used) = fetch(context, &broker, reads, Until::Elapsed(context.round()))?;
+            let (outcome, used) = fetch(context, broker, reads, Until::Elapsed(context.round()))?;
             figures.set_round(prefix, &outcome, &used);
         }
         Ok(())
     };
-    run().map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_memory(&broker)?;
-    Ok(figures)
+    run().map_err(|failure| blame(broker, failure))
 }
 
 /// Row g.

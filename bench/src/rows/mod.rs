@@ -6,6 +6,7 @@
 //! leave its writes to the next round.
 
 pub mod commit;
+pub mod encrypted;
 pub mod fetch;
 pub mod groups;
 pub mod old_clients;
@@ -31,7 +32,7 @@ use crate::{
     generator::{Generator, Outcome, Until, Work},
     kafka::Kafka,
     options::Options,
-    process,
+    process, tls,
 };
 
 /// A row of the table.
@@ -44,7 +45,7 @@ pub struct Row {
 }
 
 /// All rows, in the order of the table.
-pub const ALL: [Row; 15] = [
+pub const ALL: [Row; 16] = [
     Row { id: "a", title: "16 KiB batches, 16 connections x 5 in flight, 16 partitions", run: produce::a },
     Row { id: "b", title: "1 MB batches, 4 x 5, 4 partitions", run: produce::b },
     Row { id: "c", title: "one 100 B record a request, 64 x 1, 16 partitions", run: produce::c },
@@ -64,6 +65,7 @@ pub const ALL: [Row; 15] = [
         title: "clients from before Kafka 0.11, beside Kafka 3.9.1",
         run: old_clients::run,
     },
+    Row { id: "p", title: "TLS 1.3: produce as in row a, fetch as in row f, 4 x 1", run: encrypted::run },
 ];
 /// The row that needs an older version of Apache Kafka.
 pub const OLD_CLIENTS: &str = "o";
@@ -166,10 +168,15 @@ impl Context {
         match kind {
             Kind::Kafka => {
                 let kafka = self.older_kafka.as_ref().expect("installed");
-                Prepared::kafka(kafka, &self.options.dir)?.start()
+                Prepared::kafka(kafka, &self.options.dir, None)?.start()
             }
             Kind::Ottla => self.start(kind),
         }
+    }
+
+    /// Starts a broker that also has a listener with TLS, which [`load`] then uses.
+    pub fn start_with_tls(&self, kind: Kind) -> Result<Broker> {
+        Prepared::with_keystore(&self.installed, kind, &self.options.dir, Some(tls::keystore()?))?.start()
     }
 
     /// Deletes the data of all brokers of a row.
@@ -247,7 +254,8 @@ impl Reading {
     }
 }
 
-/// Runs a load on this many connections, and waits for the remaining responses.
+/// Runs a load on this many connections, and waits for the remaining responses. The connections use TLS if
+/// the broker has a listener for it.
 pub fn load(
     context: &Context,
     broker: &Broker,
@@ -256,8 +264,12 @@ pub fn load(
     work: impl Work,
     until: Until,
 ) -> Result<(Outcome, Used)> {
+    let (addr, tls) = match broker.tls() {
+        Some(listener) => (listener.addr, Some(tls::trusting(&listener.keystore)?)),
+        None => (broker.addr(), None),
+    };
     let mut generator =
-        Generator::connect(broker.addr(), connections, in_flight, work, &context.interrupted)?;
+        Generator::connect_with(addr, tls.as_ref(), connections, in_flight, work, &context.interrupted)?;
     let before = Reading::take(context, broker)?;
     let outcome = generator.run(until)?;
     let used = Reading::take(context, broker)?.since(before);

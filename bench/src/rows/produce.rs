@@ -85,7 +85,7 @@ impl Work for Writes {
 }
 
 /// A way to produce.
-struct Case {
+pub struct Case {
     prefix: &'static str,
     partitions: i32,
     batch: Batch,
@@ -94,11 +94,18 @@ struct Case {
     measured: Duration,
 }
 
+impl Case {
+    /// The load of row a. `prefix` comes before the name of each figure.
+    pub fn of_row_a(context: &Context, prefix: &'static str) -> Case {
+        let batch = Batch::filled(16 << 10, 100, context.now_ms());
+        let measured = context.round();
+        Case { prefix, partitions: 16, batch, connections: 16, in_flight: 5, measured }
+    }
+}
+
 /// Row a.
 pub fn a(context: &Context, kind: Kind) -> Result<Figures> {
-    let batch = Batch::filled(16 << 10, 100, context.now_ms());
-    let measured = context.round();
-    one(context, kind, Case { prefix: "", partitions: 16, batch, connections: 16, in_flight: 5, measured })
+    one(context, kind, Case::of_row_a(context, ""))
 }
 
 /// Row b.
@@ -170,13 +177,17 @@ pub fn e(context: &Context, kind: Kind) -> Result<Figures> {
     Ok(figures)
 }
 
+/// Creates a topic, and runs all rounds of a case on it.
+pub fn measure(context: &Context, broker: &mut Broker, case: &Case, figures: &mut Figures) -> Result<()> {
+    let topic = Topic::new("rows", case.partitions);
+    create_topic(context, broker, &topic)?;
+    rounds(context, broker, &topic, case, figures).map_err(|failure| blame(broker, failure))
+}
+
 fn one(context: &Context, kind: Kind, case: Case) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
-    let topic = Topic::new("rows", case.partitions);
-    create_topic(context, &mut broker, &topic)?;
-    rounds(context, &mut broker, &topic, &case, &mut figures)
-        .map_err(|failure| blame(&mut broker, failure))?;
+    measure(context, &mut broker, &case, &mut figures)?;
     figures.set_memory(&broker)?;
     Ok(figures)
 }
