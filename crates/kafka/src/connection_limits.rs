@@ -64,7 +64,11 @@ impl<S: Storage> ConnectionLimits<S> {
     /// Decides about a connection that was just accepted. Returns `None` if it is refused. This must run in a
     /// [`LocalSet`](tokio::task::LocalSet), and the next connection must only be accepted when it returns.
     pub(crate) async fn admit<T: 'static>(&self, stream: T, peer: SocketAddr) -> Option<(T, OpenConnection)> {
-        sleep(self.broker.pace_connection()).await;
+        // Even a sleep of zero waits for the next tick of the timer.
+        let pause = self.broker.pace_connection();
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
         let ip = peer.ip().to_canonical();
         let connection = match self.open(ip) {
             Ok(connection) => connection,

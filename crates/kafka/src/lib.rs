@@ -20,6 +20,7 @@ mod memory;
 #[cfg(test)]
 mod page;
 mod permissions;
+mod probation;
 mod reply;
 mod sasl;
 mod server;

@@ -54,21 +54,20 @@ pub struct TokenUser {
 }
 
 /// Checks tokens of identity providers.
-pub trait TokenCheck: Send + Sync {
+pub trait TokenCheck: fmt::Debug + Send + Sync {
     /// The user of a valid token. `None` if the token is invalid.
     fn check(&self, token: &str) -> Option<TokenUser>;
 }
 
-/// Checks what clients send to authenticate. All connections share one.
+/// Limits the work on passwords. All connections share one.
 #[derive(Clone)]
 pub(crate) struct Checks {
     passwords: Arc<Semaphore>,
-    tokens: Option<Arc<dyn TokenCheck>>,
 }
 
 impl Checks {
-    pub(crate) fn new(tokens: Option<Arc<dyn TokenCheck>>) -> Self {
-        Self { passwords: Arc::new(Semaphore::new(CHECKS_AT_ONCE)), tokens }
+    pub(crate) fn new() -> Self {
+        Self { passwords: Arc::new(Semaphore::new(CHECKS_AT_ONCE)) }
     }
 }
 
@@ -112,6 +111,7 @@ impl Dialogue {
         message: &[u8],
         broker: &Arc<Broker<S>>,
         checks: &Checks,
+        tokens: Option<&dyn TokenCheck>,
     ) -> Step {
         match self {
             Self::Begun(SaslMechanism::Plain) => plain(message, broker, checks).await,
@@ -128,7 +128,9 @@ impl Dialogue {
                 Err(ScramError::Invalid | ScramError::Extension | ScramError::Refused) => Step::Refused,
             },
             Self::Begun(SaslMechanism::OAuthBearer) => {
-                let token = bearer_token(message).and_then(|token| checks.tokens.as_ref()?.check(token));
+                let token = bearer_token(message).and_then(|(token, claimed)| {
+                    tokens?.check(token).filter(|user| claimed.is_none_or(|name| name == user.name))
+                });
                 match token {
                     Some(TokenUser { name, expires_in }) => {
                         Step::Done { user: name, answer: Vec::new(), expires_in: Some(expires_in) }
@@ -143,22 +145,29 @@ impl Dialogue {
 
 async fn plain<S: Storage>(message: &[u8], broker: &Arc<Broker<S>>, checks: &Checks) -> Step {
     let Ok(PlainMessage { user, password }) = PlainMessage::parse(message) else { return Step::Refused };
-    let Ok(_turn) = checks.passwords.acquire().await else { return Step::Refused };
+    let Ok(turn) = checks.passwords.clone().acquire_owned().await else { return Step::Refused };
     let (credential, password) = (broker.password_credential(user), password.to_owned());
-    match spawn_blocking(move || credential.has_password(&password)).await {
+    let check = move || {
+        // The check keeps its turn even if the connection closes.
+        let _turn = turn;
+        credential.has_password(&password)
+    };
+    match spawn_blocking(check).await {
         Ok(true) => Step::Done { user: user.into(), answer: Vec::new(), expires_in: None },
         _ => Step::Refused,
     }
 }
 
-/// The token in the first message of OAUTHBEARER (RFC 7628): a header, then pairs of names and values between bytes 1.
-fn bearer_token(message: &[u8]) -> Option<&str> {
+/// The token in the first message of OAUTHBEARER (RFC 7628), and the user that the client claims to be. The message has a
+/// header, then pairs of names and values between bytes 1.
+fn bearer_token(message: &[u8]) -> Option<(&str, Option<&str>)> {
     let text = str::from_utf8(message).ok()?;
     let mut parts = text.split('\x01');
-    parts.next().filter(|header| header.starts_with("n,") && header.ends_with(','))?;
+    let header = parts.next()?.strip_prefix("n,")?.strip_suffix(',')?;
+    let claimed = header.strip_prefix("a=").filter(|name| !name.is_empty());
     let authorization = parts.find_map(|part| part.strip_prefix("auth="))?;
     let (scheme, token) = authorization.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+    scheme.eq_ignore_ascii_case("bearer").then(|| (token.trim(), claimed))
 }
 
 #[cfg(test)]
@@ -168,8 +177,8 @@ mod tests {
     #[test]
     fn tokens_are_found() {
         for (message, token) in [
-            ("n,,\x01auth=Bearer abc\x01\x01", Some("abc")),
-            ("n,a=me,\x01host=x\x01auth=bearer a.b\x01\x01", Some("a.b")),
+            ("n,,\x01auth=Bearer abc\x01\x01", Some(("abc", None))),
+            ("n,a=me,\x01host=x\x01auth=bearer a.b\x01\x01", Some(("a.b", Some("me")))),
             ("n,,\x01auth=Basic abc\x01\x01", None),
             ("auth=Bearer abc", None),
             ("", None),

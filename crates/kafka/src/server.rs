@@ -4,7 +4,7 @@
 //! [`BrokerHandle`]. The listeners run on the first thread.
 
 use std::{
-    fmt, io,
+    io,
     net::{SocketAddr, TcpListener as StdListener},
     rc::Rc,
     sync::Arc,
@@ -24,13 +24,14 @@ use tokio::{
 };
 
 use crate::{
-    connection::{Limits, Patience, Stream, serve},
+    connection::{Limits, Patience, serve},
     connection_limits::{ConnectionLimits, OpenConnection},
     context::{Context, Identity},
     conversion::Conversions,
     fetch_session::FetchSessions,
     memory::Memory,
-    sasl::{Checks, TokenCheck},
+    probation::Probations,
+    sasl::Checks,
     session::{ListenerSecurity, Session},
     throttle::Throttle,
     tls::Tls,
@@ -47,7 +48,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const THREADS_MAX: usize = 64;
 
 /// The configuration of a server.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct ServerConfig {
     /// How the broker identifies itself to clients.
     pub identity: Identity,
@@ -61,14 +62,6 @@ pub struct ServerConfig {
     pub connections_max_idle: Option<Duration>,
     /// How long to wait for slow clients.
     pub patience: Patience,
-    /// Checks the tokens of OAUTHBEARER.
-    pub tokens: Option<Arc<dyn TokenCheck>>,
-}
-
-impl fmt::Debug for ServerConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerConfig").field("identity", &self.identity).finish_non_exhaustive()
-    }
 }
 
 /// A bound socket, with what its clients must do to become known.
@@ -131,7 +124,8 @@ impl Server {
         for listener in &listeners {
             listener.socket.set_nonblocking(true)?;
         }
-        let authentication = Checks::new(config.tokens.clone());
+        let authentication = Checks::new();
+        let probations = Probations::new(shares.frames);
         let mut listeners = Some(listeners);
         let mut threads = Vec::new();
         for (number, connections) in receivers.into_iter().enumerate() {
@@ -145,6 +139,7 @@ impl Server {
                 conversions: conversions.clone(),
                 sessions: sessions.clone(),
                 authentication: authentication.clone(),
+                probations: probations.clone(),
             };
             let listeners = listeners.take().unwrap_or_default();
             let senders = senders.clone();
@@ -180,6 +175,7 @@ struct NetworkThread<S: Storage> {
     conversions: Conversions,
     sessions: Arc<FetchSessions>,
     authentication: Checks,
+    probations: Probations,
 }
 
 impl<S: Storage> NetworkThread<S> {
@@ -214,29 +210,17 @@ impl<S: Storage> NetworkThread<S> {
                 _ = stopping.wait_for(|stop| *stop) => None,
             };
             let Some(accepted) = accepted else { break };
-            let (tls, security) = (accepted.tls.clone(), accepted.security.clone());
+            let tls = accepted.tls.clone();
             let served = self.connection(accepted, &broker_handle, &groups, &identity);
             match served {
-                Ok((stream, mut context, open)) => {
+                Ok((stream, context, open)) => {
                     let (alive, limits) = (alive.clone(), limits.clone());
                     let mut stopping = self.stopping.clone();
                     tokio::task::spawn_local(async move {
                         let stopped = async {
                             let _ = stopping.wait_for(|stop| *stop).await;
                         };
-                        match secure(stream, tls.as_deref()).await {
-                            Ok((stream, user)) => {
-                                if user.is_some() {
-                                    let session = Session::new(security, context.peer, user.as_deref());
-                                    context.session = Rc::new(session);
-                                }
-                                serve(stream, context, limits, stopped).await;
-                            }
-                            Err(error) => {
-                                let what = format!("the TLS handshake failed: {error}");
-                                context.broker().notices().closed("a TLS handshake", context.peer, &what);
-                            }
-                        }
+                        serve(stream, tls.as_deref(), context, limits, stopped).await;
                         drop((open, alive));
                     });
                 }
@@ -266,11 +250,13 @@ impl<S: Storage> NetworkThread<S> {
         sockopt::set_socket_keepalive(&stream, true)?;
         sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE)?;
         let (local, peer): (SocketAddr, SocketAddr) = (stream.local_addr()?, stream.peer_addr()?);
+        let has_handshake = accepted.tls.is_some() || !accepted.security.mechanisms.is_empty();
+        let probation = has_handshake.then(|| self.probations.begin(peer.ip()));
         let context = Context {
             broker_handle: broker_handle.clone(),
             groups: groups.clone(),
             identity: identity.clone(),
-            session: Rc::new(Session::new(accepted.security, peer, None)),
+            session: Rc::new(Session::new(accepted.security, peer, probation)),
             authentication: self.authentication.clone(),
             sessions: self.sessions.clone(),
             memory: self.memory.clone(),
@@ -281,17 +267,6 @@ impl<S: Storage> NetworkThread<S> {
             peer,
         };
         Ok((stream, context, accepted.open))
-    }
-}
-
-/// Does the TLS handshake, if the listener has TLS. Returns the user too, if the client has a certificate.
-async fn secure(stream: TcpStream, tls: Option<&Tls>) -> io::Result<(Stream, Option<String>)> {
-    match tls {
-        Some(tls) => {
-            let (stream, user) = tls.accept(stream).await?;
-            Ok((Stream::Tls(Box::new(stream)), user))
-        }
-        None => Ok((Stream::Plain(stream), None)),
     }
 }
 

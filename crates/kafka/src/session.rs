@@ -1,7 +1,7 @@
 //! The session of a connection: who the client is, and how it becomes known.
 //!
-//! On a listener with SASL, a client must authenticate before anything else, within [`PATIENCE`]. Until then, its
-//! requests are small. Later it can authenticate again, as the same user (KIP-368), and must do so before its session
+//! On a listener with SASL, a client must authenticate before anything else. Until then, its requests are few and
+//! small. Later it can authenticate again, as the same user (KIP-368), and must do so before its session
 //! ends.
 
 use std::{
@@ -19,12 +19,18 @@ use ottla_engine::{
 };
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_storage::Storage;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
-use crate::sasl::{Checks, Dialogue, SaslMechanism, Step};
+use crate::{
+    context::Context,
+    probation::Probation,
+    sasl::{Checks, Dialogue, SaslMechanism, Step, TokenCheck},
+};
 
-/// How long a client may take to authenticate after it has connected.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// The maximum number of requests before the client has authenticated. Clients need five.
+const REQUESTS_MAX: u8 = 16;
+/// The longest session that has an end. A token can name any time.
+const SESSION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The maximum size of a request before the client has authenticated, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
@@ -35,6 +41,8 @@ pub struct ListenerSecurity {
     pub name: String,
     /// The mechanisms of SASL. If there are none, clients need not authenticate by SASL.
     pub mechanisms: Vec<SaslMechanism>,
+    /// Checks the tokens of OAUTHBEARER. Without it, all tokens are refused.
+    pub tokens: Option<Arc<dyn TokenCheck>>,
     /// How long a session lasts (`connections.max.reauth.ms`). `None` means forever.
     pub session: Option<Duration>,
     /// The address that clients are told to connect to. `None` means that of [`Identity`](crate::Identity).
@@ -75,7 +83,9 @@ pub(crate) struct Session {
     /// The mechanism with which the client became known. `None` if it is not known yet, or need not be.
     mechanism: Cell<Option<SaslMechanism>>,
     ends_at: Cell<Option<Instant>>,
-    opened_at: Instant,
+    /// The number of requests before the client has authenticated.
+    early_requests: Cell<u8>,
+    probation: Option<Arc<Probation>>,
 }
 
 /// The outcome of a message of the client.
@@ -87,10 +97,28 @@ pub(crate) struct Authenticated {
     pub(crate) lasts: Option<Duration>,
 }
 
+impl<S: Storage> Context<S> {
+    /// Handles a SASL message of the client, and logs a failure. See [`Session::receive`].
+    pub(crate) async fn authenticate(&self, message: &[u8]) -> Result<Authenticated, ErrorCode> {
+        // In a box, so that the task of a connection has this state only while it needs it.
+        let received = Box::pin(self.session.receive(message, self.broker(), &self.authentication)).await;
+        if received.is_err() {
+            let why = "the client did not authenticate: its user, password or token is wrong";
+            self.broker().notices().closed("a failed authentication", self.peer, &why);
+            self.audit_failed_authentication();
+        }
+        received
+    }
+}
+
 impl Session {
-    /// The session of a new connection. `user` is known from the client's certificate.
-    pub(crate) fn new(listener: Arc<ListenerSecurity>, peer: SocketAddr, user: Option<&str>) -> Self {
-        let principal = format!("User:{}", user.unwrap_or(ANONYMOUS));
+    /// The session of a new connection. It has a probation if the listener has TLS or SASL.
+    pub(crate) fn new(
+        listener: Arc<ListenerSecurity>,
+        peer: SocketAddr,
+        probation: Option<Probation>,
+    ) -> Self {
+        let principal = format!("User:{ANONYMOUS}");
         let host = peer.ip().to_canonical().to_string();
         Self {
             listener,
@@ -98,7 +126,8 @@ impl Session {
             state: RefCell::new(State::Idle),
             mechanism: Cell::new(None),
             ends_at: Cell::new(None),
-            opened_at: Instant::now(),
+            early_requests: Cell::new(0),
+            probation: probation.map(Arc::new),
         }
     }
 
@@ -138,26 +167,54 @@ impl Session {
         if self.is_open() { usize::MAX } else { REQUEST_BYTES_MAX }
     }
 
-    /// Whether a request may be answered now.
-    pub(crate) fn admits(&self, key: ApiKey) -> bool {
-        let is_part_of_it =
+    /// Decides whether a request may be answered now. The error is the reason against it.
+    pub(crate) fn admit(&self, key: ApiKey) -> Result<(), &'static str> {
+        let is_handshake =
             [ApiKey::API_VERSIONS, ApiKey::SASL_HANDSHAKE, ApiKey::SASL_AUTHENTICATE].contains(&key);
-        is_part_of_it || (self.is_open() && self.ends_at.get().is_none_or(|end| Instant::now() < end))
+        if self.is_open() {
+            let has_ended = self.ends_at.get().is_some_and(|end| end <= Instant::now());
+            return if has_ended && !is_handshake { Err("its session has ended") } else { Ok(()) };
+        }
+        let earlier = self.early_requests.replace(self.early_requests.get().saturating_add(1));
+        if is_handshake && earlier < REQUESTS_MAX {
+            Ok(())
+        } else {
+            Err("it must authenticate with SASL first")
+        }
     }
 
-    /// Completes if the client takes too long to authenticate.
-    pub(crate) async fn overdue(&self) {
-        if !self.listener.mechanisms.is_empty() {
-            sleep_until(self.opened_at + PATIENCE).await;
+    /// The probation, if the listener has TLS or SASL.
+    pub(crate) fn probation(&self) -> Option<&Arc<Probation>> {
+        self.probation.as_ref()
+    }
+
+    /// Completes if the connection must be closed before its client has authenticated, with the reason.
+    pub(crate) async fn failed_probation(&self) -> &'static str {
+        match &self.probation {
+            Some(probation) => probation.failure().await,
+            None => pending().await,
         }
+    }
+
+    /// Notes the end of the TLS handshake. `user` is the name in the client's certificate.
+    pub(crate) fn secured(&self, user: Option<&str>) {
         if self.is_open() {
-            pending::<()>().await;
+            self.adopt(user.unwrap_or(ANONYMOUS));
+            self.pass_probation();
+        }
+    }
+
+    fn pass_probation(&self) {
+        if let Some(probation) = &self.probation {
+            probation.pass();
         }
     }
 
     /// Begins an authentication with a mechanism.
     pub(crate) fn begin(&self, mechanism: &str, is_bare: bool) -> Result<(), ErrorCode> {
-        if self.listener.mechanisms.is_empty() || matches!(*self.state.borrow(), State::Dialogue { .. }) {
+        // As in Kafka, only a session that ends can be renewed.
+        let is_endless = self.is_open() && self.ends_at.get().is_none();
+        if is_endless || matches!(*self.state.borrow(), State::Dialogue { .. }) {
             return Err(ErrorCode::ILLEGAL_SASL_STATE);
         }
         let offered = self.listener.mechanisms.iter().find(|offered| offered.name() == mechanism);
@@ -179,7 +236,7 @@ impl Session {
     ///
     /// # Errors
     /// ILLEGAL_SASL_STATE without a mechanism, SASL_AUTHENTICATION_FAILED if the client is refused.
-    pub(crate) async fn receive<S: Storage>(
+    async fn receive<S: Storage>(
         &self,
         message: &[u8],
         broker: &Arc<Broker<S>>,
@@ -189,15 +246,17 @@ impl Session {
         let State::Dialogue { dialogue, mechanism, is_bare } = state else {
             return Err(ErrorCode::ILLEGAL_SASL_STATE);
         };
-        match dialogue.step(message, broker, checks).await {
+        match dialogue.step(message, broker, checks, self.listener.tokens.as_deref()).await {
             Step::Next(dialogue, answer) => {
                 *self.state.borrow_mut() = State::Dialogue { dialogue, mechanism, is_bare };
                 Ok(Authenticated { answer, lasts: None })
             }
             Step::Done { user, answer, expires_in } if self.adopt(&user) => {
                 let lasts = [self.listener.session, expires_in].into_iter().flatten().min();
+                let lasts = lasts.map(|lasts| lasts.min(SESSION_MAX));
                 self.ends_at.set(lasts.map(|lasts| Instant::now() + lasts));
                 self.mechanism.set(Some(mechanism));
+                self.pass_probation();
                 *self.state.borrow_mut() = State::Idle;
                 Ok(Authenticated { answer, lasts })
             }

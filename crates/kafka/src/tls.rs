@@ -1,15 +1,23 @@
 //! TLS on a listener.
 
-use std::{fmt, io, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
 use ottla_engine::rules::{NameRules, distinguished_name};
 use parking_lot::RwLock;
 use rustls::ServerConfig;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-/// How long a client may take for the handshake.
-const HANDSHAKE: Duration = Duration::from_secs(15);
+use crate::probation::Probation;
 
 /// The TLS of a listener. Its configuration can be replaced while clients are connected; new connections use it.
 pub struct Tls {
@@ -32,10 +40,10 @@ impl Tls {
     pub(crate) async fn accept(
         &self,
         stream: TcpStream,
-    ) -> io::Result<(TlsStream<TcpStream>, Option<String>)> {
+        probation: Arc<Probation>,
+    ) -> io::Result<(Box<TlsStream<TlsSocket>>, Option<String>)> {
         let acceptor = TlsAcceptor::from(self.config.read().clone());
-        let stream =
-            timeout(HANDSHAKE, acceptor.accept(stream)).await.map_err(|_| io::ErrorKind::TimedOut)??;
+        let stream = Box::new(acceptor.accept(TlsSocket { stream, probation }).await?);
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let Some(certificate) = certificates.first() else { return Ok((stream, None)) };
         let name = distinguished_name(certificate).and_then(|name| self.names.apply(&name));
@@ -52,5 +60,54 @@ impl Tls {
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls").field("names", &self.names).finish_non_exhaustive()
+    }
+}
+
+/// The socket under TLS. It charges received bytes to the probation, because rustls keeps those of a handshake.
+pub(crate) struct TlsSocket {
+    pub(crate) stream: TcpStream,
+    probation: Arc<Probation>,
+}
+
+impl AsyncRead for TlsSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        self.probation.charge(buffer.filled().len() - before);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for TlsSocket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

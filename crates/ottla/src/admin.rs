@@ -1,56 +1,67 @@
 //! Creates the user `admin` when a broker starts with a password for it, so that a container has a first user.
 
-use std::{ffi::OsString, sync::Arc};
+use std::sync::Arc;
 
-use ottla_engine::{Broker, SecurityError, UserChange};
+use ottla_engine::{
+    Broker, SecurityError, UserChange,
+    rules::Mechanism,
+    settings::{BrokerSettings, SettingError},
+};
 use ottla_storage::Storage;
-use thiserror::Error;
 
 use crate::{
-    password::{self, PasswordError},
-    user,
+    config::{Config, ConfigError},
+    password, user,
 };
 
-/// The environment variable with the password.
-pub const VARIABLE: &str = "OTTLA_ADMIN_PASSWORD";
+/// The setting with the password.
+pub const PASSWORD: &str = "admin.password";
 /// The name of the user.
 const ADMIN: &str = "admin";
 
-/// Why the user cannot be created.
-#[derive(Debug, Error)]
-pub enum AdminError {
-    /// The variable has no usable password.
-    #[error("cannot create the user {ADMIN} with the variable {VARIABLE}: {0}")]
-    Password(PasswordError),
-    /// The broker did not store it.
-    #[error("cannot create the user {ADMIN}: {0}")]
-    Change(#[from] SecurityError),
-}
-
-/// Creates the user with this password, the value of [`VARIABLE`]. An existing user stays as it is.
+/// Checks the password, if there is one, and makes the user a super user.
 ///
 /// # Errors
-/// See [`AdminError`].
-pub async fn create<S: Storage>(
-    broker: &Arc<Broker<S>>,
-    password: Option<OsString>,
-) -> Result<(), AdminError> {
-    let Some(password) = password else { return Ok(()) };
-    if broker.users().iter().any(|(name, ..)| name == ADMIN) {
+/// [`ConfigError`] if clients could not send the password.
+pub fn configure(config: &mut Config) -> Result<(), ConfigError> {
+    let Some(password) = config.settings.given(PASSWORD).map(ToString::to_string) else { return Ok(()) };
+    if password.is_empty() {
+        return Err(config.fault("", PASSWORD, "the password is empty"));
+    }
+    password::validate(&password).map_err(|error| config.fault("", PASSWORD, error))?;
+    add_super_user(&mut config.settings).map_err(|error| config.fault("", "super.users", error))
+}
+
+fn add_super_user(settings: &mut BrokerSettings) -> Result<(), SettingError> {
+    let (mut users, admin) = (settings.super_users.clone(), format!("User:{ADMIN}"));
+    if !users.contains(&admin) {
+        users.push(admin);
+    }
+    settings.apply("super.users", &users.join(";"))
+}
+
+/// Creates the user with this password. An existing user stays as it is.
+///
+/// # Errors
+/// If the broker cannot store the user.
+pub async fn create<S: Storage>(broker: &Arc<Broker<S>>, password: &str) -> Result<(), SecurityError> {
+    if Mechanism::ALL.into_iter().any(|mechanism| broker.has_password(ADMIN, mechanism)) {
+        if !broker.password_credential(ADMIN).has_password(password) {
+            tracing::warn!(
+                "{ADMIN} keeps its stored password, which differs from {PASSWORD}; `ottla user add {ADMIN}` changes it"
+            );
+        }
         return Ok(());
     }
-    let password = password.into_string().map_err(|_| AdminError::Password(password::NOT_UTF_8))?;
-    password::validate(&password).map_err(AdminError::Password)?;
-    let credentials = user::credentials(&password, broker.random().as_ref());
+    let credentials = user::credentials(password, broker.random().as_ref());
     let changes = credentials.into_iter().map(|it| (ADMIN.into(), UserChange::Set(it))).collect();
     broker.alter_users(changes).await?;
-    tracing::info!("created the user {ADMIN} with the password in {VARIABLE}");
+    tracing::info!("created the user {ADMIN}");
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_engine::{rules::Mechanism, settings::BrokerSettings};
     use ottla_storage::{ManualClock, SeededRandom};
     use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 
@@ -62,15 +73,8 @@ mod tests {
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
         let broker =
             Arc::new(Broker::start(storage, BrokerSettings::default(), clock, random).await.unwrap());
-        let create = async |password: Option<&str>| create(&broker, password.map(OsString::from)).await;
-        create(None).await.unwrap();
-        let error = create(Some("")).await.unwrap_err().to_string();
-        assert!(error.contains(VARIABLE) && error.contains("no password was given"), "{error}");
-        assert_eq!(broker.users(), []);
-
-        create(Some("first")).await.unwrap();
-        create(Some("second")).await.unwrap();
-        create(Some("")).await.unwrap();
+        create(&broker, "first").await.unwrap();
+        create(&broker, "second").await.unwrap();
         assert_eq!(broker.users(), Mechanism::ALL.map(|it| (String::from("admin"), it, 4096)));
         assert!(Mechanism::ALL.iter().all(|it| broker.credential("admin", *it).has_password("first")));
     }

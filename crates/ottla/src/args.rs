@@ -36,8 +36,8 @@ pub struct ServeArgs {
     /// Data directory [default: ottla-data]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Address to listen on. Can be repeated. Port 0 selects a free port [default: port 9092 on 127.0.0.1,
-    /// and on ::1 if the host has IPv6]
+    /// Address to listen on. Can be repeated. SASL_SSL://HOST:PORT has TLS and passwords. Port 0 selects a free port
+    /// [default: port 9092 on 127.0.0.1, and on ::1 if the host has IPv6]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Vec<String>,
     /// Address that clients are told to connect to [default: the address they connected to]

@@ -1,8 +1,8 @@
 //! The `ottla` binary.
 
-#[cfg_attr(not(test), expect(dead_code, reason = "the start of the broker does not call it yet"))]
 mod admin;
 mod args;
+mod certificates;
 mod config;
 mod declared_topics;
 mod listen;
@@ -14,7 +14,6 @@ mod repair;
 mod serve;
 mod start_output;
 mod storage;
-#[cfg_attr(not(test), expect(dead_code, reason = "the start of the broker does not call it yet"))]
 mod tokens;
 mod user;
 

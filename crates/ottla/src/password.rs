@@ -11,8 +11,7 @@ use thiserror::Error;
 /// The maximum length of a password in bytes. Clients send it in one message of at most 4 KiB.
 const BYTES_MAX: usize = 1000;
 const TOO_LONG: PasswordError = PasswordError::Invalid("must have at most 1000 bytes");
-/// The error for bytes that are no text.
-pub const NOT_UTF_8: PasswordError = PasswordError::Invalid("must be text in UTF-8");
+const NOT_UTF_8: PasswordError = PasswordError::Invalid("must be text in UTF-8");
 /// The key Control-C.
 const INTERRUPT: u8 = 3;
 

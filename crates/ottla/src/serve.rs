@@ -10,13 +10,13 @@ use std::{
 };
 
 use ottla_engine::{
-    Broker, LogLevels, StartError,
+    Broker, LogLevels, SecurityError, StartError,
     groups::{GroupError, GroupSettings, Owner},
 };
 use ottla_kafka::{
     EMBEDDED_PROTOCOL, Identity, Listener, Patience, Server, ServerConfig, subscription_topics,
 };
-use ottla_storage::{Storage, SystemClock, SystemRandom};
+use ottla_storage::{Clock, Storage, SystemClock, SystemRandom};
 use ottla_storage_local::{LocalStorage, LocalStorageError, Options, RealDisk, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use thiserror::Error;
@@ -26,6 +26,7 @@ use tokio::{
 };
 
 use crate::{
+    admin,
     config::{self, Config, ConfigError},
     declared_topics::{self, NotCreated},
     listen,
@@ -62,6 +63,9 @@ pub enum ServeError {
     /// The declared topics cannot be created.
     #[error("{0}")]
     Declared(#[from] NotCreated),
+    /// The first user cannot be stored.
+    #[error("cannot create the user admin: {0}")]
+    Admin(#[from] SecurityError),
     /// The groups cannot be loaded.
     #[error("{0}")]
     Groups(#[from] GroupError),
@@ -80,7 +84,12 @@ impl ServeError {
             Self::Declared(error) if !error.is_of_storage() => config::EXIT_CODE,
             Self::Config(_) => config::EXIT_CODE,
             Self::Listen(..) => 3,
-            Self::Data { .. } | Self::Open(_) | Self::Start(_) | Self::Declared(_) | Self::Groups(_) => 4,
+            Self::Data { .. }
+            | Self::Open(_)
+            | Self::Start(_)
+            | Self::Declared(_)
+            | Self::Admin(_)
+            | Self::Groups(_) => 4,
             Self::Fault(_) => 5,
             Self::System(_) => 1,
         }
@@ -117,10 +126,8 @@ pub fn serve(config: Config) -> Result<(), ServeError> {
 }
 
 async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), ServeError> {
-    let mut secured = Vec::new();
-    for listener in &config.listeners {
-        secured.push(listener_security::secure(&config, listener)?);
-    }
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let secured = listener_security::secure_all(&config, &clock)?;
     let bound = listen::listen(&config.listeners)?;
     let mut addresses = Vec::new();
     for (index, socket) in &bound {
@@ -130,8 +137,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let disk = RealDisk::probe(&config.data)
         .map_err(|error| ServeError::Data { dir: config.data.clone(), error })?;
     let direct = disk.is_direct();
-    let (clock, random) = (Arc::new(SystemClock::new()), SystemRandom::open().map_err(ServeError::System)?);
-    let random = Arc::new(random);
+    let random = Arc::new(SystemRandom::open().map_err(ServeError::System)?);
     let (faults, mut fault) = mpsc::unbounded_channel();
     let world = World {
         disk: Arc::new(disk),
@@ -146,12 +152,15 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let replayed = storage.logs().replayed();
     let broker = Arc::new(Broker::start(storage, settings.clone(), clock, random).await?);
     broker.set_log_levels(log_levels);
+    if let Some(password) = settings.given(admin::PASSWORD) {
+        admin::create(&broker, &password.to_string()).await?;
+    }
     // The declarations are not needed any more.
     declared_topics::create(&broker, &mem::take(&mut config.topics)).await?;
     let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
     let (owner, groups) = Owner::load(broker.clone(), groups).await?;
     let owner = tokio::spawn(owner.run());
-    // What is not permitted is denied as soon as clients are known.
+    // With authentication, the broker denies everything that no permission allows.
     if secured.iter().any(|listener| listener.authenticates) {
         broker.check_permissions();
     }
@@ -167,7 +176,6 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
         fetch_sessions_max: settings.fetch_sessions_max as usize,
         request_bytes_max: settings.socket_request_max_bytes as usize,
         connections_max_idle: settings.connections_max_idle,
-        tokens: None,
         patience: Patience::default(),
     };
     // Register the signal handlers before the broker prints its addresses: a signal may follow at once.
@@ -180,7 +188,6 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     };
     let listeners: Vec<Listener> = bound.into_iter().map(listener).collect();
     let server = Server::start(&broker, &groups, listeners, &server).map_err(ServeError::System)?;
-    let renewing = tokio::spawn(listener_security::renew(secured));
 
     let fault = tokio::select! {
         _ = terminate.recv() => None,
@@ -192,7 +199,6 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     } else {
         tracing::info!("stopping");
     }
-    renewing.abort();
     // Pending requests may wait for a group. So the owner of the groups runs until the server has shut down.
     let ended = tokio::task::spawn_blocking(move || server.shutdown()).await;
     drop(groups);

@@ -6,6 +6,7 @@ use std::{
 };
 
 use ottla_engine::Broker;
+use ottla_kafka::SaslMechanism;
 use ottla_storage::Storage;
 
 use crate::{config::Config, listener_security::Secured};
@@ -42,24 +43,59 @@ pub fn print<S: Storage>(
     if replayed > 0 {
         println!("  replayed     {replayed} batches from the write-ahead log");
     }
-    if listeners
-        .iter()
-        .any(|(address, secured)| !secured.authenticates && !address.ip().to_canonical().is_loopback())
-    {
-        println!(
-            "  warning      everyone who can reach this machine can read, write and delete everything. Set listen to \
-             SASL_SSL://HOST:PORT, and see docs/security.md"
-        );
+    for warning in warnings(listeners, broker) {
+        println!("  warning      {warning}");
     }
     for note in config.notes() {
         println!("  note         {note}");
     }
     let open = listeners.iter().find(|(_, secured)| !secured.authenticates && secured.tls.is_none());
-    if let (0, true, Some((address, _))) = (topics, config.settings.auto_create_topics, open) {
+    if let (0, true, Some((address, _))) =
+        (topics, config.settings.auto_create_topics && !broker.checks_permissions(), open)
+    {
         let address = dialled(*address);
         println!("  to try it    echo hello | kcat -b {address} -P -t greetings");
         println!("               kcat -b {address} -C -t greetings -o beginning -e");
     }
+}
+
+/// Warnings about a broker that is open to everybody, or to nobody.
+fn warnings<S: Storage>(
+    listeners: &[(SocketAddr, &Secured)],
+    broker: &Broker<S>,
+) -> impl Iterator<Item = &'static str> {
+    let public =
+        || listeners.iter().filter(|(address, _)| !address.ip().to_canonical().is_loopback()).map(|it| it.1);
+    let is_open = public().any(|secured| !secured.authenticates);
+    let is_readable = |it: &SaslMechanism| matches!(it, SaslMechanism::Plain | SaslMechanism::OAuthBearer);
+    let mut mechanisms = listeners.iter().flat_map(|(_, secured)| &secured.security.mechanisms);
+    let (checks, settings) = (broker.checks_permissions(), broker.settings());
+    let all = [
+        (
+            is_open && !checks,
+            "everyone who can reach this machine can read, write and delete everything. Set listen to \
+             SASL_SSL://HOST:PORT, ssl.keystore.location and admin.password; see docs/security.md",
+        ),
+        (
+            is_open && checks,
+            "everyone who can reach this machine has the permissions of User:ANONYMOUS. Set listen to \
+             SASL_SSL://HOST:PORT; see docs/security.md",
+        ),
+        (
+            public()
+                .any(|secured| secured.tls.is_none() && secured.security.mechanisms.iter().any(is_readable)),
+            "passwords or tokens cross the network in clear text. Use SASL_SSL instead of SASL_PLAINTEXT",
+        ),
+        (
+            mechanisms.any(|it| *it != SaslMechanism::OAuthBearer) && broker.users().is_empty(),
+            "no user has a password yet. Set admin.password, or use ottla user add",
+        ),
+        (
+            checks && settings.super_users.is_empty() && !settings.allows_without_acl,
+            "there is no super user, so clients may do only what stored permissions allow. Set super.users",
+        ),
+    ];
+    all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
 }
 
 /// How clients of a listener connect, if not without TLS and authentication.

@@ -224,7 +224,6 @@ fn config(settings: &BrokerSettings, setup: &Setup<'_>) -> ServerConfig {
         fetch_sessions_max: settings.fetch_sessions_max as usize,
         request_bytes_max: settings.socket_request_max_bytes as usize,
         connections_max_idle: settings.connections_max_idle,
-        tokens: None,
         patience: setup.patience,
     }
 }

@@ -111,6 +111,11 @@ impl TlsClient {
         Self(StreamOwned::new(connection, TcpStream::connect(address).expect("a valid certificate")))
     }
 
+    /// The connection itself, for things that a normal Kafka client does not do.
+    pub fn into_stream(self) -> StreamOwned<ClientConnection, TcpStream> {
+        self.0
+    }
+
     /// Sends a request and receives its answer.
     ///
     /// # Errors

@@ -34,4 +34,4 @@ pub use group::OwnGroupSettings;
 pub use memory_shares::MemoryShares;
 pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC};
 pub use topic::{EffectiveTopicSettings, TopicSettings};
-pub use value::{Kind, Valid, Value};
+pub use value::{Kind, Secret, Valid, Value};

@@ -69,7 +69,8 @@ impl Kind {
             Self::Boolean if text.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),
             Self::Boolean if text.eq_ignore_ascii_case("false") => Ok(Value::Boolean(false)),
             Self::Boolean => Err("must be true or false".into()),
-            Self::String | Self::Class | Self::Password => Ok(Value::Text(text.into())),
+            Self::String | Self::Class => Ok(Value::Text(text.into())),
+            Self::Password => Ok(Value::Secret(Secret(text.into()))),
             Self::Short => parse_number(text, i16::MIN.into(), i16::MAX.into()),
             Self::Int => parse_number(text, i32::MIN.into(), i32::MAX.into()),
             Self::Long => parse_number(text, i64::MIN, i64::MAX),
@@ -187,10 +188,22 @@ pub enum Value {
     Number(i64),
     /// The value of a DOUBLE.
     Double(f64),
-    /// The value of a STRING, CLASS or PASSWORD.
+    /// The value of a STRING or CLASS.
     Text(String),
+    /// The value of a PASSWORD.
+    Secret(Secret),
     /// The value of a LIST, without empty or duplicate elements.
     List(Vec<String>),
+}
+
+/// Text that `Debug` does not show.
+#[derive(Clone, Eq, PartialEq)]
+pub struct Secret(String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(hidden)")
+    }
 }
 
 impl fmt::Display for Value {
@@ -200,7 +213,7 @@ impl fmt::Display for Value {
             Self::Number(value) => value.fmt(f),
             // `Debug` keeps the `.0` of whole numbers, as Java does.
             Self::Double(value) => fmt::Debug::fmt(value, f),
-            Self::Text(value) => value.fmt(f),
+            Self::Text(value) | Self::Secret(Secret(value)) => value.fmt(f),
             Self::List(values) => values.join(",").fmt(f),
         }
     }

@@ -10,19 +10,18 @@ mod read;
 mod stream;
 mod write;
 
-use std::{future::Future, io, rc::Rc, time::Duration};
+use std::{future::Future, io, pin::pin, rc::Rc, time::Duration};
 
 use ottla_storage::Storage;
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{net::TcpStream, sync::mpsc, time::timeout};
 
-pub(crate) use self::stream::Stream;
-
-use self::{read::Requests, write::Answers};
+use self::{read::Requests, stream::Stream, write::Answers};
 use crate::{
     context::Context,
     conversion::Conversions,
     memory::{Held, Memory},
     reply::Answer,
+    tls::Tls,
 };
 
 /// The maximum number of requests of a connection that await their responses.
@@ -69,41 +68,64 @@ struct Pending {
 
 /// Serves a connection until it ends, or until `stopping` completes and the pending requests are answered.
 pub(crate) async fn serve<S: Storage>(
-    stream: Stream,
+    socket: TcpStream,
+    tls: Option<&Tls>,
     context: Context<S>,
     limits: Limits,
     stopping: impl Future<Output = ()>,
 ) {
     let (peer, broker, session) = (context.peer, context.broker().clone(), context.session.clone());
     tracing::debug!(%peer, "connection opened");
-    let (reader, writer) = stream.split();
-    let (answers, pending) = mpsc::channel(PENDING_MAX);
-    let mut writing = std::pin::pin!(Answers::new(writer, &limits).write(pending));
-    let read = {
-        let reading = Requests::new(reader, context, &limits).read(answers);
-        tokio::select! {
-            ended = reading => Ok(ended),
-            ended = &mut writing => Err(ended),
-            () = stopping => Ok(Ok(())),
-            () = session.overdue() => Err(Err(Ended::misbehaved(
-                "a late authentication",
-                "the client did not authenticate in time",
-            ))),
-        }
+    let mut stopping = pin!(stopping);
+    let serving = async {
+        let stream = match tls.zip(session.probation()) {
+            None => Stream::Plain(socket),
+            Some((tls, probation)) => {
+                // In a box, so that the state of the handshake does not enlarge the task of every connection.
+                let (stream, user) = tokio::select! {
+                    accepted = Box::pin(tls.accept(socket, probation.clone())) => accepted.map_err(Ended::in_handshake)?,
+                    () = &mut stopping => return Ok(()),
+                };
+                session.secured(user.as_deref());
+                Stream::Tls(stream)
+            }
+        };
+        exchange(stream, context, &limits, stopping).await
     };
-    let ended = match read {
-        // Requests that were read before are still answered.
-        Ok(read @ (Ok(()) | Err(Ended::Misbehaved(_)))) => {
-            let written = timeout(LAST_ANSWERS, writing).await.unwrap_or(Ok(()));
-            read.and(written)
-        }
-        Ok(ended) | Err(ended) => ended,
+    let ended = tokio::select! {
+        biased;
+        why = session.failed_probation() => Err(Ended::misbehaved(why, why)),
+        ended = serving => ended,
     };
     match ended {
         Ok(()) => tracing::debug!(%peer, "connection closed"),
         Err(Ended::Io(error)) => tracing::debug!(%peer, "connection ended: {error}"),
         Err(Ended::Idle) => tracing::debug!(%peer, "connection closed after being idle"),
         Err(Ended::Misbehaved(Fault { kind, what })) => broker.notices().closed(kind, peer, &what),
+    }
+}
+
+/// Reads requests and writes responses.
+async fn exchange<S: Storage>(
+    stream: Stream,
+    context: Context<S>,
+    limits: &Limits,
+    stopping: impl Future<Output = ()>,
+) -> Result<(), Ended> {
+    let (reader, writer) = stream.split();
+    let (answers, pending) = mpsc::channel(PENDING_MAX);
+    let mut writing = pin!(Answers::new(writer, limits).write(pending));
+    let read = tokio::select! {
+        ended = Requests::new(reader, context, limits).read(answers) => ended,
+        ended = &mut writing => return ended,
+        () = stopping => Ok(()),
+    };
+    match read {
+        // Requests that were read before are still answered.
+        Ok(()) | Err(Ended::Misbehaved(_)) => {
+            read.and(timeout(LAST_ANSWERS, writing).await.unwrap_or(Ok(())))
+        }
+        Err(Ended::Io(_) | Ended::Idle) => read,
     }
 }
 
@@ -126,6 +148,19 @@ struct Fault {
 impl Ended {
     fn misbehaved(kind: &'static str, what: impl Into<String>) -> Self {
         Self::Misbehaved(Fault { kind, what: what.into() })
+    }
+
+    fn in_handshake(error: io::Error) -> Self {
+        use rustls::{Error, InvalidMessage};
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => Self::misbehaved(
+                "no TLS",
+                "this port needs TLS: set the client's security.protocol to SSL or SASL_SSL",
+            ),
+            // Health checks connect and close without a word.
+            None if error.kind() != io::ErrorKind::PermissionDenied => Self::Io(error),
+            _ => Self::misbehaved("a TLS handshake", format!("the TLS handshake failed: {error}")),
+        }
     }
 }
 

@@ -35,6 +35,8 @@ const RESERVE_CHECK_FACTOR: u32 = 10;
 
 /// While a client has to wait, how often the broker checks whether it has gone.
 const CLOSED_CHECK: Duration = Duration::from_millis(500);
+/// The longest wait for which the requests of a client that has gone are kept. With `acks=0`, it expects them to be read.
+const CLOSED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The maximum number of characters of a client id in the log.
 const CLIENT_ID_SHOWN: usize = 100;
@@ -81,7 +83,7 @@ impl<'a, S: Storage> Requests<'a, S> {
     pub(super) async fn read(mut self, answers: mpsc::Sender<Pending>) -> Result<(), Ended> {
         let mut turn = 0;
         loop {
-            self.pause().await;
+            self.pause().await?;
             while let Some(frame) = self.next_frame()? {
                 self.progress = None;
                 turn += frame.len().max(TURN_BYTES / TURN_FRAMES);
@@ -95,7 +97,7 @@ impl<'a, S: Storage> Requests<'a, S> {
                 if self.context.session.has_failed() {
                     return Ok(());
                 }
-                self.pause().await;
+                self.pause().await?;
                 if turn >= TURN_BYTES {
                     turn = 0;
                     yield_now().await;
@@ -124,15 +126,15 @@ impl<'a, S: Storage> Requests<'a, S> {
         }
     }
 
-    /// Waits as long as the client is over a quota. If it has closed its side, the rest of its requests is read at once, so
-    /// that the connection can end.
-    async fn pause(&self) {
+    /// Waits as long as the client is over a quota. If it closes its side during a long wait, its unread requests are dropped.
+    async fn pause(&self) -> Result<(), Ended> {
         while let Some(left) = self.context.throttle.left() {
-            if self.stream.has_closed().await {
-                return;
+            if left > CLOSED_WAIT_MAX && self.stream.has_closed().await {
+                return Err(io::Error::from(io::ErrorKind::ConnectionAborted).into());
             }
             sleep(left.min(CLOSED_CHECK)).await;
         }
+        Ok(())
     }
 
     /// Splits a complete frame off the buffer, without its length field.
@@ -160,6 +162,12 @@ impl<'a, S: Storage> Requests<'a, S> {
             _ if matches!(self.buffer[..], [0x14..=0x17, 3, ..]) => {
                 Err(Ended::misbehaved("TLS", "TLS is not supported on this port: connect without it"))
             }
+            _ if !self.context.session.is_open() => {
+                let what = format!(
+                    "the client announced a frame of {length} bytes; the limit before authentication is {most}"
+                );
+                Err(Ended::misbehaved("a frame's length", what))
+            }
             _ => {
                 let what = format!(
                     "the client announced a frame of {length} bytes; the limit is {most} (socket.request.max.bytes)"
@@ -174,25 +182,24 @@ impl<'a, S: Storage> Requests<'a, S> {
         if self.context.session.expects_bare_message() {
             return self.authenticate(frame).await;
         }
-        let memory = &self.limits.memory;
+        let (memory, session) = (&self.limits.memory, &self.context.session);
         let request = RequestFrame::decode(frame)
             .map_err(|error| {
                 let what = format!("the client sent an invalid request: {error}. Is it a Kafka client?");
                 Ended::misbehaved("an unknown request", what)
             })?
-            .with_element_limit(memory.elements_max);
-        if !self.context.session.admits(request.header.api_key) {
+            .with_element_limit(if session.is_open() { memory.elements_max } else { ELEMENT_BYTES_MIN });
+        if let Err(why) = session.admit(request.header.api_key) {
             let api = request.header.api_key.name().unwrap_or("an unknown API");
-            let what = format!("the client must authenticate before it sends {api}");
-            return Err(Ended::misbehaved("a request without authentication", what));
+            return Err(Ended::misbehaved(why, format!("the client sent {api}, but {why}")));
         }
         let mut elements = Held::default();
         if request.header.api_key == ApiKey::PRODUCE {
             // Only produce requests need room for records. Other requests proceed without it.
             self.context.broker_handle.ready(frame.len()).await;
-        } else if request.element_bytes_max() > ELEMENT_BYTES_MIN {
+        } else if request.element_bytes_max() > ELEMENT_BYTES_MIN && !self.held.has_turn() {
             // Counts decoded requests that take much memory while they await their response. Record batches
-            // do not: appends start at once.
+            // do not: appends start at once. A frame that holds the reserve must not wait, because others wait for it.
             memory.frames.grow(&mut elements, request.element_bytes_max()).await;
         }
         let mut reply = dispatch(&self.context, &request);
@@ -214,11 +221,8 @@ impl<'a, S: Storage> Requests<'a, S> {
 
     /// Handles a message of a SASL mechanism that has no request around it. The answer has none either.
     async fn authenticate(&self, message: &[u8]) -> Result<Option<Pending>, Ended> {
-        let Context { session, authentication, .. } = &self.context;
-        let Ok(authenticated) = session.receive(message, self.context.broker(), authentication).await else {
-            let what = "the client did not authenticate: its user, password or token is wrong";
-            return Err(Ended::misbehaved("a failed authentication", what));
-        };
+        // After a failure, the connection closes without an answer.
+        let Ok(authenticated) = self.context.authenticate(message).await else { return Ok(None) };
         let mut answer = BytesMut::with_capacity(4 + authenticated.answer.len());
         answer.put_u32(u32::try_from(authenticated.answer.len()).unwrap_or_default());
         answer.extend_from_slice(&authenticated.answer);
@@ -272,6 +276,9 @@ impl<'a, S: Storage> Requests<'a, S> {
         let room = self.buffer.capacity();
         if room > have && room >= wanted.min(whole.max(have + self.read_size.get() / 4)) {
             return;
+        }
+        if let Some(probation) = self.context.session.probation() {
+            probation.charge(wanted - have);
         }
         let frames = &self.limits.memory.frames;
         let waited = match Rc::get_mut(&mut self.held) {

@@ -21,19 +21,21 @@ use tokio::{
 };
 use tokio_rustls::server::TlsStream;
 
+use crate::tls::TlsSocket;
+
 /// How much of a file is encrypted at a time.
 const FILE_BYTES: usize = 64 << 10;
 
 /// The stream of a connection.
-pub(crate) enum Stream {
+pub(super) enum Stream {
     /// Without TLS.
     Plain(TcpStream),
     /// With TLS.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<TlsSocket>>),
 }
 
 /// Both halves belong to one task, so they never borrow the stream at the same time.
-type Shared = Rc<RefCell<Box<TlsStream<TcpStream>>>>;
+type Shared = Rc<RefCell<Box<TlsStream<TlsSocket>>>>;
 
 /// The half that reads.
 pub(super) enum Reader {
@@ -77,7 +79,7 @@ impl Reader {
             let polled = match self {
                 Self::Plain(reader) => pin!(reader.ready(Interest::READABLE)).poll(context),
                 Self::Tls(stream) => {
-                    pin!(stream.borrow().get_ref().0.ready(Interest::READABLE)).poll(context)
+                    pin!(stream.borrow().get_ref().0.stream.ready(Interest::READABLE)).poll(context)
                 }
             };
             Poll::Ready(match polled {

@@ -19,9 +19,7 @@ pub(crate) fn handle<S: Storage>(
 ) -> Reply {
     let context = context.clone();
     Reply::First(Box::pin(async move {
-        let received =
-            context.session.receive(&request.auth_bytes, context.broker(), &context.authentication).await;
-        let response = match received {
+        let response = match context.authenticate(&request.auth_bytes).await {
             Ok(authenticated) => SaslAuthenticateResponse {
                 error_message: None,
                 auth_bytes: authenticated.answer.into(),
@@ -31,11 +29,6 @@ pub(crate) fn handle<S: Storage>(
                 ..SaslAuthenticateResponse::default()
             },
             Err(error_code) => {
-                context.broker().notices().closed(
-                    "a failed authentication",
-                    context.peer,
-                    &"the client did not authenticate: its user, password or token is wrong",
-                );
                 let why = match error_code {
                     ErrorCode::ILLEGAL_SASL_STATE => "a SaslHandshake request must come first",
                     // This must not reveal whether the user exists.

@@ -1,11 +1,14 @@
 //! SaslHandshake, versions 0 and 1, and SaslAuthenticate, versions 0 to 2: PLAIN and SCRAM, sessions that end, and what
 //! the broker refuses before a client is known.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use ottla_kafka::{ListenerSecurity, SaslMechanism};
+use ottla_kafka::{ListenerSecurity, SaslMechanism, TokenCheck, TokenUser};
 use ottla_protocol::{
     ErrorCode, Message,
     messages::{
@@ -20,9 +23,23 @@ use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
 const USERS: &[(&str, &str)] = &[("alice", "secret"), ("bob", "hidden")];
 
+/// Knows one token, which never expires.
+#[derive(Debug)]
+struct OneToken;
+
+impl TokenCheck for OneToken {
+    fn check(&self, token: &str) -> Option<TokenUser> {
+        (token == "valid").then(|| TokenUser { name: "alice".into(), expires_in: Duration::MAX })
+    }
+}
+
 fn broker_with(session: Option<Duration>) -> TestBroker {
-    let security =
-        ListenerSecurity { mechanisms: SaslMechanism::ALL.into(), session, ..ListenerSecurity::default() };
+    let security = ListenerSecurity {
+        mechanisms: SaslMechanism::ALL.into(),
+        session,
+        tokens: Some(Arc::new(OneToken)),
+        ..ListenerSecurity::default()
+    };
     let setup = Setup { security, users: USERS, ..Setup::default() };
     TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup)
 }
@@ -75,6 +92,7 @@ fn passwords_open_a_connection_in_every_version() {
         assert_eq!(shake(&mut client, 1, "PLAIN"), ErrorCode::NONE);
         let answer = send(&mut client, version, b"\0alice\0secret");
         assert_eq!((answer.error_code, answer.session_lifetime_ms), (ErrorCode::NONE, 0));
+        assert_eq!(shake(&mut client, 1, "PLAIN"), ErrorCode::ILLEGAL_SASL_STATE, "the session has no end");
         assert!(is_served(&mut client));
 
         let mut client = broker.client();
@@ -147,6 +165,13 @@ fn nothing_else_is_served_before_the_client_is_known() {
     assert_eq!(shake(&mut client, 1, "GSSAPI"), ErrorCode::UNSUPPORTED_SASL_MECHANISM);
     client.expect_close();
 
+    let mut client = broker.client();
+    for _ in 0..16 {
+        client.call(0, &ApiVersionsRequest::default());
+    }
+    drop(client.send(0, &ApiVersionsRequest::default()));
+    client.expect_close();
+
     // A request must be small.
     let mut client = broker.client();
     client.write(&(65_537_i32).to_be_bytes());
@@ -156,20 +181,20 @@ fn nothing_else_is_served_before_the_client_is_known() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "sessions use the time of the machine")]
 fn a_session_ends_unless_its_user_authenticates_again() {
-    let broker = broker_with(Some(Duration::from_millis(500)));
+    let broker = broker_with(Some(Duration::from_millis(2000)));
     let mut client = broker.client();
     let authenticate = |client: &mut TestClient, message: &[u8]| {
         assert_eq!(shake(client, 1, "PLAIN"), ErrorCode::NONE);
         let answer = send(client, 2, message);
         (answer.error_code, answer.session_lifetime_ms)
     };
-    assert_eq!(authenticate(&mut client, b"\0alice\0secret"), (ErrorCode::NONE, 500));
+    assert_eq!(authenticate(&mut client, b"\0alice\0secret"), (ErrorCode::NONE, 2000));
     let begun = Instant::now();
-    while begun.elapsed() < Duration::from_millis(250) {
+    while begun.elapsed() < Duration::from_millis(1000) {
         assert!(is_served(&mut client));
     }
-    assert_eq!(authenticate(&mut client, b"\0alice\0secret"), (ErrorCode::NONE, 500));
-    while begun.elapsed() < Duration::from_millis(600) {
+    assert_eq!(authenticate(&mut client, b"\0alice\0secret"), (ErrorCode::NONE, 2000));
+    while begun.elapsed() < Duration::from_millis(2100) {
         assert!(is_served(&mut client), "the second session lasts longer");
     }
     let other = authenticate(&mut client, b"\0bob\0hidden");
@@ -182,9 +207,29 @@ fn a_session_ends_unless_its_user_authenticates_again() {
     while begun.elapsed() < Duration::from_secs(30) {
         drop(client.send(9, &MetadataRequest::default()));
         if client.receive_frame().is_none() {
-            assert!(begun.elapsed() >= Duration::from_millis(450));
+            assert!(begun.elapsed() >= Duration::from_millis(1500));
             return;
         }
     }
     panic!("the session has no end");
+}
+
+#[test]
+fn a_token_opens_a_connection_for_its_own_user() {
+    let broker = broker_with(None);
+    for (claimed, token, is_valid) in
+        [("", "valid", true), ("a=alice", "valid", true), ("a=bob", "valid", false), ("", "other", false)]
+    {
+        let mut client = broker.client();
+        shake(&mut client, 1, "OAUTHBEARER");
+        let answer = send(&mut client, 2, format!("n,{claimed},\x01auth=Bearer {token}\x01\x01").as_bytes());
+        if is_valid {
+            assert_eq!(answer.session_lifetime_ms, 365 * 24 * 3_600_000);
+            assert!(is_served(&mut client));
+        } else {
+            assert_eq!(answer.auth_bytes, r#"{"status":"invalid_token"}"#);
+            assert_eq!(send(&mut client, 2, b"\x01").error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
+            client.expect_close();
+        }
+    }
 }

@@ -10,6 +10,7 @@ mod client_quotas;
 mod connections;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+mod corpus;
 mod create_partitions;
 mod create_topics;
 mod delete_groups;

@@ -66,6 +66,8 @@ fn a_producer_over_its_quota_is_answered_at_once_and_read_later() {
     let begun = SystemClock::new();
     // The client sends both requests without waiting.
     let (first, second) = (client.send(12, &request), client.send(12, &request));
+    // Closing its side does not shorten the wait.
+    client.stream().shutdown(std::net::Shutdown::Write).unwrap();
     let first = client.receive(first);
     let answered = begun.monotonic();
     assert_eq!(first.responses[0].partition_responses[0].error_code, ErrorCode::NONE);

@@ -136,10 +136,14 @@ impl File<'_> {
                     KEYSTORES
                 }
                 "ssl.keystore.location" | "ssl.truststore.location" if is_java_keystore(value) => KEYSTORES,
+                // Otherwise the notes would list the lines of a key as unknown settings.
+                _ if value.contains("-----BEGIN") && !value.contains("-----END") => {
+                    "the PEM text is incomplete: end each of its lines but the last with a backslash"
+                }
                 "ssl.key.password" => {
                     "Ottla reads only keys without a password: write the key to a file without one"
                 }
-                _ if own.ends_with("sasl.jaas.config") && !own.contains("gssapi") => {
+                _ if own.ends_with("sasl.jaas.config") && value.contains("user_") => {
                     "Ottla keeps its users in the data directory: create them with ottla user add, and remove the setting"
                 }
                 _ => continue,
@@ -184,7 +188,7 @@ impl File<'_> {
 
 /// What to do about Java's files for keys.
 const KEYSTORES: &str = "Ottla reads keys and certificates in PEM: convert the file with keytool and openssl, and set the \
-                         type to PEM. docs/security.md shows the commands";
+                         type to PEM. docs/security-from-kafka.md shows the commands";
 
 fn is_java_keystore(path: &str) -> bool {
     Path::new(path)
@@ -336,7 +340,8 @@ mod tests {
                 1,
                 "listener.name.a.ssl.key.password: Ottla reads only keys",
             ),
-            ("listener.name.a.plain.sasl.jaas.config=x", 1, "create them with ottla user add"),
+            ("listener.name.a.plain.sasl.jaas.config=x user_a=b", 1, "create them with ottla user add"),
+            ("ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIGH", 1, "the PEM text is incomplete"),
         ] {
             let fault = fault(text);
             assert!(

@@ -2,7 +2,7 @@
 //!
 //! Invariants: every setting in a layer exists, has its main name, and occurs once.
 
-use std::path::PathBuf;
+use std::{fmt, path::PathBuf};
 
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, SettingError, nearest};
 
@@ -13,12 +13,19 @@ use crate::args::ServeArgs;
 const PLAIN_KEYS: [&str; 4] = ["data", "listen", "advertise", "memory"];
 
 /// A value with the place where it was given.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Placed<T> {
     /// The value.
     pub value: T,
     /// The place where it was given.
     pub place: Place,
+}
+
+/// Leaves out the value, which can be a secret.
+impl<T> fmt::Debug for Placed<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Placed").field("place", &self.place).finish_non_exhaustive()
+    }
 }
 
 /// All values from one source.
@@ -86,6 +93,13 @@ impl Layer {
             }
             "memory" => self.give_setting("memory.budget", given),
             _ if let Some((listener, own)) = of_listener(name) => match Setting::find(BROKER, own) {
+                Some(setting) if !is_for_listeners(setting.name) => {
+                    self.notes.push(format!(
+                        "{} has no effect: set {own} for the whole broker",
+                        name.escape_debug()
+                    ));
+                    Ok(())
+                }
                 Some(setting) => {
                     self.overrides.push((listener.to_lowercase(), setting.name, given));
                     Ok(())
@@ -130,9 +144,17 @@ fn twice(name: &str, earlier: &Place, place: Place) -> ConfigError {
     ConfigError::new(place, format!("{name} is set twice, first by {earlier}; set it once"))
 }
 
-/// Splits `listener.name.LISTENER.SETTING`.
+/// Splits `listener.name.LISTENER.SETTING`. Kafka also allows `oauthbearer.` before the settings for tokens.
 pub fn of_listener(name: &str) -> Option<(&str, &str)> {
-    name.strip_prefix("listener.name.")?.split_once('.')
+    let (listener, own) = name.strip_prefix("listener.name.")?.split_once('.')?;
+    Some((listener, own.strip_prefix("oauthbearer.").filter(|own| own.starts_with("sasl.")).unwrap_or(own)))
+}
+
+/// Whether a listener can have its own value of a setting.
+fn is_for_listeners(setting: &str) -> bool {
+    ["ssl.", "sasl.", "connections.max.reauth.", "connection.failed.authentication."]
+        .iter()
+        .any(|it| setting.starts_with(it))
 }
 
 /// The advice for settings that are in Kafka's default configuration files but do not exist in Ottla.

@@ -33,12 +33,12 @@ use thiserror::Error;
 pub use address::HostPort;
 pub use listeners::{Advertised, Listener};
 pub use show::show;
+pub use text::{Fallback, decode};
 pub use topics::DeclaredTopic;
 
-use crate::args::ServeArgs;
+use crate::{admin, args::ServeArgs};
 use layer::{Layer, Placed};
 use listeners::{advertised, default_listeners, listeners};
-use text::Fallback;
 
 const DEFAULT_DATA: &str = "ottla-data";
 /// The maximum size of the configuration file.
@@ -84,11 +84,16 @@ impl Config {
         Ok(settings)
     }
 
-    /// An error about a setting of a listener, with the place where it was given.
+    /// Where a listener got its own value of a setting. `None` if it has the broker's.
+    pub fn own_place(&self, listener: &str, name: &str) -> Option<&Place> {
+        let own = self.overrides.get(&listener.to_lowercase())?;
+        own.iter().rfind(|(other, _)| *other == name).map(|(_, given)| &given.place)
+    }
+
+    /// An error about a setting of a listener. It has the place of the setting, or else that of the listeners.
     pub fn fault(&self, listener: &str, name: &'static str, fault: impl fmt::Display) -> ConfigError {
-        let own = self.overrides.get(&listener.to_lowercase()).into_iter().flatten();
-        let own = own.filter(|(other, _)| *other == name).map(|(_, given)| &given.place).next();
-        let place = own.or_else(|| self.places.get(name)).cloned().unwrap_or(Place::Flag("--set"));
+        let place = self.own_place(listener, name).or(self.places.get(name)).or(self.places.get("listen"));
+        let place = place.cloned().unwrap_or(Place::Flag("--set"));
         ConfigError::new(place, format!("{name}: {fault}"))
     }
 
@@ -192,7 +197,9 @@ impl World for Machine {
 /// [`ConfigError`] for the first error found.
 pub fn load(args: &ServeArgs, world: &impl World) -> Result<Config, ConfigError> {
     let file = args.config.as_deref().map(|path| read(path, world)).transpose()?;
-    Layered::parse(args, world.variables(), file)?.resolve(world)
+    let mut config = Layered::parse(args, world.variables(), file)?.resolve(world)?;
+    admin::configure(&mut config)?;
+    Ok(config)
 }
 
 fn read(path: &Path, world: &impl World) -> Result<Vec<u8>, ConfigError> {
@@ -264,6 +271,13 @@ impl Layered {
             true => default_listeners(),
             false => listeners(&listen, &settings, world)?,
         };
+        for name in
+            overrides.keys().filter(|name| !listeners.iter().any(|it| it.name.eq_ignore_ascii_case(name)))
+        {
+            notes.push(format!(
+                "the settings of the listener {name:?} have no effect: there is no such listener"
+            ));
+        }
         let advertise = advertise.map(|given| advertised(given, &listeners)).transpose()?.unwrap_or_default();
         let listen = match listen.is_empty() {
             true => listeners.iter().map(|listener| listener.address.to_string()).collect(),

@@ -32,14 +32,14 @@ pub fn show(config: &Config, out: &mut impl Write) -> io::Result<()> {
     settings.sort_by_key(|setting| setting.name);
     for setting in settings {
         let value = config.settings.given(setting.name).cloned().or_else(|| setting.default_value());
-        line(&assignment(&key(setting.name), setting, value.as_ref()), setting.name)?;
+        line(&assignment(&key(setting.name), value.as_ref()), setting.name)?;
     }
     for (listener, own) in &config.overrides {
         for (name, given) in own {
             let Some(setting) = Setting::find(BROKER, name) else { continue };
             let path = format!("listener.name.{}.{}", key(listener), key(name));
             let value = setting.parse(&given.value).ok();
-            show_line(out, &assignment(&path, setting, value.as_ref()), Some(&given.place))?;
+            show_line(out, &assignment(&path, value.as_ref()), Some(&given.place))?;
         }
     }
     for topic in &config.topics {
@@ -61,7 +61,7 @@ fn show_topic(topic: &DeclaredTopic, config: &Config, out: &mut impl Write) -> i
     for (setting, place) in &topic.places {
         let Some(setting) = Setting::find(TOPIC, setting) else { continue };
         let path = format!("topics.{name}.{}", key(setting.name));
-        show_line(out, &assignment(&path, setting, topic.settings.given(setting.name)), Some(place))?;
+        show_line(out, &assignment(&path, topic.settings.given(setting.name)), Some(place))?;
     }
     Ok(())
 }
@@ -74,10 +74,10 @@ fn show_line(out: &mut impl Write, text: &str, place: Option<&Place>) -> io::Res
 }
 
 /// The line for a setting. It is a comment if there is no value to copy.
-fn assignment(key: &str, setting: &Setting, value: Option<&Value>) -> String {
+fn assignment(key: &str, value: Option<&Value>) -> String {
     match value {
         None => format!("# {key} is not set"),
-        Some(_) if setting.kind.is_sensitive() => format!("# {key} is set, but hidden"),
+        Some(Value::Secret(_)) => format!("# {key} is set, but hidden"),
         Some(value @ (Value::Boolean(_) | Value::Number(_) | Value::Double(_))) => format!("{key} = {value}"),
         Some(value @ (Value::Text(_) | Value::List(_))) => format!("{key} = {}", string(&value.to_string())),
     }

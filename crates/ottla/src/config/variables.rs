@@ -5,10 +5,13 @@ use std::ffi::{OsStr, OsString};
 use super::{ConfigError, Place, layer::Layer};
 
 const PREFIX: &str = "OTTLA_SET_";
+/// The short form of `OTTLA_SET_ADMIN_PASSWORD`.
+const ADMIN_PASSWORD: &str = "OTTLA_ADMIN_PASSWORD";
 
-/// Collects the variables that begin with `OTTLA_SET_` into a layer. All others are ignored.
+/// Collects the variables with settings into a layer. All others are ignored.
 pub fn of_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Layer, ConfigError> {
-    let is_ours = |name: &OsStr| name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
+    let is_ours =
+        |name: &OsStr| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) || name == ADMIN_PASSWORD;
     let mut ours: Vec<_> = variables.into_iter().filter(|(name, _)| is_ours(name)).collect();
     // The same error for the same variables, whatever their order.
     ours.sort_unstable();
@@ -18,8 +21,13 @@ pub fn of_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -
         let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else {
             return Err(ConfigError::new(place, "the name or the value of this variable is not UTF-8"));
         };
-        // No setting's name has an underscore or a capital letter.
-        let name = name[PREFIX.len()..].to_ascii_lowercase().replace('_', ".");
+        // Two underscores stand for one, as in Kafka's container image. Names of listeners can have them.
+        let name = name
+            .strip_prefix(PREFIX)
+            .unwrap_or(crate::admin::PASSWORD)
+            .to_ascii_lowercase()
+            .replace('_', ".")
+            .replace("..", "_");
         match name.as_str() {
             "listen" => {
                 for address in value.split(',') {

@@ -17,7 +17,7 @@ mod source;
 
 use std::{
     convert::Infallible,
-    io,
+    fmt, io,
     sync::{
         Arc,
         mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel},
@@ -38,44 +38,36 @@ use self::{
     source::{Source, SourceError},
 };
 
-const ADDRESS: &str = "sasl.oauthbearer.jwks.endpoint.url";
+/// The setting with the address of the keys.
+pub const ADDRESS: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 /// Why tokens cannot be checked.
 #[derive(Debug, Error)]
 pub enum TokenError {
     /// The address of the keys is wrong, or the file cannot be used.
-    #[error("invalid value for {ADDRESS}: {0}")]
+    #[error(transparent)]
     Source(#[from] SourceError),
     /// Nothing could verify a token.
-    #[error(
-        "sasl.enabled.mechanisms has OAUTHBEARER, but the keys of the identity provider are missing: set {ADDRESS}"
-    )]
+    #[error("OAUTHBEARER needs the address of the identity provider's keys")]
     Missing,
     /// The system refuses a thread.
-    #[error("cannot start the thread that reads the keys of {ADDRESS}: {0}")]
+    #[error("cannot start the thread that reads the keys: {0}")]
     Thread(#[from] io::Error),
 }
 
-/// What checks tokens according to these settings. `None` if no listener offers OAUTHBEARER. Reads the keys, and so may
+/// Starts to check tokens according to these settings. Reads the keys, and so may
 /// take some seconds. If a server does not answer, clients with tokens are refused until it does.
 ///
 /// # Errors
 /// [`TokenError`]. An unusable file is an error too, because it does not become usable by itself.
-pub fn checker(
-    settings: &BrokerSettings,
-    clock: Arc<dyn Clock>,
-    is_offered: bool,
-) -> Result<Option<Arc<dyn TokenCheck>>, TokenError> {
-    if !is_offered {
-        return Ok(None);
-    }
+pub fn checker(settings: &BrokerSettings, clock: Arc<dyn Clock>) -> Result<Arc<dyn TokenCheck>, TokenError> {
     let address = text(settings, ADDRESS).ok_or(TokenError::Missing)?;
     let source = Source::new(&address)?;
     let first = match source.read() {
         Err(error) if matches!(source, Source::File(_)) => return Err(error.into()),
         first => first,
     };
-    Ok(Some(Arc::new(Tokens::start(source, first, rules(settings), Pace::new(settings), clock)?)))
+    Ok(Arc::new(Tokens::start(source, first, rules(settings), Pace::new(settings), clock)?))
 }
 
 /// The effective value of a setting.
@@ -161,6 +153,12 @@ impl Tokens {
         let reader = Reader { source, keys: keys.clone(), pace, wanted, ended };
         thread::Builder::new().name("token-keys".into()).spawn(move || reader.run(is_read))?;
         Ok(Self { keys, rules, clock, unknown_key, _end: end })
+    }
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tokens").finish_non_exhaustive()
     }
 }
 
@@ -285,13 +283,12 @@ mod tests {
     #[test]
     fn settings_name_the_keys() {
         let clock = Arc::new(ManualClock::at(5_000));
-        let checker = |settings: &BrokerSettings| checker(settings, clock.clone(), true);
+        let checker = |settings: &BrokerSettings| checker(settings, clock.clone());
         let mut settings = BrokerSettings::default();
-        assert!(super::checker(&settings, clock.clone(), false).unwrap().is_none());
         assert!(matches!(checker(&settings), Err(TokenError::Missing)));
         settings.apply(ADDRESS, "http://localhost/keys").unwrap();
         let error = checker(&settings).err().unwrap().to_string();
-        assert!(error.contains(ADDRESS) && error.contains("https://HOST/PATH"), "{error}");
+        assert!(error.contains("https://HOST/PATH"), "{error}");
 
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keys");
@@ -308,7 +305,7 @@ mod tests {
         ] {
             settings.apply(name, value).unwrap();
         }
-        let tokens = checker(&settings).unwrap().unwrap();
+        let tokens = checker(&settings).unwrap();
         let mut claims =
             json!({"email": "a@b", "iat": 1, "exp": 10, "iss": "me", "aud": "other", "scope": ""});
         let user = TokenUser { name: "a@b".into(), expires_in: Duration::from_secs(5) };

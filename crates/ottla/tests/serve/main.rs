@@ -3,6 +3,7 @@
 mod backup;
 mod configuration;
 mod hostile_groups;
+mod hostile_peers;
 mod process;
 mod released_data;
 mod security;

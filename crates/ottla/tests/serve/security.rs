@@ -21,7 +21,7 @@ use rustix::process::Signal;
 
 use crate::{
     check_refused,
-    process::{Ottla, dir},
+    process::{Ottla, command, dir},
 };
 
 const LISTEN: &[&str] = &["--listen", "CLIENTS://127.0.0.1:0"];
@@ -32,6 +32,8 @@ listener.name.clients.ssl.keystore.location=broker.pem
 sasl.enabled.mechanisms=PLAIN
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:alice
+# This does not count for a listener with SASL.
+ssl.client.auth=required
 ";
 
 fn add_user(data: &std::path::Path, name: &str, password: &str) {
@@ -42,7 +44,7 @@ fn add_user(data: &std::path::Path, name: &str, password: &str) {
     assert!(process.wait().unwrap().success());
 }
 
-fn log_in(client: &mut TlsClient, user: &str, password: &str) -> ErrorCode {
+pub fn log_in(client: &mut TlsClient, user: &str, password: &str) -> ErrorCode {
     let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into(), ..SaslHandshakeRequest::default() };
     assert_eq!(client.call(1, &handshake).unwrap().error_code, ErrorCode::NONE);
     let auth_bytes = format!("\0{user}\0{password}").into_bytes().into();
@@ -105,6 +107,12 @@ fn listeners_without_what_they_need_are_refused() {
     };
     let map = "listener.security.protocol.map=CLIENTS:SSL\n";
     refuse("", &["CLIENTS", "listener.security.protocol.map"]);
+    let tokens =
+        "listener.security.protocol.map=CLIENTS:SASL_PLAINTEXT\nsasl.enabled.mechanisms=OAUTHBEARER\n";
+    refuse(tokens, &["sasl.oauthbearer.jwks.endpoint.url", "needs the address"]);
+    let keys = "listener.name.clients.oauthbearer.sasl.oauthbearer.jwks.endpoint.url=file:///missing";
+    refuse(&format!("{tokens}{keys}"), &["server.properties:3", "cannot read the file"]);
+    refuse(&format!("{map}admin.password="), &["admin.password", "empty"]);
     refuse(map, &["ssl.keystore.location", "needs the file"]);
     refuse(&format!("{map}ssl.keystore.location=missing.pem\n"), &["cannot read missing.pem"]);
     refuse(&format!("{map}ssl.keystore.location=text.pem\n"), &["no private key"]);
@@ -112,4 +120,34 @@ fn listeners_without_what_they_need_are_refused() {
         &format!("{map}ssl.keystore.location=broker.pem\nssl.client.auth=required\n"),
         &["ssl.truststore.location"],
     );
+}
+
+#[test]
+fn the_first_user_comes_from_the_environment_and_no_output_has_a_password() {
+    let dir = dir();
+    let authority = Authority::new();
+    fs::write(dir.path().join("broker.pem"), authority.sign("broker")).unwrap();
+    let mut command = command(dir.path(), &["--listen", "SASL_SSL://127.0.0.1:0"]);
+    command.envs([
+        ("OTTLA_ADMIN_PASSWORD", "swordfish"),
+        ("OTTLA_SET_LISTENER_NAME_SASL__SSL_SSL_KEYSTORE_LOCATION", "broker.pem"),
+        ("OTTLA_SET_SASL_ENABLED_MECHANISMS", "PLAIN"),
+        ("OTTLA_LOG", "trace,ottla_audit=info"),
+    ]);
+    let broker = Ottla::spawn(dir.path(), &mut command);
+    let connect = || TlsClient::connect(broker.addresses[0], &authority, None);
+    assert_eq!(log_in(&mut connect(), "swordfish", "swordfish"), ErrorCode::SASL_AUTHENTICATION_FAILED);
+    let mut client = connect();
+    assert_eq!(log_in(&mut client, "admin", "swordfish"), ErrorCode::NONE);
+    let request =
+        MetadataRequest { include_cluster_authorized_operations: true, ..MetadataRequest::default() };
+    assert!(client.call(9, &request).unwrap().cluster_authorized_operations > 0, "admin is a super user");
+
+    let mut output = broker.block.clone() + &broker.stop_and_read();
+    output += &fs::read_to_string(dir.path().join("log")).unwrap();
+    output += str::from_utf8(&command.arg("--show-config").output().unwrap().stdout).unwrap();
+    assert!(
+        output.contains("authentication failed") && output.contains("\"admin.password\" is set, but hidden")
+    );
+    assert!(!output.contains("swordfish"), "{output}");
 }

@@ -40,7 +40,7 @@ const fn throttle(name: &'static str) -> Setting {
 
 /// The settings of the broker: those of Kafka that have a meaning here, sorted by name, then Ottla's own.
 pub static BROKER: &[Setting] = &[
-    broker("allow.everyone.if.no.acl.found", Kind::Boolean, "false").dynamic().doc(
+    broker("allow.everyone.if.no.acl.found", Kind::Boolean, "false").doc(
         "Whether an operation is allowed on a resource that no permission names. It only counts if permissions are \
          checked.",
     ),
@@ -385,10 +385,16 @@ pub static BROKER: &[Setting] = &[
         "The maximum size of a request, in bytes. It is also limited to a quarter of `memory.budget` and \
          to 100 MiB.",
     ),
-    broker("ssl.client.auth", Kind::String, "none").valid(Valid::OneOf(&["required", "requested", "none"])).doc(
-        "Whether clients of listeners with TLS need a certificate. Its name becomes the name of the user, unless the \
-         listener has SASL.",
+    broker("ssl.cipher.suites", Kind::List, "").doc(
+        "The cipher suites that clients may use, by their IANA names. By default, these are all that Ottla has: \
+         AES-GCM and ChaCha20-Poly1305, with forward secrecy.",
     ),
+    broker("ssl.client.auth", Kind::String, "none").valid(Valid::OneOf(&["required", "requested", "none"])).doc(
+        "Whether clients of listeners with TLS need a certificate. Its subject becomes the name of the user. As in \
+         Kafka, a listener with SASL reads only its own `listener.name.NAME.ssl.client.auth`, and SASL names the user.",
+    ),
+    broker("ssl.enabled.protocols", Kind::List, "TLSv1.2,TLSv1.3")
+        .doc("The versions of TLS that clients may use. Ottla has none before TLSv1.2."),
     Setting::new("ssl.keystore.certificate.chain", Kind::Password, None)
         .doc("The broker's certificates in PEM, instead of `ssl.keystore.location`."),
     Setting::new("ssl.keystore.key", Kind::Password, None)
@@ -438,6 +444,10 @@ pub static BROKER: &[Setting] = &[
     meaningless("remote.log.reader.threads", Kind::Int),
     meaningless("share.coordinator.cached.buffer.max.bytes", Kind::Int),
     meaningless("transaction.partition.verification.enable", Kind::Boolean),
+    Setting::new("admin.password", Kind::Password, None).doc(
+        "The first password of the user `admin`. The broker creates this user if it is missing, and never changes an \
+         existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
+    ),
     broker("durability", Kind::String, "fsync").valid(Valid::OneOf(&["fsync"])).doc(
         "When a record is acknowledged. `fsync`: when it is on disk, so that it survives a power failure.",
     ),
@@ -445,6 +455,8 @@ pub static BROKER: &[Setting] = &[
         "The maximum memory for requests, responses, buffers and the state that clients create in the \
          broker. When it is used up, the broker stops reading from its connections.",
     ),
+    Setting::new("ssl.key.location", Kind::String, None)
+        .doc("The file with the broker's private key in PEM, if `ssl.keystore.location` has only the certificates."),
     broker("strict.replication", Kind::Boolean, "false").dynamic().doc(
         "Whether a topic with more replicas than there are brokers is refused, as in Kafka. Otherwise it \
          is created with fewer replicas.",

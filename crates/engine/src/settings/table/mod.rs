@@ -219,6 +219,8 @@ mod tests {
         ];
         // The last ones are of Kafka's authorizer, and one is of Kafka 3.9.
         let own = [
+            "admin.password",
+            "ssl.key.location",
             "durability",
             "memory.budget",
             "strict.replication",
