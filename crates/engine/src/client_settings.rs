@@ -56,38 +56,28 @@ impl ClientSettings {
         let ignored = |whose: &str, error: &SettingError| {
             tracing::warn!("a stored setting of {whose} is ignored: {error}");
         };
-        let mut all = storage.settings().load_settings().await?;
-        let own = all.remove(&SettingsOwner::Broker(broker.node_id));
-        for (owner, stored) in all {
+        for (owner, stored) in storage.settings().load_settings().await? {
             match owner {
                 SettingsOwner::AllBrokers => {
                     let refused = broker.add_stored(Brokers::All, &stored);
                     refused.iter().for_each(|error| ignored("all brokers", error));
                 }
-                // Only one broker has ever used this store, so these are its settings from before its id changed.
-                // Without them, retention could delete records that should stay.
-                SettingsOwner::Broker(id) => {
-                    tracing::warn!(
-                        "the settings that clients gave to broker {id} also apply now that its id is {}",
-                        broker.node_id
-                    );
+                SettingsOwner::ThisBroker => {
                     let refused = broker.add_stored(Brokers::This, &stored);
                     refused.iter().for_each(|error| ignored("this broker", error));
                 }
                 SettingsOwner::Group(id) => {
                     let (settings, refused) = OwnGroupSettings::of_stored(&stored);
-                    refused.iter().for_each(|error| ignored("a group", error));
+                    refused.iter().for_each(|error| ignored(&format!("group {id:?}"), error));
                     groups.insert(id.into(), settings);
                 }
                 SettingsOwner::ClientMetrics(name) => {
                     let (settings, refused) = ClientMetricsSettings::of_stored(&stored);
-                    refused.iter().for_each(|error| ignored("a subscription to client metrics", error));
+                    refused.iter().for_each(|error| ignored(&format!("client metrics {name:?}"), error));
                     client_metrics.insert(name.into(), settings);
                 }
             }
         }
-        let refused = broker.add_stored(Brokers::This, &own.unwrap_or_default());
-        refused.iter().for_each(|error| ignored("this broker", error));
         Ok(Self {
             broker: RwLock::new(Arc::new(broker)),
             groups: Arc::new(RwLock::new(groups)),
@@ -149,7 +139,7 @@ impl<S: Storage> Broker<S> {
             }
             let owner = match whose {
                 Brokers::All => SettingsOwner::AllBrokers,
-                Brokers::This => SettingsOwner::Broker(settings.node_id),
+                Brokers::This => SettingsOwner::ThisBroker,
             };
             broker.storage().settings().replace_settings(owner, settings.to_stored(whose)).await?;
             broker.security.configure(&settings);
@@ -336,6 +326,10 @@ mod tests {
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
         let next = Broker::start(broker.storage().restart(), settings, clock, random).await.unwrap();
         assert_eq!(next.settings().given("log.retention.ms").unwrap().to_string(), "-1");
+        let next = Arc::new(next);
+        next.alter_broker(Brokers::This, reset("log.retention.ms"), false).await.unwrap();
+        let last = start(next.storage().restart()).await;
+        assert_eq!(last.settings().given("log.retention.ms"), None, "a deleted setting stays deleted");
     }
 
     #[tokio::test]

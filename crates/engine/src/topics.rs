@@ -237,7 +237,10 @@ impl<S: Storage> Broker<S> {
         if let Some(other) = topics.all().find(|topic| names::collides(&topic.name, &request.name)) {
             return Err(CreateError::Collision(request.name.clone(), other.name.to_string()));
         }
-        self.check_new(request, PARTITIONS_MAX.saturating_sub(topics.partitions()))
+        let (partitions, settings) =
+            self.check_new(request, PARTITIONS_MAX.saturating_sub(topics.partitions()))?;
+        settings.check_lengths()?;
+        Ok((partitions, settings))
     }
 
     /// Checks everything but the name. `room` is the number of partitions that the broker can still have.

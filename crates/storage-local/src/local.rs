@@ -137,6 +137,9 @@ impl LocalStorage {
     ///
     /// The fault handler of `world` is called at most once.
     ///
+    /// No producer expires before [`Storage::set_producer_expiration`] is called, whatever `options` say. The
+    /// database may hold a longer time, which the caller can only read after this call.
+    ///
     /// # Errors
     /// See [`LocalStorageError`].
     pub fn open(world: World, dir: &Path, options: &Options) -> Result<Self, LocalStorageError> {
@@ -185,7 +188,8 @@ impl LocalStorage {
         };
         let disk = WatchedDisk::new(world.disk, space.clone(), dir, options.wal_file_bytes);
         let world = World { disk: Arc::new(disk.clone()), faults: handler, ..world };
-        let logs = Arc::new(LogStore::open(world, dir, &known, options, gone)?);
+        let options = Options { producer_expiration: Duration::MAX, ..options.clone() };
+        let logs = Arc::new(LogStore::open(world, dir, &known, &options, gone)?);
         disk.started();
         space.started().map_err(no_reserve)?;
         Ok(Self { logs, state, faults, space, lock: Arc::new(Mutex::new(Some(lock))) })

@@ -4,10 +4,12 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_records::{BatchBuilder, BatchHeader, NewRecord, Offset, TimestampMs, TopicId};
+use ottla_records::{
+    BatchBuilder, BatchHeader, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
+};
 use ottla_storage::{
-    Appended, Appender, DeliveryReceiver, Log, LogSettings, NewTopic, Produced, SeededRandom, Stamp, Storage,
-    SystemClock, TopicRow, TopicState, TopicStore,
+    Appended, Appender, DeliveryReceiver, Log, LogSettings, ManualClock, NewTopic, Produced, SeededRandom,
+    Stamp, Storage, SystemClock, TopicRow, TopicState, TopicStore,
 };
 use ottla_storage_local::{
     LocalAppender, LocalLog, LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE,
@@ -15,7 +17,7 @@ use ottla_storage_local::{
     inspect::{self, Impact},
 };
 use ottla_storage_memory::conformance;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -68,7 +70,10 @@ impl Writer {
     }
 
     async fn write(&mut self, log: &Arc<LocalLog>) -> Appended {
-        let bytes = batch();
+        self.append(log, batch()).await
+    }
+
+    async fn append(&mut self, log: &Arc<LocalLog>, bytes: Bytes) -> Appended {
         self.appender.ready(bytes.len()).await;
         let header = BatchHeader::parse(&bytes).unwrap();
         let mut ticket = self.appender.append(log, Produced { bytes, header, stamp: Stamp::Keep });
@@ -349,5 +354,36 @@ async fn a_name_is_free_at_once() {
     let log = store.open_log(new.logs[0], LogSettings::default());
     assert_eq!(log.bounds().high_watermark, Offset(0));
     assert_eq!(writer.write(&log).await.base_offset, Offset(0));
+    store.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn no_producer_expires_before_the_broker_sets_the_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(1_700_000_000_000));
+    let world = World {
+        disk: Arc::new(RealDisk::probe(dir.path()).unwrap()),
+        clock: clock.clone(),
+        random: Arc::new(SeededRandom::new(1)),
+        faults: Arc::new(|fault: &str| panic!("{fault}")),
+    };
+    let store = LocalStorage::open(world, dir.path(), &options()).unwrap();
+    let log = store.open_log(create(&store, 1, 1).await.logs[0], LogSettings::default());
+    let mut builder = BatchBuilder::new().producer(ProducerId(1), ProducerEpoch(0), Sequence(0));
+    builder.push(&NewRecord::default()).unwrap();
+    Writer::new(&store).append(&log, builder.build().unwrap()).await;
+    let expires_within = async |rounds| {
+        for _ in 0..rounds {
+            clock.advance(options().producer_expiration);
+            sleep(Duration::from_millis(20)).await;
+            if store.producers(&log).await.is_empty() {
+                return true;
+            }
+        }
+        false
+    };
+    assert!(!expires_within(60).await);
+    store.set_producer_expiration(Duration::from_secs(1));
+    assert!(expires_within(3000).await);
     store.close().await.unwrap();
 }

@@ -9,8 +9,8 @@ use crate::StateStoreError;
 pub enum SettingsOwner {
     /// All brokers.
     AllBrokers,
-    /// One broker, by its id.
-    Broker(i32),
+    /// The broker that uses this store, whatever its id is.
+    ThisBroker,
     /// A group, by its id.
     Group(String),
     /// A subscription to metrics of clients, by its name (KIP-714).

@@ -18,6 +18,17 @@ use super::{
 
 /// The upper limit for the size of a request, whatever the memory budget.
 const REQUEST_BYTES_MAX: usize = 100 << 20;
+/// How many connections a loopback address may always have. An admin client needs several.
+const LOOPBACK_CONNECTIONS_MIN: u32 = 5;
+
+/// Pairs of a minimum and its maximum.
+const RANGES: [(&str, &str); 5] = [
+    ("group.consumer.min.assignment.interval.ms", "group.consumer.max.assignment.interval.ms"),
+    ("group.consumer.min.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"),
+    ("group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
+    ("group.min.session.timeout.ms", "group.max.session.timeout.ms"),
+    ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
+];
 
 /// All settings of a broker with their effective values.
 #[derive(Clone, Debug, PartialEq)]
@@ -215,8 +226,33 @@ impl BrokerSettings {
     /// The settings after clients changed some of them.
     ///
     /// # Errors
-    /// [`SettingError`] for the first setting that is unknown, invalid, or cannot change while the broker runs.
+    /// [`SettingError`] for the first setting that is unknown, invalid, or cannot change while the broker runs,
+    /// or for two settings that would contradict each other.
     pub fn changed(&self, whose: Brokers, changes: &SettingChanges) -> Result<Self, SettingError> {
+        let next = self.with(whose, changes)?;
+        // A start accepts contradictions. They must not block changes to other settings.
+        let changed_pair = |lesser, greater| {
+            let values = (next.number(lesser), next.number(greater));
+            (values != (self.number(lesser), self.number(greater))).then_some(values)
+        };
+        for (lesser, greater) in RANGES {
+            if let Some((lesser_value, greater_value)) = changed_pair(lesser, greater)
+                && lesser_value > greater_value
+            {
+                return Err(SettingError::Conflict { lesser, lesser_value, greater, greater_value });
+            }
+        }
+        let (lesser, greater) = ("group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms");
+        if let Some((lesser_value, greater_value)) = changed_pair(lesser, greater)
+            && lesser_value >= greater_value
+        {
+            return Err(SettingError::NotLess { lesser, lesser_value, greater, greater_value });
+        }
+        Ok(next)
+    }
+
+    /// Applies changes, and checks each setting by itself.
+    fn with(&self, whose: Brokers, changes: &SettingChanges) -> Result<Self, SettingError> {
         let mut given = self.given.clone();
         let layer = given.layer(whose);
         *layer = changes.apply(Scope::Broker, layer)?;
@@ -230,7 +266,7 @@ impl BrokerSettings {
         let mut refused = Vec::new();
         for (name, value) in stored {
             let change = SettingChanges::Some(vec![(name.clone(), SettingChange::Set(value.clone()))]);
-            match self.changed(whose, &change) {
+            match self.with(whose, &change) {
                 Ok(changed) => *self = changed,
                 Err(error) => refused.push(error),
             }
@@ -279,10 +315,13 @@ impl BrokerSettings {
         reduced.filter(|reduced| reduced.given > reduced.counts.into()).collect()
     }
 
-    /// How many connections an address may have. If every address had 0, nobody could change that again.
+    /// How many connections an address may have. The lower limits let an operator undo a mistake.
     pub fn max_connections_of(&self, ip: IpAddr) -> u32 {
         let overrides = &self.max_connections_per_ip_overrides;
         let most = overrides.get(&ip.to_canonical()).copied().unwrap_or(self.max_connections_per_ip);
+        if ip.to_canonical().is_loopback() {
+            return most.max(LOOPBACK_CONNECTIONS_MIN);
+        }
         if overrides.values().all(|most| *most == 0) { most.max(1) } else { most }
     }
 
@@ -511,5 +550,41 @@ mod tests {
     fn an_alias_is_the_same_setting() {
         assert_eq!(with(&[("broker.id", "5")]), with(&[("node.id", "5")]));
         assert_eq!(with(&[("connections.max.idle.ms", "-1")]).connections_max_idle, None);
+    }
+
+    #[test]
+    fn changes_must_not_contradict_other_settings() {
+        let set = |given: &[(&str, &str)]| {
+            SettingChanges::All(given.iter().map(|it| (it.0.into(), Some(it.1.into()))).collect())
+        };
+        let heartbeat = ("group.consumer.heartbeat.interval.ms", "45000");
+        let refusal = |given| with(&[]).changed(Brokers::All, &set(&[given])).unwrap_err();
+        assert!(matches!(refusal(heartbeat), SettingError::NotLess { .. }));
+        assert!(matches!(refusal(("group.max.session.timeout.ms", "5999")), SettingError::Conflict { .. }));
+        assert!(with(&[heartbeat]).changed(Brokers::All, &set(&[("num.partitions", "2")])).is_ok());
+
+        let both = set(&[heartbeat, ("group.consumer.session.timeout.ms", "60000")]);
+        let changed = with(&[]).changed(Brokers::All, &both).unwrap();
+        let mut loaded = with(&[]);
+        assert_eq!(loaded.add_stored(Brokers::All, &changed.to_stored(Brokers::All)), []);
+        assert_eq!(loaded, changed);
+    }
+
+    #[test]
+    fn settings_of_listeners_and_directories_need_a_restart() {
+        for (name, expected) in [
+            ("listeners", "restart the broker"),
+            ("advertised.listeners", "restart the broker"),
+            ("log.dirs", "restart the broker"),
+            ("listener.name.a.ssl.client.auth", "restart the broker"),
+            ("listener.name.a.ssl.keystore.location", "reloads"),
+            ("ssl.keystore.location", "reloads"),
+        ] {
+            let one = SettingChanges::Some(vec![(name.into(), SettingChange::Set("x".into()))]);
+            for changes in [one, SettingChanges::All(vec![(name.into(), Some("x".into()))])] {
+                let refused = with(&[]).changed(Brokers::This, &changes).unwrap_err().to_string();
+                assert!(refused.contains(expected), "{refused}");
+            }
+        }
     }
 }

@@ -76,28 +76,22 @@ impl SettingChanges {
     pub(super) fn apply(&self, scope: Scope, given: &Given) -> Result<Given, SettingError> {
         match self {
             Self::All(settings) => {
-                let given =
-                    check(scope, settings.iter().map(|(name, value)| (name.as_str(), value.as_deref())))?;
-                given
-                    .keys()
-                    .filter_map(|name| Setting::find(scope.table(), name))
-                    .try_for_each(check_live)?;
-                Ok(given)
+                for (name, text) in settings {
+                    check_length(find_live(scope, name)?.name, text.as_deref().unwrap_or_default())?;
+                }
+                check(scope, settings.iter().map(|(name, value)| (name.as_str(), value.as_deref())))
             }
             Self::Some(changes) => {
                 let mut given = given.clone();
                 for (name, change) in changes {
-                    let Some(setting) = Setting::find(scope.table(), name) else {
+                    let setting = match find_live(scope, name) {
                         // As in Kafka, nothing happens. Tools reset what they may have set.
-                        if *change == SettingChange::Reset {
-                            continue;
-                        }
-                        return Err(SettingError::unknown(scope, name));
+                        Err(_) if *change == SettingChange::Reset => continue,
+                        found => found?,
                     };
                     match change.value(setting, given.get(setting.name))? {
                         Some(text) => {
-                            check_live(setting)?;
-                            check_length(setting, &text)?;
+                            check_length(setting.name, &text)?;
                             given.insert(setting.name, setting.parse(&text)?);
                         }
                         None => drop(given.remove(setting.name)),
@@ -110,17 +104,25 @@ impl SettingChanges {
 }
 
 /// Checks that clients can also read the value. Their oldest versions read no text above 32767 bytes.
-fn check_length(setting: &Setting, text: &str) -> Result<(), SettingError> {
+pub(super) fn check_length(name: &'static str, text: &str) -> Result<(), SettingError> {
     if text.len() <= VALUE_BYTES_MAX {
         return Ok(());
     }
     let demand = format!("must have at most {VALUE_BYTES_MAX} bytes");
-    Err(SettingError::Invalid { name: setting.name, value: text.chars().take(100).collect(), demand })
+    Err(SettingError::Invalid { name, value: text.chars().take(100).collect(), demand })
 }
 
-/// Checks that clients can change a setting while the broker runs.
-fn check_live(setting: &Setting) -> Result<(), SettingError> {
-    if setting.dynamic { Ok(()) } else { Err(SettingError::NeedsRestart { name: setting.name }) }
+/// Finds a setting that clients can change while the broker runs.
+fn find_live(scope: Scope, name: &str) -> Result<&'static Setting, SettingError> {
+    // The binary reads these settings itself, so they are not in the table.
+    let is_of_binary = matches!(name, "listeners" | "advertised.listeners" | "log.dir" | "log.dirs")
+        || name.starts_with("listener.name.");
+    match Setting::find(scope.table(), name) {
+        Some(setting) if setting.dynamic => Ok(setting),
+        Some(setting) => Err(SettingError::needs_restart(setting.name)),
+        None if scope == Scope::Broker && is_of_binary => Err(SettingError::needs_restart(name)),
+        None => Err(SettingError::unknown(scope, name)),
+    }
 }
 
 impl SettingChange {

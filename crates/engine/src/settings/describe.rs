@@ -12,8 +12,8 @@ use super::{
     value::{Kind, Value, Values},
 };
 
-/// The source of a value, with Kafka's names (KIP-226).
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+/// The source of a value, with Kafka's names (KIP-226). The sources of broker settings are in order of precedence.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Source {
     /// Set by a client for the topic.
     DynamicTopicConfig,
@@ -106,14 +106,26 @@ pub fn describe_broker(broker: &BrokerSettings) -> impl Iterator<Item = Describe
             return None;
         }
         let default = setting.default_value().filter(|_| !setting.internal);
-        let default_synonym = default.as_ref().map(|value| (Source::DefaultConfig, value));
-        let synonyms = broker.sources(setting.name).chain(default_synonym);
-        let synonyms: Vec<_> =
-            synonyms.map(|(source, value)| Synonym::new(setting, setting.name, value, source)).collect();
+        let synonyms = broker_synonyms(setting, broker);
         let source = synonyms.first().map_or(Source::DefaultConfig, |first| first.source);
         let described = Described::new(setting, given.or(default.as_ref()), source, synonyms);
         Some(Described { read_only: !setting.dynamic, ..described })
     })
+}
+
+/// The values of a broker setting and of the same setting in other units. As in Kafka, they are sorted by source,
+/// and begin with the first value of the setting itself.
+fn broker_synonyms(setting: &'static Setting, broker: &BrokerSettings) -> Vec<Synonym> {
+    let units = TOPIC.iter().map(|topic| topic.broker).find(|names| names.contains(&setting.name));
+    let names = units.unwrap_or(std::slice::from_ref(&setting.name));
+    let mut synonyms = Vec::new();
+    for unit in names.iter().filter_map(|name| Setting::find(BROKER, name)) {
+        let default = unit.default_value().filter(|_| !unit.internal);
+        let values = broker.sources(unit.name).chain(default.as_ref().map(|it| (Source::DefaultConfig, it)));
+        synonyms.extend(values.map(|(source, value)| Synonym::new(unit, unit.name, value, source)));
+    }
+    synonyms.sort_by_key(|synonym| synonym.source);
+    synonyms.into_iter().skip_while(|synonym| synonym.name != setting.name).collect()
 }
 
 /// Lists the settings that clients set for all brokers, sorted by name.

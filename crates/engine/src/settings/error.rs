@@ -9,6 +9,9 @@ use thiserror::Error;
 
 use super::table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC};
 
+/// How much of a name or a value an error repeats.
+const SHOWN_CHARS_MAX: usize = 100;
+
 /// The kind of object that a setting applies to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Scope {
@@ -65,7 +68,16 @@ pub enum SettingError {
     )]
     NeedsRestart {
         /// The setting.
-        name: &'static str,
+        name: String,
+    },
+    /// It is about the broker's key and certificates. Kafka's tools set it to make a broker read them again.
+    #[error(
+        "{name} cannot change while the broker runs: replace the file, which the broker reloads by itself, or \
+         restart the broker with another value"
+    )]
+    KeystoreNeedsRestart {
+        /// The setting.
+        name: String,
     },
     /// Elements can only be added to a list, or removed from one.
     #[error("{name} is not a list: it can only be set or reset")]
@@ -116,6 +128,16 @@ pub enum SettingError {
 }
 
 impl SettingError {
+    /// The error for a change to a setting that only a start reads.
+    pub(super) fn needs_restart(name: &str) -> Self {
+        let name: String = name.escape_debug().take(SHOWN_CHARS_MAX).collect();
+        if name.contains("ssl.keystore.") {
+            Self::KeystoreNeedsRestart { name }
+        } else {
+            Self::NeedsRestart { name }
+        }
+    }
+
     /// The error for a name that does not exist in `scope`.
     pub(super) fn unknown(scope: Scope, name: &str) -> Self {
         let nearest = match (scope, kafkas_name(name)) {
@@ -153,7 +175,6 @@ struct Shown<'a>(&'a str);
 
 impl fmt::Display for Shown<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const SHOWN_CHARS_MAX: usize = 100;
         match self.0.char_indices().nth(SHOWN_CHARS_MAX) {
             Some((cut, _)) => write!(f, "{:?}...", &self.0[..cut]),
             None => write!(f, "{:?}", self.0),

@@ -7,7 +7,7 @@ use ottla_storage::LogSettings;
 
 use super::{
     broker::BrokerSettings,
-    change::{Given, SettingChanges, check, to_stored},
+    change::{Given, SettingChanges, check, check_length, to_stored},
     error::{Scope, SettingError},
     table::{Setting, TOPIC},
     value::{Value, Values},
@@ -73,6 +73,11 @@ impl TopicSettings {
     /// As in [`validate`](Self::validate).
     pub fn changed(&self, changes: &SettingChanges) -> Result<Self, SettingError> {
         Self::checked(changes.apply(Scope::Topic, &self.given)?)
+    }
+
+    /// Checks the lengths of values that a client gave. Stored and declared topics may have longer ones.
+    pub(crate) fn check_lengths(&self) -> Result<(), SettingError> {
+        self.given.iter().try_for_each(|(name, value)| check_length(name, &value.to_string()))
     }
 
     /// Checks how the settings fit together.
@@ -180,6 +185,8 @@ fn in_topic_unit(broker_name: &str, value: &Value) -> Value {
         _ => 1,
     };
     match value {
+        // -1 means no limit in every unit.
+        Value::Number(-1) => Value::Number(-1),
         Value::Number(number) => Value::Number(number.saturating_mul(factor)),
         other => other.clone(),
     }

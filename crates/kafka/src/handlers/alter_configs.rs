@@ -54,6 +54,12 @@ pub(crate) fn replace<S: Storage>(context: &Context<S>, call: Call, request: Alt
         let settings = resource.configs.iter();
         let settings = settings.map(|it| (it.name.to_string(), it.value.as_ref().map(Str::to_string)));
         let changes = check_names(resource.configs.iter().map(|config| &config.name))
+            .and_then(|()| match resource.configs.iter().find(|config| config.value.is_none()) {
+                Some(config) => {
+                    Err((ErrorCode::INVALID_REQUEST, format!("{}: a value is missing", config.name)))
+                }
+                None => Ok(()),
+            })
             .map(|()| SettingChanges::All(settings.collect()));
         Alteration { kind: resource.resource_type, name: resource.resource_name, changes }
     });

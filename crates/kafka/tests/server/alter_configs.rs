@@ -98,7 +98,7 @@ fn all_settings_are_replaced() {
         assert_eq!(replace(&mut client, version, "a", &[("retention.ms", Some("7"))]), ErrorCode::NONE);
         assert_eq!(settings(&broker, "a"), pairs(&[("retention.ms", "7")]));
         let missing = replace(&mut client, version, "a", &[("retention.ms", None)]);
-        assert_eq!(missing, ErrorCode::INVALID_CONFIG);
+        assert_eq!(missing, ErrorCode::INVALID_REQUEST);
         assert_eq!(settings(&broker, "a"), pairs(&[("retention.ms", "7")]));
     }
 }

@@ -189,3 +189,19 @@ fn each_resource_has_its_own_error() {
         assert!(results[..5].iter().all(|it| it.error_message.is_some()));
     }
 }
+
+#[test]
+fn retention_is_described_in_each_unit() {
+    let broker = TestBroker::start(&["log.retention.minutes=-1"]);
+    let mut client = broker.client();
+    create_with(&mut client, "a", 1, &[]);
+    let results =
+        describe(&mut client, 4, vec![resource(TOPIC, "a", None), resource(BROKER, "0", None)], true);
+    assert_eq!(named(&results[0], "retention.ms").value.as_deref(), Some("-1"));
+    let synonyms = |name| -> Vec<_> {
+        named(&results[1], name).synonyms.iter().map(|it| (&*it.name, it.source)).collect()
+    };
+    assert_eq!(synonyms("log.retention.ms"), []);
+    assert_eq!(synonyms("log.retention.minutes"), [("log.retention.minutes", 4), ("log.retention.hours", 5)]);
+    assert_eq!(synonyms("log.retention.hours"), [("log.retention.hours", 5)]);
+}

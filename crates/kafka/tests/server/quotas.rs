@@ -83,7 +83,8 @@ fn a_producer_over_its_quota_is_answered_at_once_and_read_later() {
 
 #[test]
 fn a_client_that_closes_while_it_waits_holds_no_connection() {
-    let (broker, _clock) = start(&["quota.window.num=1", "max.connections.per.ip=2"]);
+    let (broker, _clock) = start(&["quota.window.num=1", "max.connections.per.ip=5"]);
+    let _others = [(); 3].map(|()| is_served(&broker).unwrap());
     let mut client = broker.client();
     let topic = create(&mut client, "a", 1);
     set(&mut client, USER, &[("producer_byte_rate", Some(1.0))]);
@@ -210,16 +211,17 @@ fn an_address_opens_no_more_connections_than_its_quota() {
 
 #[test]
 fn an_address_has_a_limited_number_of_connections() {
-    let (broker, _clock) = start(&["max.connections.per.ip=2"]);
-    let clients = [is_served(&broker), is_served(&broker)];
+    let (broker, _clock) = start(&["max.connections.per.ip=6"]);
+    let clients = [(); 6].map(|()| is_served(&broker));
     assert!(clients.iter().all(Option::is_some));
     assert!(is_served(&broker).is_none());
     drop(clients);
     assert!((0..1000).any(|_| is_served(&broker).is_some()), "a closed connection does not count");
 
     let (broker, _clock) =
-        start(&["max.connections.per.ip=0", "max.connections.per.ip.overrides=127.0.0.1:1"]);
-    let _client = is_served(&broker).unwrap();
+        start(&["max.connections.per.ip=0", "max.connections.per.ip.overrides=10.0.0.1:1"]);
+    // Loopback keeps a few connections, so that an operator can correct the settings.
+    let _clients = [(); 5].map(|()| is_served(&broker).unwrap());
     assert!(is_served(&broker).is_none());
 }
 

@@ -8,6 +8,7 @@ use rusqlite::{Connection, params};
 use super::error::RequestError;
 
 const BROKER: &str = "broker";
+const THIS_BROKER: &str = "this";
 const GROUP: &str = "group";
 const CLIENT_METRICS: &str = "client-metrics";
 
@@ -44,7 +45,7 @@ pub(super) fn replace(
 fn columns(owner: &SettingsOwner) -> (&'static str, String) {
     match owner {
         SettingsOwner::AllBrokers => (BROKER, String::new()),
-        SettingsOwner::Broker(id) => (BROKER, id.to_string()),
+        SettingsOwner::ThisBroker => (BROKER, THIS_BROKER.into()),
         SettingsOwner::Group(id) => (GROUP, id.clone()),
         SettingsOwner::ClientMetrics(name) => (CLIENT_METRICS, name.clone()),
     }
@@ -53,12 +54,11 @@ fn columns(owner: &SettingsOwner) -> (&'static str, String) {
 fn owner(kind: &str, id: String) -> Result<SettingsOwner, RequestError> {
     match kind {
         BROKER if id.is_empty() => Ok(SettingsOwner::AllBrokers),
-        BROKER => match id.parse() {
-            Ok(id) => Ok(SettingsOwner::Broker(id)),
-            Err(_) => Err(RequestError::damage(format!("table settings has the broker id {id:?}"))),
-        },
+        BROKER if id == THIS_BROKER => Ok(SettingsOwner::ThisBroker),
         GROUP => Ok(SettingsOwner::Group(id)),
         CLIENT_METRICS => Ok(SettingsOwner::ClientMetrics(id)),
-        _ => Err(RequestError::damage(format!("table settings has the owner kind {kind:?}"))),
+        _ => Err(RequestError::damage(format!(
+            "table settings has a row of the unknown owner {kind:?} {id:?}"
+        ))),
     }
 }

@@ -188,7 +188,7 @@ impl SettingStore for StateDb {
     ) -> Result<(), StateStoreError> {
         // Settings of brokers may free space on a full disk.
         let frees_space =
-            settings.is_empty() || matches!(owner, SettingsOwner::AllBrokers | SettingsOwner::Broker(_));
+            settings.is_empty() || matches!(owner, SettingsOwner::AllBrokers | SettingsOwner::ThisBroker);
         let replace = move |db: &Connection| settings::replace(db, &owner, &settings);
         if frees_space { self.request(replace).await } else { self.add(replace).await }
     }

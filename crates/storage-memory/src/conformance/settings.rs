@@ -12,8 +12,7 @@ pub async fn settings<T: SettingStore>(store: &T) {
     assert_eq!(store.load_settings().await.unwrap(), BTreeMap::new(), "a new store is empty");
     let owners = [
         SettingsOwner::AllBrokers,
-        SettingsOwner::Broker(0),
-        SettingsOwner::Broker(i32::MAX),
+        SettingsOwner::ThisBroker,
         SettingsOwner::Group("0".into()),
         SettingsOwner::Group("\u{1F9A6} '\n".into()),
         SettingsOwner::ClientMetrics("0".into()),
@@ -30,8 +29,8 @@ pub async fn settings<T: SettingStore>(store: &T) {
     assert_eq!(store.load_settings().await.unwrap(), expected);
 
     let replaced = BTreeMap::from([("other".to_owned(), String::new())]);
-    store.replace_settings(SettingsOwner::Broker(0), replaced.clone()).await.unwrap();
-    expected.insert(SettingsOwner::Broker(0), replaced);
+    store.replace_settings(SettingsOwner::ThisBroker, replaced.clone()).await.unwrap();
+    expected.insert(SettingsOwner::ThisBroker, replaced);
     store.replace_settings(SettingsOwner::AllBrokers, BTreeMap::new()).await.unwrap();
     expected.remove(&SettingsOwner::AllBrokers);
     assert_eq!(store.load_settings().await.unwrap(), expected);
