@@ -1,7 +1,7 @@
 //! Converts records for clients that read and write older formats, and for topics with a codec of their own.
 //! This runs on worker threads, with a share of the memory for responses.
 //!
-//! A conversion only waits for memory while it holds none. Later it takes more memory only if some is free.
+//! A conversion only waits for memory while it holds none. If it needs more, it first returns what it has.
 //! So conversions cannot block each other.
 
 use std::{panic::resume_unwind, sync::Arc, thread::available_parallelism, time::Duration};
@@ -99,11 +99,6 @@ impl Room {
         self.share.shrink(bytes);
         self.responses.shrink(bytes);
     }
-
-    fn merge(&mut self, other: Self) {
-        self.share.merge(other.share);
-        self.responses.merge(other.responses);
-    }
 }
 
 /// The records to convert.
@@ -157,9 +152,10 @@ impl Turn {
             };
             match converted {
                 Err(ConvertError::Memory) if bytes < most => {
-                    let more = bytes.min(most - bytes);
-                    room.merge(self.try_for_a_while(more).await?);
-                    bytes += more;
+                    // Without its memory, the conversion may queue for the larger size.
+                    drop(room);
+                    bytes = most.min(2 * bytes);
+                    room = self.reserve(bytes).await?;
                 }
                 converted => {
                     let converted = converted?;

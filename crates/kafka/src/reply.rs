@@ -30,6 +30,9 @@ pub(crate) enum RequestError {
     /// The client requested no response, so closing the connection is the only way to report the error.
     #[error("the request failed, and the client expects no response: {0}")]
     Unanswered(String),
+    /// A batch of an idempotent producer must be sent again, and the batches behind it must not overtake it.
+    #[error("too little memory is free to convert a batch, so the client must send it again (memory.budget)")]
+    ConversionBusy,
 }
 
 /// The newest release of Apache Kafka whose versions are all supported.

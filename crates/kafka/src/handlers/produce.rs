@@ -149,7 +149,7 @@ async fn convert_and_append<S: Storage>(
                     Ok(nothing_appended())
                 }
                 (_, Some(conversion)) => {
-                    producing.convert_and_start(&context, topic, partition, conversion).await
+                    producing.convert_and_start(&context, topic, partition, conversion).await?
                 }
                 (_, None) => producing.start(&context, topic, partition),
             };
@@ -200,31 +200,37 @@ impl Producing {
         self.append(context, topic, partition.index, batch, &limits)
     }
 
-    /// The same for records that must be converted first.
+    /// The same for records that must be converted first. An error closes the connection.
     async fn convert_and_start<S: Storage>(
         &mut self,
         context: &Context<S>,
         topic: Result<&Arc<Topic<S>>, ErrorCode>,
         partition: &PartitionProduceData,
         conversion: Conversion,
-    ) -> Outcome {
-        let (topic, records) = self.check(context, topic, partition)?;
+    ) -> Result<Outcome, RequestError> {
+        let (topic, records) = match self.check(context, topic, partition) {
+            Ok(checked) => checked,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let is_idempotent = || BatchHeader::parse(records).is_ok_and(|header| header.producer_id.0 >= 0);
         let limits = context.broker_handle.limits(topic);
         let (batch, _memory) = match conversion.run(context, records, &limits).await {
             Ok(converted) => converted,
             Err(Unconverted::Impossible(ConvertError::Batch(error))) => {
-                return Err(self.refuse(records, &limits, &error.into()));
+                return Ok(Err(self.refuse(records, &limits, &error.into())));
             }
             Err(Unconverted::Impossible(ConvertError::Records(faults))) => {
-                return Err(self.refuse_records(|| faults.iter().copied()));
+                return Ok(Err(self.refuse_records(|| faults.iter().copied())));
             }
-            Err(error) => return Err(Refusal::new(errors::unconverted(&error), error.to_string())),
+            // A log accepts any sequence from a new producer, so it would not notice the gap.
+            Err(Unconverted::Busy) if is_idempotent() => return Err(RequestError::ConversionBusy),
+            Err(error) => return Ok(Err(Refusal::new(errors::unconverted(&error), error.to_string()))),
         };
         // The connection has only waited for room for the records as they arrived.
         if batch.len() > records.len() {
             context.broker_handle.ready(batch.len()).await;
         }
-        self.append(context, topic, partition.index, &batch, &limits)
+        Ok(self.append(context, topic, partition.index, &batch, &limits))
     }
 
     /// Checks what does not depend on the records themselves.

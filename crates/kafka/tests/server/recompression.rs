@@ -301,3 +301,24 @@ fn large_batches_are_recompressed_with_little_memory() {
     }
     assert!(waiting.is_empty());
 }
+
+#[test]
+fn no_batch_overtakes_one_that_found_no_memory() {
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "a", 1, &[("compression.type", "zstd")]);
+    let sent = |value: &str, sequence, codec| {
+        compressed(builder(&[value]).producer(ProducerId(5), ProducerEpoch(0), Sequence(sequence)), codec)
+    };
+    let both = [sent(&"x".repeat(900_000), 0, Compression::None), sent("y", 1, Compression::Zstd)];
+    let memory = broker.broker().memory();
+    let held = memory.try_reserve(memory.free() - (1 << 20)).unwrap();
+    for batch in &both {
+        let _ = client.send(LATEST, &produce_request(LATEST, &topic, &[(0, batch.clone())]));
+    }
+    client.expect_close();
+    drop(held);
+    for (offset, batch) in (0..).zip(&both) {
+        check_appended(&produce(&mut broker.client(), LATEST, &topic, 0, batch), offset);
+    }
+}

@@ -78,7 +78,10 @@ impl Conversion {
         let (records, limits) = (records.clone(), *limits);
         let mut turn = context.conversions.turn().await;
         let input = Input { size, codec_memory, loaded: 0 };
-        turn.convert(input, move |room| self.convert(&records, &limits, room)).await
+        let (batch, mut room) =
+            turn.convert(input, move |room| self.convert(&records, &limits, room)).await?;
+        room.shrink(batch.len());
+        Ok((batch, room))
     }
 
     fn convert(self, records: &Bytes, limits: &ProduceLimits, room: usize) -> Result<Bytes, ConvertError> {
