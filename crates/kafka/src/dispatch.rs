@@ -4,7 +4,8 @@
 use std::ops::RangeInclusive;
 
 use ottla_protocol::{
-    ApiKey, RequestFrame, messages::list_partition_reassignments::ListPartitionReassignmentsRequest,
+    ApiKey, EncodeError, RequestFrame,
+    messages::list_partition_reassignments::ListPartitionReassignmentsRequest,
 };
 use ottla_storage::Storage;
 
@@ -20,7 +21,7 @@ use crate::{
         offset_fetch, offset_for_leader_epoch, produce, sasl_authenticate, sasl_handshake, sync_group,
         telemetry, update_features, users,
     },
-    reply::{Reply, RequestError},
+    reply::{Frame, Reply, RequestError},
     throttle,
 };
 
@@ -111,7 +112,7 @@ impl<S: Storage> Api<S> {
             offset_for_leader_epoch::handle(context, call, &frame.request()?)
         }),
         Self::new(ApiKey::DESCRIBE_ACLS, 0, 3, |context, call, frame| {
-            acls::describe(context, call, frame.request()?)
+            Ok(in_turn(context, call, frame.request()?, acls::describe))
         }),
         Self::new(ApiKey::CREATE_ACLS, 0, 3, |context, call, frame| {
             Ok(acls::create(context, call, frame.request()?))
@@ -120,7 +121,7 @@ impl<S: Storage> Api<S> {
             Ok(acls::delete(context, call, frame.request()?))
         }),
         Self::new(ApiKey::DESCRIBE_CONFIGS, 0, 4, |context, call, frame| {
-            describe_configs::handle(context, call, &frame.request()?)
+            Ok(describe_configs::handle(context, call, frame.request()?))
         }),
         Self::new(ApiKey::ALTER_CONFIGS, 0, 2, |context, call, frame| {
             Ok(alter_configs::replace(context, call, frame.request()?))
@@ -129,7 +130,7 @@ impl<S: Storage> Api<S> {
             alter_replica_log_dirs::handle(context, call, &frame.request()?)
         }),
         Self::new(ApiKey::DESCRIBE_LOG_DIRS, 0, 5, |context, call, frame| {
-            describe_log_dirs::handle(context, call, &frame.request()?)
+            Ok(in_turn(context, call, frame.request()?, describe_log_dirs::handle))
         }),
         Self::new(ApiKey::SASL_AUTHENTICATE, 0, 2, |context, call, frame| {
             Ok(sasl_authenticate::handle(context, call, frame.request()?))
@@ -157,13 +158,13 @@ impl<S: Storage> Api<S> {
             Ok(offset_delete::handle(context, call, frame.request()?))
         }),
         Self::new(ApiKey::DESCRIBE_CLIENT_QUOTAS, 0, 1, |context, call, frame| {
-            client_quotas::describe(context, call, frame.request()?)
+            Ok(in_turn(context, call, frame.request()?, client_quotas::describe))
         }),
         Self::new(ApiKey::ALTER_CLIENT_QUOTAS, 0, 1, |context, call, frame| {
             Ok(client_quotas::alter(context, call, frame.request()?))
         }),
         Self::new(ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0, |context, call, frame| {
-            users::describe(context, call, frame.request()?)
+            Ok(in_turn(context, call, frame.request()?, users::describe))
         }),
         Self::new(ApiKey::ALTER_USER_SCRAM_CREDENTIALS, 0, 0, |context, call, frame| {
             Ok(users::alter(context, call, frame.request()?))
@@ -196,10 +197,10 @@ impl<S: Storage> Api<S> {
         }),
         Self::new(ApiKey::PUSH_TELEMETRY, 0, 0, |_, call, frame| telemetry::push(call, &frame.request()?)),
         Self::new(ApiKey::LIST_CONFIG_RESOURCES, 0, 1, |context, call, frame| {
-            list_config_resources::handle(context, call, &frame.request()?)
+            Ok(in_turn(context, call, frame.request()?, list_config_resources::handle))
         }),
         Self::new(ApiKey::DESCRIBE_TOPIC_PARTITIONS, 0, 0, |context, call, frame| {
-            describe_topic_partitions::handle(context, call, &frame.request()?)
+            Ok(in_turn(context, call, frame.request()?, describe_topic_partitions::handle))
         }),
     ];
 }
@@ -219,4 +220,16 @@ pub(crate) fn dispatch<S: Storage>(
         Some(api) => Err(RequestError::UnknownVersion(api.versions())),
         None => Err(RequestError::UnknownApi),
     }
+}
+
+/// Builds a response only when the connection is about to write it. Otherwise a client that does not read could
+/// make the broker hold many large responses.
+fn in_turn<S: Storage, R: 'static>(
+    context: &Context<S>,
+    call: Call,
+    request: R,
+    answer: fn(&Context<S>, Call, R) -> Result<Frame, EncodeError>,
+) -> Reply {
+    let context = context.clone();
+    Reply::Later(Box::pin(async move { answer(&context, call, request) }))
 }

@@ -142,6 +142,11 @@ impl Session {
         self.listener.advertise.as_ref()
     }
 
+    /// The name of the listener.
+    pub(crate) fn listener_name(&self) -> &str {
+        if self.listener.name.is_empty() { "PLAINTEXT" } else { &self.listener.name }
+    }
+
     /// The mechanisms that the listener offers.
     pub(crate) fn mechanisms(&self) -> &[SaslMechanism] {
         &self.listener.mechanisms

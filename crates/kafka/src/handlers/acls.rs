@@ -20,7 +20,7 @@ use crate::{
     context::{Call, Context},
     errors,
     permissions::{CLUSTER, DENIED},
-    reply::{Frame, Reply, RequestError, frame},
+    reply::{Frame, Reply, frame},
 };
 
 /// "Any" in the fields of filters.
@@ -78,7 +78,7 @@ pub(crate) fn describe<S: Storage>(
     context: &Context<S>,
     call: Call,
     request: DescribeAclsRequest,
-) -> Result<Reply, RequestError> {
+) -> Result<Frame, EncodeError> {
     let found = check(context, Operation::Describe).and_then(|()| {
         let resource =
             (request.resource_type_filter, request.resource_name_filter, request.pattern_type_filter);
@@ -121,7 +121,7 @@ pub(crate) fn describe<S: Storage>(
     if call.version == 0 {
         response.resources.retain(|resource| resource.pattern_type == Pattern::Literal.code());
     }
-    Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+    frame(call.correlation_id, call.version, &response)
 }
 
 pub(crate) fn create<S: Storage>(context: &Context<S>, call: Call, request: CreateAclsRequest) -> Reply {

@@ -3,7 +3,7 @@
 
 use ottla_engine::rules::Operation;
 use ottla_protocol::{
-    ErrorCode,
+    ErrorCode, Str,
     messages::alter_partition_reassignments::{
         AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
         ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -13,6 +13,7 @@ use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
+    permissions::DENIED,
     reply::{Reply, RequestError, frame},
 };
 
@@ -25,19 +26,24 @@ pub(crate) fn handle<S: Storage>(
     let allowed = context.check_cluster(Operation::Alter);
     let responses = request.topics.iter().map(|asked| {
         let topic = topics.named(&asked.name);
-        let reassign = |asked: &ReassignablePartition| ReassignablePartitionResponse {
-            partition_index: asked.partition_index,
-            error_code: match &asked.replicas {
-                _ if let Err(denied) = allowed => denied,
+        let reassign = |asked: &ReassignablePartition| {
+            let (error_code, why) = match &asked.replicas {
+                _ if let Err(denied) = allowed => (denied, Some(DENIED)),
                 _ if topic.and_then(|topic| topic.partition(asked.partition_index)).is_none() => {
-                    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                    (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some("there is no such partition"))
                 }
-                None => ErrorCode::NO_REASSIGNMENT_IN_PROGRESS,
-                Some(replicas) if **replicas == [node] => ErrorCode::NONE,
-                Some(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-            },
-            error_message: None,
-            ..ReassignablePartitionResponse::default()
+                None => (ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, Some("the partition is not being moved")),
+                Some(replicas) if **replicas == [node] => (ErrorCode::NONE, None),
+                Some(_) => {
+                    (ErrorCode::INVALID_REPLICA_ASSIGNMENT, Some("this broker must be the only replica"))
+                }
+            };
+            ReassignablePartitionResponse {
+                partition_index: asked.partition_index,
+                error_code,
+                error_message: why.map(Str::from_static),
+                ..ReassignablePartitionResponse::default()
+            }
         };
         ReassignableTopicResponse {
             name: asked.name.clone(),
@@ -48,7 +54,7 @@ pub(crate) fn handle<S: Storage>(
     let response = AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change,
         error_code: allowed.err().unwrap_or(ErrorCode::NONE),
-        error_message: None,
+        error_message: allowed.is_err().then(|| DENIED.into()),
         responses: responses.collect(),
         ..AlterPartitionReassignmentsResponse::default()
     };

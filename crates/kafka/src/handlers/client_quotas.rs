@@ -25,7 +25,7 @@ use super::{config_resource::Refusal, count};
 use crate::{
     context::{Call, Context},
     errors,
-    reply::{Frame, Reply, RequestError, frame},
+    reply::{Frame, Reply, frame},
 };
 
 const USER: &str = "user";
@@ -68,7 +68,7 @@ pub(crate) fn describe<S: Storage>(
     context: &Context<S>,
     call: Call,
     request: DescribeClientQuotasRequest,
-) -> Result<Reply, RequestError> {
+) -> Result<Frame, EncodeError> {
     let allowed = context.allows_on_cluster(Operation::DescribeConfigs);
     let filter = if allowed { filter(&request.components) } else { Err(forbidden()) };
     let mut response =
@@ -83,7 +83,7 @@ pub(crate) fn describe<S: Storage>(
             (response.error_code, response.error_message, response.entries) = (code, Some(why.into()), None);
         }
     }
-    Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+    frame(call.correlation_id, call.version, &response)
 }
 
 /// The filter, by the type of the part.

@@ -3,57 +3,103 @@
 
 use std::collections::HashSet;
 
+use bytes::{BufMut, BytesMut};
 use ottla_engine::{
     LogLevel,
     rules::Operation,
     settings::{
-        Brokers, Described, Kind, Source, describe_all_brokers, describe_broker, describe_client_metrics,
-        describe_group, describe_topic,
+        Brokers, Described, Kind, Source, Synonym, describe_all_brokers, describe_broker,
+        describe_client_metrics, describe_group, describe_topic,
     },
 };
 use ottla_protocol::{
-    ErrorCode, Str,
+    EncodeError, Encoder, ErrorCode, Message, Piece, Str,
     messages::describe_configs::{
         DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
         DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
     },
+    wire::{Version, Wire},
 };
 use ottla_storage::Storage;
+use tokio::task::yield_now;
 
 use super::config_resource::{ConfigResource, Refusal};
 use crate::{
     context::{Call, Context},
-    reply::{Reply, RequestError, frame},
+    reply::{Frame, Part, Reply},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+/// Once a response has this many bytes, its remaining resources are refused. It suffices for 10,000 topics with
+/// synonyms.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+/// How many resources are described before other tasks of the thread run.
+const RESOURCES_AT_ONCE: usize = 16;
+
+pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: DescribeConfigsRequest) -> Reply {
+    Reply::Later(Box::pin(answer(context.clone(), call, request)))
+}
+
+/// Encodes each result at once, because its structs take several times as much memory as its bytes.
+async fn answer<S: Storage>(
+    context: Context<S>,
     call: Call,
-    request: &DescribeConfigsRequest,
-) -> Result<Reply, RequestError> {
-    let describe = |resource: &DescribeConfigsResource| {
+    mut request: DescribeConfigsRequest,
+) -> Result<Frame, EncodeError> {
+    // A resource that is listed several times is described once, because a description is far longer than its
+    // request.
+    let mut named = HashSet::new();
+    request.resources.retain(|it| named.insert((it.resource_type, it.resource_name.clone())));
+    drop(named);
+    let flexible = call.version >= DescribeConfigsResponse::FLEXIBLE_FROM;
+    let version = Version { number: call.version, flexible };
+    let mut body = Encoder::new();
+    if flexible {
+        body.put_unsigned_varint(request.resources.len() as u32 + 1);
+    } else {
+        (request.resources.len() as i32).write(&mut body, version)?;
+    }
+    for (number, resource) in (1..).zip(&request.resources) {
         let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
             ..DescribeConfigsResult::default()
         };
-        match look_up(context, call, request, resource) {
+        let found = if body.len() < RESPONSE_BYTES_MAX {
+            look_up(&context, call, &request, resource)
+        } else {
+            Err((ErrorCode::POLICY_VIOLATION, "the response is full: request fewer resources".into()))
+        };
+        match found {
             Ok(configs) => result.configs = configs,
-            Err((code, why)) => {
-                result.error_code = code;
-                result.error_message = Some(why.into());
-            }
+            Err((code, why)) => (result.error_code, result.error_message) = (code, Some(why.into())),
         }
-        result
-    };
-    // A resource that is listed several times is described once, because a description is far longer than its
-    // request.
-    let mut named = HashSet::new();
-    let resources =
-        request.resources.iter().filter(|it| named.insert((it.resource_type, &*it.resource_name)));
-    let results = resources.map(describe).collect();
-    let response = DescribeConfigsResponse { results, ..DescribeConfigsResponse::default() };
-    Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+        result.write(&mut body, version)?;
+        if number % RESOURCES_AT_ONCE == 0 {
+            yield_now().await;
+        }
+    }
+    Ok(enclose(call, flexible, body))
+}
+
+/// Adds the rest of the frame to the encoded array of results.
+fn enclose(call: Call, flexible: bool, mut body: Encoder) -> Frame {
+    if flexible {
+        // The response has no tagged fields.
+        body.put_unsigned_varint(0);
+    }
+    // Neither has the header, and the throttle time behind it is 0.
+    let zeros = usize::from(flexible) + 4;
+    let mut head = BytesMut::new();
+    head.put_u32((4 + zeros + body.len()) as u32);
+    head.put_i32(call.correlation_id);
+    head.put_bytes(0, zeros);
+    let mut frame = vec![Part::Bytes(head.freeze())];
+    for piece in body.finish() {
+        if let Piece::Bytes(bytes) = piece {
+            frame.push(Part::Bytes(bytes));
+        }
+    }
+    frame
 }
 
 fn look_up<S: Storage>(
@@ -86,7 +132,11 @@ fn look_up<S: Storage>(
             };
             entries(&mut describe_topic(&topic.given, &settings))
         }
-        ConfigResource::Broker(Brokers::This) => entries(&mut describe_broker(&settings)),
+        ConfigResource::Broker(Brokers::This) => {
+            let mut all: Vec<_> = describe_broker(&settings).chain(describe_location(context)).collect();
+            all.sort_by_key(|setting| setting.name);
+            entries(&mut all.into_iter())
+        }
         ConfigResource::Broker(Brokers::All) => entries(&mut describe_all_brokers(&settings)),
         ConfigResource::Group(id) => entries(&mut describe_group(&broker.group_settings(id), &settings)),
         ConfigResource::ClientMetrics(name) => {
@@ -97,6 +147,38 @@ fn look_up<S: Storage>(
             let levels = levels.into_iter().filter(|(logger, _)| wanted(logger));
             levels.map(|(logger, level)| log_level(logger, level)).collect()
         }
+    })
+}
+
+/// The broker's id, addresses and directory under Kafka's names. Like Metadata, this only shows the listener that the
+/// client uses.
+fn describe_location<S: Storage>(context: &Context<S>) -> [Described; 4] {
+    let listener = |host: &str, port: i32| {
+        let name = context.session.listener_name();
+        Some(if host.contains(':') {
+            format!("{name}://[{host}]:{port}")
+        } else {
+            format!("{name}://{host}:{port}")
+        })
+    };
+    let (host, port) = context.advertised();
+    let local = listener(&context.local.ip().to_canonical().to_string(), context.local.port().into());
+    let dir = context.broker().storage().data_dir().ok().map(|dir| dir.path.display().to_string());
+    let rows = [
+        (
+            "advertised.listeners",
+            Kind::List,
+            listener(&host, port),
+            "The address that this listener advertises.",
+        ),
+        ("broker.id", Kind::Int, Some(context.identity.node_id.to_string()), "The same as `node.id`."),
+        ("listeners", Kind::List, local, "The address at which the broker accepted this connection."),
+        ("log.dirs", Kind::List, dir, "The data directory."),
+    ];
+    rows.map(|(name, kind, value, documentation)| {
+        let source = Source::StaticBrokerConfig;
+        let synonyms = vec![Synonym { name, value: value.clone(), source }];
+        Described { name, value, source, read_only: true, sensitive: false, kind, documentation, synonyms }
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_engine::rules::Operation;
 use ottla_protocol::{
-    ErrorCode, Str,
+    EncodeError, ErrorCode, Str,
     messages::describe_log_dirs::{
         DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
         DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -15,17 +15,17 @@ use ottla_storage::{Log, Storage};
 
 use crate::{
     context::{Call, Context},
-    reply::{Reply, RequestError, frame},
+    reply::{Frame, frame},
 };
 
 pub(crate) fn handle<S: Storage>(
     context: &Context<S>,
     call: Call,
-    request: &DescribeLogDirsRequest,
-) -> Result<Reply, RequestError> {
+    request: DescribeLogDirsRequest,
+) -> Result<Frame, EncodeError> {
     if let Err(error_code) = context.check_cluster(Operation::Describe) {
         let response = DescribeLogDirsResponse { error_code, ..DescribeLogDirsResponse::default() };
-        return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
+        return frame(call.correlation_id, call.version, &response);
     }
     let result = match context.broker().storage().data_dir() {
         Ok(dir) => DescribeLogDirsResult {
@@ -44,7 +44,7 @@ pub(crate) fn handle<S: Storage>(
         }
     };
     let response = DescribeLogDirsResponse { results: vec![result], ..DescribeLogDirsResponse::default() };
-    Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+    frame(call.correlation_id, call.version, &response)
 }
 
 /// The sizes of these partitions, or of all. A partition that does not exist is not listed.
@@ -73,7 +73,7 @@ fn topics<S: Storage>(
         })
     };
     let Some(asked) = asked else {
-        let all = topics.all();
+        let all = topics.listed();
         return all
             .filter_map(|topic| describe(&topic.name, &mut (0..topic.partitions.len() as i32)))
             .collect();

@@ -83,7 +83,7 @@ fn quorum<S: Storage>(context: &Context<S>) -> PartitionResponse {
 fn node<S: Storage>(context: &Context<S>) -> Node {
     let (host, port) = context.advertised();
     let listener = Listener {
-        name: "PLAINTEXT".into(),
+        name: context.session.listener_name().into(),
         host,
         port: u16::try_from(port).unwrap_or_default(),
         ..Listener::default()

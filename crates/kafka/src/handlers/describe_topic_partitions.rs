@@ -7,7 +7,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
-    ErrorCode,
+    EncodeError, ErrorCode,
     messages::describe_topic_partitions::{
         Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
         DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -18,7 +18,7 @@ use ottla_storage::Storage;
 use crate::{
     context::{Call, Context},
     permissions::OPERATIONS_UNKNOWN,
-    reply::{Reply, RequestError, frame},
+    reply::{Frame, frame},
 };
 
 /// The most partitions in a page: Kafka's default of `max.request.partition.size.limit`.
@@ -27,11 +27,11 @@ const PAGE_MAX: i32 = 2000;
 pub(crate) fn handle<S: Storage>(
     context: &Context<S>,
     call: Call,
-    request: &DescribeTopicPartitionsRequest,
-) -> Result<Reply, RequestError> {
+    request: DescribeTopicPartitionsRequest,
+) -> Result<Frame, EncodeError> {
     let topics = context.broker().topics();
-    let response = page(context, &topics, request);
-    Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+    let response = page(context, &topics, &request);
+    frame(call.correlation_id, call.version, &response)
 }
 
 fn page<S: Storage>(
@@ -48,6 +48,13 @@ fn page<S: Storage>(
     let (first, first_partition) =
         request.cursor.as_ref().map_or(("", 0), |cursor| (&*cursor.topic_name, cursor.partition_index));
     let mut response = DescribeTopicPartitionsResponse::default();
+    if request.cursor.is_some()
+        && (first_partition < 0 || !(request.topics.is_empty() || names.contains(first)))
+    {
+        response.topics =
+            request.topics.iter().map(|topic| refused(&topic.name, ErrorCode::INVALID_REQUEST)).collect();
+        return response;
+    }
     let mut room = request.response_partition_limit.clamp(1, PAGE_MAX);
     for name in names.range(first..) {
         let next_page = |partition_index| {
@@ -70,7 +77,7 @@ fn page<S: Storage>(
             continue;
         };
         let count = topic.partitions.len() as i32;
-        let from = if *name == first { first_partition.clamp(0, count) } else { 0 };
+        let from = if *name == first { first_partition.min(count) } else { 0 };
         let until = count.min(from.saturating_add(room));
         response.topics.push(describe(context, topic, from..until));
         room -= until - from;

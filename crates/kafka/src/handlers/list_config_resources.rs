@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ottla_engine::rules::Operation;
 use ottla_protocol::{
-    ErrorCode, Str,
+    EncodeError, ErrorCode, Str,
     messages::list_config_resources::{
         ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
     },
@@ -15,7 +15,7 @@ use ottla_storage::Storage;
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::{
     context::{Call, Context},
-    reply::{Reply, RequestError, frame},
+    reply::{Frame, frame},
 };
 
 const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
@@ -23,8 +23,8 @@ const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 pub(crate) fn handle<S: Storage>(
     context: &Context<S>,
     call: Call,
-    request: &ListConfigResourcesRequest,
-) -> Result<Reply, RequestError> {
+    request: ListConfigResourcesRequest,
+) -> Result<Frame, EncodeError> {
     let kinds: BTreeSet<i8> = match &request.resource_types[..] {
         _ if call.version == 0 => [CLIENT_METRICS].into(),
         [] => ALL.into(),
@@ -45,7 +45,7 @@ pub(crate) fn handle<S: Storage>(
             response.config_resources.extend(names(context, kind).into_iter().map(named));
         }
     }
-    Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+    frame(call.correlation_id, call.version, &response)
 }
 
 fn names<S: Storage>(context: &Context<S>, kind: i8) -> Vec<Str> {

@@ -27,7 +27,7 @@ use crate::{
     context::{Call, Context},
     errors,
     permissions::DENIED,
-    reply::{Frame, Reply, RequestError, frame},
+    reply::{Frame, Reply, frame},
 };
 
 const TWICE: &str = "the user is named more than once for this mechanism";
@@ -36,14 +36,14 @@ pub(crate) fn describe<S: Storage>(
     context: &Context<S>,
     call: Call,
     request: DescribeUserScramCredentialsRequest,
-) -> Result<Reply, RequestError> {
+) -> Result<Frame, EncodeError> {
     let mut response = DescribeUserScramCredentialsResponse {
         error_message: None,
         ..DescribeUserScramCredentialsResponse::default()
     };
     if !context.allows_on_cluster(Operation::Describe) {
         response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-        return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
+        return frame(call.correlation_id, call.version, &response);
     }
     let mut users: BTreeMap<String, Vec<CredentialInfo>> = BTreeMap::new();
     for (name, mechanism, iterations) in context.broker().users() {
@@ -84,7 +84,7 @@ pub(crate) fn describe<S: Storage>(
             named.collect()
         }
     };
-    Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+    frame(call.correlation_id, call.version, &response)
 }
 
 pub(crate) fn alter<S: Storage>(

@@ -153,6 +153,13 @@ fn the_broker_describes_its_own_settings() {
         let partitions = named(&results[0], "num.partitions");
         assert_eq!(partitions.value.as_deref(), Some("3"));
         assert!(!partitions.read_only && named(&results[0], "memory.budget").read_only);
+        let value = |name| named(&results[0], name).value.as_deref().unwrap();
+        let listener = format!("PLAINTEXT://{}", broker.address());
+        assert_eq!(
+            ["broker.id", "listeners", "advertised.listeners"].map(value),
+            [&*id, &listener, &listener]
+        );
+        assert!(value("log.dirs").starts_with('/') && named(&results[0], "log.dirs").read_only);
         assert_eq!((results[1].error_code, results[1].configs.len()), (ErrorCode::NONE, 0));
     }
 }
@@ -204,4 +211,22 @@ fn retention_is_described_in_each_unit() {
     assert_eq!(synonyms("log.retention.ms"), []);
     assert_eq!(synonyms("log.retention.minutes"), [("log.retention.minutes", 4), ("log.retention.hours", 5)]);
     assert_eq!(synonyms("log.retention.hours"), [("log.retention.hours", 5)]);
+}
+
+#[test]
+fn a_response_is_limited_but_has_room_for_ten_thousand_topics() {
+    const GROUP: i8 = 32;
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    create_with(&mut client, "a", 1, &[]);
+    let resources = vec![resource(TOPIC, "a", None)];
+    let _ =
+        client.send(4, &DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() });
+    assert!((client.receive_frame().unwrap().len() + 249) * 10_000 < 32 << 20);
+
+    // Long names fill the response with few resources.
+    let groups = (0..1200).map(|number| resource(GROUP, &format!("{number}{}", "x".repeat(30_000)), None));
+    let results = describe(&mut client, 4, groups.collect(), false);
+    assert_eq!(results[1000].error_code, ErrorCode::NONE);
+    assert_eq!((results[1199].error_code, results[1199].configs.len()), (ErrorCode::POLICY_VIOLATION, 0));
 }

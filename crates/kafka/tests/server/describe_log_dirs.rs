@@ -38,7 +38,16 @@ fn the_size_of_each_partition_is_the_length_of_its_records() {
         assert_eq!((answer.error_code, dir.error_code), (ErrorCode::NONE, ErrorCode::NONE));
         assert!(dir.log_dir.starts_with('/'), "{dir:?}");
         assert_eq!(dir.total_bytes > 0 && dir.usable_bytes > 0, version >= 4, "version {version}");
-        assert_eq!(sizes(dir), [("a", 0, 0), ("a", 1, size), ("b", 0, 0)]);
+        assert_eq!(
+            sizes(dir),
+            [
+                ("a", 0, 0),
+                ("a", 1, size),
+                ("b", 0, 0),
+                ("__consumer_offsets", 0, 0),
+                ("__transaction_state", 0, 0)
+            ]
+        );
 
         let some = |name: &str, partitions: &[i32]| DescribableLogDirTopic {
             topic: name.into(),

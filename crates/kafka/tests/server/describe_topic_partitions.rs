@@ -76,8 +76,14 @@ fn errors_and_brokers_are_described() {
         (partition.leader_id, &partition.replica_nodes[..], &partition.isr_nodes[..]),
         (3, &[3][..], &[3][..])
     );
+    for (name, partition_index) in [("unlisted", 0), ("a", -1)] {
+        let cursor = Some(Cursor { topic_name: name.into(), partition_index, ..Cursor::default() });
+        let answer = client.call(0, &DescribeTopicPartitionsRequest { cursor, ..request.clone() });
+        let codes: Vec<_> = answer.topics.iter().map(|topic| topic.error_code).collect();
+        assert_eq!(codes, [ErrorCode::INVALID_REQUEST; 3]);
+    }
     // A topic that was deleted between two pages is reported, and the next one follows.
-    let cursor = Cursor { topic_name: "b".into(), partition_index: 7, ..Cursor::default() };
+    let cursor = Cursor { topic_name: "none".into(), partition_index: 7, ..Cursor::default() };
     let answer = client.call(0, &DescribeTopicPartitionsRequest { cursor: Some(cursor), ..request });
     assert_eq!(answer.topics.len(), 2);
 }

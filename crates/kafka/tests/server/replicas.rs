@@ -58,6 +58,7 @@ fn partitions_stay_on_this_broker() {
             let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
             let answer = client.call(version, &request);
             assert_eq!(answer.responses[0].partitions[0].error_code, expected, "{partition:?}");
+            assert_eq!(answer.responses[0].partitions[0].error_message.is_none(), expected.is_none());
         }
     }
     let moving = client.call(0, &ListPartitionReassignmentsRequest::default());
