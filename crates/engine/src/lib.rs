@@ -30,6 +30,6 @@ pub use log_levels::{LogLevel, LogLevels};
 pub use ottla_security as rules;
 pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, user_row};
 
-pub use names::{InvalidName, collides, metric_name, validate};
+pub use names::{InvalidName, NAME_LEN_MAX, collides, metric_name, validate};
 pub use notices::Notices;
 pub use topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics};

@@ -5,6 +5,8 @@
 //! session, it replaces one that was not used for two minutes. If there is none, the client gets no session
 //! and continues to list all its partitions.
 //!
+//! A session belongs to the user who created it. It holds no name that is too long for a topic.
+//!
 //! This code does no I/O and reads no clock: callers pass `now`, a reading of the monotonic clock.
 
 use std::{
@@ -13,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_engine::NAME_LEN_MAX;
 use ottla_protocol::{
     ErrorCode, Str, Uuid,
     messages::fetch::{FetchPartition, FetchRequest},
@@ -51,10 +54,10 @@ pub(crate) struct Fetching {
     pub(crate) partitions: Vec<Wanted>,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Debug)]
 enum Kind {
     Sessionless,
-    Initial,
+    Initial { owner: String },
     Incremental(i32),
 }
 
@@ -80,6 +83,8 @@ pub(crate) struct FetchSessions {
 
 #[derive(Debug)]
 struct Session {
+    /// The principal of the client that created it.
+    owner: String,
     /// The expected epoch of the next request.
     epoch: i32,
     by_id: bool,
@@ -110,17 +115,25 @@ impl FetchSessions {
     /// The session does not exist, or the request is not the next one in it.
     pub(crate) fn begin(
         &self,
+        principal: &str,
         request: &FetchRequest,
         by_id: bool,
         now: Duration,
     ) -> Result<Fetching, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
-        if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
-            if id != 0 {
-                self.sessions.lock().remove(&id);
+        let is_own = |session: &Session| session.owner == principal;
+        let names_fit = request.topics.iter().all(|topic| topic.topic.len() <= NAME_LEN_MAX);
+        let is_full = epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH;
+        if id != 0 && (is_full || !names_fit) {
+            let mut sessions = self.sessions.lock();
+            if sessions.get(&id).is_some_and(is_own) {
+                sessions.remove(&id);
             }
-            let kind = if epoch == INITIAL_EPOCH { Kind::Initial } else { Kind::Sessionless };
-            return Ok(Fetching { kind, partitions: named(request, by_id).collect() });
+        }
+        if is_full {
+            let is_kept = epoch == INITIAL_EPOCH && names_fit;
+            let kind = if is_kept { Kind::Initial { owner: principal.into() } } else { Kind::Sessionless };
+            return Ok(Fetching { kind, partitions: named(request, by_id, is_kept).collect() });
         }
         let mut sessions = self.sessions.lock();
         // A session can only grow if the request lists partitions.
@@ -131,7 +144,8 @@ impl FetchSessions {
                 self.partitions_max.saturating_sub(others.map(|(_, other)| other.len()).sum())
             }
         };
-        let session = sessions.get_mut(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        let session =
+            sessions.get_mut(&id).filter(|it| is_own(it)).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         if session.by_id != by_id {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
@@ -140,7 +154,7 @@ impl FetchSessions {
         }
         session.epoch = after(epoch);
         session.used = now;
-        named(request, by_id).for_each(|wanted| session.put(wanted));
+        named(request, by_id, true).for_each(|wanted| session.put(wanted));
         for forgotten in &request.forgotten_topics_data {
             let topic = key(&forgotten.topic, forgotten.topic_id, by_id);
             forgotten.partitions.iter().for_each(|partition| session.remove(&topic, *partition));
@@ -168,7 +182,9 @@ impl FetchSessions {
     ) -> (i32, Vec<bool>) {
         match fetching.kind {
             Kind::Sessionless => (0, vec![true; summaries.len()]),
-            Kind::Initial => (self.create(fetching, summaries, now), vec![true; summaries.len()]),
+            Kind::Initial { ref owner } => {
+                (self.create(owner, fetching, summaries, now), vec![true; summaries.len()])
+            }
             Kind::Incremental(id) => {
                 let mut sessions = self.sessions.lock();
                 let mut session = sessions.get_mut(&id);
@@ -182,7 +198,7 @@ impl FetchSessions {
         }
     }
 
-    fn create(&self, fetching: &Fetching, summaries: &[PartitionSummary], now: Duration) -> i32 {
+    fn create(&self, owner: &str, fetching: &Fetching, summaries: &[PartitionSummary], now: Duration) -> i32 {
         if summaries.len() > self.partitions_max {
             return 0;
         }
@@ -199,6 +215,7 @@ impl FetchSessions {
         }
         let Some(first) = fetching.partitions.first() else { return 0 };
         let mut session = Session {
+            owner: owner.into(),
             epoch: after(INITIAL_EPOCH),
             by_id: matches!(first.topic, TopicKey::Id(_)),
             used: now,
@@ -227,14 +244,16 @@ impl Session {
     }
 
     /// Adds a partition, or updates the offset from which it is fetched.
-    fn put(&mut self, wanted: Wanted) {
+    fn put(&mut self, mut wanted: Wanted) {
+        // Unknown tagged fields would keep the request's memory alive, and have no meaning here.
+        wanted.from.unknown_tagged_fields = Default::default();
         let key = (wanted.topic.clone(), wanted.from.partition);
         if let Some(cached) = self.turn_of.get(&key).and_then(|turn| self.turns.get_mut(turn)) {
             cached.wanted.from = wanted.from;
             return;
         }
-        self.turn_of.insert((wanted.topic.detached(), key.1), self.next_turn);
-        let cached = Cached { wanted: wanted.detached(), high_watermark: -1, log_start: -1 };
+        self.turn_of.insert(key, self.next_turn);
+        let cached = Cached { wanted, high_watermark: -1, log_start: -1 };
         self.turns.insert(self.next_turn, cached);
         self.next_turn += 1;
     }
@@ -273,22 +292,15 @@ impl TopicKey {
     }
 }
 
-impl Wanted {
-    fn detached(&self) -> Self {
-        // Unknown tagged fields would keep the request's memory alive, and have no meaning here.
-        let from = FetchPartition { unknown_tagged_fields: Default::default(), ..self.from.clone() };
-        Self { topic: self.topic.detached(), from }
-    }
-}
-
 fn key(name: &Str, id: Uuid, by_id: bool) -> TopicKey {
     if by_id { TopicKey::Id(id) } else { TopicKey::Name(name.clone()) }
 }
 
-/// The partitions that a request lists.
-fn named(request: &FetchRequest, by_id: bool) -> impl Iterator<Item = Wanted> + '_ {
+/// The partitions that a request lists. If a session keeps them, those of a topic share one copy of its name.
+fn named(request: &FetchRequest, by_id: bool, is_kept: bool) -> impl Iterator<Item = Wanted> + '_ {
     request.topics.iter().flat_map(move |topic| {
         let key = key(&topic.topic, topic.topic_id, by_id);
+        let key = if is_kept { key.detached() } else { key };
         let wanted = move |from: &FetchPartition| Wanted { topic: key.clone(), from: from.clone() };
         topic.partitions.iter().map(wanted)
     })
@@ -305,6 +317,7 @@ mod tests {
 
     use super::*;
 
+    const ALICE: &str = "User:alice";
     const NOW: Duration = Duration::from_secs(1000);
 
     fn sessions(sessions_max: usize, partitions_max: usize) -> FetchSessions {
@@ -346,12 +359,12 @@ mod tests {
     #[test]
     fn responses_contain_changes_and_partitions_with_records_move_last() {
         let sessions = sessions(10, 100);
-        let first = sessions.begin(&request(0, 0, &[(0, 5), (1, 6), (2, 7)]), false, NOW).unwrap();
+        let first = sessions.begin(ALICE, &request(0, 0, &[(0, 5), (1, 6), (2, 7)]), false, NOW).unwrap();
         assert_eq!(order(&first), [(0, 5), (1, 6), (2, 7)]);
         let (id, all) = sessions.finish(&first, &[records(9), nothing(6), nothing(7)], NOW);
         assert_eq!((id > 0, all), (true, vec![true; 3]));
 
-        let second = sessions.begin(&request(id, 1, &[(0, 9)]), false, NOW).unwrap();
+        let second = sessions.begin(ALICE, &request(id, 1, &[(0, 9)]), false, NOW).unwrap();
         assert_eq!(order(&second), [(1, 6), (2, 7), (0, 9)]);
         let (same, new) = sessions.finish(&second, &[nothing(6), records(8), nothing(9)], NOW);
         assert_eq!((same, new), (id, vec![false, true, false]));
@@ -359,7 +372,7 @@ mod tests {
         let mut third = request(id, 2, &[(3, 0)]);
         third.forgotten_topics_data =
             vec![ForgottenTopic { topic: Str::from("t"), partitions: vec![1], ..ForgottenTopic::default() }];
-        let third = sessions.begin(&third, false, NOW).unwrap();
+        let third = sessions.begin(ALICE, &third, false, NOW).unwrap();
         assert_eq!(order(&third), [(0, 9), (2, 7), (3, 0)]);
         let (_, new) = sessions.finish(&third, &[nothing(10), nothing(8), error()], NOW);
         assert_eq!(new, [true, false, true]);
@@ -368,12 +381,12 @@ mod tests {
     #[test]
     fn an_error_is_repeated_until_it_has_passed() {
         let sessions = sessions(10, 100);
-        let first = sessions.begin(&request(0, 0, &[(0, 0)]), false, NOW).unwrap();
+        let first = sessions.begin(ALICE, &request(0, 0, &[(0, 0)]), false, NOW).unwrap();
         let (id, _) = sessions.finish(&first, &[nothing(0)], NOW);
         for (epoch, summary, new) in
             [(1, error(), true), (2, error(), true), (3, nothing(0), true), (4, nothing(0), false)]
         {
-            let next = sessions.begin(&request(id, epoch, &[]), false, NOW).unwrap();
+            let next = sessions.begin(ALICE, &request(id, epoch, &[]), false, NOW).unwrap();
             assert_eq!(sessions.finish(&next, &[summary], NOW), (id, vec![new]), "epoch {epoch}");
         }
     }
@@ -381,9 +394,10 @@ mod tests {
     #[test]
     fn requests_of_a_session_are_checked() {
         let sessions = sessions(10, 100);
-        let first = sessions.begin(&request(0, 0, &[(0, 0)]), false, NOW).unwrap();
+        let first = sessions.begin(ALICE, &request(0, 0, &[(0, 0)]), false, NOW).unwrap();
         let (id, _) = sessions.finish(&first, &[nothing(0)], NOW);
-        let begin = |id, epoch, by_id| sessions.begin(&request(id, epoch, &[]), by_id, NOW).map(|_| ());
+        let begin =
+            |id, epoch, by_id| sessions.begin(ALICE, &request(id, epoch, &[]), by_id, NOW).map(|_| ());
         assert_eq!(begin(id, 2, false), Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH));
         assert_eq!(begin(id, 1, true), Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR));
         assert_eq!(begin(id ^ 1, 1, false), Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
@@ -396,12 +410,12 @@ mod tests {
     #[test]
     fn a_session_without_partitions_ends() {
         let sessions = sessions(10, 100);
-        let first = sessions.begin(&request(0, 0, &[(0, 0)]), false, NOW).unwrap();
+        let first = sessions.begin(ALICE, &request(0, 0, &[(0, 0)]), false, NOW).unwrap();
         let (id, _) = sessions.finish(&first, &[nothing(0)], NOW);
         let mut last = request(id, 1, &[]);
         last.forgotten_topics_data =
             vec![ForgottenTopic { topic: Str::from("t"), partitions: vec![0], ..ForgottenTopic::default() }];
-        let last = sessions.begin(&last, false, NOW).unwrap();
+        let last = sessions.begin(ALICE, &last, false, NOW).unwrap();
         assert_eq!(sessions.finish(&last, &[], NOW), (0, vec![]));
         assert!(sessions.sessions.lock().is_empty());
     }
@@ -410,7 +424,7 @@ mod tests {
     fn sessions_and_their_partitions_are_limited() {
         let sessions = sessions(2, 5);
         let create = |partitions: &[(i32, i64)], now| {
-            let fetching = sessions.begin(&request(0, 0, partitions), false, now).unwrap();
+            let fetching = sessions.begin(ALICE, &request(0, 0, partitions), false, now).unwrap();
             sessions.finish(&fetching, &vec![nothing(0); partitions.len()], now).0
         };
         let many: Vec<(i32, i64)> = (0..6).map(|partition| (partition, 0)).collect();
@@ -422,7 +436,7 @@ mod tests {
         let third = create(&many[..1], NOW + UNUSED_MAX);
         assert!(third > 0);
         let begin = |id, epoch, partitions: &[(i32, i64)]| {
-            sessions.begin(&request(id, epoch, partitions), false, NOW + UNUSED_MAX).map(|_| ())
+            sessions.begin(ALICE, &request(id, epoch, partitions), false, NOW + UNUSED_MAX).map(|_| ())
         };
         assert_eq!(
             begin(first, 1, &[]),
@@ -431,5 +445,25 @@ mod tests {
         );
         assert_eq!(begin(second, 1, &[(7, 0), (8, 0), (9, 0)]), Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
         assert_eq!(begin(third, 1, &[]), Ok(()));
+    }
+
+    #[test]
+    fn a_session_has_an_owner_and_no_long_names() {
+        let sessions = sessions(10, 100);
+        let fetch = |user, request: FetchRequest| {
+            sessions.begin(user, &request, false, NOW).map(|it| sessions.finish(&it, &[nothing(0)], NOW).0)
+        };
+        let id = fetch(ALICE, request(0, 0, &[(0, 0)])).unwrap();
+        assert_eq!(fetch("User:bob", request(id, 1, &[])), Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+        assert_eq!(fetch("User:bob", request(id, -1, &[])), Ok(0));
+        assert_eq!(fetch(ALICE, request(id, 1, &[])), Ok(id));
+        let long = |id, epoch| {
+            let mut request = request(id, epoch, &[(0, 0)]);
+            request.topics[0].topic = "x".repeat(250).into();
+            request
+        };
+        assert_eq!(fetch(ALICE, long(id, 2)), Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+        assert_eq!(fetch(ALICE, long(0, 0)), Ok(0));
+        assert!(sessions.sessions.lock().is_empty());
     }
 }

@@ -80,7 +80,10 @@ async fn answer<S: Storage>(
         request.max_wait_ms = 0;
     }
     let clock = context.broker().clock().clone();
-    let fetching = match context.sessions.begin(&request, call.version >= 13, clock.monotonic()) {
+    let begun = context.session.with_client(|client| {
+        context.sessions.begin(client.principal, &request, call.version >= 13, clock.monotonic())
+    });
+    let fetching = match begun {
         Ok(fetching) => fetching,
         Err(error_code) => {
             let response = FetchResponse { error_code, ..FetchResponse::default() };
