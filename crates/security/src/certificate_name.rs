@@ -8,7 +8,11 @@ use std::fmt;
 
 use regex_automata::{Input, meta::Regex, util::captures::Captures};
 use thiserror::Error;
-use x509_parser::{certificate::X509Certificate, prelude::FromDer};
+use x509_parser::{
+    asn1_rs::{Any, Tag, ToDer},
+    certificate::X509Certificate,
+    prelude::FromDer,
+};
 
 /// The rules, in order.
 #[derive(Clone, Debug)]
@@ -118,11 +122,7 @@ pub fn distinguished_name(certificate: &[u8]) -> Option<String> {
     for part in parts.into_iter().rev() {
         let mut attributes = Vec::new();
         for attribute in part.iter() {
-            let oid = attribute.attr_type().to_id_string();
-            let value = attribute.attr_value();
-            let text = value.as_str().or_else(|_| str::from_utf8(value.data).map_err(|_| ())).ok()?;
-            let name = NAMES.iter().find(|(known, _)| *known == oid).map_or(oid.as_str(), |(_, name)| name);
-            attributes.push(format!("{name}={}", escaped(text)));
+            attributes.push(attribute_text(&attribute.attr_type().to_id_string(), attribute.attr_value())?);
         }
         names.push(attributes.join("+"));
     }
@@ -142,18 +142,36 @@ const NAMES: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// Escapes a value as RFC 2253 demands.
-fn escaped(value: &str) -> String {
-    let mut text = String::with_capacity(value.len());
-    let last = value.chars().count().saturating_sub(1);
-    for (at, char) in value.chars().enumerate() {
-        let is_special = matches!(char, ',' | '+' | '"' | '\\' | '<' | '>' | ';')
-            || (at == 0 && matches!(char, '#' | ' '))
-            || (at == last && char == ' ');
-        if is_special {
-            text.push('\\');
+/// One attribute of a name. Its value is written as DER in hexadecimal digits if it is no text, or if the attribute has
+/// no keyword. `None` for invalid text, because replacement characters would make different names equal.
+fn attribute_text(oid: &str, value: &Any<'_>) -> Option<String> {
+    let keyword = NAMES.iter().find(|(known, _)| *known == oid).map(|(_, name)| *name);
+    let text = match keyword.map(|_| value.tag()) {
+        Some(
+            Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::T61String | Tag::GeneralString,
+        ) => escaped(str::from_utf8(value.data).ok()?),
+        Some(Tag::BmpString) => {
+            let (pairs, []) = value.data.as_chunks::<2>() else { return None };
+            let units: Vec<u16> = pairs.iter().copied().map(u16::from_be_bytes).collect();
+            escaped(&String::from_utf16(&units).ok()?)
         }
-        text.push(char);
+        _ => value.to_der_vec().ok()?.iter().fold("#".to_owned(), |text, byte| text + &format!("{byte:02x}")),
+    };
+    Some(format!("{}={text}", keyword.unwrap_or(oid)))
+}
+
+/// Escapes a value as Java does, which escapes more than RFC 2253 demands. Rules rely on it: a value must not look
+/// like another attribute.
+fn escaped(value: &str) -> String {
+    const BLANKS: [char; 2] = [' ', '\r'];
+    let inner = value.len() - value.trim_start_matches(BLANKS).len()..value.trim_end_matches(BLANKS).len();
+    let mut text = String::with_capacity(value.len());
+    for (at, char) in value.char_indices() {
+        match char {
+            '\0' => text.push_str("\\00"),
+            _ if ",=+<>#;\"\\".contains(char) || !inner.contains(&at) => text.extend(['\\', char]),
+            _ => text.push(char),
+        }
     }
     text
 }
@@ -221,5 +239,33 @@ mod tests {
         for rules in ["default", "RULE:a", "RULE:a/b", "RULE:(/a/", "DEFAULT DEFAULT", "RULE:a/b/x"] {
             assert!(NameRules::parse(rules).is_err(), "{rules}");
         }
+    }
+
+    /// The expected texts are those of `X500Principal.getName()` in OpenJDK 17.
+    #[test]
+    fn attributes_are_written_as_in_java() {
+        let text = |oid, tag, value: &str| {
+            attribute_text(oid, &Any::from_tag_and_data(tag, value.as_bytes())).unwrap()
+        };
+        for (value, expected) in [
+            ("cn=admin", r"CN=cn\=admin"),
+            ("#a#b", r"CN=\#a\#b"),
+            ("a\0b", r"CN=a\00b"),
+            ("  a  b  ", r"CN=\ \ a  b\ \ "),
+            ("\r a\n \r", "CN=\\\r\\ a\n\\ \\\r"),
+            ("   ", r"CN=\ \ \ "),
+            (",+\"\\<>;", r#"CN=\,\+\"\\\<\>\;"#),
+            ("ä", "CN=ä"),
+        ] {
+            assert_eq!(text("2.5.4.3", Tag::Utf8String, value), expected);
+        }
+        assert_eq!(text("2.5.4.3", Tag::VisibleString, "aä"), "CN=#1a0361c3a4");
+        assert_eq!(text("1.2.840.113549.1.9.1", Tag::Ia5String, "a@b"), "1.2.840.113549.1.9.1=#1603614062");
+    }
+
+    #[test]
+    fn wide_characters_are_not_read_as_pairs_of_letters() {
+        let text = attribute_text("2.5.4.3", &Any::from_tag_and_data(Tag::BmpString, b"root"));
+        assert_eq!(text.unwrap(), "CN=\u{726f}\u{6f74}");
     }
 }
