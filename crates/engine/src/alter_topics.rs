@@ -64,6 +64,7 @@ impl<S: Storage> Broker<S> {
         let changed = self.change_topics(async move |broker| {
             let topic = broker.topics().named(&name).cloned().ok_or(AlterError::Unknown)?;
             let given = topic.given.changed(&changes)?;
+            broker.check_topic_growth(&topic.given, &given).map_err(AlterError::Limit)?;
             if validate_only || given == topic.given {
                 return Ok(());
             }

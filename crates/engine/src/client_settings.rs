@@ -171,6 +171,10 @@ impl<S: Storage> Broker<S> {
             let stored = settings.to_stored();
             let groups = &broker.client_settings.groups;
             check_room(&groups.read(), GROUPS_MAX, &group, &stored)?;
+            let before: usize = groups.read().iter().map(|(id, own)| own.held_bytes(id)).sum();
+            let after =
+                before - broker.group_settings(&group).held_bytes(&group) + settings.held_bytes(&group);
+            broker.check_growth("settings of groups", before, after).map_err(AlterError::Limit)?;
             if validate_only {
                 return Ok(());
             }
@@ -235,7 +239,7 @@ fn check_room<T>(
             "the values have more than {VALUES_BYTES_MAX} bytes together"
         )));
     }
-    if owners.len() >= most && !owners.contains_key(name) {
+    if owners.len() >= most && !settings.is_empty() && !owners.contains_key(name) {
         return Err(AlterError::Limit(format!("{most} others have settings of their own already")));
     }
     Ok(())

@@ -17,6 +17,7 @@ mod names;
 mod notices;
 mod security;
 pub mod settings;
+mod stored_limit;
 mod topics;
 
 pub use alter_topics::{AddPartitionsError, AlterError};

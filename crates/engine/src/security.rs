@@ -6,6 +6,7 @@ mod quotas;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
+    fmt,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -18,9 +19,10 @@ use ottla_security::{
 use ottla_storage::{AclRow, Random, SecurityChange, SecurityStore, StateStoreError, Storage, UserRow};
 use parking_lot::RwLock;
 use thiserror::Error;
+use tokio::task::yield_now;
 
 use self::quotas::ClientQuotas;
-use crate::{broker::Broker, settings::BrokerSettings};
+use crate::{broker::Broker, settings::BrokerSettings, stored_limit::ENTRY_BYTES};
 
 /// The maximum number of permissions. They are all in memory.
 pub const ACLS_MAX: usize = 100_000;
@@ -40,15 +42,18 @@ pub enum SecurityError {
     Store(#[from] StateStoreError),
 }
 
+/// The passwords of each user, in the order in which they were set.
+type Users = BTreeMap<String, Vec<Credential>>;
+
 /// The users, permissions and quotas.
 pub(crate) struct Security {
-    users: RwLock<BTreeMap<(String, Mechanism), Credential>>,
+    users: RwLock<Users>,
     acls: RwLock<Acls>,
     policy: RwLock<Arc<Policy>>,
     /// Whether permissions are checked.
     is_on: AtomicBool,
     /// For answers about users who do not exist.
-    secret: [u8; 32],
+    secret: Vec<u8>,
     quotas: ClientQuotas,
 }
 
@@ -59,35 +64,59 @@ impl Security {
         random: &dyn Random,
     ) -> Result<Self, StateStoreError> {
         let rows = storage.security().load_security().await?;
-        let damaged = |what: &str| StateStoreError::Failed(format!("the stored {what} is invalid").into());
-        let mut users = BTreeMap::new();
+        let mut users = Users::new();
         for row in rows.users {
-            let mechanism = mechanism(&row.mechanism).ok_or_else(|| damaged("mechanism of a user"))?;
+            let mechanism = mechanism(&row.mechanism).ok_or_else(|| invalid_row("users", &row))?;
             let UserRow { name, salt, iterations, stored_key, server_key, .. } = row;
             let credential = Credential { mechanism, salt, iterations, stored_key, server_key };
-            users.insert((name, mechanism), credential);
+            users.entry(name).or_insert_with(|| Vec::with_capacity(1)).push(credential);
         }
         let mut acls = Acls::default();
         for row in &rows.acls {
-            acls.insert(from_row(row).ok_or_else(|| damaged("permission"))?);
+            acls.insert(from_row(row).ok_or_else(|| invalid_row("acls", row))?);
         }
-        let mut secret = [0; 32];
-        secret[..16].copy_from_slice(&random.next_16());
-        secret[16..].copy_from_slice(&random.next_16());
+        let proposed = [random.next_16(), random.next_16()].concat();
+        let secret = match storage.security().decoy_secret(proposed.clone()).await {
+            // The broker must start on a full disk. A later start stores a secret.
+            Err(StateStoreError::DiskFull) => proposed,
+            stored => stored?,
+        };
         Ok(Self {
             users: RwLock::new(users),
             acls: RwLock::new(acls),
             policy: RwLock::new(Arc::new(policy(settings))),
             is_on: AtomicBool::new(settings.checks_permissions),
             secret,
-            quotas: ClientQuotas::new(rows.quotas).ok_or_else(|| damaged("quota"))?,
+            quotas: ClientQuotas::new(rows.quotas)?,
         })
+    }
+
+    /// Approximately how many bytes all permissions hold.
+    fn acl_bytes(&self) -> usize {
+        let acls = self.acls.read();
+        acls.len() * ENTRY_BYTES + acls.text_bytes()
     }
 
     /// Adopts changed settings.
     pub(crate) fn configure(&self, settings: &BrokerSettings) {
         *self.policy.write() = Arc::new(policy(settings));
     }
+}
+
+/// The error that stops a start. Skipping the row instead could drop a prohibition.
+fn invalid_row(table: &str, row: &dyn fmt::Debug) -> StateStoreError {
+    StateStoreError::Failed(format!("table {table} has an invalid row; correct or delete it: {row:?}").into())
+}
+
+/// The number of passwords, and approximately how many bytes they hold.
+fn measure<'a>(users: impl Iterator<Item = (&'a String, &'a Vec<Credential>)>) -> (usize, usize) {
+    let each = users.flat_map(|(name, all)| all.iter().map(|it| ENTRY_BYTES + name.len() + it.salt.len()));
+    each.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes))
+}
+
+/// Approximately how many bytes these permissions hold.
+fn acl_bytes(acls: &[Acl]) -> usize {
+    acls.iter().map(|acl| ENTRY_BYTES + acl.text_bytes()).sum()
 }
 
 fn policy(settings: &BrokerSettings) -> Policy {
@@ -171,6 +200,9 @@ impl<S: Storage> Broker<S> {
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
     pub async fn add_acls(self: &Arc<Self>, new: Vec<Acl>) -> Result<(), SecurityError> {
+        if new.is_empty() {
+            return Ok(());
+        }
         let texts = new.iter().flat_map(|acl| [&acl.name, &acl.principal, &acl.host]);
         check_lengths(texts)?;
         let changed = self.change_topics(async move |broker| {
@@ -187,6 +219,10 @@ impl<S: Storage> Broker<S> {
                     "the broker supports at most {ACLS_MAX} permissions"
                 )));
             }
+            let before = broker.security.acl_bytes();
+            broker
+                .check_growth("permissions", before, before + acl_bytes(&new))
+                .map_err(SecurityError::Limit)?;
             let changes = new.iter().map(|acl| SecurityChange::AddAcl(to_row(acl))).collect();
             broker.storage().security().change_security(changes).await?;
             let mut acls = broker.security.acls.write();
@@ -201,13 +237,26 @@ impl<S: Storage> Broker<S> {
     /// Removes the permissions that any of these filters selects. Returns them for each filter.
     ///
     /// # Errors
-    /// If storage fails. Then nothing changes.
+    /// If storage fails, or if the filters overlap so much that the lists get too large. Then nothing changes.
     pub async fn remove_acls(
         self: &Arc<Self>,
         filters: Vec<AclFilter>,
-    ) -> Result<Vec<Vec<Acl>>, StateStoreError> {
+    ) -> Result<Vec<Vec<Acl>>, SecurityError> {
+        if filters.is_empty() {
+            return Ok(Vec::new());
+        }
         let changed = self.change_topics(async move |broker| {
-            let removed: Vec<Vec<Acl>> = filters.iter().map(|filter| broker.acls(filter)).collect();
+            // There is always room to list each permission once.
+            let mut room = broker.security.acl_bytes().max(broker.settings().memory_shares().stored);
+            let mut removed = Vec::new();
+            for filter in &filters {
+                let selected = broker.acls(filter);
+                room = room.checked_sub(acl_bytes(&selected)).ok_or_else(|| {
+                    SecurityError::Limit("the filters overlap too much: send fewer at once".into())
+                })?;
+                removed.push(selected);
+                yield_now().await;
+            }
             let gone: BTreeSet<&Acl> = removed.iter().flatten().collect();
             if !gone.is_empty() {
                 let changes = gone.iter().map(|acl| SecurityChange::RemoveAcl(to_row(acl))).collect();
@@ -225,26 +274,33 @@ impl<S: Storage> Broker<S> {
     /// The mechanisms for which users have a password, with the number of iterations, sorted by user.
     pub fn users(&self) -> Vec<(String, Mechanism, u32)> {
         let users = self.security.users.read();
-        users.iter().map(|((name, mechanism), it)| (name.clone(), *mechanism, it.iterations)).collect()
+        let each = users
+            .iter()
+            .flat_map(|(name, all)| all.iter().map(|it| (name.clone(), it.mechanism, it.iterations)));
+        let mut listed: Vec<_> = each.collect();
+        listed.sort();
+        listed
     }
 
     /// Whether a user has a password for a mechanism.
     pub fn has_password(&self, user: &str, mechanism: Mechanism) -> bool {
-        self.security.users.read().contains_key(&(user.to_owned(), mechanism))
+        self.stored_credential(user, mechanism).is_some()
+    }
+
+    fn stored_credential(&self, user: &str, mechanism: Mechanism) -> Option<Credential> {
+        self.security.users.read().get(user)?.iter().find(|it| it.mechanism == mechanism).cloned()
     }
 
     /// What the broker knows about a password. For a user who does not exist, it is something that looks the same.
     pub fn credential(&self, user: &str, mechanism: Mechanism) -> Credential {
-        let found = self.security.users.read().get(&(user.to_owned(), mechanism)).cloned();
+        let found = self.stored_credential(user, mechanism);
         found.unwrap_or_else(|| Credential::decoy(mechanism, user, &self.security.secret))
     }
 
-    /// What a password in clear text is compared with.
+    /// What a password in clear text is compared with: the user's password that was set last.
     pub fn password_credential(&self, user: &str) -> Credential {
-        let users = self.security.users.read();
-        let mut found = Mechanism::ALL.into_iter().filter_map(|it| users.get(&(user.to_owned(), it)));
-        let decoy = || Credential::decoy(Mechanism::Sha256, user, &self.security.secret);
-        found.next().cloned().unwrap_or_else(decoy)
+        let found = self.security.users.read().get(user).and_then(|all| all.last().cloned());
+        found.unwrap_or_else(|| Credential::decoy(Mechanism::Sha512, user, &self.security.secret))
     }
 
     /// Changes the passwords of users.
@@ -255,13 +311,12 @@ impl<S: Storage> Broker<S> {
         self: &Arc<Self>,
         changes: Vec<(String, UserChange)>,
     ) -> Result<(), SecurityError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
         check_lengths(changes.iter().map(|(name, _)| name))?;
         let changed = self.change_topics(async move |broker| {
-            if broker.security.users.read().len() + changes.len() > USERS_MAX {
-                return Err(SecurityError::Limit(format!(
-                    "the broker supports at most {USERS_MAX} passwords"
-                )));
-            }
+            let changed = broker.changed_users(&changes)?;
             let row = |(name, change): &(String, UserChange)| match change {
                 UserChange::Set(credential) => SecurityChange::SetUser(user_row(name, credential)),
                 UserChange::Remove(mechanism) => {
@@ -270,17 +325,42 @@ impl<S: Storage> Broker<S> {
             };
             broker.storage().security().change_security(changes.iter().map(row).collect()).await?;
             let mut users = broker.security.users.write();
-            for (name, change) in changes {
-                match change {
-                    UserChange::Set(credential) => {
-                        drop(users.insert((name, credential.mechanism), credential))
-                    }
-                    UserChange::Remove(mechanism) => drop(users.remove(&(name, mechanism))),
+            for (name, all) in changed {
+                if all.is_empty() {
+                    users.remove(&name);
+                } else {
+                    users.insert(name, all);
                 }
             }
             Ok(())
         });
         changed.await?
+    }
+
+    /// The users that these changes name, with the passwords that they would have. Checks the limits.
+    fn changed_users(&self, changes: &[(String, UserChange)]) -> Result<Users, SecurityError> {
+        let users = self.security.users.read();
+        let mut changed = Users::new();
+        for (name, change) in changes {
+            let all =
+                changed.entry(name.clone()).or_insert_with(|| users.get(name).cloned().unwrap_or_default());
+            match change {
+                UserChange::Set(credential) => {
+                    all.retain(|it| it.mechanism != credential.mechanism);
+                    all.reserve_exact(1);
+                    all.push(credential.clone());
+                }
+                UserChange::Remove(mechanism) => all.retain(|it| it.mechanism != *mechanism),
+            }
+        }
+        let (count_before, bytes_before) = measure(users.iter());
+        let (count, bytes) =
+            measure(users.iter().filter(|(name, _)| !changed.contains_key(*name)).chain(&changed));
+        if count > count_before.max(USERS_MAX) {
+            return Err(SecurityError::Limit(format!("the broker supports at most {USERS_MAX} passwords")));
+        }
+        self.check_growth("passwords", bytes_before, bytes).map_err(SecurityError::Limit)?;
+        Ok(changed)
     }
 }
 
@@ -372,5 +452,78 @@ mod tests {
         assert_eq!(next.users(), [("alice".into(), Mechanism::Sha512, 4096)]);
         next.alter_users(vec![("alice".into(), UserChange::Remove(Mechanism::Sha512))]).await.unwrap();
         assert_ne!(next.credential("alice", Mechanism::Sha512), credential);
+    }
+
+    fn set(name: &str, mechanism: Mechanism) -> (String, UserChange) {
+        (name.into(), UserChange::Set(Credential::from_salted(mechanism, b"key", vec![1; 16], 4096)))
+    }
+
+    fn long_acl(number: u32) -> Acl {
+        Acl {
+            kind: ResourceKind::Topic,
+            pattern: Pattern::Literal,
+            name: format!("{number:01000}"),
+            principal: "User:alice".into(),
+            host: "*".into(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        }
+    }
+
+    #[tokio::test]
+    async fn plain_checks_the_password_that_was_set_last() {
+        let mut broker = start(MemoryStorage::new(MemoryOptions::default()), &[]).await;
+        for mechanism in [Mechanism::Sha256, Mechanism::Sha512, Mechanism::Sha256] {
+            broker.alter_users(vec![set("alice", mechanism)]).await.unwrap();
+            assert_eq!(broker.password_credential("alice").mechanism, mechanism);
+            broker = start(broker.storage().restart(), &[]).await;
+            assert_eq!(broker.password_credential("alice").mechanism, mechanism);
+        }
+    }
+
+    #[tokio::test]
+    async fn unknown_users_keep_their_salts_over_a_restart() {
+        let broker = start(MemoryStorage::new(MemoryOptions::default()), &[]).await;
+        let next =
+            Security::load(&broker.storage().restart(), &broker.settings(), &SeededRandom::new(2)).await;
+        assert_eq!(next.unwrap().secret, broker.security.secret);
+    }
+
+    #[tokio::test]
+    async fn above_the_limit_only_growth_is_refused() {
+        let broker = start(MemoryStorage::new(MemoryOptions::default()), &[]).await;
+        let user = |number: u32| set(&format!("{number:01000}"), Mechanism::Sha256);
+        broker.add_acls((0..2000).map(long_acl).collect()).await.unwrap();
+        broker.alter_users((0..2000).map(user).collect()).await.unwrap();
+        let small = start(broker.storage().restart(), &[("memory.budget", "32MiB")]).await;
+        assert!(matches!(small.add_acls(vec![long_acl(2000)]).await, Err(SecurityError::Limit(_))));
+        assert!(matches!(small.alter_users(vec![user(2000)]).await, Err(SecurityError::Limit(_))));
+        small.alter_users(vec![user(0), (user(1).0, UserChange::Remove(Mechanism::Sha256))]).await.unwrap();
+        assert!(matches!(
+            small.remove_acls(vec![AclFilter::default(); 2]).await,
+            Err(SecurityError::Limit(_))
+        ));
+        assert_eq!(small.remove_acls(vec![AclFilter::default()]).await.unwrap()[0].len(), 2000);
+        small.add_acls(vec![long_acl(2000)]).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_invalid_row_is_named() {
+        let storage = MemoryStorage::new(MemoryOptions::default());
+        let row = AclRow { operation: "REED".into(), ..to_row(&long_acl(0)) };
+        storage.security().change_security(vec![SecurityChange::AddAcl(row)]).await.unwrap();
+        let loaded = Security::load(&storage, &BrokerSettings::default(), &SeededRandom::new(1)).await;
+        let error = loaded.err().unwrap().to_string();
+        assert!(error.contains("table acls") && error.contains("REED"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn empty_changes_wait_for_nothing() {
+        let broker = start(MemoryStorage::new(MemoryOptions::default()), &[]).await;
+        let _turn = broker.changing.lock().await;
+        broker.add_acls(Vec::new()).await.unwrap();
+        broker.remove_acls(Vec::new()).await.unwrap();
+        broker.alter_users(Vec::new()).await.unwrap();
+        broker.alter_quotas(Vec::new()).await.unwrap();
     }
 }

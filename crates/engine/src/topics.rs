@@ -197,6 +197,9 @@ pub enum CreateError {
     /// The replication factor is out of range.
     #[error("{0}")]
     ReplicationFactor(String),
+    /// Its settings would exceed a limit.
+    #[error("{0}")]
+    Limit(String),
     /// A setting is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
@@ -240,6 +243,7 @@ impl<S: Storage> Broker<S> {
         let (partitions, settings) =
             self.check_new(request, PARTITIONS_MAX.saturating_sub(topics.partitions()))?;
         settings.check_lengths()?;
+        self.check_topic_growth(&TopicSettings::default(), &settings).map_err(CreateError::Limit)?;
         Ok((partitions, settings))
     }
 

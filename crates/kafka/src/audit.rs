@@ -38,6 +38,18 @@ impl<S: Storage> Context<S> {
         }
     }
 
+    /// Changes levels of the log and records that, even if it turns the audit log on or off.
+    pub(crate) fn audit_log_levels(&self, levels: &dyn fmt::Debug, change: impl FnOnce()) {
+        let record = || self.audit_change("changed log levels", levels);
+        if is_on() {
+            record();
+            change();
+        } else {
+            change();
+            record();
+        }
+    }
+
     fn user(&self) -> String {
         self.session.with_client(|client| describe(&client.principal))
     }

@@ -100,6 +100,7 @@ pub(crate) fn create(error: &CreateError) -> ErrorCode {
         CreateError::Exists(_) => ErrorCode::TOPIC_ALREADY_EXISTS,
         CreateError::Partitions(_) => ErrorCode::INVALID_PARTITIONS,
         CreateError::ReplicationFactor(_) => ErrorCode::INVALID_REPLICATION_FACTOR,
+        CreateError::Limit(_) => ErrorCode::POLICY_VIOLATION,
         CreateError::Setting(_) => ErrorCode::INVALID_CONFIG,
         CreateError::Store(error) => store(error),
     }

@@ -10,6 +10,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     hash::{BuildHasherDefault, Hasher},
+    net::IpAddr,
 };
 
 use crate::resource::{Operation, Pattern, ResourceKind};
@@ -69,6 +70,13 @@ pub struct Acl {
     pub permission: Permission,
 }
 
+impl Acl {
+    /// The length of its texts together, in bytes.
+    pub fn text_bytes(&self) -> usize {
+        self.name.len() + self.principal.len() + self.host.len()
+    }
+}
+
 /// Which names of resources an [`AclFilter`] selects.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub enum NameFilter {
@@ -101,21 +109,28 @@ pub struct AclFilter {
 impl AclFilter {
     /// Whether it selects this permission.
     pub fn selects(&self, acl: &Acl) -> bool {
-        let name = match &self.name {
+        self.selects_resource(acl.kind, acl.pattern, &acl.name) && self.selects_rule(&Rule::of(acl))
+    }
+
+    fn selects_resource(&self, kind: ResourceKind, pattern: Pattern, name: &str) -> bool {
+        let is_named = match &self.name {
             NameFilter::Any => true,
-            NameFilter::Is(pattern, name) => {
-                pattern.is_none_or(|it| it == acl.pattern) && name.as_ref().is_none_or(|it| *it == acl.name)
+            NameFilter::Is(wanted_pattern, wanted) => {
+                wanted_pattern.is_none_or(|it| it == pattern) && wanted.as_ref().is_none_or(|it| it == name)
             }
-            NameFilter::Matches(name) => match acl.pattern {
-                Pattern::Literal => acl.name == ANY || acl.name == *name,
-                Pattern::Prefixed => name.starts_with(&acl.name),
+            NameFilter::Matches(wanted) => match pattern {
+                Pattern::Literal => name == ANY || name == wanted,
+                Pattern::Prefixed => wanted.starts_with(name),
             },
         };
-        name && self.kind.is_none_or(|it| it == acl.kind)
-            && self.principal.as_ref().is_none_or(|it| *it == acl.principal)
-            && self.host.as_ref().is_none_or(|it| *it == acl.host)
-            && self.operation.is_none_or(|it| it == acl.operation)
-            && self.permission.is_none_or(|it| it == acl.permission)
+        is_named && self.kind.is_none_or(|it| it == kind)
+    }
+
+    fn selects_rule(&self, rule: &Rule) -> bool {
+        self.principal.as_ref().is_none_or(|it| **it == *rule.principal)
+            && self.host.as_ref().is_none_or(|it| **it == *rule.host)
+            && self.operation.is_none_or(|it| it == rule.operation)
+            && self.permission.is_none_or(|it| it == rule.permission)
     }
 }
 
@@ -124,7 +139,7 @@ impl AclFilter {
 pub struct Client<'a> {
     /// The user, as `User:NAME`.
     pub principal: &'a str,
-    /// The address that the client connects from.
+    /// The address that the client connects from, in its canonical form: `::1`, or `10.0.0.1`.
     pub host: &'a str,
 }
 
@@ -141,16 +156,29 @@ pub struct Policy {
 /// What one permission says about its resource.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 struct Rule {
-    principal: String,
-    host: String,
+    principal: Box<str>,
+    /// The host as it was given.
+    host: Box<str>,
+    /// The host in the form of [`Client::host`], if it is an address.
+    address: Option<Box<str>>,
     operation: Operation,
     permission: Permission,
 }
 
 impl Rule {
+    fn of(acl: &Acl) -> Self {
+        Self {
+            principal: acl.principal.as_str().into(),
+            host: acl.host.as_str().into(),
+            address: acl.host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical().to_string().into()),
+            operation: acl.operation,
+            permission: acl.permission,
+        }
+    }
+
     fn is_about(&self, client: Client<'_>) -> bool {
-        (self.principal == ANY_USER || self.principal == client.principal)
-            && (self.host == ANY || self.host == client.host)
+        (&*self.principal == ANY_USER || &*self.principal == client.principal)
+            && (&*self.host == ANY || self.address.as_deref() == Some(client.host))
     }
 
     /// What it says about an operation, if anything.
@@ -219,12 +247,18 @@ pub struct Acls {
     /// The permissions for each kind, in the order of [`ResourceKind::ALL`].
     kinds: [OfKind; ResourceKind::ALL.len()],
     count: usize,
+    text_bytes: usize,
 }
 
 impl Acls {
     /// The number of permissions.
     pub fn len(&self) -> usize {
         self.count
+    }
+
+    /// The length of the texts of all permissions, in bytes.
+    pub fn text_bytes(&self) -> usize {
+        self.text_bytes
     }
 
     /// Whether there are no permissions.
@@ -234,7 +268,8 @@ impl Acls {
 
     /// Adds a permission. Returns whether it is new.
     pub fn insert(&mut self, acl: Acl) -> bool {
-        let Acl { kind, pattern, name, principal, host, operation, permission } = acl;
+        let (rule, text_bytes) = (Rule::of(&acl), acl.text_bytes());
+        let Acl { kind, pattern, name, .. } = acl;
         let of_kind = &mut self.kinds[kind as usize];
         if pattern == Pattern::Prefixed && !of_kind.prefixed.contains_key(&name) {
             *of_kind.lengths.entry(name.len()).or_default() += 1;
@@ -243,9 +278,9 @@ impl Acls {
             Pattern::Literal => &mut of_kind.literal,
             Pattern::Prefixed => &mut of_kind.prefixed,
         };
-        let rule = Rule { principal, host, operation, permission };
         let is_new = rules.entry(name).or_default().insert(rule);
         self.count += usize::from(is_new);
+        self.text_bytes += usize::from(is_new) * text_bytes;
         is_new
     }
 
@@ -257,13 +292,7 @@ impl Acls {
             Pattern::Prefixed => &mut of_kind.prefixed,
         };
         let Some(of_name) = rules.get_mut(&acl.name) else { return false };
-        let rule = Rule {
-            principal: acl.principal.clone(),
-            host: acl.host.clone(),
-            operation: acl.operation,
-            permission: acl.permission,
-        };
-        let existed = of_name.remove(&rule);
+        let existed = of_name.remove(&Rule::of(acl));
         if of_name.is_empty() {
             rules.remove(&acl.name);
             if acl.pattern == Pattern::Prefixed
@@ -276,18 +305,14 @@ impl Acls {
             }
         }
         self.count -= usize::from(existed);
+        self.text_bytes -= usize::from(existed) * acl.text_bytes();
         existed
     }
 
     /// Whether this permission exists.
     pub fn contains(&self, acl: &Acl) -> bool {
         let rules = self.kinds[acl.kind as usize].rules(acl.pattern).get(&acl.name);
-        rules.is_some_and(|rules| {
-            rules.iter().any(|rule| {
-                (rule.operation, rule.permission) == (acl.operation, acl.permission)
-                    && (&rule.principal, &rule.host) == (&acl.principal, &acl.host)
-            })
-        })
+        rules.is_some_and(|rules| rules.contains(&Rule::of(acl)))
     }
 
     /// The permissions that a filter selects, sorted. If the filter has a name, only the permissions with this name
@@ -305,12 +330,14 @@ impl Acls {
                         kind,
                         pattern,
                         name: name.clone(),
-                        principal: rule.principal.clone(),
-                        host: rule.host.clone(),
+                        principal: rule.principal.to_string(),
+                        host: rule.host.to_string(),
                         operation: rule.operation,
                         permission: rule.permission,
                     };
-                    found.extend(rules.iter().map(acl).filter(|acl| filter.selects(acl)));
+                    if filter.selects_resource(kind, pattern, name) {
+                        found.extend(rules.iter().filter(|rule| filter.selects_rule(rule)).map(acl));
+                    }
                 };
                 match &filter.name {
                     NameFilter::Is(_, Some(name)) => all.get_key_value(name).into_iter().for_each(add),
@@ -515,6 +542,19 @@ mod tests {
         assert_eq!(count(name(NameFilter::Is(None, Some("a".into())))), 1);
         assert_eq!(count(AclFilter { principal: Some("User:b".into()), ..AclFilter::default() }), 1);
         assert_eq!(count(AclFilter { kind: Some(ResourceKind::Group), ..AclFilter::default() }), 0);
+    }
+
+    #[test]
+    fn hosts_are_compared_as_addresses_and_listed_as_given() {
+        for (given, host) in [("0:0:0:0:0:0:0:1", "::1"), ("::FFFF:10.0.0.1", "10.0.0.1")] {
+            let all = [Acl {
+                host: given.into(),
+                ..acl(Pattern::Literal, "a", "alice", Operation::Read, Permission::Allow)
+            }];
+            let (acls, client) = (with(&all), Client { host, ..ALICE });
+            assert!(acls.allows(&Policy::default(), client, Operation::Read, ResourceKind::Topic, "a"));
+            assert_eq!(acls.list(&AclFilter::default()), all);
+        }
     }
 
     fn any_acl() -> impl Strategy<Value = Acl> {

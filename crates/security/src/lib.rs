@@ -29,7 +29,7 @@ pub use quota_usage::{Bucket, QuotaUsage};
 pub use resource::{Operation, Pattern, ResourceKind};
 pub use scram::{
     ClientFirst, Credential, Exchange, ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_MIN, Mechanism,
-    ScramError,
+    ScramError, text_salt,
 };
 
 /// The user of clients that do not authenticate.

@@ -122,11 +122,30 @@ impl Credential {
     /// A credential that no password fits, for a user who does not exist. An exchange with it looks like one with a
     /// user's, and it is always the same for a name. `secret` is known to the server only.
     pub fn decoy(mechanism: Mechanism, user: &str, secret: &[u8]) -> Self {
-        let mut salt = mechanism.hmac(secret, user.as_bytes());
-        salt.truncate(16);
+        let salt = text_salt(&mechanism.hmac(secret, user.as_bytes()));
         let key = mechanism.hmac(secret, &salt);
         Self { mechanism, salt, iterations: ITERATIONS_DEFAULT, stored_key: key.clone(), server_key: key }
     }
+}
+
+/// A salt in the form that Kafka's tools use: a number of 130 bits, as text in base 36. Anybody can request a user's
+/// salt, so real and invented ones must look alike. `random` are at least 17 random bytes.
+pub fn text_salt(random: &[u8]) -> Vec<u8> {
+    let mut number: Vec<u8> = random.iter().copied().take(17).collect();
+    if let Some(highest) = number.first_mut() {
+        *highest &= 0b11;
+    }
+    let mut digits = Vec::new();
+    while digits.is_empty() || number.iter().any(|byte| *byte != 0) {
+        let mut rest = 0;
+        for byte in &mut number {
+            let part = rest * 256 + usize::from(*byte);
+            (*byte, rest) = ((part / 36) as u8, part % 36);
+        }
+        digits.push(b"0123456789abcdefghijklmnopqrstuvwxyz"[rest]);
+    }
+    digits.reverse();
+    digits
 }
 
 /// Why an exchange fails.
@@ -369,5 +388,11 @@ mod tests {
         {
             assert_eq!(begin().finish(message.as_bytes()), Err(Invalid), "{message}");
         }
+    }
+
+    #[test]
+    fn salts_have_130_bits_in_base_36() {
+        assert_eq!(text_salt(&[255; 32]), b"1omfro7zwmumr3umxudzyj6scf");
+        assert_eq!(text_salt(&[0; 32]), b"0");
     }
 }

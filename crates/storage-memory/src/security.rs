@@ -16,7 +16,8 @@ pub struct MemorySecurity(Arc<Mutex<Rows>>);
 
 #[derive(Debug, Default)]
 struct Rows {
-    users: BTreeMap<(String, String), UserRow>,
+    users: BTreeMap<String, Vec<UserRow>>,
+    decoy_secret: Option<Vec<u8>>,
     acls: BTreeSet<AclRow>,
     quotas: BTreeMap<(QuotaEntity, String), f64>,
 }
@@ -30,7 +31,7 @@ impl SecurityStore for MemorySecurity {
             value: *value,
         };
         Ok(SecurityRows {
-            users: rows.users.values().cloned().collect(),
+            users: rows.users.values().flatten().cloned().collect(),
             acls: rows.acls.iter().cloned().collect(),
             quotas: rows.quotas.iter().map(quota).collect(),
         })
@@ -41,9 +42,13 @@ impl SecurityStore for MemorySecurity {
         for change in changes {
             match change {
                 SecurityChange::SetUser(user) => {
-                    rows.users.insert((user.name.clone(), user.mechanism.clone()), user);
+                    let of_user = rows.users.entry(user.name.clone()).or_default();
+                    of_user.retain(|it| it.mechanism != user.mechanism);
+                    of_user.push(user);
                 }
-                SecurityChange::RemoveUser { name, mechanism } => drop(rows.users.remove(&(name, mechanism))),
+                SecurityChange::RemoveUser { name, mechanism } => {
+                    rows.users.entry(name).or_default().retain(|it| it.mechanism != mechanism);
+                }
                 SecurityChange::AddAcl(acl) => drop(rows.acls.insert(acl)),
                 SecurityChange::RemoveAcl(acl) => drop(rows.acls.remove(&acl)),
                 SecurityChange::SetQuota(QuotaRow { entity, name, value }) => {
@@ -53,5 +58,9 @@ impl SecurityStore for MemorySecurity {
             }
         }
         Ok(())
+    }
+
+    async fn decoy_secret(&self, proposed: Vec<u8>) -> Result<Vec<u8>, StateStoreError> {
+        Ok(self.0.lock().decoy_secret.get_or_insert(proposed).clone())
     }
 }

@@ -74,7 +74,7 @@ pub struct QuotaRow {
 /// Everything that the store has.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SecurityRows {
-    /// The passwords of users, sorted by name and mechanism.
+    /// The passwords of users, sorted by name. Those of one user are in the order in which they were set.
     pub users: Vec<UserRow>,
     /// The permissions, sorted.
     pub acls: Vec<AclRow>,
@@ -119,4 +119,10 @@ pub trait SecurityStore: Send + Sync + 'static {
         &self,
         changes: Vec<SecurityChange>,
     ) -> impl Future<Output = Result<(), StateStoreError>> + Send;
+
+    /// The secret from which answers about unknown users follow. The first call stores `proposed`.
+    fn decoy_secret(
+        &self,
+        proposed: Vec<u8>,
+    ) -> impl Future<Output = Result<Vec<u8>, StateStoreError>> + Send;
 }

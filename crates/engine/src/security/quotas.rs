@@ -10,13 +10,14 @@ use std::{
 };
 
 use ottla_security::{Bucket, QuotaChange, QuotaEntity, QuotaKind, QuotaUsage, Quotas};
-use ottla_storage::{QuotaRow, SecurityChange, SecurityStore, Storage};
+use ottla_storage::{QuotaRow, SecurityChange, SecurityStore, StateStoreError, Storage};
 use parking_lot::{Mutex, RwLock};
 
-use super::{SecurityError, check_lengths};
+use super::{SecurityError, check_lengths, invalid_row};
 use crate::{
     broker::Broker,
     settings::{BrokerSettings, QuotaWindows},
+    stored_limit::ENTRY_BYTES,
 };
 
 /// The maximum number of quotas. They are all in memory.
@@ -31,16 +32,16 @@ pub(super) struct ClientQuotas {
 }
 
 impl ClientQuotas {
-    /// Returns `None` if a stored quota is invalid.
-    pub(super) fn new(rows: Vec<QuotaRow>) -> Option<Self> {
+    /// Fails if a stored quota is invalid.
+    pub(super) fn new(rows: Vec<QuotaRow>) -> Result<Self, StateStoreError> {
         let mut quotas = Quotas::default();
-        for QuotaRow { entity, name, value } in rows {
-            let ottla_storage::QuotaEntity { user, client_id, ip } = entity;
-            let kind = QuotaKind::from_name(&name)?;
-            quotas.set(QuotaEntity { user, client_id, ip }, kind, Some(value));
+        for row in rows {
+            let kind = QuotaKind::from_name(&row.name).ok_or_else(|| invalid_row("quotas", &row))?;
+            let ottla_storage::QuotaEntity { user, client_id, ip } = row.entity;
+            quotas.set(QuotaEntity { user, client_id, ip }, kind, Some(row.value));
         }
         let kinds = AtomicU8::new(kinds(&quotas));
-        Some(Self { quotas: RwLock::new(quotas), usage: Mutex::default(), kinds })
+        Ok(Self { quotas: RwLock::new(quotas), usage: Mutex::default(), kinds })
     }
 
     fn has(&self, kind: QuotaKind) -> bool {
@@ -54,6 +55,12 @@ fn bit(kind: QuotaKind) -> u8 {
 
 fn kinds(quotas: &Quotas) -> u8 {
     quotas.iter().flat_map(|(_, values)| values.keys()).fold(0, |kinds, kind| kinds | bit(*kind))
+}
+
+/// Approximately how many bytes the quotas hold.
+fn held_bytes(quotas: &Quotas) -> usize {
+    let names = quotas.iter().flat_map(|(entity, _)| [&entity.user, &entity.client_id, &entity.ip]);
+    quotas.len() * ENTRY_BYTES + names.flatten().flatten().map(String::len).sum::<usize>()
 }
 
 fn to_stored(QuotaChange { entity, kind, value }: QuotaChange) -> SecurityChange {
@@ -169,18 +176,23 @@ impl<S: Storage> Broker<S> {
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
     pub async fn alter_quotas(self: &Arc<Self>, changes: Vec<QuotaChange>) -> Result<(), SecurityError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
         let parts = changes
             .iter()
             .flat_map(|QuotaChange { entity, .. }| [&entity.user, &entity.client_id, &entity.ip]);
         check_lengths(parts.flatten().flatten())?;
         let changed = self.change_topics(async move |broker| {
             let mut quotas = broker.quotas();
+            let before = held_bytes(&quotas);
             for QuotaChange { entity, kind, value } in &changes {
                 quotas.set(entity.clone(), *kind, *value);
             }
             if quotas.len() > QUOTAS_MAX {
                 return Err(SecurityError::Limit(format!("the broker supports at most {QUOTAS_MAX} quotas")));
             }
+            broker.check_growth("quotas", before, held_bytes(&quotas)).map_err(SecurityError::Limit)?;
             let stored = changes.into_iter().map(to_stored).collect();
             broker.storage().security().change_security(stored).await?;
             let current = &broker.security.quotas;

@@ -68,6 +68,16 @@ pub(super) fn to_stored(given: &Given) -> BTreeMap<String, String> {
     given.iter().map(|(name, value)| ((*name).into(), value.to_string())).collect()
 }
 
+/// Approximately how many bytes a value holds.
+pub(super) fn held_bytes(value: &Value) -> usize {
+    const VALUE_BYTES: usize = 48;
+    match value {
+        Value::List(elements) => elements.iter().map(|element| VALUE_BYTES + element.len()).sum(),
+        Value::Text(text) => VALUE_BYTES + text.len(),
+        _ => VALUE_BYTES,
+    }
+}
+
 impl SettingChanges {
     /// Applies the changes to the given settings.
     ///

@@ -6,12 +6,13 @@ use ottla_coordinator::consumer::ConsumerSettings;
 
 use super::{
     broker::BrokerSettings,
-    change::{Given, SettingChanges, check_stored, to_stored},
+    change::{Given, SettingChanges, check_stored, held_bytes, to_stored},
     error::{Scope, SettingError},
     table::Setting,
     topic::from_broker,
     value::{Value, Values},
 };
+use crate::stored_limit::ENTRY_BYTES;
 
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
@@ -83,6 +84,14 @@ impl OwnGroupSettings {
     /// The settings as text, for the store.
     pub fn to_stored(&self) -> BTreeMap<String, String> {
         to_stored(&self.given)
+    }
+
+    /// Approximately how many bytes the broker holds for these settings of a group.
+    pub(crate) fn held_bytes(&self, group: &str) -> usize {
+        if self.given.is_empty() {
+            return 0;
+        }
+        ENTRY_BYTES + group.len() + self.given.values().map(held_bytes).sum::<usize>()
     }
 
     /// Gives a KIP-848 group its own settings, where it has any.

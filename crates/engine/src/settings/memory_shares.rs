@@ -22,6 +22,9 @@ pub struct MemoryShares {
     /// How many partitions all fetch sessions may hold together. They take at most about a sixteenth of the
     /// budget.
     pub session_partitions: usize,
+    /// The limit for each of these kinds of stored state: permissions, passwords, quotas, settings of groups, and lists
+    /// of throttled replicas.
+    pub stored: usize,
 }
 
 impl MemoryShares {
@@ -38,6 +41,7 @@ impl MemoryShares {
             largest_request: budget / 4,
             request_arrays: budget / 32,
             session_partitions: budget / (4 << 10),
+            stored: budget / 16,
         }
     }
 }
@@ -62,6 +66,7 @@ mod tests {
             largest_request: 64 * MIB,
             request_arrays: 8 * MIB,
             session_partitions: 65_536,
+            stored: 16 * MIB,
         };
         assert_eq!(MemoryShares::of(256 << 20), expected);
     }

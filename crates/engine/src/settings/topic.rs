@@ -7,7 +7,7 @@ use ottla_storage::LogSettings;
 
 use super::{
     broker::BrokerSettings,
-    change::{Given, SettingChanges, check, check_length, to_stored},
+    change::{Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
     table::{Setting, TOPIC},
     value::{Value, Values},
@@ -78,6 +78,12 @@ impl TopicSettings {
     /// Checks the lengths of values that a client gave. Stored and declared topics may have longer ones.
     pub(crate) fn check_lengths(&self) -> Result<(), SettingError> {
         self.given.iter().try_for_each(|(name, value)| check_length(name, &value.to_string()))
+    }
+
+    /// Approximately how many bytes the lists of throttled replicas hold. All other values are short.
+    pub(crate) fn throttled_bytes(&self) -> usize {
+        let lists = self.given.iter().filter(|(name, _)| name.ends_with(".throttled.replicas"));
+        lists.map(|(_, value)| held_bytes(value)).sum()
     }
 
     /// Checks how the settings fit together.

@@ -173,10 +173,6 @@ fn acl(creation: &AclCreation) -> Result<Acl, Refusal> {
     if !acl.principal.contains(':') || acl.host.is_empty() {
         return Err(invalid("the user or the host"));
     }
-    if acl.operation != Operation::All && !kind.operations().contains(&acl.operation) {
-        let why = format!("{} is no operation on {}", acl.operation.name(), kind.name());
-        return Err((ErrorCode::INVALID_REQUEST, why));
-    }
     Ok(acl)
 }
 
@@ -203,7 +199,7 @@ async fn answer_delete<S: Storage>(
         .collect();
     let valid = filters.iter().flatten().cloned().collect();
     let removed = context.broker().remove_acls(valid).await;
-    let removed = removed.map_err(|error| (errors::store(&error), error.to_string()));
+    let removed = removed.map_err(|error| errors::security(&error));
     let mut removed = removed.map(Vec::into_iter);
     let results = filters.into_iter().map(|filter| {
         let found = filter.and_then(|_| match &mut removed {

@@ -156,7 +156,7 @@ async fn alter_all<S: Storage>(
             let changes = changes?;
             let settings = names(&changes);
             alter(context, resource, changes, validate_only).await?;
-            if !validate_only {
+            if !validate_only && resource != ConfigResource::LogLevels {
                 context.audit_change("changed settings", &(resource, settings));
             }
             Ok(())
@@ -248,7 +248,7 @@ fn alter_log_levels<S: Storage>(
         levels.push((logger.clone(), level));
     }
     if !validate_only {
-        log.change(&levels);
+        context.audit_log_levels(&levels, || log.change(&levels));
     }
     Ok(())
 }

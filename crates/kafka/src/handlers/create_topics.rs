@@ -128,6 +128,12 @@ async fn create<S: Storage>(
             ),
             ..CreatableTopicResult::default()
         },
+        Err(CreateError::Collision(_, other))
+            if !context.allows_silently(Operation::Describe, ResourceKind::Topic, &other) =>
+        {
+            let why = "the name collides with another topic's: '.' and '_' are treated as equal";
+            failed(topic, ErrorCode::INVALID_TOPIC_EXCEPTION, why)
+        }
         Err(error) => failed(topic, errors::create(&error), &error.to_string()),
     }
 }

@@ -4,12 +4,13 @@ use ottla_protocol::{
     ErrorCode, Message,
     messages::{
         alter_configs::{AlterConfigsRequest, AlterConfigsResource, AlterableConfig},
+        create_topics::{CreatableTopic, CreateTopicsRequest},
         incremental_alter_configs::{self as incremental, IncrementalAlterConfigsRequest},
     },
 };
 use ottla_testing_internal::{TestBroker, TestClient};
 
-use crate::support::{create, create_with};
+use crate::support::{create, create_with, new_topic, setting};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -122,4 +123,38 @@ fn each_refusal_has_its_error() {
     let twice = [("retention.ms", SET, Some("1")), ("retention.ms", DELETE, None)];
     assert_eq!(change(&mut client, 1, (TOPIC, "a"), &twice), ErrorCode::INVALID_REQUEST);
     assert_eq!(settings(&broker, "a"), []);
+}
+
+#[test]
+fn lists_of_throttled_replicas_are_limited() {
+    const NAME: &str = "leader.replication.throttled.replicas";
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let list = |count| (0..count).map(|number| format!("{number}:1")).collect::<Vec<_>>().join(",");
+    let mut create = |name: &str, count: u32| {
+        let topics =
+            vec![CreatableTopic { configs: vec![setting(NAME, Some(&list(count)))], ..new_topic(name) }];
+        client.call(7, &CreateTopicsRequest { topics, ..Default::default() }).topics[0].error_code
+    };
+    assert_eq!(create("long", 3100), ErrorCode::INVALID_CONFIG);
+    let refused = (0..50).map(|number| create(&format!("t{number}"), 1000)).find(|code| !code.is_none());
+    assert_eq!(refused, Some(ErrorCode::POLICY_VIOLATION));
+    for (count, expected) in
+        [(3100, ErrorCode::INVALID_CONFIG), (2000, ErrorCode::POLICY_VIOLATION), (999, ErrorCode::NONE)]
+    {
+        assert_eq!(replace(&mut client, 2, "t0", &[(NAME, Some(&list(count)))]), expected);
+    }
+}
+
+#[test]
+fn the_settings_of_groups_are_limited() {
+    const GROUP: i8 = 32;
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let mut set = |number: u32, operation| {
+        let changes = [("consumer.session.timeout.ms", operation, Some("50000"))];
+        change(&mut client, 1, (GROUP, &format!("{number:01000}")), &changes)
+    };
+    let refused = (0..2000).find(|number| set(*number, SET) == ErrorCode::POLICY_VIOLATION).unwrap();
+    assert_eq!([set(0, SET), set(0, DELETE), set(refused, SET)], [ErrorCode::NONE; 3]);
 }

@@ -391,3 +391,28 @@ fn the_audit_log_has_denials_and_changes() {
     assert!(all.iter().any(|line| line.contains("the password of a user") && line.contains("bob")));
     assert!(!all.iter().any(|line| line.contains("some-s")));
 }
+
+#[test]
+fn debug_output_has_no_secrets() {
+    let request = SaslAuthenticateRequest { auth_bytes: "secret".into(), ..Default::default() };
+    let upsertion = ScramCredentialUpsertion { salted_password: "secret".into(), ..Default::default() };
+    assert!(!format!("{request:?} {upsertion:?}").contains("secret"));
+}
+
+#[test]
+fn any_operation_can_be_granted_on_any_resource() {
+    World::new().grant(&[(Operation::Write, ResourceKind::Group, GROUP)]);
+}
+
+#[test]
+fn a_collision_names_no_hidden_topic() {
+    let mut world = World::new();
+    create(&mut world.admin, "a.b", 1);
+    world.grant(&[(Operation::Create, ResourceKind::Topic, "a_b")]);
+    let request = CreateTopicsRequest { topics: vec![new_topic("a_b")], ..CreateTopicsRequest::default() };
+    for (client, is_named) in [(&mut world.alice, false), (&mut world.admin, true)] {
+        let result = client.call(7, &request).topics.remove(0);
+        assert_eq!(result.error_code, ErrorCode::INVALID_TOPIC_EXCEPTION);
+        assert_eq!(result.error_message.unwrap().contains("a.b"), is_named);
+    }
+}

@@ -2,6 +2,8 @@
 //!
 //! An admin client sets and removes the passwords of users.
 
+use std::fmt;
+
 use bytes::Bytes;
 use ottla_protocol::{ErrorCode, Message, Str, TaggedFields};
 
@@ -29,7 +31,7 @@ pub struct ScramCredentialDeletion {
 }
 
 /// A password to set.
-#[derive(Clone, Debug, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub struct ScramCredentialUpsertion {
     /// The user.
     pub name: Str,
@@ -43,6 +45,17 @@ pub struct ScramCredentialUpsertion {
     pub salted_password: Bytes,
     /// Tagged fields that this code does not know.
     pub unknown_tagged_fields: TaggedFields,
+}
+
+/// Leaves out the salted password, which suffices to authenticate.
+impl fmt::Debug for ScramCredentialUpsertion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScramCredentialUpsertion")
+            .field("name", &self.name)
+            .field("mechanism", &self.mechanism)
+            .field("iterations", &self.iterations)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The outcomes.

@@ -5,17 +5,26 @@
 //! * 1: how long the session lasts (KIP-368).
 //! * 2: flexible.
 
+use std::fmt;
+
 use bytes::Bytes;
 use ottla_protocol::{ErrorCode, Message, Str, TaggedFields};
 
 /// A message of the client.
-#[derive(Clone, Debug, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 #[kafka(request = SASL_AUTHENTICATE, response = SaslAuthenticateResponse, versions = "0-2")]
 pub struct SaslAuthenticateRequest {
     /// The message of the mechanism.
     pub auth_bytes: Bytes,
     /// Tagged fields that this code does not know.
     pub unknown_tagged_fields: TaggedFields,
+}
+
+/// Leaves out the message, which may contain a password or a token.
+impl fmt::Debug for SaslAuthenticateRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SaslAuthenticateRequest").finish_non_exhaustive()
+    }
 }
 
 /// The answer of the broker.

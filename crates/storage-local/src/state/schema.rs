@@ -135,14 +135,15 @@ const SETTINGS: &str = "
 /// Version 5. Users, permissions and quotas.
 const SECURITY: &str = "
     CREATE TABLE users (
+        number INTEGER PRIMARY KEY,
         name TEXT NOT NULL,
         mechanism TEXT NOT NULL CHECK (mechanism IN ('SCRAM-SHA-256', 'SCRAM-SHA-512')),
         salt BLOB NOT NULL,
         iterations INTEGER NOT NULL CHECK (iterations BETWEEN 1 AND 4294967295),
         stored_key BLOB NOT NULL,
         server_key BLOB NOT NULL,
-        PRIMARY KEY (name, mechanism)
-    ) STRICT, WITHOUT ROWID;
+        UNIQUE (name, mechanism)
+    ) STRICT;
 
     CREATE TABLE acls (
         resource_type TEXT NOT NULL,

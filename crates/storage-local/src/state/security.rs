@@ -12,7 +12,8 @@ const NAMED: char = '=';
 
 /// Everything that the store has.
 pub(super) fn load(db: &Connection) -> Result<SecurityRows, RequestError> {
-    let users = "SELECT name, mechanism, salt, iterations, stored_key, server_key FROM users ORDER BY name, mechanism";
+    let users =
+        "SELECT name, mechanism, salt, iterations, stored_key, server_key FROM users ORDER BY name, number";
     let user = |row: &Row<'_>| {
         Ok(UserRow {
             name: row.get(0)?,
@@ -89,6 +90,12 @@ pub(super) fn change(db: &Connection, changes: &[SecurityChange]) -> Result<(), 
         }
     }
     Ok(())
+}
+
+/// The stored secret. If there is none, this stores `proposed`.
+pub(super) fn decoy_secret(db: &Connection, proposed: &[u8]) -> Result<Vec<u8>, RequestError> {
+    db.execute("INSERT OR IGNORE INTO meta (key, value) VALUES ('decoy_secret', ?1)", [proposed])?;
+    Ok(db.query_row("SELECT value FROM meta WHERE key = 'decoy_secret'", [], |row| row.get(0))?)
 }
 
 fn columns(acl: &AclRow) -> [&str; 7] {

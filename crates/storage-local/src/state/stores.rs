@@ -200,6 +200,14 @@ impl SecurityStore for StateDb {
     }
 
     async fn change_security(&self, changes: Vec<SecurityChange>) -> Result<(), StateStoreError> {
-        self.request(move |db| security::change(db, &changes)).await
+        use SecurityChange::{AddAcl, SetQuota, SetUser};
+        let adds = changes.iter().any(|change| matches!(change, AddAcl(_) | SetQuota(_) | SetUser(_)));
+        let change = move |db: &Connection| security::change(db, &changes);
+        // Access can still be withdrawn on a full disk.
+        if adds { self.add(change).await } else { self.request(change).await }
+    }
+
+    async fn decoy_secret(&self, proposed: Vec<u8>) -> Result<Vec<u8>, StateStoreError> {
+        self.add(move |db| security::decoy_secret(db, &proposed)).await
     }
 }

@@ -65,4 +65,13 @@ pub async fn security<T: SecurityStore>(store: &T) {
     for entity in [&entities[0], &entities[2], &entities[3]] {
         assert!(rows.quotas.contains(&quota(entity, 2.5)), "{entity:?}");
     }
+
+    for order in [["SCRAM-SHA-256", "SCRAM-SHA-512"], ["SCRAM-SHA-512", "SCRAM-SHA-256"]] {
+        let users = order.map(|mechanism| user("a", mechanism, 1));
+        store.change_security(users.clone().map(SetUser).into()).await.unwrap();
+        assert_eq!(store.load_security().await.unwrap().users[..2], users);
+    }
+    for proposed in [1, 2] {
+        assert_eq!(store.decoy_secret(vec![proposed]).await.unwrap(), [1]);
+    }
 }
