@@ -152,7 +152,7 @@ impl<S: Storage> Broker<S> {
         self.topics.read().clone()
     }
 
-    /// Notifies the receiver when topics are created or deleted.
+    /// Notifies the receiver when topics change, or the permissions that decide who may see them.
     pub fn topic_changes(&self) -> watch::Receiver<u64> {
         self.topic_changes.subscribe()
     }
@@ -169,6 +169,11 @@ impl<S: Storage> Broker<S> {
 
     pub(crate) fn publish(&self, topics: Topics<S>) {
         *self.topics.write() = Arc::new(topics);
+        self.announce_topic_change();
+    }
+
+    /// Notifies the receivers of [`topic_changes`](Self::topic_changes).
+    pub(crate) fn announce_topic_change(&self) {
         self.topic_changes.send_modify(|changes| *changes += 1);
     }
 

@@ -143,6 +143,9 @@ impl<S: Storage> Broker<S> {
             };
             broker.storage().settings().replace_settings(owner, settings.to_stored(whose)).await?;
             broker.security.configure(&settings);
+            if settings.allows_without_acl != broker.settings().allows_without_acl {
+                broker.announce_topic_change();
+            }
             let topics = with_defaults(&broker.topics(), &settings);
             broker.storage().set_producer_expiration(settings.producer_id_expiration);
             *broker.client_settings.broker.write() = Arc::new(settings);

@@ -229,6 +229,7 @@ impl<S: Storage> Broker<S> {
             for acl in new {
                 acls.insert(acl);
             }
+            broker.announce_topic_change();
             Ok(())
         });
         changed.await?
@@ -265,6 +266,7 @@ impl<S: Storage> Broker<S> {
                 for acl in gone {
                     acls.remove(acl);
                 }
+                broker.announce_topic_change();
             }
             Ok(removed)
         });

@@ -124,6 +124,11 @@ impl ConsumerGroup {
         self.subscriptions.patterns()
     }
 
+    /// The regular expression that a member subscribes to.
+    pub fn pattern_of(&self, member: &MemberId) -> Option<&Arc<str>> {
+        self.members.get(member)?.row.pattern.as_ref()
+    }
+
     /// Whether any member subscribes to a topic. The topic's offsets cannot be deleted in that case.
     pub fn subscribes_to(&self, topic: &str) -> bool {
         self.subscriptions.has(topic)

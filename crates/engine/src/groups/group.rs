@@ -8,7 +8,11 @@
 mod conversion;
 mod outcome;
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_coordinator::{
     Generation, InstanceId, MemberEpoch, MemberId, Token,
@@ -25,7 +29,7 @@ use self::outcome::answers;
 use super::{
     documents::{UnreadableGroup, read_classic, read_consumer},
     error::GroupError,
-    patterns::Resolved,
+    patterns::{Resolved, SubscribedPattern, Subscriber},
     settings::{GroupSettings, SubscriptionTopics},
 };
 
@@ -130,13 +134,22 @@ pub(super) struct Group {
     settings_version: u64,
     /// The previous state machine, until it is known whether the step that replaced it succeeds.
     replaced: Option<Protocol>,
+    /// For each regular expression, the member whose permissions count. This is not stored.
+    subscribers: HashMap<Arc<str>, (MemberId, Subscriber)>,
 }
 
 impl Group {
     /// A group that has never been used. A group that is not stored starts as one.
     pub(super) fn blank(id: Arc<str>, settings: &GroupSettings) -> Self {
         let protocol = Protocol::Classic(Box::new(ClassicGroup::new(settings.classic.clone())));
-        Self { id, protocol, is_stored: false, settings_version: 0, replaced: None }
+        Self {
+            id,
+            protocol,
+            is_stored: false,
+            settings_version: 0,
+            replaced: None,
+            subscribers: HashMap::new(),
+        }
     }
 
     /// Restores a group from its rows. All sessions start again.
@@ -166,7 +179,14 @@ impl Group {
                 Protocol::Consumer(Box::new(group))
             }
         };
-        Ok(Self { id, protocol, is_stored: true, settings_version: 0, replaced: None })
+        Ok(Self {
+            id,
+            protocol,
+            is_stored: true,
+            settings_version: 0,
+            replaced: None,
+            subscribers: HashMap::new(),
+        })
     }
 
     /// Gives it the current settings, if they have changed since the last call.
@@ -222,7 +242,8 @@ impl Group {
             Protocol::Classic(group) => group.held_bytes(),
             Protocol::Consumer(group) => group.held_bytes(),
         };
-        ENTRY_BYTES + self.id.len() + state
+        let subscribers: usize = self.subscribers.values().map(|(_, it)| it.held_bytes()).sum();
+        ENTRY_BYTES + self.id.len() + state + subscribers
     }
 
     /// Whether its members are consumers, so that their subscriptions can be read.
@@ -263,12 +284,32 @@ impl Group {
     }
 
     /// The regular expressions that members subscribe to.
-    pub(super) fn patterns(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(super) fn patterns(&self) -> impl Iterator<Item = SubscribedPattern> {
         let group = match &self.protocol {
             Protocol::Classic(_) => None,
             Protocol::Consumer(group) => Some(group),
         };
-        group.into_iter().flat_map(|group| group.patterns())
+        let texts = group.into_iter().flat_map(|group| group.patterns());
+        texts.map(|text| (text.clone(), self.subscribers.get(text).map(|(_, it)| it.clone())))
+    }
+
+    /// Notes the sender of a heartbeat. Its permissions count for its regular expression if it has just subscribed, or if
+    /// the member that did so last is gone. Returns whether the expression must be resolved again.
+    pub(super) fn note_subscriber(&mut self, heartbeat: &consumer::Heartbeat, sender: Subscriber) -> bool {
+        let Protocol::Consumer(group) = &self.protocol else { return false };
+        let Some(text) = group.pattern_of(&heartbeat.member_id) else { return false };
+        let stays = |(member, known): &(MemberId, Subscriber)| {
+            if *member == heartbeat.member_id {
+                *known == sender
+            } else {
+                group.pattern_of(member) == Some(text)
+            }
+        };
+        if heartbeat.pattern.is_none() && self.subscribers.get(text).is_some_and(stays) {
+            return false;
+        }
+        let before = self.subscribers.insert(text.clone(), (heartbeat.member_id.clone(), sender.clone()));
+        before.is_none_or(|(_, known)| known != sender)
     }
 
     /// Handles changed topics and newly resolved regular expressions.
@@ -278,9 +319,9 @@ impl Group {
         topics: &dyn consumer::Topics,
         now: Duration,
     ) -> Outcome {
-        let Protocol::Consumer(group) = &mut self.protocol else { return Outcome::default() };
         let own: Vec<_> =
-            group.patterns().filter_map(|text| Some((text.clone(), resolved.get(text)?.clone()))).collect();
+            self.patterns().filter_map(|it| Some((it.0.clone(), resolved.get(&it)?.clone()))).collect();
+        let Protocol::Consumer(group) = &mut self.protocol else { return Outcome::default() };
         let effects = group.patterns_resolved(own, topics, now);
         self.consumer_outcome(effects, Answer::Consumer)
     }

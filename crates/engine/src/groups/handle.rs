@@ -20,6 +20,7 @@ use super::{
     error::GroupError,
     group::{Answer, CommitClaim, FetchClaim, GroupDescription, GroupOverview},
     operation::Operation,
+    patterns::Subscriber,
     shared_table::{Job, SharedTable},
     table::Work,
 };
@@ -208,18 +209,19 @@ impl<S: Storage> Groups<S> {
     }
 
     /// Handles the heartbeat of a KIP-848 group's member, which joins, stays or leaves
-    /// (ConsumerGroupHeartbeat).
+    /// (ConsumerGroupHeartbeat). `sender` is `None` if permissions are not checked.
     ///
     /// # Errors
     /// See [`GroupError`].
     pub async fn consumer_heartbeat(
         &self,
         group: &str,
+        sender: Option<Subscriber>,
         heartbeat: consumer::Heartbeat,
     ) -> Result<consumer::Accepted, GroupError> {
         let sent = heartbeat.member_epoch;
         let answer = self
-            .ask(group, move |operation, answer| operation.consumer_heartbeat(&heartbeat, answer))
+            .ask(group, move |operation, answer| operation.consumer_heartbeat(sender, &heartbeat, answer))
             .await?;
         match answer {
             Answer::Consumer(answer) => {
@@ -253,9 +255,10 @@ impl<S: Storage> Groups<S> {
     }
 
     /// Finds the topics that a regular expression in a subscription matches now (KIP-848). The expression
-    /// must match a topic's whole name, so it needs no anchors.
-    pub async fn resolve(&self, pattern: &str) -> consumer::Pattern {
-        self.shared.resolver.resolve(&self.shared.broker, pattern).await
+    /// must match a topic's whole name, so it needs no anchors. Topics that the subscriber may not describe
+    /// are left out.
+    pub async fn resolve(&self, subscriber: Option<Subscriber>, pattern: &str) -> consumer::Pattern {
+        self.shared.resolver.resolve(&self.shared.broker, subscriber, pattern).await
     }
 
     /// The group's committed offsets for these partitions (OffsetFetch), in the order of `keys`. Partitions

@@ -53,4 +53,5 @@ pub use error::GroupError;
 pub use group::{CommitClaim, FetchClaim, GroupDescription, GroupOverview};
 pub use handle::{Groups, LeavingMember, Member, SyncRequest};
 pub use owner::Owner;
+pub use patterns::Subscriber;
 pub use settings::{GroupSettings, SubscriptionTopics};

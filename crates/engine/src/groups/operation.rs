@@ -20,6 +20,7 @@ use super::{
     growth::Growth,
     memory::Short,
     operation_context::{AnswerResult, OperationContext},
+    patterns::Subscriber,
     pending_writes::WriteCallback,
     settings::GroupSettings,
 };
@@ -136,6 +137,7 @@ impl<'a, S: Storage> Operation<'a, S> {
 
     pub(super) fn consumer_heartbeat(
         &mut self,
+        sender: Option<Subscriber>,
         heartbeat: &consumer::Heartbeat,
         answer: oneshot::Sender<AnswerResult>,
     ) {
@@ -148,6 +150,9 @@ impl<'a, S: Storage> Operation<'a, S> {
                 let token = self.context.token(answer);
                 let effects: Effects<_, _> = consumer.heartbeat(token, heartbeat, &topics, now);
                 let outcome = self.group.consumer_outcome(effects, Answer::Consumer);
+                if sender.is_some_and(|sender| self.group.note_subscriber(heartbeat, sender)) {
+                    self.context.subscriber_changed();
+                }
                 let outcome = self.group.without_consumers(outcome, &self.context.settings, &topics, now);
                 self.outcome = Outcome { growth: growth.bytes, ..outcome };
             }

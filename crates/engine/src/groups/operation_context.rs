@@ -29,6 +29,8 @@ pub(super) enum OwnerEvent {
     Loaded(Arc<str>, Result<Option<StoredGroup>, StateStoreError>),
     Written(Arc<str>, Result<(), StateStoreError>),
     Resolved(Resolved),
+    /// A regular expression has another subscriber.
+    SubscriberChanged,
     Granted(Option<Reservation>),
     /// The check for expired offsets has ended.
     Swept,
@@ -88,6 +90,12 @@ impl<S: Storage> OperationContext<S> {
                 let _ = to_owner.send(OwnerEvent::Granted(asked.await));
             });
         }
+    }
+
+    /// Tells the owner to resolve regular expressions again.
+    pub(super) fn subscriber_changed(&self) {
+        // The owner is gone if the broker stops.
+        let _ = self.to_owner.send(OwnerEvent::SubscriberChanged);
     }
 
     /// Starts to read the rows of a group.

@@ -148,6 +148,10 @@ impl<S: Storage> Owner<S> {
                 self.is_resolving = false;
                 self.resolved_at = Some(self.now());
             }
+            OwnerEvent::SubscriberChanged => {
+                drop(table);
+                self.resolve_soon();
+            }
             OwnerEvent::Granted(piece) => table.granted(piece),
             OwnerEvent::Swept => {
                 drop(table);
@@ -156,10 +160,14 @@ impl<S: Storage> Owner<S> {
         }
     }
 
-    /// Handles created or deleted topics.
-    fn topics_changed(&mut self) {
+    fn resolve_soon(&mut self) {
         let earliest = self.resolved_at.map(|at| at.saturating_add(RESOLVE_INTERVAL)).unwrap_or_default();
         self.resolve_at = Some(self.now().max(earliest));
+    }
+
+    /// Handles changes to topics, or to who may see them.
+    fn topics_changed(&mut self) {
+        self.resolve_soon();
         self.shared.lock().queue_topic_change(&Arc::default(), Group::watches_topics);
     }
 

@@ -3,10 +3,13 @@
 //! Matching takes time proportional to the length of the name, because the engine never backtracks. The
 //! compiled size and the nesting depth of an expression are limited. As in Kafka, an expression must match a
 //! topic's whole name (KIP-848). The syntax is that of RE2/J, which Kafka uses: see `pattern_syntax`.
+//!
+//! An expression only selects topics that its [`Subscriber`] may describe.
 
 use std::{collections::HashMap, sync::Arc};
 
 use ottla_coordinator::consumer::Pattern;
+use ottla_security::{Client, Operation, ResourceKind};
 use ottla_storage::Storage;
 use regex_automata::{Anchored, Input, meta};
 use regex_syntax::{
@@ -16,7 +19,7 @@ use regex_syntax::{
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use super::pattern_syntax;
-use crate::{broker::Broker, topics::Topics};
+use crate::broker::Broker;
 
 /// The maximum compiled size of an expression, in bytes.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
@@ -25,8 +28,32 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 /// The maximum nesting depth of groups and repetitions.
 const NESTING_MAX: u32 = 100;
 
-/// The topic names that each regular expression matches.
-pub(super) type Resolved = HashMap<Arc<str>, Vec<Arc<str>>>;
+/// The client whose permissions count for a regular expression.
+#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Subscriber {
+    principal: Arc<str>,
+    host: Arc<str>,
+}
+
+impl From<Client<'_>> for Subscriber {
+    fn from(client: Client<'_>) -> Self {
+        Self { principal: client.principal.into(), host: client.host.into() }
+    }
+}
+
+impl Subscriber {
+    /// Approximately how many bytes it holds.
+    pub(super) fn held_bytes(&self) -> usize {
+        size_of::<Self>() + self.principal.len() + self.host.len()
+    }
+}
+
+/// A regular expression with its subscriber. There is none if permissions are not checked, or if no member has sent a
+/// heartbeat since the group was loaded.
+pub(super) type SubscribedPattern = (Arc<str>, Option<Subscriber>);
+
+/// The topic names that each regular expression selects.
+pub(super) type Resolved = HashMap<SubscribedPattern, Vec<Arc<str>>>;
 
 /// Resolves regular expressions on a blocking thread, one call at a time, so that the threads that serve
 /// clients stay free.
@@ -41,15 +68,20 @@ impl Resolver {
     }
 
     /// Finds the broker's topics that an expression matches. An empty text is no expression.
-    pub(super) async fn resolve<S: Storage>(&self, broker: &Arc<Broker<S>>, text: &str) -> Pattern {
+    pub(super) async fn resolve<S: Storage>(
+        &self,
+        broker: &Arc<Broker<S>>,
+        subscriber: Option<Subscriber>,
+        text: &str,
+    ) -> Pattern {
         if text.is_empty() {
             return Pattern::None;
         }
         let text: Arc<str> = text.into();
         let refused = |reason: Arc<str>| Pattern::Refused { text: text.clone(), reason };
         let Ok(_turn) = self.turn.acquire().await else { return refused("the broker is stopping".into()) };
-        let (topics, asked) = (broker.topics(), text.clone());
-        match spawn_blocking(move || names(&asked, &topics)).await {
+        let (broker, asked) = (broker.clone(), (text.clone(), subscriber));
+        match spawn_blocking(move || names(&asked, &broker)).await {
             Ok(Ok(topics)) => Pattern::Resolved { text, topics },
             Ok(Err(reason)) => refused(reason),
             Err(_) => refused("the broker is stopping".into()),
@@ -61,14 +93,16 @@ impl Resolver {
     pub(super) async fn resolve_all<S: Storage>(
         &self,
         broker: &Arc<Broker<S>>,
-        texts: Vec<Arc<str>>,
+        mut patterns: Vec<SubscribedPattern>,
     ) -> Resolved {
         let Ok(_turn) = self.turn.acquire().await else { return Resolved::new() };
-        let topics = broker.topics();
+        // An expression keeps its topics until its subscriber is known.
+        patterns.retain(|(_, subscriber)| subscriber.is_some() || !broker.checks_permissions());
+        let broker = broker.clone();
         let resolve = move || {
-            let resolved = texts.into_iter().filter_map(|text| {
-                let names = names(&text, &topics).ok()?;
-                Some((text, names))
+            let resolved = patterns.into_iter().filter_map(|pattern| {
+                let names = names(&pattern, &broker).ok()?;
+                Some((pattern, names))
             });
             resolved.collect()
         };
@@ -77,10 +111,19 @@ impl Resolver {
 }
 
 /// The names of the topics that an expression matches, in order.
-fn names<S: Storage>(text: &str, topics: &Topics<S>) -> Result<Vec<Arc<str>>, Arc<str>> {
+fn names<S: Storage>(
+    (text, subscriber): &SubscribedPattern,
+    broker: &Broker<S>,
+) -> Result<Vec<Arc<str>>, Arc<str>> {
     let pattern = compile(text)?;
+    let is_visible = |name: &str| {
+        subscriber.as_ref().is_none_or(|Subscriber { principal, host }| {
+            broker.allows(Client { principal, host }, Operation::Describe, ResourceKind::Topic, name)
+        })
+    };
+    let topics = broker.topics();
     let all = topics.all().map(|topic| &topic.name);
-    Ok(all.filter(|name| is_match(&pattern, name)).cloned().collect())
+    Ok(all.filter(|name| is_match(&pattern, name) && is_visible(name)).cloned().collect())
 }
 
 /// Compiles an expression that must match whole names.

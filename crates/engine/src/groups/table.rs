@@ -18,7 +18,7 @@ use super::{
     memory::Share,
     operation::Operation,
     operation_context::OperationContext,
-    patterns::Resolved,
+    patterns::{Resolved, SubscribedPattern},
 };
 
 /// How many recently used groups without members stay in memory.
@@ -180,9 +180,9 @@ impl<S: Storage> Table<S> {
     }
 
     /// The regular expressions in the subscriptions of all groups.
-    pub(super) fn patterns(&self) -> BTreeSet<Arc<str>> {
+    pub(super) fn patterns(&self) -> BTreeSet<SubscribedPattern> {
         let groups = self.groups.values().filter_map(|entry| entry.group.as_ref());
-        groups.flat_map(Group::patterns).cloned().collect()
+        groups.flat_map(Group::patterns).collect()
     }
 
     /// Queues groups that must handle changed topics or newly resolved regular expressions.

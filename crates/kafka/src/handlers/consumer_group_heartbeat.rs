@@ -10,7 +10,7 @@ use ottla_engine::{
         assignor::{self, TopicPartition},
         consumer::{Accepted, Heartbeat, Pattern},
     },
-    groups::GroupError,
+    groups::{GroupError, Subscriber},
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
@@ -53,12 +53,14 @@ async fn answer<S: Storage>(
     } else if request.group_id.is_empty() {
         refused(ErrorCode::INVALID_REQUEST, &"the group id must not be empty")
     } else {
+        let is_checked = context.broker().checks_permissions();
+        let sender = context.session.with_client(|client| is_checked.then(|| Subscriber::from(client)));
         let pattern = match &request.subscribed_topic_regex {
-            Some(text) => Some(context.groups.resolve(text).await),
+            Some(text) => Some(context.groups.resolve(sender.clone(), text).await),
             None => None,
         };
         let heartbeat = read(&context, call, &client_id, &request, pattern);
-        match context.groups.consumer_heartbeat(&request.group_id, heartbeat).await {
+        match context.groups.consumer_heartbeat(&request.group_id, sender, heartbeat).await {
             Ok(accepted) => accept(&context, accepted),
             // Kafka returns this error if members of the group cannot take part in a KIP-848 group.
             Err(error @ GroupError::OtherProtocol) => refused(ErrorCode::GROUP_ID_NOT_FOUND, &error),
@@ -114,7 +116,7 @@ fn owned(topics: &[TopicPartitions]) -> assignor::Assignment {
 
 fn accept<S: Storage>(context: &Context<S>, accepted: Accepted) -> ConsumerGroupHeartbeatResponse {
     let topics = context.broker().topics();
-    // A regular expression may match topics that the client may not see.
+    // Members with different permissions may share a regular expression.
     let is_visible = |id: TopicId| {
         topics.with_id(id).is_none_or(|topic| {
             context.allows_silently(Operation::Describe, ResourceKind::Topic, &topic.name)

@@ -2,7 +2,7 @@
 
 mod table;
 
-use std::fmt::Debug;
+use std::{fmt::Debug, thread::sleep, time::Duration};
 
 use ottla_engine::rules::{Operation, Pattern, Permission, ResourceKind};
 use ottla_kafka::{Api, ListenerSecurity, SaslMechanism};
@@ -27,7 +27,10 @@ use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
 use self::table::{ENTRIES, FREE};
-use crate::support::{Log, Topic, batch, create, new_topic, produce, produce_request};
+use crate::{
+    members::beating,
+    support::{Log, Topic, batch, create, new_topic, produce, produce_request},
+};
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const CLUSTER: &str = "kafka-cluster";
@@ -315,6 +318,7 @@ fn the_authorized_operations_are_those_of_the_client() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the broker resolves expressions in the background")]
 fn a_member_does_not_learn_of_topics_that_it_may_not_see() {
     use Operation::{Describe, Read};
     let mut world = World::new();
@@ -333,13 +337,32 @@ fn a_member_does_not_learn_of_topics_that_it_may_not_see() {
     let response = world.alice.call(1, &request);
     let assigned = response.assignment.unwrap().topic_partitions;
     assert_eq!(assigned.iter().map(|topic| topic.topic_id).collect::<Vec<_>>(), [visible.id]);
-    // Whoever describes the group must be allowed to see all its topics.
-    let group_ids = vec!["regex".into()];
-    let request = ConsumerGroupDescribeRequest { group_ids, ..ConsumerGroupDescribeRequest::default() };
-    let described = &world.alice.call(1, &request).groups[0];
+    let describe = ConsumerGroupDescribeRequest { group_ids: vec!["regex".into()], ..Default::default() };
+    assert_eq!(world.alice.call(1, &describe).groups[0].members.len(), 1);
+    let await_topics = |world: &mut World, count| {
+        let is_reached = (0..1000).any(|_| {
+            sleep(Duration::from_millis(10));
+            let group = world.admin.call(1, &describe).groups.remove(0);
+            group.members[0].target_assignment.topic_partitions.len() == count
+        });
+        assert!(is_reached, "the member does not get {count} topics");
+    };
+    let hidden = [(Describe, ResourceKind::Topic, "a-hidden")];
+    world.add(&hidden, Permission::Allow);
+    await_topics(&mut world, 2);
+    world.add(&hidden, Permission::Deny);
+    await_topics(&mut world, 1);
+
+    // The permissions of the latest subscriber count, but only while it is a member.
+    let other = ConsumerGroupHeartbeatRequest { member_id: "other".into(), ..request };
+    assert_eq!(world.admin.call(1, &other).error_code, ErrorCode::NONE);
+    world.admin.call(1, &beating("regex", "other", -1));
+    await_topics(&mut world, 2);
+    // A client can only describe the group if it may see all its topics.
+    let described = &world.alice.call(1, &describe).groups[0];
     assert_eq!((described.error_code, described.members.len()), (ErrorCode::TOPIC_AUTHORIZATION_FAILED, 0));
-    world.grant(&[group, topic, (Describe, ResourceKind::Topic, "a-hidden")]);
-    assert_eq!(world.alice.call(1, &request).groups[0].members.len(), 1);
+    world.alice.call(1, &beating("regex", "member", response.member_epoch));
+    await_topics(&mut world, 1);
 }
 
 /// Otherwise, the two would be one topic that is named twice.

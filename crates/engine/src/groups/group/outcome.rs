@@ -61,6 +61,11 @@ impl Group {
         let Protocol::Consumer(group) = &self.protocol else {
             return Outcome { answers: answers(effects.answers, wrap), ..Outcome::default() };
         };
+        for change in &effects.changes {
+            if let consumer::Change::PatternRemoved(text) = change {
+                self.subscribers.remove(text);
+            }
+        }
         if let Some(Protocol::Classic(mut before)) = replaced {
             // The classic group's members have rows of another format, so all rows are replaced.
             let rows =

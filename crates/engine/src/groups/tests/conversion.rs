@@ -32,7 +32,7 @@ async fn a_group_changes_its_protocol_back_and_forth_over_restarts() {
     assert_eq!(synced.assignment, all);
     world.groups.commit(GROUP, claim(&before), vec![world.offset(0, 5)]).await.unwrap();
 
-    let entered = world.groups.consumer_heartbeat(GROUP, heartbeat(0, true)).await.unwrap();
+    let entered = world.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
     assert_eq!(entered.assignment, Some(Assignment::new()), "the classic member owns all partitions");
     assert_eq!(kind_and_members(&world).await, (GroupKind::Consumer, 2));
     world.restart().await;
@@ -42,12 +42,12 @@ async fn a_group_changes_its_protocol_back_and_forth_over_restarts() {
     let synced = world.groups.sync(GROUP, sync_of(&mixed, vec![])).await.unwrap();
     assert_eq!(synced.assignment.len(), 2);
     let epoch = entered.member_epoch.0;
-    let taken = world.groups.consumer_heartbeat(GROUP, heartbeat(epoch, false)).await.unwrap();
+    let taken = world.groups.consumer_heartbeat(GROUP, None, heartbeat(epoch, false)).await.unwrap();
     assert_eq!(taken.assignment.map(|assignment| assignment.len()), Some(2));
     world.restart().await;
     world.groups.heartbeat(GROUP, mixed.clone()).await.unwrap();
 
-    world.groups.consumer_heartbeat(GROUP, heartbeat(-1, false)).await.unwrap();
+    world.groups.consumer_heartbeat(GROUP, None, heartbeat(-1, false)).await.unwrap();
     assert_eq!(kind_and_members(&world).await, (GroupKind::Classic, 1));
     world.restart().await;
     check_rebalances(&world, &mixed).await;
@@ -61,10 +61,10 @@ async fn a_group_changes_its_protocol_back_and_forth_over_restarts() {
 async fn a_refused_kip_848_member_does_not_change_a_classic_group() {
     let world = World::new().await;
     let member = world.alone().await;
-    let stranger = world.groups.consumer_heartbeat(GROUP, heartbeat(7, false)).await.unwrap_err();
+    let stranger = world.groups.consumer_heartbeat(GROUP, None, heartbeat(7, false)).await.unwrap_err();
     assert!(matches!(stranger, GroupError::Consumer(consumer::Refusal::UnknownMember { .. })), "{stranger}");
     let invalid = Heartbeat { rebalance_timeout: None, ..heartbeat(0, true) };
-    let invalid = world.groups.consumer_heartbeat(GROUP, invalid).await.unwrap_err();
+    let invalid = world.groups.consumer_heartbeat(GROUP, None, invalid).await.unwrap_err();
     assert!(matches!(invalid, GroupError::Consumer(consumer::Refusal::Invalid(_))), "{invalid}");
     assert_eq!(kind_and_members(&world).await, (GroupKind::Classic, 1));
     world.groups.heartbeat(GROUP, member).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_waiting_classic_member_must_rejoin_when_the_protocol_changes() {
     let groups = world.groups.clone();
     let waiting = tokio::spawn(async move { groups.join(GROUP, joining(None, "b")).await });
     world.until(async || (members_of_classic(&world).await == 2).then_some(())).await;
-    world.groups.consumer_heartbeat(GROUP, heartbeat(0, true)).await.unwrap();
+    world.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
     let told = waiting.await.unwrap().unwrap_err();
     assert!(matches!(told, GroupError::Classic(Refusal::RebalanceInProgress)), "{told}");
     assert_eq!(world.groups.join(GROUP, joining(Some("b"), "c")).await.unwrap().member_id, "b".into());
@@ -103,6 +103,6 @@ async fn a_static_member_that_changes_its_protocol_gets_free_partitions() {
     let removed = LeavingMember { member_id: "".into(), instance_id: Some("s1".into()), reason: None };
     assert_eq!(world.groups.leave(GROUP, vec![removed]).await.unwrap(), [Ok(())]);
     let back = Heartbeat { instance_id: Some("s2".into()), ..heartbeat(0, true) };
-    let back = world.groups.consumer_heartbeat(GROUP, back).await.unwrap();
+    let back = world.groups.consumer_heartbeat(GROUP, None, back).await.unwrap();
     assert_eq!(back.assignment.map(|assignment| assignment.len()), Some(4));
 }

@@ -31,7 +31,7 @@ async fn a_failed_write_refuses_the_request_and_changes_nothing() {
     store.fail_changes(Some(StateStoreError::DiskFull));
     is_full(world.groups.delete(GROUP).await);
     is_full(world.groups.delete_offsets(GROUP, vec![world.offset(0, 0).key]).await);
-    is_full(world.groups.consumer_heartbeat(GROUP, heartbeat(0, true)).await);
+    is_full(world.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await);
     assert_eq!(world.committed(0).await, Some(3));
     store.fail_changes(None);
     world.groups.delete(GROUP).await.unwrap();
@@ -112,7 +112,7 @@ async fn in_full_memory_members_are_told_to_retry_if_they_add_data() {
     let first = Joining { protocols: saying(100_000), ..joining(None, "a") };
     let joined = world.groups.join(GROUP, first).await.unwrap();
     world.groups.sync(GROUP, assigns(&joined, 100_000)).await.unwrap();
-    let entered = world.groups.consumer_heartbeat("consumers", subscribes(0, "topic")).await.unwrap();
+    let entered = world.groups.consumer_heartbeat("consumers", None, subscribes(0, "topic")).await.unwrap();
 
     let mut others = 0;
     let refused = loop {
@@ -131,7 +131,7 @@ async fn in_full_memory_members_are_told_to_retry_if_they_add_data() {
             world.groups.sync(GROUP, assigns(&joined, 100_000)).await.unwrap();
         }
         let epoch = entered.member_epoch.0;
-        world.groups.consumer_heartbeat("consumers", subscribes(epoch, "topic")).await.unwrap();
+        world.groups.consumer_heartbeat("consumers", None, subscribes(epoch, "topic")).await.unwrap();
     }
 
     let busy = |refused: GroupError| assert!(matches!(refused, GroupError::Busy), "{refused}");
@@ -139,7 +139,7 @@ async fn in_full_memory_members_are_told_to_retry_if_they_add_data() {
     let joined = world.groups.join(GROUP, joins("a", 100_000)).await.unwrap();
     busy(world.groups.sync(GROUP, assigns(&joined, 200_000)).await.unwrap_err());
     let more = subscribes(entered.member_epoch.0, "another");
-    busy(world.groups.consumer_heartbeat("consumers", more).await.unwrap_err());
+    busy(world.groups.consumer_heartbeat("consumers", None, more).await.unwrap_err());
 }
 
 #[tokio::test]

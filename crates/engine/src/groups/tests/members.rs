@@ -66,18 +66,18 @@ async fn an_empty_group_is_deleted_with_its_offsets() {
 #[tokio::test]
 async fn a_consumer_group_continues_after_a_restart() {
     let mut world = World::new().await;
-    let joined = world.groups.consumer_heartbeat(GROUP, heartbeat(0, true)).await.unwrap();
+    let joined = world.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
     assert_eq!(joined.assignment.as_ref().map(Assignment::len), Some(4));
     let stored = world.broker.storage().groups().load_group(GROUP).await.unwrap().unwrap();
     assert_eq!((stored.row.kind, stored.members.len()), (GroupKind::Consumer, 1));
     world.restart().await;
     let again =
-        world.groups.consumer_heartbeat(GROUP, heartbeat(joined.member_epoch.0, false)).await.unwrap();
+        world.groups.consumer_heartbeat(GROUP, None, heartbeat(joined.member_epoch.0, false)).await.unwrap();
     assert_eq!((again.member_epoch, again.assignment), (joined.member_epoch, None));
     let other = Joining { protocol_type: "connect".into(), ..joining(None, "a") };
     let refused = world.groups.join(GROUP, other).await.unwrap_err();
     assert!(matches!(refused, GroupError::Classic(Refusal::InconsistentProtocol)), "{refused}");
-    world.groups.consumer_heartbeat(GROUP, heartbeat(-1, false)).await.unwrap();
+    world.groups.consumer_heartbeat(GROUP, None, heartbeat(-1, false)).await.unwrap();
     assert_eq!(world.alone().await.generation, 1);
 }
 
@@ -85,7 +85,7 @@ async fn a_consumer_group_continues_after_a_restart() {
 async fn a_refused_request_neither_creates_nor_converts_a_group() {
     let mut world = World::new().await;
     let stranger = heartbeat(7, false);
-    world.groups.consumer_heartbeat(GROUP, stranger.clone()).await.unwrap_err();
+    world.groups.consumer_heartbeat(GROUP, None, stranger.clone()).await.unwrap_err();
     assert_eq!(world.groups.describe(GROUP).await.unwrap(), None);
     assert_eq!(world.groups.list().await.unwrap(), []);
 
@@ -96,11 +96,11 @@ async fn a_refused_request_neither_creates_nor_converts_a_group() {
     };
     let member = world.alone().await;
     world.leave(member).await;
-    world.groups.consumer_heartbeat(GROUP, stranger).await.unwrap_err();
+    world.groups.consumer_heartbeat(GROUP, None, stranger).await.unwrap_err();
     assert_eq!(kind(&world).await, GroupKind::Classic);
 
-    world.groups.consumer_heartbeat(GROUP, heartbeat(0, true)).await.unwrap();
-    world.groups.consumer_heartbeat(GROUP, heartbeat(-1, false)).await.unwrap();
+    world.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
+    world.groups.consumer_heartbeat(GROUP, None, heartbeat(-1, false)).await.unwrap();
     world.groups.join(GROUP, joining(Some("stranger"), "a")).await.unwrap_err();
     assert_eq!(kind(&world).await, GroupKind::Consumer);
     world.restart().await;

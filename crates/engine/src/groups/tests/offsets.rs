@@ -85,7 +85,7 @@ async fn offsets_of_deleted_topics_are_deleted_at_startup() {
 #[tokio::test]
 async fn kip_848_members_fetch_offsets_in_their_epoch() {
     let world = World::new().await;
-    let joined = world.groups.consumer_heartbeat(GROUP, heartbeat(0, true)).await.unwrap();
+    let joined = world.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
     let fetch = |claim| world.groups.fetch_offsets(GROUP, claim, Vec::new());
     let claim = |member_id: &str, epoch| FetchClaim { member_id: Some(member_id.into()), epoch };
     fetch(None).await.unwrap();
@@ -124,7 +124,7 @@ async fn the_list_includes_groups_that_are_only_stored() {
         let group = format!("simple-{number}");
         world.groups.commit(&group, nobody(), vec![world.offset(0, 1)]).await.unwrap();
     }
-    world.groups.consumer_heartbeat("new", heartbeat(0, true)).await.unwrap();
+    world.groups.consumer_heartbeat("new", None, heartbeat(0, true)).await.unwrap();
     assert_eq!(world.groups.describe("nothing").await.unwrap(), None);
     let listed = world.groups.list().await.unwrap();
     let told: Vec<_> =
@@ -198,7 +198,7 @@ async fn offsets_of_unsubscribed_topics_expire() {
     world.groups.commit(GROUP, nobody(), vec![now(&world, 0), other.clone()]).await.unwrap();
     world.clock.advance(LONG);
     let joins = Heartbeat { topics: Some(vec!["clicks".into()]), ..heartbeat(0, true) };
-    world.groups.consumer_heartbeat(GROUP, joins).await.unwrap();
+    world.groups.consumer_heartbeat(GROUP, None, joins).await.unwrap();
     world.until(async || world.committed(0).await.is_none().then_some(())).await;
     assert_eq!(world.groups.fetch_offsets(GROUP, None, vec![other.key]).await.unwrap(), [other]);
 }

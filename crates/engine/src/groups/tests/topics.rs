@@ -10,8 +10,11 @@ async fn until_assigned(world: &World, partitions: usize) {
         let description = world.groups.describe(GROUP).await.unwrap();
         let Some(GroupDescription::Consumer(group)) = description else { panic!("a consumer group") };
         let member = group.members.into_iter().next().expect("a member");
-        let accepted =
-            world.groups.consumer_heartbeat(GROUP, heartbeat(member.member_epoch.0, false)).await.unwrap();
+        let accepted = world
+            .groups
+            .consumer_heartbeat(GROUP, None, heartbeat(member.member_epoch.0, false))
+            .await
+            .unwrap();
         let got = accepted.assignment.map(|assignment| assignment.len());
         (got == Some(partitions)).then_some(())
     };
@@ -22,7 +25,7 @@ async fn until_assigned(world: &World, partitions: usize) {
 async fn a_subscribed_topic_is_assigned_when_it_is_created() {
     let world = World::new().await;
     let joins = Heartbeat { topics: Some(vec!["orders".into(), "clicks".into()]), ..heartbeat(0, true) };
-    let joined = world.groups.consumer_heartbeat(GROUP, joins).await.unwrap();
+    let joined = world.groups.consumer_heartbeat(GROUP, None, joins).await.unwrap();
     assert_eq!(joined.assignment.as_ref().map(Assignment::len), Some(4));
     world.create("clicks", 3).await;
     until_assigned(&world, 7).await;
@@ -35,7 +38,7 @@ async fn a_subscribed_topic_is_assigned_when_it_is_created() {
 async fn topic_changes_during_a_restart_are_detected() {
     let mut world = World::new().await;
     let joins = Heartbeat { topics: Some(vec!["orders".into(), "clicks".into()]), ..heartbeat(0, true) };
-    world.groups.consumer_heartbeat(GROUP, joins).await.unwrap();
+    world.groups.consumer_heartbeat(GROUP, None, joins).await.unwrap();
     let (groups, running) = World::start(&world.broker).await;
     world.groups = groups;
     std::mem::replace(&mut world.running, running).await.unwrap();
@@ -48,10 +51,10 @@ async fn topic_changes_during_a_restart_are_detected() {
 async fn a_regular_expression_follows_created_and_deleted_topics() {
     let mut world = World::new().await;
     world.create("order", 1).await;
-    let pattern = world.groups.resolve("order.+").await;
+    let pattern = world.groups.resolve(None, "order.+").await;
     assert!(matches!(&pattern, Pattern::Resolved { topics, .. } if topics == &["orders".into()]));
     let joins = Heartbeat { topics: None, pattern: Some(pattern), ..heartbeat(0, true) };
-    let joined = world.groups.consumer_heartbeat(GROUP, joins).await.unwrap();
+    let joined = world.groups.consumer_heartbeat(GROUP, None, joins).await.unwrap();
     assert_eq!(joined.assignment.as_ref().map(Assignment::len), Some(4));
     world.clock.advance(Duration::from_secs(2));
     world.create("orders-eu", 2).await;
@@ -68,15 +71,15 @@ async fn a_regular_expression_follows_created_and_deleted_topics() {
 async fn invalid_regular_expressions_are_refused() {
     let world = World::new().await;
     let joins = async |pattern: &str| {
-        let pattern = Some(world.groups.resolve(pattern).await);
+        let pattern = Some(world.groups.resolve(None, pattern).await);
         let joins = Heartbeat { topics: None, pattern, ..heartbeat(0, true) };
-        world.groups.consumer_heartbeat(GROUP, joins).await
+        world.groups.consumer_heartbeat(GROUP, None, joins).await
     };
     for pattern in ["orders(", "(a{1000}){1000}"] {
         let refused = joins(pattern).await.unwrap_err();
         let is_invalid = matches!(refused, GroupError::Consumer(consumer::Refusal::InvalidPattern { .. }));
         assert!(is_invalid, "{refused}");
     }
-    assert_eq!(world.groups.resolve("").await, Pattern::None);
+    assert_eq!(world.groups.resolve(None, "").await, Pattern::None);
     assert!(joins("orders").await.is_ok());
 }
