@@ -1,11 +1,7 @@
 # kcat, Debian's command-line client over librdkafka: producing, reading, metadata, codecs, offsets by time, groups,
 # transactions. Takes kcat from apt where it is missing. Topics must be created by their first use, with 4 partitions.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-if ! command -v kcat >/dev/null; then
-  why=$({ timeout 300 apt-get install -y -q kcat || { timeout 120 apt-get update -q && timeout 300 apt-get install -y -q kcat; }; } 2>&1) ||
-    skip_suite "kcat: not installed, and apt-get cannot install it: $(tail -1 <<< "$why")"
-fi
-own_directory
+install_kcat kcat; own_directory
 t=kcat-$(date +%s)-$$
 seq 1 100 > lines
 

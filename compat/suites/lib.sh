@@ -56,9 +56,63 @@ tool() {  # CLASS ARGUMENT…: one of Kafka's programs, with errors and output a
 # A directory of the suite's own that is gone afterwards, in $dir, and the working directory.
 own_directory() { dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir" || exit 1; }
 
-# The tests of a published crate, from a copy of its source: those under tests/ and those in it.
-crate_tests() {  # CRATE VERSION CARGO-OPTION…
-  local crate=$1 version=$2 source=$CACHE/crates/$1 why name; shift 2
+# Takes kcat from apt if it is missing.
+install_kcat() {  # NAME of the suite
+  local why
+  if ! command -v kcat >/dev/null; then
+    why=$({ timeout 300 apt-get install -y -q kcat || { timeout 120 apt-get update -q && timeout 300 apt-get install -y -q kcat; }; } 2>&1) ||
+      skip_suite "$1: not installed, and apt-get cannot install it: $(tail -1 <<< "$why")"
+  fi
+}
+
+# Makes a module that depends on franz-go's tests the working directory.
+kgo_module() {  # NAME of the suite
+  local module why
+  command -v go >/dev/null || skip_suite "$1: go is not installed"
+  module=$CACHE/kgo; mkdir -p "$module"; cd "$module" || exit 1
+  if [ ! -f go.sum ]; then
+    rm -f go.mod
+    why=$({ go mod init compat && timeout 600 go get -t github.com/twmb/franz-go/pkg/kgo@v1.22.2; } 2>&1) ||
+      skip_suite "$1: its modules cannot be fetched: $(tail -1 <<< "$why")"
+  fi
+}
+
+# aiokafka and confluent-kafka, in the virtual environment $venv.
+python_clients() {  # NAME of the suite
+  local packages why
+  venv=$CACHE/venv packages=(aiokafka==0.14.0 cramjam==2.14.0 confluent-kafka==2.16.1)
+  if ! "$venv/bin/python" -c 'import aiokafka, cramjam, confluent_kafka' 2>/dev/null; then
+    why=$({ python3 -m venv "$venv" && timeout 600 "$venv/bin/pip" install -q "${packages[@]}"; } 2>&1) ||
+      skip_suite "$1: its packages cannot be installed: $(tail -1 <<< "$why")"
+  fi
+}
+
+# Copies confluent-kafka-python's own tests into a new working directory. Call python_clients first.
+confluent_tests() {  # NAME of the suite
+  local source=${CONFLUENT_TESTS:-$CACHE/confluent-kafka-python} packages why
+  if [ ! -d "$source" ]; then
+    why=$(GIT_TERMINAL_PROMPT=0 timeout 120 git clone -q --depth 1 --branch v2.15.0 https://github.com/confluentinc/confluent-kafka-python "$source" 2>&1) ||
+      skip_suite "$1: its own tests cannot be cloned: $(tail -1 <<< "$why")"
+  fi
+  packages=(pytest pytest-asyncio trivup requests authlib cachetools httpx attrs avro fastavro jsonschema protobuf orjson)
+  if ! "$venv/bin/python" -c 'import pytest, pytest_asyncio, trivup, authlib, avro, fastavro, jsonschema, orjson' 2>/dev/null; then
+    why=$(timeout 600 "$venv/bin/pip" install -q "${packages[@]}" 2>&1) ||
+      skip_suite "$1: what its own tests need cannot be installed: $(tail -1 <<< "$why")"
+  fi
+  own_directory; cp -r "$source/tests" .        # the tests alone: beside them lies a package of the same name that is not built
+}
+
+# Runs the transcripts SUITE/*.txt in the working directory.
+transcripts() {  # SUITE ADDRESS
+  command -v javac >/dev/null || skip_suite "$1: javac is not installed"
+  kafka_libs "$1"; quiet_log4j log4j2.properties
+  printf '%s\n' logger.clients.name=org.apache.kafka.clients logger.clients.level=OFF >> log4j2.properties  # their messages contain random numbers
+  python3 "$here/admin/transcripts.py" "$2" "$libs" "$here/$1"/*.txt
+}
+
+# Makes a copy of a published crate's source the working directory.
+crate_source() {  # CRATE VERSION
+  local crate=$1 version=$2 source=$CACHE/crates/$1 why
   command -v cargo >/dev/null || skip_suite "$crate: cargo is not installed"
   export RUST_BACKTRACE=0 RUST_LOG=off CARGO_TARGET_DIR=$CACHE/crates/target CARGO_TERM_COLOR=never
   if [ ! -d "$source" ]; then  # a package that depends on the crate makes cargo fetch its source
@@ -72,6 +126,12 @@ crate_tests() {  # CRATE VERSION CARGO-OPTION…
   fi
   cd "$source" || exit 1
   [ -z "${CRATE_UPDATE:-}" ] || cargo update -q -p "$CRATE_UPDATE"
+}
+
+# The tests of a published crate, from a copy of its source: those under tests/ and those in it.
+crate_tests() {  # CRATE VERSION CARGO-OPTION…
+  local crate=$1 why name
+  crate_source "$1" "$2"; shift 2
   why=$(cargo test -q "$@" --tests --no-run 2>&1) ||
     { result FAIL 0 "$crate: its tests do not build: $(grep -m2 '^error' <<< "$why" | tr '\n' ' ')"; exit 0; }
   local skip=()

@@ -10,6 +10,8 @@ exit code is not 0, the last line is `exit CODE`.
 `| grep PATTERN…` keeps the lines that match one of the patterns, `| without PATTERN…` drops them, `| sort` sorts all lines, and
 `> FILE` writes them to a file for later commands.
 
+COMMAND_CONFIG names a file for the option `--command-config` of all commands that do not have this option.
+
 With RECORD=1, output that does not match replaces the output in the transcript. Use this with an Apache Kafka broker only.
 """
 import os
@@ -22,6 +24,7 @@ import time
 
 TOOLS = "org.apache.kafka.tools."
 PROGRAMS = {
+    "kafka-acls": TOOLS + "AclCommand",
     "kafka-broker-api-versions": TOOLS + "BrokerApiVersionsCommand",
     "kafka-client-metrics": TOOLS + "ClientMetricsCommand",
     "kafka-cluster": TOOLS + "ClusterTool",
@@ -48,6 +51,7 @@ VARIABLE = [
     (re.compile(r'"size":[1-9]\d*'), '"size":SIZE'),
     (re.compile(r'"logDir":"[^"]+"'), '"logDir":"DIRECTORY"'),
     (re.compile(r'"log_dirs":\["/[^"]+"\]'), '"log_dirs":["DIRECTORY"]'),
+    (re.compile(r"(SCRAM-SHA-512=iterations=\d+), (SCRAM-SHA-256=iterations=\d+)"), r"\2, \1"),
 ]
 ADDRESS, JARS, TRANSCRIPTS = sys.argv[1], sys.argv[2], sys.argv[3:]
 ONLY = re.compile(os.environ.get("ONLY") or "")
@@ -95,6 +99,10 @@ def run(java, line):
             out.writelines(line + "\n" for line in words[2:])
         return []
     broker = ["--bootstrap-server", ADDRESS]
+    if "--bootstrap-controller" in words:
+        broker, words = [], [ADDRESS if word == "BROKER" else word for word in words]
+    if "COMMAND_CONFIG" in os.environ and "--command-config" not in words:
+        broker += ["--command-config", os.environ["COMMAND_CONFIG"]]
     if words[0] == "kafka-cluster":
         words += broker
     elif words[0] in PROGRAMS and "--validate-regex" not in words:
@@ -104,6 +112,8 @@ def run(java, line):
     lines = [line for line in lines if line]
     if "Option Description" in lines:
         lines = [*lines[:lines.index("Option Description")], "(the options)"]
+    if words[0] == "kafka-acls" and code == 0:
+        lines = sorted_acls(lines)
     for name, *patterns in filters:
         found = lambda line: any(re.search(pattern, line) for pattern in patterns)
         lines = sorted(lines) if name == "sort" else [line for line in lines if found(line) == (name == "grep")]
@@ -115,6 +125,17 @@ def run(java, line):
     for pattern, name in VARIABLE:
         lines = [pattern.sub(name, line) for line in lines]
     return lines + ([f"exit {code}"] if code else [])
+
+
+def sorted_acls(lines: list[str]) -> list[str]:
+    """Sorts the resources, and the entries below each. kafka-acls prints both in an order that differs from run to run."""
+    blocks: list[list[str]] = []
+    for line in lines:
+        if blocks and line.startswith("(principal="):
+            blocks[-1].append(line)
+        else:
+            blocks.append([line])
+    return [line for heading, *entries in sorted(blocks) for line in (heading, *sorted(entries))]
 
 
 def matches(wanted, line):
@@ -144,13 +165,15 @@ def read(path):
 
 
 def main():
-    java, skipped = Java(), not_yet()
+    java, skipped = None, not_yet()
     for path in TRANSCRIPTS:
         parts = read(path)
         section = os.path.basename(path).removesuffix(".txt").replace("-", " ")
-        name = lambda part: f"admin: {section}: {part[0]}"
+        suite = os.path.basename(os.path.dirname(path))
+        name = lambda part: f"{suite}: {section}: {part[0]}"
         if not any(isinstance(part, tuple) and ONLY.search(name(part)) for part in parts):
             continue
+        java = java or Java()
         for i, part in enumerate(parts):
             if not isinstance(part, tuple):
                 continue
