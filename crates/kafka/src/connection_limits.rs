@@ -20,12 +20,13 @@ const CONNECTIONS_MIN: usize = 10;
 /// The limits for all listeners of a server.
 pub(crate) struct ConnectionLimits<S: Storage> {
     broker: Arc<Broker<S>>,
+    sockets_max: usize,
     open: Arc<Mutex<Open>>,
 }
 
 impl<S: Storage> Clone for ConnectionLimits<S> {
     fn clone(&self) -> Self {
-        Self { broker: self.broker.clone(), open: self.open.clone() }
+        Self { broker: self.broker.clone(), sockets_max: self.sockets_max, open: self.open.clone() }
     }
 }
 
@@ -57,8 +58,8 @@ impl Drop for OpenConnection {
 }
 
 impl<S: Storage> ConnectionLimits<S> {
-    pub(crate) fn new(broker: Arc<Broker<S>>) -> Self {
-        Self { broker, open: Arc::default() }
+    pub(crate) fn new(broker: Arc<Broker<S>>, sockets_max: usize) -> Self {
+        Self { broker, sockets_max: sockets_max.max(CONNECTIONS_MIN), open: Arc::default() }
     }
 
     /// Decides about a connection that was just accepted. Returns `None` if it is refused. This must run in a
@@ -98,6 +99,9 @@ impl<S: Storage> ConnectionLimits<S> {
         let most = (settings.max_connections as usize).max(CONNECTIONS_MIN);
         let most_of_ip = settings.max_connections_of(ip);
         let mut open = self.open.lock();
+        if open.all >= self.sockets_max {
+            return Err(format!("{} connections use all files that storage leaves (ulimit -Hn)", open.all));
+        }
         if open.all >= most {
             return Err(format!("the limit of {most} connections is reached (max.connections)"));
         }

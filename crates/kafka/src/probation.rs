@@ -79,7 +79,7 @@ impl Probations {
         let mut ledger = self.0.lock();
         let id = ledger.next_id;
         ledger.next_id += 1;
-        let entry = Entry { address: host(peer), opened_at, bytes: 0, evicted: evicted.clone() };
+        let entry = Entry { address: site(peer), opened_at, bytes: 0, evicted: evicted.clone() };
         ledger.connections.insert(id, entry);
         ledger.charge(id, CONNECTION_BYTES);
         Probation { all: self.clone(), id, deadline: opened_at + TIME_MAX, evicted, has_passed: false.into() }
@@ -167,10 +167,10 @@ impl Ledger {
     }
 }
 
-/// The part of an address that a host cannot choose. With IPv6, that is the first half.
-fn host(peer: IpAddr) -> IpAddr {
+/// The part of an address that its owner cannot choose. With IPv6, a site has all addresses with the same 48 bits.
+pub(crate) fn site(peer: IpAddr) -> IpAddr {
     match peer.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 80 << 80).into(),
         address => address,
     }
 }

@@ -1,17 +1,33 @@
 //! SASL: the messages that a client and the broker exchange until the broker knows the user.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    hash::{BuildHasher, RandomState},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_engine::{
     Broker,
     rules::{ClientFirst, Exchange, Mechanism, PlainMessage, ScramError},
 };
 use ottla_storage::Storage;
-use tokio::{sync::Semaphore, task::spawn_blocking};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    task::spawn_blocking,
+};
+
+use crate::probation::site;
 
 /// How many passwords are checked at once. Each check takes a few milliseconds of a core, and whoever can connect can
 /// cause one.
 const CHECKS_AT_ONCE: usize = 1;
+/// How many attempts of one address run at once. A failed one keeps its turn during its delay, so more connections do not
+/// speed up guessing.
+const ATTEMPTS_AT_ONCE: usize = 8;
+/// Addresses share this many queues, so that their number takes no memory.
+const QUEUES: usize = 256;
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -63,11 +79,22 @@ pub trait TokenCheck: fmt::Debug + Send + Sync {
 #[derive(Clone)]
 pub(crate) struct Checks {
     passwords: Arc<Semaphore>,
+    attempts: Arc<[Semaphore]>,
+    hasher: RandomState,
 }
 
 impl Checks {
     pub(crate) fn new() -> Self {
-        Self { passwords: Arc::new(Semaphore::new(CHECKS_AT_ONCE)) }
+        Self {
+            passwords: Arc::new(Semaphore::new(CHECKS_AT_ONCE)),
+            attempts: (0..QUEUES).map(|_| Semaphore::new(ATTEMPTS_AT_ONCE)).collect(),
+            hasher: RandomState::new(),
+        }
+    }
+
+    /// Waits until an address may make another attempt.
+    pub(crate) async fn turn(&self, peer: IpAddr) -> Option<SemaphorePermit<'_>> {
+        self.attempts[self.hasher.hash_one(site(peer)) as usize % QUEUES].acquire().await.ok()
     }
 }
 

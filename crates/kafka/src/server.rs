@@ -54,6 +54,8 @@ pub struct ServerConfig {
     pub identity: Identity,
     /// The number of network threads. Values outside 1 to 64 are set to the nearest limit.
     pub threads: usize,
+    /// How many file descriptors connections may use. Storage fails if it gets none.
+    pub sockets_max: usize,
     /// The maximum number of fetch sessions (`max.incremental.fetch.session.cache.slots`).
     pub fetch_sessions_max: usize,
     /// The maximum size of a request frame in bytes.
@@ -109,7 +111,7 @@ impl Server {
         config: &ServerConfig,
     ) -> io::Result<Self> {
         let (stop, stopping) = watch::channel(false);
-        let connection_limits = ConnectionLimits::new(broker.clone());
+        let connection_limits = ConnectionLimits::new(broker.clone(), config.sockets_max);
         let shares = broker.settings().memory_shares();
         let memory = Memory::new(&shares, config.request_bytes_max, broker.memory().clone());
         let conversions = Conversions::new(broker.memory().clone());

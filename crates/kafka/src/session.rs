@@ -83,7 +83,7 @@ pub(crate) struct Session {
     /// The mechanism with which the client became known. `None` if it is not known yet, or need not be.
     mechanism: Cell<Option<SaslMechanism>>,
     ends_at: Cell<Option<Instant>>,
-    /// The number of requests before the client has authenticated.
+    /// The number of requests without a valid session.
     early_requests: Cell<u8>,
     probation: Option<Arc<Probation>>,
 }
@@ -98,14 +98,18 @@ pub(crate) struct Authenticated {
 }
 
 impl<S: Storage> Context<S> {
-    /// Handles a SASL message of the client, and logs a failure. See [`Session::receive`].
+    /// Handles a SASL message of the client, and logs and delays a failure. See [`Session::receive`].
     pub(crate) async fn authenticate(&self, message: &[u8]) -> Result<Authenticated, ErrorCode> {
+        let Self { session, authentication, .. } = self;
+        let _turn = authentication.turn(self.peer.ip()).await;
+        let was_refused = session.is_refused();
         // In a box, so that the task of a connection has this state only while it needs it.
-        let received = Box::pin(self.session.receive(message, self.broker(), &self.authentication)).await;
-        if received.is_err() {
+        let received = Box::pin(session.receive(message, self.broker(), authentication)).await;
+        if session.is_refused() && !was_refused {
             let why = "the client did not authenticate: its user, password or token is wrong";
             self.broker().notices().closed("a failed authentication", self.peer, &why);
             self.audit_failed_authentication();
+            sleep(session.listener.failure_delay).await;
         }
         received
     }
@@ -153,13 +157,26 @@ impl Session {
     }
 
     /// Whether the client is known, or need not be.
-    pub(crate) fn is_open(&self) -> bool {
+    fn is_open(&self) -> bool {
         self.listener.mechanisms.is_empty() || self.mechanism.get().is_some()
     }
 
     /// Whether the authentication has failed.
     pub(crate) fn has_failed(&self) -> bool {
         matches!(*self.state.borrow(), State::Failed)
+    }
+
+    /// Whether the authentication has failed, or only waits until the client acknowledges its invalid token.
+    fn is_refused(&self) -> bool {
+        matches!(
+            *self.state.borrow(),
+            State::Failed | State::Dialogue { dialogue: Dialogue::TokenRefused, .. }
+        )
+    }
+
+    /// Whether the client is known and its session has not ended.
+    pub(crate) fn is_valid(&self) -> bool {
+        self.is_open() && self.ends_at.get().is_none_or(|end| Instant::now() < end)
     }
 
     /// Whether the next frame is a message of the mechanism, without a request around it.
@@ -169,22 +186,21 @@ impl Session {
 
     /// The maximum size of the next request, if it is smaller than usual.
     pub(crate) fn request_bytes_max(&self) -> usize {
-        if self.is_open() { usize::MAX } else { REQUEST_BYTES_MAX }
+        if self.is_valid() { usize::MAX } else { REQUEST_BYTES_MAX }
     }
 
     /// Decides whether a request may be answered now. The error is the reason against it.
     pub(crate) fn admit(&self, key: ApiKey) -> Result<(), &'static str> {
         let is_handshake =
             [ApiKey::API_VERSIONS, ApiKey::SASL_HANDSHAKE, ApiKey::SASL_AUTHENTICATE].contains(&key);
-        if self.is_open() {
-            let has_ended = self.ends_at.get().is_some_and(|end| end <= Instant::now());
-            return if has_ended && !is_handshake { Err("its session has ended") } else { Ok(()) };
+        if self.is_valid() {
+            return Ok(());
         }
         let earlier = self.early_requests.replace(self.early_requests.get().saturating_add(1));
         if is_handshake && earlier < REQUESTS_MAX {
             Ok(())
         } else {
-            Err("it must authenticate with SASL first")
+            Err(if self.is_open() { "its session has ended" } else { "it must authenticate with SASL first" })
         }
     }
 
@@ -261,14 +277,12 @@ impl Session {
                 let lasts = lasts.map(|lasts| lasts.min(SESSION_MAX));
                 self.ends_at.set(lasts.map(|lasts| Instant::now() + lasts));
                 self.mechanism.set(Some(mechanism));
+                self.early_requests.set(0);
                 self.pass_probation();
                 *self.state.borrow_mut() = State::Idle;
                 Ok(Authenticated { answer, lasts })
             }
-            Step::Done { .. } | Step::Refused => {
-                sleep(self.listener.failure_delay).await;
-                Err(ErrorCode::SASL_AUTHENTICATION_FAILED)
-            }
+            Step::Done { .. } | Step::Refused => Err(ErrorCode::SASL_AUTHENTICATION_FAILED),
         }
     }
 

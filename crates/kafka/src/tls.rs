@@ -46,12 +46,15 @@ impl Tls {
         let stream = Box::new(acceptor.accept(TlsSocket { stream, probation }).await?);
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let Some(certificate) = certificates.first() else { return Ok((stream, None)) };
-        let name = distinguished_name(certificate).and_then(|name| self.names.apply(&name));
-        match name {
+        let subject = distinguished_name(certificate);
+        match subject.as_ref().and_then(|subject| self.names.apply(subject)) {
             Some(name) => Ok((stream, Some(name))),
             None => Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "no rule of ssl.principal.mapping.rules fits the client's certificate",
+                format!(
+                    "no rule of ssl.principal.mapping.rules fits the subject {:?}",
+                    subject.unwrap_or_default()
+                ),
             )),
         }
     }

@@ -9,7 +9,7 @@ use rustls::{
     RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::{CryptoProvider, aws_lc_rs::default_provider},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
     version::{TLS12, TLS13},
 };
 
@@ -99,20 +99,27 @@ impl Certificates {
             .map_err(|_| Fault::new(SUITES, format!("none of them belongs to a version in {PROTOCOLS}")))?
             .with_client_cert_verifier(verifier)
             .with_single_cert(chain, key);
-        config.map(Arc::new).map_err(|error| match error {
+        let mut config = config.map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => {
                 self.key.fault("the private key does not belong to the first certificate")
             }
             error => self.chain.fault(error),
-        })
+        })?;
+        if self.authorities.is_some() {
+            // A resumed session would skip the check of the client's certificate, which may have expired.
+            (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        }
+        Ok(Arc::new(config))
     }
 }
 
 impl Pem {
-    /// Reads the first of these settings that is given. Secret settings contain the text, and the others a path.
+    /// Reads the first of these settings that is not empty. Secret settings contain the text, and the others a path.
     fn read(settings: &BrokerSettings, names: &[&'static str]) -> Result<Option<Self>, Fault> {
-        let Some((setting, value)) = names.iter().find_map(|name| Some((*name, settings.given(name)?)))
-        else {
+        let given = |name: &&'static str| {
+            Some((*name, settings.given(name).filter(|it| !it.to_string().is_empty())?))
+        };
+        let Some((setting, value)) = names.iter().find_map(given) else {
             return Ok(None);
         };
         let text = match value {
@@ -161,9 +168,6 @@ impl Pem {
 }
 
 fn read_file(path: &str) -> Result<String, String> {
-    if path.contains("-----BEGIN") {
-        return Err("this setting takes the name of a file, not its content".into());
-    }
     let bytes = Machine
         .read(Path::new(path), FILE_BYTES_MAX + 1)
         .map_err(|error| format!("cannot read {path}: {error}"))?;
@@ -267,6 +271,14 @@ mod tests {
             let fault = config(file, more.as_slice()).unwrap_err();
             assert!(fault.why.contains(cause), "{fault:?}");
         }
+    }
+
+    #[test]
+    fn clients_with_certificates_cannot_resume_sessions() {
+        let authority = Authority::new();
+        let more = [("ssl.client.auth", "required"), ("ssl.truststore.certificates", &authority.pem())];
+        let config = config(authority.sign("broker").as_bytes(), &more).unwrap();
+        assert!(!config.session_storage.can_cache() && !config.ticketer.enabled());
     }
 
     #[test]

@@ -36,6 +36,10 @@ use crate::{
 
 /// The maximum number of segment files to keep open, even if the system allows more.
 const OPEN_FILES_MAX: usize = 16_384;
+/// File descriptors for the write-ahead log, checkpoints, the database and listeners.
+const OTHER_FILES: usize = 64;
+/// File descriptors of each network thread.
+const THREAD_FILES: usize = 4;
 
 /// The reasons why the broker ends with an error. They have different exit codes.
 #[derive(Debug, Error)]
@@ -148,7 +152,9 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
         }),
     };
     let settings = &config.settings;
-    let storage = LocalStorage::open(world, &config.data, &options(&config))?;
+    let files = raise_file_limit();
+    let options = options(&config, files);
+    let storage = LocalStorage::open(world, &config.data, &options)?;
     let replayed = storage.logs().replayed();
     let broker = Arc::new(Broker::start(storage, settings.clone(), clock, random).await?);
     broker.set_log_levels(log_levels);
@@ -157,22 +163,25 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     }
     // The declarations are not needed any more.
     declared_topics::create(&broker, &mem::take(&mut config.topics)).await?;
-    let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
-    let (owner, groups) = Owner::load(broker.clone(), groups).await?;
-    let owner = tokio::spawn(owner.run());
-    // With authentication, the broker denies everything that no permission allows.
+    // With authentication, the broker denies everything that no permission allows. Groups must know that when they load.
     if secured.iter().any(|listener| listener.authenticates) {
         broker.check_permissions();
     }
+    let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
+    let (owner, groups) = Owner::load(broker.clone(), groups).await?;
+    let owner = tokio::spawn(owner.run());
     let advertised = config.advertise.iter().find(|advertised| advertised.listener.is_none());
+    let threads = settings
+        .network_threads
+        .unwrap_or_else(|| thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)));
     let server = ServerConfig {
         identity: Identity {
             node_id: settings.node_id,
             advertise: advertised.map(|it| (it.address.host.clone(), it.address.port)),
         },
-        threads: settings
-            .network_threads
-            .unwrap_or_else(|| thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1))),
+        threads,
+        sockets_max: files
+            .saturating_sub(options.max_open_files.get() + OTHER_FILES + THREAD_FILES * threads.min(64)),
         fetch_sessions_max: settings.fetch_sessions_max as usize,
         request_bytes_max: settings.socket_request_max_bytes as usize,
         connections_max_idle: settings.connections_max_idle,
@@ -215,8 +224,8 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     }
 }
 
-/// The options of the store for this memory budget.
-fn options(config: &Config) -> Options {
+/// The options of the store for this memory budget and this limit of open files.
+fn options(config: &Config, files: usize) -> Options {
     let settings = &config.settings;
     let shares = settings.memory_shares();
     Options {
@@ -226,21 +235,18 @@ fn options(config: &Config) -> Options {
         retention_interval: settings.retention_check_interval,
         retention_disk_percent: settings.retention_disk_percent,
         producer_expiration: settings.producer_id_expiration,
-        max_open_files: open_files(),
+        max_open_files: NonZeroUsize::new(OPEN_FILES_MAX.min(files / 2)).unwrap_or(NonZeroUsize::MIN),
         max_batch: shares.largest_request,
         ..Options::default()
     }
 }
 
-/// How many segment files may be open: half of the system's limit, which is first raised as far as possible.
-/// The other half is for connections.
-fn open_files() -> NonZeroUsize {
+/// Raises the limit of open files as far as possible, and returns it.
+fn raise_file_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     // If this fails, the limit stays as it is.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let files = usize::try_from(allowed / 2).unwrap_or(usize::MAX);
-    NonZeroUsize::new(files.min(OPEN_FILES_MAX)).unwrap_or(NonZeroUsize::MIN)
+    getrlimit(Resource::Nofile).current.and_then(|files| files.try_into().ok()).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

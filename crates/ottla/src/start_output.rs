@@ -5,7 +5,10 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use ottla_engine::Broker;
+use ottla_engine::{
+    Broker,
+    settings::{BROKER, Source},
+};
 use ottla_kafka::SaslMechanism;
 use ottla_storage::Storage;
 
@@ -49,6 +52,13 @@ pub fn print<S: Storage>(
     for note in config.notes() {
         println!("  note         {note}");
     }
+    let settings = broker.settings();
+    let is_changed =
+        |name: &&str| settings.sources(name).any(|(source, _)| source != Source::StaticBrokerConfig);
+    let changed: Vec<&str> = BROKER.iter().map(|setting| setting.name).filter(is_changed).collect();
+    if !changed.is_empty() {
+        println!("  note         clients have set {}, which overrides the configuration", changed.join(", "));
+    }
     let open = listeners.iter().find(|(_, secured)| !secured.authenticates && secured.tls.is_none());
     if let (0, true, Some((address, _))) =
         (topics, config.settings.auto_create_topics && !broker.checks_permissions(), open)
@@ -71,6 +81,10 @@ fn warnings<S: Storage>(
     let mut mechanisms = listeners.iter().flat_map(|(_, secured)| &secured.security.mechanisms);
     let (checks, settings) = (broker.checks_permissions(), broker.settings());
     let all = [
+        (
+            !checks && !broker.users().is_empty(),
+            "there are users, but no listener requires authentication, so permissions are not checked",
+        ),
         (
             is_open && !checks,
             "everyone who can reach this machine can read, write and delete everything. Set listen to \
@@ -104,6 +118,7 @@ fn way_in(secured: &Secured) -> String {
         secured.security.mechanisms.iter().map(|mechanism| mechanism.name()).collect();
     match (secured.tls.is_some(), &mechanisms[..]) {
         (false, []) => String::new(),
+        (true, []) if secured.authenticates => " with TLS and client certificates".into(),
         (true, []) => " with TLS".into(),
         (false, names) => format!(" with {}", names.join(", ")),
         (true, names) => format!(" with TLS and {}", names.join(", ")),

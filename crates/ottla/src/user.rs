@@ -10,7 +10,7 @@ use std::{
 
 use ottla_engine::{
     SECURITY_TEXT_MAX, USERS_MAX,
-    rules::{Credential, ITERATIONS_DEFAULT, Mechanism},
+    rules::{Credential, ITERATIONS_DEFAULT, Mechanism, text_salt},
     user_row,
 };
 use ottla_storage::{Random, SecurityChange, SecurityStore, StateStoreError, SystemRandom, UserRow};
@@ -91,6 +91,9 @@ async fn add(name: &str, data: &Path) -> Result<String, UserError> {
     if name.is_empty() || name.len() > SECURITY_TEXT_MAX || name.chars().any(char::is_control) {
         return Err(UserError::Name);
     }
+    if !data.exists() {
+        eprintln!("Creating the data directory {}.", data.display());
+    }
     fs::create_dir_all(data).map_err(|error| UserError::Create(data.display().to_string(), error))?;
     // Opened first, so that nobody types a password in vain.
     let state = IdleState::open_or_create(data).map_err(|error| opening(data, error))?;
@@ -146,5 +149,12 @@ fn opening(data: &Path, error: IdleStateError) -> UserError {
 
 /// What the broker keeps about a password: one credential for each mechanism.
 pub fn credentials(password: &str, random: &dyn Random) -> [Credential; 2] {
-    Mechanism::ALL.map(|it| Credential::new(it, password, random.next_16().to_vec(), ITERATIONS_DEFAULT))
+    Mechanism::ALL.map(|it| {
+        Credential::new(
+            it,
+            password,
+            text_salt(&[random.next_16(), random.next_16()].concat()),
+            ITERATIONS_DEFAULT,
+        )
+    })
 }

@@ -46,7 +46,7 @@ fn users_are_added_before_the_first_start() {
     let data = dir.path().join("new/data");
     assert_eq!(
         user(&["add", "alice"], &data, b"\xef\xbb\xbfse cret\r\n"),
-        (Some(0), "Added alice.\n".into())
+        (Some(0), format!("Added alice.\nCreating the data directory {}.\n", data.display()))
     );
     assert_eq!(user(&["add", "bob"], &data, b"first"), (Some(0), "Added bob.\n".into()));
     assert_eq!(user(&["add", "bob"], &data, b"other\n"), (Some(0), "Changed the password of bob.\n".into()));

@@ -221,6 +221,7 @@ fn config(settings: &BrokerSettings, setup: &Setup<'_>) -> ServerConfig {
             advertise: setup.advertise.map(|(host, port)| (host.to_owned(), port)),
         },
         threads: setup.threads,
+        sockets_max: usize::MAX,
         fetch_sessions_max: settings.fetch_sessions_max as usize,
         request_bytes_max: settings.socket_request_max_bytes as usize,
         connections_max_idle: settings.connections_max_idle,

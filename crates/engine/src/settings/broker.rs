@@ -322,7 +322,11 @@ impl BrokerSettings {
         if ip.to_canonical().is_loopback() {
             return most.max(LOOPBACK_CONNECTIONS_MIN);
         }
-        if overrides.values().all(|most| *most == 0) { most.max(1) } else { most }
+        if self.max_connections_per_ip == 0 && overrides.values().all(|most| *most == 0) {
+            most.max(1)
+        } else {
+            most
+        }
     }
 
     /// How the memory budget is divided.

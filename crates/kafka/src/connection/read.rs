@@ -110,7 +110,11 @@ impl<'a, S: Storage> Requests<'a, S> {
             self.wait().await?;
             self.make_room().await;
             let room = self.buffer.capacity() - self.buffer.len();
-            let read = self.stream.read_buf(&mut self.buffer).await?;
+            // A socket can seem readable and have nothing. Only `wait` may wait, because it has the time limits.
+            let Some(read) = self.stream.read_now(&mut self.buffer).await? else {
+                yield_now().await;
+                continue;
+            };
             self.read_size.note(read, room);
             if let Some(progress) = &mut self.progress {
                 progress.bytes += read;
@@ -162,7 +166,7 @@ impl<'a, S: Storage> Requests<'a, S> {
             _ if matches!(self.buffer[..], [0x14..=0x17, 3, ..]) => {
                 Err(Ended::misbehaved("TLS", "TLS is not supported on this port: connect without it"))
             }
-            _ if !self.context.session.is_open() => {
+            _ if !self.context.session.is_valid() => {
                 let what = format!(
                     "the client announced a frame of {length} bytes; the limit before authentication is {most}"
                 );
@@ -188,7 +192,7 @@ impl<'a, S: Storage> Requests<'a, S> {
                 let what = format!("the client sent an invalid request: {error}. Is it a Kafka client?");
                 Ended::misbehaved("an unknown request", what)
             })?
-            .with_element_limit(if session.is_open() { memory.elements_max } else { ELEMENT_BYTES_MIN });
+            .with_element_limit(if session.is_valid() { memory.elements_max } else { ELEMENT_BYTES_MIN });
         if let Err(why) = session.admit(request.header.api_key) {
             let api = request.header.api_key.name().unwrap_or("an unknown API");
             return Err(Ended::misbehaved(why, format!("the client sent {api}, but {why}")));

@@ -90,11 +90,17 @@ impl Reader {
         .await
     }
 
-    /// Reads into the free capacity of a buffer. Returns 0 at the end.
-    pub(super) async fn read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
-        match self {
-            Self::Plain(reader) => reader.read_buf(buffer).await,
-            Self::Tls(stream) => poll_fn(|context| poll_read(stream, context, Some(buffer))).await,
+    /// Reads into the free capacity of a buffer, without waiting. Returns 0 at the end, and `None` if nothing has arrived.
+    pub(super) async fn read_now(&mut self, buffer: &mut BytesMut) -> io::Result<Option<usize>> {
+        let polled = poll_fn(|context| {
+            Poll::Ready(match self {
+                Self::Plain(reader) => pin!(reader.read_buf(buffer)).poll(context),
+                Self::Tls(stream) => poll_read(stream, context, Some(buffer)),
+            })
+        });
+        match polled.await {
+            Poll::Ready(read) => read.map(Some),
+            Poll::Pending => Ok(None),
         }
     }
 }

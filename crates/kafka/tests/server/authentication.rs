@@ -233,3 +233,38 @@ fn a_token_opens_a_connection_for_its_own_user() {
         }
     }
 }
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "delays use the time of the machine")]
+fn more_connections_do_not_speed_up_guessing() {
+    let failure_delay = Duration::from_millis(100);
+    let security = ListenerSecurity {
+        mechanisms: SaslMechanism::ALL.into(),
+        failure_delay,
+        ..ListenerSecurity::default()
+    };
+    let broker = TestBroker::over(
+        MemoryStorage::new(MemoryOptions::default()),
+        &Setup { security, ..Setup::default() },
+    );
+    for (mechanism, guess) in
+        [("PLAIN", "\0alice\0guess"), ("OAUTHBEARER", "n,,\x01auth=Bearer guess\x01\x01")]
+    {
+        let mut clients: Vec<_> = (0..40).map(|_| broker.client()).collect();
+        clients.iter_mut().for_each(|client| assert_eq!(shake(client, 0, mechanism), ErrorCode::NONE));
+        let begun = Instant::now();
+        clients.iter_mut().for_each(|client| client.send_frame(guess.as_bytes()));
+        clients.iter_mut().for_each(|client| drop(client.receive_frame()));
+        assert!(begun.elapsed() >= 5 * failure_delay, "{mechanism}: eight at a time");
+    }
+}
+
+#[test]
+fn a_session_that_has_ended_has_the_limits_of_a_new_one() {
+    let broker = broker_with(Some(Duration::from_nanos(1)));
+    let mut client = broker.client();
+    shake(&mut client, 1, "PLAIN");
+    assert_eq!(send(&mut client, 2, b"\0alice\0secret").error_code, ErrorCode::NONE);
+    client.write(&65_537_i32.to_be_bytes());
+    client.expect_close();
+}

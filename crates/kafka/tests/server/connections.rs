@@ -146,3 +146,12 @@ fn requests_before_an_invalid_frame_are_answered() {
     }
     client.expect_close();
 }
+
+/// After a read that fills the buffer, the socket seems to have more.
+#[test]
+fn a_frame_that_stops_at_the_end_of_the_buffer_times_out() {
+    let broker = TestBroker::start(&["connections.max.idle.ms=500"]);
+    let mut client = broker.client();
+    client.write(&[&100_000_u32.to_be_bytes()[..], &[0; 4092]].concat());
+    client.expect_close();
+}

@@ -86,6 +86,12 @@ impl File<'_> {
                 _ if of_listener(name).is_some_and(|(_, own)| Setting::find(BROKER, own).is_some()) => {
                     layer.give(name, value.clone(), self.place(property))?;
                 }
+                _ if let Some(meant) = misspelled_security(name) => {
+                    return Err(ConfigError::new(
+                        self.place(property),
+                        format!("unknown setting {name:?}; did you mean {meant}?"),
+                    ));
+                }
                 _ if known.contains(name.as_str()) || is_of_security(name) => meaningless.push(name.as_str()),
                 _ => unknown.push(name.as_str()),
             }
@@ -95,9 +101,7 @@ impl File<'_> {
             layer.notes.push(about_kafkas_data(&data));
         }
         if !meaningless.is_empty() {
-            layer
-                .notes
-                .push(format!("{file} has settings without a meaning in Ottla: {}", Names(&meaningless)));
+            layer.notes.push(format!("{file} has settings that Ottla ignores: {}", Names(&meaningless)));
         }
         if !unknown.is_empty() {
             let shown = unknown.iter().take(NAMES_MAX);
@@ -131,17 +135,20 @@ impl File<'_> {
             let (name, value) = (property.name.as_str(), property.value.trim());
             let (listener, own) = of_listener(name).unwrap_or(("", name));
             let advice = match own {
+                // Otherwise the notes would list the lines of a key as unknown settings.
+                _ if name == "-----BEGIN"
+                    || name == "-----END"
+                    || (value.contains("-----BEGIN") && !value.contains("-----END")) =>
+                {
+                    "the PEM text is incomplete: end each of its lines but the last with a backslash"
+                }
                 _ if value.is_empty() || listeners.is_controller(listener) => continue,
                 "ssl.keystore.type" | "ssl.truststore.type" if !value.eq_ignore_ascii_case("PEM") => {
                     KEYSTORES
                 }
                 "ssl.keystore.location" | "ssl.truststore.location" if is_java_keystore(value) => KEYSTORES,
-                // Otherwise the notes would list the lines of a key as unknown settings.
-                _ if value.contains("-----BEGIN") && !value.contains("-----END") => {
-                    "the PEM text is incomplete: end each of its lines but the last with a backslash"
-                }
                 "ssl.key.password" => {
-                    "Ottla reads only keys without a password: write the key to a file without one"
+                    "Ottla reads only keys without a password: write the key to a file without one, and remove this setting"
                 }
                 _ if own.ends_with("sasl.jaas.config") && value.contains("user_") => {
                     "Ottla keeps its users in the data directory: create them with ottla user add, and remove the setting"
@@ -202,9 +209,16 @@ fn is_of_security(name: &str) -> bool {
     own.starts_with("ssl.") || own.starts_with("sasl.") || own.contains(".sasl.")
 }
 
+/// The TLS or SASL setting that a name misses by a letter or two. Ignoring such a name could leave the broker open.
+fn misspelled_security(name: &str) -> Option<&'static str> {
+    let own = of_listener(name).map_or(name, |(_, own)| own);
+    let mut ours = BROKER.iter().map(|setting| setting.name).filter(|ours| is_of_security(ours));
+    ours.find(|ours| ours.len().abs_diff(own.len()) <= 2 && strsim::osa_distance(ours, own) <= 2)
+}
+
 /// The note about settings that name Kafka's data directories. It says how to go on with Ottla.
 fn about_kafkas_data(names: &[&str]) -> String {
-    format!("{} does not act: Ottla cannot read Kafka's files. It keeps its own in --data DIR", Names(names))
+    format!("{} is ignored: Ottla cannot read Kafka's files. It keeps its own in --data DIR", Names(names))
 }
 
 /// Which listeners are for Kafka's controllers.
@@ -300,8 +314,8 @@ mod tests {
         assert_eq!(
             layer.notes,
             [
-                "log.dirs does not act: Ottla cannot read Kafka's files. It keeps its own in --data DIR",
-                "server.properties has settings without a meaning in Ottla: process.roles, num.io.threads, \
+                "log.dirs is ignored: Ottla cannot read Kafka's files. It keeps its own in --data DIR",
+                "server.properties has settings that Ottla ignores: process.roles, num.io.threads, \
              log.cleaner.threads, zookeeper.connect",
                 "server.properties has settings that Kafka does not have: my.plugin, num.partition (did you mean \
              num.partitions?)",
@@ -341,6 +355,8 @@ mod tests {
                 "listener.name.a.ssl.key.password: Ottla reads only keys",
             ),
             ("listener.name.a.plain.sasl.jaas.config=x user_a=b", 1, "create them with ottla user add"),
+            ("ssl.keystore.key=\n-----BEGIN PRIVATE KEY-----\nMIGH", 2, "the PEM text is incomplete"),
+            ("ssl.client.aut=required", 1, "did you mean ssl.client.auth?"),
             ("ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIGH", 1, "the PEM text is incomplete"),
         ] {
             let fault = fault(text);
@@ -351,7 +367,7 @@ mod tests {
         }
         let layer = read("ssl.keystore.location=/a.pem\nssl.protocol=TLSv1.3").unwrap();
         assert_eq!(settings(&layer), [("ssl.keystore.location", "/a.pem")]);
-        assert_eq!(layer.notes, ["server.properties has settings without a meaning in Ottla: ssl.protocol"]);
+        assert_eq!(layer.notes, ["server.properties has settings that Ottla ignores: ssl.protocol"]);
     }
 
     #[test]

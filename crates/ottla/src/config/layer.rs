@@ -65,7 +65,9 @@ pub fn of_flags(args: &ServeArgs) -> Result<Layer, ConfigError> {
     for assignment in &args.set {
         let place = Place::Flag("--set");
         let Some((name, value)) = assignment.split_once('=') else {
-            return Err(ConfigError::new(place, format!("{assignment:?} has no value: write NAME=VALUE")));
+            // The rest could be a password.
+            let name = assignment.split([':', ' ']).next().unwrap_or_default();
+            return Err(ConfigError::new(place, format!("{name:?} has no value: write NAME=VALUE")));
         };
         layer.give(name.trim(), value.into(), place)?;
     }
@@ -75,6 +77,9 @@ pub fn of_flags(args: &ServeArgs) -> Result<Layer, ConfigError> {
 impl Layer {
     /// Adds a value, with the name it has in the file.
     pub fn give(&mut self, name: &str, value: String, place: Place) -> Result<(), ConfigError> {
+        if let Some(fault) = misplaced_secret(name, &value) {
+            return Err(ConfigError::new(place, format!("{}: {fault}", name.escape_debug())));
+        }
         let given = Placed { value, place };
         match name {
             "data" => {
@@ -144,10 +149,21 @@ fn twice(name: &str, earlier: &Place, place: Place) -> ConfigError {
     ConfigError::new(place, format!("{name} is set twice, first by {earlier}; set it once"))
 }
 
-/// Splits `listener.name.LISTENER.SETTING`. Kafka also allows `oauthbearer.` before the settings for tokens.
+/// Splits `listener.name.LISTENER.SETTING`. Kafka also allows a mechanism before the setting. Here the
+/// value then counts for all mechanisms of the listener.
 pub fn of_listener(name: &str) -> Option<(&str, &str)> {
     let (listener, own) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    Some((listener, own.strip_prefix("oauthbearer.").filter(|own| own.starts_with("sasl.")).unwrap_or(own)))
+    let mechanisms = ["plain.", "scram-sha-256.", "scram-sha-512.", "oauthbearer."];
+    Some((listener, mechanisms.iter().find_map(|it| own.strip_prefix(it)).unwrap_or(own)))
+}
+
+/// Finds a secret in a setting whose value clients and logs can see.
+fn misplaced_secret(name: &str, value: &str) -> Option<&'static str> {
+    if name.ends_with(".location") && value.contains("-----BEGIN") {
+        return Some("this setting takes the name of a file, not its content");
+    }
+    let has_user = name.ends_with(".url") && value.split_once("://")?.1.split('/').next()?.contains('@');
+    has_user.then_some("the address must not contain a user or a password")
 }
 
 /// Whether a listener can have its own value of a setting.

@@ -150,6 +150,12 @@ pub fn listeners(
                 // free port.
                 if seen.insert(address) || address.port() == 0 {
                     listeners.push(Listener { address, optional: false, name: name.into(), protocol });
+                } else if let Some(other) =
+                    listeners.iter().find(|it| it.address == address && it.name != name)
+                {
+                    let fault =
+                        format!("the listeners {} and {name} have the same address, {address}", other.name);
+                    return Err(ConfigError::new(place.clone(), fault));
                 }
             }
         }
@@ -175,6 +181,14 @@ pub fn advertised(given: Placed<String>, listeners: &[Listener]) -> Result<Vec<A
             && !listeners.iter().any(|listener| listener.name.eq_ignore_ascii_case(name))
         {
             return Err(format!("there is no listener {name:?}"));
+        }
+        if listener.is_none()
+            && let Some(other) = listeners.iter().find(|it| it.protocol != listeners[0].protocol)
+        {
+            return Err(format!(
+                "the listeners have different protocols, so name the one that is meant: {}://{address}",
+                other.name
+            ));
         }
         Ok(Advertised { listener: listener.map(str::to_owned), address })
     };

@@ -43,6 +43,12 @@ use listeners::{advertised, default_listeners, listeners};
 const DEFAULT_DATA: &str = "ottla-data";
 /// The maximum size of the configuration file.
 const FILE_BYTES_MAX: usize = 16 << 20;
+/// If a listener has its own file, it ignores the broker's settings that give the same content in another form.
+const OTHER_FORMS: [(&str, &[&str]); 3] = [
+    ("ssl.keystore.location", &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.key.location"]),
+    ("ssl.key.location", &["ssl.keystore.key"]),
+    ("ssl.truststore.location", &["ssl.truststore.certificates"]),
+];
 
 /// The configuration of `ottla serve`.
 #[derive(Debug)]
@@ -77,6 +83,12 @@ impl Config {
     /// [`ConfigError`] if one of its own is invalid.
     pub fn settings_of(&self, listener: &str) -> Result<BrokerSettings, ConfigError> {
         let mut settings = self.settings.clone();
+        for (file, others) in OTHER_FORMS {
+            let Some(place) = self.own_place(listener, file) else { continue };
+            for other in others {
+                settings.apply(other, "").map_err(|error| ConfigError::new(place.clone(), error))?;
+            }
+        }
         for (name, given) in self.overrides.get(&listener.to_lowercase()).into_iter().flatten() {
             let applied = settings.apply(name, &given.value);
             applied.map_err(|error| ConfigError::new(given.place.clone(), error))?;
@@ -271,12 +283,24 @@ impl Layered {
             true => default_listeners(),
             false => listeners(&listen, &settings, world)?,
         };
-        for name in
-            overrides.keys().filter(|name| !listeners.iter().any(|it| it.name.eq_ignore_ascii_case(name)))
-        {
-            notes.push(format!(
-                "the settings of the listener {name:?} have no effect: there is no such listener"
-            ));
+        for (name, own) in &overrides {
+            let protocol =
+                listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.protocol);
+            for (setting, given) in own {
+                let why = match protocol {
+                    // A misspelled name would leave the listener without its protection.
+                    None => {
+                        return Err(ConfigError::new(
+                            given.place.clone(),
+                            format!("there is no listener {name:?}"),
+                        ));
+                    }
+                    Some(it) if setting.starts_with("ssl.") && !it.tls => "the listener has no TLS",
+                    Some(it) if !setting.starts_with("ssl.") && !it.sasl => "the listener has no SASL",
+                    Some(_) => continue,
+                };
+                notes.push(format!("listener.name.{}.{setting} has no effect: {why}", name.escape_debug()));
+            }
         }
         let advertise = advertise.map(|given| advertised(given, &listeners)).transpose()?.unwrap_or_default();
         let listen = match listen.is_empty() {

@@ -599,3 +599,37 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn no_security_setting_is_dropped_in_silence() {
+    assert!(
+        fault_of_file("listener.name.typo.ssl.client.auth = 'required'").contains("no listener \"typo\"")
+    );
+    assert!(fault_of_file("[topics.a]\nsuper.users = 'User:a'").contains("is a broker setting"));
+    let unclear = fault_of_file("listeners = '127.0.0.1:1,SSL://127.0.0.1:2'\nadvertise = 'a:2'");
+    assert!(unclear.ends_with("SSL://a:2"), "{unclear}");
+    let same_port = fault_of_file("listeners = 'PLAINTEXT://127.0.0.1:1,SASL_SSL://127.0.0.1:1'");
+    assert!(same_port.contains("have the same address"), "{same_port}");
+    let file = "listen = ['SASL_SSL://127.0.0.1:1', '127.0.0.1:2']\nssl.truststore.certificates = 'of all'\n\
+                [listener.name]\nsasl_ssl.ssl.truststore.location = 'own'\n\
+                sasl_ssl.scram-sha-512.connections.max.reauth.ms = 1000\nplaintext.ssl.client.auth = 'required'";
+    let config = load_file(file, |_| {}).unwrap();
+    let own = config.settings_of("SASL_SSL").unwrap();
+    assert_eq!(own.given("ssl.truststore.certificates").unwrap().to_string(), "");
+    assert_eq!(own.session.unwrap().as_millis(), 1000);
+    assert_eq!(
+        config.notes,
+        ["listener.name.plaintext.ssl.client.auth has no effect: the listener has no TLS"]
+    );
+}
+
+#[test]
+fn misplaced_secrets_are_refused_and_not_repeated() {
+    for set in [
+        "admin.password:swordfish",
+        "ssl.key.location=-----BEGIN swordfish",
+        "sasl.oauthbearer.jwks.endpoint.url=https://a:swordfish@localhost/",
+    ] {
+        assert!(!fault_of_flags(|args| args.set.push(set.into())).contains("swordfish"));
+    }
+}

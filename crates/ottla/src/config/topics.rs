@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use ottla_engine::{
     CreateError, PARTITIONS_MAX, TopicRequest, metric_name,
-    settings::{Setting, TOPIC, TopicSettings},
+    settings::{BROKER, Setting, TOPIC, TopicSettings},
 };
 
 use super::{ConfigError, Place, layer::Placed};
@@ -92,6 +92,10 @@ fn check_setting(topic: &str, key: &str, given: &Placed<String>) -> Result<&'sta
         },
     };
     checked.map_err(|error| {
+        if Setting::find(TOPIC, key).is_none() && Setting::find(BROKER, key).is_some() {
+            let fault = format!("{error} ({key} is a broker setting: those belong above the first [table])");
+            return ConfigError::new(given.place.clone(), fault);
+        }
         let hint = quoted_name(topic, key).map_or_else(String::new, |name| {
             format!("; if the topic's name is {name}, put it in quotes: [topics.\"{name}\"]")
         });

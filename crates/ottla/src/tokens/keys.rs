@@ -36,15 +36,19 @@ struct Document {
 }
 
 impl Keys {
+    /// The error for a valid document without keys.
+    pub const NONE: &str = "it has no public key for signatures";
+
     /// Reads a document. Ignores keys for other purposes and of unknown types, and all symmetric ones.
     ///
     /// # Errors
     /// What is wrong with the document.
     pub fn parse(document: &[u8]) -> Result<Self, &'static str> {
         let document: Document =
-            serde_json::from_slice(document).map_err(|_| "it is not a JSON object with a list of keys")?;
+            serde_json::from_slice(document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document))
+                .map_err(|_| "it is not a JSON object with a list of keys")?;
         let keys: Vec<_> = document.keys.into_iter().filter_map(Key::read).collect();
-        if keys.is_empty() { Err("it has no public key for signatures") } else { Ok(Self(keys)) }
+        if keys.is_empty() { Err(Self::NONE) } else { Ok(Self(keys)) }
     }
 
     /// Whether a key has this id.
@@ -119,7 +123,7 @@ mod tests {
         for document in ["", "{}", "[]", "{\"keys\": 1}"] {
             assert!(Keys::parse(document.as_bytes()).unwrap_err().starts_with("it is not"), "{document}");
         }
-        assert!(Keys::parse(b"{\"keys\": []}").unwrap_err().starts_with("it has no"));
+        assert!(Keys::parse(b"\xef\xbb\xbf{\"keys\": []}").unwrap_err().starts_with("it has no"));
         let deep = format!("{{\"keys\": {}", "[".repeat(100_000));
         assert!(Keys::parse(deep.as_bytes()).is_err());
     }

@@ -209,7 +209,11 @@ impl Reader {
 
 /// Replaces the keys by those of the source, if it can be read. Returns whether they differ.
 fn read_again(source: &Source, keys: &RwLock<Arc<Keys>>) -> Result<bool, SourceError> {
-    let new = source.read()?;
+    let new = match source.read() {
+        // The provider has withdrawn its keys.
+        Err(SourceError::Content(Keys::NONE)) => Keys::default(),
+        read => read?,
+    };
     let is_new = new != **keys.read();
     *keys.write() = Arc::new(new);
     Ok(is_new)
@@ -265,8 +269,12 @@ mod tests {
         assert_eq!(tokens.check(&token(&old)), None);
         // Damage does not replace keys that work.
         fs::write(&path, "{").unwrap();
-        assert!(read_again(&Source::File(path), &tokens.keys).is_err());
+        assert!(read_again(&Source::File(path.clone()), &tokens.keys).is_err());
         assert!(tokens.check(&token(&new)).is_some());
+        fs::write(&path, r#"{"keys": []}"#).unwrap();
+        let keys = RwLock::new(Arc::new(Keys::parse(new.document().as_bytes()).unwrap()));
+        read_again(&Source::File(path), &keys).unwrap();
+        assert!(!keys.read().has_id("new"), "the provider has withdrawn it");
     }
 
     #[test]

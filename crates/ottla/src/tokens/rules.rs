@@ -74,7 +74,9 @@ pub fn check(token: &str, keys: &Keys, rules: &Rules, now_ms: i64) -> Result<Tok
 
 /// Checks the signature, and returns the claims.
 fn verify(token: &str, keys: &Keys) -> Result<Map<String, Value>, Refusal> {
-    if token.len() > TOKEN_BYTES_MAX {
+    // The header is parsed before the signature is checked.
+    const HEADER_BYTES_MAX: usize = 8 << 10;
+    if token.len() > TOKEN_BYTES_MAX || token.find('.').is_none_or(|len| len > HEADER_BYTES_MAX) {
         return Err(Refusal::Malformed);
     }
     let header = decode_header(token).map_err(|_| Refusal::Malformed)?;

@@ -134,7 +134,7 @@ fn a_server_properties_of_kafka_starts_a_broker() {
     let rest = broker.stop_and_read();
     let notes: Vec<&str> = rest.lines().filter_map(|line| line.trim().strip_prefix("note ")).collect();
     assert_eq!(notes.len(), 2, "{rest}");
-    assert!(notes[0].contains("log.dirs does not act") && notes[0].contains("--data DIR"), "{rest}");
+    assert!(notes[0].contains("log.dirs is ignored") && notes[0].contains("--data DIR"), "{rest}");
     assert!(notes[1].ends_with(": process.roles, controller.quorum.voters"), "{rest}");
 
     fs::write(dir.path().join("server.properties"), "listeners=SASL_SSL://:9092\n").unwrap();

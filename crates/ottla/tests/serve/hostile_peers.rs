@@ -6,6 +6,7 @@ use std::{
     fs,
     io::{ErrorKind, Read, Write},
     net::TcpStream,
+    process::Command,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -88,4 +89,18 @@ fn hostile_connections_cost_little_memory_and_few_log_lines() {
     println!("memory grew by {} KiB; {} log lines", (most - before) >> 10, log.lines().count());
     assert!(most - before <= 32 << 20);
     assert!(log.lines().count() <= 100 && !log.contains("panicked"), "{log}");
+}
+
+#[test]
+fn idle_connections_leave_files_for_storage() {
+    let dir = dir();
+    let mut command = Command::new("sh");
+    let script = r#"ulimit -n 256 && exec "$0" serve --listen 127.0.0.1:0 --set num.network.threads=1 2>log"#;
+    command.args(["-c", script, env!("CARGO_BIN_EXE_ottla")]).current_dir(&dir);
+    let broker = Ottla::spawn(dir.path(), &mut command);
+    let mut idle: Vec<_> = (0..300).map(|_| broker.client()).collect();
+    idle[299].expect_close();
+    assert!(fs::read_dir(broker.proc("fd")).unwrap().count() <= 128);
+    assert_eq!(idle[0].call(9, &MetadataRequest::default()).brokers.len(), 1);
+    broker.stop(Signal::TERM);
 }

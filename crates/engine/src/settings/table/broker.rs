@@ -296,7 +296,8 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("max.connections.per.ip", Kind::Int, "2147483647").valid(Valid::AtLeast(0)).dynamic().doc(
         "The maximum number of open connections from one address. 0 admits only the addresses in \
-         `max.connections.per.ip.overrides`. If there are none, each address may have one connection.",
+         `max.connections.per.ip.overrides`. If there are none, each address may have one connection. Loopback \
+         addresses may always have five.",
     ),
     broker("max.connections.per.ip.overrides", Kind::String, "").valid(Valid::CountByAddress).dynamic().doc(
         "Other limits for single addresses: `127.0.0.1:200,10.0.0.7:5`. Names of hosts are refused.",
