@@ -1,0 +1,15 @@
+# TLS, authentication and permissions, against brokers that compat/secured/run starts: the checks of security/check.py with each client
+# library, the transcripts security/*.txt, and the libraries' own security tests. Needs Python 3.9 and OpenSSL 3. A library is skipped
+# if its language is not installed.
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+[ -n "${OTTLA:-}${KAFKA_VERSION:-}" ] || skip_suite "security: it starts its own broker, so use --kafka VERSION instead of --broker"
+command -v openssl >/dev/null || skip_suite "security: openssl is not installed"
+export PYTHONPATH=$here/../secured:$here/python PYTHONDONTWRITEBYTECODE=1
+
+"$here/../secured/run" --name security bash "$here/security/clients.sh" none || exit
+# The libraries' own tests have this user and this password built in, and they expect a broker without ACLs.
+if [[ "security: own tests: " =~ ${ONLY:-} || $ONLY == *"own tests"* ]]; then
+  "$here/../secured/run" --name security-own-tests --user sasl_user --admin-password admin-secret --no-acls \
+    --set allow.everyone.if.no.acl.found=true bash "$here/security/own-tests.sh" none || exit
+fi
+[ -z "${OTTLA:-}" ] || result PASS 0 "security: the broker stops in order, and its log contains no password or token"
