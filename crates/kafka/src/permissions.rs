@@ -93,4 +93,4 @@ fn denied(kind: ResourceKind) -> ErrorCode {
 }
 
 /// The message for a client that lacks a permission.
-pub(crate) const DENIED: &str = "the client does not have the permission for this";
+pub(crate) const DENIED: &str = "authorization failed: the client does not have the permission for this";

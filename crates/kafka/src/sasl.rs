@@ -104,8 +104,6 @@ pub(crate) enum Dialogue {
     Begun(SaslMechanism),
     /// The client must prove that it knows the password.
     Scram(Box<Exchange>),
-    /// The client was told that its token is invalid, and must acknowledge that.
-    TokenRefused,
 }
 
 /// What follows from a message of the client.
@@ -162,10 +160,10 @@ impl Dialogue {
                     Some(TokenUser { name, expires_in }) => {
                         Step::Done { user: name, answer: Vec::new(), expires_in: Some(expires_in) }
                     }
-                    None => Step::Next(Self::TokenRefused, br#"{"status":"invalid_token"}"#.to_vec()),
+                    // Kafka first sends the error challenge of RFC 7628, which KafkaJS takes for a success.
+                    None => Step::Refused,
                 }
             }
-            Self::TokenRefused => Step::Refused,
         }
     }
 }

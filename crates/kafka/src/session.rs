@@ -102,10 +102,9 @@ impl<S: Storage> Context<S> {
     pub(crate) async fn authenticate(&self, message: &[u8]) -> Result<Authenticated, ErrorCode> {
         let Self { session, authentication, .. } = self;
         let _turn = authentication.turn(self.peer.ip()).await;
-        let was_refused = session.is_refused();
         // In a box, so that the task of a connection has this state only while it needs it.
         let received = Box::pin(session.receive(message, self.broker(), authentication)).await;
-        if session.is_refused() && !was_refused {
+        if received.is_err() {
             let why = "the client did not authenticate: its user, password or token is wrong";
             self.broker().notices().closed("a failed authentication", self.peer, &why);
             self.audit_failed_authentication();
@@ -164,14 +163,6 @@ impl Session {
     /// Whether the authentication has failed.
     pub(crate) fn has_failed(&self) -> bool {
         matches!(*self.state.borrow(), State::Failed)
-    }
-
-    /// Whether the authentication has failed, or only waits until the client acknowledges its invalid token.
-    fn is_refused(&self) -> bool {
-        matches!(
-            *self.state.borrow(),
-            State::Failed | State::Dialogue { dialogue: Dialogue::TokenRefused, .. }
-        )
     }
 
     /// Whether the client is known and its session has not ended.

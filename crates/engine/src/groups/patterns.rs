@@ -122,7 +122,7 @@ fn names<S: Storage>(
         })
     };
     let topics = broker.topics();
-    let all = topics.all().map(|topic| &topic.name);
+    let all = topics.listed().map(|topic| &topic.name);
     Ok(all.filter(|name| is_match(&pattern, name) && is_visible(name)).cloned().collect())
 }
 

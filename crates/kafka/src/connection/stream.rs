@@ -11,7 +11,7 @@ use std::{
 
 use bytes::BytesMut;
 use ottla_storage::FileRange;
-use rustix::io::Errno;
+use rustix::{buffer::spare_capacity, io::Errno};
 use tokio::{
     io::{AsyncBufRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest},
     net::{
@@ -23,8 +23,8 @@ use tokio_rustls::server::TlsStream;
 
 use crate::tls::TlsSocket;
 
-/// How much of a file is encrypted at a time.
-const FILE_BYTES: usize = 64 << 10;
+/// How much is encrypted and sent at a time. With the overhead of TLS, it fills two of the largest TCP segments.
+const TLS_BYTES: usize = 126 << 10;
 
 /// The stream of a connection.
 pub(super) enum Stream {
@@ -56,7 +56,8 @@ impl Stream {
                 let (reader, writer) = stream.into_split();
                 (Reader::Plain(reader), Writer::Plain(writer))
             }
-            Self::Tls(stream) => {
+            Self::Tls(mut stream) => {
+                stream.get_mut().1.set_buffer_limit(Some(TLS_BYTES));
                 let shared = Rc::new(RefCell::new(stream));
                 (Reader::Tls(shared.clone()), Writer::Tls(shared))
             }
@@ -172,13 +173,12 @@ impl Writer {
                 sending.await
             }
             Self::Tls(_) => {
-                let mut bytes = vec![0; len.min(FILE_BYTES)];
-                let read = rustix::io::pread(file, &mut bytes, at)?;
-                let mut written = 0;
-                while written < read {
-                    written += self.write(&bytes[written..read]).await?;
-                }
-                Ok(read)
+                // Once TLS has sent everything, it takes the bytes at once. So a slow client holds them only once.
+                self.writable().await?;
+                let mut bytes = Vec::with_capacity(len.min(TLS_BYTES));
+                rustix::io::pread(file, spare_capacity(&mut bytes), at)?;
+                bytes.truncate(len);
+                self.write(&bytes).await
             }
         }
     }

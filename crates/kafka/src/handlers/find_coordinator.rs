@@ -68,7 +68,8 @@ fn find<S: Storage>(context: &Context<S>, call: Call, key_type: i8, key: &str) -
         _ => Ok(()),
     };
     if let Err(error_code) = checked {
-        return refused(error_code, DENIED);
+        // librdkafka shows only the message.
+        return refused(error_code, if key_type == GROUP { "group authorization failed" } else { DENIED });
     }
     let missing = match key_type {
         GROUP => {

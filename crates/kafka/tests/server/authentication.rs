@@ -227,8 +227,7 @@ fn a_token_opens_a_connection_for_its_own_user() {
             assert_eq!(answer.session_lifetime_ms, 365 * 24 * 3_600_000);
             assert!(is_served(&mut client));
         } else {
-            assert_eq!(answer.auth_bytes, r#"{"status":"invalid_token"}"#);
-            assert_eq!(send(&mut client, 2, b"\x01").error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
+            assert_eq!(answer.error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
             client.expect_close();
         }
     }

@@ -39,12 +39,7 @@ fn seeds() -> Vec<(&'static str, Vec<u8>, usize)> {
             [shake(1, "SCRAM-SHA-256"), say("n,,n=alice,r=a"), say("c=biws,r=a,p=AAAA")].concat(),
             3,
         ),
-        (
-            "token",
-            SASL,
-            [shake(1, "OAUTHBEARER"), say("n,,\x01auth=Bearer a.b.c\x01\x01"), say("\x01")].concat(),
-            3,
-        ),
+        ("token", SASL, [shake(1, "OAUTHBEARER"), say("n,,\x01auth=Bearer a.b.c\x01\x01")].concat(), 2),
         (
             "client-hello",
             RAW_TLS,
