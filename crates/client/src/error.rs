@@ -29,7 +29,7 @@ pub enum ErrorKind {
     /// The broker is too old for this request, or records have a format or compression that this build does
     /// not support.
     UnsupportedVersion,
-    /// The broker no longer accepts the producer's id or epoch.
+    /// The broker no longer accepts the producer's id or epoch, or the member of a group.
     Fenced,
     /// The transaction must be aborted. This kind is not used, because the client does not support
     /// transactions.
@@ -156,6 +156,10 @@ impl Error {
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::SASL_AUTHENTICATION_FAILED => ErrorKind::Auth,
+            ErrorCode::FENCED_INSTANCE_ID
+            | ErrorCode::FENCED_MEMBER_EPOCH
+            | ErrorCode::ILLEGAL_GENERATION
+            | ErrorCode::UNKNOWN_MEMBER_ID => ErrorKind::Fenced,
             ErrorCode::UNSUPPORTED_VERSION => ErrorKind::UnsupportedVersion,
             code if code.is_retriable() => ErrorKind::Retriable,
             _ => ErrorKind::Broker,

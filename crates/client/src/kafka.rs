@@ -227,8 +227,23 @@ impl Kafka {
         request: impl Fn(i16) -> R,
         deadline: Instant,
     ) -> Result<R::Response, Error> {
+        self.ask_on(Purpose::Calls, broker, least, request, deadline).await
+    }
+
+    /// Like [`Kafka::ask`], on the connection with this purpose.
+    ///
+    /// # Errors
+    /// The same as [`Kafka::ask`].
+    pub(crate) async fn ask_on<R: Request>(
+        &self,
+        purpose: Purpose,
+        broker: i32,
+        least: i16,
+        request: impl Fn(i16) -> R,
+        deadline: Instant,
+    ) -> Result<R::Response, Error> {
         let Running { pool, runtime, .. } = self.running()?;
-        let connection = pool.connection(&Peer::Broker(broker), Purpose::Calls, Instant::now())?;
+        let connection = pool.connection(&Peer::Broker(broker), purpose, Instant::now())?;
         tokio::select! {
             answer = connection.call(least, request, ANSWER_MAX, deadline) => answer.map_err(|failure| failure.error),
             // The connection may still be being established.
@@ -282,7 +297,7 @@ pub(crate) enum Whom {
 
 impl Whom {
     /// The broker to ask. For `Any`, each failure leads to another broker.
-    fn find(self, cluster: &Cluster, failures: u32) -> Result<i32, Error> {
+    pub(crate) fn find(self, cluster: &Cluster, failures: u32) -> Result<i32, Error> {
         let found = match self {
             Self::Any => {
                 cluster.brokers.keys().nth(failures as usize % cluster.brokers.len().max(1)).copied()

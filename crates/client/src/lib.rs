@@ -8,7 +8,7 @@
 //! | [`kafka`] | [`Kafka`]: a cluster, and the entry point to everything else |
 //! | [`admin`] | [`Admin`]: topics, partitions, offsets and settings of the cluster |
 //! | [`config`] | every setting and its default |
-//! | [`consumer`] | [`Consumer`]: reading partitions |
+//! | [`consumer`] | [`GroupConsumer`] and [`Consumer`]: reading as a member of a group, or by partition |
 //! | [`producer`] | [`Producer`]: sending records, and [choosing their partition](producer::partitioner) |
 //! | [`error`] | [`Error`]: what went wrong, and whether the record may have been written |
 //! | [`metrics`] | [`Metrics`]: counters and current state of a client |
@@ -37,7 +37,7 @@
 //!
 //! # Not supported
 //!
-//! Consumer groups, transactions, TLS and SASL.
+//! Transactions, TLS and SASL.
 //!
 //! # Features
 //!
@@ -53,6 +53,7 @@ mod blocking;
 mod budget;
 pub mod config;
 pub mod consumer;
+mod coordinator;
 mod drivers;
 pub mod error;
 pub mod guide;
@@ -68,7 +69,7 @@ mod runtime;
 
 pub use admin::Admin;
 pub use blocking::block_on;
-pub use consumer::Consumer;
+pub use consumer::{Consumer, GroupConsumer};
 pub use kafka::{Kafka, KafkaBuilder};
 pub use metrics::Metrics;
 pub use producer::{Producer, Record};

@@ -11,7 +11,7 @@ use std::{
 use ottla_client::{
     Consumer, Error, ErrorKind, Kafka, KafkaBuilder, block_on,
     config::OffsetReset,
-    consumer::{ConsumerBuilder, StartAt},
+    consumer::{ConsumerBuilder, Event, StartAt},
 };
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, NewRecord};
 
@@ -49,7 +49,10 @@ fn next(consumer: &mut Consumer, count: usize) -> Vec<i64> {
 }
 
 fn failure(consumer: &mut Consumer) -> Error {
-    block_on(consumer.recv()).unwrap_err()
+    match block_on(consumer.next_event()) {
+        Err(error) | Ok(Event::Retrying(error)) => error,
+        Ok(other) => panic!("{other:?}"),
+    }
 }
 
 fn move_on(cluster: &Cluster, partition: i32) {

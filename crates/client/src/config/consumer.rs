@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    ClientConfig, Fault,
+    ClientConfig, Fault, GroupConfig,
     field::Word,
     table::{self, Section, Setting},
 };
@@ -49,6 +49,9 @@ pub(crate) struct ConsumerConfig {
     pub(crate) offset_reset: OffsetReset,
     /// Whether to check the CRC of each batch.
     pub(crate) check_crcs: bool,
+    /// Whether the reader is told when it has reached the end of a partition.
+    pub(crate) report_partition_ends: bool,
+    pub(crate) group: GroupConfig,
 }
 
 impl Default for ConsumerConfig {
@@ -61,6 +64,8 @@ impl Default for ConsumerConfig {
             max_partition_fetch_bytes: 1 << 20,
             offset_reset: OffsetReset::None,
             check_crcs: true,
+            report_partition_ends: false,
+            group: GroupConfig::default(),
         }
     }
 }
@@ -76,6 +81,7 @@ impl ConsumerConfig {
 
     pub(super) fn faults(&self, client: &ClientConfig) -> Vec<Fault> {
         let mut faults = table::out_of_range(self);
+        faults.extend(self.group.faults());
         if self.fetch_min_bytes > self.fetch_max_bytes {
             faults.push(Fault(format!(
                 "fetch_min_bytes (fetch.min.bytes), {}, must be at most fetch_max_bytes (fetch.max.bytes), {}",

@@ -33,6 +33,7 @@
 mod client;
 mod consumer;
 mod field;
+mod group;
 mod nearest;
 mod producer;
 mod properties;
@@ -47,9 +48,11 @@ use crate::error::{Error, ErrorKind};
 
 pub(crate) use client::ClientConfig;
 pub(crate) use consumer::ConsumerConfig;
+pub(crate) use group::GroupConfig;
 pub(crate) use producer::ProducerConfig;
 
 pub use consumer::{IsolationLevel, OffsetReset};
+pub use group::{Assignor, GroupProtocol};
 pub use producer::{Acks, Compression};
 
 /// All settings of a client, its producers and its consumers.

@@ -1,7 +1,7 @@
 //! Reads settings by the property names of the Java client and librdkafka.
 
 use super::{
-    ClientConfig, Config, ConsumerConfig, Fault, Ignored, ProducerConfig,
+    ClientConfig, Config, ConsumerConfig, Fault, GroupConfig, Ignored, ProducerConfig,
     nearest::nearest,
     table::{Section, Setting},
     unsupported::{self, Handling, UNSUPPORTED},
@@ -34,7 +34,8 @@ impl Reader {
         let config = &mut self.config;
         let set = set(&mut config.client, property, value)
             .or_else(|| set(&mut config.producer, property, value))
-            .or_else(|| set(&mut config.consumer, property, value));
+            .or_else(|| set(&mut config.consumer, property, value))
+            .or_else(|| set(&mut config.consumer.group, property, value));
         match (set, unsupported::find(property)) {
             (Some(Ok(given)), _) => self.note(given),
             (Some(Err(fault)), _) => {
@@ -123,6 +124,7 @@ fn unknown(property: &str) -> Fault {
     let known = properties::<ClientConfig>()
         .chain(properties::<ProducerConfig>())
         .chain(properties::<ConsumerConfig>())
+        .chain(properties::<GroupConfig>())
         .chain(unsupported.filter(|name| !name.ends_with('*')));
     let hint = match nearest(property, known) {
         Some(name) => format!("did you mean {name}?"),
@@ -232,13 +234,13 @@ mod tests {
             &[
                 ("lingr.ms", "5"),
                 ("batch.size", "-1"),
-                ("group.id", "readers"),
+                ("transactional.id", "writer"),
                 ("acks", "2"),
                 ("client.id", "me"),
             ],
             "4 settings are wrong: unknown setting \"lingr.ms\": did you mean linger.ms?; batch.size is \
-             \"-1\": it must be a number of bytes from 0 to 2147483647; group.id is not supported: this \
-             version does not support consumer groups; remove the property and assign partitions; acks is \
+             \"-1\": it must be a number of bytes from 0 to 2147483647; transactional.id is not supported: this \
+             version does not support transactions; remove the property; acks is \
              \"2\": it must be one of all, -1, 1, 0",
         );
     }
@@ -361,6 +363,7 @@ mod tests {
         properties::<ClientConfig>()
             .chain(properties::<ProducerConfig>())
             .chain(properties::<ConsumerConfig>())
+            .chain(properties::<GroupConfig>())
             .any(|name| name == property)
             || unsupported::find(property).is_some()
     }
@@ -385,7 +388,8 @@ mod tests {
         let mut seen = HashSet::new();
         let own = properties::<ClientConfig>()
             .chain(properties::<ProducerConfig>())
-            .chain(properties::<ConsumerConfig>());
+            .chain(properties::<ConsumerConfig>())
+            .chain(properties::<GroupConfig>());
         for name in own {
             assert!(unsupported::find(name).is_none() && seen.insert(name), "{name}");
             assert!(java.contains(name) || librdkafka.contains(name), "{name}");

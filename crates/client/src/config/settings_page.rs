@@ -28,6 +28,7 @@ fn page() -> String {
     page.push_str(&table("The client", CLIENT));
     page.push_str(&table("Producers", PRODUCER));
     page.push_str(&table("Consumers", CONSUMER));
+    page.push_str(&table("Consumer groups", super::group::GROUP));
     page.push_str(UNSUPPORTED_HEAD);
     for unsupported in UNSUPPORTED {
         let handling = match unsupported.handling {
@@ -109,5 +110,6 @@ fn every_default_is_valid() {
     check::<super::ClientConfig>();
     check::<super::ProducerConfig>();
     check::<super::ConsumerConfig>();
+    check::<super::GroupConfig>();
     assert!(super::Config::default().faults().is_empty());
 }

@@ -49,7 +49,7 @@ pub(super) fn out_of_range<C: Section>(config: &C) -> Vec<Fault> {
     wrong.collect()
 }
 
-const I32_MAX: u64 = i32::MAX as u64;
+pub(super) const I32_MAX: u64 = i32::MAX as u64;
 const I32_MAX_BYTES: usize = i32::MAX as usize;
 
 pub(super) static CLIENT: &[Setting<ClientConfig>] = &[
@@ -339,8 +339,17 @@ pub(super) static CONSUMER: &[Setting<ConsumerConfig>] = &[
             words: super::OffsetReset::words,
         },
         what: "Where to continue if the position is not in the log. With `none`, the caller gets an error. The \
-               default of Java and librdkafka is `latest`.",
+               default of Java and librdkafka is `latest`. A group without a committed offset starts at the end \
+               with `latest`, and otherwise at the first record.",
         why: "The other values silently skip records or read them twice.",
+    },
+    Setting {
+        name: "report_partition_ends",
+        java: None,
+        librdkafka: &["enable.partition.eof"],
+        field: Field::Flag { at: |it| &mut it.report_partition_ends },
+        what: "Whether `next_event` reports when the consumer has reached the end of a partition.",
+        why: "Same as librdkafka. Most programs only wait for more records.",
     },
     Setting {
         name: "check_crcs",

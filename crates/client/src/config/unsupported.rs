@@ -39,8 +39,6 @@ pub(super) fn find(property: &str) -> Option<Handling> {
 }
 
 const NO_SECURITY: &str = "this version does not support TLS and SASL; use a listener without them";
-const NO_GROUPS: &str =
-    "this version does not support consumer groups; remove the property and assign partitions";
 const NO_TRANSACTIONS: &str = "this version does not support transactions; remove the property";
 
 pub(super) static UNSUPPORTED: &[Unsupported] = &[
@@ -56,24 +54,15 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
         ],
         handling: Refused(NO_SECURITY),
     },
+    Unsupported { names: &["share.*"], handling: Refused("this version does not support share groups") },
     Unsupported {
-        names: &["enable.auto.commit", "auto.commit.enable"],
-        handling: Only(&["false"], NO_GROUPS),
+        names: &["group.protocol.type"],
+        handling: Only(&["consumer"], "all members are consumers"),
     },
+    Unsupported { names: &["offset.store.*"], handling: Only(&["broker"], "the brokers store all offsets") },
     Unsupported {
-        names: &[
-            "group.*",
-            "partition.assignment.strategy",
-            "session.timeout.ms",
-            "heartbeat.interval.ms",
-            "max.poll.interval.ms",
-            "coordinator.query.interval.ms",
-            "auto.commit.interval.ms",
-            "enable.auto.offset.store",
-            "offset.store.*",
-            "share.*",
-        ],
-        handling: Refused(NO_GROUPS),
+        names: &["coordinator.query.interval.ms"],
+        handling: Ignored("the client searches for the coordinator whenever a request to it fails"),
     },
     Unsupported { names: &["transactional.id"], handling: Refused(NO_TRANSACTIONS) },
     Unsupported {
@@ -131,10 +120,6 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
             &["false"],
             "a failed record does not stop the producer; check the result of each send",
         ),
-    },
-    Unsupported {
-        names: &["enable.partition.eof"],
-        handling: Only(&["false"], "the consumer does not report the end of a partition"),
     },
     Unsupported {
         names: &["interceptor.classes", "plugin.library.paths"],
@@ -236,7 +221,10 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
             "the client refreshes the metadata of topics in use, and resolves host names when it connects",
         ),
     },
-    Unsupported { names: &["exclude.internal.topics"], handling: Ignored("topics are read by name") },
+    Unsupported {
+        names: &["exclude.internal.topics"],
+        handling: Ignored("patterns never match internal topics"),
+    },
     Unsupported {
         names: &["internal.throw.on.fetch.stable.offset.unsupported", "internal.termination.signal"],
         handling: Ignored("it is internal to another library"),

@@ -9,12 +9,12 @@ use crate::{
     kafka::Kafka,
 };
 
-/// Settings of a [`Consumer`]. All have defaults. Create it with [`Kafka::consumer`].
+/// Settings of a [`Consumer`] or a [`GroupConsumer`](super::GroupConsumer). All have defaults. Create it with [`Kafka::consumer`].
 #[derive(Clone, Debug)]
 #[must_use = "it does nothing until it is built"]
 pub struct ConsumerBuilder {
     kafka: Kafka,
-    config: ConsumerConfig,
+    pub(super) config: ConsumerConfig,
 }
 
 impl ConsumerBuilder {
@@ -61,6 +61,8 @@ impl ConsumerBuilder {
 
     /// Where to continue if the position is no longer in the log (`auto.offset.reset`). Default: the caller
     /// gets an error of kind [`OffsetOutOfRange`](crate::ErrorKind::OffsetOutOfRange).
+    ///
+    /// A group without a committed offset starts at the end with `Latest`, and otherwise at the first record.
     pub fn offset_reset(mut self, rule: OffsetReset) -> Self {
         self.config.offset_reset = rule;
         self
@@ -69,6 +71,13 @@ impl ConsumerBuilder {
     /// Whether to check the CRC of each batch (`check.crcs`). Default: yes.
     pub fn check_crcs(mut self, check: bool) -> Self {
         self.config.check_crcs = check;
+        self
+    }
+
+    /// Whether `next_event` returns [`Event::EndOfPartition`](super::Event::EndOfPartition) (`enable.partition.eof`).
+    /// Default: no.
+    pub fn report_partition_ends(mut self, report: bool) -> Self {
+        self.config.report_partition_ends = report;
         self
     }
 

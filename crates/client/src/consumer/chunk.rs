@@ -15,6 +15,7 @@ use ottla_records::{
 use super::{
     aborted::Aborted,
     partition::{Key, Position},
+    progress::Progress,
     record::{Batch, Open, Record},
 };
 use crate::{
@@ -48,6 +49,8 @@ pub(super) struct Chunk {
     /// The position of the next record for the reader.
     position: Position,
     charge: Arc<Reservation>,
+    /// `None` outside of a group.
+    pub(super) progress: Option<Arc<Progress>>,
 }
 
 /// What is needed to open batches.
@@ -124,6 +127,7 @@ impl Chunk {
             opened_to: start,
             position: start,
             charge,
+            progress: None,
         }
     }
 
@@ -139,6 +143,13 @@ impl Chunk {
     /// here.
     pub(super) fn position(&self) -> Position {
         self.position
+    }
+
+    /// Tells the group how far the reader has come.
+    pub(super) fn report_position(&self) {
+        if let Some(progress) = &self.progress {
+            progress.reach(self.position.offset);
+        }
     }
 
     /// The size of the batches in bytes.
@@ -240,12 +251,15 @@ impl Chunk {
             }
         };
         let Key { topic, partition } = self.key.clone();
-        let batch = Batch { topic, partition, header: *batch.header(), payload, _charge: Some(charge) };
-        let (mark, left) = first_to_see(&batch, self.position.offset).map_err(|error| match error {
+        let mut batch =
+            Batch { topic, partition, header: *batch.header(), payload, _charge: Some(charge), acks: None };
+        let (mark, left, end) = first_to_see(&batch, self.position.offset).map_err(|error| match error {
             Some(error) => OpenError::Bad(self.damaged(&error)),
             None => OpenError::Bad(self.out_of_order()),
         })?;
-        Ok(mark.map(|mark| Open { batch: Arc::new(batch), mark, left }))
+        let Some(mark) = mark else { return Ok(None) };
+        batch.acks = self.progress.as_ref().map(|progress| progress.open(end));
+        Ok(Some(Open { batch: Arc::new(batch), mark, left }))
     }
 
     fn damaged(&self, error: &BatchError) -> Error {
@@ -320,13 +334,14 @@ pub(super) fn too_large(key: &Key, offset: i64, how: &str, cause: Option<Decompr
 
 /// Checks every record of a batch. Returns the mark of the first record from `position` on, and the number of
 /// records from there. The error is `None` if the offsets are out of order.
-fn first_to_see(batch: &Batch, position: i64) -> Result<(Option<Mark>, usize), Option<BatchError>> {
+/// The third value is the offset after the last record.
+fn first_to_see(batch: &Batch, position: i64) -> Result<(Option<Mark>, usize, i64), Option<BatchError>> {
     let mut walk = ottla_records::Records::new(&batch.header, &batch.payload).map_err(Some)?;
     let (mut first, mut left) = (None, 0);
     let (mut least, last) = (batch.header.base_offset.0, batch.header.last_offset().0);
     loop {
         let mark = walk.mark();
-        let Some(record) = walk.next() else { return Ok((first, left)) };
+        let Some(record) = walk.next() else { return Ok((first, left, least)) };
         let offset = record.map_err(Some)?.offset.0;
         if offset < least || offset > last {
             return Err(None);

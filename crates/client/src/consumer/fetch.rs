@@ -219,6 +219,16 @@ impl ConsumerState {
                 self.partition_fetched(source, &key, want, data, &room, now);
             }
         }
+        if self.config.report_partition_ends {
+            // In a fetch session, the response leaves out the partitions without news.
+            let is_current = |(key, want): &(&Key, &Want)| {
+                self.partitions
+                    .get(key)
+                    .is_some_and(|it| it.generation == want.generation && it.failures == 0)
+            };
+            let current: Vec<_> = asked.wanted.iter().filter(is_current).collect();
+            current.into_iter().for_each(|(key, _)| self.report_end(key));
+        }
         let quiet = now + self.quiet();
         let broker = self.brokers.entry(source).or_default();
         broker.quiet_until = Some(quiet).filter(|_| asked.some_are_full && !has_records);

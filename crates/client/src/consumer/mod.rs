@@ -1,4 +1,5 @@
-//! Reading partitions with a [`Consumer`].
+//! Reading records. A [`GroupConsumer`] shares partitions with the other members of its group: see [the
+//! guide](crate::guide::groups). A [`Consumer`] reads the partitions that you assign.
 //!
 //! ```no_run
 //! use ottla_client::{Kafka, consumer::StartAt};
@@ -36,6 +37,9 @@
 //! |---|---|
 //! | `builder` | settings |
 //! | `reader` | [`Consumer`], which returns the fetched records |
+//! | `event` | everything that a consumer reports |
+//! | `group` | membership in a group, and committed offsets |
+//! | `progress` | acknowledgements, and the offset to commit |
 //! | `record` | records, which refer to the memory of the response |
 //! | `chunk` | the fetched data of one partition, and opening its batches |
 //! | `aborted` | finding the batches of aborted transactions |
@@ -51,10 +55,13 @@ mod aborted;
 mod builder;
 mod chunk;
 mod driver;
+mod event;
 mod fetch;
+mod group;
 mod leaders;
 mod offsets;
 mod partition;
+mod progress;
 mod reader;
 mod record;
 mod session;
@@ -63,6 +70,9 @@ mod state;
 mod tests;
 
 pub use builder::ConsumerBuilder;
+pub use event::{Event, Rebalance};
+pub use group::{GroupConsumer, OnError, Run, RunError};
 pub use partition::{StartAt, Watermarks};
+pub use progress::Ack;
 pub use reader::Consumer;
 pub use record::{Header, Headers, Iter, Record, RecordRef, Records};

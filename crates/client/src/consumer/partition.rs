@@ -4,7 +4,7 @@ use std::{collections::VecDeque, fmt, sync::Arc};
 
 use tokio::time::Instant;
 
-use super::chunk::Chunk;
+use super::{chunk::Chunk, progress::Progress};
 use crate::{
     error::{Error, ErrorKind},
     metadata::cluster::Leadership,
@@ -15,6 +15,13 @@ use crate::{
 pub(super) struct Key {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
+}
+
+impl Key {
+    /// Topic and number, as the public interface has them.
+    pub(super) fn to_pair(&self) -> (Arc<str>, i32) {
+        (self.topic.clone(), self.partition)
+    }
 }
 
 impl fmt::Display for Key {
@@ -94,7 +101,12 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) enum Item {
     Chunk(Box<Chunk>),
+    /// The partition has stopped.
     Failed(Error),
+    /// The client keeps trying.
+    Retrying(Error),
+    /// The partition ends at this offset.
+    End(i64),
 }
 
 /// The state of a partition.
@@ -106,6 +118,14 @@ pub(super) struct Partition {
     /// The position to fetch from. Undefined while the phase is `Locating`.
     pub(super) position: Position,
     pub(super) is_paused: bool,
+    /// Whether the reader takes nothing for now. Unlike a pause, this does not stop fetching.
+    pub(super) is_held: bool,
+    /// `None` outside of a group.
+    pub(super) progress: Option<Arc<Progress>>,
+    /// Whether any data was fetched since the caller set the position.
+    pub(super) has_fetched: bool,
+    /// The last end of the partition that was queued for the reader.
+    pub(super) reported_end: Option<i64>,
     /// The id of the topic that the position belongs to, or zero if unknown.
     pub(super) topic_id: [u8; 16],
     /// The last known leader, or none.
@@ -143,6 +163,10 @@ impl Partition {
             phase: Phase::Stopped,
             position: Position::at(0),
             is_paused: false,
+            is_held: false,
+            progress: None,
+            has_fetched: false,
+            reported_end: None,
             topic_id: [0; 16],
             leadership: NO_LEADER,
             replica: None,
@@ -166,7 +190,7 @@ impl Partition {
     pub(super) fn start(&mut self, start: StartAt, generation: u64) {
         self.generation = generation;
         (self.failures, self.not_before, self.told) = (0, None, None);
-        self.is_asking = false;
+        (self.is_asking, self.has_fetched) = (false, false);
         self.drop_queue();
         match start {
             StartAt::Earliest => self.phase = Phase::Locating(LookupTarget::Earliest),
@@ -183,19 +207,23 @@ impl Partition {
     pub(super) fn go_on_at(&mut self, position: Position) {
         self.position = position;
         self.phase = Phase::Fetching;
+        // The group commits where it starts. Otherwise the next owner could start at a later end, and skip records.
+        if let Some(progress) = self.progress.as_ref().filter(|_| !self.has_fetched) {
+            progress.reach(position.offset);
+        }
     }
 
     /// Drops everything that waits for the reader.
     pub(super) fn drop_queue(&mut self) {
         self.queue.clear();
-        self.untaken = 0;
+        (self.untaken, self.reported_end) = (0, None);
     }
 
     /// The offset of the next record for the reader. `None` while it is being looked up.
     pub(super) fn reader_position(&self) -> Option<i64> {
         let waiting = self.queue.iter().find_map(|item| match item {
             Item::Chunk(chunk) => Some(chunk.position().offset),
-            Item::Failed(_) => None,
+            _ => None,
         });
         let fetched = || match self.phase {
             Phase::Locating(_) => None,
@@ -231,7 +259,7 @@ impl Partition {
     pub(super) fn tell(&mut self, error: Error) {
         if self.told != Some(error.kind()) {
             self.told = Some(error.kind());
-            self.queue.push_back(Item::Failed(error));
+            self.queue.push_back(Item::Retrying(error));
         }
     }
 

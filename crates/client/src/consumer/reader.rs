@@ -9,7 +9,8 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
+    time::Duration,
 };
 
 use futures_util::{future::BoxFuture, stream::Stream};
@@ -18,7 +19,9 @@ use tokio::time::Instant;
 use super::{
     chunk::{Chunk, OpenError, Opener},
     driver::{Driver, End, SharedConsumer},
+    event::Event,
     partition::{Item, Key, Partition, StartAt, Watermarks},
+    progress::Progress,
     record::{Record, Records},
     state::ConsumerState,
 };
@@ -28,6 +31,7 @@ use crate::{
     error::{Error, ErrorKind},
     jitter::Jitter,
     kafka::Kafka,
+    logging::OncePerMinute,
     metrics::Lags,
 };
 
@@ -42,18 +46,17 @@ const DECOMPRESSED_MAX: usize = 1 << 20;
 ///
 /// # Errors
 ///
-/// Temporary problems, such as an unavailable broker or a moving leader, are retried without an error. Other
-/// errors are returned once by [`recv`](Self::recv), in order with the partition's records. Other partitions
+/// The client retries whatever can succeed later, and [`recv`](Self::recv) keeps waiting. If a person must probably act,
+/// as with a missing topic or permission, the client logs a warning, and [`next_event`](Self::next_event) returns
+/// [`Event::Retrying`]. The following errors are returned once, in order with the partition's records. Other partitions
 /// continue.
 ///
 /// | kind | what happened | what happens next |
 /// |---|---|---|
 /// | `OffsetOutOfRange` | the position is not, or no longer, in the log, or the topic was created again | the partition stops until [`seek`](Self::seek) |
 /// | `DataCorruption` | a batch is damaged | the partition stops until [`seek`](Self::seek) |
-/// | `DataCorruption` | a broker has sent several invalid responses in a row | the client keeps trying |
 /// | `Config` | a batch is larger than the memory budget | the partition stops until [`seek`](Self::seek) |
 /// | `UnsupportedVersion` | a batch has a format or compression that this build does not support | the partition stops until [`seek`](Self::seek) |
-/// | `UnknownTopic`, `Auth`, `UnsupportedVersion`, `Broker` | the cluster does not know the partition, or refuses the request | the client keeps trying |
 /// | `Closed` | the runtime that the client ran on has ended | the consumer stops |
 ///
 /// # Dropping
@@ -61,7 +64,10 @@ const DECOMPRESSED_MAX: usize = 1 << 20;
 /// Dropping the consumer does not block, and leaves no task and no connection behind. Dropping the future of
 /// a call loses no record.
 pub struct Consumer {
-    kafka: Kafka,
+    pub(super) kafka: Kafka,
+    pub(super) config: Arc<ConsumerConfig>,
+    /// Identifies the consumer's connections.
+    pub(super) number: u64,
     shared: Arc<SharedConsumer>,
     opener: Opener,
     /// The data that is being read.
@@ -73,6 +79,7 @@ pub struct Consumer {
     found: Option<(Key, Error)>,
     /// Whether the stream has returned its last item.
     is_over: bool,
+    retry_log: OncePerMinute,
 }
 
 impl Consumer {
@@ -81,13 +88,16 @@ impl Consumer {
         let number = CONSUMERS.fetch_add(1, Ordering::Relaxed);
         let consuming = Arc::new(kafka.budget().consuming());
         let opener = Opener::new(consuming.clone(), kafka.counters().clone(), config.check_crcs);
-        let shared = SharedConsumer::new(ConsumerState::new(config, kafka.config().clone(), Jitter::new()));
+        let shared =
+            SharedConsumer::new(ConsumerState::new(config.clone(), kafka.config().clone(), Jitter::new()));
         let lags: Arc<dyn Lags> = shared.clone();
         kafka.counters().watch(Arc::downgrade(&lags));
         let driver = Driver { kafka: kafka.clone(), shared: shared.clone(), consuming, number };
         kafka.running()?.drivers.add(driver.run(End(shared.clone())))?;
         Ok(Self {
             kafka,
+            config,
+            number,
             shared,
             opener,
             chunk: None,
@@ -95,6 +105,7 @@ impl Consumer {
             granted: None,
             found: None,
             is_over: false,
+            retry_log: OncePerMinute::default(),
         })
     }
 
@@ -102,7 +113,7 @@ impl Consumer {
     /// assigned, it continues at the new position.
     ///
     /// This does not wait for the cluster. If the cluster does not know a partition for 5 seconds,
-    /// [`recv`](Self::recv) returns an error.
+    /// the client reports [`Event::Retrying`].
     pub fn assign<N: Into<Arc<str>>>(&mut self, partitions: impl IntoIterator<Item = (N, i32, StartAt)>) {
         let now = Instant::now();
         for (topic, partition, start) in partitions {
@@ -147,7 +158,7 @@ impl Consumer {
     /// The assigned partitions.
     pub fn assignment(&self) -> Vec<(Arc<str>, i32)> {
         let state = self.shared.state.lock();
-        state.partitions.keys().map(|key| (key.topic.clone(), key.partition)).collect()
+        state.partitions.keys().map(Key::to_pair).collect()
     }
 
     /// Continues an assigned partition at another position, and drops its fetched records.
@@ -169,10 +180,7 @@ impl Consumer {
     /// `UnknownTopic`: the partition is not assigned.
     pub fn pause(&mut self, topic: &str, partition: i32) -> Result<(), Error> {
         let key = self.key_of(topic, partition)?;
-        let reading = self.chunk.take_if(|chunk| *chunk.key() == key);
-        if reading.is_some() {
-            self.end_claim();
-        }
+        let reading = self.take_chunk(&key);
         self.shared.state.lock().pause(&key, reading);
         self.shared.changed.notify_one();
         Ok(())
@@ -205,6 +213,11 @@ impl Consumer {
         self.of(topic, partition, |partition| partition.watermarks)?
     }
 
+    /// The number of offsets between the position and the end of a partition. `None` while either is unknown.
+    pub fn lag(&self, topic: &str, partition: i32) -> Option<i64> {
+        Some(self.watermarks(topic, partition)?.high.saturating_sub(self.position(topic, partition)?).max(0))
+    }
+
     /// Returns the next record of any partition. Waits until there is one, without a time limit.
     ///
     /// If you drop the future, no record is lost.
@@ -229,6 +242,53 @@ impl Consumer {
         poll_fn(|context| self.poll_recv_batch(context)).await
     }
 
+    /// Returns the next record if one has been fetched already.
+    ///
+    /// # Errors
+    /// See [`Consumer`].
+    pub fn try_recv(&mut self) -> Result<Option<Record>, Error> {
+        if_ready(|context| self.poll_recv(context))
+    }
+
+    /// Like [`recv`](Self::recv), but returns `None` after the timeout. It needs no runtime.
+    ///
+    /// # Errors
+    /// See [`Consumer`].
+    pub async fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Record>, Error> {
+        within(self.kafka.clone(), timeout, self.recv()).await
+    }
+
+    /// Like [`recv`](Self::recv), but also returns the events between the records.
+    ///
+    /// # Errors
+    /// See [`Consumer`].
+    pub async fn next_event(&mut self) -> Result<Event, Error> {
+        poll_fn(|context| self.poll_event(context)).await
+    }
+
+    /// Starts reading a partition for a group.
+    pub(super) fn assign_with(&mut self, key: &Key, start: StartAt, progress: Arc<Progress>) {
+        let mut state = self.shared.state.lock();
+        state.start(key, start, Instant::now());
+        if let Some(partition) = state.partitions.get_mut(key) {
+            partition.progress = Some(progress);
+        }
+        self.shared.changed.notify_one();
+    }
+
+    /// Holds the records of a partition back, or releases them. Fetching continues.
+    pub(super) fn hold(&mut self, key: &Key, is_held: bool) {
+        let reading = self.take_chunk(key);
+        self.shared.state.lock().hold(key, is_held, reading);
+    }
+
+    /// Takes the data that is being read, if it belongs to this partition.
+    fn take_chunk(&mut self, key: &Key) -> Option<Box<Chunk>> {
+        let chunk = self.chunk.take_if(|chunk| chunk.key() == key)?;
+        self.end_claim();
+        Some(chunk)
+    }
+
     fn of<T>(&self, topic: &str, partition: i32, look: impl FnOnce(&Partition) -> T) -> Option<T> {
         let key = Key { topic: topic.into(), partition };
         self.shared.state.lock().partitions.get(&key).map(look)
@@ -243,9 +303,7 @@ impl Consumer {
 
     /// Drops the data that is being read, if it belongs to this partition.
     fn let_go(&mut self, key: &Key) {
-        if self.chunk.as_ref().is_some_and(|chunk| chunk.key() == key) {
-            self.close_chunk();
-        }
+        self.take_chunk(key);
         self.found = self.found.take().filter(|(of, _)| of != key);
     }
 
@@ -268,7 +326,7 @@ impl Consumer {
 
     /// The next record of the open batch.
     #[inline]
-    fn next_record(&mut self) -> Option<Record> {
+    pub(super) fn next_record(&mut self) -> Option<Record> {
         self.chunk.as_mut()?.next_record()
     }
 
@@ -281,7 +339,18 @@ impl Consumer {
         }
     }
 
-    fn poll_recv_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<Records, Error>> {
+    pub(super) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Event, Error>> {
+        loop {
+            if let Some(record) = self.next_record() {
+                return Poll::Ready(Ok(Event::Record(record)));
+            }
+            if let Some(event) = ready!(self.poll_opened(context))? {
+                return Poll::Ready(Ok(event));
+            }
+        }
+    }
+
+    pub(super) fn poll_recv_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<Records, Error>> {
         loop {
             if let Some(records) = self.take_open() {
                 return Poll::Ready(Ok(records));
@@ -315,16 +384,16 @@ impl Consumer {
     }
 
     /// Like [`poll_open`](Self::poll_open), but counts returned errors in the metrics.
-    fn poll_opened(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+    fn poll_opened(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Event>, Error>> {
         let opened = ready!(self.poll_open(context));
-        if let Err(error) = &opened {
+        if let Err(error) | Ok(Some(Event::Retrying(error))) = &opened {
             self.kafka.counters().told(error.kind());
         }
         Poll::Ready(opened)
     }
 
-    /// Opens the next batch with visible records, of any partition.
-    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+    /// Opens the next batch with visible records, of any partition, unless an event comes first.
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Event>, Error>> {
         loop {
             if let Some((_, error)) = self.found.take() {
                 return Poll::Ready(Err(error));
@@ -335,12 +404,17 @@ impl Consumer {
                 self.set_claiming(false);
             }
             let Some(chunk) = &mut self.chunk else {
-                ready!(self.poll_chunk(context))?;
-                continue;
+                match ready!(self.poll_chunk(context))? {
+                    None => continue,
+                    event => return Poll::Ready(Ok(event)),
+                }
             };
             match chunk.open_next(&mut self.opener, &mut self.granted) {
-                Ok(true) => return Poll::Ready(Ok(())),
-                Ok(false) => self.close_chunk(),
+                Ok(true) => return Poll::Ready(Ok(None)),
+                Ok(false) => {
+                    chunk.report_position();
+                    self.close_chunk();
+                }
                 Err(OpenError::NeedsRoom(bytes)) => self.claim(bytes),
                 Err(OpenError::Bad(error)) => self.stop_reading(error),
             }
@@ -368,10 +442,10 @@ impl Consumer {
         self.claiming = Some(Box::pin(async move { consuming.claim(bytes).await }));
     }
 
-    /// Gets the next data or error of any partition.
-    fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+    /// Gets the next data, event or error of any partition.
+    fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Event>, Error>> {
         let mut state = self.shared.state.lock();
-        let Some((_, item, goes_on)) = state.take() else {
+        let Some((Key { topic, partition }, item, goes_on)) = state.take() else {
             if state.has_ended {
                 let what = "the runtime that the client ran on has ended";
                 return Poll::Ready(Err(Error::new(ErrorKind::Closed, what)));
@@ -383,13 +457,47 @@ impl Consumer {
         if goes_on {
             self.shared.changed.notify_one();
         }
-        match item {
+        Poll::Ready(match item {
             Item::Chunk(chunk) => {
-                self.chunk = Some(chunk);
-                Poll::Ready(Ok(()))
+                self.chunk.insert(chunk).report_position();
+                Ok(None)
             }
-            Item::Failed(error) => Poll::Ready(Err(error)),
-        }
+            Item::End(offset) => Ok(Some(Event::EndOfPartition { topic, partition, offset })),
+            Item::Retrying(error) => {
+                let warn = || tracing::warn!(topic = &*topic, partition, %error, "cannot read; retrying");
+                self.retry_log.say(Instant::now(), warn);
+                Ok(Some(Event::Retrying(error)))
+            }
+            Item::Failed(error) => Err(error),
+        })
+    }
+}
+
+/// Polls once. `None` if the result is not ready.
+pub(super) fn if_ready<T>(
+    poll: impl FnOnce(&mut Context<'_>) -> Poll<Result<T, Error>>,
+) -> Result<Option<T>, Error> {
+    match poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(ready) => ready.map(Some),
+        Poll::Pending => Ok(None),
+    }
+}
+
+/// Waits for a result with the client's timer. `None` after the timeout.
+pub(super) async fn within<T>(
+    kafka: Kafka,
+    timeout: Duration,
+    result: impl Future<Output = Result<T, Error>>,
+) -> Result<Option<T>, Error> {
+    let runtime = &kafka.running()?.runtime;
+    let timer = async {
+        runtime.sleep_until(Instant::now().checked_add(timeout)?).await;
+        Some(())
+    };
+    tokio::select! {
+        biased;
+        result = result => result.map(Some),
+        Some(()) = timer => Ok(None),
     }
 }
 

@@ -5,6 +5,7 @@ use std::{borrow::Cow, fmt, iter::FusedIterator, ops::Range, slice, sync::Arc};
 use bytes::Bytes;
 use ottla_records::{self as records, BatchHeader, Compression, walk::Mark};
 
+use super::progress::{Ack, Acks};
 use crate::budget::Reservation;
 
 /// An uncompressed batch whose records were all checked.
@@ -16,9 +17,16 @@ pub(super) struct Batch {
     pub(super) payload: Bytes,
     /// The payload's share of the memory budget. `None` if the payload was copied for the caller.
     pub(super) _charge: Option<Arc<Reservation>>,
+    /// Where acknowledgements go. `None` outside of a group.
+    pub(super) acks: Option<Arc<Acks>>,
 }
 
 impl Batch {
+    #[inline]
+    fn ack(&self, offset: i64) -> Ack {
+        self.acks.as_ref().map_or(Ack::NoGroup, |acks| acks.ack(offset))
+    }
+
     /// The record at a mark, and the next mark.
     #[inline]
     fn read(&self, mark: Mark) -> Option<(records::Record<'_>, Mark)> {
@@ -112,6 +120,18 @@ impl Record {
         Headers { of_batch: self.batch.read(self.mark).map(|(record, _)| record.headers) }
     }
 
+    /// Acknowledges this record and all earlier ones of the partition, so that the group commits them. Any thread can
+    /// call this.
+    #[inline]
+    pub fn ack(&self) -> Ack {
+        self.batch.ack(self.offset)
+    }
+
+    /// Where its acknowledgement goes. This does not keep the response in memory.
+    pub(super) fn acks(&self) -> Option<Arc<Acks>> {
+        self.batch.acks.clone()
+    }
+
     /// Copies the record, so that it no longer counts against the memory budget.
     #[must_use]
     pub fn into_owned(self) -> Self {
@@ -126,6 +146,7 @@ impl Record {
             header: BatchHeader { record_count: 1, ..batch.header },
             payload: Bytes::copy_from_slice(&payload[from..to]),
             _charge: None,
+            acks: batch.acks.clone(),
         };
         let mark = owned.start();
         Self { batch: Arc::new(owned), mark, offset, timestamp, key: key.map(moved), value: value.map(moved) }
@@ -242,6 +263,18 @@ impl Records {
         self.next_offset
     }
 
+    /// Acknowledges these records and all earlier ones of the partition, so that the group commits them. Any thread can
+    /// call this.
+    #[inline]
+    pub fn ack(&self) -> Ack {
+        self.batches.last().map_or(Ack::NoGroup, |open| open.batch.ack(self.next_offset - 1))
+    }
+
+    /// The batches, from which the records can be taken one by one.
+    pub(super) fn into_batches(self) -> Vec<Open> {
+        self.batches
+    }
+
     /// Iterates over the records.
     pub fn iter(&self) -> Iter<'_> {
         Iter { left: self.len(), batches: self.batches.iter(), current: None }
@@ -341,6 +374,13 @@ impl<'a> RecordRef<'a> {
     /// The headers, in order. Names may repeat (KIP-82).
     pub fn headers(&self) -> Headers<'a> {
         Headers { of_batch: Some(self.read.headers.clone()) }
+    }
+
+    /// Acknowledges this record and all earlier ones of the partition, so that the group commits them. Any thread can
+    /// call this.
+    #[inline]
+    pub fn ack(&self) -> Ack {
+        self.batch.ack(self.offset())
     }
 
     /// A record that can outlive the others. It still refers to the memory of the response.

@@ -20,7 +20,7 @@ use super::{
     session::Session,
 };
 use crate::{
-    config::{ClientConfig, ConsumerConfig},
+    config::{ClientConfig, ConsumerConfig, IsolationLevel},
     error::{Error, ErrorKind},
     jitter::Jitter,
     logging::FailureLog,
@@ -164,6 +164,9 @@ impl ConsumerState {
         match self.partitions.get_mut(key) {
             Some(partition) => {
                 self.untaken -= partition.untaken;
+                if let Some(progress) = &partition.progress {
+                    progress.restart();
+                }
                 partition.start(start, generation);
             }
             None => {
@@ -194,6 +197,19 @@ impl ConsumerState {
     pub(super) fn pause(&mut self, key: &Key, read: Option<Box<Chunk>>) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         partition.is_paused = true;
+        self.put_back(key, read);
+    }
+
+    /// Holds a partition's data back from the reader, or releases it. `read` is the chunk that the reader had started.
+    pub(super) fn hold(&mut self, key: &Key, is_held: bool, read: Option<Box<Chunk>>) {
+        let Some(partition) = self.partitions.get_mut(key) else { return };
+        partition.is_held = is_held;
+        self.put_back(key, read);
+        self.announce(key);
+    }
+
+    fn put_back(&mut self, key: &Key, read: Option<Box<Chunk>>) {
+        let Some(partition) = self.partitions.get_mut(key) else { return };
         if let Some(chunk) = read {
             partition.untaken += chunk.size();
             self.untaken += chunk.size();
@@ -215,7 +231,7 @@ impl ConsumerState {
     /// Adds the partition to the reader's list if there is something to read.
     pub(super) fn announce(&mut self, key: &Key) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
-        if !partition.queue.is_empty() && !partition.is_paused && !partition.is_ready {
+        if !partition.queue.is_empty() && !partition.is_paused && !partition.is_held && !partition.is_ready {
             partition.is_ready = true;
             self.ready.push_back(key.clone());
         }
@@ -227,13 +243,13 @@ impl ConsumerState {
         while let Some(key) = self.ready.pop_front() {
             let Some(partition) = self.partitions.get_mut(&key) else { continue };
             partition.is_ready = false;
-            if partition.is_paused {
+            if partition.is_paused || partition.is_held {
                 continue;
             }
             let Some(item) = partition.queue.pop_front() else { continue };
             let size = match &item {
                 Item::Chunk(chunk) => chunk.size(),
-                Item::Failed(_) => 0,
+                _ => 0,
             };
             let was_full = partition.untaken >= full;
             partition.untaken -= size;
@@ -246,11 +262,26 @@ impl ConsumerState {
     }
 
     /// Queues a chunk for the reader.
-    pub(super) fn give(&mut self, key: &Key, chunk: Chunk) {
+    pub(super) fn give(&mut self, key: &Key, mut chunk: Chunk) {
         if let Some(partition) = self.partitions.get_mut(key) {
+            (chunk.progress, partition.has_fetched) = (partition.progress.clone(), true);
             partition.untaken += chunk.size();
             self.untaken += chunk.size();
             partition.queue.push_back(Item::Chunk(Box::new(chunk)));
+            self.announce(key);
+        }
+    }
+
+    /// Queues the end of a partition for the reader, if the fetches have reached a new one.
+    pub(super) fn report_end(&mut self, key: &Key) {
+        let Some(partition) = self.partitions.get_mut(key) else { return };
+        let Some(watermarks) = partition.watermarks else { return };
+        let stable =
+            watermarks.last_stable.filter(|_| self.config.isolation_level == IsolationLevel::ReadCommitted);
+        let offset = partition.position.offset;
+        let is_at_end = partition.phase == Phase::Fetching && offset >= stable.unwrap_or(watermarks.high);
+        if is_at_end && partition.reported_end.replace(offset) != Some(offset) {
+            partition.queue.push_back(Item::End(offset));
             self.announce(key);
         }
     }
@@ -271,7 +302,7 @@ impl ConsumerState {
         for partition in self.partitions.values_mut().filter(|partition| which(partition)) {
             let first = partition.queue.iter().find_map(|item| match item {
                 Item::Chunk(chunk) => Some(chunk.position()),
-                Item::Failed(_) => None,
+                _ => None,
             });
             // Keep data that is followed by an error. Otherwise, the error would be reported again.
             let Some(start) = first.filter(|_| partition.phase == Phase::Fetching) else { continue };
@@ -281,10 +312,10 @@ impl ConsumerState {
         }
     }
 
-    /// A fetch waits for memory. Frees the data of paused partitions.
+    /// A fetch waits for memory. Frees the data of partitions that nobody reads for now.
     pub(super) fn begin_to_wait_for_room(&mut self) {
         self.waiting_for_room += 1;
-        self.drop_ahead(|partition| partition.is_paused);
+        self.drop_ahead(|partition| partition.is_paused || partition.is_held);
     }
 
     /// Registers the reader, which waits for an item.

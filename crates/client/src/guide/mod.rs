@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`producing`] | sending records, one at a time or many, and handling failures |
 //! | [`consuming`] | reading partitions, positions, and memory |
+//! | [`groups`] | sharing topics among members, acknowledgements, rebalances, concurrent handlers |
 //! | [`outages`] | what happens while brokers are unavailable, and what you can rely on |
 //! | [`coming_over`] | equivalents for users of sarama, rdkafka and the Java client |
 //!
@@ -14,6 +15,9 @@ pub mod producing {}
 
 #[doc = include_str!("consuming.md")]
 pub mod consuming {}
+
+#[doc = include_str!("groups.md")]
+pub mod groups {}
 
 #[doc = include_str!("outages.md")]
 pub mod outages {}

@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -39,6 +40,10 @@ pub(crate) enum Purpose {
     Produce,
     /// Fetch requests of the consumer with this number.
     Fetch(u64),
+    /// Heartbeats and commits of the consumer with this number.
+    Member(u64),
+    /// Requests of the consumer with this number that wait for the rest of its group, for up to this time.
+    Rebalance(u64, Duration),
 }
 
 /// There is no connection, and none will be attempted before the end of the backoff.
@@ -112,7 +117,13 @@ impl Pool {
                 (address.clone(), format!("broker {id} ({address})"))
             }
         };
-        let open_new = || Connection::open(&self.runtime, address.clone(), name, self.settings.clone());
+        let open_new = || {
+            let mut settings = self.settings.clone();
+            if let Purpose::Rebalance(_, wait) = purpose {
+                settings.request_timeout += wait;
+            }
+            Connection::open(&self.runtime, address.clone(), name, settings)
+        };
         let key = (peer.clone(), purpose);
         let Some(kept) = connections.get_mut(&key).filter(|kept| kept.address == address) else {
             let connection = open_new();

@@ -33,7 +33,7 @@ impl Versions {
     /// # Errors
     /// `UnsupportedVersion`. The text names the API and the versions of both sides.
     pub(crate) fn from<R: Request>(&self, least: i16) -> Result<i16, Error> {
-        let (first, last) = (least.max(oldest(R::API_KEY)), *R::VERSIONS.end());
+        let (first, last) = (least.max(oldest(R::API_KEY)), newest::<R>());
         let unsupported = |has: String| {
             let (api, broker) = (api_name::<R>(), &self.broker);
             let what =
@@ -60,6 +60,17 @@ fn oldest(api: ApiKey) -> i16 {
         ApiKey::CREATE_TOPICS | ApiKey::OFFSET_COMMIT | ApiKey::OFFSET_FOR_LEADER_EPOCH => 2,
         ApiKey::DELETE_TOPICS | ApiKey::DESCRIBE_CONFIGS | ApiKey::LIST_OFFSETS | ApiKey::OFFSET_FETCH => 1,
         _ => 0,
+    }
+}
+
+/// The newest version of a request that this client uses. Later versions of these three only name groups and topics in
+/// other ways.
+fn newest<R: Request>() -> i16 {
+    match R::API_KEY {
+        ApiKey::FIND_COORDINATOR => 3,
+        ApiKey::OFFSET_COMMIT => 9,
+        ApiKey::OFFSET_FETCH => 7,
+        _ => *R::VERSIONS.end(),
     }
 }
 

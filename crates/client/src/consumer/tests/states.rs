@@ -98,7 +98,7 @@ impl World {
 
     fn error(&mut self) -> Error {
         match self.state.take() {
-            Some((_, Item::Failed(error), _)) => error,
+            Some((_, Item::Failed(error) | Item::Retrying(error), _)) => error,
             other => panic!("{other:?}"),
         }
     }

@@ -1,0 +1,74 @@
+//! Committed offsets for partitions that the program assigns itself.
+
+use std::sync::Arc;
+
+use crate::{
+    config::OffsetReset,
+    consumer::{Consumer, StartAt},
+    coordinator::{ByPartition, Coordinator, Identity},
+    error::{Error, ErrorKind},
+};
+
+/// # Offsets in Kafka
+///
+/// With a [`group_id`](crate::consumer::ConsumerBuilder::group_id), a consumer can store its offsets in Kafka without
+/// joining the group. The group must have no members.
+impl Consumer {
+    /// Assigns partitions at their committed offsets. [`offset_reset`](crate::consumer::ConsumerBuilder::offset_reset)
+    /// says where a partition without one starts.
+    ///
+    /// # Errors
+    /// `Config` without a group, `Auth`, or `Timeout`. Then no partition is assigned.
+    pub async fn assign_committed<N: Into<Arc<str>>>(
+        &mut self,
+        partitions: impl IntoIterator<Item = (N, i32)>,
+    ) -> Result<(), Error> {
+        let partitions: Vec<_> =
+            partitions.into_iter().map(|(topic, number)| (topic.into(), number)).collect();
+        let coordinator = Coordinator::new(&self.kafka, self.group_id()?);
+        let committed =
+            coordinator.retry(self.kafka.deadline(), || coordinator.committed(Some(&partitions))).await?;
+        for partition in partitions {
+            let start = self.start_at(committed.get(&partition).copied());
+            self.assign([(partition.0, partition.1, start)]);
+        }
+        Ok(())
+    }
+
+    /// Commits an offset for each topic and partition: that of the next record to read, so one more than the last
+    /// processed one.
+    ///
+    /// # Errors
+    /// `Config` without a group, `Fenced` if the group has members, or the first error of a partition. Other partitions may
+    /// have been committed.
+    pub async fn commit<N: Into<Arc<str>>>(
+        &mut self,
+        offsets: impl IntoIterator<Item = (N, i32, i64)>,
+    ) -> Result<(), Error> {
+        let offsets: ByPartition<i64> =
+            offsets.into_iter().map(|(topic, number, offset)| ((topic.into(), number), offset)).collect();
+        let coordinator = Coordinator::new(&self.kafka, self.group_id()?);
+        let attempt = || async {
+            let codes = coordinator.commit(&Identity::OUTSIDER, &offsets).await?;
+            match codes.into_iter().find(|(_, code)| !code.is_none()) {
+                Some(((topic, partition), code)) => Err(coordinator.commit_refusal(&topic, partition, code)),
+                None => Ok(()),
+            }
+        };
+        coordinator.retry(self.kafka.deadline(), attempt).await
+    }
+
+    pub(super) fn group_id(&self) -> Result<&str, Error> {
+        let id = self.config.group.id.as_deref().filter(|id| !id.is_empty());
+        id.ok_or_else(|| Error::new(ErrorKind::Config, "the consumer has no group: set group_id (group.id)"))
+    }
+
+    /// Where a partition with this committed offset starts.
+    pub(super) fn start_at(&self, committed: Option<i64>) -> StartAt {
+        match (committed, self.config.offset_reset) {
+            (Some(offset), _) => StartAt::Offset(offset),
+            (None, OffsetReset::Latest) => StartAt::Latest,
+            (None, OffsetReset::Earliest | OffsetReset::None) => StartAt::Earliest,
+        }
+    }
+}

@@ -1,0 +1,501 @@
+//! The background work of a member that both protocols share: owning partitions, commits, and leaving.
+//!
+//! Invariant: the member commits a partition only while it owns it. It hands a partition over only after the reader has
+//! stopped reading it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    future::pending,
+    mem,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_protocol::{ErrorCode, Request, Str};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use super::{
+    classic, kip848,
+    mailbox::{Mailbox, Notice},
+    subscription::Subscription,
+    watchdog::Watchdog,
+};
+use crate::{
+    config::{GroupConfig, GroupProtocol},
+    consumer::{Consumer, partition::Key, progress::Progress},
+    coordinator::{ByPartition, Coordinator, Identity, is_temporary},
+    error::{Error, ErrorKind},
+    kafka::Kafka,
+    logging::{FailureLog, OncePerMinute},
+    net::pool::Purpose,
+};
+
+/// How long a member tries to commit before it gives up its partitions anyway.
+const LAST_COMMIT: Duration = Duration::from_secs(8);
+/// How long it tries to leave. If that fails, its session expires.
+const LEAVE: Duration = Duration::from_secs(2);
+/// The longest time between two searches for new topics and partitions.
+const TOPIC_CHECK: Duration = Duration::from_secs(60);
+/// The same while a topic is missing.
+const MISSING_TOPIC_CHECK: Duration = Duration::from_secs(2);
+
+/// Delivers the result of a call to the reader.
+pub(super) type Answer = oneshot::Sender<Result<(), Error>>;
+
+/// The reader's handle to the background work. Dropping it closes the member.
+pub(super) struct Handle {
+    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) subscription: watch::Sender<Subscription>,
+    pub(super) commits: mpsc::Sender<Answer>,
+    pub(super) close: oneshot::Sender<Answer>,
+}
+
+/// A member of a group.
+pub(super) struct Member {
+    pub(super) kafka: Kafka,
+    pub(super) config: GroupConfig,
+    pub(super) coordinator: Coordinator,
+    pub(super) identity: Mutex<Identity>,
+    /// The subscribed topics. `None` until they are known.
+    topics: watch::Sender<Option<Vec<Arc<str>>>>,
+    number: u64,
+    mailbox: Arc<Mailbox>,
+    owned: Mutex<BTreeMap<Key, Arc<Progress>>>,
+    /// Held during a commit, so that an older one cannot overtake a newer one.
+    committing: tokio::sync::Mutex<()>,
+    health: Mutex<Health>,
+}
+
+#[derive(Default)]
+struct Health {
+    /// When the coordinator last confirmed the membership. `None` before the first time.
+    confirmed_at: Option<Instant>,
+    loss_log: OncePerMinute,
+    last_commit_log: OncePerMinute,
+}
+
+/// The failures in a row of one activity, such as heartbeats.
+pub(super) struct Retries<'a> {
+    member: &'a Member,
+    doing: &'static str,
+    failures: u32,
+    reported: Option<ErrorKind>,
+    log: FailureLog,
+}
+
+impl Member {
+    /// Starts the background work for a consumer.
+    pub(super) fn start(consumer: &Consumer, subscription: Subscription) -> Result<Handle, Error> {
+        let (kafka, config, number) =
+            (consumer.kafka.clone(), consumer.config.group.clone(), consumer.number);
+        // A session has time for several attempts, so the member survives a coordinator that freezes.
+        let attempt_timeout = kafka.config().request_timeout.min(config.session_timeout / 3);
+        let mailbox = Arc::new(Mailbox::default());
+        let member = Self {
+            coordinator: Coordinator::on(
+                &kafka,
+                consumer.group_id()?,
+                Purpose::Member(number),
+                attempt_timeout,
+            ),
+            identity: Mutex::new(Identity {
+                instance_id: config.instance_id.as_deref().map(Str::from),
+                ..Identity::OUTSIDER
+            }),
+            topics: watch::Sender::new(None),
+            mailbox: mailbox.clone(),
+            owned: Mutex::default(),
+            committing: tokio::sync::Mutex::default(),
+            health: Mutex::default(),
+            kafka,
+            config,
+            number,
+        };
+        let (subscription, subscriptions) = watch::channel(subscription);
+        let ((commits, commit_calls), (close, closed)) = (mpsc::channel(1), oneshot::channel());
+        consumer.kafka.running()?.drivers.add(member.run(subscriptions, commit_calls, closed))?;
+        Ok(Handle { mailbox, subscription, commits, close })
+    }
+
+    async fn run(
+        self,
+        subscription: watch::Receiver<Subscription>,
+        commit_calls: mpsc::Receiver<Answer>,
+        closed: oneshot::Receiver<Answer>,
+    ) {
+        let answer = tokio::select! {
+            answer = closed => answer.ok(),
+            Err(error) = self.take_part() => self.fail(error),
+            Err(error) = self.follow(subscription) => self.fail(error),
+            never = self.commit_regularly(commit_calls) => match never {},
+        };
+        let committed = self.leave().await;
+        self.disconnect(Purpose::Member(self.number));
+        if let Some(answer) = answer {
+            let _ = answer.send(committed);
+        }
+    }
+
+    fn fail(&self, error: Error) -> Option<Answer> {
+        self.lose(&error);
+        self.mailbox.send(Notice::Ended(error));
+        None
+    }
+
+    /// Stays in the group while the program receives.
+    async fn take_part(&self) -> Result<Infallible, Error> {
+        loop {
+            let protocol = async {
+                match self.config.protocol {
+                    GroupProtocol::Classic => classic::run(self).await,
+                    GroupProtocol::Consumer => kip848::run(self).await,
+                }
+            };
+            tokio::select! {
+                failed = protocol => return failed,
+                () = self.until_abandoned() => {}
+            }
+            tracing::warn!(
+                group = %self.coordinator.group(),
+                "leaving the group, because the program has not received for max_poll_interval ({:?})",
+                self.config.max_poll_interval,
+            );
+            self.mailbox.send(Notice::Lost);
+            // A failed commit is logged.
+            let _ = self.leave().await;
+            while !self.mailbox.has_received() {
+                sleep(self.check_interval()).await;
+            }
+        }
+    }
+
+    fn check_interval(&self) -> Duration {
+        (self.config.max_poll_interval / 10).min(Duration::from_secs(1))
+    }
+
+    /// Watches the program and the session. Completes if the program has not received for too long.
+    async fn until_abandoned(&self) {
+        let mut watchdog = Watchdog::new(Instant::now());
+        while watchdog.absence(self.mailbox.has_received(), Instant::now()) < self.config.max_poll_interval {
+            if watchdog.misses_acks(self.owned.lock().values().filter_map(|it| it.acked()), Instant::now()) {
+                tracing::warn!(
+                    group = %self.coordinator.group(),
+                    "the program has acknowledged no record for a minute, so nothing is committed: call ack",
+                );
+            }
+            sleep(self.check_interval()).await;
+        }
+    }
+
+    /// Gives up all partitions, and leaves the group. Returns the result of the last commit.
+    async fn leave(&self) -> Result<(), Error> {
+        self.disconnect(self.rebalance_connection());
+        self.owned.lock().values().for_each(|progress| progress.revoke());
+        let committed = self.commit_last().await;
+        self.owned.lock().clear();
+        let identity = self.identity();
+        if !identity.member_id.is_empty() {
+            let attempt = || async {
+                match self.config.protocol {
+                    GroupProtocol::Classic => classic::leave(self, &identity).await,
+                    GroupProtocol::Consumer => kip848::leave(self, &identity).await,
+                }
+            };
+            if let Err(error) = self.coordinator.retry(Instant::now() + LEAVE, attempt).await {
+                tracing::debug!(%error, "leaving the group failed");
+            }
+        }
+        self.set_identity(Str::EMPTY, -1);
+        committed
+    }
+
+    /// Keeps the subscribed topics up to date, and reports those that the cluster refuses.
+    async fn follow(&self, mut subscription: watch::Receiver<Subscription>) -> Result<Infallible, Error> {
+        let mut retries = self.retries("finding the subscribed topics");
+        loop {
+            let wanted = subscription.borrow_and_update().clone();
+            let found = async {
+                let topics = wanted.resolve(&self.kafka).await?;
+                self.topics.send_if_modified(|known| known.replace(topics.clone()).as_ref() != Some(&topics));
+                let cluster =
+                    self.kafka.running()?.metadata.refresh(&topics, self.kafka.deadline(), 0).await?;
+                let refused = |topic: &Arc<str>| {
+                    let code = cluster.topics.get(topic)?.as_ref().err()?;
+                    Some(Error::refused(*code, &format!("describing topic {topic}"), None))
+                };
+                Ok((topics.is_empty(), topics.iter().find_map(refused)))
+            };
+            let is_missing = match found.await {
+                Ok((_, Some(refused))) => {
+                    retries.report(refused);
+                    true
+                }
+                Ok((is_empty, None)) => {
+                    retries.succeeded();
+                    is_empty
+                }
+                Err(error) => {
+                    retries.back_off(error).await?;
+                    continue;
+                }
+            };
+            if let Ok(Err(_closing)) =
+                timeout(self.topic_check_interval(is_missing), subscription.changed()).await
+            {
+                return pending().await;
+            }
+        }
+    }
+
+    /// The time between two searches for new topics and partitions.
+    pub(super) fn topic_check_interval(&self, is_missing: bool) -> Duration {
+        let config = self.kafka.config();
+        config
+            .metadata_max_age
+            .min(if is_missing { MISSING_TOPIC_CHECK } else { TOPIC_CHECK })
+            .max(config.retry_backoff)
+    }
+
+    /// The subscribed topics, as soon as they differ from `known`.
+    pub(super) async fn topics(&self, known: Option<&Vec<Arc<str>>>) -> Vec<Arc<str>> {
+        let mut topics = self.topics.subscribe();
+        let other = topics.wait_for(|now| now.is_some() && now.as_ref() != known).await;
+        other.ok().and_then(|topics| topics.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        self.identity.lock().clone()
+    }
+
+    pub(super) fn set_identity(&self, member_id: Str, generation: i32) {
+        let mut identity = self.identity.lock();
+        (identity.member_id, identity.generation) = (member_id.detached(), generation);
+    }
+
+    pub(super) fn owned(&self) -> BTreeSet<Key> {
+        self.owned.lock().keys().cloned().collect()
+    }
+
+    /// Starts reading those of these partitions that are new. If this is dropped, none of them is owned.
+    pub(super) async fn acquire(&self, partitions: &BTreeSet<Key>) -> Result<(), Error> {
+        let new: Vec<_> = partitions.difference(&self.owned()).map(Key::to_pair).collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+        let mut retries = self.retries("fetching committed offsets");
+        let committed = loop {
+            match self.coordinator.committed(Some(&new)).await {
+                Ok(committed) => break committed,
+                Err(error) => retries.back_off(error).await?,
+            }
+        };
+        let with_progress = |pair: (Arc<str>, i32)| {
+            let progress = Arc::new(Progress::new(committed.get(&pair).copied()));
+            (Key { topic: pair.0, partition: pair.1 }, progress)
+        };
+        let new: Vec<_> = new.into_iter().map(with_progress).collect();
+        self.owned.lock().extend(new.iter().cloned());
+        self.mailbox.send(Notice::Assign(new));
+        Ok(())
+    }
+
+    /// Hands over all other partitions: waits for the reader, and commits. Returns whether there were any.
+    pub(super) async fn keep_only(&self, kept: &BTreeSet<Key>) -> bool {
+        let others: Vec<Key> = self.owned().difference(kept).cloned().collect();
+        if others.is_empty() {
+            return false;
+        }
+        let (stop, stopped) = oneshot::channel();
+        self.mailbox.send(Notice::Revoke(others, stop));
+        let _ = stopped.await;
+        // A failed commit is logged. The next owner then reads some records again.
+        let _ = self.commit_last().await;
+        self.owned.lock().retain(|key, _| kept.contains(key));
+        true
+    }
+
+    /// Drops all partitions without a commit, because they may belong to others by now.
+    pub(super) fn lose(&self, why: &dyn std::fmt::Display) {
+        let lost = mem::take(&mut *self.owned.lock());
+        if !lost.is_empty() {
+            lost.values().for_each(|progress| progress.revoke());
+            self.mailbox.send(Notice::Lost);
+            let warn = || tracing::warn!(group = %self.coordinator.group(), "the member has lost its partitions: {why}");
+            self.health.lock().loss_log.say(Instant::now(), warn);
+        }
+    }
+
+    /// Notes that the coordinator knew the member at this time.
+    pub(super) fn confirm(&self, at: Instant) {
+        self.health.lock().confirmed_at = Some(at);
+    }
+
+    /// Completes when the session has expired. The member has then lost its partitions.
+    pub(super) async fn until_expired(&self) {
+        let ends_at =
+            || self.health.lock().confirmed_at.unwrap_or_else(Instant::now) + self.config.session_timeout;
+        while Instant::now() < ends_at() {
+            sleep_until(ends_at()).await;
+        }
+        self.lose(&"the coordinator did not respond within session_timeout");
+    }
+
+    /// Commits at the interval, and when the reader asks for it.
+    async fn commit_regularly(&self, mut calls: mpsc::Receiver<Answer>) -> Infallible {
+        let mut retries = self.retries("committing");
+        loop {
+            tokio::select! {
+                Some(answer) = calls.recv() => {
+                    let _ = answer.send(self.coordinator.retry(self.kafka.deadline(), || self.commit(true)).await);
+                }
+                () = sleep(self.config.commit_interval), if self.config.auto_commit => match self.commit(false).await {
+                    Ok(()) => retries.succeeded(),
+                    // A rebalance is under way, or the next heartbeat finds out more.
+                    Err(error) if error.kind() == ErrorKind::Fenced => {}
+                    Err(error) => retries.report(error),
+                },
+                else => pending().await,
+            }
+        }
+    }
+
+    /// Commits before partitions go to another member.
+    async fn commit_last(&self) -> Result<(), Error> {
+        if !self.config.auto_commit {
+            return Ok(());
+        }
+        // With KIP-848, a heartbeat can raise the epoch while the commit is under way.
+        let awaits_rebalance = self.config.protocol == GroupProtocol::Consumer;
+        let committed =
+            self.coordinator.retry(Instant::now() + LAST_COMMIT, || self.commit(awaits_rebalance)).await;
+        committed.inspect_err(|error| {
+            let warn =
+                || tracing::warn!(%error, "the last commit failed, so the next owner reads records again");
+            self.health.lock().last_commit_log.say(Instant::now(), warn);
+        })
+    }
+
+    /// Tries once to commit all acknowledged records. An outdated generation is `Fenced`, or with `awaits_rebalance` a
+    /// temporary error.
+    async fn commit(&self, awaits_rebalance: bool) -> Result<(), Error> {
+        let _turn = self.committing.lock().await;
+        let due = |(key, progress): (&Key, &Arc<Progress>)| {
+            Some(((key.to_pair(), progress.to_commit()?), progress.clone()))
+        };
+        let (offsets, progresses): (ByPartition<i64>, Vec<_>) =
+            self.owned.lock().iter().filter_map(due).unzip();
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let codes = self.coordinator.commit(&self.identity(), &offsets).await?;
+        let mut result = Ok(());
+        for (((key, offset), progress), code) in offsets.iter().zip(progresses).zip(codes.into_values()) {
+            match code {
+                ErrorCode::NONE => progress.set_committed(*offset),
+                _ if result.is_err() => {}
+                ErrorCode::REBALANCE_IN_PROGRESS
+                | ErrorCode::ILLEGAL_GENERATION
+                | ErrorCode::STALE_MEMBER_EPOCH => {
+                    let kind = if awaits_rebalance { ErrorKind::Retriable } else { ErrorKind::Fenced };
+                    result = Err(Error::because(
+                        kind,
+                        "the group is rebalancing",
+                        self.coordinator.commit_refusal(&key.0, key.1, code),
+                    ));
+                }
+                _ => result = Err(self.coordinator.commit_refusal(&key.0, key.1, code)),
+            }
+        }
+        result
+    }
+
+    /// The error for a code in the response to `R`. It is of kind `Config` if only other settings can help.
+    pub(super) fn refusal<R: Request>(&self, code: ErrorCode, reason: Option<&str>) -> Error {
+        let refusal = self.coordinator.refusal::<R>(code, reason);
+        let (kind, advice) = match code {
+            ErrorCode::FENCED_INSTANCE_ID => {
+                (ErrorKind::Fenced, "another member has the same group_instance_id")
+            }
+            ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
+                (ErrorKind::Config, "the other members have none of these assignors")
+            }
+            ErrorCode::INVALID_SESSION_TIMEOUT => {
+                (ErrorKind::Config, "the broker does not allow this session_timeout")
+            }
+            ErrorCode::UNSUPPORTED_ASSIGNOR => {
+                (ErrorKind::Config, "the broker does not have this remote_assignor")
+            }
+            ErrorCode::INVALID_GROUP_ID | ErrorCode::INVALID_REQUEST => {
+                (ErrorKind::Config, "a setting of the member is invalid")
+            }
+            _ => return refusal,
+        };
+        Error::because(kind, advice, refusal)
+    }
+
+    pub(super) fn retries(&self, doing: &'static str) -> Retries<'_> {
+        Retries { member: self, doing, failures: 0, reported: None, log: FailureLog::default() }
+    }
+
+    /// The connection for requests that wait for the other members.
+    pub(super) fn rebalance_connection(&self) -> Purpose {
+        Purpose::Rebalance(self.number, self.config.max_poll_interval)
+    }
+
+    pub(super) fn disconnect(&self, purpose: Purpose) {
+        if let Ok(running) = self.kafka.running() {
+            running.pool.forget(purpose);
+        }
+    }
+}
+
+impl Retries<'_> {
+    /// Waits before the next attempt.
+    ///
+    /// # Errors
+    /// The same error, if it ends the member. Wrong credentials do that only before the first join, where they are most
+    /// likely a mistake in the settings.
+    pub(super) async fn back_off(&mut self, error: Error) -> Result<(), Error> {
+        match error.kind() {
+            ErrorKind::Config | ErrorKind::Fenced | ErrorKind::UnsupportedVersion | ErrorKind::Closed => {
+                return Err(error);
+            }
+            ErrorKind::Auth if self.member.health.lock().confirmed_at.is_none() => return Err(error),
+            _ => self.report(error),
+        }
+        sleep(self.member.coordinator.backoff(self.failures)).await;
+        Ok(())
+    }
+
+    /// Logs a failure, and tells the reader if a person must probably act. Both happen once until the next success.
+    pub(super) fn report(&mut self, error: Error) {
+        /// Coordinators move and load without anything being wrong.
+        const QUIET_FAILURES: u32 = 3;
+        self.failures = self.failures.saturating_add(1);
+        if self.failures > QUIET_FAILURES || !is_temporary(&error) {
+            let group = self.member.coordinator.group();
+            self.log
+                .fails(Instant::now(), || tracing::warn!(%group, %error, "{} failed; retrying", self.doing));
+        }
+        if !is_temporary(&error) && self.reported.replace(error.kind()) != Some(error.kind()) {
+            self.member.mailbox.send(Notice::Retrying(error));
+        }
+    }
+
+    pub(super) fn succeeded(&mut self) {
+        (self.failures, self.reported) = (0, None);
+        self.log.is_over(
+            || tracing::info!(group = %self.member.coordinator.group(), "{} works again", self.doing),
+        );
+    }
+}
+
+/// A setting's time in the protocol.
+pub(super) fn millis(time: Duration) -> i32 {
+    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
+}

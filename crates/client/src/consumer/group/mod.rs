@@ -1,0 +1,32 @@
+//! Consumer groups.
+//!
+//! A member has two halves. The reader runs in the program's calls, and the rest in the background. So heartbeats continue
+//! whatever the program does, but partitions are handed over only between two records.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `builder` | settings |
+//! | `reader` | [`GroupConsumer`] |
+//! | `run` | [`Run`]: concurrent handlers |
+//! | `mailbox` | messages from the background to the reader |
+//! | `member` | the background work that both protocols share: owning partitions, commits, leaving |
+//! | `classic`, `kip848` | the two protocols |
+//! | `assignors` | dividing the partitions of a classic group |
+//! | `subscription` | names and patterns of topics |
+//! | `watchdog` | noticing a program that does not receive or acknowledge |
+//! | `by_hand` | committed offsets of a consumer that is no member |
+
+mod assignors;
+mod builder;
+mod by_hand;
+mod classic;
+mod kip848;
+mod mailbox;
+mod member;
+mod reader;
+mod run;
+mod subscription;
+mod watchdog;
+
+pub use reader::GroupConsumer;
+pub use run::{OnError, Run, RunError};

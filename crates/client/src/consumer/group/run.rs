@@ -1,0 +1,349 @@
+//! [`Run`]: handles the records of a member concurrently.
+//!
+//! Invariant: a record is acknowledged only when it and all earlier records of its partition are finished.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+    future::{IntoFuture, pending, poll_fn},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, Join, Ready, join, ready},
+    stream::FuturesUnordered,
+};
+use tokio::time::{Instant, Sleep};
+
+use super::reader::GroupConsumer;
+use crate::{
+    consumer::{Event, Rebalance, Record, partition::Key, progress::Acks, record::Open},
+    error::Error,
+};
+
+/// After this many steps, the run lets other tasks of its executor work.
+const STEPS_PER_TURN: usize = 256;
+/// The longest pause before another attempt.
+const RETRY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// What to do when a handler has failed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum OnError {
+    /// End the run with the error. The record is not acknowledged, so the group receives it again.
+    Stop,
+    /// Call the handler again after this time. Until then, the record counts as running.
+    Retry(Duration),
+    /// Acknowledge the record, and continue.
+    Skip,
+}
+
+/// Why a [`Run`] has ended early.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RunError<E> {
+    /// A handler has failed.
+    #[error("handling offset {offset} of partition {partition} of topic {topic} failed: {error}")]
+    Handler {
+        /// The topic of the record.
+        topic: Arc<str>,
+        /// Its partition.
+        partition: i32,
+        /// Its offset.
+        offset: i64,
+        /// The handler's error.
+        error: E,
+    },
+    /// Receiving or the last commit has failed.
+    #[error(transparent)]
+    Consumer(#[from] Error),
+}
+
+type Policy<'a, E> = Box<dyn FnMut(&Record, &E, u32) -> OnError + Send + 'a>;
+
+/// The settings of [`GroupConsumer::run`]. Await it to start.
+#[must_use = "it does nothing until it is awaited"]
+pub struct Run<'a, H, E> {
+    member: GroupConsumer,
+    handler: H,
+    concurrency: usize,
+    ahead_max: usize,
+    on_error: Policy<'a, E>,
+    stop: BoxFuture<'a, ()>,
+}
+
+impl GroupConsumer {
+    /// Calls a handler for each record, for up to `concurrency` records at a time, and acknowledges the finished ones.
+    /// Within a partition, one record is handled after the other, unless you choose [`unordered`](Run::unordered).
+    ///
+    /// The handlers run in the task that awaits the run. For work that needs several cores, let the handler spawn a task
+    /// and await it. A rebalance waits for the running handlers of the partitions that move. At the end, the run waits for
+    /// all running handlers and [closes](Self::close) the member.
+    pub fn run<'a, H, F, E>(self, concurrency: usize, handler: H) -> Run<'a, H, E>
+    where
+        H: FnMut(Record) -> F,
+        F: Future<Output = Result<(), E>>,
+    {
+        let (on_error, stop) = (Box::new(|_: &Record, _: &E, _| OnError::Stop), pending().boxed());
+        Run { member: self, handler, concurrency: concurrency.max(1), ahead_max: 1, on_error, stop }
+    }
+}
+
+impl<'a, H, E> Run<'a, H, E> {
+    /// Handles several records of a partition at a time. A partition pauses when it is `ahead_max` records ahead of its
+    /// oldest unfinished one. After a crash, the group receives all of these again.
+    pub fn unordered(mut self, ahead_max: usize) -> Self {
+        self.ahead_max = ahead_max.max(1);
+        self
+    }
+
+    /// Decides about each failure, from the record, the error and the number of attempts so far. Default:
+    /// [`OnError::Stop`].
+    pub fn on_error(mut self, decide: impl FnMut(&Record, &E, u32) -> OnError + Send + 'a) -> Self {
+        self.on_error = Box::new(decide);
+        self
+    }
+
+    /// Ends the run when this future completes, for example on a signal. Default: never.
+    pub fn until(mut self, stop: impl Future + Send + 'a) -> Self {
+        self.stop = stop.map(drop).boxed();
+        self
+    }
+}
+
+impl<'a, H, F, E> IntoFuture for Run<'a, H, E>
+where
+    H: FnMut(Record) -> F + Send + 'a,
+    F: Future<Output = Result<(), E>> + Send + 'a,
+    E: Send + 'a,
+{
+    type Output = Result<(), RunError<E>>;
+    type IntoFuture = BoxFuture<'a, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let mut scheduler = Scheduler {
+                run: self,
+                lanes: BTreeMap::new(),
+                running: FuturesUnordered::new(),
+                retries: Vec::new(),
+                outcome: None,
+            };
+            let outcome = poll_fn(|context| scheduler.poll(context)).await;
+            let closed = scheduler.run.member.close().await;
+            outcome.and(closed.map_err(RunError::Consumer))
+        })
+    }
+}
+
+impl<H, E> fmt::Debug for Run<'_, H, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Run")
+            .field("member", &self.member)
+            .field("concurrency", &self.concurrency)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A run in progress.
+struct Scheduler<'a, H, F: Future, E> {
+    run: Run<'a, H, E>,
+    /// The partitions with work. There are at most `concurrency`, because each new one needs a free handler.
+    lanes: BTreeMap<Key, Lane>,
+    running: FuturesUnordered<Join<F, Ready<Job>>>,
+    retries: Vec<(Pin<Box<Sleep>>, Job)>,
+    /// Set when the run is ending.
+    outcome: Option<Result<(), RunError<E>>>,
+}
+
+/// The work of one partition. The consumer holds the partition back while the lane has waiting records or is draining.
+#[derive(Default)]
+struct Lane {
+    waiting: VecDeque<Open>,
+    /// The started records, from the oldest unfinished one on. A finished one has its acknowledgement here.
+    started: VecDeque<Option<(Option<Arc<Acks>>, i64)>>,
+    /// The number of records before `started`.
+    acked: usize,
+    /// The number of handlers that are running.
+    running: usize,
+    /// Whether the lane only waits for those handlers.
+    is_draining: bool,
+}
+
+/// A started record.
+struct Job {
+    key: Key,
+    /// Its number in the lane.
+    number: usize,
+    record: Record,
+    attempts: u32,
+}
+
+impl<H, F, E> Scheduler<'_, H, F, E>
+where
+    H: FnMut(Record) -> F,
+    F: Future<Output = Result<(), E>>,
+{
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), RunError<E>>> {
+        if self.outcome.is_none() && self.run.stop.as_mut().poll(context).is_ready() {
+            self.end(Ok(()));
+        }
+        for _ in 0..STEPS_PER_TURN {
+            let stepped = match self.running.poll_next_unpin(context) {
+                Poll::Ready(Some((result, job))) => self.finish(job, result).map(|()| true),
+                Poll::Ready(None) => match self.outcome.take() {
+                    Some(outcome) => return Poll::Ready(outcome),
+                    None => self.step(context),
+                },
+                Poll::Pending if self.outcome.is_some() => Ok(false),
+                Poll::Pending => self.step(context),
+            };
+            match stepped {
+                Ok(true) => {}
+                Ok(false) => return Poll::Pending,
+                Err(error) => self.end(Err(error)),
+            }
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Follows the group, or starts a handler, or receives records. Returns `false` if there is nothing to do.
+    fn step(&mut self, context: &mut Context<'_>) -> Result<bool, RunError<E>> {
+        if let Some(event) = self.run.member.take_notice(context)? {
+            if let Event::Rebalance(rebalance) = event {
+                self.follow(rebalance);
+            }
+            return Ok(true);
+        }
+        if let Some(due) =
+            self.retries.iter_mut().position(|(timer, _)| timer.as_mut().poll(context).is_ready())
+        {
+            let (_, job) = self.retries.swap_remove(due);
+            self.start(job);
+            return Ok(true);
+        }
+        if self.running.len() + self.retries.len() >= self.run.concurrency {
+            return Ok(false);
+        }
+        self.run.member.member.mailbox.note_receiving();
+        let consumer = &mut self.run.member.consumer;
+        if let Some(job) = self.lanes.iter_mut().find_map(|(key, lane)| lane.next(key, self.run.ahead_max)) {
+            if self.lanes[&job.key].waiting.is_empty() {
+                consumer.hold(&job.key, false);
+            }
+            self.start(job);
+            return Ok(true);
+        }
+        let Poll::Ready(records) = consumer.poll_recv_batch(context)? else { return Ok(false) };
+        let key = Key { topic: records.topic().clone(), partition: records.partition() };
+        consumer.hold(&key, true);
+        self.lanes.entry(key).or_default().waiting.extend(records.into_batches());
+        Ok(true)
+    }
+
+    fn follow(&mut self, rebalance: Rebalance) {
+        let is_new = matches!(rebalance, Rebalance::Assigned(_));
+        let (Rebalance::Assigned(partitions) | Rebalance::Revoking(partitions) | Rebalance::Lost(partitions)) =
+            rebalance;
+        for (topic, partition) in partitions {
+            let key = Key { topic, partition };
+            // A partition that was lost and comes back waits for its old handlers.
+            let has_lane = self.lanes.get_mut(&key).map(Lane::drain).is_some();
+            self.run.member.consumer.hold(&key, has_lane || !is_new);
+        }
+        self.tidy();
+    }
+
+    /// Removes drained lanes. When none is left, the member hands their partitions over.
+    fn tidy(&mut self) {
+        self.retries.retain(|(_, job)| !self.lanes[&job.key].is_draining);
+        if self.lanes.values().any(|lane| lane.is_draining && lane.running > 0) {
+            return;
+        }
+        self.run.member.finish_revoking();
+        self.lanes.retain(|key, lane| {
+            if lane.is_draining {
+                self.run.member.consumer.hold(key, false);
+            }
+            !lane.is_draining
+        });
+    }
+
+    fn start(&mut self, mut job: Job) {
+        job.attempts = job.attempts.saturating_add(1);
+        if let Some(lane) = self.lanes.get_mut(&job.key) {
+            lane.running += 1;
+        }
+        self.running.push(join((self.run.handler)(job.record.clone()), ready(job)));
+    }
+
+    fn finish(&mut self, job: Job, result: Result<(), E>) -> Result<(), RunError<E>> {
+        self.run.member.member.mailbox.note_receiving();
+        let Some(lane) = self.lanes.get_mut(&job.key) else { return Ok(()) };
+        lane.running -= 1;
+        let is_draining = lane.is_draining;
+        match result.map_err(|error| ((self.run.on_error)(&job.record, &error, job.attempts), error)) {
+            Ok(()) | Err((OnError::Skip, _)) => {
+                lane.finish(&job);
+                if lane.started.is_empty() && lane.waiting.is_empty() && !is_draining {
+                    self.lanes.remove(&job.key);
+                }
+            }
+            Err((OnError::Retry(pause), _)) => {
+                let runtime = &self.run.member.consumer.kafka.running()?.runtime;
+                self.retries
+                    .push((Box::pin(runtime.sleep_until(Instant::now() + pause.min(RETRY_MAX))), job));
+            }
+            Err((OnError::Stop, error)) => {
+                let Key { topic, partition } = job.key;
+                return Err(RunError::Handler { topic, partition, offset: job.record.offset(), error });
+            }
+        }
+        if is_draining {
+            self.tidy();
+        }
+        Ok(())
+    }
+
+    /// Starts nothing more. The first error is the outcome.
+    fn end(&mut self, outcome: Result<(), RunError<E>>) {
+        self.outcome = Some(self.outcome.take().unwrap_or(Ok(())).and(outcome));
+    }
+}
+
+impl Lane {
+    /// The next record, unless the lane is too far ahead.
+    fn next(&mut self, key: &Key, ahead_max: usize) -> Option<Job> {
+        if self.started.len() >= ahead_max {
+            return None;
+        }
+        let batch = self.waiting.front_mut()?;
+        let record = batch.next()?;
+        if batch.left == 0 {
+            self.waiting.pop_front();
+        }
+        self.started.push_back(None);
+        Some(Job { key: key.clone(), number: self.acked + self.started.len() - 1, record, attempts: 0 })
+    }
+
+    fn finish(&mut self, job: &Job) {
+        self.started[job.number - self.acked] = Some((job.record.acks(), job.record.offset()));
+        while let Some(Some((acks, offset))) = self.started.front() {
+            if let Some(acks) = acks {
+                acks.ack(*offset);
+            }
+            self.started.pop_front();
+            self.acked += 1;
+        }
+    }
+
+    fn drain(&mut self) {
+        self.waiting.clear();
+        self.is_draining = true;
+    }
+}

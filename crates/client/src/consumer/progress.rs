@@ -1,0 +1,203 @@
+//! How far a member of a group has processed a partition.
+//!
+//! Invariant: the offset to commit never passes a visible record that is not acknowledged.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering},
+};
+
+use parking_lot::Mutex;
+
+/// No offset.
+const NONE: i64 = -1;
+/// Acknowledgements no longer count. No offset is larger, so none can overwrite this.
+const REVOKED: i64 = i64::MAX;
+
+/// The effect of an acknowledgement.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Ack {
+    /// The next commit includes it.
+    Accepted,
+    /// None: the member gave up the partition, or moved its position, after it had received the record. The group
+    /// continues at its committed offset, so it may receive the record again.
+    Revoked,
+    /// None: the record does not come from a [`GroupConsumer`](super::GroupConsumer).
+    NoGroup,
+}
+
+/// The offset after the last acknowledged record. Records refer to it, so that an acknowledgement needs no lock.
+#[derive(Debug)]
+pub(super) struct Acks(AtomicI64);
+
+impl Acks {
+    /// Acknowledges the record at this offset and all before it.
+    #[inline]
+    pub(super) fn ack(&self, offset: i64) -> Ack {
+        match self.0.fetch_max(offset.min(REVOKED - 2) + 1, Ordering::AcqRel) {
+            REVOKED => Ack::Revoked,
+            _ => Ack::Accepted,
+        }
+    }
+
+    /// `None` after a revocation.
+    fn get(&self) -> Option<i64> {
+        Some(self.0.load(Ordering::Acquire)).filter(|acked| *acked != REVOKED)
+    }
+
+    /// Refuses further acknowledgements. Returns the last value, unless this was called before.
+    fn revoke(&self) -> Option<i64> {
+        Some(self.0.swap(REVOKED, Ordering::AcqRel)).filter(|acked| *acked != REVOKED)
+    }
+}
+
+/// The progress in one partition, from its assignment to its revocation.
+#[derive(Debug)]
+pub(super) struct Progress(Mutex<Offsets>);
+
+#[derive(Debug)]
+struct Offsets {
+    acks: Arc<Acks>,
+    /// The offset after the last visible record of all opened batches.
+    opened: i64,
+    /// The last reported position of the reader.
+    reached: i64,
+    /// The value of `opened` at that time. No visible record lies between the two, but there can be the ends of
+    /// transactions, and records that compaction has removed.
+    reached_after: i64,
+    /// Everything before this offset is acknowledged or invisible.
+    done: i64,
+    committed: Option<i64>,
+}
+
+impl Offsets {
+    fn new(committed: Option<i64>) -> Self {
+        Self {
+            acks: Arc::new(Acks(NONE.into())),
+            opened: NONE,
+            reached: NONE,
+            reached_after: NONE,
+            done: NONE,
+            committed,
+        }
+    }
+
+    fn advance(&mut self, acked: impl FnOnce(&Acks) -> Option<i64>) {
+        if let Some(acked) = acked(&self.acks) {
+            let skipped_to = if acked >= self.reached_after { self.reached } else { NONE };
+            self.done = self.done.max(acked).max(skipped_to);
+        }
+    }
+
+    fn restart(&mut self) {
+        if self.acks.revoke().is_some() {
+            *self = Self::new(self.committed);
+        }
+    }
+}
+
+impl Progress {
+    pub(super) fn new(committed: Option<i64>) -> Self {
+        Self(Mutex::new(Offsets::new(committed)))
+    }
+
+    /// The reader opens a batch whose last visible record is just before `end`.
+    pub(super) fn open(&self, end: i64) -> Arc<Acks> {
+        let mut offsets = self.0.lock();
+        offsets.opened = end;
+        offsets.acks.clone()
+    }
+
+    /// The reader has opened all batches before this position.
+    pub(super) fn reach(&self, position: i64) {
+        let mut offsets = self.0.lock();
+        if position < offsets.reached {
+            // The log was truncated, or the topic was created again.
+            offsets.restart();
+        }
+        offsets.advance(Acks::get);
+        (offsets.reached, offsets.reached_after) = (position, offsets.opened);
+    }
+
+    /// The reader continues at another position. Acknowledgements of earlier records no longer count.
+    pub(super) fn restart(&self) {
+        self.0.lock().restart();
+    }
+
+    /// Refuses further acknowledgements.
+    pub(super) fn revoke(&self) {
+        self.0.lock().advance(Acks::revoke);
+    }
+
+    pub(super) fn is_revoked(&self) -> bool {
+        self.0.lock().acks.get().is_none()
+    }
+
+    /// The offset to commit, unless it is committed already.
+    pub(super) fn to_commit(&self) -> Option<i64> {
+        let mut offsets = self.0.lock();
+        offsets.advance(Acks::get);
+        Some(offsets.done).filter(|done| *done >= 0 && Some(*done) != offsets.committed)
+    }
+
+    pub(super) fn committed(&self) -> Option<i64> {
+        self.0.lock().committed
+    }
+
+    pub(super) fn set_committed(&self, offset: i64) {
+        self.0.lock().committed = Some(offset);
+    }
+
+    /// The offset after the last acknowledged record, and whether more records wait for an acknowledgement.
+    pub(super) fn acked(&self) -> Option<(i64, bool)> {
+        let offsets = self.0.lock();
+        offsets.acks.get().map(|acked| (acked, acked < offsets.opened))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invisible_offsets_count_once_the_records_before_them_are_acknowledged() {
+        let progress = Progress::new(None);
+        assert_eq!(progress.to_commit(), None);
+        progress.reach(10);
+        let acks = progress.open(13);
+        progress.reach(20);
+        assert_eq!(progress.to_commit(), Some(10), "the start");
+        acks.ack(11);
+        acks.ack(10);
+        assert_eq!(progress.to_commit(), Some(12));
+        acks.ack(12);
+        assert_eq!(progress.to_commit(), Some(20));
+        progress.set_committed(20);
+        progress.open(21);
+        progress.reach(22);
+        assert_eq!(progress.to_commit(), None);
+    }
+
+    #[test]
+    fn nothing_changes_after_a_revocation() {
+        let progress = Progress::new(Some(0));
+        let acks = progress.open(5);
+        assert_eq!(acks.ack(1), Ack::Accepted);
+        progress.revoke();
+        assert_eq!(acks.ack(4), Ack::Revoked);
+        progress.restart();
+        progress.reach(9);
+        assert_eq!((progress.open(10).ack(9), progress.to_commit()), (Ack::Revoked, Some(2)));
+    }
+
+    #[test]
+    fn a_truncated_log_forgets_the_acknowledgements_of_lost_records() {
+        let progress = Progress::new(Some(100));
+        let old = progress.open(105);
+        progress.reach(105);
+        old.ack(102);
+        progress.reach(0);
+        assert_eq!((old.ack(104), progress.to_commit()), (Ack::Revoked, Some(0)));
+    }
+}

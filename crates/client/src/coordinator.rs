@@ -1,0 +1,302 @@
+//! The coordinator of a group: finding it, sending requests to it, and the offsets that it stores.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_protocol::{
+    ErrorCode, Request, Str,
+    messages::{
+        find_coordinator::FindCoordinatorRequest,
+        offset_commit::{
+            OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
+        },
+        offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse},
+    },
+};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{
+    error::{Error, ErrorKind},
+    jitter::Jitter,
+    kafka::{Kafka, Whom},
+    net::{pool::Purpose, versions::api_name},
+};
+
+/// Values by topic and partition.
+pub(crate) type ByPartition<T> = BTreeMap<(Arc<str>, i32), T>;
+
+/// The coordinator of one group.
+pub(crate) struct Coordinator {
+    kafka: Kafka,
+    group: Str,
+    purpose: Purpose,
+    /// The time limit for one attempt.
+    attempt_timeout: Duration,
+    /// The broker, until an attempt fails.
+    found: Mutex<Option<i32>>,
+    /// Each search asks another broker.
+    searches: AtomicU32,
+}
+
+/// A member, as the coordinator knows it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Identity {
+    pub(crate) member_id: Str,
+    pub(crate) instance_id: Option<Str>,
+    /// The generation of a classic group, or the member's epoch with KIP-848.
+    pub(crate) generation: i32,
+}
+
+impl Identity {
+    /// A client that is no member. It can commit only while the group is empty.
+    pub(crate) const OUTSIDER: Self = Self { member_id: Str::EMPTY, instance_id: None, generation: -1 };
+}
+
+impl Coordinator {
+    /// For calls that share the client's connections.
+    pub(crate) fn new(kafka: &Kafka, group: &str) -> Self {
+        Self::on(kafka, group, Purpose::Calls, kafka.config().request_timeout)
+    }
+
+    /// For calls on the connection with this purpose.
+    pub(crate) fn on(kafka: &Kafka, group: &str, purpose: Purpose, attempt_timeout: Duration) -> Self {
+        Self {
+            kafka: kafka.clone(),
+            group: group.into(),
+            purpose,
+            attempt_timeout,
+            found: Mutex::default(),
+            searches: 0.into(),
+        }
+    }
+
+    pub(crate) fn group(&self) -> Str {
+        self.group.clone()
+    }
+
+    /// The error for a code in the response to `R`.
+    pub(crate) fn refusal<R: Request>(&self, code: ErrorCode, reason: Option<&str>) -> Error {
+        Error::refused(code, &format!("{} for group {}", api_name::<R>(), self.group), reason)
+    }
+
+    /// Sends a request once. `code` finds the error code in the response. The caller handles all codes but those that
+    /// say that the broker is not, or not yet, the coordinator.
+    ///
+    /// # Errors
+    /// The coordinator cannot be found, or does not respond. The next request then searches again.
+    pub(crate) async fn ask<R: Request>(
+        &self,
+        least: i16,
+        request: impl Fn(i16) -> R,
+        code: fn(&R::Response) -> ErrorCode,
+    ) -> Result<R::Response, Error> {
+        self.ask_on(self.purpose, least, request, code).await
+    }
+
+    /// Like [`ask`](Self::ask), on another connection.
+    ///
+    /// # Errors
+    /// The same as [`ask`](Self::ask).
+    pub(crate) async fn ask_on<R: Request>(
+        &self,
+        purpose: Purpose,
+        least: i16,
+        request: impl Fn(i16) -> R,
+        code: fn(&R::Response) -> ErrorCode,
+    ) -> Result<R::Response, Error> {
+        let broker = self.find().await?;
+        let wait = if let Purpose::Rebalance(_, wait) = purpose { wait } else { Duration::ZERO };
+        let deadline = Instant::now() + wait + self.attempt_timeout;
+        let error = match self.kafka.ask_on(purpose, broker, least, request, deadline).await {
+            Ok(answer) => match code(&answer) {
+                code @ (ErrorCode::NOT_COORDINATOR
+                | ErrorCode::COORDINATOR_NOT_AVAILABLE
+                | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => self.refusal::<R>(code, None),
+                _ => return Ok(answer),
+            },
+            Err(error) => error,
+        };
+        *self.found.lock() = None;
+        if error.kind() == ErrorKind::Timeout && purpose != Purpose::Calls {
+            // Otherwise the next request would wait behind this one.
+            self.kafka.running()?.pool.forget(purpose);
+        }
+        Err(error)
+    }
+
+    /// Repeats an attempt until it ends without a temporary error.
+    ///
+    /// # Errors
+    /// The attempt's error, or `Timeout` at the deadline.
+    pub(crate) async fn retry<T, F>(&self, deadline: Instant, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let runtime = &self.kafka.running()?.runtime;
+        let mut last = None;
+        let attempts = async {
+            let mut failures = 0;
+            loop {
+                match attempt().await {
+                    Err(error) if is_temporary(&error) => last = Some(error),
+                    done => return done,
+                }
+                failures += 1;
+                runtime.sleep_until(Instant::now() + self.backoff(failures)).await;
+            }
+        };
+        tokio::select! {
+            done = attempts => return done,
+            () = runtime.sleep_until(deadline) => {}
+        }
+        let what = format!("the coordinator of group {} did not complete the call in time", self.group);
+        Err(match last {
+            Some(cause) => Error::because(ErrorKind::Timeout, what, cause),
+            None => Error::new(ErrorKind::Timeout, what),
+        })
+    }
+
+    /// The pause after this many failures in a row.
+    pub(crate) fn backoff(&self, failures: u32) -> Duration {
+        let config = self.kafka.config();
+        Jitter::new().backoff(failures, config.retry_backoff, config.retry_backoff_max)
+    }
+
+    /// Asks once for the committed offsets of these partitions, or of all. A partition without one is left out.
+    ///
+    /// # Errors
+    /// The same as [`ask`](Self::ask), and the error of the group or of any partition.
+    pub(crate) async fn committed(
+        &self,
+        partitions: Option<&[(Arc<str>, i32)]>,
+    ) -> Result<ByPartition<i64>, Error> {
+        let topic = |(name, partition_indexes)| OffsetFetchRequestTopic {
+            name,
+            partition_indexes,
+            ..Default::default()
+        };
+        let request = |version| OffsetFetchRequest {
+            group_id: self.group(),
+            topics: partitions.map(|all| by_topic(all.iter().cloned()).map(topic).collect()),
+            // Waits for transactions that are about to commit offsets (KIP-447).
+            require_stable: version >= 7,
+            ..Default::default()
+        };
+        let code = |answer: &OffsetFetchResponse| {
+            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            first_error([answer.error_code].into_iter().chain(partitions.map(|it| it.error_code)))
+        };
+        let answer = self.ask(2, request, code).await?;
+        if !code(&answer).is_none() {
+            return Err(self.refusal::<OffsetFetchRequest>(code(&answer), None));
+        }
+        let mut offsets = ByPartition::new();
+        for topic in &answer.topics {
+            let name: Arc<str> = topic.name.as_str().into();
+            let committed = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
+            offsets.extend(committed.map(|it| ((name.clone(), it.partition_index), it.committed_offset)));
+        }
+        Ok(offsets)
+    }
+
+    /// Commits offsets once. Returns the error code of each partition.
+    ///
+    /// # Errors
+    /// The same as [`ask`](Self::ask).
+    pub(crate) async fn commit(
+        &self,
+        member: &Identity,
+        offsets: &ByPartition<i64>,
+    ) -> Result<ByPartition<ErrorCode>, Error> {
+        let partition = |((topic, index), offset): (&(Arc<str>, i32), &i64)| {
+            (
+                topic.clone(),
+                OffsetCommitRequestPartition {
+                    partition_index: *index,
+                    committed_offset: *offset,
+                    ..Default::default()
+                },
+            )
+        };
+        let topic = |(name, partitions)| OffsetCommitRequestTopic { name, partitions, ..Default::default() };
+        let request = |_| OffsetCommitRequest {
+            group_id: self.group(),
+            generation_id_or_member_epoch: member.generation,
+            member_id: member.member_id.clone(),
+            group_instance_id: member.instance_id.clone(),
+            topics: by_topic(offsets.iter().map(partition)).map(topic).collect(),
+            ..Default::default()
+        };
+        let code = |answer: &OffsetCommitResponse| {
+            first_error(answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code))
+        };
+        let answer = self.ask(0, request, code).await?;
+        // A partition that the response leaves out has failed.
+        let mut codes: ByPartition<_> =
+            offsets.keys().map(|key| (key.clone(), ErrorCode::UNKNOWN_SERVER_ERROR)).collect();
+        for topic in &answer.topics {
+            let name: Arc<str> = topic.name.as_str().into();
+            for partition in &topic.partitions {
+                codes
+                    .entry((name.clone(), partition.partition_index))
+                    .and_modify(|code| *code = partition.error_code);
+            }
+        }
+        Ok(codes)
+    }
+
+    /// The error for a partition whose commit was refused.
+    pub(crate) fn commit_refusal(&self, topic: &str, partition: i32, code: ErrorCode) -> Error {
+        let doing = format!("committing partition {partition} of topic {topic} for group {}", self.group);
+        Error::refused(code, &doing, None)
+    }
+
+    async fn find(&self) -> Result<i32, Error> {
+        if let Some(broker) = *self.found.lock() {
+            return Ok(broker);
+        }
+        let deadline = || Instant::now() + self.attempt_timeout;
+        let searches = self.searches.fetch_add(1, Ordering::Relaxed);
+        let cluster = match searches {
+            0 => self.kafka.cluster(&[], deadline()).await?,
+            // The brokers or their addresses may have changed.
+            _ => self.kafka.refresh(deadline()).await?,
+        };
+        let request = |_| FindCoordinatorRequest { key: self.group(), ..Default::default() };
+        let answer = self.kafka.ask(Whom::Any.find(&cluster, searches)?, 0, request, deadline()).await?;
+        if !answer.error_code.is_none() {
+            return Err(
+                self.refusal::<FindCoordinatorRequest>(answer.error_code, answer.error_message.as_deref())
+            );
+        }
+        *self.found.lock() = Some(answer.node_id);
+        Ok(answer.node_id)
+    }
+}
+
+/// Whether an error can pass without anybody's help.
+pub(crate) fn is_temporary(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Retriable | ErrorKind::Timeout)
+}
+
+/// Groups values by topic, as requests list them.
+pub(crate) fn by_topic<T>(
+    values: impl IntoIterator<Item = (Arc<str>, T)>,
+) -> impl Iterator<Item = (Str, Vec<T>)> {
+    let mut topics = BTreeMap::<_, Vec<T>>::new();
+    for (topic, value) in values {
+        topics.entry(topic).or_default().push(value);
+    }
+    topics.into_iter().map(|(topic, values)| (Str::from(&*topic), values))
+}
+
+fn first_error(mut codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
+    codes.find(|code| !code.is_none()).unwrap_or(ErrorCode::NONE)
+}

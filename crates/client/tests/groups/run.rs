@@ -1,0 +1,93 @@
+//! Concurrent handlers.
+
+use std::{
+    future::IntoFuture,
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
+    time::Duration,
+};
+
+use ottla_client::consumer::{OnError, Record, RunError};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use crate::{PATIENCE, World, in_each_mode};
+
+fn finish<T>(run: impl IntoFuture<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    runtime.block_on(async { timeout(PATIENCE, run).await.expect("the run ends") })
+}
+
+async fn when(is_so: impl Fn() -> bool) {
+    while !is_so() {
+        sleep(Duration::from_millis(2)).await;
+    }
+}
+
+#[test]
+fn partitions_stay_in_order_through_a_rebalance() {
+    in_each_mode(4, |world| {
+        (0..4).for_each(|partition| world.produce(partition, 200));
+        let (next, running, most) = (&Mutex::new([0; 4]), &AtomicUsize::new(0), &AtomicUsize::new(0));
+        let has_moved = &AtomicUsize::new(0);
+        let handler = |record: Record| async move {
+            most.fetch_max(running.fetch_add(1, SeqCst) + 1, SeqCst);
+            assert_eq!(next.lock()[record.partition() as usize], record.offset());
+            sleep(Duration::from_millis(if has_moved.load(SeqCst) > 0 { 0 } else { 100 })).await;
+            next.lock()[record.partition() as usize] += 1;
+            running.fetch_sub(1, SeqCst);
+            Ok::<_, ()>(())
+        };
+        let done = || when(|| *next.lock() == [200; 4]);
+        let first = world.member().run(3, handler).until(done()).into_future();
+        let second = async {
+            when(|| next.lock().iter().sum::<i64>() > 9).await;
+            assert_eq!(most.load(SeqCst), 3);
+            let counting = |record| {
+                has_moved.fetch_add(1, SeqCst);
+                handler(record)
+            };
+            world.member().run(3, counting).until(done()).await
+        };
+        finish(async { tokio::try_join!(first, second) }).unwrap();
+        assert!(has_moved.load(SeqCst) > 0);
+        assert_eq!([0, 1, 2, 3].map(|partition| world.committed(partition)), [200; 4]);
+    });
+}
+
+#[test]
+fn an_unfinished_record_holds_back_the_commit_and_only_its_partition() {
+    let world = World::new(2);
+    (0..2).for_each(|partition| world.produce(partition, 100));
+    let handled = &Mutex::new([0; 2]);
+    let handler = |record: Record| async move {
+        if (record.partition(), record.offset()) == (0, 5) {
+            when(|| handled.lock()[1] == 100).await;
+            sleep(Duration::from_millis(50)).await;
+            return Err("spilled");
+        }
+        handled.lock()[record.partition() as usize] += 1;
+        Ok(())
+    };
+    let error = finish(world.member().run(4, handler).unordered(10)).unwrap_err();
+    assert!(matches!(error, RunError::Handler { partition: 0, offset: 5, error: "spilled", .. }), "{error}");
+    assert_eq!((*handled.lock(), world.committed(0), world.committed(1)), ([14, 100], 5, 100));
+}
+
+#[test]
+fn failures_are_retried_or_skipped() {
+    let world = World::new(1);
+    world.produce(0, 4);
+    let seen = &Mutex::new(Vec::new());
+    let handler = |record: Record| async move {
+        seen.lock().push(record.offset());
+        if record.offset() % 2 == 1 { Err(()) } else { Ok(()) }
+    };
+    let run = world.member().run(4, handler).until(when(|| seen.lock().contains(&3)));
+    let run = run.on_error(|record, (), attempts| match (record.offset(), attempts) {
+        (1, 1..3) => OnError::Retry(Duration::from_millis(1)),
+        (1, _) => OnError::Skip,
+        _ => OnError::Retry(Duration::MAX),
+    });
+    finish(run).unwrap();
+    assert_eq!((seen.lock().clone(), world.committed(0)), (vec![0, 1, 1, 1, 2, 3], 3));
+}
