@@ -3,21 +3,25 @@
 use std::{
     fmt,
     io::{self, IoSlice},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll, ready},
 };
 
+use bytes::{Buf, BytesMut};
 use ottla_engine::rules::{NameRules, distinguished_name};
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use crate::probation::Probation;
+
+/// How much is read from the socket at a time. By itself, rustls makes a system call for every 4 KiB.
+const READ_BYTES: usize = 64 << 10;
 
 /// The TLS of a listener. Its configuration can be replaced while clients are connected; new connections use it.
 pub struct Tls {
@@ -43,7 +47,8 @@ impl Tls {
         probation: Arc<Probation>,
     ) -> io::Result<(Box<TlsStream<TlsSocket>>, Option<String>)> {
         let acceptor = TlsAcceptor::from(self.config.read().clone());
-        let stream = Box::new(acceptor.accept(TlsSocket { stream, probation }).await?);
+        let stream =
+            Box::new(acceptor.accept(TlsSocket { stream, probation, ahead: BytesMut::new() }).await?);
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let Some(certificate) = certificates.first() else { return Ok((stream, None)) };
         let subject = distinguished_name(certificate);
@@ -70,6 +75,8 @@ impl fmt::Debug for Tls {
 pub(crate) struct TlsSocket {
     pub(crate) stream: TcpStream,
     probation: Arc<Probation>,
+    /// Received bytes that rustls has not taken yet. An idle connection has no buffer.
+    ahead: BytesMut,
 }
 
 impl AsyncRead for TlsSocket {
@@ -78,9 +85,20 @@ impl AsyncRead for TlsSocket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        self.probation.charge(buffer.filled().len() - before);
+        let Self { stream, probation, ahead } = &mut *self;
+        if ahead.is_empty() {
+            ready!(stream.poll_read_ready(context))?;
+            let size = if probation.has_passed() { READ_BYTES } else { buffer.remaining() };
+            let mut received = BytesMut::with_capacity(size);
+            probation.charge(ready!(pin!(stream.read_buf(&mut received)).poll(context))?);
+            *ahead = received;
+        }
+        let len = ahead.len().min(buffer.remaining());
+        buffer.put_slice(&ahead[..len]);
+        ahead.advance(len);
+        if ahead.is_empty() {
+            *ahead = BytesMut::new();
+        }
         Poll::Ready(Ok(()))
     }
 }

@@ -171,9 +171,10 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let (owner, groups) = Owner::load(broker.clone(), groups).await?;
     let owner = tokio::spawn(owner.run());
     let advertised = config.advertise.iter().find(|advertised| advertised.listener.is_none());
-    let threads = settings
-        .network_threads
-        .unwrap_or_else(|| thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)));
+    // One core is left for storage, unless encryption needs it more.
+    let spare = usize::from(secured.iter().all(|listener| listener.tls.is_none()));
+    let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let threads = settings.network_threads.unwrap_or((cores - spare).max(1));
     let server = ServerConfig {
         identity: Identity {
             node_id: settings.node_id,

@@ -320,7 +320,8 @@ pub static BROKER: &[Setting] = &[
         .doc("The id by which clients know this broker."),
     Setting::new("num.network.threads", Kind::Int, None).valid(Valid::AtLeast(1)).doc(
         "The number of threads that serve connections, at most 64. The default is one fewer than the \
-         number of cores, but at least one. With one thread per core, many small requests are up to a \
+         number of cores, but at least one. If a listener has TLS, it is the number of cores. \
+         With one thread per core, many small requests are up to a \
          quarter faster if the clients run on other machines, and slower if they run on the same one.",
     ),
     broker("num.partitions", Kind::Int, "1")
