@@ -227,6 +227,11 @@ impl BatchBuilder {
         Ok(compressor.compress(&self.finished_header()?, &self.bytes[HEADER_SIZE..])?)
     }
 
+    /// Leaves a gap, so that the next record has this offset relative to the first.
+    pub(crate) fn skip_to(&mut self, offset_delta: i32) {
+        self.header.last_offset_delta = offset_delta - 1;
+    }
+
     /// Reserves space for `more` bytes of records.
     #[inline]
     pub(crate) fn reserve(&mut self, more: usize, memory: &Memory) -> Result<(), OutOfMemory> {
@@ -258,7 +263,7 @@ impl BatchBuilder {
         let count = self.header.record_count;
         let base = if count == 0 { record.timestamp } else { self.header.base_timestamp };
         // Readers add with the same overflow behaviour, so timestamps that are far apart are preserved.
-        (record.timestamp.0.wrapping_sub(base.0), count)
+        (record.timestamp.0.wrapping_sub(base.0), self.header.last_offset_delta + 1)
     }
 
     /// The size of `record`, if it is the next one, without its length field.

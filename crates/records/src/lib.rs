@@ -39,8 +39,8 @@ pub use by_time::{find_by_time, greatest_timestamp};
 pub use compression::{CompressError, Compressor, DecompressError, Decompressor, Level, LevelError, Pieces};
 pub use control::{ControlError, ControlRecord};
 pub use convert::{
-    ConvertError, MessageFault, MessageFormat, downgrade, is_message_set, recompress, recompress_produced,
-    upgrade,
+    ConvertError, FetchedMessages, MessageFault, MessageFormat, downgrade, is_message_set, recompress,
+    recompress_produced, upgrade,
 };
 pub use ids::{
     LeaderEpoch, LogId, Offset, ParseTopicIdError, PartitionIndex, ProducerEpoch, ProducerId, Sequence,

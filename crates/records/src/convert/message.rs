@@ -88,6 +88,12 @@ pub enum MessageFault {
     /// The message is compressed, but contains no messages.
     #[error("it contains no messages")]
     NoMessages,
+    /// The offset of a fetched message is negative, or not higher than the one before it.
+    #[error("its offset {offset} is out of order")]
+    OutOfOrder {
+        /// The offset.
+        offset: i64,
+    },
     /// The offset of a wrapper is lower than that of the last message in it, and is not 0.
     #[error("its offset {offset} is lower than the last offset in it, {last}")]
     Offset {

@@ -3,12 +3,13 @@
 //! Clients that are older than Kafka 0.11 write and read these formats. The broker only stores batches.
 //! [`upgrade`] converts messages from producers to a batch, and [`downgrade`] converts a batch to messages
 //! for consumers. [`recompress`] changes the codec of a batch to one that a consumer can read, and
-//! [`recompress_produced`] to the one of the topic that a producer writes to.
+//! [`recompress_produced`] to the one of the topic that a producer writes to. [`FetchedMessages`] lets a client
+//! read the old logs of other brokers.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `message` | the layout of a message and its checks |
-//! | `up`, `down`, `recompress`, `produced` | the four conversions |
+//! | `up`, `down`, `recompress`, `produced`, `fetched` | the five conversions |
 //! | `input`, `decompressed` | decompress the input piece by piece, or record by record |
 //! | `output` | compresses the output piece by piece |
 //!
@@ -19,6 +20,7 @@
 
 pub(crate) mod decompressed;
 mod down;
+mod fetched;
 mod input;
 mod message;
 mod output;
@@ -33,6 +35,7 @@ use crate::compression::{CompressError, DecompressError, EncodeFault};
 use crate::memory::OutOfMemory;
 
 pub use down::downgrade;
+pub use fetched::FetchedMessages;
 pub use message::MessageFault;
 pub use produced::{DECOMPRESSED_MAX, FAULTS_MAX, recompress_produced, usual_recompression_memory};
 pub use recompress::recompress;

@@ -122,7 +122,7 @@ fn push(
     batch.push(&record).map_err(too_large)
 }
 
-fn finish(batch: BatchBuilder) -> Result<(BatchHeader, Vec<u8>), ConvertError> {
+pub(super) fn finish(batch: BatchBuilder) -> Result<(BatchHeader, Vec<u8>), ConvertError> {
     batch.into_parts().map_err(too_large)
 }
 
@@ -132,7 +132,7 @@ fn too_large(_: BuildError) -> ConvertError {
     ConvertError::TooLarge
 }
 
-fn codec(message: &Message<'_>) -> Result<Compression, MessageFault> {
+pub(super) fn codec(message: &Message<'_>) -> Result<Compression, MessageFault> {
     match message.codec() {
         0 => Ok(Compression::None),
         1 => Ok(Compression::Gzip),
@@ -143,7 +143,7 @@ fn codec(message: &Message<'_>) -> Result<Compression, MessageFault> {
 }
 
 /// The messages of a set, one at a time.
-struct Messages<'a> {
+pub(super) struct Messages<'a> {
     input: Input<'a>,
     /// The format of all messages, once it is known.
     format: Option<MessageFormat>,
@@ -153,11 +153,11 @@ struct Messages<'a> {
 }
 
 impl<'a> Messages<'a> {
-    fn new(input: Input<'a>) -> Self {
+    pub(super) fn new(input: Input<'a>) -> Self {
         Self { input, format: None, index: 0, given: 0 }
     }
 
-    fn next(&mut self) -> Result<Option<Message<'_>>, ConvertError> {
+    pub(super) fn next(&mut self) -> Result<Option<Message<'_>>, ConvertError> {
         self.input.skip(std::mem::take(&mut self.given));
         let index = self.index;
         let invalid = |fault| ConvertError::Message { index, fault };

@@ -19,12 +19,12 @@ fn path(name: &str) -> PathBuf {
 }
 
 /// The lines of a file, split into their fields.
-fn cases(name: &str) -> Vec<Vec<String>> {
+pub fn cases(name: &str) -> Vec<Vec<String>> {
     let text = std::fs::read_to_string(path(name)).unwrap();
     text.lines().map(|line| line.split('\t').map(Into::into).collect()).collect()
 }
 
-fn from_hex(hex: &str) -> Vec<u8> {
+pub fn from_hex(hex: &str) -> Vec<u8> {
     hex.as_bytes()
         .chunks(2)
         .map(|byte| u8::from_str_radix(std::str::from_utf8(byte).unwrap(), 16).unwrap())

@@ -13,6 +13,7 @@ mod compression_checks;
 mod conversion_checks;
 mod corpus;
 mod differential;
+mod fetched;
 mod forge;
 mod golden;
 mod hostile;
