@@ -4,6 +4,8 @@ use std::{error, fmt, sync::Arc};
 
 use ottla_protocol::ErrorCode;
 
+use crate::consumer::RunError;
+
 /// The kind of a failure.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[non_exhaustive]
@@ -26,7 +28,7 @@ pub enum ErrorKind {
     Auth,
     /// A setting is invalid, or conflicts with another.
     Config,
-    /// The broker is too old for this request, or records have a format or compression that this build does
+    /// The broker is too old for this request, or records have a compression that this build does
     /// not support.
     UnsupportedVersion,
     /// The broker no longer accepts the producer's id or epoch, or the member of a group.
@@ -100,41 +102,75 @@ pub enum Written {
 /// An error. Its text includes the texts of its causes, each once. [`source`](std::error::Error::source)
 /// returns the cause itself.
 ///
+/// `?` converts [`Rejected`](crate::producer::Rejected), [`SendError`](crate::producer::SendError) and
+/// [`RunError`] into this type.
+///
 /// Cloning is cheap, because one failure can affect many records.
 #[derive(Clone)]
 pub struct Error {
     inner: Arc<ErrorDetails>,
 }
 
+#[derive(Clone)]
 struct ErrorDetails {
     kind: ErrorKind,
     written: Option<Written>,
     what: Box<str>,
-    source: Option<Box<dyn error::Error + Send + Sync>>,
+    topic: Option<Arc<str>>,
+    partition: Option<i32>,
+    source: Option<Arc<dyn error::Error + Send + Sync>>,
 }
 
 impl Error {
     /// `what` says what happened, to which object, and what to do about it.
     pub(crate) fn new(kind: ErrorKind, what: impl Into<Box<str>>) -> Self {
-        Self { inner: Arc::new(ErrorDetails { kind, written: None, what: what.into(), source: None }) }
+        let inner = ErrorDetails {
+            kind,
+            written: None,
+            what: what.into(),
+            topic: None,
+            partition: None,
+            source: None,
+        };
+        Self { inner: Arc::new(inner) }
     }
 
-    /// Like [`Error::new`], with the cause.
+    /// Like [`Error::new`], with the cause. It inherits topic and partition from there.
     pub(crate) fn because(
         kind: ErrorKind,
         what: impl Into<Box<str>>,
         source: impl Into<Box<dyn error::Error + Send + Sync>>,
     ) -> Self {
-        let source = source.into();
+        let source: Arc<dyn error::Error + Send + Sync> = source.into().into();
         let what = with_cause(what.into(), &source.to_string());
-        Self { inner: Arc::new(ErrorDetails { kind, written: None, what, source: Some(source) }) }
+        let ours = source.downcast_ref::<Self>();
+        let (topic, partition) = ours.map_or((None, None), |it| (it.inner.topic.clone(), it.partition()));
+        let inner = ErrorDetails { kind, written: None, what, topic, partition, source: Some(source) };
+        Self { inner: Arc::new(inner) }
     }
 
     /// The error of a record that failed because of this error.
     pub(crate) fn of_record(self, written: Written, what: impl Into<Box<str>>) -> Self {
-        let (kind, what) = (self.kind(), with_cause(what.into(), &self.inner.what));
-        let inner = ErrorDetails { kind, written: Some(written), what, source: Some(Box::new(self)) };
-        Self { inner: Arc::new(inner) }
+        let mut error = Self::because(self.kind(), what, self);
+        Arc::make_mut(&mut error.inner).written = Some(written);
+        error
+    }
+
+    /// Sets the topic and the partition. The text stays the same.
+    pub(crate) fn about(mut self, topic: &Arc<str>, partition: Option<i32>) -> Self {
+        let inner = Arc::make_mut(&mut self.inner);
+        (inner.topic, inner.partition) = (Some(topic.clone()), partition);
+        self
+    }
+
+    /// The topic, if sending a record or reading a partition has failed.
+    pub fn topic(&self) -> Option<&str> {
+        self.inner.topic.as_deref()
+    }
+
+    /// The partition of that [`topic`](Self::topic). `None` for a record that failed before it had one.
+    pub fn partition(&self) -> Option<i32> {
+        self.inner.partition
     }
 
     /// The kind of failure.
@@ -171,6 +207,21 @@ impl Error {
     }
 }
 
+/// A handler's error keeps its kind. Topic and partition become those of the record that was being handled.
+impl<E: Into<Error>> From<RunError<E>> for Error {
+    fn from(error: RunError<E>) -> Self {
+        match error {
+            RunError::Consumer(error) => error,
+            RunError::Handler { topic, partition, offset, error } => {
+                let mut error = error.into().about(&topic, Some(partition));
+                let what = RunError::Handler { topic, partition, offset, error: &error }.to_string();
+                Arc::make_mut(&mut error.inner).what = what.into();
+                error
+            }
+        }
+    }
+}
+
 /// Appends the cause, unless the text already contains it.
 fn with_cause(what: Box<str>, cause: &str) -> Box<str> {
     if what.contains(cause) { what } else { format!("{what}: {cause}").into() }
@@ -184,12 +235,13 @@ impl fmt::Display for Error {
 
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ErrorDetails { kind, written, what, source } = &*self.inner;
+        let ErrorDetails { kind, written, what, topic, partition, .. } = &*self.inner;
         f.debug_struct("Error")
             .field("kind", kind)
             .field("written", written)
             .field("what", what)
-            .field("source", source)
+            .field("topic", topic)
+            .field("partition", partition)
             .finish()
     }
 }

@@ -10,6 +10,7 @@
 //! | [`config`] | every setting and its default |
 //! | [`consumer`] | [`GroupConsumer`] and [`Consumer`]: reading as a member of a group, or by partition |
 //! | [`producer`] | [`Producer`]: sending records, and [choosing their partition](producer::partitioner) |
+//! | [`blocking`] | the producer and the consumers for synchronous code |
 //! | [`error`] | [`Error`]: what went wrong, and whether the record may have been written |
 //! | [`metrics`] | [`Metrics`]: counters and current state of a client |
 //! | [`guide`] | how to produce and consume, what happens in outages, and how to switch from other libraries |
@@ -49,7 +50,7 @@
 #![deny(missing_docs)]
 
 pub mod admin;
-mod blocking;
+pub mod blocking;
 mod budget;
 pub mod config;
 pub mod consumer;

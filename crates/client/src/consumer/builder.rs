@@ -68,7 +68,8 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Whether to check the CRC of each batch (`check.crcs`). Default: yes.
+    /// Whether to check the CRC of each batch (`check.crcs`). Messages of the formats 0 and 1 are always
+    /// checked. Default: yes.
     pub fn check_crcs(mut self, check: bool) -> Self {
         self.config.check_crcs = check;
         self

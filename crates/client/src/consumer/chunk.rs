@@ -2,14 +2,15 @@
 //! filtered for the reader.
 //!
 //! Batches are opened one at a time, when the reader gets to them. So only the data that is read next is
-//! decompressed, and the reader's thread does the work.
+//! decompressed, and the reader's thread does the work. Messages of the formats 0 and 1 become batches at the
+//! same point.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use ottla_records::{
-    BatchError, Batches, Compression, DecompressError, Decompressor, RecordBatch, batch::HEADER_SIZE,
-    walk::Mark,
+    BatchError, BatchHeader, Compression, ConvertError, DecompressError, Decompressor, FetchedMessages,
+    RecordBatch, batch::HEADER_SIZE, is_message_set, walk::Mark,
 };
 
 use super::{
@@ -21,7 +22,7 @@ use super::{
 use crate::{
     budget::{Consuming, Reservation},
     error::{Error, ErrorKind},
-    metrics::Counters,
+    metrics::{Counters, Row, TopicMetrics},
 };
 
 /// How many bytes to decompress per step.
@@ -38,7 +39,8 @@ pub(super) struct Chunk {
     key: Key,
     generation: u64,
     size: usize,
-    batches: Batches,
+    /// The batches that were not opened yet.
+    batches: Bytes,
     /// A batch that was taken from `batches` but needs more memory to be opened.
     waiting: Option<RecordBatch>,
     aborted: Option<Aborted>,
@@ -49,6 +51,8 @@ pub(super) struct Chunk {
     /// The position of the next record for the reader.
     position: Position,
     charge: Arc<Reservation>,
+    /// Looked up when the first batch is opened.
+    metrics: Option<Row<TopicMetrics>>,
     /// `None` outside of a group.
     pub(super) progress: Option<Arc<Progress>>,
 }
@@ -85,24 +89,32 @@ pub(super) struct Complete {
 
 /// Checks the headers of the fetched data, which starts at position `start`.
 pub(super) fn complete(fetched: Bytes, start: Position) -> Complete {
-    let mut batches = Batches::new(fetched.clone());
-    let (mut next, mut fault, mut cut_off) = (start, None, None);
-    for batch in &mut batches {
-        match batch {
-            Ok(batch) => {
-                let header = batch.header();
-                next = behind(next.offset.max(header.next_offset().0), header.leader_epoch.0);
+    let (mut end, mut next, mut fault, mut cut_off) = (0, start, None, None);
+    while end < fetched.len() && fault.is_none() && cut_off.is_none() {
+        match measure(&fetched[end..]) {
+            Ok((size, after)) => {
+                end += size;
+                next = Position { offset: next.offset.max(after.offset), ..after };
             }
             // The last batch of a response may be incomplete.
             Err(BatchError::Torn { expected, .. }) => cut_off = Some(expected),
             Err(error) => fault = Some(error),
         }
     }
-    let bytes = fetched.slice(..batches.position());
-    if !bytes.is_empty() {
-        cut_off = None;
+    Complete { bytes: fetched.slice(..end), next, fault, cut_off: cut_off.filter(|_| end == 0) }
+}
+
+/// The size of the first batch or message, and the position after it.
+fn measure(fetched: &[u8]) -> Result<(usize, Position), BatchError> {
+    if is_message_set(fetched) {
+        let messages = FetchedMessages::new(fetched)?;
+        return Ok((messages.first_size(), Position::at(messages.offset_after_first().0)));
     }
-    Complete { bytes, next, fault, cut_off }
+    let header = BatchHeader::parse(fetched)?;
+    if header.length > fetched.len() {
+        return Err(BatchError::Torn { size: fetched.len(), expected: header.length });
+    }
+    Ok((header.length, behind(header.next_offset().0, header.leader_epoch.0)))
 }
 
 impl Chunk {
@@ -120,13 +132,14 @@ impl Chunk {
             key,
             generation,
             size,
-            batches: Batches::new(batches),
+            batches,
             waiting: None,
             aborted,
             open: None,
             opened_to: start,
             position: start,
             charge,
+            metrics: None,
             progress: None,
         }
     }
@@ -181,7 +194,10 @@ impl Chunk {
         // The previous batch was read completely.
         (self.open, self.position) = (None, self.opened_to);
         self.open = self.next_open(opener, granted)?;
-        opener.counters.read(self.open.as_ref().map_or(0, |open| open.left as u64));
+        let records = self.open.as_ref().map_or(0, |open| open.left as u64);
+        opener.counters.read(records);
+        let metrics = self.metrics.get_or_insert_with(|| opener.counters.topics.row(&self.key.topic));
+        metrics.lock().records_read += records;
         Ok(self.open.is_some())
     }
 
@@ -191,17 +207,16 @@ impl Chunk {
         granted: &mut Option<Reservation>,
     ) -> Result<Option<Open>, OpenError> {
         loop {
-            let waited = self.waiting.take();
-            let is_checked = waited.is_some() || !opener.check_crcs;
-            let Some(batch) = waited.map(Ok).or_else(|| self.batches.next()) else { return Ok(None) };
-            let batch = batch.map_err(|error| OpenError::Bad(self.damaged(&error)))?;
-            if !is_checked {
-                batch.check_crc().map_err(|error| OpenError::Bad(self.damaged(&error)))?;
-            }
-            let next = behind(batch.header().next_offset().0, batch.header().leader_epoch.0);
-            let opened = match self.is_hidden(&batch) {
-                true => None,
-                false => self.open(batch, opener, granted)?,
+            let (opened, next) = match self.waiting.take() {
+                Some(batch) => self.open_if_visible(batch, opener, granted)?,
+                None if self.batches.is_empty() => return Ok(None),
+                None if is_message_set(&self.batches) => self.open_messages(opener, granted)?,
+                None => {
+                    let batch = self
+                        .take_batch(opener.check_crcs)
+                        .map_err(|error| OpenError::Bad(self.damaged(&error)))?;
+                    self.open_if_visible(batch, opener, granted)?
+                }
             };
             if next.offset > self.opened_to.offset {
                 self.opened_to = next;
@@ -211,6 +226,64 @@ impl Chunk {
             }
             self.position = self.opened_to;
         }
+    }
+
+    fn take_batch(&mut self, check_crc: bool) -> Result<RecordBatch, BatchError> {
+        let (size, _) = measure(&self.batches)?;
+        let batch = RecordBatch::parse(self.batches.split_to(size))?;
+        if check_crc {
+            batch.check_crc()?;
+        }
+        Ok(batch)
+    }
+
+    /// Returns the visible records of a batch, and the position after it.
+    fn open_if_visible(
+        &mut self,
+        batch: RecordBatch,
+        opener: &mut Opener,
+        granted: &mut Option<Reservation>,
+    ) -> Result<(Option<Open>, Position), OpenError> {
+        let next = behind(batch.header().next_offset().0, batch.header().leader_epoch.0);
+        let opened = if self.is_hidden(&batch) { None } else { self.open(batch, opener, granted)? };
+        Ok((opened, next))
+    }
+
+    /// The same for the next messages of format 0 or 1. If their memory does not suffice, this starts again with twice as
+    /// much.
+    fn open_messages(
+        &mut self,
+        opener: &Opener,
+        granted: &mut Option<Reservation>,
+    ) -> Result<(Option<Open>, Position), OpenError> {
+        let messages =
+            FetchedMessages::new(&self.batches).map_err(|error| OpenError::Bad(self.damaged(&error)))?;
+        let limit = opener.consuming.most().saturating_sub(self.charge.bytes());
+        let mut bytes = messages.usual_memory().min(limit);
+        let error = loop {
+            let room = granted.take().or_else(|| opener.consuming.try_reserve(bytes));
+            let mut room = room.ok_or(OpenError::NeedsRoom(bytes))?;
+            match messages.to_batch(room.bytes()) {
+                Ok((batch, converted)) => {
+                    let next = batch.header().next_offset().max(messages.offset_after_first());
+                    self.batches.advance(converted);
+                    room.shrink_to(batch.bytes().len());
+                    let opened =
+                        self.visible(*batch.header(), batch.bytes().slice(HEADER_SIZE..), Some(room))?;
+                    return Ok((opened, Position::at(next.0)));
+                }
+                Err(ConvertError::Memory) if room.bytes() < limit => {
+                    bytes = room.bytes().saturating_mul(2).max(GUESS_MIN).min(limit)
+                }
+                Err(ConvertError::Memory) => {
+                    let how = format!("needs more than {limit} bytes");
+                    break too_large(&self.key, self.position.offset, &how, None);
+                }
+                Err(ConvertError::Decompress(error)) => break self.failed(error, limit),
+                Err(error) => break damaged(&self.key, self.position.offset, error),
+            }
+        };
+        Err(OpenError::Bad(error))
     }
 
     /// Whether the reader must not see the batch.
@@ -234,12 +307,12 @@ impl Chunk {
     ) -> Result<Option<Open>, OpenError> {
         let compression =
             batch.header().compression().map_err(|error| OpenError::Bad(self.damaged(&error)))?;
-        let (payload, charge) = match compression {
-            Compression::None => (batch.bytes().slice(HEADER_SIZE..), self.charge.clone()),
+        let (payload, room) = match compression {
+            Compression::None => (batch.bytes().slice(HEADER_SIZE..), None),
             compression => {
                 let limit = opener.consuming.most().saturating_sub(self.charge.bytes());
                 match opener.decompress(compression, batch.payload(), limit, granted.take()) {
-                    Ok((payload, room)) => (payload, Arc::new(room)),
+                    Ok((payload, room)) => (payload, Some(room)),
                     Err(NotDecompressed::NeedsRoom(bytes)) => {
                         self.waiting = Some(batch);
                         return Err(OpenError::NeedsRoom(bytes));
@@ -250,20 +323,32 @@ impl Chunk {
                 }
             }
         };
+        self.visible(*batch.header(), payload, room)
+    }
+
+    /// Checks uncompressed records, and returns those from the position on. `room` is their memory, unless they are part of
+    /// the response.
+    fn visible(
+        &self,
+        header: BatchHeader,
+        payload: Bytes,
+        room: Option<Reservation>,
+    ) -> Result<Option<Open>, OpenError> {
+        let own_bytes = room.as_ref().map_or(0, Reservation::bytes);
+        let charge = room.map_or_else(|| self.charge.clone(), Arc::new);
         let Key { topic, partition } = self.key.clone();
-        let mut batch =
-            Batch { topic, partition, header: *batch.header(), payload, _charge: Some(charge), acks: None };
+        let mut batch = Batch { topic, partition, header, payload, _charge: Some(charge), acks: None };
         let (mark, left, end) = first_to_see(&batch, self.position.offset).map_err(|error| match error {
             Some(error) => OpenError::Bad(self.damaged(&error)),
             None => OpenError::Bad(self.out_of_order()),
         })?;
         let Some(mark) = mark else { return Ok(None) };
         batch.acks = self.progress.as_ref().map(|progress| progress.open(end));
-        Ok(Some(Open { batch: Arc::new(batch), mark, left }))
+        Ok(Some(Open { batch: Arc::new(batch), mark, left, own_bytes }))
     }
 
     fn damaged(&self, error: &BatchError) -> Error {
-        damaged(&self.key, self.position.offset, error)
+        damaged(&self.key, self.position.offset, error.clone())
     }
 
     fn out_of_order(&self) -> Error {
@@ -303,21 +388,14 @@ fn behind(offset: i64, epoch: i32) -> Position {
     Position { offset, epoch: Some(epoch).filter(|epoch| *epoch >= 0) }
 }
 
-/// The error for a batch that is damaged or has an old format.
-pub(super) fn damaged(key: &Key, offset: i64, error: &BatchError) -> Error {
-    let (kind, what) = match error {
-        BatchError::OldMagic { .. } => (
-            ErrorKind::UnsupportedVersion,
-            format!(
-                "the records of {key} at offset {offset} have a format that this client does not support"
-            ),
-        ),
-        _ => (
-            ErrorKind::DataCorruption,
-            format!("a batch of {key} at offset {offset} is damaged; seek past it to continue"),
-        ),
-    };
-    Error::because(kind, what, error.clone())
+/// The error for a batch that is damaged.
+pub(super) fn damaged(
+    key: &Key,
+    offset: i64,
+    cause: impl std::error::Error + Send + Sync + 'static,
+) -> Error {
+    let what = format!("a batch of {key} at offset {offset} is damaged; seek past it to continue");
+    Error::because(ErrorKind::DataCorruption, what, cause)
 }
 
 /// The error for a batch that exceeds the memory of all consumers.

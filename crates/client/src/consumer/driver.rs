@@ -4,7 +4,7 @@
 //! It runs as one of the futures in [`Drivers`](crate::drivers::Drivers). Each broker has at most one fetch
 //! and one round of lookups in flight.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{
     future::BoxFuture,
@@ -25,7 +25,6 @@ use tracing::Instrument;
 use super::{
     fetch::{Asked, FIRST_VERSION, isolation_level},
     offsets::{CHECK_FROM, Check, Listing, ONE_OFFSET_FROM, check_request, listing_request},
-    partition::Partition,
     state::{ConsumerState, Step},
 };
 use crate::{
@@ -71,8 +70,11 @@ impl SharedConsumer {
 }
 
 impl Lags for SharedConsumer {
-    fn lag(&self) -> u64 {
-        self.state.lock().partitions.values().map(Partition::lag).sum()
+    fn add_lags(&self, lags: &mut BTreeMap<Arc<str>, u64>) {
+        for (key, partition) in &self.state.lock().partitions {
+            let lag = lags.entry(key.topic.clone()).or_default();
+            *lag = lag.saturating_add(partition.lag());
+        }
     }
 }
 
@@ -294,10 +296,13 @@ impl Driver {
         let deadline = self.answer_by() + self.kafka.config().request_timeout;
         let sent = connection.send(asked.version, &asked.request, &[], Some(answer_max), deadline)?;
         let mut under_way = UnderWay::begin(self.kafka.counters());
+        let metrics = self.kafka.counters().brokers.row(&source);
+        metrics.lock().fetch_requests += 1;
         let may_wait = Duration::from_millis(u64::try_from(asked.request.max_wait_ms).unwrap_or(0));
         let frame = match self.or_refresh(may_wait, sent).await {
             Ok(Ok(frame)) => frame,
             Ok(Err(failure)) => {
+                metrics.lock().requests_failed += 1;
                 let too_long = TooLong::find(&failure.error).filter(|too_long| too_long.length > 0);
                 let too_long = too_long.map(|too_long| (Box::new(asked), too_long));
                 return Err(Failed { error: failure.error, again_at: None, too_long });
@@ -305,6 +310,7 @@ impl Driver {
             Err(_) => return Err(Error::new(ErrorKind::Closed, "the client was closed").into()),
         };
         under_way.brought = Some(frame.len() as u64);
+        metrics.lock().bytes_fetched += frame.len() as u64;
         room.shrink_to(frame.len());
         let answer = read_answer::<FetchRequest>(&frame, asked.version)?;
         Ok(Some(Fetched { asked, answer, room }))

@@ -334,7 +334,7 @@ impl ConsumerState {
                 format!("the broker returned records before the requested offset {} of {key}", start.offset);
             self.stop(key, Error::new(ErrorKind::DataCorruption, what));
         } else if let Some(fault) = came.fault {
-            self.stop(key, damaged(key, came.next.offset, &fault));
+            self.stop(key, damaged(key, came.next.offset, fault));
         }
         came.cut_off
     }

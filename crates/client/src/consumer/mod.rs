@@ -41,6 +41,7 @@
 //! | `group` | membership in a group, and committed offsets |
 //! | `progress` | acknowledgements, and the offset to commit |
 //! | `record` | records, which refer to the memory of the response |
+//! | `forward` | turning them into records to send |
 //! | `chunk` | the fetched data of one partition, and opening its batches |
 //! | `aborted` | finding the batches of aborted transactions |
 //! | `driver` | the background work: sending requests |
@@ -57,6 +58,7 @@ mod chunk;
 mod driver;
 mod event;
 mod fetch;
+mod forward;
 mod group;
 mod leaders;
 mod offsets;

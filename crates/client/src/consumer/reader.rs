@@ -56,7 +56,7 @@ const DECOMPRESSED_MAX: usize = 1 << 20;
 /// | `OffsetOutOfRange` | the position is not, or no longer, in the log, or the topic was created again | the partition stops until [`seek`](Self::seek) |
 /// | `DataCorruption` | a batch is damaged | the partition stops until [`seek`](Self::seek) |
 /// | `Config` | a batch is larger than the memory budget | the partition stops until [`seek`](Self::seek) |
-/// | `UnsupportedVersion` | a batch has a format or compression that this build does not support | the partition stops until [`seek`](Self::seek) |
+/// | `UnsupportedVersion` | a batch has a compression that this build does not support | the partition stops until [`seek`](Self::seek) |
 /// | `Closed` | the runtime that the client ran on has ended | the consumer stops |
 ///
 /// # Dropping
@@ -134,11 +134,14 @@ impl Consumer {
     /// - `Timeout`: no broker responded within [`call_timeout`](crate::KafkaBuilder::call_timeout).
     pub async fn assign_topic(&mut self, topic: impl Into<Arc<str>>, start: StartAt) -> Result<i32, Error> {
         let topic = topic.into();
-        let described = self.kafka.admin().describe_topics([topic.to_string()]).await?;
+        let about = |error: Error| error.about(&topic, None);
+        let described = self.kafka.admin().describe_topics([topic.to_string()]).await.map_err(about)?;
         let described = described.into_iter().map(|(_, described)| described).next();
-        let described = described.unwrap_or_else(|| {
-            Err(Error::new(ErrorKind::UnknownTopic, format!("topic {topic} does not exist")))
-        })?;
+        let described = described
+            .unwrap_or_else(|| {
+                Err(Error::new(ErrorKind::UnknownTopic, format!("topic {topic} does not exist")))
+            })
+            .map_err(about)?;
         let partitions: Vec<i32> = described.partitions.iter().map(|it| it.partition).collect();
         let count = i32::try_from(partitions.len()).unwrap_or(i32::MAX);
         self.assign(partitions.into_iter().map(|partition| (topic.clone(), partition, start)));
@@ -298,7 +301,7 @@ impl Consumer {
         let key = Key { topic: topic.into(), partition };
         let is_read = self.shared.state.lock().partitions.contains_key(&key);
         let unread = || Error::new(ErrorKind::UnknownTopic, format!("{key} is not assigned"));
-        if is_read { Ok(key) } else { Err(unread()) }
+        if is_read { Ok(key) } else { Err(unread().about(&key.topic, Some(partition))) }
     }
 
     /// Drops the data that is being read, if it belongs to this partition.
@@ -364,7 +367,7 @@ impl Consumer {
         let chunk = self.chunk.as_mut()?;
         let first = chunk.take_open()?;
         let Key { topic, partition } = chunk.key().clone();
-        let (mut decompressed, mut next_offset) = (first.own_bytes(), chunk.position().offset);
+        let (mut decompressed, mut next_offset) = (first.own_bytes, chunk.position().offset);
         let mut batches = vec![first];
         while decompressed < DECOMPRESSED_MAX {
             // If a batch needs more memory or is damaged, the next call handles it.
@@ -377,7 +380,7 @@ impl Consumer {
             }
             next_offset = chunk.position().offset;
             let Some(open) = open else { break };
-            decompressed += open.own_bytes();
+            decompressed += open.own_bytes;
             batches.push(open);
         }
         Some(Records::new(topic, partition, batches, next_offset))
@@ -395,8 +398,8 @@ impl Consumer {
     /// Opens the next batch with visible records, of any partition, unless an event comes first.
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Event>, Error>> {
         loop {
-            if let Some((_, error)) = self.found.take() {
-                return Poll::Ready(Err(error));
+            if let Some((key, error)) = self.found.take() {
+                return Poll::Ready(Err(error.about(&key.topic, Some(key.partition))));
             }
             if let Some(claiming) = &mut self.claiming {
                 self.granted = Some(ready!(claiming.as_mut().poll(context)));
@@ -466,9 +469,9 @@ impl Consumer {
             Item::Retrying(error) => {
                 let warn = || tracing::warn!(topic = &*topic, partition, %error, "cannot read; retrying");
                 self.retry_log.say(Instant::now(), warn);
-                Ok(Some(Event::Retrying(error)))
+                Ok(Some(Event::Retrying(error.about(&topic, Some(partition)))))
             }
-            Item::Failed(error) => Err(error),
+            Item::Failed(error) => Err(error.about(&topic, Some(partition))),
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt, iter::FusedIterator, ops::Range, slice, sync::Arc};
 
 use bytes::Bytes;
-use ottla_records::{self as records, BatchHeader, Compression, walk::Mark};
+use ottla_records::{self as records, BatchHeader, walk::Mark};
 
 use super::progress::{Ack, Acks};
 use crate::budget::Reservation;
@@ -55,7 +55,7 @@ impl Batch {
 /// [`into_owned`](Self::into_owned) if you keep records for long.
 #[derive(Clone)]
 pub struct Record {
-    batch: Arc<Batch>,
+    pub(super) batch: Arc<Batch>,
     mark: Mark,
     offset: i64,
     timestamp: i64,
@@ -203,17 +203,11 @@ pub(super) struct Open {
     pub(super) mark: Mark,
     /// The number of unread records.
     pub(super) left: usize,
+    /// The memory that the batch uses in addition to the response.
+    pub(super) own_bytes: usize,
 }
 
 impl Open {
-    /// The memory that the batch uses in addition to the response.
-    pub(super) fn own_bytes(&self) -> usize {
-        match self.batch.header.compression() {
-            Ok(Compression::None) => 0,
-            _ => self.batch.payload.len(),
-        }
-    }
-
     /// The next record.
     #[inline]
     pub(super) fn next(&mut self) -> Option<Record> {

@@ -29,12 +29,14 @@ use crate::{
 pub struct ProducerBuilder {
     kafka: Kafka,
     config: ProducerConfig,
+    /// Applied in `build`, when the codec is known.
+    compression_level: Option<i32>,
     on_failure: Option<OnFailure>,
 }
 
 impl ProducerBuilder {
     pub(crate) fn new(kafka: Kafka, config: ProducerConfig) -> Self {
-        Self { kafka, config, on_failure: None }
+        Self { kafka, config, compression_level: None, on_failure: None }
     }
 
     /// How long a batch waits for more records (`linger.ms`). A full batch does not wait. Default: 5 ms.
@@ -65,15 +67,10 @@ impl ProducerBuilder {
         self
     }
 
-    /// The compression level. Call [`compression`](Self::compression) first. Levels are 1 to 9 for gzip, 1 to
+    /// The level of the chosen [`compression`](Self::compression). Levels are 1 to 9 for gzip, 1 to
     /// 17 for lz4, and -131072 to 22 for zstd (KIP-390). Default: the codec's own.
     pub fn compression_level(mut self, level: i32) -> Self {
-        match self.config.compression {
-            Compression::Gzip => self.config.gzip_level = level,
-            Compression::Lz4 => self.config.lz4_level = level,
-            Compression::Zstd => self.config.zstd_level = level,
-            Compression::None | Compression::Snappy => {}
-        }
+        self.compression_level = Some(level);
         self
     }
 
@@ -135,7 +132,13 @@ impl ProducerBuilder {
     /// - `Closed`: the runtime that the client should run on has ended.
     /// - `Retriable`: the system refused to start a thread.
     pub fn build(self) -> Result<Producer, Error> {
-        let Self { kafka, config, on_failure } = self;
+        let Self { kafka, mut config, compression_level, on_failure } = self;
+        match (config.compression, compression_level) {
+            (Compression::Gzip, Some(level)) => config.gzip_level = level,
+            (Compression::Lz4, Some(level)) => config.lz4_level = level,
+            (Compression::Zstd, Some(level)) => config.zstd_level = level,
+            (Compression::None | Compression::Snappy, _) | (_, None) => {}
+        }
         config.validate(kafka.config())?;
         let compressor = compressor(&config)?;
         let client = kafka.config();

@@ -202,6 +202,14 @@ impl Delivery {
         self.look(|_, _| ())
     }
 
+    /// Blocks the thread until the outcome is known: see [`blocking`](crate::blocking).
+    ///
+    /// # Errors
+    /// The record has failed: see [`Error::written`].
+    pub fn wait(self) -> Result<RecordMetadata, SendError> {
+        crate::block_on(self)
+    }
+
     /// Returns the outcome. Calls `wait` if it is still pending.
     fn look(&mut self, wait: impl FnOnce(&mut Vec<Option<Waker>>, usize)) -> Told {
         loop {
@@ -344,6 +352,12 @@ impl fmt::Display for SendError {
 impl error::Error for SendError {
     fn source(&self) -> Option<&(dyn error::Error + 'static)> {
         Some(&self.error)
+    }
+}
+
+impl From<SendError> for Error {
+    fn from(failed: SendError) -> Self {
+        failed.error
     }
 }
 

@@ -224,12 +224,19 @@ impl Driver {
             }
         };
         let answer_max = (self.config.acks != Acks::None).then_some(ANSWER_MAX);
-        let sent = connection.send(version, &request, &records, answer_max, Instant::now() + timeout);
+        let (metrics, began) = (self.shared.counters.brokers.row(&broker), Instant::now());
+        metrics.lock().produce_requests += 1;
+        metrics.lock().bytes_produced += records.iter().flatten().map(|part| part.len() as u64).sum::<u64>();
+        let sent = connection.send(version, &request, &records, answer_max, began + timeout);
         let answered = async move {
             let answer = match sent {
                 Ok(answered) => answered.await.unwrap_or_else(|_| Err(gone())),
                 Err(error) => Err(Failure { sent: Sent::No, error }),
             };
+            match answer {
+                Ok(_) => metrics.lock().produce_latency.add(began.elapsed()),
+                Err(_) => metrics.lock().requests_failed += 1,
+            }
             Event::Answered { broker, version, batches, answer }
         };
         let span = tracing::debug_span!("produce", broker, batches = shipments.len());

@@ -65,6 +65,7 @@ pub(crate) mod record;
 mod request;
 pub(crate) mod sequencer;
 mod shared_producer;
+mod topic_name;
 
 use std::{error, fmt, future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
@@ -85,6 +86,7 @@ pub use self::{
     builder::ProducerBuilder,
     delivery::{Delivery, SendError},
     record::{Header, Record, RecordMetadata},
+    topic_name::TopicName,
 };
 
 /// Sends records to topics. Create it with [`Kafka::producer`](crate::Kafka::producer).
@@ -292,7 +294,7 @@ pub struct Rejected {
 
 impl Rejected {
     fn new(record: Record, error: Error) -> Self {
-        Self { record: Box::new(record), error }
+        Self { error: error.about(&record.topic, record.partition), record: Box::new(record) }
     }
 
     /// Returns the record, for example to send it again.
@@ -330,7 +332,13 @@ impl error::Error for Rejected {
 
 impl From<Rejected> for SendError {
     fn from(Rejected { record, error }: Rejected) -> Self {
-        let what = format!("it was not accepted: {error}");
-        Self::new(*record, error.of_record(Written::No, what))
+        Self::new(*record, error.of_record(Written::No, "the record was not accepted"))
+    }
+}
+
+impl From<Rejected> for Error {
+    fn from(rejected: Rejected) -> Self {
+        let what = rejected.to_string();
+        rejected.error.of_record(Written::No, what)
     }
 }

@@ -371,7 +371,7 @@ impl Partition {
             Written::No => format!("records for {topic}-{index} were not written: {error}"),
             Written::Maybe => format!("records for {topic}-{index} were sent, and may be written: {error}"),
         };
-        error.clone().of_record(written, what)
+        error.clone().of_record(written, what).about(topic, Some(index))
     }
 
     fn settle(

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_records::{NewHeader, NewRecord, TimestampMs, walk};
 
+use super::TopicName;
+
 /// A record to send.
 ///
 /// Key, value and headers are [`Bytes`], which may share memory with other data. The producer copies them
@@ -43,9 +45,9 @@ impl Header {
 
 impl Record {
     /// A record without key, value and headers.
-    pub fn new(topic: impl Into<Arc<str>>) -> Self {
+    pub fn new<Via>(topic: impl TopicName<Via>) -> Self {
         Self {
-            topic: topic.into(),
+            topic: topic.into_topic_name(),
             partition: None,
             key: None,
             value: None,
@@ -80,6 +82,23 @@ impl Record {
     pub fn partition(mut self, partition: i32) -> Self {
         self.partition = Some(partition);
         self
+    }
+
+    /// Sets the time of creation, in milliseconds since 1970.
+    #[must_use]
+    pub fn timestamp(mut self, timestamp: i64) -> Self {
+        self.timestamp = Some(timestamp);
+        self
+    }
+
+    /// A copy for the producer to keep. A clone could keep a whole fetched response in memory, and so stop the consumers.
+    pub(crate) fn copied(&self) -> Self {
+        let mut copy = self.clone();
+        let headers = copy.headers.iter_mut().map(|header| &mut header.value);
+        for bytes in headers.chain([&mut copy.key, &mut copy.value]).flatten() {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+        copy
     }
 
     /// Converts the record for the batch encoder.

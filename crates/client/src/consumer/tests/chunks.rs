@@ -2,8 +2,9 @@
 
 use ottla_protocol::messages::fetch::AbortedTransaction;
 use ottla_records::{
-    Compression, Compressor, ProducerEpoch, ProducerId, RecordBatch, Sequence, TimestampMs,
+    Compression, Compressor, MessageFormat, ProducerEpoch, ProducerId, RecordBatch, Sequence, TimestampMs,
     control::{abort_batch, commit_batch},
+    downgrade,
 };
 
 use super::*;
@@ -189,9 +190,77 @@ fn only_complete_batches_count() {
             "{cut}"
         );
     }
-    let mut old = second.to_vec();
-    old[16] = 1;
-    let came = complete([&first[..], &old[..]].concat().into(), Position::at(6));
+    let mut unknown = second.to_vec();
+    unknown[16] = 3;
+    let came = complete([&first[..], &unknown[..]].concat().into(), Position::at(6));
     assert_eq!((came.bytes.len(), came.next.offset), (first.len(), 7));
     assert!(came.fault.is_some());
+}
+
+/// `count` messages of an old format, starting at this offset.
+fn messages(offset: i64, count: usize, format: MessageFormat, codec: Compression) -> Bytes {
+    let mut batch = RecordBatch::parse(batch(offset, count, 0)).unwrap();
+    if codec != Compression::None {
+        let compressed = Compressor::new(codec).unwrap().compress(batch.header(), batch.payload());
+        batch = RecordBatch::parse(compressed.unwrap()).unwrap();
+    }
+    downgrade(&batch, format, Offset(0), usize::MAX).unwrap()
+}
+
+#[test]
+fn formats_and_codecs_may_change_within_a_response() {
+    let mut log = Vec::new();
+    for format in [MessageFormat::V0, MessageFormat::V1] {
+        for codec in [
+            Compression::None,
+            Compression::None,
+            Compression::Gzip,
+            Compression::Snappy,
+            Compression::Lz4,
+            Compression::None,
+        ] {
+            log.push(messages(10 * log.len() as i64, 3, format, codec));
+        }
+        log.push(batch(10 * log.len() as i64, 3, 0));
+    }
+    let offsets = |from, to| (from..to).filter(|offset| offset % 10 < 3).collect::<Vec<i64>>();
+    for from in 0..140 {
+        assert_eq!(Reader::of(&log, from, None).read().0, offsets(from, 140));
+    }
+    let all = Bytes::from(log.concat());
+    assert_eq!(complete(all.clone(), Position::at(0)).next.offset, 133);
+    for cut in 0..all.len() {
+        let came = complete(all.slice(..cut), Position::at(0));
+        let mut reader = Reader::of(&[came.bytes], 0, None);
+        assert_eq!((reader.read().0, came.fault), (offsets(0, came.next.offset), None));
+        assert_eq!(reader.chunk.position(), came.next);
+    }
+}
+
+#[test]
+fn messages_before_a_damaged_one_are_read() {
+    let mut log = messages(0, 2000, MessageFormat::V1, Compression::None).to_vec();
+    *log.last_mut().unwrap() ^= 1;
+    let (offsets, Some(OpenError::Bad(error))) = Reader::of(&[log.into()], 0, None).read() else {
+        panic!("no error")
+    };
+    assert_eq!((offsets, error.kind()), ((0..1999).collect(), ErrorKind::DataCorruption));
+    assert!(error.to_string().contains("at offset 1999"), "{error}");
+}
+
+#[test]
+fn compressed_messages_stay_within_the_budget() {
+    let reader = |count| Reader::of(&[messages(0, count, MessageFormat::V1, Compression::Gzip)], 0, None);
+    let mut fits = reader(15_000);
+    let consuming = fits.opener.consuming().clone();
+    let others = room(&consuming, BUDGET - 2000);
+    let (_, Some(OpenError::NeedsRoom(bytes))) = fits.read() else { panic!("it does not wait") };
+    drop(others);
+    assert!(fits.chunk.open_next(&mut fits.opener, &mut consuming.try_reserve(bytes)).unwrap());
+    assert!(consuming.try_reserve(BUDGET - 200_000).is_none());
+    assert_eq!(fits.read().0.len(), 15_000);
+    assert!(consuming.try_reserve(BUDGET - 1000).is_some());
+
+    let (_, Some(OpenError::Bad(error))) = reader(70_000).read() else { panic!("no error") };
+    assert_eq!(error.kind(), ErrorKind::Config);
 }

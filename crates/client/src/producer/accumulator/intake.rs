@@ -196,7 +196,7 @@ impl Accumulator {
         self.check_size(record, wall, bytes)?;
         self.take_room(Lane::NoLeader, bytes, place)?;
         // The default timestamp is the time of arrival, not the time when the topic became known.
-        let record = Record { timestamp: Some(record.timestamp.unwrap_or(wall.0)), ..record.clone() };
+        let record = Record { timestamp: Some(record.timestamp.unwrap_or(wall.0)), ..record.copied() };
         let outcome = Outcome::new(record.topic.clone(), -1, self.settings.on_failure.clone());
         self.last_opening += 1;
         let delivery = Delivery::new(outcome.clone(), 0);

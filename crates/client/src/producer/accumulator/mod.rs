@@ -356,7 +356,8 @@ impl Accumulator {
     /// Returns a record that never became part of a batch.
     fn give_back(&mut self, outcome: Arc<Outcome>, record: Record, error: Error) {
         let what = format!("the record for topic {} was not written: {error}", record.topic);
-        let error = error.of_record(Written::No, what);
+        let error = error.of_record(Written::No, what).about(&record.topic, record.partition);
+        self.counters.topics.update(&record.topic, |topic| topic.records_failed += 1);
         self.count_failed(&error, 1);
         self.turn.news.push(News::Returned(outcome, error, record));
     }
@@ -372,7 +373,8 @@ impl Accumulator {
     /// Handles a batch whose outcome is known.
     fn settle(&mut self, slot: usize, settled: Settled, now: Duration) {
         let Settled { outcome, result, records, freed, since } = settled;
-        let Slot { bytes, lane, .. } = &mut self.slots[slot];
+        let Slot { bytes, lane, topic, .. } = &mut self.slots[slot];
+        let name = &self.topics[*topic].name;
         *bytes -= freed;
         self.turn.ready.push(self.budget.give_back(*lane, freed));
         match result {
@@ -380,9 +382,14 @@ impl Accumulator {
                 self.unsettled -= u64::from(records);
                 self.outcomes.delivered += u64::from(records);
                 self.counters.delivered(records.into(), freed as u64, now.saturating_sub(since));
+                self.counters.topics.update(name, |topic| {
+                    topic.records_delivered += u64::from(records);
+                    topic.bytes_delivered += freed as u64;
+                });
                 self.turn.news.push(News::Written(outcome, base_offset));
             }
             Err(failed) => {
+                self.counters.topics.update(name, |topic| topic.records_failed += u64::from(records));
                 failed.invalid.values().for_each(|error| self.count_failed(error, 1));
                 let others = records.saturating_sub(u32::try_from(failed.invalid.len()).unwrap_or(u32::MAX));
                 self.count_failed(&failed.error, others);
@@ -481,6 +488,7 @@ impl Accumulator {
                 slot.failures += 1;
                 slot.not_before = now.saturating_add(self.jitter.backoff(slot.failures, least, most));
                 self.counters.retried();
+                self.counters.topics.update(&self.topics[slot.topic].name, |topic| topic.retries += 1);
                 slot.partition.failed(batch, attempt, &error)
             }
             Ended::Failed(written, error) => {

@@ -1,9 +1,12 @@
 //! The client's counters. [`Metrics`] is a snapshot that covers all its producers and consumers.
 
+mod breakdown;
+
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{
-        Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -11,7 +14,11 @@ use std::{
 
 use parking_lot::Mutex;
 
+use self::breakdown::Breakdown;
 use crate::error::ErrorKind;
+
+pub(crate) use self::breakdown::Row;
+pub use self::breakdown::{BrokerMetrics, TopicMetrics};
 
 /// Latencies are counted in buckets, one per power of two microseconds. The last bucket holds everything
 /// above 2^30 microseconds (18 minutes).
@@ -25,6 +32,10 @@ pub struct Metrics {
     pub producer: ProducerMetrics,
     /// All consumers of the client.
     pub consumer: ConsumerMetrics,
+    /// The first 1,000 brokers that the client has produced to or fetched from, by id.
+    pub brokers: BTreeMap<i32, BrokerMetrics>,
+    /// The first 1,000 topics that the client has used, by name. Further ones count only in the totals.
+    pub topics: BTreeMap<Arc<str>, TopicMetrics>,
 }
 
 /// Counters of a client's producers since it was built, and their current state.
@@ -105,12 +116,18 @@ impl Latency {
         })?;
         Some(Duration::from_micros(1 << bucket))
     }
+
+    pub(crate) fn add(&mut self, latency: Duration) {
+        let bucket = latency.as_micros().next_power_of_two().trailing_zeros() as usize;
+        self.counts[bucket.min(BUCKETS - 1)] += 1;
+        self.sum = self.sum.saturating_add(latency);
+    }
 }
 
 /// Something with a lag to report.
 pub(crate) trait Lags: Send + Sync {
-    /// The number of records that have not been read yet.
-    fn lag(&self) -> u64;
+    /// Adds the number of unread records of each topic.
+    fn add_lags(&self, lags: &mut BTreeMap<Arc<str>, u64>);
 }
 
 /// The consumers that may still exist.
@@ -149,8 +166,7 @@ pub(crate) struct Counters {
     batches_ended: AtomicU64,
     retries: AtomicU64,
     failures: Kinds,
-    latency: [AtomicU64; BUCKETS],
-    latency_micros: AtomicU64,
+    latency: Mutex<Latency>,
     read: AtomicU64,
     fetched: AtomicU64,
     fetches_sent: AtomicU64,
@@ -158,6 +174,8 @@ pub(crate) struct Counters {
     fetches_failed: AtomicU64,
     told: Kinds,
     consumers: Watched,
+    pub(crate) brokers: Breakdown<i32, BrokerMetrics>,
+    pub(crate) topics: Breakdown<Arc<str>, TopicMetrics>,
 }
 
 impl Counters {
@@ -170,10 +188,7 @@ impl Counters {
     pub(crate) fn delivered(&self, records: u64, bytes: u64, latency: Duration) {
         self.delivered.fetch_add(records, Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
-        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        let bucket = micros.max(1).next_power_of_two().trailing_zeros() as usize;
-        self.latency[bucket.min(BUCKETS - 1)].fetch_add(1, Relaxed);
-        self.latency_micros.fetch_add(micros, Relaxed);
+        self.latency.lock().add(latency);
     }
 
     /// `records` failed with this kind of error.
@@ -230,6 +245,12 @@ impl Counters {
     /// A snapshot. `held` is the number of bytes that consumers hold.
     pub(crate) fn snapshot(&self, held: u64) -> Metrics {
         let consumers: Vec<_> = self.consumers.0.lock().iter().filter_map(Weak::upgrade).collect();
+        let mut lags = BTreeMap::new();
+        consumers.iter().for_each(|consumer| consumer.add_lags(&mut lags));
+        // An assigned topic has a lag before any of its records was read.
+        lags.keys().for_each(|topic| drop(self.topics.row(topic)));
+        let mut topics = self.topics.snapshot();
+        topics.iter_mut().for_each(|(name, topic)| topic.lag = lags.get(name).copied().unwrap_or(0));
         let ended = self.fetches_ended.load(Relaxed);
         let consumer = ConsumerMetrics {
             records_read: self.read.load(Relaxed),
@@ -238,7 +259,7 @@ impl Counters {
             fetches_in_flight: self.fetches_sent.load(Relaxed).saturating_sub(ended),
             retries: self.fetches_failed.load(Relaxed),
             failures: self.told.list(),
-            lag: consumers.iter().map(|consumer| consumer.lag()).sum(),
+            lag: lags.into_values().fold(0, u64::saturating_add),
         };
         let failures = self.failures.list();
         let (accepted, delivered) = (self.accepted.load(Relaxed), self.delivered.load(Relaxed));
@@ -254,19 +275,14 @@ impl Counters {
             batches_in_flight: self.batches_sent.load(Relaxed).saturating_sub(ended),
             retries: self.retries.load(Relaxed),
             failures,
-            latency: Latency {
-                counts: self.latency.each_ref().map(|count| count.load(Relaxed)),
-                sum: Duration::from_micros(self.latency_micros.load(Relaxed)),
-            },
+            latency: self.latency.lock().clone(),
         };
-        Metrics { producer, consumer }
+        Metrics { producer, consumer, brokers: self.brokers.snapshot(), topics }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     #[test]
@@ -305,8 +321,8 @@ mod tests {
     fn the_lag_covers_existing_consumers() {
         struct Behind;
         impl Lags for Behind {
-            fn lag(&self) -> u64 {
-                7
+            fn add_lags(&self, lags: &mut BTreeMap<Arc<str>, u64>) {
+                *lags.entry("orders".into()).or_default() += 7;
             }
         }
         let (counters, consumers) = (Counters::default(), [Arc::new(Behind), Arc::new(Behind)]);
@@ -314,6 +330,7 @@ mod tests {
             counters.watch(Arc::downgrade(&(consumer.clone() as Arc<dyn Lags>)));
         }
         assert_eq!(counters.snapshot(0).consumer.lag, 14);
+        assert_eq!(counters.snapshot(0).topics["orders"].lag, 14);
         let [one, _gone] = consumers;
         drop(_gone);
         assert_eq!(counters.snapshot(0).consumer.lag, 7);
