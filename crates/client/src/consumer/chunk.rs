@@ -16,7 +16,7 @@ use ottla_records::{
 use super::{
     aborted::Aborted,
     partition::{Key, Position},
-    progress::Progress,
+    progress::Reporter,
     record::{Batch, Open, Record},
 };
 use crate::{
@@ -54,7 +54,7 @@ pub(super) struct Chunk {
     /// Looked up when the first batch is opened.
     metrics: Option<Row<TopicMetrics>>,
     /// `None` outside of a group.
-    pub(super) progress: Option<Arc<Progress>>,
+    pub(super) progress: Option<Reporter>,
 }
 
 /// What is needed to open batches.

@@ -194,6 +194,7 @@ impl ConsumerState {
     /// The position does not exist any more, for the reason in `error`. Applies `offset_reset`, or stops the
     /// partition.
     pub(super) fn reset(&mut self, key: &Key, error: Error) {
+        self.partitions.get_mut(key).and_then(Partition::restart_progress);
         let to = match self.config.offset_reset {
             OffsetReset::None => return self.stop(key, error),
             OffsetReset::Earliest => LookupTarget::Earliest,
@@ -210,6 +211,7 @@ impl ConsumerState {
     pub(super) fn truncated(&mut self, key: &Key, end: i64) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         let read = place(partition.position);
+        let unprocessed = partition.restart_progress();
         if end < 0 {
             let what = format!(
                 "the log of {key} was truncated: the leader does not know the position {read}; seek to \
@@ -225,7 +227,7 @@ impl ConsumerState {
             return self.stop(key, Error::new(ErrorKind::OffsetOutOfRange, what));
         }
         tracing::warn!(topic = &*key.topic, partition = key.partition, offset = end, "{what}");
-        self.located(key, Position::at(end));
+        self.located(key, Position::at(end.min(unprocessed.unwrap_or(end))));
     }
 
     /// Processes a broker's response to checks.

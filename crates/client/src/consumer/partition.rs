@@ -120,6 +120,8 @@ pub(super) struct Partition {
     pub(super) is_paused: bool,
     /// Whether the reader takes nothing for now. Unlike a pause, this does not stop fetching.
     pub(super) is_held: bool,
+    /// Whether its data was dropped while it was held. Then fetching stops too, until the release.
+    pub(super) is_evicted: bool,
     /// `None` outside of a group.
     pub(super) progress: Option<Arc<Progress>>,
     /// Whether any data was fetched since the caller set the position.
@@ -164,6 +166,7 @@ impl Partition {
             position: Position::at(0),
             is_paused: false,
             is_held: false,
+            is_evicted: false,
             progress: None,
             has_fetched: false,
             reported_end: None,
@@ -190,7 +193,7 @@ impl Partition {
     pub(super) fn start(&mut self, start: StartAt, generation: u64) {
         self.generation = generation;
         (self.failures, self.not_before, self.told) = (0, None, None);
-        (self.is_asking, self.has_fetched) = (false, false);
+        self.is_asking = false;
         self.drop_queue();
         match start {
             StartAt::Earliest => self.phase = Phase::Locating(LookupTarget::Earliest),
@@ -209,8 +212,14 @@ impl Partition {
         self.phase = Phase::Fetching;
         // The group commits where it starts. Otherwise the next owner could start at a later end, and skip records.
         if let Some(progress) = self.progress.as_ref().filter(|_| !self.has_fetched) {
-            progress.reach(position.offset);
+            progress.reporter().reach(position.offset);
         }
+    }
+
+    /// Tells the group that the data fetched so far no longer counts. Returns the offset of its first unprocessed record.
+    pub(super) fn restart_progress(&mut self) -> Option<i64> {
+        self.has_fetched = false;
+        self.progress.as_ref()?.restart()
     }
 
     /// Drops everything that waits for the reader.

@@ -69,6 +69,8 @@ struct Offsets {
     /// Everything before this offset is acknowledged or invisible.
     done: i64,
     committed: Option<i64>,
+    /// Whether a commit without a response may have replaced `committed`.
+    is_uncertain: bool,
 }
 
 impl Offsets {
@@ -80,6 +82,7 @@ impl Offsets {
             reached_after: NONE,
             done: NONE,
             committed,
+            is_uncertain: false,
         }
     }
 
@@ -89,12 +92,6 @@ impl Offsets {
             self.done = self.done.max(acked).max(skipped_to);
         }
     }
-
-    fn restart(&mut self) {
-        if self.acks.revoke().is_some() {
-            *self = Self::new(self.committed);
-        }
-    }
 }
 
 impl Progress {
@@ -102,27 +99,20 @@ impl Progress {
         Self(Mutex::new(Offsets::new(committed)))
     }
 
-    /// The reader opens a batch whose last visible record is just before `end`.
-    pub(super) fn open(&self, end: i64) -> Arc<Acks> {
-        let mut offsets = self.0.lock();
-        offsets.opened = end;
-        offsets.acks.clone()
+    /// For data that is fetched now.
+    pub(super) fn reporter(self: &Arc<Self>) -> Reporter {
+        Reporter { progress: self.clone(), acks: self.0.lock().acks.clone() }
     }
 
-    /// The reader has opened all batches before this position.
-    pub(super) fn reach(&self, position: i64) {
+    /// The reader continues at another position. Data that was fetched before no longer counts. Returns the offset of the
+    /// first unprocessed record, if it is known.
+    pub(super) fn restart(&self) -> Option<i64> {
         let mut offsets = self.0.lock();
-        if position < offsets.reached {
-            // The log was truncated, or the topic was created again.
-            offsets.restart();
-        }
-        offsets.advance(Acks::get);
-        (offsets.reached, offsets.reached_after) = (position, offsets.opened);
-    }
-
-    /// The reader continues at another position. Acknowledgements of earlier records no longer count.
-    pub(super) fn restart(&self) {
-        self.0.lock().restart();
+        offsets.acks.get()?;
+        offsets.advance(Acks::revoke);
+        let done = Some(offsets.done).filter(|done| *done >= 0).or(offsets.committed);
+        *offsets = Offsets { is_uncertain: offsets.is_uncertain, ..Offsets::new(offsets.committed) };
+        done
     }
 
     /// Refuses further acknowledgements.
@@ -138,7 +128,13 @@ impl Progress {
     pub(super) fn to_commit(&self) -> Option<i64> {
         let mut offsets = self.0.lock();
         offsets.advance(Acks::get);
-        Some(offsets.done).filter(|done| *done >= 0 && Some(*done) != offsets.committed)
+        Some(offsets.done)
+            .filter(|done| *done >= 0 && (offsets.is_uncertain || Some(*done) != offsets.committed))
+    }
+
+    /// Like [`to_commit`](Self::to_commit), for a caller that sends the offset.
+    pub(super) fn begin_commit(&self) -> Option<i64> {
+        self.to_commit().inspect(|_| self.0.lock().is_uncertain = true)
     }
 
     pub(super) fn committed(&self) -> Option<i64> {
@@ -146,7 +142,8 @@ impl Progress {
     }
 
     pub(super) fn set_committed(&self, offset: i64) {
-        self.0.lock().committed = Some(offset);
+        let mut offsets = self.0.lock();
+        (offsets.committed, offsets.is_uncertain) = (Some(offset), false);
     }
 
     /// The offset after the last acknowledged record, and whether more records wait for an acknowledgement.
@@ -156,17 +153,49 @@ impl Progress {
     }
 }
 
+/// Reports how far the reader has come in some fetched data. It has no effect after a restart or a revocation.
+#[derive(Debug)]
+pub(super) struct Reporter {
+    progress: Arc<Progress>,
+    acks: Arc<Acks>,
+}
+
+impl Reporter {
+    /// The reader opens a batch whose last visible record is just before `end`.
+    pub(super) fn open(&self, end: i64) -> Arc<Acks> {
+        let mut offsets = self.progress.0.lock();
+        if self.acks.get().is_some() {
+            offsets.opened = end;
+        }
+        self.acks.clone()
+    }
+
+    /// The reader has opened all batches before this position.
+    pub(super) fn reach(&self, position: i64) {
+        let mut offsets = self.progress.0.lock();
+        if self.acks.get().is_some() {
+            offsets.advance(Acks::get);
+            (offsets.reached, offsets.reached_after) = (position, offsets.opened);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn start(committed: Option<i64>) -> (Reporter, Arc<Progress>) {
+        let progress = Arc::new(Progress::new(committed));
+        (progress.reporter(), progress)
+    }
+
     #[test]
     fn invisible_offsets_count_once_the_records_before_them_are_acknowledged() {
-        let progress = Progress::new(None);
+        let (reader, progress) = start(None);
         assert_eq!(progress.to_commit(), None);
-        progress.reach(10);
-        let acks = progress.open(13);
-        progress.reach(20);
+        reader.reach(10);
+        let acks = reader.open(13);
+        reader.reach(20);
         assert_eq!(progress.to_commit(), Some(10), "the start");
         acks.ack(11);
         acks.ack(10);
@@ -174,30 +203,31 @@ mod tests {
         acks.ack(12);
         assert_eq!(progress.to_commit(), Some(20));
         progress.set_committed(20);
-        progress.open(21);
-        progress.reach(22);
+        reader.open(21);
+        reader.reach(22);
         assert_eq!(progress.to_commit(), None);
     }
 
     #[test]
     fn nothing_changes_after_a_revocation() {
-        let progress = Progress::new(Some(0));
-        let acks = progress.open(5);
+        let (reader, progress) = start(Some(0));
+        let acks = reader.open(5);
         assert_eq!(acks.ack(1), Ack::Accepted);
         progress.revoke();
-        assert_eq!(acks.ack(4), Ack::Revoked);
-        progress.restart();
-        progress.reach(9);
-        assert_eq!((progress.open(10).ack(9), progress.to_commit()), (Ack::Revoked, Some(2)));
+        assert_eq!((acks.ack(4), progress.restart()), (Ack::Revoked, None));
+        progress.reporter().reach(9);
+        assert_eq!((progress.reporter().open(10).ack(9), progress.to_commit()), (Ack::Revoked, Some(2)));
     }
 
     #[test]
-    fn a_truncated_log_forgets_the_acknowledgements_of_lost_records() {
-        let progress = Progress::new(Some(100));
-        let old = progress.open(105);
-        progress.reach(105);
-        old.ack(102);
-        progress.reach(0);
-        assert_eq!((old.ack(104), progress.to_commit()), (Ack::Revoked, Some(0)));
+    fn data_from_before_a_restart_does_not_count() {
+        let (old, progress) = start(Some(100));
+        old.open(105).ack(102);
+        // The response to this commit is lost.
+        assert_eq!((progress.begin_commit(), progress.restart()), (Some(103), Some(103)));
+        old.reach(105);
+        assert_eq!((old.open(110).ack(109), progress.to_commit()), (Ack::Revoked, None));
+        progress.reporter().reach(100);
+        assert_eq!(progress.to_commit(), Some(100));
     }
 }

@@ -283,6 +283,7 @@ impl Consumer {
     pub(super) fn hold(&mut self, key: &Key, is_held: bool) {
         let reading = self.take_chunk(key);
         self.shared.state.lock().hold(key, is_held, reading);
+        self.shared.changed.notify_one();
     }
 
     /// Takes the data that is being read, if it belongs to this partition.
@@ -454,6 +455,9 @@ impl Consumer {
                 return Poll::Ready(Err(Error::new(ErrorKind::Closed, what)));
             }
             state.set_reader(context.waker());
+            if state.is_short_of_room {
+                self.shared.changed.notify_one();
+            }
             return Poll::Pending;
         };
         drop(state);

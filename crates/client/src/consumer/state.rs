@@ -17,6 +17,7 @@ use super::{
     chunk::Chunk,
     offsets::{Check, Listing},
     partition::{Item, Key, Partition, Phase, Position, StartAt},
+    progress::Progress,
     session::Session,
 };
 use crate::{
@@ -164,9 +165,7 @@ impl ConsumerState {
         match self.partitions.get_mut(key) {
             Some(partition) => {
                 self.untaken -= partition.untaken;
-                if let Some(progress) = &partition.progress {
-                    progress.restart();
-                }
+                partition.restart_progress();
                 partition.start(start, generation);
             }
             None => {
@@ -203,7 +202,7 @@ impl ConsumerState {
     /// Holds a partition's data back from the reader, or releases it. `read` is the chunk that the reader had started.
     pub(super) fn hold(&mut self, key: &Key, is_held: bool, read: Option<Box<Chunk>>) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
-        partition.is_held = is_held;
+        (partition.is_held, partition.is_evicted) = (is_held, false);
         self.put_back(key, read);
         self.announce(key);
     }
@@ -264,7 +263,8 @@ impl ConsumerState {
     /// Queues a chunk for the reader.
     pub(super) fn give(&mut self, key: &Key, mut chunk: Chunk) {
         if let Some(partition) = self.partitions.get_mut(key) {
-            (chunk.progress, partition.has_fetched) = (partition.progress.clone(), true);
+            (chunk.progress, partition.has_fetched) =
+                (partition.progress.as_ref().map(Progress::reporter), true);
             partition.untaken += chunk.size();
             self.untaken += chunk.size();
             partition.queue.push_back(Item::Chunk(Box::new(chunk)));
@@ -308,7 +308,7 @@ impl ConsumerState {
             let Some(start) = first.filter(|_| partition.phase == Phase::Fetching) else { continue };
             self.untaken -= partition.untaken;
             partition.drop_queue();
-            partition.position = start;
+            (partition.position, partition.is_evicted) = (start, partition.is_held);
         }
     }
 
@@ -364,7 +364,12 @@ impl ConsumerState {
         let mut plan = Plan::default();
         self.plan_refresh(&mut plan, now);
         let sources = self.plan_lookups(&mut plan, now);
-        self.plan_fetches(&mut plan, sources, now, share);
+        self.plan_fetches(&mut plan, &sources, now, share);
+        if self.is_short_of_room && self.ready.is_empty() && self.reader.is_some() {
+            // The reader waits for other partitions, and held data uses their room.
+            self.drop_ahead(|partition| partition.is_held);
+            self.plan_fetches(&mut plan, &sources, now, share);
+        }
         plan
     }
 
@@ -416,7 +421,7 @@ impl ConsumerState {
         sources
     }
 
-    fn plan_fetches(&mut self, plan: &mut Plan, sources: BTreeSet<i32>, now: Instant, share: usize) {
+    fn plan_fetches(&mut self, plan: &mut Plan, sources: &BTreeSet<i32>, now: Instant, share: usize) {
         self.is_short_of_room = false;
         if self.is_claiming {
             return;
@@ -426,7 +431,7 @@ impl ConsumerState {
         let most = self.config.fetch_max_bytes;
         let least = self.config.max_partition_fetch_bytes.min(most).min(ahead_max).max(1);
         let fair = ahead_max / sources.len().max(1);
-        let mut sources: Vec<i32> = sources.into_iter().collect();
+        let mut sources: Vec<i32> = sources.iter().copied().collect();
         sources.sort_by_key(|source| self.brokers.get(source).map(|broker| broker.last_fetch));
         for source in sources {
             let used = self.untaken + self.brokers.values().map(|broker| broker.in_flight).sum::<usize>();
@@ -436,11 +441,11 @@ impl ConsumerState {
             if broker.is_fetching || is_quiet || plan.is_later(broker.not_before, now) {
                 continue;
             }
-            if used > 0 && used + least > ahead_max {
-                self.is_short_of_room = true;
+            if !self.has_something_to_fetch(source, now) {
                 continue;
             }
-            if !self.has_something_to_fetch(source, now) {
+            if used > 0 && used + least > ahead_max {
+                self.is_short_of_room = true;
                 continue;
             }
             let into = fair.min(ahead_max.saturating_sub(used)).clamp(least, most);
@@ -463,7 +468,7 @@ impl ConsumerState {
 
     /// Whether so much of a partition waits for the reader that no more is fetched.
     pub(super) fn is_full(&self, partition: &Partition) -> bool {
-        partition.untaken >= self.config.max_partition_fetch_bytes
+        partition.is_evicted || partition.untaken >= self.config.max_partition_fetch_bytes
     }
 
     fn has_full_partition(&self, source: i32) -> bool {

@@ -91,3 +91,20 @@ fn a_consumer_without_membership_stores_offsets_and_reports_ends() {
     next(&mut member);
     assert_eq!(block_on(consumer.commit([(&*world.name, 0, 0)])).unwrap_err().kind(), ErrorKind::Fenced);
 }
+
+#[test]
+fn offsets_of_a_deleted_topic_do_not_count_in_a_new_one() {
+    in_each_mode(1, |world| {
+        world.produce(0, 3);
+        let mut member =
+            world.builder().offset_reset(OffsetReset::Earliest).subscribe([&world.name]).unwrap();
+        let old = std::iter::repeat_with(|| next(&mut member)).nth(2).unwrap();
+        assert_eq!(old.ack(), Ack::Accepted);
+        block_on(world.kafka.admin().delete_topics([&world.name])).unwrap();
+        world.create(&world.name, 1);
+        world.produce(0, 5);
+        assert_eq!((next(&mut member).offset(), old.ack()), (0, Ack::Revoked));
+        block_on(member.close()).unwrap();
+        assert_eq!(world.committed(0), 0);
+    });
+}

@@ -146,3 +146,16 @@ fn wrong_settings_are_named() {
         assert!(error.kind() == ErrorKind::Config && error.to_string().contains(advice), "{error}");
     }
 }
+
+#[test]
+fn a_static_member_returns_with_other_topics() {
+    let world = World::new(1);
+    let other = format!("{}-other", world.name);
+    world.create(&other, 2);
+    for (topic, partitions) in [(&world.name, 1), (&other, 2)] {
+        let mut member = world.builder().group_instance_id("one").subscribe([topic]).unwrap();
+        settle(&mut [&mut member], partitions);
+        block_on(member.close()).unwrap();
+        world.produce(0, 1);
+    }
+}

@@ -91,3 +91,25 @@ fn failures_are_retried_or_skipped() {
     finish(run).unwrap();
     assert_eq!((seen.lock().clone(), world.committed(0)), (vec![0, 1, 1, 1, 2, 3], 3));
 }
+
+#[test]
+fn the_partition_of_a_hung_handler_goes_to_another_member() {
+    let world = World::new(1);
+    world.produce(0, 2);
+    let member =
+        world.builder().max_poll_interval(Duration::from_millis(500)).subscribe([&world.name]).unwrap();
+    let handler = |record: Record| async move {
+        when(|| record.offset() == 0).await;
+        Ok::<_, ()>(())
+    };
+    let successor = async {
+        when(|| world.committed(0) == 1).await;
+        world.member().recv().await.unwrap().offset()
+    };
+    finish(async {
+        tokio::select! {
+            ended = member.run(4, handler) => panic!("{ended:?}"),
+            offset = successor => assert_eq!(offset, 1),
+        }
+    });
+}

@@ -232,7 +232,7 @@ async fn join_once(member: &Member) -> Result<Option<Generation>, Error> {
     if !is_accepted::<SyncGroupRequest>(member, synced.error_code)? {
         return Ok(None);
     }
-    let assigned = match ConsumerProtocolAssignment::from_versioned_bytes(&synced.assignment) {
+    let assigned: BTreeSet<Key> = match ConsumerProtocolAssignment::from_versioned_bytes(&synced.assignment) {
         Ok((_, assignment)) => keys(&assignment.assigned_partitions).collect(),
         // The leader has left the member out.
         Err(_) if synced.assignment.is_empty() => BTreeSet::new(),
@@ -244,7 +244,9 @@ async fn join_once(member: &Member) -> Result<Option<Generation>, Error> {
             ));
         }
     };
-    Ok(Some(Generation { topics, assigned, divided }))
+    // A static member gets its old assignment back, even if it returns with other topics.
+    let is_wanted = assigned.iter().all(|key| topics.binary_search(&key.topic).is_ok());
+    Ok(is_wanted.then_some(Generation { topics, assigned, divided }))
 }
 
 /// Whether a step of a rebalance has succeeded. If not, the member joins again.

@@ -21,7 +21,12 @@ use tokio::{
 };
 
 use super::member::{Member, Retries, millis};
-use crate::{consumer::partition::Key, coordinator::Identity, error::Error, jitter::Jitter};
+use crate::{
+    consumer::partition::Key,
+    coordinator::Identity,
+    error::{Error, ErrorKind},
+    jitter::Jitter,
+};
 
 /// The first pause between heartbeats after a change. It doubles up to the coordinator's interval. So the member soon gets
 /// the partitions that others are giving up.
@@ -52,8 +57,14 @@ pub(super) async fn run(member: &Member) -> Result<Infallible, Error> {
             expelled = send_heartbeats(member, &target, reports, &mut retries) => expelled?,
             failed = reconcile(member, targets, &held) => return failed,
         }
+        // The coordinator may still know the member, and would then refuse it as a new one.
+        while let Err(error) = leave(member, &member.identity()).await {
+            retries.back_off(error).await?;
+        }
         member.identity.lock().generation = 0;
-        sleep(member.coordinator.backoff(1)).await;
+        retries
+            .back_off(Error::new(ErrorKind::Retriable, "the group has gone on without the member"))
+            .await?;
     }
 }
 
@@ -71,7 +82,7 @@ async fn send_heartbeats(
     mut held: watch::Receiver<Assignment>,
     retries: &mut Retries<'_>,
 ) -> Result<(), Error> {
-    let mut pause = FIRST_PAUSE;
+    let (mut pause, mut taken_since) = (FIRST_PAUSE, None);
     loop {
         let topics = member.topics(None).await;
         let (request, sent_at) = (full_request(member, &topics, &held.borrow_and_update()), Instant::now());
@@ -80,6 +91,13 @@ async fn send_heartbeats(
             Ok(answer) if is_expelled(answer.error_code, request.member_epoch) => {
                 member.lose(&answer.error_code);
                 return Ok(());
+            }
+            // After a crash, the old member keeps the name until its session expires.
+            Ok(answer)
+                if answer.error_code == ErrorCode::UNRELEASED_INSTANCE_ID
+                    && sent_at > *taken_since.get_or_insert(sent_at) + 2 * member.config.session_timeout =>
+            {
+                return Err(Error::new(ErrorKind::Fenced, "another member has the same group_instance_id"));
             }
             failed => {
                 let refusal = |code, reason: Option<Str>| {
@@ -131,7 +149,9 @@ async fn reconcile(
     let mut names = BTreeMap::new();
     loop {
         let target = targets.borrow_and_update().clone();
-        names.retain(|id, _| target.contains_key(id));
+        let gone;
+        (names, gone) = names.into_iter().partition(|(id, _)| target.contains_key(id));
+        discard_deleted(member, &gone).await?;
         member.keep_only(&keys(&target, &names)).await;
         let acquiring = async {
             if *held.borrow() != target {
@@ -146,6 +166,22 @@ async fn reconcile(
             failed = acquiring => return failed,
         }
     }
+}
+
+/// Finds out which of these topics were deleted, and discards the progress in them.
+async fn discard_deleted(member: &Member, topics: &BTreeMap<[u8; 16], Arc<str>>) -> Result<(), Error> {
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<_> = topics.values().cloned().collect();
+    let deadline = Instant::now() + member.config.session_timeout / 3;
+    let cluster = member.kafka.running()?.metadata.refresh(&names, deadline, 0).await.unwrap_or_default();
+    for (id, name) in topics {
+        if cluster.topics.get(name).is_some_and(|now| !now.as_ref().is_ok_and(|now| now.id == *id)) {
+            member.discard_progress(name);
+        }
+    }
+    Ok(())
 }
 
 /// Starts reading the partitions of each topic as soon as the metadata has its name.

@@ -128,23 +128,22 @@ impl Member {
         commit_calls: mpsc::Receiver<Answer>,
         closed: oneshot::Receiver<Answer>,
     ) {
-        let answer = tokio::select! {
-            answer = closed => answer.ok(),
-            Err(error) = self.take_part() => self.fail(error),
-            Err(error) = self.follow(subscription) => self.fail(error),
+        let closing = async { (closed.await.ok(), self.finish().await) };
+        let closed = tokio::select! {
+            closed = closing => Ok(closed),
+            Err(error) = self.take_part() => Err(error),
+            Err(error) = self.follow(subscription) => Err(error),
             never = self.commit_regularly(commit_calls) => match never {},
         };
-        let committed = self.leave().await;
+        if let Err(error) = &closed {
+            self.lose(error);
+            self.mailbox.send(Notice::Ended(error.clone()));
+        }
+        self.leave().await;
         self.disconnect(Purpose::Member(self.number));
-        if let Some(answer) = answer {
+        if let Ok((Some(answer), committed)) = closed {
             let _ = answer.send(committed);
         }
-    }
-
-    fn fail(&self, error: Error) -> Option<Answer> {
-        self.lose(&error);
-        self.mailbox.send(Notice::Ended(error));
-        None
     }
 
     /// Stays in the group while the program receives.
@@ -156,9 +155,14 @@ impl Member {
                     GroupProtocol::Consumer => kip848::run(self).await,
                 }
             };
+            let abandoned = async {
+                self.until_abandoned().await;
+                self.finish().await
+            };
             tokio::select! {
                 failed = protocol => return failed,
-                () = self.until_abandoned() => {}
+                // A failed commit is logged.
+                _ = abandoned => {}
             }
             tracing::warn!(
                 group = %self.coordinator.group(),
@@ -166,8 +170,7 @@ impl Member {
                 self.config.max_poll_interval,
             );
             self.mailbox.send(Notice::Lost);
-            // A failed commit is logged.
-            let _ = self.leave().await;
+            self.leave().await;
             while !self.mailbox.has_received() {
                 sleep(self.check_interval()).await;
             }
@@ -178,7 +181,7 @@ impl Member {
         (self.config.max_poll_interval / 10).min(Duration::from_secs(1))
     }
 
-    /// Watches the program and the session. Completes if the program has not received for too long.
+    /// Watches the program. Completes if the program has not received for too long.
     async fn until_abandoned(&self) {
         let mut watchdog = Watchdog::new(Instant::now());
         while watchdog.absence(self.mailbox.has_received(), Instant::now()) < self.config.max_poll_interval {
@@ -192,12 +195,16 @@ impl Member {
         }
     }
 
-    /// Gives up all partitions, and leaves the group. Returns the result of the last commit.
-    async fn leave(&self) -> Result<(), Error> {
-        self.disconnect(self.rebalance_connection());
+    /// Ends all acknowledgements, and commits. The protocol must keep running, so that a rebalance can end.
+    async fn finish(&self) -> Result<(), Error> {
         self.owned.lock().values().for_each(|progress| progress.revoke());
-        let committed = self.commit_last().await;
-        self.owned.lock().clear();
+        self.commit_last(true).await
+    }
+
+    /// Gives up all partitions, and leaves the group.
+    async fn leave(&self) {
+        self.disconnect(self.rebalance_connection());
+        mem::take(&mut *self.owned.lock()).values().for_each(|progress| progress.revoke());
         let identity = self.identity();
         if !identity.member_id.is_empty() {
             let attempt = || async {
@@ -211,7 +218,6 @@ impl Member {
             }
         }
         self.set_identity(Str::EMPTY, -1);
-        committed
     }
 
     /// Keeps the subscribed topics up to date, and reports those that the cluster refuses.
@@ -313,10 +319,16 @@ impl Member {
         let (stop, stopped) = oneshot::channel();
         self.mailbox.send(Notice::Revoke(others, stop));
         let _ = stopped.await;
-        // A failed commit is logged. The next owner then reads some records again.
-        let _ = self.commit_last().await;
+        // With KIP-848, a heartbeat can raise the epoch while the commit is under way. A failure is logged.
+        let _ = self.commit_last(self.config.protocol == GroupProtocol::Consumer).await;
         self.owned.lock().retain(|key, _| kept.contains(key));
         true
+    }
+
+    /// Commits nothing more for a topic that was deleted, because a new one may have its name.
+    pub(super) fn discard_progress(&self, topic: &str) {
+        let owned = self.owned.lock();
+        owned.iter().filter(|(key, _)| *key.topic == *topic).for_each(|(_, progress)| _ = progress.restart());
     }
 
     /// Drops all partitions without a commit, because they may belong to others by now.
@@ -365,12 +377,10 @@ impl Member {
     }
 
     /// Commits before partitions go to another member.
-    async fn commit_last(&self) -> Result<(), Error> {
+    async fn commit_last(&self, awaits_rebalance: bool) -> Result<(), Error> {
         if !self.config.auto_commit {
             return Ok(());
         }
-        // With KIP-848, a heartbeat can raise the epoch while the commit is under way.
-        let awaits_rebalance = self.config.protocol == GroupProtocol::Consumer;
         let committed =
             self.coordinator.retry(Instant::now() + LAST_COMMIT, || self.commit(awaits_rebalance)).await;
         committed.inspect_err(|error| {
@@ -385,7 +395,7 @@ impl Member {
     async fn commit(&self, awaits_rebalance: bool) -> Result<(), Error> {
         let _turn = self.committing.lock().await;
         let due = |(key, progress): (&Key, &Arc<Progress>)| {
-            Some(((key.to_pair(), progress.to_commit()?), progress.clone()))
+            Some(((key.to_pair(), progress.begin_commit()?), progress.clone()))
         };
         let (offsets, progresses): (ByPartition<i64>, Vec<_>) =
             self.owned.lock().iter().filter_map(due).unzip();

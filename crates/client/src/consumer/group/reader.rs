@@ -44,7 +44,7 @@ type Callback = Box<dyn FnMut(&Rebalance) + Send>;
 /// |---|---|
 /// | `Config` | the broker or the other members refuse a setting |
 /// | `Auth` | the broker refused the credentials or the group before the first join. Later, the client keeps trying |
-/// | `Fenced` | another member has the same `group_instance_id` |
+/// | `Fenced` | another member has the same `group_instance_id`. With KIP-848, the new member first waits for two sessions |
 /// | `UnsupportedVersion` | the broker is too old for KIP-848 or for static members |
 ///
 /// # Dropping
@@ -153,13 +153,7 @@ impl GroupConsumer {
         let (answer, answered) = oneshot::channel();
         let _ = self.member.commits.send(answer).await;
         answered.await.map_err(|_| self.ended.clone().unwrap_or_else(has_ended))??;
-        if self.partitions.values().any(|progress| progress.is_revoked() && progress.to_commit().is_some()) {
-            return Err(Error::new(
-                ErrorKind::Fenced,
-                "the member has lost its partitions, so it cannot commit",
-            ));
-        }
-        Ok(())
+        check_committed(&self.partitions)
     }
 
     /// Commits all acknowledged records, and leaves the group. This takes at most 10 s.
@@ -175,7 +169,8 @@ impl GroupConsumer {
         }
         let (answer, answered) = oneshot::channel();
         let _ = self.member.close.send(answer);
-        answered.await.map_err(|_| self.ended.unwrap_or_else(has_ended))?
+        answered.await.map_err(|_| self.ended.unwrap_or_else(has_ended))??;
+        if self.consumer.config.group.auto_commit { check_committed(&self.partitions) } else { Ok(()) }
     }
 
     /// The assigned partitions. They change only while the program receives.
@@ -291,6 +286,11 @@ impl GroupConsumer {
         self.ended.clone().map_or(Ok(None), Err)
     }
 
+    /// The partitions that were announced as `Revoking`, sorted.
+    pub(super) fn revoking(&self) -> &[Key] {
+        self.revoking.as_ref().map_or(&[], |(keys, _)| keys)
+    }
+
     /// Hands over the partitions that were announced as `Revoking`.
     pub(super) fn finish_revoking(&mut self) {
         if let Some((keys, _stopped)) = self.revoking.take() {
@@ -341,6 +341,14 @@ impl fmt::Debug for GroupConsumer {
             .field("partitions", &self.partitions.len())
             .finish_non_exhaustive()
     }
+}
+
+/// Checks that no partition was taken away before its acknowledged records were committed.
+fn check_committed(partitions: &BTreeMap<Key, Arc<Progress>>) -> Result<(), Error> {
+    if partitions.values().any(|progress| progress.is_revoked() && progress.to_commit().is_some()) {
+        return Err(Error::new(ErrorKind::Fenced, "the member has lost its partitions, so it cannot commit"));
+    }
+    Ok(())
 }
 
 fn has_ended() -> Error {

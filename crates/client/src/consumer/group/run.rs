@@ -22,7 +22,7 @@ use tokio::time::{Instant, Sleep};
 use super::reader::GroupConsumer;
 use crate::{
     consumer::{Event, Rebalance, Record, partition::Key, progress::Acks, record::Open},
-    error::Error,
+    error::{Error, ErrorKind},
 };
 
 /// After this many steps, the run lets other tasks of its executor work.
@@ -83,6 +83,8 @@ impl GroupConsumer {
     /// The handlers run in the task that awaits the run. For work that needs several cores, let the handler spawn a task
     /// and await it. A rebalance waits for the running handlers of the partitions that move. At the end, the run waits for
     /// all running handlers and [closes](Self::close) the member.
+    ///
+    /// If a handler blocks its partition for twice `max_poll_interval`, the member leaves its group until the handler ends.
     pub fn run<'a, H, F, E>(self, concurrency: usize, handler: H) -> Run<'a, H, E>
     where
         H: FnMut(Record) -> F,
@@ -124,8 +126,13 @@ where
     type Output = Result<(), RunError<E>>;
     type IntoFuture = BoxFuture<'a, Self::Output>;
 
-    fn into_future(self) -> Self::IntoFuture {
+    fn into_future(mut self) -> Self::IntoFuture {
         Box::pin(async move {
+            if !self.member.consumer.config.group.auto_commit {
+                let what = "run needs auto_commit (enable.auto.commit), which commits only finished records";
+                return Err(Error::new(ErrorKind::Config, what).into());
+            }
+            self.member.finish_revoking();
             let mut scheduler = Scheduler {
                 run: self,
                 lanes: BTreeMap::new(),
@@ -170,6 +177,8 @@ struct Lane {
     acked: usize,
     /// The number of handlers that are running.
     running: usize,
+    /// When the last of them started.
+    last_start: Option<Instant>,
     /// Whether the lane only waits for those handlers.
     is_draining: bool,
 }
@@ -192,6 +201,7 @@ where
         if self.outcome.is_none() && self.run.stop.as_mut().poll(context).is_ready() {
             self.end(Ok(()));
         }
+        self.show_life();
         for _ in 0..STEPS_PER_TURN {
             let stepped = match self.running.poll_next_unpin(context) {
                 Poll::Ready(Some((result, job))) => self.finish(job, result).map(|()| true),
@@ -230,7 +240,6 @@ where
         if self.running.len() + self.retries.len() >= self.run.concurrency {
             return Ok(false);
         }
-        self.run.member.member.mailbox.note_receiving();
         let consumer = &mut self.run.member.consumer;
         if let Some(job) = self.lanes.iter_mut().find_map(|(key, lane)| lane.next(key, self.run.ahead_max)) {
             if self.lanes[&job.key].waiting.is_empty() {
@@ -259,31 +268,43 @@ where
         self.tidy();
     }
 
-    /// Removes drained lanes. When none is left, the member hands their partitions over.
+    /// Removes drained lanes. The member hands partitions over when none of them has a running handler.
     fn tidy(&mut self) {
+        let member = &mut self.run.member;
         self.retries.retain(|(_, job)| !self.lanes[&job.key].is_draining);
-        if self.lanes.values().any(|lane| lane.is_draining && lane.running > 0) {
-            return;
-        }
-        self.run.member.finish_revoking();
         self.lanes.retain(|key, lane| {
-            if lane.is_draining {
-                self.run.member.consumer.hold(key, false);
+            let is_drained = lane.is_draining && lane.running == 0;
+            if is_drained && member.revoking().binary_search(key).is_err() {
+                member.consumer.hold(key, false);
             }
-            !lane.is_draining
+            !is_drained
         });
+        if !member.revoking().iter().any(|key| self.lanes.contains_key(key)) {
+            member.finish_revoking();
+        }
+    }
+
+    /// Keeps the member in its group, unless a handler hangs. Then the member leaves, and others get its partitions.
+    fn show_life(&self) {
+        let (member, now) = (&self.run.member, Instant::now());
+        let limit = member.consumer.config.group.max_poll_interval;
+        let hangs =
+            |lane: &Lane| lane.running > 0 && lane.last_start.is_some_and(|start| now - start > limit);
+        if !self.lanes.values().any(hangs) {
+            member.member.mailbox.note_receiving();
+        }
     }
 
     fn start(&mut self, mut job: Job) {
         job.attempts = job.attempts.saturating_add(1);
         if let Some(lane) = self.lanes.get_mut(&job.key) {
             lane.running += 1;
+            lane.last_start = Some(Instant::now());
         }
         self.running.push(join((self.run.handler)(job.record.clone()), ready(job)));
     }
 
     fn finish(&mut self, job: Job, result: Result<(), E>) -> Result<(), RunError<E>> {
-        self.run.member.member.mailbox.note_receiving();
         let Some(lane) = self.lanes.get_mut(&job.key) else { return Ok(()) };
         lane.running -= 1;
         let is_draining = lane.is_draining;
