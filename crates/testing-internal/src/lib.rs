@@ -1,6 +1,7 @@
 //! Test support for the workspace.
 //!
 //! - [`TestBroker`] is a complete broker in the test's own process.
+//! - [`Security`] starts one with TLS or SASL.
 //! - [`TestClient`] connects to this or any other broker.
 //! - [`TlsClient`] is one with TLS, and an [`Authority`] signs the certificates.
 //! - [`SimDisk`] is a disk in memory that records all operations.
@@ -11,6 +12,7 @@ mod broker;
 mod client;
 mod failing_disk;
 mod power_cut;
+mod security;
 mod sim_disk;
 mod tls;
 
@@ -18,5 +20,6 @@ pub use broker::{Setup, TestBroker};
 pub use client::{Sent, TestClient};
 pub use failing_disk::{FailingDisk, Failure};
 pub use power_cut::{Forgets, NOTHING, PowerCut, Recording};
+pub use security::{SecuredBroker, Security};
 pub use sim_disk::{Image, Op, SimDisk};
 pub use tls::{Authority, TlsClient};

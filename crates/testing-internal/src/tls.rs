@@ -49,6 +49,15 @@ impl Authority {
         certificate.pem() + &key.serialize_pem()
     }
 
+    /// An authority's own certificate for `localhost` and its key, in PEM, as `openssl req -x509` makes them.
+    pub fn self_signed(until_year: i32) -> String {
+        let key = KeyPair::generate().expect("a valid certificate");
+        let mut params = CertificateParams::new(vec!["localhost".into()]).expect("a valid certificate");
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
+        params.self_signed(&key).expect("a valid certificate").pem() + &key.serialize_pem()
+    }
+
     /// The certificate of the authority, in PEM.
     pub fn pem(&self) -> String {
         self.pem.clone()
@@ -62,9 +71,15 @@ impl Authority {
 
     /// The configuration of a server that accepts clients with and without a certificate.
     pub fn server(&self) -> Arc<ServerConfig> {
+        self.server_with(&self.sign("server"), false)
+    }
+
+    /// The configuration of a server with this certificate and key, in PEM.
+    pub fn server_with(&self, identity: &str, requires_certificate: bool) -> Arc<ServerConfig> {
         let verifier = WebPkiClientVerifier::builder_with_provider(self.roots(), provider());
-        let verifier = verifier.allow_unauthenticated().build().expect("a valid certificate");
-        let (chain, key) = read(&self.sign("server"));
+        let verifier = if requires_certificate { verifier } else { verifier.allow_unauthenticated() };
+        let verifier = verifier.build().expect("a valid certificate");
+        let (chain, key) = read(identity);
         Arc::new(
             ServerConfig::builder_with_provider(provider())
                 .with_safe_default_protocol_versions()

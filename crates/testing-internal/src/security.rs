@@ -1,0 +1,74 @@
+//! A [`TestBroker`] with TLS or SASL, for tests of clients.
+
+use std::{net::SocketAddr, sync::Arc, thread, time::Duration};
+
+use ottla_kafka::{ListenerSecurity, SaslMechanism, Tls, TokenCheck, TokenUser};
+use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use rustls::ServerConfig;
+
+use crate::{Setup, TestBroker};
+
+/// The security of a broker. The default is none.
+#[derive(Debug, Default)]
+pub struct Security<'a> {
+    /// TLS, from an [`Authority`](crate::Authority).
+    pub tls: Option<Arc<ServerConfig>>,
+    /// The names of the SASL mechanisms. OAUTHBEARER accepts tokens of the form `valid.USER`.
+    pub mechanisms: &'a [&'a str],
+    /// Users with their passwords.
+    pub users: &'a [(&'a str, &'a str)],
+    /// How long a session lasts.
+    pub session: Option<Duration>,
+    /// Other settings, each as `name=value`.
+    pub settings: &'a [&'a str],
+}
+
+impl Security<'_> {
+    /// Starts a broker that keeps all data in memory.
+    pub fn start(self) -> SecuredBroker {
+        let Self { tls, mechanisms, users, session, settings } = self;
+        let mechanisms =
+            mechanisms.iter().map(|name| SaslMechanism::named(name).expect("a mechanism")).collect();
+        let security =
+            ListenerSecurity { mechanisms, session, tokens: Some(Arc::new(Tokens)), ..Default::default() };
+        let tls = tls.map(|config| Arc::new(Tls::new(config, Default::default())));
+        let setup = Setup { security, tls, users, settings, ..Setup::default() };
+        let start = || TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
+        let broker = on_another_thread(start);
+        SecuredBroker { address: broker.address(), broker: Some(broker) }
+    }
+}
+
+/// A broker that serves until it is dropped. Unlike a [`TestBroker`], it also works in asynchronous tests.
+#[derive(Debug)]
+pub struct SecuredBroker {
+    address: SocketAddr,
+    broker: Option<TestBroker>,
+}
+
+impl SecuredBroker {
+    /// The address it listens on.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl Drop for SecuredBroker {
+    fn drop(&mut self) {
+        on_another_thread(|| self.broker = None);
+    }
+}
+
+/// The broker's runtime cannot start or end inside of the test's.
+fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    thread::scope(|scope| scope.spawn(work).join().expect("the broker starts and stops"))
+}
+
+#[derive(Debug)]
+struct Tokens;
+
+impl TokenCheck for Tokens {
+    fn check(&self, token: &str) -> Option<TokenUser> {
+        Some(TokenUser { name: token.strip_prefix("valid.")?.into(), expires_in: Duration::from_secs(3600) })
+    }
+}
