@@ -12,7 +12,7 @@ use tokio::{runtime::Handle, time::Instant};
 use crate::{
     admin::Admin,
     budget::Budget,
-    config::{ClientConfig, Config, ConsumerConfig, ProducerConfig},
+    config::{ClientConfig, Config, ConsumerConfig, Dialer, ProducerConfig, Sasl, Tls},
     consumer::ConsumerBuilder,
     drivers::Drivers,
     error::{Error, ErrorKind},
@@ -21,6 +21,7 @@ use crate::{
     metrics::{Counters, Metrics},
     net::{
         address::Address,
+        connector::Connector,
         pool::{Peer, Pool, Purpose},
     },
     producer::ProducerBuilder,
@@ -48,6 +49,7 @@ struct SharedClient {
     budget: Arc<Budget>,
     counters: Arc<Counters>,
     seeds: Vec<Address>,
+    connector: Arc<Connector>,
     runtime: Option<Handle>,
     /// The tasks and connections, started on first use.
     running: OnceLock<Result<Running, Error>>,
@@ -99,7 +101,8 @@ impl Kafka {
     ///
     /// # Errors
     /// `Timeout`: no broker responded within [`KafkaBuilder::call_timeout`]. The cause is the error of the
-    /// last attempt.
+    /// last attempt. `Auth`, without that wait: credentials or certificates are refused, or only one side uses
+    /// TLS or SASL.
     pub async fn connect(&self) -> Result<(), Error> {
         self.cluster(&[], self.deadline()).await.map(drop)
     }
@@ -129,12 +132,13 @@ impl Kafka {
     /// # Errors
     /// The system refused to start a thread.
     pub(crate) fn running(&self) -> Result<&Running, Error> {
-        let SharedClient { config, seeds, runtime, running, .. } = &*self.shared;
+        let SharedClient { config, seeds, connector, runtime, running, .. } = &*self.shared;
         let started = running.get_or_init(|| {
             let runtime = runtime.clone().map_or_else(Runtime::own, |handle| Ok(Runtime::on(handle)))?;
             let mut jitter = Jitter::new();
             let for_pool = Jitter::seeded(jitter.next());
-            let pool = Arc::new(Pool::new(runtime.handle().clone(), config.clone(), for_pool));
+            let pool =
+                Arc::new(Pool::new(runtime.handle().clone(), config.clone(), connector.clone(), for_pool));
             let metadata =
                 Metadata::start(runtime.handle(), pool.clone(), config.clone(), seeds.clone(), jitter);
             let drivers = Drivers::start(runtime.handle());
@@ -399,6 +403,26 @@ impl KafkaBuilder {
         self
     }
 
+    /// Encrypts all connections, whatever `security.protocol` says. Settings that `tls` leaves out come from the
+    /// properties `ssl.*`. Needs the feature `tls`. Default: no encryption.
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.config.client.security.tls = Some(tls);
+        self
+    }
+
+    /// Authenticates all connections, whatever `security.protocol` says. It replaces the properties `sasl.*`,
+    /// and does not turn TLS on or off. Default: no authentication.
+    pub fn sasl(mut self, sasl: Sasl) -> Self {
+        self.config.client.security.sasl = Some(sasl);
+        self
+    }
+
+    /// Opens all connections with this dialer. Default: TCP to each address of the host in turn.
+    pub fn dialer(mut self, dialer: Dialer) -> Self {
+        self.config.client.security.dialer = Some(dialer);
+        self
+    }
+
     /// Runs the client on the caller's tokio runtime instead of its own thread. A task that blocks that
     /// runtime then also blocks the client.
     ///
@@ -409,10 +433,11 @@ impl KafkaBuilder {
         self
     }
 
-    /// Builds the client. This opens no connection and starts no thread.
+    /// Builds the client. This opens no connection and starts no thread. With TLS, it reads the certificates.
     ///
     /// # Errors
-    /// `Config`: an address is invalid, there is none, or a setting is out of range.
+    /// `Config`: an address is invalid, there is none, a setting is out of range or needs a feature, or a
+    /// certificate or key is unusable.
     pub fn build(self) -> Result<Kafka, Error> {
         let Self { config: Config { client: config, producer, consumer, ignored }, runtime } = self;
         config.validate()?;
@@ -422,10 +447,14 @@ impl KafkaBuilder {
         if config.seeds.is_empty() {
             return Err(Error::new(ErrorKind::Config, "a client needs the address of at least one broker"));
         }
-        let seeds = config.seeds.iter().map(|seed| seed.parse()).collect::<Result<_, _>>()?;
+        let connector = Arc::new(Connector::new(&config.security)?);
+        let seeds =
+            config.seeds.iter().map(|seed| seed.trim().strip_prefix(connector.scheme()).unwrap_or(seed));
+        let seeds = seeds.map(str::parse).collect::<Result<_, _>>()?;
         let budget = Arc::new(Budget::new(config.memory_budget));
         let (config, counters, running) = (Arc::new(config), Arc::default(), OnceLock::new());
-        let shared = SharedClient { config, producer, consumer, budget, counters, seeds, runtime, running };
+        let shared =
+            SharedClient { config, producer, consumer, budget, counters, seeds, connector, runtime, running };
         Ok(Kafka { shared: Arc::new(shared) })
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{
     Fault,
+    security::SecurityConfig,
     table::{self, Section, Setting},
 };
 use crate::error::Error;
@@ -35,6 +36,8 @@ pub(crate) struct ClientConfig {
     pub(crate) metadata_max_age: Duration,
     /// Whether brokers may create a missing topic when the client asks for it.
     pub(crate) allow_auto_create_topics: bool,
+    /// TLS, SASL and the dialer.
+    pub(crate) security: SecurityConfig,
 }
 
 impl Default for ClientConfig {
@@ -52,6 +55,7 @@ impl Default for ClientConfig {
             retry_backoff_max: Duration::from_secs(1),
             metadata_max_age: Duration::from_secs(300),
             allow_auto_create_topics: false,
+            security: SecurityConfig::default(),
         }
     }
 }

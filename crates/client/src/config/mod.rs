@@ -37,6 +37,7 @@ mod group;
 mod nearest;
 mod producer;
 mod properties;
+pub(crate) mod security;
 #[cfg(test)]
 mod settings_page;
 mod table;
@@ -54,6 +55,7 @@ pub(crate) use producer::ProducerConfig;
 pub use consumer::{IsolationLevel, OffsetReset};
 pub use group::{Assignor, GroupProtocol};
 pub use producer::{Acks, Compression};
+pub use security::{CallbackError, Dialer, PasswordMechanism, Sasl, Tls, Token};
 
 /// All settings of a client, its producers and its consumers.
 #[derive(Clone, Debug, Default)]

@@ -3,6 +3,7 @@
 use super::{
     ClientConfig, Config, ConsumerConfig, Fault, GroupConfig, Ignored, ProducerConfig,
     nearest::nearest,
+    security::properties::{self as security, SecurityProperties},
     table::{Section, Setting},
     unsupported::{self, Handling, UNSUPPORTED},
 };
@@ -12,6 +13,7 @@ use crate::error::Error;
 #[derive(Default)]
 pub(super) struct Reader {
     config: Config,
+    security: SecurityProperties,
     /// The properties that set something, as (setting, property, resulting value).
     given: Vec<(&'static str, &'static str, String)>,
     /// Faults that count only if idempotence turns out to be off.
@@ -30,6 +32,10 @@ impl Reader {
 
     /// Reads one property.
     pub(super) fn read(&mut self, property: &str, value: &str) {
+        if let Some((name, key)) = security::names().find(|(name, _)| *name == property.trim()) {
+            self.faults.extend(self.security.read(key, name, value).err().map(Fault));
+            return;
+        }
         let (property, value) = (property.trim(), value.trim());
         let config = &mut self.config;
         let set = set(&mut config.client, property, value)
@@ -56,6 +62,7 @@ impl Reader {
             self.faults.extend(self.config.faults());
         }
         Fault::all(self.faults)?;
+        self.config.client.security.properties.extend(self.security);
         Ok(self.config)
     }
 
@@ -125,6 +132,7 @@ fn unknown(property: &str) -> Fault {
         .chain(properties::<ProducerConfig>())
         .chain(properties::<ConsumerConfig>())
         .chain(properties::<GroupConfig>())
+        .chain(security::names().map(|(name, _)| name))
         .chain(unsupported.filter(|name| !name.ends_with('*')));
     let hint = match nearest(property, known) {
         Some(name) => format!("did you mean {name}?"),
@@ -342,16 +350,6 @@ mod tests {
         );
         assert_eq!(read(&[("retries", "3"), ("enable.idempotence", "false")]).ignored().len(), 1);
         check(
-            &[("sasl.password", "hunter2")],
-            "sasl.password is not supported: this version does not support TLS and SASL; use a listener \
-             without them",
-        );
-        check(
-            &[("security.protocol", "SASL_SSL")],
-            "security.protocol can only be PLAINTEXT: this version does not support TLS and SASL; use a \
-             listener without them",
-        );
-        check(
             &[("partitioner.ignore.keys", "true")],
             "partitioner.ignore.keys can only be false: set partitioner to \
              sticky instead",
@@ -364,6 +362,7 @@ mod tests {
             .chain(properties::<ProducerConfig>())
             .chain(properties::<ConsumerConfig>())
             .chain(properties::<GroupConfig>())
+            .chain(security::names().map(|(name, _)| name))
             .any(|name| name == property)
             || unsupported::find(property).is_some()
     }
@@ -390,7 +389,7 @@ mod tests {
             .chain(properties::<ProducerConfig>())
             .chain(properties::<ConsumerConfig>())
             .chain(properties::<GroupConfig>());
-        for name in own {
+        for name in own.chain(security::names().map(|(name, _)| name)) {
             assert!(unsupported::find(name).is_none() && seen.insert(name), "{name}");
             assert!(java.contains(name) || librdkafka.contains(name), "{name}");
         }

@@ -9,6 +9,16 @@ use super::{
     unsupported::{Handling, UNSUPPORTED},
 };
 
+const SECURITY_HEAD: &str = "
+# Security
+
+Builders take [`Tls`] and [`Sasl`]. For certificates and keys, a name that ends in `.location` takes a path, and
+the others take PEM text.
+
+| property | description |
+|---|---|
+";
+
 const UNSUPPORTED_HEAD: &str = "
 # Properties without an equivalent
 
@@ -29,6 +39,10 @@ fn page() -> String {
     page.push_str(&table("Producers", PRODUCER));
     page.push_str(&table("Consumers", CONSUMER));
     page.push_str(&table("Consumer groups", super::group::GROUP));
+    page.push_str(SECURITY_HEAD);
+    for (_, names, what) in super::security::properties::SECURITY {
+        page.push_str(&format!("| {} | {what} |\n", code(names)));
+    }
     page.push_str(UNSUPPORTED_HEAD);
     for unsupported in UNSUPPORTED {
         let handling = match unsupported.handling {

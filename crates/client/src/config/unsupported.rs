@@ -38,22 +38,75 @@ pub(super) fn find(property: &str) -> Option<Handling> {
         .map(|unsupported| unsupported.handling)
 }
 
-const NO_SECURITY: &str = "this version does not support TLS and SASL; use a listener without them";
+const NO_TOKENS: &str = "get tokens and their extensions in the callback of Sasl::oauth_bearer";
 const NO_TRANSACTIONS: &str = "this version does not support transactions; remove the property";
 
 pub(super) static UNSUPPORTED: &[Unsupported] = &[
-    Unsupported { names: &["security.protocol"], handling: Only(&["PLAINTEXT"], NO_SECURITY) },
+    Unsupported {
+        names: &["ssl.keystore.type", "ssl.truststore.type"],
+        handling: Only(&["PEM"], "convert JKS and PKCS #12 stores with keytool and openssl pkcs12"),
+    },
+    Unsupported {
+        names: &["ssl.keystore.password", "ssl.truststore.password"],
+        handling: Ignored("a PEM file has no password; that of a key is ssl.key.password"),
+    },
+    Unsupported {
+        names: &["ssl.protocol"],
+        handling: Only(&["TLS", "TLSv1.2", "TLSv1.3"], "the client uses TLS 1.2 and 1.3"),
+    },
+    Unsupported {
+        names: &["enable.ssl.certificate.verification"],
+        handling: Only(&["true"], "trust the broker's authority with ssl.ca.location instead"),
+    },
     Unsupported {
         names: &[
-            "ssl.*",
-            "sasl.*",
-            "https.*",
-            "security.providers",
-            "enable.ssl.certificate.verification",
-            "enable.sasl.oauthbearer.unsecure.jwt",
+            "ssl.keymanager.algorithm",
+            "ssl.trustmanager.algorithm",
+            "ssl.secure.random.implementation",
         ],
-        handling: Refused(NO_SECURITY),
+        handling: Ignored("it chooses a part of Java"),
     },
+    Unsupported {
+        names: &[
+            "ssl.cipher.suites",
+            "ssl.curves.list",
+            "ssl.sigalgs.list",
+            "ssl.engine.*",
+            "ssl.provider",
+            "ssl.providers",
+            "security.providers",
+        ],
+        handling: Refused("the client uses rustls with its default algorithms; remove the property"),
+    },
+    Unsupported {
+        names: &["ssl.ca.certificate.stores"],
+        handling: Only(&["Root"], "name other authorities with ssl.ca.location"),
+    },
+    Unsupported {
+        names: &["ssl.crl.location"],
+        handling: Refused("the client does not check revocation lists"),
+    },
+    Unsupported { names: &["sasl.kerberos.*"], handling: Ignored("Kerberos is not supported") },
+    Unsupported {
+        names: &[
+            "sasl.login.refresh.*",
+            "sasl.login.retry.*",
+            "sasl.login.connect.timeout.ms",
+            "sasl.login.read.timeout.ms",
+        ],
+        handling: Ignored("the client asks for credentials when a connection needs them"),
+    },
+    Unsupported {
+        names: &[
+            "sasl.client.callback.handler.class",
+            "sasl.login.callback.handler.class",
+            "sasl.login.class",
+        ],
+        handling: Refused("classes cannot be loaded; use Sasl::password_callback or Sasl::oauth_bearer"),
+    },
+    Unsupported { names: &["sasl.oauthbearer.method"], handling: Only(&["default"], NO_TOKENS) },
+    Unsupported { names: &["enable.sasl.oauthbearer.unsecure.jwt"], handling: Only(&["false"], NO_TOKENS) },
+    Unsupported { names: &["sasl.oauthbearer.*", "https.*"], handling: Refused(NO_TOKENS) },
     Unsupported { names: &["share.*"], handling: Refused("this version does not support share groups") },
     Unsupported {
         names: &["group.protocol.type"],

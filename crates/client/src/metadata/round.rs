@@ -90,7 +90,10 @@ impl Round {
                 Some(answer) = self.asked.next() => match answer {
                     Ok(cluster) => return Ok(cluster),
                     Err(error) => {
-                        self.error = error;
+                        // A refusal says more than the failure of a peer that is down.
+                        if self.error.kind() != ErrorKind::Auth {
+                            self.error = error;
+                        }
                         self.ask_next();
                     }
                 },

@@ -102,6 +102,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Timeout`: no broker responded before the deadline. The cause is the error of the last attempt.
+    /// `Auth`: TLS or SASL failed, and no other broker responded.
     pub(crate) async fn refresh(
         &self,
         topics: &[Arc<str>],
@@ -152,7 +153,7 @@ impl Task {
                     if let Some(round) = round.take() {
                         match answer {
                             Ok(cluster) => self.found(cluster, round.began),
-                            Err(error) => self.failed(error),
+                            Err(error) => self.failed(error, round.began),
                         }
                     }
                 }
@@ -247,11 +248,17 @@ impl Task {
         taken
     }
 
-    /// Ends a round in which no peer responded.
-    fn failed(&mut self, error: Error) {
+    /// Ends a round in which no peer gave metadata. If one refused the client, the callers learn it at once. Their
+    /// next requests wait for the backoff.
+    fn failed(&mut self, error: Error, began: Instant) {
         self.failures = self.failures.saturating_add(1);
         self.rests_until = Instant::now() + self.backoff(self.failures);
         self.say_that_nobody_answers(&error);
+        if error.kind() == ErrorKind::Auth {
+            for request in self.take_those(|request| request.not_before <= began) {
+                let _ = request.answer.send(Err(error.clone()));
+            }
+        }
         self.error = Some(error);
     }
 
@@ -265,6 +272,10 @@ impl Task {
         let now = Instant::now();
         for request in self.take_those(|request| request.deadline <= now) {
             let late = match error.filter(|_| request.not_before <= now) {
+                Some(error) if error.kind() == ErrorKind::Auth => {
+                    self.say_that_nobody_answers(error);
+                    error.clone()
+                }
                 Some(error) => {
                     self.say_that_nobody_answers(error);
                     let what = "no broker of the cluster responded in time";
@@ -277,7 +288,10 @@ impl Task {
     }
 
     fn say_that_nobody_answers(&mut self, error: &Error) {
-        self.trouble.fails(Instant::now(), || tracing::warn!(%error, "no broker responds"));
+        self.trouble.fails(Instant::now(), || match error.kind() {
+            ErrorKind::Auth => tracing::warn!(%error, "authentication failed"),
+            _ => tracing::warn!(%error, "no broker responds"),
+        });
     }
 }
 

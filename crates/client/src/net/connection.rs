@@ -7,6 +7,7 @@
 use std::{
     collections::VecDeque,
     io::{self, IoSlice},
+    mem,
     sync::{
         Arc,
         atomic::{AtomicI32, Ordering},
@@ -15,10 +16,13 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use ottla_protocol::{Encoder, Piece, Request, Str, decode_correlation_id, encode_request};
+use futures_util::FutureExt;
+use ottla_protocol::{
+    Encoder, Piece, Request, Str, decode_correlation_id, encode_request,
+    messages::sasl_handshake::SaslHandshakeRequest,
+};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpStream, tcp::WriteHalf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     runtime::Handle,
     sync::{mpsc, oneshot, watch},
     time::{Instant, sleep_until, timeout},
@@ -27,7 +31,10 @@ use tracing::Instrument;
 
 use super::{
     address::Address,
+    connector::Connector,
     handshake::shake_hands,
+    sasl::session::Session,
+    stream::Stream,
     versions::{Versions, api_name},
     wire::{LENGTH_BYTES, Wire, announced, read_answer, take_frame},
 };
@@ -92,6 +99,8 @@ pub(crate) struct ConnectionSettings {
     pub(crate) request_timeout: Duration,
     /// How long the connection may stay idle.
     pub(crate) max_idle: Duration,
+    /// The dialer, TLS and SASL.
+    pub(crate) connector: Arc<Connector>,
 }
 
 /// A handle for sending requests. The connection ends after the last handle is dropped and the last response
@@ -248,11 +257,16 @@ impl Drop for Driver {
 
 impl Driver {
     async fn run(mut self) {
-        let (error, was_up) = match self.connect().await {
-            Ok((wire, versions)) => {
-                self.tell.send_replace(ConnectionState::Up(Arc::new(versions)));
+        // In a box, so that the task holds the state of the handshakes only while it needs it.
+        let (error, was_up) = match Box::pin(self.connect()).await {
+            Ok((wire, versions, session)) => {
+                let versions = Arc::new(versions);
+                self.tell.send_replace(ConnectionState::Up(versions.clone()));
                 tracing::debug!(broker = %self.broker, "connected");
-                (self.serve(wire).await, true)
+                let error = self.serve(wire, &versions, session).await;
+                // If the broker turns out to require SASL, a backoff must follow.
+                let was_up = error.kind() != ErrorKind::Auth;
+                (error, was_up)
             }
             Err(error) => (error, false),
         };
@@ -264,30 +278,74 @@ impl Driver {
         }
     }
 
-    async fn connect(&self) -> Result<(Wire, Versions), Error> {
-        let within = self.settings.connect_timeout;
+    async fn connect(&self) -> Result<(Wire, Versions, Option<Session>), Error> {
+        let (within, connector) = (self.settings.connect_timeout, &self.settings.connector);
+        let named = |error: Error| match error.kind() {
+            ErrorKind::Auth => {
+                Error::because(ErrorKind::Auth, format!("cannot connect to {}", self.broker), error)
+            }
+            _ => error,
+        };
+        let mut awaited = self.broker.as_str();
         let connecting = async {
-            let stream = self.address.connect(within).await?;
+            let stream = connector.open(&self.address, within).await?;
             let mut wire = Wire::new(stream, self.settings.client_id.clone());
-            let versions = shake_hands(&mut wire, &self.broker).await?;
-            Ok((wire, versions))
+            let versions = shake_hands(&mut wire, &self.broker).await.map_err(named)?;
+            let Some(sasl) = &connector.sasl else { return Ok((wire, versions, None)) };
+            // Only now, so that a dead broker causes no load on the identity provider.
+            awaited = "the callback for credentials";
+            let credentials = sasl.credentials().await?;
+            awaited = &self.broker;
+            let ends_at = sasl.authenticate(&mut wire, &versions, credentials).await.map_err(named)?;
+            Ok((wire, versions, ends_at.map(|end| Session::until(end, &self.settings))))
         };
-        let late = |_| {
-            let what = format!("{} did not answer within {within:?} of connecting", self.broker);
-            Err(Error::new(ErrorKind::Retriable, what))
-        };
-        tokio::select! {
-            connected = timeout(within, connecting) => connected.unwrap_or_else(late),
+        let connected = tokio::select! {
+            connected = timeout(within, connecting) => connected,
             // Every handle was dropped.
-            () = self.tell.closed() => Err(ended()),
-        }
+            () = self.tell.closed() => return Err(ended()),
+        };
+        connected.unwrap_or_else(|_| {
+            let what = format!("{awaited} did not answer within {within:?} of connecting");
+            Err(Error::new(ErrorKind::Retriable, what))
+        })
     }
 
     /// Serves requests until the connection ends. Returns the reason.
-    async fn serve(&mut self, wire: Wire) -> Error {
-        let (mut stream, received) = wire.into_parts();
-        let mut exchange = Exchange { received, ..Exchange::default() };
-        let error = match exchange.run(&mut stream, &mut self.jobs, &self.settings).await {
+    async fn serve(&mut self, mut wire: Wire, versions: &Versions, mut session: Option<Session>) -> Error {
+        let Self { jobs, settings, .. } = self;
+        let mut exchange = Exchange::default();
+        let end = loop {
+            exchange.renew_at = session.as_ref().map(|session| session.renew_at);
+            if let Some(end) = exchange.run_on(&mut wire, jobs, settings).await {
+                break end;
+            }
+            if let Some((old, sasl)) = session.take().zip(settings.connector.sasl.as_ref()) {
+                match Box::pin(old.renew(sasl, &mut wire, versions, settings)).await {
+                    Ok(renewed) => session = renewed,
+                    // A new connection may succeed, for example if the user has changed.
+                    Err(error) => break End::Failed(format!("renewing its session failed: {error}"), None),
+                }
+            }
+        };
+        if let Stream::Buffered(stream) = &mut wire.stream {
+            // TLS announces the end, if that is possible without waiting.
+            let _ = stream.shutdown().now_or_never();
+        }
+        drop(wire);
+        let may_need_sasl =
+            exchange.was_turned_away(&end) && versions.newest::<SaslHandshakeRequest>().is_ok();
+        let refusal = match may_need_sasl {
+            true => Box::pin(self.settings.connector.missing_sasl(&self.address)).await,
+            false => None,
+        };
+        let error = refusal.unwrap_or_else(|| self.explain(end));
+        exchange.fail(&error);
+        error
+    }
+
+    fn explain(&self, end: End) -> Error {
+        match end {
+            End::Closed => self.explain(End::Failed("the broker closed it".into(), None)),
             End::Unused => {
                 let what = format!("the idle connection to {} was closed", self.broker);
                 Error::new(ErrorKind::Retriable, what)
@@ -303,15 +361,15 @@ impl Driver {
                 let what = format!("{} sent an invalid response; the connection is closed", self.broker);
                 Error::because(ErrorKind::DataCorruption, what, error)
             }
-        };
-        exchange.fail(&error);
-        error
+        }
     }
 }
 
 /// Why a connection has ended.
 enum End {
     Unused,
+    /// The broker closed it.
+    Closed,
     Failed(String, Option<io::Error>),
     Damaged(Error),
 }
@@ -331,6 +389,14 @@ struct Exchange {
     /// Requests without a response, until they are completely written. The number is the value of `written`
     /// at which that is the case.
     one_way: VecDeque<(u64, Unanswered)>,
+    /// Whether the stream may still hold written bytes back.
+    needs_flush: bool,
+    /// Whether any response has arrived.
+    has_answers: bool,
+    /// From this time on, the session must be renewed before the next request.
+    renew_at: Option<Instant>,
+    /// The request that waits for the renewal. The later ones stay in their channel.
+    held: Option<Job>,
 }
 
 /// A request without a response so far. It may be written completely, in part, or not yet.
@@ -358,32 +424,60 @@ impl Unanswered {
 }
 
 impl Exchange {
-    async fn run(
+    /// Runs until the connection ends. Returns `None` earlier if a request waits for the renewal of the session,
+    /// and all requests before it are complete.
+    async fn run_on(
         &mut self,
-        stream: &mut TcpStream,
+        wire: &mut Wire,
+        jobs: &mut mpsc::UnboundedReceiver<Job>,
+        settings: &ConnectionSettings,
+    ) -> Option<End> {
+        if let Some(job) = self.held.take() {
+            self.take(job, settings.request_timeout);
+        }
+        self.received = mem::take(&mut wire.received);
+        let end = match &mut wire.stream {
+            Stream::Tcp(stream) => self.run::<false>(stream.split(), jobs, settings).await,
+            Stream::Buffered(stream) => self.run::<true>(tokio::io::split(stream), jobs, settings).await,
+        };
+        wire.received = mem::take(&mut self.received);
+        match end {
+            End::Unused if self.held.is_some() => None,
+            end => Some(end),
+        }
+    }
+
+    async fn run<const IS_BUFFERED: bool>(
+        &mut self,
+        (mut reader, mut writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
         jobs: &mut mpsc::UnboundedReceiver<Job>,
         settings: &ConnectionSettings,
     ) -> End {
-        let (mut reader, mut writer) = stream.split();
         let mut idle_since = Instant::now();
-        while !self.is_closed || !self.unanswered.is_empty() || !self.one_way.is_empty() {
+        while self.is_open() || !self.unanswered.is_empty() || !self.one_way.is_empty() {
             let wake_at = self.next_deadline().unwrap_or(idle_since + settings.max_idle);
             self.make_room();
+            let has_output = self.needs_flush || !self.waiting.is_empty();
             tokio::select! {
                 biased;
                 read = reader.read_buf(&mut self.received) => match read {
-                    Ok(0) => return End::Failed("the broker closed it".into(), None),
+                    Ok(0) => return End::Closed,
                     Ok(_) => match self.take_answers() {
                         Ok(()) => idle_since = Instant::now(),
                         Err(error) => return End::Damaged(error),
                     },
+                    Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return End::Closed,
                     Err(error) => return End::Failed("reading failed".into(), Some(error)),
                 },
-                written = write(&mut writer, &self.waiting), if !self.waiting.is_empty() => match written {
-                    Ok(bytes) => self.written(bytes),
+                written = write(&mut writer, &self.waiting, self.needs_flush), if has_output => match written {
+                    Ok(bytes) => {
+                        self.needs_flush = IS_BUFFERED && bytes > 0;
+                        self.written(bytes);
+                    }
                     Err(error) => return End::Failed("writing failed".into(), Some(error)),
                 },
                 job = jobs.recv(), if self.takes_more() => match job {
+                    Some(job) if self.renew_at.is_some_and(|at| at <= Instant::now()) => self.held = Some(job),
                     Some(job) => self.take(job, settings.request_timeout),
                     // Pending requests are still completed.
                     None => self.is_closed = true,
@@ -425,8 +519,19 @@ impl Exchange {
         }
     }
 
+    /// Whether the broker closed the connection at a client's first request, as it does if it requires SASL.
+    fn was_turned_away(&self, end: &End) -> bool {
+        matches!(end, End::Closed | End::Failed(_, Some(_)))
+            && !self.has_answers
+            && self.unanswered.front().is_some_and(|first| first.api == "Metadata")
+    }
+
+    fn is_open(&self) -> bool {
+        !self.is_closed && self.held.is_none()
+    }
+
     fn takes_more(&self) -> bool {
-        !self.is_closed && self.taken - self.written < WAITING_BYTES_MAX
+        self.is_open() && self.taken - self.written < WAITING_BYTES_MAX
     }
 
     /// The next deadline of any caller or request.
@@ -469,7 +574,7 @@ impl Exchange {
 
     fn written(&mut self, mut bytes: usize) {
         self.written += bytes as u64;
-        while self.one_way.front().is_some_and(|(ends_at, _)| *ends_at <= self.written) {
+        while !self.needs_flush && self.one_way.front().is_some_and(|(ends_at, _)| *ends_at <= self.written) {
             let asking = self.one_way.pop_front().and_then(|(_, request)| request.asking);
             if let Some((_, answer)) = asking {
                 let _ = answer.send(Ok(Bytes::new()));
@@ -498,6 +603,7 @@ impl Exchange {
             match decode_correlation_id(&frame) {
                 // The caller may have stopped waiting.
                 Ok(id) if id == first.correlation_id => {
+                    self.has_answers = true;
                     if let Some((_, answer)) = first.asking {
                         let _ = answer.send(Ok(frame));
                     }
@@ -517,11 +623,21 @@ impl Exchange {
         for mut request in self.unanswered.drain(..).chain(one_way) {
             request.fail(self.written, error.clone());
         }
+        if let Some(job) = self.held.take() {
+            let _ = job.answer.send(Err(error.clone().into()));
+        }
     }
 }
 
-/// Writes as much as the socket accepts.
-async fn write(writer: &mut WriteHalf<'_>, waiting: &VecDeque<Bytes>) -> io::Result<usize> {
+/// Writes as much as the stream accepts, or only flushes it and returns 0.
+async fn write(
+    writer: &mut (impl AsyncWrite + Unpin),
+    waiting: &VecDeque<Bytes>,
+    flush: bool,
+) -> io::Result<usize> {
+    if flush {
+        return writer.flush().await.map(|()| 0);
+    }
     let mut slices = [IoSlice::new(&[]); PIECES_AT_ONCE];
     let count = waiting.len().min(PIECES_AT_ONCE);
     for (slice, piece) in slices.iter_mut().zip(waiting) {

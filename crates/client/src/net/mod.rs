@@ -3,6 +3,10 @@
 //! | module | contents |
 //! |---|---|
 //! | `address` | the address of a broker, and connecting to it |
+//! | `stream` | the byte stream of a connection |
+//! | `connector` | opens streams with the client's security |
+//! | `tls` | certificates, and the TLS handshake |
+//! | `sasl` | authentication, and the renewal of sessions |
 //! | `versions` | the API versions that a broker supports |
 //! | `handshake` | the steps from an open socket to a connection that is ready for requests |
 //! | `connection` | requests in flight to a broker, and their responses |
@@ -11,9 +15,14 @@
 
 pub(crate) mod address;
 pub(crate) mod connection;
+pub(crate) mod connector;
 pub(crate) mod handshake;
 pub(crate) mod pool;
+mod sasl;
+pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "tls")]
+mod tls;
 pub(crate) mod versions;
 pub(crate) mod wire;

@@ -15,6 +15,7 @@ use tokio::{runtime::Handle, time::Instant};
 use super::{
     address::Address,
     connection::{Connection, ConnectionSettings, ConnectionState},
+    connector::Connector,
 };
 use crate::{
     config::ClientConfig,
@@ -86,12 +87,18 @@ struct Kept {
 }
 
 impl Pool {
-    pub(crate) fn new(runtime: Handle, config: Arc<ClientConfig>, jitter: Jitter) -> Self {
+    pub(crate) fn new(
+        runtime: Handle,
+        config: Arc<ClientConfig>,
+        connector: Arc<Connector>,
+        jitter: Jitter,
+    ) -> Self {
         let settings = ConnectionSettings {
             client_id: config.client_id.as_str().into(),
             connect_timeout: config.connect_timeout,
             request_timeout: config.request_timeout,
             max_idle: config.connections_max_idle,
+            connector,
         };
         let open = Open { connections: HashMap::new(), addresses: BTreeMap::new(), jitter };
         Self { runtime, settings, config, open: Mutex::new(open) }

@@ -87,7 +87,13 @@ fn told(error_code: ErrorCode) -> ApiVersionsResponse {
 
 fn patient() -> ConnectionSettings {
     let client_id = "tests".into();
-    ConnectionSettings { client_id, connect_timeout: LONG, request_timeout: LONG, max_idle: LONG }
+    ConnectionSettings {
+        client_id,
+        connect_timeout: LONG,
+        request_timeout: LONG,
+        max_idle: LONG,
+        connector: Default::default(),
+    }
 }
 
 /// A connection that is connecting, and its other end.

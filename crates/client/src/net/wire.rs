@@ -5,12 +5,9 @@ use std::error;
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_protocol::{Encoder, Request, Str, decode_correlation_id, decode_response, encode_request};
 use thiserror::Error as ThisError;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::versions::api_name;
+use super::{stream::Stream, versions::api_name};
 use crate::error::{Error, ErrorKind};
 
 /// The size of the length field before a frame.
@@ -71,14 +68,15 @@ impl TooLong {
 
 /// A socket that handles one request at a time.
 pub(crate) struct Wire {
-    stream: TcpStream,
+    pub(super) stream: Stream,
     client_id: Str,
-    received: BytesMut,
+    /// The bytes received after the last response.
+    pub(super) received: BytesMut,
     last_correlation_id: i32,
 }
 
 impl Wire {
-    pub(crate) fn new(stream: TcpStream, client_id: Str) -> Self {
+    pub(crate) fn new(stream: Stream, client_id: Str) -> Self {
         Self { stream, client_id, received: BytesMut::new(), last_correlation_id: 0 }
     }
 
@@ -87,7 +85,11 @@ impl Wire {
     /// # Errors
     /// The connection ends, or the response does not belong to this request.
     pub(crate) async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<Bytes, Error> {
-        let failed = |source| {
+        let failed = |source: std::io::Error| {
+            #[cfg(feature = "tls")]
+            if let Some(refusal) = super::tls::refusal(&source) {
+                return refusal;
+            }
             let what = format!("the connection ended during the handshake ({})", api_name::<R>());
             Error::because(ErrorKind::Retriable, what, source)
         };
@@ -97,17 +99,31 @@ impl Wire {
             .map_err(|error| {
                 Error::because(ErrorKind::Config, format!("{} cannot be sent", R::NAME), error)
             })?;
-        for piece in encoder.finish() {
-            if let ottla_protocol::Piece::Bytes(bytes) = piece {
-                self.stream.write_all(&bytes).await.map_err(failed)?;
+        let stream = self.stream.transport();
+        let pieces: Vec<_> = encoder.finish().collect();
+        let writing = async {
+            for piece in pieces {
+                if let ottla_protocol::Piece::Bytes(bytes) = piece {
+                    stream.write_all(&bytes).await?;
+                }
             }
+            stream.flush().await
+        };
+        if let Err(error) = writing.await {
+            // A broker that refuses the client's certificate sends the reason before it closes the connection.
+            return Err(failed(stream.read_u8().await.err().unwrap_or(error)));
         }
         let frame = loop {
+            // A TLS alert: its record type, and the first byte of its version.
+            if self.received.starts_with(&[0x15, 3]) {
+                let what = "the broker requires TLS on this port: check the port and security.protocol";
+                return Err(Error::new(ErrorKind::Auth, what));
+            }
             if let Some(frame) = take_frame(&mut self.received, HANDSHAKE_FRAME_MAX)? {
                 break frame;
             }
             self.received.reserve(READ_BYTES);
-            if self.stream.read_buf(&mut self.received).await.map_err(failed)? == 0 {
+            if stream.read_buf(&mut self.received).await.map_err(failed)? == 0 {
                 return Err(failed(std::io::Error::from(std::io::ErrorKind::UnexpectedEof)));
             }
         };
@@ -124,11 +140,6 @@ impl Wire {
     pub(crate) async fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, Error> {
         let frame = self.ask(version, request).await?;
         read_answer::<R>(&frame, version)
-    }
-
-    /// The socket, and the bytes received after the last response.
-    pub(crate) fn into_parts(self) -> (TcpStream, BytesMut) {
-        (self.stream, self.received)
     }
 }
 

@@ -1,0 +1,124 @@
+//! Opens streams to brokers with the client's security, and detects that a broker expects another.
+//!
+//! A broker that lacks TLS, or requires SASL, only closes the connection. So does one that restarts. To tell
+//! these apart, the client asks on a second connection, which carries no credentials and no records.
+
+use std::{io, panic::AssertUnwindSafe, time::Duration};
+
+use futures_util::FutureExt;
+use ottla_protocol::{ErrorCode, Str};
+use tokio::time::timeout;
+
+#[cfg(feature = "tls")]
+use super::tls::Encryptor;
+use super::{
+    address::Address,
+    handshake::shake_hands,
+    sasl::{self, Authenticator},
+    stream::Stream,
+    wire::Wire,
+};
+use crate::{
+    config::{Dialer, security::SecurityConfig},
+    error::{Error, ErrorKind},
+};
+
+/// The time limit for the question on a second connection.
+const PROBE_WITHIN: Duration = Duration::from_secs(2);
+
+/// The security that all connections of a client share. The default is none.
+#[derive(Debug, Default)]
+pub(crate) struct Connector {
+    dialer: Option<Dialer>,
+    #[cfg(feature = "tls")]
+    tls: Option<Encryptor>,
+    pub(super) sasl: Option<Authenticator>,
+}
+
+impl Connector {
+    /// Checks the settings and reads the certificates.
+    ///
+    /// # Errors
+    /// `Config`: a setting or a file is unusable, or a feature is missing.
+    pub(crate) fn new(config: &SecurityConfig) -> Result<Self, Error> {
+        let (tls, sasl) = config.resolve()?;
+        if tls.is_some() && !cfg!(feature = "tls") {
+            return Err(missing_feature("TLS", "tls"));
+        }
+        Ok(Self {
+            dialer: config.dialer.clone(),
+            #[cfg(feature = "tls")]
+            tls: tls.map(Encryptor::new).transpose()?,
+            sasl: sasl.map(Authenticator::new).transpose()?,
+        })
+    }
+
+    /// The prefix that bootstrap addresses may have with this security.
+    pub(crate) fn scheme(&self) -> &'static str {
+        #[cfg(feature = "tls")]
+        if self.tls.is_some() {
+            return if self.sasl.is_some() { "SASL_SSL://" } else { "SSL://" };
+        }
+        if self.sasl.is_some() { "SASL_PLAINTEXT://" } else { "PLAINTEXT://" }
+    }
+
+    /// Opens a stream, with TLS if the client has it.
+    ///
+    /// # Errors
+    /// `Auth` if TLS cannot succeed with these settings, otherwise `Retriable`.
+    pub(super) async fn open(&self, address: &Address, within: Duration) -> Result<Stream, Error> {
+        let stream = self.dial(address, within).await?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            return match tls.encrypt(stream, address).await {
+                Err(error) if error.kind() == ErrorKind::Retriable && self.lacks_tls(address).await => {
+                    let what = format!("{address} does not use TLS: check the port and security.protocol");
+                    Err(Error::new(ErrorKind::Auth, what))
+                }
+                encrypted => encrypted,
+            };
+        }
+        Ok(stream)
+    }
+
+    /// An error if the broker requires SASL, and the client has none.
+    pub(super) async fn missing_sasl(&self, address: &Address) -> Option<Error> {
+        if self.sasl.is_some() {
+            return None;
+        }
+        let asking = async {
+            let mut wire = Wire::new(self.open(address, PROBE_WITHIN).await?, Str::EMPTY);
+            let versions = shake_hands(&mut wire, "").await?;
+            sasl::propose(&mut wire, &versions, "PLAIN").await
+        };
+        let answer = timeout(PROBE_WITHIN, asking).await.ok()?.ok()?;
+        matches!(answer.error_code, ErrorCode::NONE | ErrorCode::UNSUPPORTED_SASL_MECHANISM).then(|| {
+            let offered = sasl::offered(&answer);
+            let what = format!("{address} requires SASL ({offered}): set credentials and security.protocol");
+            Error::new(ErrorKind::Auth, what)
+        })
+    }
+
+    #[cfg(feature = "tls")]
+    async fn lacks_tls(&self, address: &Address) -> bool {
+        let asking = async {
+            shake_hands(&mut Wire::new(self.dial(address, PROBE_WITHIN).await?, Str::EMPTY), "").await
+        };
+        matches!(timeout(PROBE_WITHIN, asking).await, Ok(Ok(_)))
+    }
+
+    async fn dial(&self, address: &Address, within: Duration) -> Result<Stream, Error> {
+        let Some(dialer) = &self.dialer else { return address.connect(within).await.map(Stream::Tcp) };
+        let dialed = AssertUnwindSafe(dialer.dial(&address.host, address.port)).catch_unwind().await;
+        dialed.unwrap_or_else(|_| Err(io::Error::other("it panicked"))).map(Stream::Buffered).map_err(
+            |error| {
+                Error::because(ErrorKind::Retriable, format!("the dialer cannot connect to {address}"), error)
+            },
+        )
+    }
+}
+
+pub(super) fn missing_feature(what: &str, feature: &str) -> Error {
+    let what = format!("{what} needs the Cargo feature \"{feature}\" of ottla-client or ottla-tracing");
+    Error::new(ErrorKind::Config, what)
+}

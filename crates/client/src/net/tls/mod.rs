@@ -1,0 +1,194 @@
+//! TLS: the handshake, and a configuration that follows its files.
+
+mod files;
+mod pem;
+mod verifier;
+
+use std::{fmt, io, sync::Arc};
+
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, InconsistentKeys, RootCertStore,
+    client::Resumption,
+    crypto::{CryptoProvider, aws_lc_rs::default_provider},
+    pki_types::ServerName,
+    sign::{CertifiedKey, SingleCertAndKey},
+    version::TLS13,
+};
+use tokio::{sync::Mutex, task::spawn_blocking, time::Instant};
+use tokio_rustls::TlsConnector;
+
+use self::{
+    files::{Content, Contents},
+    verifier::Verifier,
+};
+use super::{address::Address, stream::Stream};
+use crate::{
+    config::Tls,
+    error::{Error, ErrorKind},
+    logging::FailureLog,
+};
+
+/// Adds TLS to the streams of a client.
+pub(super) struct Encryptor {
+    server_name: Option<ServerName<'static>>,
+    /// The thread that reads the files holds the lock, so a hanging disk takes only one thread.
+    loaded: Arc<Mutex<Loaded>>,
+}
+
+/// The last valid content of the files, and the configuration made from it.
+struct Loaded {
+    settings: Tls,
+    contents: Contents,
+    config: Arc<ClientConfig>,
+    log: FailureLog,
+}
+
+impl Encryptor {
+    /// Reads the files for the first time.
+    pub(super) fn new(settings: Tls) -> Result<Self, Error> {
+        let wrong = |fault| Error::new(ErrorKind::Config, format!("cannot set up TLS: {fault}"));
+        let server_name = settings.server_name.as_deref().map(server_name).transpose().map_err(wrong)?;
+        let contents = Contents::read(&settings).map_err(wrong)?;
+        let config = configure(&settings, &contents).map_err(wrong)?;
+        let loaded = Loaded { settings, contents, config, log: FailureLog::default() };
+        Ok(Self { server_name, loaded: Arc::new(Mutex::new(loaded)) })
+    }
+
+    /// Does the handshake. In TLS 1.3, a refusal of the client's certificate arrives with the first read.
+    pub(super) async fn encrypt(&self, stream: Stream, address: &Address) -> Result<Stream, Error> {
+        let name = self.server_name.clone().map_or_else(|| server_name(&address.host), Ok);
+        let name = name.map_err(|fault| Error::new(ErrorKind::Auth, fault))?;
+        let failed = |error: io::Error| {
+            refusal(&error).map_or_else(
+                || {
+                    Error::because(
+                        ErrorKind::Retriable,
+                        format!("the TLS handshake with {address} ended"),
+                        error,
+                    )
+                },
+                |why| Error::because(ErrorKind::Auth, format!("cannot connect to {address}"), why),
+            )
+        };
+        let mut loaded = self.loaded.clone().lock_owned().await;
+        let config = spawn_blocking(move || loaded.current()).await.map_err(|error| failed(error.into()))?;
+        let stream = match stream {
+            Stream::Tcp(stream) => Box::new(stream),
+            Stream::Buffered(stream) => stream,
+        };
+        let stream = TlsConnector::from(config).connect(name, stream).await.map_err(failed)?;
+        Ok(Stream::Buffered(Box::new(stream)))
+    }
+}
+
+impl fmt::Debug for Encryptor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Encryptor").finish_non_exhaustive()
+    }
+}
+
+impl Loaded {
+    fn current(&mut self) -> Arc<ClientConfig> {
+        match self.reload() {
+            Ok(()) => self.log.is_over(|| tracing::info!("the files of TLS are usable again")),
+            // For example, the certificate has been replaced, and its key not yet.
+            Err(error) => self.log.fails(Instant::now(), || {
+                tracing::warn!(error, "the files of TLS are unusable; keeping their earlier content");
+            }),
+        }
+        self.config.clone()
+    }
+
+    fn reload(&mut self) -> Result<(), String> {
+        let contents = Contents::read(&self.settings)?;
+        if contents != self.contents {
+            self.config = configure(&self.settings, &contents)?;
+            self.contents = contents;
+        }
+        Ok(())
+    }
+}
+
+/// An `Auth` error if one side has refused the other. `None` if another attempt may succeed.
+pub(super) fn refusal(error: &io::Error) -> Option<Error> {
+    use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage, PeerIncompatible};
+    let cause = error.get_ref()?.downcast_ref::<rustls::Error>()?;
+    let what = match cause {
+        InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "no trusted authority has signed the broker's certificate (see ssl.ca.location)"
+        }
+        InvalidCertificate(_) => "the client does not accept the broker's certificate",
+        AlertReceived(AlertDescription::InternalError | AlertDescription::UserCanceled) => return None,
+        AlertReceived(AlertDescription::ProtocolVersion) | PeerIncompatible(_) => {
+            "client and broker have no version or cipher of TLS in common"
+        }
+        AlertReceived(_) => {
+            "the broker refused the TLS handshake; it may require a client certificate that it trusts"
+        }
+        InvalidMessage(_) => "the peer does not use TLS",
+        _ => return None,
+    };
+    Some(Error::because(ErrorKind::Auth, what, cause.clone()))
+}
+
+fn server_name(name: &str) -> Result<ServerName<'static>, String> {
+    name.to_owned().try_into().map_err(|_| format!("{name:?} is not a valid server name for TLS"))
+}
+
+fn configure(settings: &Tls, contents: &Contents) -> Result<Arc<ClientConfig>, String> {
+    let provider = Arc::new(default_provider());
+    let trusted = match &contents.authorities {
+        Some(content) => content.parse(pem::certificates)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(trusted.iter().cloned());
+    if roots.is_empty() {
+        let place = contents.authorities.as_ref().map_or("the system", |content| &content.name);
+        return Err(format!("{place} has no valid certificate of an authority (see ssl.ca.location)"));
+    }
+    let verifier = Verifier {
+        roots,
+        trusted,
+        verify_name: settings.verify_server_name.unwrap_or(true),
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let builder = ClientConfig::builder_with_provider(provider.clone());
+    let builder = match settings.allow_tls12 {
+        Some(false) => builder.with_protocol_versions(&[&TLS13]),
+        _ => builder.with_safe_default_protocol_versions(),
+    };
+    let builder = builder.map_err(|error| error.to_string())?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match &contents.identity {
+        Some((chain, key)) => {
+            builder.with_client_cert_resolver(Arc::new(identity(chain, key, settings, &provider)?))
+        }
+        None => builder.with_no_client_auth(),
+    };
+    // Connections last long, and a resumed session would skip the check of certificates.
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
+}
+
+fn identity(
+    chain: &Content,
+    key: &Content,
+    settings: &Tls,
+    provider: &CryptoProvider,
+) -> Result<SingleCertAndKey, String> {
+    let password = settings.key_password.as_ref().map(|password| password.0.as_str());
+    let signer = key.parse(|bytes| {
+        let loaded = provider.key_provider.load_private_key(pem::private_key(bytes, password)?);
+        loaded.map_err(|_| "has no valid key for RSA (2048 bits or more), ECDSA or Ed25519")
+    })?;
+    let certified = CertifiedKey::new(chain.parse(pem::certificates)?, signer);
+    // Other errors are left to the broker: Java accepts certificates of version 1, which rustls cannot parse.
+    if certified.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+        return Err(format!(
+            "the key in {} does not belong to the first certificate in {}",
+            key.name, chain.name
+        ));
+    }
+    Ok(certified.into())
+}
