@@ -3,7 +3,10 @@
 use std::{fmt, io, path::PathBuf, sync::Arc, thread, time::Duration};
 
 use bytes::Bytes;
-use ottla_client::{Kafka, KafkaBuilder, config::Config};
+use ottla_client::{
+    Kafka, KafkaBuilder,
+    config::{Config, Dialer, Sasl, Tls},
+};
 use tokio::runtime::{self, Runtime};
 use tracing::Level;
 
@@ -47,6 +50,9 @@ pub struct Builder {
     seeds: Vec<String>,
     topic: String,
     properties: Vec<(String, String)>,
+    tls: Option<Tls>,
+    sasl: Option<Sasl>,
+    dialer: Option<Dialer>,
     encoding: Encoding,
     headers: Vec<(String, Bytes)>,
     queue_bytes: usize,
@@ -64,6 +70,9 @@ impl Builder {
             seeds,
             topic,
             properties: Vec::new(),
+            tls: None,
+            sasl: None,
+            dialer: None,
             encoding: Encoding { max_event_bytes: 64 << 10, ..Encoding::default() },
             headers: Vec::new(),
             queue_bytes: 16 << 20,
@@ -81,6 +90,25 @@ impl Builder {
     /// `delivery.timeout.ms`, 5 seconds for `max.block.ms`, and 0 for `linger.ms`.
     pub fn property(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.properties.push((name.into(), value.into()));
+        self
+    }
+
+    /// Encrypts the connections: see [`KafkaBuilder::tls`]. Needs the feature `tls`.
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.tls = Some(tls);
+        self
+    }
+
+    /// Authenticates the connections: see [`KafkaBuilder::sasl`]. While brokers refuse the credentials, events
+    /// wait as in an outage, and the fallback gets the reason.
+    pub fn sasl(mut self, sasl: Sasl) -> Self {
+        self.sasl = Some(sasl);
+        self
+    }
+
+    /// Opens the connections with this dialer: see [`KafkaBuilder::dialer`].
+    pub fn dialer(mut self, dialer: Dialer) -> Self {
+        self.dialer = Some(dialer);
         self
     }
 
@@ -186,7 +214,7 @@ impl Builder {
     /// A setting is invalid, the fallback file cannot be opened, or the system refused to start a thread.
     pub fn build(self) -> Result<(Sink, Guard), BuildError> {
         self.check()?;
-        let config = self.client_config()?;
+        let client = self.client()?;
         let least = self.fallback_level.unwrap_or(self.fallback.least());
         let outlet = Outlet::open(&self.fallback, least).map_err(|error| self.no_fallback(error))?;
         let shared = Arc::new(SharedSink {
@@ -197,7 +225,7 @@ impl Builder {
         let headers = self.headers.into_iter().map(|(name, value)| (name.into(), value)).collect();
         let settings = sender::Settings { topic: self.topic.into(), headers, linger: self.linger };
         let runtime = own_runtime().map_err(BuildError::NoThread)?;
-        let begun = begin(&runtime, config, shared.clone(), outlet, settings);
+        let begun = begin(&runtime, client, shared.clone(), outlet, settings);
         let (kafka, sender) = match begun {
             Ok(begun) => begun,
             Err(error) => {
@@ -250,13 +278,23 @@ impl Builder {
         Ok(())
     }
 
-    fn client_config(&self) -> Result<Config, BuildError> {
+    fn client(&self) -> Result<KafkaBuilder, BuildError> {
         let seeds = self.seeds.join(",");
         let own = [("bootstrap.servers", seeds.as_str())];
         let users = self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let config = Config::from_properties(DEFAULTS)
             .and_then(|config| config.with_properties(own.into_iter().chain(users)));
-        config.map_err(BuildError::Client)
+        let mut client = KafkaBuilder::from(config.map_err(BuildError::Client)?);
+        if let Some(tls) = &self.tls {
+            client = client.tls(tls.clone());
+        }
+        if let Some(sasl) = &self.sasl {
+            client = client.sasl(sasl.clone());
+        }
+        if let Some(dialer) = &self.dialer {
+            client = client.dialer(dialer.clone());
+        }
+        Ok(client)
     }
 
     fn no_fallback(&self, error: io::Error) -> BuildError {
@@ -287,7 +325,8 @@ impl Drop for Ends {
     }
 }
 
-/// A runtime that runs on the sink's thread only. Its other threads resolve host names.
+/// A runtime that runs on the sink's thread only. Its other threads resolve host names, read certificates and
+/// salt passwords.
 fn own_runtime() -> io::Result<Runtime> {
     let mut builder = runtime::Builder::new_current_thread();
     builder
@@ -300,13 +339,13 @@ fn own_runtime() -> io::Result<Runtime> {
 
 fn begin(
     runtime: &Runtime,
-    config: Config,
+    client: KafkaBuilder,
     shared: Arc<SharedSink>,
     outlet: Outlet,
     settings: sender::Settings,
 ) -> Result<(Kafka, Sender), BuildError> {
     let _on = runtime.enter();
-    let kafka = KafkaBuilder::from(config).on_current_runtime().build().map_err(BuildError::Client)?;
+    let kafka = client.on_current_runtime().build().map_err(BuildError::Client)?;
     let sender = Sender::new(shared, &kafka, outlet, settings).map_err(BuildError::Client)?;
     Ok((kafka, sender))
 }

@@ -68,7 +68,7 @@
 //! # Features
 //!
 //! `gzip`, `snappy`, `lz4` and `zstd` enable compression. Choose one with the property `compression.type`.
-//! None is on by default.
+//! `tls` enables [`Builder::tls`], and `scram` the SCRAM mechanisms of [`Builder::sasl`]. None is on by default.
 //!
 //! Internal modules: `encode` (JSON), `queue`, `sender` (the sending thread), `fallback`, and one file per
 //! interface.
@@ -98,6 +98,7 @@ pub use fallback::Fallback;
 pub use layer::SinkLayer;
 pub use level::ByLevel;
 pub use logger::Logger;
+pub use ottla_client::config::{CallbackError, Dialer, PasswordMechanism, Sasl, Tls, Token};
 pub use queue::Overflow;
 pub use sink::{Counters, FlushError, Guard, Sink};
 pub use writer::LineWriter;
