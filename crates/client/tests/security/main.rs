@@ -120,7 +120,7 @@ async fn check_renewal(builder: KafkaBuilder, session: Duration, acks: Acks) {
     check_values(&kafka, &topic, (0..=sent).map(|number| number.to_string())).await;
 }
 
-/// Connecting, a call and a member all fail with `Auth` and this text.
+/// Connecting, a call, a send and a member all fail with `Auth` and this text.
 async fn check_refused(builder: KafkaBuilder, expected: &str) {
     let shown = format!("{builder:?}");
     let kafka = builder.build().unwrap();
@@ -128,6 +128,7 @@ async fn check_refused(builder: KafkaBuilder, expected: &str) {
         [
             kafka.connect().await.unwrap_err(),
             kafka.admin().list_topics().await.unwrap_err(),
+            kafka.producer().build().unwrap().send(Record::new("public")).await.unwrap_err().error().clone(),
             kafka.consumer().group_id("public").subscribe(["public"]).unwrap().recv().await.unwrap_err(),
         ]
     };
