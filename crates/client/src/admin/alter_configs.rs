@@ -7,17 +7,16 @@ use ottla_protocol::messages::incremental_alter_configs::{
 };
 
 use super::{
-    Admin,
+    Admin, check,
     configs::ConfigResource,
-    split_request::{SplitRequest, ask_all},
-    unanswered,
+    split_request::{Answers, SplitRequest, ask_all},
 };
 use crate::{
     error::{Error, ErrorKind},
     metadata::cluster::Cluster,
 };
 
-/// Changes to the configuration of a topic or of brokers. Other settings stay as they are.
+/// Changes to the configuration of a topic, a group or brokers. Other settings stay as they are.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[must_use = "pass it to Admin::alter_configs"]
 pub struct ConfigChanges {
@@ -170,16 +169,22 @@ impl SplitRequest for AlterConfigs {
         }
     }
 
-    fn answer(response: &IncrementalAlterConfigsResponse, resource: &ConfigResource) -> Result<(), Error> {
-        let (resource_type, name) = resource.wire();
-        let mut told = response.responses.iter();
-        let told = told.find(|told| told.resource_type == resource_type && *told.resource_name == *name);
-        let told = told.ok_or_else(|| unanswered(&resource.name()))?;
-        if told.error_code.is_none() {
-            return Ok(());
-        }
-        let doing = format!("changing the configuration of {}", resource.name());
-        Err(Error::refused(told.error_code, &doing, told.error_message.as_deref()))
+    fn name(resource: &ConfigResource) -> String {
+        resource.name()
+    }
+
+    fn answers(
+        response: IncrementalAlterConfigsResponse,
+        part: &[(&ConfigResource, &Vec<Change>)],
+    ) -> Result<Answers<Self>, Error> {
+        let asked: BTreeMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
+        let answers = response.responses.into_iter().filter_map(|told| {
+            let resource = *asked.get(&(told.resource_type, told.resource_name.into()))?;
+            let doing = || format!("changing the configuration of {}", resource.name());
+            let result = check(told.error_code, told.error_message.as_deref(), doing);
+            Some((resource.clone(), result))
+        });
+        Ok(answers.collect())
     }
 }
 

@@ -1,4 +1,6 @@
-//! Reading the configurations of topics and brokers.
+//! Reading the configurations of topics, groups and brokers.
+
+use std::collections::BTreeMap;
 
 use ottla_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
@@ -6,9 +8,8 @@ use ottla_protocol::messages::describe_configs::{
 };
 
 use super::{
-    Admin,
-    split_request::{SplitRequest, ask_all},
-    unanswered,
+    Admin, check,
+    split_request::{Answers, SplitRequest, ask_all},
 };
 use crate::{
     error::{Error, ErrorKind},
@@ -21,6 +22,8 @@ const SOURCES_FROM: i16 = 1;
 const TOPIC: i8 = 2;
 /// The protocol's number for the resource type "broker".
 const BROKER: i8 = 4;
+/// The protocol's number for the resource type "group".
+const GROUP: i8 = 32;
 
 /// An object that has a configuration.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -32,6 +35,8 @@ pub enum ConfigResource {
     Broker(i32),
     /// The dynamic defaults for all brokers (`kafka-configs.sh --entity-default`).
     AllBrokers,
+    /// A group, which need not exist. Requires Kafka 4.0.
+    Group(String),
 }
 
 impl ConfigResource {
@@ -40,12 +45,18 @@ impl ConfigResource {
         Self::Topic(name.into())
     }
 
+    /// A group.
+    pub fn group(id: impl Into<String>) -> Self {
+        Self::Group(id.into())
+    }
+
     /// The type and name used in the protocol.
     pub(super) fn wire(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (TOPIC, name.clone()),
             Self::Broker(id) => (BROKER, id.to_string()),
             Self::AllBrokers => (BROKER, String::new()),
+            Self::Group(id) => (GROUP, id.clone()),
         }
     }
 
@@ -53,7 +64,7 @@ impl ConfigResource {
     pub(super) fn asked_of(&self, cluster: &Cluster, failures: u32) -> Result<i32, Error> {
         match self {
             Self::Broker(id) => Ok(*id),
-            Self::Topic(_) | Self::AllBrokers => {
+            Self::Topic(_) | Self::Group(_) | Self::AllBrokers => {
                 let turn = failures as usize % cluster.brokers.len().max(1);
                 let nobody = || Error::new(ErrorKind::Retriable, "the cluster has no brokers at the moment");
                 cluster.brokers.keys().nth(turn).copied().ok_or_else(nobody)
@@ -67,6 +78,7 @@ impl ConfigResource {
             Self::Topic(name) => format!("topic {name}"),
             Self::Broker(id) => format!("broker {id}"),
             Self::AllBrokers => "all brokers".to_owned(),
+            Self::Group(id) => format!("group {id}"),
         }
     }
 }
@@ -141,6 +153,8 @@ pub enum ConfigSource {
     DefaultConfig,
     /// A source that this client does not know.
     Unknown,
+    /// Set for the group.
+    DynamicGroupConfig,
 }
 
 impl ConfigSource {
@@ -151,13 +165,14 @@ impl ConfigSource {
             3 => Self::DynamicDefaultBrokerConfig,
             4 => Self::StaticBrokerConfig,
             5 => Self::DefaultConfig,
+            8 => Self::DynamicGroupConfig,
             _ => Self::Unknown,
         }
     }
 }
 
 impl Admin {
-    /// Returns all settings of topics and brokers, in the order in which the resources were named.
+    /// Returns all settings of topics, groups and brokers, in the order in which the resources were named.
     ///
     /// For [`ConfigResource::AllBrokers`], this only returns settings that were set dynamically.
     ///
@@ -205,21 +220,24 @@ impl SplitRequest for DescribeConfigs {
         }
     }
 
-    fn answer(
-        response: &DescribeConfigsResponse,
-        resource: &ConfigResource,
-    ) -> Result<ConfigDescription, Error> {
-        let (resource_type, name) = resource.wire();
-        let mut told = response.results.iter();
-        let told = told.find(|told| told.resource_type == resource_type && *told.resource_name == *name);
-        let told = told.ok_or_else(|| unanswered(&resource.name()))?;
-        if !told.error_code.is_none() {
-            let doing = format!("describing the configuration of {}", resource.name());
-            return Err(Error::refused(told.error_code, &doing, told.error_message.as_deref()));
-        }
-        let mut entries: Vec<_> = told.configs.iter().map(entry).collect();
-        entries.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(ConfigDescription { entries })
+    fn name(resource: &ConfigResource) -> String {
+        resource.name()
+    }
+
+    fn answers(
+        response: DescribeConfigsResponse,
+        part: &[(&ConfigResource, &())],
+    ) -> Result<Answers<Self>, Error> {
+        let asked: BTreeMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
+        let answers = response.results.into_iter().filter_map(|told| {
+            let resource = *asked.get(&(told.resource_type, told.resource_name.into()))?;
+            let doing = || format!("describing the configuration of {}", resource.name());
+            let result = check(told.error_code, told.error_message.as_deref(), doing);
+            let mut entries: Vec<_> = told.configs.iter().map(entry).collect();
+            entries.sort_by(|one, other| one.name.cmp(&other.name));
+            Some((resource.clone(), result.map(|()| ConfigDescription { entries })))
+        });
+        Ok(answers.collect())
     }
 }
 

@@ -1,5 +1,7 @@
 //! Describing clusters, brokers and topics.
 
+use std::collections::BTreeMap;
+
 use ottla_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -100,9 +102,10 @@ impl Admin {
     ) -> Result<Vec<(String, Result<TopicDescription, Error>)>, Error> {
         let names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
         let answer = self.metadata(Some(&names)).await?;
+        let told: BTreeMap<_, _> =
+            answer.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect();
         let described = names.into_iter().map(|name| {
-            let told = answer.topics.iter().find(|topic| topic.name.as_deref() == Some(&*name));
-            let description = match told {
+            let description = match told.get(&*name) {
                 Some(topic) if topic.error_code.is_none() => Ok(description(&name, topic)),
                 Some(topic) => {
                     Err(Error::refused(topic.error_code, &format!("describing topic {name}"), None))

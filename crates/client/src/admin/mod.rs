@@ -1,19 +1,47 @@
-//! [`Admin`]: reading and changing topics, partitions, offsets and configurations.
+//! [`Admin`]: reading and changing topics, groups, configurations, permissions and the cluster itself.
 
+mod acl;
+mod acls;
 mod alter_configs;
 mod configs;
+mod coordinators;
 mod describe;
+mod describe_groups;
+mod elections;
+mod features;
+mod group_offsets;
+mod groups;
+mod log_dirs;
 mod offsets;
 mod partitions;
+mod producers;
+mod quorum;
+mod quotas;
+mod reassignments;
 mod split_request;
 mod topics;
+mod users;
 
+pub use acl::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType};
 pub use alter_configs::ConfigChanges;
 pub use configs::{ConfigDescription, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
 pub use describe::{BrokerDescription, ClusterDescription, PartitionDescription, TopicDescription};
+pub use describe_groups::{GroupDescription, MemberDescription};
+pub use elections::Election;
+pub use features::{ApiDescription, FeatureDescription, FeatureUpdate};
+pub use group_offsets::GroupOffsets;
+pub use groups::{GroupList, GroupListing, MemberToRemove};
+pub use log_dirs::{LogDirDescription, Replica, ReplicaDescription};
 pub use offsets::{DeletedRecords, ListedOffset, OffsetSpec, RecordsToDelete};
 pub use partitions::NewPartitions;
+pub use producers::ProducerDescription;
+pub use quorum::{QuorumDescription, QuorumReplica};
+pub use quotas::{QuotaChanges, QuotaDescription, QuotaEntity, QuotaName};
+pub use reassignments::Reassignment;
 pub use topics::{NewTopic, TopicListing};
+pub use users::{ScramCredential, ScramMechanism, UserChange, UserDescription};
+
+use ottla_protocol::ErrorCode;
 
 use crate::{
     error::{Error, ErrorKind},
@@ -118,6 +146,24 @@ impl Admin {
     pub(crate) fn new(kafka: Kafka) -> Self {
         Self { kafka }
     }
+}
+
+/// Converts an error code and its message. `doing` names the operation.
+fn check(code: ErrorCode, reason: Option<&str>, doing: impl FnOnce() -> String) -> Result<(), Error> {
+    if code.is_none() { Ok(()) } else { Err(Error::refused(code, &doing(), reason)) }
+}
+
+/// Prevents retries of an error that the protocol calls temporary, but that lasts until an operator acts.
+fn lasting(error: Error) -> Error {
+    match error.kind() {
+        ErrorKind::Retriable => Error::new(ErrorKind::Broker, error.to_string()),
+        _ => error,
+    }
+}
+
+/// The protocol uses negative numbers for missing values.
+fn known<T: Default + Ord>(number: T) -> Option<T> {
+    (number >= T::default()).then_some(number)
 }
 
 /// The error if a response does not contain a requested object.

@@ -2,20 +2,18 @@
 
 use std::sync::Arc;
 
-use ottla_protocol::{
-    ErrorCode,
-    messages::{
-        delete_records::{
-            DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-        },
-        list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic},
+use ottla_protocol::messages::{
+    delete_records::{
+        DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     },
+    list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic},
 };
 
 use super::{
-    Admin, BROKER_TIMEOUT_MS,
-    split_request::{Partition, SplitRequest, ask_all, by_topic, partition_name, topics_of},
-    unanswered,
+    Admin, BROKER_TIMEOUT_MS, check, known,
+    split_request::{
+        Answers, Partition, SplitRequest, ask_all, by_topic, flatten, partition_name, spread, topics_of,
+    },
 };
 use crate::{error::Error, metadata::cluster::Cluster};
 
@@ -128,15 +126,14 @@ impl Admin {
         self.ask_leaders::<DeleteRecords, N>(records).await
     }
 
-    async fn ask_leaders<S: SplitRequest<Key = Partition>, N: Into<Arc<str>>>(
+    pub(super) async fn ask_leaders<S: SplitRequest<Key = Partition>, N: Into<Arc<str>>>(
         &self,
         asked: impl IntoIterator<Item = (N, i32, S::Question)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<S::Answer, Error>)>, Error> {
         let asked: Vec<(Partition, S::Question)> =
             asked.into_iter().map(|(topic, partition, what)| ((topic.into(), partition), what)).collect();
         let topics = topics_of(asked.iter().map(|(partition, _)| partition));
-        let told = ask_all::<S>(&self.kafka, &topics, asked).await?;
-        Ok(told.into_iter().map(|((topic, partition), told)| (topic, partition, told)).collect())
+        ask_all::<S>(&self.kafka, &topics, asked).await.map(spread)
     }
 }
 
@@ -173,17 +170,26 @@ impl SplitRequest for ListOffsets {
         }
     }
 
-    fn answer(response: &ListOffsetsResponse, key: &Partition) -> Result<ListedOffset, Error> {
-        let of_topic = response.topics.iter().filter(|told| *told.name == *key.0);
-        let told = of_topic.flat_map(|told| &told.partitions).find(|told| told.partition_index == key.1);
-        let told = told.ok_or_else(|| unanswered(&partition_name(key)))?;
-        match told.error_code {
-            ErrorCode::NONE => Ok(ListedOffset {
-                offset: Some(told.offset).filter(|offset| *offset >= 0),
-                timestamp: Some(told.timestamp).filter(|timestamp| *timestamp >= 0),
-            }),
-            code => Err(Error::refused(code, &format!("listing offsets of {}", partition_name(key)), None)),
-        }
+    fn name(key: &Partition) -> String {
+        partition_name(key)
+    }
+
+    fn answers(
+        response: ListOffsetsResponse,
+        _: &[(&Partition, &OffsetSpec)],
+    ) -> Result<Answers<Self>, Error> {
+        let told = flatten(response.topics.into_iter().map(|it| (it.name, it.partitions)));
+        let answers = told.map(|(topic, told)| {
+            let key = (topic, told.partition_index);
+            let result =
+                check(told.error_code, None, || format!("listing offsets of {}", partition_name(&key)));
+            (
+                key,
+                result
+                    .map(|()| ListedOffset { offset: known(told.offset), timestamp: known(told.timestamp) }),
+            )
+        });
+        Ok(answers.collect())
     }
 }
 
@@ -219,13 +225,21 @@ impl SplitRequest for DeleteRecords {
         }
     }
 
-    fn answer(response: &DeleteRecordsResponse, key: &Partition) -> Result<DeletedRecords, Error> {
-        let of_topic = response.topics.iter().filter(|told| *told.name == *key.0);
-        let told = of_topic.flat_map(|told| &told.partitions).find(|told| told.partition_index == key.1);
-        let told = told.ok_or_else(|| unanswered(&partition_name(key)))?;
-        match told.error_code {
-            ErrorCode::NONE => Ok(DeletedRecords { low_watermark: told.low_watermark }),
-            code => Err(Error::refused(code, &format!("deleting records of {}", partition_name(key)), None)),
-        }
+    fn name(key: &Partition) -> String {
+        partition_name(key)
+    }
+
+    fn answers(
+        response: DeleteRecordsResponse,
+        _: &[(&Partition, &RecordsToDelete)],
+    ) -> Result<Answers<Self>, Error> {
+        let told = flatten(response.topics.into_iter().map(|it| (it.name, it.partitions)));
+        let answers = told.map(|(topic, told)| {
+            let key = (topic, told.partition_index);
+            let result =
+                check(told.error_code, None, || format!("deleting records of {}", partition_name(&key)));
+            (key, result.map(|()| DeletedRecords { low_watermark: told.low_watermark }))
+        });
+        Ok(answers.collect())
     }
 }

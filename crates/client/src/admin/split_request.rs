@@ -1,18 +1,20 @@
-//! Requests that are split between brokers: each leader answers for its partitions, or each broker for
-//! itself.
+//! Requests that are split between brokers: each leader answers for its partitions, each coordinator for
+//! its groups, or each broker for itself.
 //!
 //! All brokers are asked in parallel, so a silent one does not delay the others. If it does not respond
 //! before the deadline, only its part fails.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter,
     sync::Arc,
 };
 
 use futures_util::future::join_all;
-use ottla_protocol::Request;
+use ottla_protocol::{Request, Str};
 use tokio::time::Instant;
 
+use super::{coordinators, unanswered};
 use crate::{
     error::{Error, ErrorKind},
     kafka::Kafka,
@@ -25,6 +27,9 @@ pub(super) type Partition = (Arc<str>, i32);
 /// The part of a request that goes to one broker.
 pub(super) type Part<'a, S> = Vec<(&'a <S as SplitRequest>::Key, &'a <S as SplitRequest>::Question)>;
 
+/// The results that a response contains.
+pub(super) type Answers<S> = BTreeMap<<S as SplitRequest>::Key, Result<<S as SplitRequest>::Answer, Error>>;
+
 /// A request about many objects, such as partitions, each of which belongs to one broker.
 pub(super) trait SplitRequest {
     /// Identifies an object.
@@ -32,12 +37,22 @@ pub(super) trait SplitRequest {
     /// The question about an object.
     type Question;
     /// How brokers are asked.
-    type Request: Request + Clone;
+    type Request: Request;
     /// The answer for an object.
     type Answer: Clone;
 
     /// The first version that can express the request.
     const VERSION_MIN: i16;
+    /// The most objects in one request, because the size of a response is limited.
+    const PART_MAX: usize = 500;
+
+    /// The name of an object in errors.
+    fn name(key: &Self::Key) -> String;
+
+    /// The group whose coordinator must answer, if any. `broker` is then only asked who that is.
+    fn group(_: &Self::Key) -> Option<&str> {
+        None
+    }
 
     /// The broker to ask. `failures` is the number of failed attempts so far.
     fn broker(cluster: &Cluster, key: &Self::Key, failures: u32) -> Result<i32, Error>;
@@ -45,11 +60,11 @@ pub(super) trait SplitRequest {
     /// Builds the request for one broker's part.
     fn request(part: &[(&Self::Key, &Self::Question)]) -> Self::Request;
 
-    /// Extracts the answer for one object from a response.
-    fn answer(
-        response: &<Self::Request as Request>::Response,
-        key: &Self::Key,
-    ) -> Result<Self::Answer, Error>;
+    /// Extracts the answers from the response for `part`. An error applies to all its objects.
+    fn answers(
+        response: <Self::Request as Request>::Response,
+        part: &[(&Self::Key, &Self::Question)],
+    ) -> Result<Answers<Self>, Error>;
 }
 
 /// Asks about all objects and returns the answers in the given order. If an object is given more than once,
@@ -109,17 +124,35 @@ async fn ask_once<S: SplitRequest>(
 ) -> Vec<(S::Key, Result<S::Answer, Error>)> {
     let mut parts: BTreeMap<i32, Part<'_, S>> = BTreeMap::new();
     let mut all = Vec::with_capacity(wanted.len());
-    for (key, what) in wanted {
-        match S::broker(cluster, key, failures) {
+    let places = &coordinators::places();
+    let brokers = wanted.keys().map(|key| async move {
+        let broker = S::broker(cluster, key, failures)?;
+        let Some(group) = S::group(key) else { return Ok(broker) };
+        let _place = places.acquire().await;
+        // Boxed, so that only the searches in flight take much memory.
+        Box::pin(coordinators::find(kafka, broker, group, deadline)).await
+    });
+    let brokers = join_all(brokers).await;
+    for ((key, what), broker) in wanted.iter().zip(brokers) {
+        match broker {
             Ok(broker) => parts.entry(broker).or_default().push((key, what)),
             Err(error) => all.push((key.clone(), Err(error))),
         }
     }
     let answers = parts.into_iter().map(|(broker, part)| async move {
-        let request = S::request(&part);
-        let answer = kafka.ask(broker, S::VERSION_MIN, |_| request.clone(), deadline).await;
-        let told = |key: &S::Key| answer.as_ref().map_err(Clone::clone).and_then(|it| S::answer(it, key));
-        part.into_iter().map(|(key, _)| (key.clone(), told(key))).collect::<Vec<_>>()
+        let mut told = Vec::with_capacity(part.len());
+        for part in part.chunks(S::PART_MAX) {
+            let response = kafka.ask(broker, S::VERSION_MIN, |_| S::request(part), deadline).await;
+            let mut answers = response.and_then(|response| S::answers(response, part));
+            for &(key, _) in part {
+                let answer = match &mut answers {
+                    Ok(answers) => answers.remove(key).unwrap_or_else(|| Err(unanswered(&S::name(key)))),
+                    Err(error) => Err(error.clone()),
+                };
+                told.push((key.clone(), answer));
+            }
+        }
+        told
     });
     all.extend(join_all(answers).await.into_iter().flatten());
     all
@@ -149,6 +182,16 @@ pub(super) fn by_topic<'a, W>(part: &[(&'a Partition, &'a W)]) -> BTreeMap<&'a A
         topics.entry(topic).or_default().push((*partition, *what));
     }
     topics
+}
+
+/// Pairs each partition in a response with the name of its topic.
+pub(super) fn flatten<P>(topics: impl Iterator<Item = (Str, Vec<P>)>) -> impl Iterator<Item = (Arc<str>, P)> {
+    topics.flat_map(|(topic, partitions)| iter::repeat(Arc::from(&*topic)).zip(partitions))
+}
+
+/// Gives results the form that calls about partitions return.
+pub(super) fn spread<T>(told: impl IntoIterator<Item = (Partition, T)>) -> Vec<(Arc<str>, i32, T)> {
+    told.into_iter().map(|((topic, partition), told)| (topic, partition, told)).collect()
 }
 
 /// The name used in errors.

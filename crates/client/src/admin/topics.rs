@@ -1,6 +1,6 @@
 //! Creating, listing and deleting topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::{
     ErrorCode, Request,
@@ -112,7 +112,7 @@ impl Admin {
         };
         let least = if topics.iter().any(NewTopic::wants_defaults) { DEFAULTS_FROM } else { 0 };
         let names = topics.into_iter().map(|topic| topic.name).collect();
-        let request = |_, left: &[&str]| {
+        let request = |_, left: &BTreeSet<&str>| {
             let topics =
                 request.topics.iter().filter(|topic| left.contains(&&*topic.name)).cloned().collect();
             CreateTopicsRequest { topics, ..request.clone() }
@@ -145,7 +145,7 @@ impl Admin {
         let state =
             |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
         // Older versions have a list of names, newer ones a list of structs.
-        let request = |version, left: &[&str]| {
+        let request = |version, left: &BTreeSet<&str>| {
             let left = names.iter().filter(|name| left.contains(&name.as_str()));
             let request =
                 DeleteTopicsRequest { timeout_ms: BROKER_TIMEOUT_MS, ..DeleteTopicsRequest::default() };
@@ -183,7 +183,7 @@ pub(super) async fn by_controller<R: Request>(
     least: i16,
     names: Vec<String>,
     doing: &str,
-    request: impl Fn(i16, &[&str]) -> R,
+    request: impl Fn(i16, &BTreeSet<&str>) -> R,
     told: impl Fn(&R::Response) -> Vec<Told>,
 ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
     let (deadline, mut failures) = (kafka.deadline(), 0);
@@ -197,7 +197,7 @@ pub(super) async fn by_controller<R: Request>(
     };
     loop {
         let is_left = |name: &&str| done.get(name).is_none_or(|done| done.as_ref().is_err_and(may_pass));
-        let left: Vec<&str> = names.iter().map(String::as_str).filter(is_left).collect();
+        let left: BTreeSet<&str> = names.iter().map(String::as_str).filter(is_left).collect();
         let asked = |version| request(version, &left);
         let answer = match kafka.call_with(Whom::Controller, least, asked, deadline, is_for_another).await {
             Ok(answer) => told(&answer),
@@ -207,9 +207,10 @@ pub(super) async fn by_controller<R: Request>(
                 break;
             }
         };
+        let answer: BTreeMap<_, _> =
+            answer.iter().map(|(name, code, why)| (name.as_str(), (*code, why.as_deref()))).collect();
         for name in left {
-            let told = answer.iter().find(|(told, ..)| told == name);
-            done.insert(name, outcome(name, doing, told.map(|(_, code, why)| (*code, why.as_deref()))));
+            done.insert(name, outcome(name, doing, answer.get(name).copied()));
         }
         let open: Vec<(&str, Error)> = done
             .iter()
