@@ -371,7 +371,7 @@ fn ottla_describes_its_topics_and_settings() {
     assert!(told.get("segment.bytes").unwrap().is_default());
     let id = block_on(admin.describe_cluster()).unwrap().controller.unwrap();
     let of_broker = describe(&admin, ConfigResource::Broker(id)).unwrap();
-    assert!(of_broker.get("num.partitions").unwrap().is_read_only);
+    assert!(of_broker.get("node.id").unwrap().is_read_only);
     let unknown = describe(&admin, ConfigResource::topic("nothing")).unwrap_err();
     assert_eq!(unknown.kind(), ErrorKind::UnknownTopic);
 
