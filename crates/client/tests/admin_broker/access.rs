@@ -60,3 +60,21 @@ fn a_missing_user_is_neither_listed_nor_deleted() {
     let deleted = one(admin.alter_users([UserChange::delete_password(name, ScramMechanism::Sha256)]));
     refused(&deleted, ErrorKind::Broker, "RESOURCE_NOT_FOUND");
 }
+
+#[test]
+fn a_user_has_a_password_for_each_mechanism() {
+    let World { admin, name, .. } = &World::new();
+    let both = [(ScramMechanism::Sha256, 4097), (ScramMechanism::Sha512, 4096)];
+    let changes = both.map(|(it, iterations)| UserChange::set_password(name, it, "tea", iterations).unwrap());
+    assert!(!format!("{changes:?}").contains("salt"));
+    run(admin.alter_users(changes)).into_iter().for_each(|(_, set)| set.unwrap());
+    let credentials = || -> Vec<_> {
+        let user = run(admin.list_users()).into_iter().filter(|user| user.name == *name);
+        user.flat_map(|user| user.credentials).map(|it| (it.mechanism.unwrap(), it.iterations)).collect()
+    };
+    becomes(both.to_vec(), credentials);
+    run(admin.alter_users(both.map(|(it, _)| UserChange::delete_password(name, it))));
+    becomes(Vec::new(), credentials);
+    refused(&UserChange::set_password(name, both[0].0, "tea", 1), ErrorKind::Config, "4096 to 16384");
+    refused(&UserChange::set_password(name, both[0].0, "", 4096), ErrorKind::Config, "empty");
+}

@@ -1,5 +1,8 @@
 //! The users that authenticate with SCRAM (KIP-554).
 
+#[cfg(feature = "scram")]
+mod password;
+
 use ottla_protocol::messages::{
     alter_user_scram_credentials::{
         AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ScramCredentialDeletion,
