@@ -7,11 +7,18 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
 use ottla_protocol::Uuid;
-use ottla_records::{BatchBuilder, Compression, NewRecord, ProduceLimits, RecordBatch};
+use ottla_records::{
+    BatchBuilder, BatchHeader, Compression, LeaderEpoch, NewRecord, Offset, ProduceLimits, ProducerEpoch,
+    ProducerId, RecordBatch, TimestampMs,
+    batch::{ATTRIBUTES_AT, HEADER_SIZE},
+    control::commit_batch,
+    crc::crc32c,
+};
 use tokio::sync::{Mutex, watch};
 
 use crate::{
@@ -19,6 +26,8 @@ use crate::{
     cutter::Cutter,
     faults::{Action, Filter, Hook},
     fetch_sessions::FetchSessions,
+    groups::Timing,
+    partition_log::PartitionLog,
     port::TcpPort,
     runtime_thread::RuntimeThread,
     settings::Given,
@@ -43,7 +52,7 @@ const SESSION_IDS_PER_NODE: i32 = 1_000_000;
 /// Mistakes in the test, such as naming a missing topic, cause a panic.
 #[derive(Debug)]
 pub struct Cluster {
-    shared: Arc<SharedCluster>,
+    pub(crate) shared: Arc<SharedCluster>,
     servers: Vec<Arc<Mutex<NodeServer>>>,
     thread: RuntimeThread,
 }
@@ -61,6 +70,7 @@ pub struct Builder {
     num_partitions: i32,
     replication_factor: Option<i16>,
     request_bytes_max: usize,
+    group_timing: Timing,
     topics: Vec<(String, i32)>,
 }
 
@@ -123,6 +133,10 @@ impl Default for Builder {
             num_partitions: 1,
             replication_factor: None,
             request_bytes_max: REQUEST_BYTES_MAX,
+            group_timing: Timing {
+                heartbeat_interval: Duration::from_millis(100),
+                session_timeout: Duration::from_secs(45),
+            },
             topics: Vec::new(),
         }
     }
@@ -168,6 +182,21 @@ impl Builder {
         Self { request_bytes_max, ..self }
     }
 
+    /// The time between heartbeats with KIP-848 (`group.consumer.heartbeat.interval.ms`). Default: 100 ms, so that
+    /// tests are quick.
+    #[must_use]
+    pub fn group_heartbeat_interval(mut self, interval: Duration) -> Self {
+        self.group_timing.heartbeat_interval = interval;
+        self
+    }
+
+    /// How long a member stays without a heartbeat with KIP-848 (`group.consumer.session.timeout.ms`). Default: 45 s.
+    #[must_use]
+    pub fn group_session_timeout(mut self, timeout: Duration) -> Self {
+        self.group_timing.session_timeout = timeout;
+        self
+    }
+
     /// Adds a topic that exists from the start.
     #[must_use]
     pub fn topic(mut self, name: impl Into<String>, partitions: i32) -> Self {
@@ -207,6 +236,7 @@ impl Builder {
             num_partitions: self.num_partitions,
             replication_factor: self.replication_factor.unwrap_or(REPLICATION_FACTOR.min(nodes as i16)),
             request_bytes_max: self.request_bytes_max,
+            group_timing: self.group_timing,
         };
         let state = ClusterState::new(cluster_id(), (1..).zip(&servers).map(node).collect(), settings);
         let servers = servers.into_iter().map(|server| Arc::new(Mutex::new(server))).collect();
@@ -263,7 +293,8 @@ impl Cluster {
     }
 
     /// Makes the cluster notice that a node is gone. The node disappears from the metadata. Its partitions
-    /// get the next live replica as their leader, or no leader if there is none.
+    /// get the next live replica as their leader, or no leader if there is none. Its groups move to the first
+    /// live node.
     #[track_caller]
     pub fn fence(&self, node: i32) {
         self.server(node);
@@ -481,6 +512,36 @@ impl Cluster {
         }
     }
 
+    /// Appends a control batch that commits a transaction. It takes one offset, and consumers return no record for it.
+    #[track_caller]
+    pub fn append_commit_marker(&self, topic: &str, partition: i32) {
+        self.change(topic, partition, |Partition { log, leader_epoch, .. }| {
+            let producer = (ProducerId(0), ProducerEpoch(0));
+            let marker =
+                commit_batch(Offset(log.end()), LeaderEpoch(*leader_epoch), TimestampMs(0), producer, 0);
+            log.push(RecordBatch::parse(marker).expect("the marker is valid"));
+        });
+    }
+
+    /// Appends a batch as compaction leaves it: `gap` offsets before the records and `gap` after them have no record.
+    /// Returns the offset of the first record.
+    #[track_caller]
+    pub fn append_compacted(&self, topic: &str, partition: i32, records: &[NewRecord<'_>], gap: u16) -> i64 {
+        let mut batch = BatchBuilder::new();
+        records.iter().for_each(|record| batch.push(record).expect("the records fit a batch"));
+        let batch = batch.build().expect("there is a record");
+        let with = |header: BatchHeader| [&header.to_bytes()[..], &batch[HEADER_SIZE..]].concat();
+        let mut header = BatchHeader::parse(&batch).expect("the batch is valid");
+        header.last_offset_delta += i32::from(gap);
+        header.crc = crc32c(&with(header)[ATTRIBUTES_AT..]);
+        self.change(topic, partition, |partition| {
+            header.base_offset = Offset(partition.log.end() + i64::from(gap));
+            header.leader_epoch = LeaderEpoch(partition.leader_epoch);
+            partition.log.push(RecordBatch::parse(with(header).into()).expect("the batch is valid"));
+            header.base_offset.0
+        })
+    }
+
     /// The records of a partition, starting at the log start offset.
     ///
     /// # Panics
@@ -494,7 +555,8 @@ impl Cluster {
             !compressed,
             "'{topic}' {partition} has compressed batches: read them with `batches`, or compress nothing"
         );
-        batches.iter().flat_map(records_of).filter(|record| record.offset >= start).collect()
+        let visible = batches.iter().filter(|batch| !batch.header().is_control());
+        visible.flat_map(records_of).filter(|record| record.offset >= start).collect()
     }
 
     /// Waits until a partition has at least `count` records, and returns all of them. The topic may not exist
@@ -506,7 +568,7 @@ impl Cluster {
     pub fn wait_for_records(&self, topic: &str, partition: i32, count: usize) -> Vec<Record> {
         let kept = |state: &ClusterState| {
             let log = state.partition(topic, partition).map(|partition| &partition.log);
-            log.map_or(0, |log| usize::try_from(log.end() - log.start()).unwrap_or(0))
+            log.map_or(0, PartitionLog::record_count)
         };
         let mut there = 0;
         let came = self.shared.wait_until(|state| {

@@ -65,6 +65,23 @@
 //! [`Builder::version`] simulates an older Kafka. [`Cluster::counts`] returns the numbers of connections and
 //! requests. A [`Proxy`] can cut connections to any TCP server, and delay, limit, corrupt or drop their data.
 //!
+//! # Testing a service that reads through a group
+//!
+//! ```
+//! use ottla_testing::{Cluster, NewRecord};
+//!
+//! let cluster = Cluster::builder().nodes(3).topic("orders", 1).start();
+//! cluster.append("orders", 0, &[NewRecord { value: Some(b"one tea"), ..NewRecord::default() }]);
+//! assert_eq!(cluster.committed("billing", "orders", 0), None);
+//! // let service = Service::start(…);
+//! // cluster.wait_for_committed("billing", "orders", 0, 1);
+//!
+//! cluster.move_coordinator("billing", 2);
+//! for member in cluster.group_members("billing") {
+//!     cluster.expel("billing", &member.id);
+//! }
+//! ```
+//!
 //! # What is supported
 //!
 //! The cluster supports ApiVersions, Metadata, Produce, Fetch, ListOffsets, OffsetForLeaderEpoch,
@@ -73,7 +90,17 @@
 //! 2.1 to 4.3, and returns the same errors as Kafka. Idempotent producers, leader epochs and fetch sessions
 //! work.
 //!
-//! Records are kept in memory. There are no groups, no transactions, no authentication and no replication:
+//! Groups have FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup, ConsumerGroupHeartbeat (KIP-848),
+//! OffsetCommit and OffsetFetch. Static members work, and stale generations and epochs are refused. Unlike in Kafka:
+//!
+//! * Any session timeout is allowed, and the first rebalance has no delay.
+//! * A classic group uses the leader's first assignor that all members have. It removes static members too if they
+//!   miss a rebalance.
+//! * KIP-848 has one assignor and no regular expressions. A commit needs the member's current epoch.
+//! * The two protocols cannot be mixed in a group.
+//! * Offset requests end at version 9, and groups cannot be listed, described or deleted.
+//!
+//! Records are kept in memory. There are no transactions, no authentication and no replication:
 //! every replica immediately has the same records as the leader.
 //!
 //! # Architecture invariants
@@ -88,6 +115,7 @@ mod connection;
 mod cutter;
 mod faults;
 mod fetch_sessions;
+mod groups;
 mod handlers;
 mod partition_log;
 mod port;
@@ -103,6 +131,7 @@ pub use ottla_records::{NewHeader, NewRecord, RecordBatch};
 pub use crate::{
     cluster::{Broker, Builder, Cluster, Record},
     faults::{Action, Filter, Hook},
+    groups::GroupMember,
     proxy::{Direction, Proxy, ProxyCounts},
     state::Counts,
     versions::KafkaVersion,

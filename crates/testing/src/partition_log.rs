@@ -95,6 +95,13 @@ impl PartitionLog {
         self.end
     }
 
+    /// The number of records that consumers can read.
+    pub(crate) fn record_count(&self) -> usize {
+        let visible = self.batches.iter().map(RecordBatch::header).filter(|it| !it.is_control());
+        let kept = visible.map(|it| i64::from(it.record_count) - (self.start - it.base_offset.0).max(0));
+        kept.map(|count| usize::try_from(count).unwrap_or(0)).sum()
+    }
+
     /// All batches. This includes a batch that starts before the log start offset but has records after it.
     pub(crate) fn batches(&self) -> impl Iterator<Item = &RecordBatch> {
         self.batches.iter()
@@ -127,14 +134,20 @@ impl PartitionLog {
         }
         let batch = RecordBatch::parse(Bytes::from(bytes))?;
         let appended = Appended { base_offset: self.end, append_time };
+        self.remember_producer(&header, appended);
+        self.push(batch);
+        Ok(appended)
+    }
+
+    /// Appends a batch that has its offsets and its leader epoch, without any check.
+    pub(crate) fn push(&mut self, batch: RecordBatch) {
+        let leader_epoch = batch.header().leader_epoch.0;
         if self.epochs.last().is_none_or(|(epoch, _)| *epoch < leader_epoch) {
             self.epochs.push((leader_epoch, self.end));
         }
-        self.remember_producer(&header, appended);
         self.end = batch.header().next_offset().0;
         self.bytes += batch.bytes().len();
         self.batches.push_back(batch);
-        Ok(appended)
     }
 
     /// Reads up to `max_bytes` bytes from `offset` on. The last batch may be incomplete. With `first_whole`,

@@ -1,4 +1,4 @@
-//! The state of the whole cluster: nodes, topics with their leaders and logs, and faults.
+//! The state of the whole cluster: nodes, topics with their leaders and logs, groups, and faults.
 //!
 //! All nodes share this state and its lock. The lock is held for one step of one request, and never while
 //! waiting. This module changes the state, and the handlers interpret Kafka's requests.
@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use crate::{
     faults::Hooks,
     fetch_sessions::FetchSessions,
+    groups::{Group, Timing},
     partition_log::PartitionLog,
     settings::{self, Given},
     versions::KafkaVersion,
@@ -40,6 +41,7 @@ pub(crate) struct ClusterState {
     pub(crate) cluster_id: String,
     pub(crate) nodes: Vec<Node>,
     pub(crate) topics: BTreeMap<String, Topic>,
+    pub(crate) groups: BTreeMap<String, Group>,
     pub(crate) hooks: Hooks,
     pub(crate) settings: Settings,
     /// Values that were set dynamically for all brokers.
@@ -56,6 +58,7 @@ pub(crate) struct Settings {
     pub(crate) replication_factor: i16,
     /// The maximum size of a request in bytes.
     pub(crate) request_bytes_max: usize,
+    pub(crate) group_timing: Timing,
 }
 
 /// A broker.
@@ -168,7 +171,17 @@ impl ClusterState {
         let (topics, hooks, default_configs) = (BTreeMap::new(), Hooks::default(), Given::new());
         // Start with unusual ids, so that mistakes are easier to notice.
         let (next_topic, next_producer_id) = (1, 1000);
-        Self { cluster_id, nodes, topics, hooks, settings, default_configs, next_topic, next_producer_id }
+        Self {
+            cluster_id,
+            nodes,
+            topics,
+            hooks,
+            groups: BTreeMap::new(),
+            settings,
+            default_configs,
+            next_topic,
+            next_producer_id,
+        }
     }
 
     pub(crate) fn node(&self, id: i32) -> Option<&Node> {
@@ -402,6 +415,7 @@ impl ClusterState {
     }
 
     fn elect(&mut self, wanted: impl Fn(&Partition) -> bool) {
+        self.elect_coordinators();
         let live: Vec<i32> = self.live_nodes().map(|node| node.id).collect();
         let partitions = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
         for partition in partitions.filter(|partition| wanted(partition)) {

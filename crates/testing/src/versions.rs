@@ -67,6 +67,13 @@ const TABLE: &[Row] = &[
     all(ApiKey::FETCH, 4, [10, 11, 12, 17, 18]),
     all(ApiKey::LIST_OFFSETS, 1, [4, 5, 6, 9, 11]),
     all(ApiKey::METADATA, 0, [7, 9, 11, 12, 13]),
+    all(ApiKey::OFFSET_COMMIT, 2, [6, 8, 8, 9, 9]),
+    all(ApiKey::OFFSET_FETCH, 1, [5, 6, 7, 9, 9]),
+    all(ApiKey::FIND_COORDINATOR, 0, [2, 3, 3, 6, 6]),
+    all(ApiKey::JOIN_GROUP, 0, [3, 6, 7, 9, 9]),
+    all(ApiKey::HEARTBEAT, 0, [2, 4, 4, 4, 4]),
+    all(ApiKey::LEAVE_GROUP, 0, [2, 4, 4, 5, 5]),
+    all(ApiKey::SYNC_GROUP, 0, [2, 4, 5, 5, 5]),
     all(ApiKey::API_VERSIONS, 0, [2, 3, 3, 4, 4]),
     all(ApiKey::CREATE_TOPICS, 2, [3, 5, 7, 7, 7]),
     all(ApiKey::DELETE_TOPICS, 1, [3, 4, 6, 6, 6]),
@@ -78,6 +85,7 @@ const TABLE: &[Row] = &[
     all(ApiKey::CREATE_PARTITIONS, 0, [1, 1, 3, 3, 3]),
     (ApiKey::INCREMENTAL_ALTER_CONFIGS, 0, [None, Some(1), Some(1), Some(1), Some(1)]),
     (ApiKey::DESCRIBE_CLUSTER, 0, [None, None, Some(0), Some(1), Some(2)]),
+    (ApiKey::CONSUMER_GROUP_HEARTBEAT, 0, [None, None, None, None, Some(1)]),
 ];
 
 #[cfg(test)]

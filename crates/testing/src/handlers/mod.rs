@@ -5,6 +5,8 @@
 
 mod alter_configs;
 mod api_versions;
+mod classic_group;
+mod consumer_group_heartbeat;
 mod create_partitions;
 mod create_topics;
 mod delete_records;
@@ -12,16 +14,21 @@ mod delete_topics;
 mod describe_cluster;
 mod describe_configs;
 mod fetch;
+mod find_coordinator;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod list_offsets;
 mod metadata;
+mod offset_commit;
+mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
 mod resources;
 
 use bytes::Bytes;
-use ottla_protocol::{ApiKey, Encoder, ErrorCode, Piece, Request, RequestFrame, Response, encode_response};
+use ottla_protocol::{
+    ApiKey, Encoder, ErrorCode, Piece, Request, RequestFrame, Response, Str, encode_response,
+};
 
 use crate::{
     faults::{Action, Asked, Filter, Hit},
@@ -53,6 +60,7 @@ struct Call {
     node: i32,
     version: i16,
     correlation_id: i32,
+    client_id: Str,
     fault: Option<Fault>,
 }
 
@@ -105,7 +113,7 @@ impl Call {
         meet(self.fault.as_ref().filter(|fault| fault.means_topic(topic)), act)
     }
 
-    /// Processes the part of a request for a broker, like `on_topic`.
+    /// Processes the part of a request for a broker or a group, like `on_topic`.
     fn on_broker<T, E: From<Refusal>>(&self, act: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         meet(self.fault.as_ref().filter(|fault| !fault.filter.names_topics()), act)
     }
@@ -174,6 +182,18 @@ pub(crate) async fn answer(shared: &SharedCluster, node: i32, frame: Bytes) -> A
                 .await
         }
         ApiKey::DESCRIBE_CLUSTER => serve(shared, node, frame, nothing, describe_cluster::handle).await,
+        ApiKey::OFFSET_COMMIT => {
+            serve(shared, node, frame, offset_commit::asked, offset_commit::handle).await
+        }
+        ApiKey::OFFSET_FETCH => serve(shared, node, frame, offset_fetch::asked, offset_fetch::handle).await,
+        ApiKey::FIND_COORDINATOR => serve(shared, node, frame, nothing, find_coordinator::handle).await,
+        ApiKey::JOIN_GROUP => classic_group::join(shared, node, frame).await,
+        ApiKey::HEARTBEAT => serve(shared, node, frame, nothing, classic_group::heartbeat).await,
+        ApiKey::LEAVE_GROUP => serve(shared, node, frame, nothing, classic_group::leave).await,
+        ApiKey::SYNC_GROUP => classic_group::sync(shared, node, frame).await,
+        ApiKey::CONSUMER_GROUP_HEARTBEAT => {
+            serve(shared, node, frame, nothing, consumer_group_heartbeat::handle).await
+        }
         // No simulated version has other APIs.
         _ => Answer::Close,
     }
@@ -185,6 +205,10 @@ fn partitions<'a, P: Iterator<Item = i32>>(topics: impl Iterator<Item = (&'a str
         partitions.map(move |partition| Asked { topic: topic.to_owned(), partition: Some(partition) })
     });
     asked.collect()
+}
+
+fn code(result: Result<(), ErrorCode>) -> ErrorCode {
+    result.err().unwrap_or(ErrorCode::NONE)
 }
 
 /// For APIs whose requests name no topics.
@@ -225,7 +249,8 @@ fn admit(
     let hit = state.hooks.hit(api, node, &asked);
     let fault = hit.as_ref().and_then(Fault::of);
     let (version, correlation_id) = (frame.header.api_version, frame.header.correlation_id);
-    (Call { node, version, correlation_id, fault }, hit)
+    let client_id = frame.header.client_id.clone().unwrap_or_default();
+    (Call { node, version, correlation_id, client_id, fault }, hit)
 }
 
 /// What to send if a fault prevents the processing of the request.

@@ -4,6 +4,7 @@ mod admin;
 mod client;
 mod configs;
 mod faults;
+mod groups;
 mod proxy;
 mod reading;
 mod versions;
