@@ -3,7 +3,15 @@
 //! An eager member gives up all partitions before it joins again. A cooperative one keeps them. If its new assignment
 //! lacks some, it gives those up and joins once more, so that their new owners get them (KIP-429).
 
-use std::{collections::BTreeSet, convert::Infallible, future::pending, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    future::pending,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use ottla_protocol::{
@@ -37,6 +45,8 @@ use crate::{
 };
 
 const PROTOCOL_TYPE: Str = Str::from_static("consumer");
+/// The first version of JoinGroup that gives a new member its id at once (KIP-394).
+const EARLY_ID_FROM: i16 = 4;
 /// The first version of JoinGroup with static members.
 const STATIC_FROM: i16 = 5;
 
@@ -65,7 +75,10 @@ pub(super) async fn run(member: &Member) -> Result<Infallible, Error> {
         tokio::select! {
             biased;
             () = member.until_expired() => {}
-            expelled = send_heartbeats(member, &rebalance, &mut retries) => expelled?,
+            expelled = send_heartbeats(member, &rebalance, &mut retries) => {
+                expelled?;
+                member.pause_after_expulsion().await;
+            }
             over = work(member, &generation, &rebalance) => over?,
         }
     }
@@ -161,10 +174,11 @@ fn is_expelled(member: &Member, code: ErrorCode) -> bool {
 async fn join(member: &Member, retries: &mut Retries<'_>) -> Result<Generation, Error> {
     let mut restarts = 0;
     loop {
+        let is_traceable = AtomicBool::new(false);
         let attempt = tokio::select! {
             biased;
-            attempt = join_once(member) => attempt,
-            Err(error) = probe(member) => {
+            attempt = join_once(member, &is_traceable) => attempt,
+            Err(error) = probe(member, &is_traceable) => {
                 member.disconnect(member.rebalance_connection());
                 Err(error)
             }
@@ -186,14 +200,17 @@ async fn join(member: &Member, retries: &mut Retries<'_>) -> Result<Generation, 
 
 /// Checks that the coordinator still waits with the member, because a rebalance can take minutes. These heartbeats name no
 /// generation, so they do not prolong the session if the response to the join was lost.
-async fn probe(member: &Member) -> Result<Infallible, Error> {
+///
+/// `is_traceable` says that a join was sent, and that the coordinator cannot be waiting with it under an unknown name.
+async fn probe(member: &Member, is_traceable: &AtomicBool) -> Result<Infallible, Error> {
     loop {
         sleep(member.config.session_timeout / 3).await;
-        let (member_id, sent_at) = (member.identity().member_id, Instant::now());
-        let has_id = !member_id.is_empty();
-        match heartbeat(member, Identity { member_id, ..Identity::OUTSIDER }).await? {
+        let (identity, sent_at) = (member.identity(), Instant::now());
+        let must_be_known = !identity.member_id.is_empty() || is_traceable.load(Ordering::Relaxed);
+        // A static member that waits for its first id gets FENCED_INSTANCE_ID here.
+        match heartbeat(member, Identity { generation: -1, ..identity.clone() }).await? {
             ErrorCode::ILLEGAL_GENERATION | ErrorCode::REBALANCE_IN_PROGRESS => member.confirm(sent_at),
-            code if has_id && is_expelled(member, code) => {
+            code if must_be_known && identity == member.identity() && is_expelled(member, code) => {
                 return Err(Error::new(ErrorKind::Retriable, "the group has gone on without the member"));
             }
             _ => {}
@@ -202,12 +219,16 @@ async fn probe(member: &Member) -> Result<Infallible, Error> {
 }
 
 /// One round of JoinGroup and SyncGroup. `None` if the coordinator asks for another.
-async fn join_once(member: &Member) -> Result<Option<Generation>, Error> {
+async fn join_once(member: &Member, is_traceable: &AtomicBool) -> Result<Option<Generation>, Error> {
     let (coordinator, connection) = (&member.coordinator, member.rebalance_connection());
     let topics = member.topics(None).await;
     let request = join_request(member, &topics)?;
     let least = if request.group_instance_id.is_some() { STATIC_FROM } else { 1 };
-    let joined = coordinator.ask_on(connection, least, |_| request.clone(), |it| it.error_code).await?;
+    let send = |version| {
+        is_traceable.store(version >= EARLY_ID_FROM, Ordering::Relaxed);
+        request.clone()
+    };
+    let joined = coordinator.ask_on(connection, least, send, |it| it.error_code).await?;
     if joined.error_code == ErrorCode::MEMBER_ID_REQUIRED {
         member.set_identity(joined.member_id, -1);
         return Ok(None);

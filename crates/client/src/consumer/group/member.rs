@@ -39,6 +39,8 @@ use crate::{
 const LAST_COMMIT: Duration = Duration::from_secs(8);
 /// How long it tries to leave. If that fails, its session expires.
 const LEAVE: Duration = Duration::from_secs(2);
+/// For this long, an expulsion makes the pause after the next one longer.
+const RECENT_EXPULSION: Duration = Duration::from_secs(60);
 /// The longest time between two searches for new topics and partitions.
 const TOPIC_CHECK: Duration = Duration::from_secs(60);
 /// The same while a topic is missing.
@@ -75,6 +77,8 @@ pub(super) struct Member {
 struct Health {
     /// When the coordinator last confirmed the membership. `None` before the first time.
     confirmed_at: Option<Instant>,
+    /// When the member was last expelled, and how often that has happened in quick succession.
+    expelled: Option<(Instant, u32)>,
     loss_log: OncePerMinute,
     last_commit_log: OncePerMinute,
 }
@@ -340,6 +344,15 @@ impl Member {
             let warn = || tracing::warn!(group = %self.coordinator.group(), "the member has lost its partitions: {why}");
             self.health.lock().loss_log.say(Instant::now(), warn);
         }
+    }
+
+    /// Waits before an expelled member joins again. The pause grows if this keeps happening, because each join
+    /// disturbs the whole group.
+    pub(super) async fn pause_after_expulsion(&self) {
+        let recent = self.health.lock().expelled.filter(|(at, _)| at.elapsed() < RECENT_EXPULSION);
+        let times = recent.map_or(1, |(_, times)| times.saturating_add(1));
+        self.health.lock().expelled = Some((Instant::now(), times));
+        sleep(self.coordinator.backoff(times)).await;
     }
 
     /// Notes that the coordinator knew the member at this time.
