@@ -6,7 +6,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`kafka`] | [`Kafka`]: a cluster, and the entry point to everything else |
-//! | [`admin`] | [`Admin`]: topics, partitions, offsets and settings of the cluster |
+//! | [`admin`] | [`Admin`]: topics, groups, settings, users and permissions |
 //! | [`config`] | every setting and its default |
 //! | [`consumer`] | [`GroupConsumer`] and [`Consumer`]: reading as a member of a group, or by partition |
 //! | [`producer`] | [`Producer`]: sending records, and [choosing their partition](producer::partitioner) |
@@ -38,11 +38,17 @@
 //!
 //! # Not supported
 //!
-//! Transactions, TLS and SASL.
+//! Transactions and Kerberos.
 //!
 //! # Features
 //!
-//! `gzip`, `snappy`, `lz4` and `zstd` enable compression and decompression. None is on by default.
+//! `tls` and `scram` add [security](guide::security). `gzip`, `snappy`, `lz4` and `zstd` enable compression and
+//! decompression. None is on by default.
+//!
+//! # Types of other crates
+//!
+//! The API has `Bytes` of `bytes` 1, `Stream` of `futures-core` 0.3, and for a [`Dialer`](config::Dialer), `AsyncRead`
+//! and `AsyncWrite` of `tokio` 1. If you use them, you need compatible versions of these crates.
 //!
 //! Internal modules: `net` (connections), `metadata` (the known state of the cluster), `runtime` (where the
 //! client's tasks run).
@@ -76,3 +82,7 @@ pub use metrics::Metrics;
 pub use producer::{Producer, Record};
 
 pub use error::{Error, ErrorKind, Written};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -5,6 +5,8 @@
 //! | [`producing`] | sending records, one at a time or many, and handling failures |
 //! | [`consuming`] | reading partitions, positions, and memory |
 //! | [`groups`] | sharing topics among members, acknowledgements, rebalances, concurrent handlers |
+//! | [`security`] | TLS, passwords and tokens |
+//! | [`admin`] | administering groups, permissions and the cluster |
 //! | [`outages`] | what happens while brokers are unavailable, and what you can rely on |
 //! | [`coming_over`] | equivalents for users of sarama, rdkafka and the Java client |
 //!
@@ -18,6 +20,12 @@ pub mod consuming {}
 
 #[doc = include_str!("groups.md")]
 pub mod groups {}
+
+#[doc = include_str!("security.md")]
+pub mod security {}
+
+#[doc = include_str!("admin.md")]
+pub mod admin {}
 
 #[doc = include_str!("outages.md")]
 pub mod outages {}
