@@ -5,7 +5,7 @@ import pytest
 from checks import not_yet, wanted
 
 protocol = os.environ["TEST_CONSUMER_GROUP_PROTOCOL"]
-seconds = {}
+seconds: dict[str, float] = {}
 
 def shown(name):
     return f"confluent-kafka-python {protocol}: {name}"
