@@ -43,6 +43,10 @@ pub enum Figure {
     Cpu,
     /// The median latency.
     P50,
+    /// The time from creating a member to its first record.
+    FirstRecord,
+    /// The longest pause of a partition during a rebalance.
+    Pause,
 }
 
 const SENDERS: &[Client] = &[Client::Ottla, Client::RdkafkaFuture, Client::RdkafkaBase, Client::Krafka];
@@ -54,6 +58,7 @@ const READERS: &[Client] = &[
     Client::Krafka,
     Client::KrafkaBatch,
 ];
+const MEMBERS: &[Client] = &[Client::Ottla, Client::RdkafkaStream];
 const SEND: &[Wanted] = &[
     wanted(Figure::Cpu, Client::Ottla, Client::RdkafkaFuture, 0.5),
     wanted(Figure::Cpu, Client::Ottla, Client::RdkafkaBase, 1.4),
@@ -115,6 +120,46 @@ pub const ALL: &[Case] = &[
         clients: READERS,
         wanted: READ,
     },
+    Case {
+        id: "group-100",
+        title: "2,000,000 records of 100 B are read through a group",
+        program: Program::Group,
+        records: 2_000_000,
+        quick_records: 200_000,
+        value_bytes: 100,
+        clients: MEMBERS,
+        wanted: &[wanted(Figure::Cpu, Client::Ottla, Client::RdkafkaStream, 0.5)],
+    },
+    Case {
+        id: "group-1k",
+        title: "400,000 records of 1 KiB are read through a group",
+        program: Program::Group,
+        records: 400_000,
+        quick_records: 40_000,
+        value_bytes: 1024,
+        clients: MEMBERS,
+        wanted: &[wanted(Figure::Cpu, Client::Ottla, Client::RdkafkaStream, 0.5)],
+    },
+    Case {
+        id: "join",
+        title: "A new client joins a new group, and reads its first record",
+        program: Program::Join,
+        records: 1,
+        quick_records: 1,
+        value_bytes: 100,
+        clients: MEMBERS,
+        wanted: &[wanted(Figure::FirstRecord, Client::Ottla, Client::RdkafkaStream, 1.0)],
+    },
+    Case {
+        id: "rebalance",
+        title: "A cooperative group grows from one member to four",
+        program: Program::Rebalance,
+        records: 0,
+        quick_records: 0,
+        value_bytes: 100,
+        clients: MEMBERS,
+        wanted: &[wanted(Figure::Pause, Client::Ottla, Client::RdkafkaStream, 1.0)],
+    },
 ];
 
 const fn wanted(figure: Figure, ottla: Client, other: Client, at_most: f64) -> Wanted {
@@ -122,6 +167,11 @@ const fn wanted(figure: Figure, ottla: Client, other: Client, at_most: f64) -> W
 }
 
 impl Case {
+    /// The figure that the requirements compare.
+    pub fn figure(&self) -> Figure {
+        self.wanted[0].figure
+    }
+
     /// The number of records.
     pub fn records(&self, quick: bool) -> u64 {
         if quick { self.quick_records } else { self.records }
@@ -134,6 +184,18 @@ impl Figure {
         match self {
             Figure::Cpu => "cpu_us_per_record",
             Figure::P50 => "p50_us",
+            Figure::FirstRecord => "first_record_ms",
+            Figure::Pause => "pause_ms",
+        }
+    }
+
+    /// The name in the table of ratios.
+    pub fn title(self) -> &'static str {
+        match self {
+            Figure::Cpu => "CPU",
+            Figure::P50 => "p50",
+            Figure::FirstRecord => "first record",
+            Figure::Pause => "pause",
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Compares Rust clients for Kafka: CPU time per record, latency, and their behaviour in an outage.
 //!
 //! This file selects the role of the process: the runner that a user starts, or one of its child processes.
-//! The cases are in `cases.rs`, their order in `runner.rs`, the work of a client's process in `programs.rs`,
-//! the clients in `clients/`, the broker that only acknowledges in `sink/`, and the outage program in
-//! `outage/`.
+//! The cases are in `cases.rs`, their order in `runner.rs`, the work of a client's process in `programs.rs`
+//! and `groups.rs`, the clients in `clients/`, the broker that only acknowledges in `sink/`, and the outage
+//! program in `outage/`.
 //!
 //! Invariants: only one client runs at a time. However the benchmark ends, it leaves no process behind.
 
@@ -18,6 +18,7 @@ mod clients;
 mod disk;
 #[path = "../../src/failure.rs"]
 mod failure;
+mod groups;
 mod host;
 #[path = "../../src/kafka.rs"]
 mod kafka;
@@ -160,7 +161,9 @@ fn bench(options: &Options, home: &Path) -> Result<bool> {
     let limits = disk::limits(&options.dir, Duration::from_millis(300)).doing("measure the disk")?;
     let machine = Machine::describe(&options.dir, &limits).doing("describe the machine")?;
     let results = runner::run(options, home, &interrupted)?;
-    let (tables, failures) = (results.tables(), results.failures());
+    let (_, librdkafka) = rdkafka::util::get_rdkafka_version();
+    let tables = format!("rdkafka ran with librdkafka {librdkafka}.\n\n{}", results.tables());
+    let failures = results.failures();
     print!("{tables}{failures}");
     eprintln!("raw figures: {}", options.json.display());
     if options.write_results {

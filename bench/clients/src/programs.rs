@@ -12,9 +12,12 @@ use bytes::Bytes;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
+#[cfg(feature = "krafka")]
+use crate::clients::krafka;
 use crate::{
-    clients::{Client, Consumer, Producer, Target, krafka, ottla, rdkafka},
+    clients::{Client, Consumer, Producer, Target, ottla, rdkafka},
     failure::{Doing, Result},
+    groups,
     load::{self, Offsets, Readable, Seen, WINDOW},
 };
 
@@ -51,6 +54,12 @@ pub enum Program {
     One,
     /// Read records.
     Consume,
+    /// Read records as the only member of a group.
+    Group,
+    /// Join a group, and read the first record.
+    Join,
+    /// Add members to a group while records arrive.
+    Rebalance,
 }
 
 impl Program {
@@ -60,12 +69,27 @@ impl Program {
             Program::Produce => "produce",
             Program::One => "one",
             Program::Consume => "consume",
+            Program::Group => "group",
+            Program::Join => "join",
+            Program::Rebalance => "rebalance",
         }
+    }
+
+    /// Whether the topic must contain records at the start.
+    pub fn needs_records(self) -> bool {
+        matches!(self, Program::Consume | Program::Group | Program::Join)
+    }
+
+    /// Whether the broker must have consumer groups.
+    pub fn needs_groups(self) -> bool {
+        matches!(self, Program::Group | Program::Join | Program::Rebalance)
     }
 
     /// The program with this name.
     pub fn parse(name: &str) -> Option<Program> {
-        [Program::Produce, Program::One, Program::Consume].into_iter().find(|program| program.name() == name)
+        [Program::Produce, Program::One, Program::Consume, Program::Group, Program::Join, Program::Rebalance]
+            .into_iter()
+            .find(|program| program.name() == name)
     }
 }
 
@@ -89,6 +113,12 @@ async fn dispatch(job: &Job) -> Result<Value> {
     let linger = if job.program == Program::One { Duration::ZERO } else { LINGER };
     let target = Target { bootstrap: job.bootstrap.clone(), topic: job.topic.clone(), linger };
     match (job.client, job.program) {
+        (Client::Ottla, program) if program.needs_groups() => {
+            groups::run::<ottla_client::GroupConsumer>(job).await
+        }
+        (Client::RdkafkaStream, program) if program.needs_groups() => {
+            groups::run::<rdkafka::Stream>(job).await
+        }
         (Client::RdkafkaBase, Program::Produce) => {
             let value = load::value(job.value_bytes);
             timed(job.records, async {
@@ -99,10 +129,12 @@ async fn dispatch(job: &Job) -> Result<Value> {
         (Client::RdkafkaFuture, _) => send(job, rdkafka::Future::new(&target)?).await,
         (Client::RdkafkaStream, _) => consume(job, rdkafka::Stream::new(&job.bootstrap, &job.topic)?).await,
         (Client::RdkafkaPoll, _) => consume(job, rdkafka::Poll::new(&job.bootstrap, &job.topic)?).await,
+        #[cfg(feature = "krafka")]
         (Client::Krafka, Program::Consume) | (Client::KrafkaBatch, _) => {
             let batches = job.client == Client::KrafkaBatch;
             consume(job, krafka::Consuming::new(&job.bootstrap, &job.topic, batches).await?).await
         }
+        #[cfg(feature = "krafka")]
         (Client::Krafka, _) => send(job, krafka::Producing::new(&target).await?).await,
         (Client::Ottla | Client::OttlaBatch, Program::Consume) => {
             let batches = job.client == Client::OttlaBatch;

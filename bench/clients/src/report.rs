@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use crate::{
-    cases::{self, Case, Figure, Wanted},
+    cases::{self, Case, Wanted},
     clients::Client,
     host::Kind,
     runner::Figures,
@@ -27,11 +27,13 @@ enum Cell {
 }
 
 /// The columns of the table of clients: name with unit, and name in the raw figures.
-const COLUMNS: [(&str, &str); 7] = [
+const COLUMNS: [(&str, &str); 9] = [
     ("CPU per record, us", "cpu_us_per_record"),
     ("records/s", "records_per_s"),
     ("p50, us", "p50_us"),
     ("p99, us", "p99_us"),
+    ("first record, ms", "first_record_ms"),
+    ("pause, ms", "pause_ms"),
     ("records per batch", "records_per_batch"),
     ("batches per request", "batches_per_request"),
     ("peak memory, MiB", "resident_peak_mib"),
@@ -88,9 +90,9 @@ impl Results {
         let measured = |figure| {
             shown.iter().any(|client| matches!(self.cell(kind, case.id, *client, figure), Cell::Value(_)))
         };
-        let cpu = Figure::Cpu.name();
+        let main = case.figure().name();
         let used: Vec<(&str, &str)> =
-            COLUMNS.into_iter().filter(|(_, figure)| *figure == cpu || measured(figure)).collect();
+            COLUMNS.into_iter().filter(|(_, figure)| *figure == main || measured(figure)).collect();
         let _ = writeln!(text, "{} (`{}`)\n", case.title, case.id);
         let _ = write!(text, "| client |");
         used.iter().for_each(|(name, _)| {
@@ -126,7 +128,7 @@ impl Results {
                 text,
                 "| {} | {}: {} / {} | {ratio} | ≤ {}x | {met} |",
                 case.id,
-                if wanted.figure == Figure::P50 { "p50" } else { "CPU" },
+                wanted.figure.title(),
                 wanted.ottla.name(),
                 wanted.other.name(),
                 wanted.at_most
@@ -172,7 +174,8 @@ impl Cell {
     }
 }
 
-fn median(values: &mut [f64]) -> Option<f64> {
+/// The median. `None` if there are no values.
+pub fn median(values: &mut [f64]) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
     match values.len() {

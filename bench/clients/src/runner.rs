@@ -49,6 +49,9 @@ pub fn run(options: &Options, home: &Path, interrupted: &AtomicBool) -> Result<R
         for &kind in &options.brokers {
             let mut host = Host::start(kind, &installed, &options.dir)?;
             for case in cases::ALL.iter().filter(|case| options.cases.iter().any(|id| id == case.id)) {
+                if kind == Kind::Sink && case.program.needs_groups() {
+                    continue;
+                }
                 for (client, run) in run_case(options, &mut host, case, pass, interrupted)? {
                     let line = match &run {
                         Ok(figures) => json!({ "figures": figures }),
@@ -74,7 +77,8 @@ fn run_case(
     interrupted: &AtomicBool,
 ) -> Result<Runs> {
     let asked = |client: &Client| options.clients.is_empty() || options.clients.contains(client);
-    let mut clients: Vec<Client> = case.clients.iter().copied().filter(asked).collect();
+    let mut clients: Vec<Client> =
+        case.clients.iter().copied().filter(|it| it.is_built()).filter(asked).collect();
     // Each pass starts with a different client.
     if !clients.is_empty() {
         let turn = pass as usize % clients.len();
@@ -85,7 +89,7 @@ fn run_case(
     }
     let records = case.records(options.quick);
     let shared = format!("{}-{pass}", case.id);
-    if case.program == Program::Consume {
+    if case.program.needs_records() {
         host.create_readable(&shared, records, case.value_bytes)?;
     }
     let mut runs = Runs::new();
@@ -94,7 +98,7 @@ fn run_case(
             return Err(Failure::Interrupted);
         }
         eprint!("pass {pass}, {}: {} ", case.id, client.name());
-        let run = if case.program == Program::Consume {
+        let run = if case.program.needs_records() {
             run_client(host, case, client, &shared, records)
         } else {
             let topic = format!("{shared}-{}", client.name());
@@ -103,13 +107,13 @@ fn run_case(
                 .and_then(|figures| host.delete_topic(&topic).map(|()| figures))
         };
         match &run {
-            Ok(figures) => eprintln!("{:.3} us of CPU a record", figures["cpu_us_per_record"]),
+            Ok(figures) => eprintln!("{} {:.3}", case.figure().name(), figures[case.figure().name()]),
             Err(failure) => eprintln!("FAILED: {failure}"),
         }
         runs.push((client, run.map_err(|failure| failure.to_string())));
         host.check_alive()?;
     }
-    if case.program == Program::Consume {
+    if case.program.needs_records() {
         host.delete_topic(&shared)?;
     }
     Ok(runs)
@@ -140,6 +144,10 @@ fn run_client(host: &mut Host, case: &Case, client: Client, topic: &str, records
     let measured = answer.as_object().ok_or("the process reported no figures")?;
     let mut figures: Figures =
         measured.iter().filter_map(|(name, value)| Some((name.clone(), value.as_f64()?))).collect();
+    if matches!(case.program, Program::Join | Program::Rebalance) {
+        // The process has run several clients, so its CPU time and memory describe none of them.
+        return Ok(figures);
+    }
     let done = *figures.get("records").ok_or("the process reported no number of records")?;
     figures.insert("cpu_us_per_record".to_owned(), usage.cpu.as_secs_f64() * 1e6 / done);
     figures.insert("resident_peak_mib".to_owned(), usage.resident_peak as f64 / f64::from(1 << 20));

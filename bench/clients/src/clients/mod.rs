@@ -3,6 +3,7 @@
 //! All clients have the same linger time and batch size, idempotence, no compression, and acks from all
 //! replicas. All other settings have the client's defaults.
 
+#[cfg(feature = "krafka")]
 pub mod krafka;
 pub mod ottla;
 pub mod rdkafka;
@@ -49,6 +50,11 @@ impl Client {
         Self::NAMES.iter().find(|(client, _)| *client == self).expect("each has a name").1
     }
 
+    /// Whether this build contains the client.
+    pub fn is_built(self) -> bool {
+        cfg!(feature = "krafka") || !matches!(self, Client::Krafka | Client::KrafkaBatch)
+    }
+
     /// The client with this name.
     pub fn parse(name: &str) -> Option<Client> {
         Self::NAMES.iter().find(|(_, known)| *known == name).map(|(client, _)| *client)
@@ -85,4 +91,13 @@ pub trait Producer {
 pub trait Consumer {
     /// Reads the next record, or several if the client returns several at once, and adds them to `seen`.
     fn next(&mut self, seen: &mut Seen) -> impl Future<Output = Result<()>> + Send;
+}
+
+/// A member of a classic group with the cooperative-sticky assignor. It commits the records that it has read.
+pub trait Member: Consumer + Sized + Send + 'static {
+    /// Creates a client, and subscribes to the topic.
+    fn join(bootstrap: &str, topic: &str, group: &str) -> Result<Self>;
+
+    /// Reads the next record, and returns its partition and offset.
+    fn next_position(&mut self) -> impl Future<Output = Result<(i32, i64)>> + Send;
 }

@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_client::{
-    Kafka, Written,
+    GroupConsumer, Kafka, Written,
+    config::Assignor,
     consumer::{Consumer as OttlaConsumer, StartAt},
     producer::{Delivery, Producer as OttlaProducer, Record},
 };
 
-use super::{Consumer, Producer, Target};
+use super::{Consumer, Member, Producer, Target};
 use crate::{
     failure::{Doing, Result},
+    groups::{COMMIT_INTERVAL, HEARTBEAT_INTERVAL},
     load::{BATCH_BYTES, PARTITIONS, Seen},
     outage::{self, Fate},
 };
@@ -84,6 +86,35 @@ impl Consumer for Consuming {
         for record in &self.consumer.recv_batch().await.doing("recv_batch")? {
             seen.add(record.partition(), record.offset(), record.key(), record.value())?;
         }
+        Ok(())
+    }
+}
+
+impl Member for GroupConsumer {
+    fn join(bootstrap: &str, topic: &str, group: &str) -> Result<Self> {
+        let kafka = Kafka::builder([bootstrap]).build().doing("build a client")?;
+        kafka
+            .consumer()
+            .group_id(group)
+            .assignors([Assignor::CooperativeSticky])
+            .heartbeat_interval(HEARTBEAT_INTERVAL)
+            .commit_interval(COMMIT_INTERVAL)
+            .subscribe([topic])
+            .doing("subscribe")
+    }
+
+    async fn next_position(&mut self) -> Result<(i32, i64)> {
+        let record = self.recv().await.doing("recv")?;
+        self.ack(&record);
+        Ok((record.partition(), record.offset()))
+    }
+}
+
+impl Consumer for GroupConsumer {
+    async fn next(&mut self, seen: &mut Seen) -> Result<()> {
+        let record = self.recv().await.doing("recv")?;
+        seen.add(record.partition(), record.offset(), record.key(), record.value())?;
+        self.ack(&record);
         Ok(())
     }
 }

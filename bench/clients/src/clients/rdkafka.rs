@@ -17,9 +17,10 @@ use rdkafka::{
     },
 };
 
-use super::{Consumer, Producer, Target};
+use super::{Consumer, Member, Producer, Target};
 use crate::{
     failure::{Doing, Result},
+    groups::{COMMIT_INTERVAL, HEARTBEAT_INTERVAL},
     load::{BATCH_BYTES, Offsets, PARTITIONS, Seen, WINDOW},
     outage::{self, Fate},
 };
@@ -184,6 +185,27 @@ impl Consumer for Stream {
     async fn next(&mut self, seen: &mut Seen) -> Result<()> {
         let message = self.0.recv().await.doing("recv")?;
         seen.add(message.partition(), message.offset(), message.key(), message.payload())
+    }
+}
+
+impl Member for Stream {
+    fn join(bootstrap: &str, topic: &str, group: &str) -> Result<Stream> {
+        let consumer: StreamConsumer = ClientConfig::new()
+            .set("bootstrap.servers", bootstrap)
+            .set("group.id", group)
+            .set("partition.assignment.strategy", "cooperative-sticky")
+            .set("heartbeat.interval.ms", HEARTBEAT_INTERVAL.as_millis().to_string())
+            .set("auto.commit.interval.ms", COMMIT_INTERVAL.as_millis().to_string())
+            .set("auto.offset.reset", "earliest")
+            .create()
+            .doing("make a StreamConsumer")?;
+        consumer.subscribe(&[topic]).doing("subscribe")?;
+        Ok(Stream(consumer))
+    }
+
+    async fn next_position(&mut self) -> Result<(i32, i64)> {
+        let message = self.0.recv().await.doing("recv")?;
+        Ok((message.partition(), message.offset()))
     }
 }
 

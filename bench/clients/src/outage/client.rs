@@ -31,6 +31,7 @@ use crate::{
 /// How long a batch waits for more records.
 pub const LINGER: Duration = Duration::from_millis(5);
 /// The time limit for a client that can only wait for space.
+#[cfg(feature = "krafka")]
 pub const ROOM_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long after its delivery timeout the result of a record may arrive.
 const LATE_MAX: Duration = Duration::from_secs(30);
@@ -92,6 +93,7 @@ pub fn run(client: Client, bootstrap: &str, seconds: u64, rate: u64, fates: &Pat
             Client::RdkafkaFuture => {
                 drive(clients::rdkafka::Outage::new(bootstrap)?, seconds, rate, fates).await
             }
+            #[cfg(feature = "krafka")]
             Client::Krafka => {
                 drive(clients::krafka::Outage::new(bootstrap).await?, seconds, rate, fates).await
             }

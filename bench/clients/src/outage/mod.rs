@@ -110,7 +110,7 @@ impl Way {
 
 /// The clients that the program supports.
 pub fn clients() -> Vec<Client> {
-    vec![Client::Ottla, Client::RdkafkaFuture, Client::Krafka]
+    [Client::Ottla, Client::RdkafkaFuture, Client::Krafka].into_iter().filter(|it| it.is_built()).collect()
 }
 
 /// The start and the end of the outage, in seconds since the start of the run.
