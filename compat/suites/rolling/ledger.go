@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // At is where a record is.
@@ -23,6 +24,14 @@ type Ledger struct {
 	starts  map[int32][]mark // first reads after an assignment
 	errors  map[string]int   // which passed
 	broken  []string         // what must not be
+	latest  [partitions]reading
+	pause   time.Duration // the longest between two reads of a partition
+}
+
+// A reading says which member read a record, and when.
+type reading struct {
+	member *Process
+	time   time.Time
 }
 
 // A mark is an offset at a time: of an acknowledgement, or of an assignment.
@@ -34,7 +43,7 @@ func newLedger() *Ledger {
 	}
 }
 
-func (l *Ledger) read(partition int32, offset, value int64) {
+func (l *Ledger) read(member *Process, partition int32, offset, value int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	at := At{partition, offset}
@@ -43,6 +52,23 @@ func (l *Ledger) read(partition int32, offset, value int64) {
 	}
 	l.reads[at]++
 	l.values[at] = value
+	if before := l.latest[partition]; before.member != nil {
+		l.pause = max(l.pause, time.Since(before.time))
+	}
+	l.latest[partition] = reading{member, time.Now()}
+}
+
+// readersSince counts the partitions that were read after a time, by their latest reader.
+func (l *Ledger) readersSince(start time.Time) map[*Process]int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	readers := map[*Process]int{}
+	for _, latest := range l.latest {
+		if latest.time.After(start) {
+			readers[latest.member]++
+		}
+	}
+	return readers
 }
 
 func (l *Ledger) started(partition int32, offset, assigned int64) {

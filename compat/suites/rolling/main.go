@@ -1,7 +1,7 @@
 // A rolling test of consumer groups: processes join, leave and are killed at random while records are produced and the broker is
 // killed and started again on the same data and port.
 //
-//	rolling -serve PROGRAM [-seed N] [-duration 5m] [-members 20] [-restarts 10] [-protocols classic,consumer]
+//	rolling -serve PROGRAM [-seed N] [-duration 5m] [-members 20] [-restarts 10] [-modes range,consumer] [-ours MEMBER]
 //
 // PROGRAM is given a directory and a port, and is a broker there until it is killed. Two phases, each with a group per protocol:
 //
@@ -10,10 +10,14 @@
 //     lag is zero, also after one more kill of the broker.
 //   - "leaves": members join and leave, which commits. Every record is read exactly once, and the lag is zero in the end.
 //
+// The members use franz-go. With -ours they use ottla-client, each phase has a group in all three modes, and one member of each group
+// stays to the end so that its memory can be watched. "rolling move" is another test: see move.go.
+//
 // Prints a line 'PASS|FAIL SECONDS NAME' per check, and the seed, which decides who does what; when, decides the machine too.
 package main
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -35,18 +39,25 @@ type Options struct {
 	restarts  int
 	rate      int
 	session   time.Duration
-	protocols []string
+	ours      string
 }
 
 const partitions = 30
+
+// suite starts the name of each check.
+var suite = "rolling"
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == "member" {
 		beMember(os.Args[2:])
 		return
 	}
+	if len(os.Args) > 1 && os.Args[1] == "move" {
+		moveAll(os.Args[2:])
+		return
+	}
 	var o Options
-	var protocols string
+	var modes string
 	flag.StringVar(&o.serve, "serve", "", "the program that is a broker, given a directory and a port")
 	flag.StringVar(&o.directory, "dir", "", "where the broker's data and log go")
 	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano())%1_000_000, "decides who joins, leaves and is killed")
@@ -55,9 +66,12 @@ func main() {
 	flag.IntVar(&o.restarts, "restarts", 10, "of the broker, in the phase with kills")
 	flag.IntVar(&o.rate, "rate", 500, "records a second")
 	flag.DurationVar(&o.session, "session", 6*time.Second, "time-out of members that are gone, as in the broker's settings")
-	flag.StringVar(&protocols, "protocols", "classic,consumer", "of the groups")
+	flag.StringVar(&modes, "modes", "", "of the groups: some of range, cooperative-sticky and consumer")
+	flag.StringVar(&o.ours, "ours", "", "the member program that uses ottla-client")
 	flag.Parse()
-	o.protocols = strings.Split(protocols, ",")
+	if o.ours != "" {
+		suite, modes = "rolling-client", cmp.Or(modes, "range,cooperative-sticky,consumer")
+	}
 	if o.serve == "" || o.directory == "" {
 		flag.Usage()
 		os.Exit(2)
@@ -65,8 +79,11 @@ func main() {
 	note("seed %d", o.seed)
 
 	failed := false
-	for _, phase := range []Phase{{name: "kills", kills: true}, {name: "leaves"}} {
-		if regexp.MustCompile(os.Getenv("ONLY")).MatchString("rolling: " + phase.name) {
+	for _, phase := range []Phase{
+		{name: "kills", kills: true, modes: strings.Split(cmp.Or(modes, "range,consumer"), ",")},
+		{name: "leaves", modes: strings.Split(cmp.Or(modes, "cooperative-sticky,consumer"), ",")},
+	} {
+		if wanted(phase.name) {
 			failed = !runPhase(o, phase) || failed
 		}
 	}
@@ -91,15 +108,20 @@ func runPhase(o Options, phase Phase) (passed bool) {
 	defer broker.kill()
 	defer func() {
 		if p := recover(); p != nil {
-			fmt.Printf("FAIL 0 rolling: %s: %v\n", phase.name, p)
+			fmt.Printf("FAIL 0 %s: %s: %v\n", suite, phase.name, p)
 			passed = false
 		}
 	}()
 	return phase.run(o, random, broker)
 }
 
+// wanted tells whether the pattern in ONLY selects the checks that start with this name.
+func wanted(name string) bool {
+	return regexp.MustCompile(os.Getenv("ONLY")).MatchString(suite + ": " + name)
+}
+
 // note prints a line that is not a check.
-func note(format string, args ...any) { fmt.Printf("rolling: "+format+"\n", args...) }
+func note(format string, args ...any) { fmt.Printf(suite+": "+format+"\n", args...) }
 
 func check(err error) {
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -19,12 +18,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A member is a process of its own, so that it can be killed. It says on its standard output what it does, a line each:
+// A member is a process of its own, so that it can be killed. Its arguments are BROKER GROUP TOPIC MODE SESSION_MS, where MODE is
+// range, cooperative-sticky or consumer (KIP-848). It says on its standard output what it does, a line each:
 //
 //	r PARTITION OFFSET VALUE    a record was read, and counts as processed
 //	c PARTITION OFFSET TIME     a commit was acknowledged by then
 //	a TIME PARTITION…           partitions were assigned, at that time or later
 //	e TEXT                      something failed; it goes on
+//	l                           it has divided the partitions as the leader (only the members in ../moving say so)
 //
 // A record's line is out of the process before its offset is committed: a kill in between cannot lose it. SIGTERM makes it commit
 // and leave the group.
@@ -35,14 +36,9 @@ type member struct {
 }
 
 func beMember(args []string) {
-	flags := flag.NewFlagSet("member", flag.ExitOnError)
-	address := flags.String("broker", "", "address")
-	group := flags.String("group", "", "name")
-	topic := flags.String("topic", "", "name")
-	protocol := flags.String("protocol", "classic", "of the group: classic or consumer")
-	balancer := flags.String("balancer", "range", "of a classic group: range or cooperative-sticky")
-	session := flags.Duration("session", 6*time.Second, "of a classic group")
-	check(flags.Parse(args))
+	address, group, topic, mode := args[0], args[1], args[2], args[3]
+	session, err := time.ParseDuration(args[4] + "ms")
+	check(err)
 
 	terminated := make(chan os.Signal, 1)
 	signal.Notify(terminated, syscall.SIGTERM)
@@ -53,26 +49,25 @@ func beMember(args []string) {
 
 	m := member{out: bufio.NewWriter(os.Stdout)}
 	options := []kgo.Opt{
-		kgo.SeedBrokers(*address), kgo.ClientID(fmt.Sprintf("member-%d", os.Getpid())),
-		kgo.ConsumerGroup(*group), kgo.ConsumeTopics(*topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.SeedBrokers(address), kgo.ClientID(fmt.Sprintf("member-%d", os.Getpid())),
+		kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(15 * time.Second),
 		kgo.FetchMaxWait(500 * time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
 			now := time.Now().UnixNano()
-			m.line("a %d %s", now, strings.Trim(fmt.Sprint(assigned[*topic]), "[]"))
+			m.line("a %d %s", now, strings.Trim(fmt.Sprint(assigned[topic]), "[]"))
 			m.flush()
 		}),
 		kgo.OnPartitionsRevoked(func(ctx context.Context, _ *kgo.Client, _ map[string][]int32) { m.commit(ctx) }),
 		kgo.OnPartitionsLost(func(context.Context, *kgo.Client, map[string][]int32) {}),
 	}
-	switch *protocol {
+	switch mode {
 	case "consumer":
 		options = append(options, kgo.ServerSideBalancer(), kgo.Balancers(kgo.StickyBalancer()))
-	case "classic":
-		b := map[string]kgo.GroupBalancer{"range": kgo.RangeBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer()}[*balancer]
-		options = append(options, kgo.Balancers(b), kgo.SessionTimeout(*session), kgo.HeartbeatInterval(*session/12))
+	default:
+		b := map[string]kgo.GroupBalancer{"range": kgo.RangeBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer()}[mode]
+		options = append(options, kgo.Balancers(b), kgo.SessionTimeout(session), kgo.HeartbeatInterval(session/12))
 	}
-	var err error
 	m.client, err = kgo.NewClient(options...)
 	check(err)
 	m.consume(terminated)

@@ -14,7 +14,8 @@ import (
 // Phase is a run with a broker and groups of its own.
 type Phase struct {
 	name  string
-	kills bool // of members and of the broker
+	kills bool     // of members and of the broker
+	modes []string // one group for each
 }
 
 func (p Phase) run(o Options, random *rand.Rand, broker *Broker) bool {
@@ -27,18 +28,32 @@ func (p Phase) run(o Options, random *rand.Rand, broker *Broker) bool {
 	createTopic(admin, topic)
 
 	var groups []*Group
-	for _, protocol := range o.protocols {
-		// Both ways of a classic group are tried: all partitions given up at a rebalance, and only those that move.
-		balancer := map[bool]string{true: "range", false: "cooperative-sticky"}[p.kills]
-		groups = append(groups, newGroup(o, fmt.Sprintf("%s-%s", p.name, protocol), protocol, balancer, topic, broker.address()))
+	for _, mode := range p.modes {
+		groups = append(groups, newGroup(o, p.name+"-"+mode, mode, topic, broker.address()))
+	}
+	memories := map[*Group]*Memory{}
+	for _, g := range groups {
+		g.fill()
+		if o.ours != "" && o.duration >= memoryDurationMin {
+			g.spared = 1
+			memories[g] = watchMemory(g.slots[len(g.slots)-1])
+		}
 	}
 	producer := newProducer(broker.address(), topic)
 	producer.start(o.rate)
 	p.roll(o, random, broker, groups)
-	producer.end()
 	for _, g := range groups {
 		g.fill()
 	}
+	if o.ours != "" {
+		// A member that is stuck outside of its group would cause no lag.
+		for _, g := range groups {
+			if wrong := g.awaitBalance(20 * o.session); wrong != "" {
+				g.Ledger.fail(wrong)
+			}
+		}
+	}
+	producer.end()
 
 	passed := p.report(start, "producer", len(producer.acks) > 0 && len(producer.errors) == 0, some(producer.errors))
 	lags := make([]string, len(groups))
@@ -58,6 +73,11 @@ func (p Phase) run(o Options, random *rand.Rand, broker *Broker) bool {
 			lags[i] = settle(admin, g.name, topic, len(producer.acks), 30*time.Second)
 		}
 		passed = p.judge(start, g, lags[i], producer.acks) && passed
+		if memory := memories[g]; memory != nil {
+			flat, figures := memory.judge()
+			note("%s, %s: %s", p.name, g.kind(), figures)
+			passed = p.report(start, g.kind()+": memory stays flat", flat, figures) && passed
+		}
 	}
 	return passed
 }
@@ -69,9 +89,6 @@ func (p Phase) roll(o Options, random *rand.Rand, broker *Broker, groups []*Grou
 	if p.kills {
 		forBroker := rand.New(rand.NewPCG(random.Uint64(), 0))
 		restarting.Go(func() { rollBroker(o, forBroker, broker) })
-	}
-	for _, g := range groups {
-		g.fill()
 	}
 	for {
 		wait := time.Duration(random.Int64N(int64(o.session / 2)))
@@ -118,18 +135,18 @@ func (p Phase) judge(start time.Time, g *Group, lag string, acknowledged map[At]
 func (p Phase) report(start time.Time, name string, passed bool, why string) bool {
 	seconds := time.Since(start).Seconds()
 	if passed {
-		fmt.Printf("PASS %.2f rolling: %s: %s\n", seconds, p.name, name)
+		fmt.Printf("PASS %.2f %s: %s: %s\n", seconds, suite, p.name, name)
 	} else {
-		fmt.Printf("FAIL %.2f rolling: %s: %s: %s\n", seconds, p.name, name, why)
+		fmt.Printf("FAIL %.2f %s: %s: %s: %s\n", seconds, suite, p.name, name, why)
 	}
 	return passed
 }
 
 func (g *Group) kind() string {
-	if g.protocol == "classic" {
-		return "classic (" + g.balancer + ")"
+	if g.mode != "consumer" {
+		return "classic (" + g.mode + ")"
 	}
-	return g.protocol
+	return g.mode
 }
 
 func createTopic(admin *kadm.Client, topic string) {
