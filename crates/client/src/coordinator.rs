@@ -255,7 +255,7 @@ impl Coordinator {
     /// The error for a partition whose commit was refused.
     pub(crate) fn commit_refusal(&self, topic: &str, partition: i32, code: ErrorCode) -> Error {
         let doing = format!("committing partition {partition} of topic {topic} for group {}", self.group);
-        Error::refused(code, &doing, None)
+        Error::refused(code, &doing, None).about(&topic.into(), Some(partition))
     }
 
     async fn find(&self) -> Result<i32, Error> {

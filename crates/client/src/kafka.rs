@@ -107,7 +107,7 @@ impl Kafka {
         self.cluster(&[], self.deadline()).await.map(drop)
     }
 
-    /// Administration: topics, partitions, offsets and settings.
+    /// Administration: topics, groups, settings, users and permissions.
     pub fn admin(&self) -> Admin {
         Admin::new(self.clone())
     }

@@ -127,6 +127,14 @@ fn lower_acks_are_allowed_without_idempotence() {
     let world = World::new();
     for acks in [Acks::All, Acks::Leader, Acks::None] {
         let topic = world.topic(2);
+        // Without a response, the producer would not learn that a new partition is not ready yet.
+        block_on(
+            world
+                .kafka
+                .admin()
+                .list_offsets([0, 1].map(|it| (&*topic, it, ottla_client::admin::OffsetSpec::Latest))),
+        )
+        .unwrap();
         let producer = world.kafka.producer().acks(acks).idempotence(false);
         let producer = producer.partitioner(Partitioning::RoundRobin).build().unwrap();
         for number in 0..500 {

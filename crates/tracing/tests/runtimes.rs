@@ -132,3 +132,9 @@ fn two_sinks_of_one_registry_do_not_mix() {
     assert!(one[1].contains(r#""spans":[{"name":"request","secret":"tea","path":"/"}]"#), "{}", one[1]);
     assert!(two[1].contains(r#""labels":{"secret":"[redacted]","path":"/"}"#), "{}", two[1]);
 }
+
+/// Programs may build a sink inside `catch_unwind`.
+const _: () = {
+    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<ottla_tracing::Builder>();
+};

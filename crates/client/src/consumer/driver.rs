@@ -243,7 +243,14 @@ impl Driver {
     async fn refresh(&self, topics: Vec<Arc<str>>) -> Option<Arc<Cluster>> {
         let metadata = &self.kafka.running().ok()?.metadata;
         // The metadata task logs failures.
-        metadata.refresh(&topics, self.kafka.deadline(), 0).await.ok()
+        let refreshed = metadata.refresh(&topics, self.kafka.deadline(), 0).await;
+        if let Some(error) = refreshed.as_ref().err().filter(|error| error.kind() == ErrorKind::Auth) {
+            self.shared.change(|state| {
+                let keys: Vec<_> = state.partitions.keys().cloned().collect();
+                keys.iter().for_each(|key| state.tell(key, error.clone()));
+            });
+        }
+        refreshed.ok()
     }
 
     async fn list(&self, leader: i32, listings: &[Listing]) -> Result<ListOffsetsResponse, Error> {

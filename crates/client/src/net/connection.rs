@@ -104,7 +104,7 @@ pub(crate) struct ConnectionSettings {
 }
 
 /// A handle for sending requests. The connection ends after the last handle is dropped and the last response
-/// has arrived.
+/// that a caller waits for has arrived.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     jobs: mpsc::UnboundedSender<Job>,
@@ -454,7 +454,7 @@ impl Exchange {
         settings: &ConnectionSettings,
     ) -> End {
         let mut idle_since = Instant::now();
-        while self.is_open() || !self.unanswered.is_empty() || !self.one_way.is_empty() {
+        while self.is_open() || self.has_work() {
             let wake_at = self.next_deadline().unwrap_or(idle_since + settings.max_idle);
             self.make_room();
             let has_output = self.needs_flush || !self.waiting.is_empty();
@@ -504,6 +504,14 @@ impl Exchange {
         End::Unused
     }
 
+    /// Whether requests are pending. After the last handle is gone, only those count that a caller waits for.
+    fn has_work(&self) -> bool {
+        let is_awaited =
+            |request: &Unanswered| request.asking.as_ref().is_some_and(|(_, answer)| !answer.is_closed());
+        !self.one_way.is_empty()
+            || self.unanswered.iter().any(|request| !self.is_closed || is_awaited(request))
+    }
+
     /// Makes space for reading. A large response gets its own buffer of exactly the right size, so that
     /// keeping a part of it keeps no other data in memory.
     fn make_room(&mut self) {
@@ -548,7 +556,8 @@ impl Exchange {
         let is_late = |request: &&mut Unanswered| request.asking.as_ref().is_some_and(|(at, _)| *at <= now);
         for request in self.unanswered.iter_mut().filter(is_late) {
             let what = format!("no answer to {} in time", request.api);
-            request.fail(self.written, Error::new(ErrorKind::Timeout, what));
+            // The connection stays open, so it may still write everything that it has taken.
+            request.fail(self.taken, Error::new(ErrorKind::Timeout, what));
         }
     }
 

@@ -307,3 +307,19 @@ async fn pending_responses_arrive_after_the_last_handle_is_dropped() {
     assert!(answer.await.unwrap().is_ok());
     assert!(peer.request().await.is_none());
 }
+
+#[tokio::test]
+async fn a_late_request_that_is_still_written_counts_as_sent() {
+    let (connection, mut peer) = pair().await;
+    let data = PartitionProduceData { records: Bytes::from(vec![0; MIB / 4]).into(), ..Default::default() };
+    let topic = TopicProduceData { name: "a".into(), partition_data: vec![data], ..Default::default() };
+    let request = ProduceRequest { topic_data: vec![topic], ..Default::default() };
+    let deadline = Instant::now() + SHORT;
+    let answers: Vec<_> =
+        (0..64).map(|_| connection.send(7, &request, &[], Some(MIB), deadline).unwrap()).collect();
+    tokio::time::sleep(2 * SHORT).await;
+    for answer in answers {
+        peer.request().await.unwrap();
+        assert_eq!(failure(answer).await.sent, Sent::Maybe);
+    }
+}

@@ -57,7 +57,6 @@ fn a_member_that_is_dropped_while_it_joins_leaves_nothing() {
         let member = world.consumer(world.client().on_current_runtime()).subscribe([TOPIC]).unwrap();
         assert!(run_until(&runtime, || held.hits() > 0));
         drop(member);
-        held.remove();
         assert!(run_until(&runtime, || is_idle(&world, &runtime)), "{api}");
     }
 }

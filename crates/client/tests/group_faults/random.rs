@@ -98,12 +98,7 @@ impl Trial {
         let ledger = self.ledger.lock();
         assert!(ledger.violations.is_empty() && ledger.unfinished.is_empty(), "{ledger:?}");
         ledger.check_owners(self.is_harsh);
-        // The connection of an ignored request stays until its timeout.
-        assert!(
-            self.is_harsh || eventually(|| cluster.counts().connections_open == 0),
-            "{:?}",
-            cluster.counts()
-        );
+        assert!(eventually(|| cluster.counts().connections_open == 0), "{:?}", cluster.counts());
     }
 
     fn append(&self, dice: &mut Dice) {

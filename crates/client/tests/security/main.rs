@@ -125,7 +125,14 @@ async fn check_refused(builder: KafkaBuilder, expected: &str) {
     let shown = format!("{builder:?}");
     let kafka = builder.build().unwrap();
     let failing = async {
+        let mut consumer = kafka.consumer().build().unwrap();
+        consumer.assign([("public", 0, Default::default())]);
+        let Ok(ottla_client::consumer::Event::Retrying(retried)) = consumer.next_event().await else {
+            panic!("no refusal")
+        };
+        drop(consumer);
         [
+            retried,
             kafka.connect().await.unwrap_err(),
             kafka.admin().list_topics().await.unwrap_err(),
             kafka.producer().build().unwrap().send(Record::new("public")).await.unwrap_err().error().clone(),

@@ -101,6 +101,7 @@ async fn files_work_as_people_save_them_or_the_error_says_why_not() {
         (with_key(b"\x30\x82\x04\x00\x02\x01\x03"), "PKCS #12"),
         (with_key(b""), "no private key"),
         (tls.clone().certificate_files(&pem, &pem), "is PEM text"),
+        (tls.clone().certificate_files(SECRET, SECRET), "cannot read the file of"),
         (tls.clone().authorities_file("missing.pem"), "cannot read the file missing.pem"),
     ] {
         let error = client(&broker).tls(tls.clone()).build().unwrap_err();

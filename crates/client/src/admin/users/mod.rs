@@ -3,6 +3,8 @@
 #[cfg(feature = "scram")]
 mod password;
 
+use std::collections::BTreeMap;
+
 use ottla_protocol::messages::{
     alter_user_scram_credentials::{
         AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ScramCredentialDeletion,
@@ -89,6 +91,8 @@ impl Admin {
     /// Changes the passwords of users. Returns the results in the given order. If a user is named more than
     /// once with the same mechanism, the last change counts. Requires Kafka 2.7.
     ///
+    /// New passwords are set first. If that fails, the same user's other password is not deleted.
+    ///
     /// # Errors
     /// No broker responds in time. Each change has its own result: `Broker` with RESOURCE_NOT_FOUND if there
     /// is no password to delete.
@@ -96,9 +100,21 @@ impl Admin {
         &self,
         changes: impl IntoIterator<Item = UserChange>,
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
-        let asked = changes.into_iter().map(|change| (change.key, change.request)).collect();
-        let told = ask_all::<AlterUserScramCredentials>(&self.kafka, &[], asked).await?;
-        Ok(told.into_iter().map(|((user, _), result)| (user, result)).collect())
+        let changes: Vec<_> = changes.into_iter().map(|change| (change.key, change.request)).collect();
+        let order: Vec<Credential> = changes.iter().map(|(key, _)| key.clone()).collect();
+        let (new, mut deletions): (Vec<_>, Vec<_>) =
+            BTreeMap::from_iter(changes).into_iter().partition(|(_, request)| request.deletions.is_empty());
+        let mut results =
+            BTreeMap::from_iter(ask_all::<AlterUserScramCredentials>(&self.kafka, &[], new).await?);
+        let failed: BTreeMap<_, _> = results
+            .iter()
+            .filter_map(|((user, _), result)| Some((user.clone(), result.clone().err()?)))
+            .collect();
+        deletions.retain(|((user, _), _)| !failed.contains_key(user));
+        results.extend(ask_all::<AlterUserScramCredentials>(&self.kafka, &[], deletions).await?);
+        let result =
+            |key: &Credential| results.get(key).cloned().unwrap_or_else(|| Err(failed[&key.0].clone()));
+        Ok(order.iter().map(|key| (key.0.clone(), result(key))).collect())
     }
 }
 

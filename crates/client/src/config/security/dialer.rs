@@ -26,6 +26,10 @@ type Dial = dyn Fn(String, u16) -> BoxFuture<'static, io::Result<Box<dyn Transpo
 #[derive(Clone, Debug)]
 pub struct Dialer(Hidden<Arc<Dial>>);
 
+// The client catches the panics of callbacks. Builders that hold this stay usable in `catch_unwind`.
+impl std::panic::UnwindSafe for Dialer {}
+impl std::panic::RefUnwindSafe for Dialer {}
+
 impl Dialer {
     /// `dial` gets the unresolved host and the port of a broker, and returns a stream of tokio 1. The client
     /// adds TLS and SASL to it.

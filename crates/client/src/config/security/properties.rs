@@ -15,7 +15,7 @@ pub(crate) enum Key {
     Authorities,
     Keystore,
     Chain,
-    PrivateKey,
+    Private,
     PrivateKeyPassword,
     Identification,
     Versions,
@@ -43,7 +43,7 @@ pub(crate) static SECURITY: &[(Key, &[&str], &str)] = &[
         &["ssl.keystore.certificate.chain", "ssl.certificate.location", "ssl.certificate.pem"],
         "The client's certificate chain.",
     ),
-    (Key::PrivateKey, &["ssl.keystore.key", "ssl.key.location", "ssl.key.pem"], "The client's private key."),
+    (Key::Private, &["ssl.keystore.key", "ssl.key.location", "ssl.key.pem"], "The client's private key."),
     (Key::PrivateKeyPassword, &["ssl.key.password"], "The password of that key."),
     (
         Key::Identification,
@@ -111,9 +111,14 @@ impl SecurityProperties {
         Ok(())
     }
 
-    /// Adds properties that replace the earlier ones.
+    /// Adds properties that replace the earlier ones. An empty value, as from an unset variable, does not turn TLS off.
     pub(crate) fn extend(&mut self, later: Self) {
-        self.0.extend(later.0);
+        self.0.extend(
+            later
+                .0
+                .into_iter()
+                .filter(|(key, (_, value))| !value.0.is_empty() || *key == Key::Identification),
+        );
     }
 
     fn get(&self, key: Key) -> Option<&str> {
@@ -127,7 +132,7 @@ impl SecurityProperties {
 
     fn tls(&self) -> Tls {
         let either = |key| self.source(key).or_else(|| self.source(Key::Keystore));
-        let (chain, key) = (either(Key::Chain), either(Key::PrivateKey));
+        let (chain, key) = (either(Key::Chain), either(Key::Private));
         Tls {
             authorities: self.source(Key::Authorities).filter(|it| *it != Source::file("probe")),
             // If only one of the two is given, it must contain both.
@@ -181,5 +186,21 @@ impl SecurityConfig {
             }
         }
         Ok((tls.map(|tls| tls.or(given.tls())), sasl))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_value_replaces_nothing() {
+        let [mut first, later] = ["SSL", ""].map(|value| {
+            let mut properties = SecurityProperties::default();
+            properties.read(Key::Protocol, "security.protocol", value).unwrap();
+            properties
+        });
+        first.extend(later);
+        assert_eq!(first.get(Key::Protocol), Some("SSL"));
     }
 }

@@ -20,6 +20,10 @@ pub(crate) type Callback<T> =
 #[must_use = "it does nothing until a builder gets it"]
 pub struct Sasl(pub(crate) Login);
 
+// The client catches the panics of callbacks. Builders that hold this stay usable in `catch_unwind`.
+impl std::panic::UnwindSafe for Sasl {}
+impl std::panic::RefUnwindSafe for Sasl {}
+
 #[derive(Clone, Debug)]
 pub(crate) enum Login {
     Password(PasswordMechanism, Callback<(String, String)>),

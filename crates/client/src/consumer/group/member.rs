@@ -236,7 +236,7 @@ impl Member {
                     self.kafka.running()?.metadata.refresh(&topics, self.kafka.deadline(), 0).await?;
                 let refused = |topic: &Arc<str>| {
                     let code = cluster.topics.get(topic)?.as_ref().err()?;
-                    Some(Error::refused(*code, &format!("describing topic {topic}"), None))
+                    Some(Error::refused(*code, &format!("describing topic {topic}"), None).about(topic, None))
                 };
                 Ok((topics.is_empty(), topics.iter().find_map(refused)))
             };

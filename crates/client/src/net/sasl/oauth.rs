@@ -29,7 +29,13 @@ impl Tokens {
             _ => {}
         }
         let at = Instant::now();
-        let token = call(callback).await?;
+        let token = match call(callback).await {
+            Ok(token) => token,
+            Err(error) => {
+                let valid = self.last.lock().clone().filter(|(token, at)| at.elapsed() < token.expires_in);
+                return valid.map(|(token, _)| token).ok_or(error);
+            }
+        };
         *self.last.lock() = Some((token.clone(), at));
         Ok(token)
     }
@@ -77,7 +83,21 @@ fn message(token: &Token) -> Result<String, Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::{sync::Arc, time::Duration};
+
     use super::*;
+    use crate::config::security::Hidden;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_valid_token_serves_while_the_callback_fails() {
+        let failing: Callback<Token> = Hidden(Arc::new(|| Box::pin(async { Err("unavailable".into()) })));
+        let tokens = Tokens::default();
+        *tokens.last.lock() = Some((Token::new("old").expires_in(Duration::from_secs(60)), Instant::now()));
+        for is_valid in [true, false] {
+            tokio::time::advance(Duration::from_secs(40)).await;
+            assert_eq!(tokens.get(&failing).await.is_ok(), is_valid);
+        }
+    }
 
     #[test]
     fn extensions_follow_the_token_and_cannot_add_fields() {

@@ -47,6 +47,9 @@ impl Content {
             return Err(format!("the path of the {role} is PEM text: use the setting for text instead"));
         }
         let bytes = if path.is_dir() { read_directory(path) } else { read_file(path) };
+        // A path that leads nowhere and has no dot could be a key in Base64.
+        let name =
+            if bytes.is_err() && !name.contains('.') { format!("the file of the {role}") } else { name };
         Ok(Self { bytes: bytes.map_err(|error| format!("cannot read {name}: {error}"))?, name })
     }
 
