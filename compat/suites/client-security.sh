@@ -4,4 +4,4 @@
 [ -n "${OTTLA:-}${KAFKA_VERSION:-}" ] || skip_suite "client-security: it starts its own broker, so use --kafka VERSION instead of --broker"
 command -v openssl >/dev/null || skip_suite "client-security: openssl is not installed"
 cd "$here/../.." || exit 1
-"$here/../secured/run" --name client-security cargo test --color never -p ottla-client --test security -- --ignored external:: 2>&1
+"$here/../secured/run" --name client-security cargo test --color never --workspace --test security -- --ignored external:: 2>&1

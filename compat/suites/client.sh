@@ -4,5 +4,5 @@
 # super.users=User:ANONYMOUS. Needs cargo.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$here/../.." || exit 1
-OTTLA_BROKER=$addr cargo test --color never --no-fail-fast -p ottla-client --test broker --test admin_broker --test groups 2>&1
+OTTLA_BROKER=$addr cargo test --color never --no-fail-fast --workspace --test broker --test admin_broker --test groups 2>&1
 exit 0

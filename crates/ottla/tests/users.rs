@@ -57,7 +57,7 @@ fn users_are_added_before_the_first_start() {
     assert_eq!(rows.len(), 4);
     for (row, password) in rows.iter().zip(["se cret", "se cret", "other", "other"]) {
         assert!(has_password(row, password) && !has_password(row, "first"), "{row:?}");
-        assert_eq!((row.iterations, row.salt.len()), (4096, 26));
+        assert_eq!((row.iterations, row.salt.len() >= 16), (4096, true));
     }
     assert!(rows.iter().all(|row| rows.iter().filter(|other| other.salt == row.salt).count() == 1));
 

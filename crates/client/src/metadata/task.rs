@@ -289,7 +289,7 @@ impl Task {
 
     fn say_that_nobody_answers(&mut self, error: &Error) {
         self.trouble.fails(Instant::now(), || match error.kind() {
-            ErrorKind::Auth => tracing::warn!(%error, "authentication failed"),
+            ErrorKind::Auth => tracing::warn!(%error, "TLS or authentication failed"),
             _ => tracing::warn!(%error, "no broker responds"),
         });
     }

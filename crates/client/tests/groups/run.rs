@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use ottla_client::consumer::{OnError, Record, RunError};
+use ottla_client::{
+    Kafka,
+    consumer::{OnError, Record, RunError},
+};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -112,4 +115,44 @@ fn the_partition_of_a_hung_handler_goes_to_another_member() {
             offset = successor => assert_eq!(offset, 1),
         }
     });
+}
+
+#[test]
+fn a_hung_handler_does_not_prevent_the_end() {
+    let world = World::new(1);
+    world.produce(0, 2);
+    let started = &AtomicUsize::new(0);
+    let handler = |record: Record| async move {
+        started.fetch_add(1, SeqCst);
+        when(|| record.offset() == 0).await;
+        Ok::<_, ()>(())
+    };
+    let run = world.member().run(4, handler).until(when(|| started.load(SeqCst) == 2));
+    finish(run.grace(Duration::from_millis(10))).unwrap();
+    assert_eq!(world.committed(0), 1);
+}
+
+#[test]
+fn stuck_partitions_leave_memory_for_the_others() {
+    let mut world = World::new(4);
+    let broker = &finish(world.kafka.admin().describe_cluster()).unwrap().brokers[0];
+    let small = Kafka::builder([&broker.address]).memory_budget(1 << 20);
+    let producer = std::mem::replace(&mut world.kafka, small.build().unwrap()).producer().build().unwrap();
+    let send = |partition| {
+        producer.send(ottla_client::Record::new(&world.name).partition(partition).value(vec![0; 30_000]))
+    };
+    (0..60).for_each(|number| _ = finish(send(number % 3)).unwrap());
+    let seen = &Mutex::new([false; 4]);
+    let handler = |record: Record| async move {
+        seen.lock()[record.partition() as usize] = true;
+        Err(())
+    };
+    let last_is_read = async {
+        when(|| seen.lock()[..3] == [true; 3]).await;
+        sleep(Duration::from_millis(200)).await;
+        send(3).await.unwrap();
+        when(|| seen.lock()[3]).await;
+    };
+    let member = world.builder().fetch_max_bytes(100_000).subscribe([&world.name]).unwrap();
+    finish(member.run(4, handler).on_error(|_, (), _| OnError::Retry(PATIENCE)).until(last_is_read)).unwrap();
 }

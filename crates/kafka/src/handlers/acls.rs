@@ -171,7 +171,7 @@ fn acl(creation: &AclCreation) -> Result<Acl, Refusal> {
         return Err(invalid("the name of the resource"));
     }
     if !acl.principal.contains(':') || acl.host.is_empty() {
-        return Err(invalid("the user or the host"));
+        return Err(invalid("the host or the principal (such as User:alice)"));
     }
     Ok(acl)
 }

@@ -77,7 +77,7 @@ impl fmt::Debug for Compressor {
 pub enum CompressError {
     /// This build does not include the codec.
     #[error(
-        "this program was built without {compression}: build ottla-records with the feature `{compression}`, or use another codec"
+        "this program was built without {compression}: enable the feature `{compression}`, or use another codec"
     )]
     FeatureOff {
         /// The codec. The feature has the same name.

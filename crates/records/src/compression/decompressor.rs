@@ -242,7 +242,7 @@ impl fmt::Debug for Pieces<'_> {
 pub enum DecompressError {
     /// This build does not include the codec.
     #[error(
-        "the records are compressed with {compression}, but this program was built without it: build ottla-records with the feature `{compression}`"
+        "the records are compressed with {compression}, but this program was built without it: enable the feature `{compression}`"
     )]
     FeatureOff {
         /// The codec. The feature has the same name.

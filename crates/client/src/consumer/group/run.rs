@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
     future::{IntoFuture, pending, poll_fn},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -27,8 +27,10 @@ use crate::{
 
 /// After this many steps, the run lets other tasks of its executor work.
 const STEPS_PER_TURN: usize = 256;
-/// The longest pause before another attempt.
-const RETRY_MAX: Duration = Duration::from_secs(24 * 3600);
+/// With the 10 s of `close`, this stays below the 30 s after which Kubernetes kills a process.
+const GRACE: Duration = Duration::from_secs(15);
+/// The limit for pauses and for the grace period.
+const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// What to do when a handler has failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -47,7 +49,7 @@ pub enum OnError {
 #[non_exhaustive]
 pub enum RunError<E> {
     /// A handler has failed.
-    #[error("handling offset {offset} of partition {partition} of topic {topic} failed: {error}")]
+    #[error("handling offset {offset} of partition {partition} of topic {topic:?} failed: {error:#}")]
     Handler {
         /// The topic of the record.
         topic: Arc<str>,
@@ -74,6 +76,7 @@ pub struct Run<'a, H, E> {
     ahead_max: usize,
     on_error: Policy<'a, E>,
     stop: BoxFuture<'a, ()>,
+    grace: Duration,
 }
 
 impl GroupConsumer {
@@ -82,7 +85,7 @@ impl GroupConsumer {
     ///
     /// The handlers run in the task that awaits the run. For work that needs several cores, let the handler spawn a task
     /// and await it. A rebalance waits for the running handlers of the partitions that move. At the end, the run waits for
-    /// all running handlers and [closes](Self::close) the member.
+    /// the running handlers, up to its [`grace`](Run::grace), and [closes](Self::close) the member.
     ///
     /// If a handler blocks its partition for twice `max_poll_interval`, the member leaves its group until the handler ends.
     pub fn run<'a, H, F, E>(self, concurrency: usize, handler: H) -> Run<'a, H, E>
@@ -91,7 +94,15 @@ impl GroupConsumer {
         F: Future<Output = Result<(), E>>,
     {
         let (on_error, stop) = (Box::new(|_: &Record, _: &E, _| OnError::Stop), pending().boxed());
-        Run { member: self, handler, concurrency: concurrency.max(1), ahead_max: 1, on_error, stop }
+        Run {
+            member: self,
+            handler,
+            concurrency: concurrency.max(1),
+            ahead_max: 1,
+            on_error,
+            stop,
+            grace: GRACE,
+        }
     }
 }
 
@@ -107,6 +118,13 @@ impl<'a, H, E> Run<'a, H, E> {
     /// [`OnError::Stop`].
     pub fn on_error(mut self, decide: impl FnMut(&Record, &E, u32) -> OnError + Send + 'a) -> Self {
         self.on_error = Box::new(decide);
+        self
+    }
+
+    /// How long the run waits for running handlers when it ends. It then drops them, and the group receives their records
+    /// again. Default: 15 s.
+    pub fn grace(mut self, time: Duration) -> Self {
+        self.grace = time.min(WAIT_MAX);
         self
     }
 
@@ -138,11 +156,11 @@ where
                 lanes: BTreeMap::new(),
                 running: FuturesUnordered::new(),
                 retries: Vec::new(),
-                outcome: None,
             };
             let outcome = poll_fn(|context| scheduler.poll(context)).await;
+            let drained = scheduler.drain().await;
             let closed = scheduler.run.member.close().await;
-            outcome.and(closed.map_err(RunError::Consumer))
+            outcome.and(drained).and(closed.map_err(RunError::Consumer))
         })
     }
 }
@@ -163,8 +181,6 @@ struct Scheduler<'a, H, F: Future, E> {
     lanes: BTreeMap<Key, Lane>,
     running: FuturesUnordered<Join<F, Ready<Job>>>,
     retries: Vec<(Pin<Box<Sleep>>, Job)>,
-    /// Set when the run is ending.
-    outcome: Option<Result<(), RunError<E>>>,
 }
 
 /// The work of one partition. The consumer holds the partition back while the lane has waiting records or is draining.
@@ -198,24 +214,15 @@ where
     F: Future<Output = Result<(), E>>,
 {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), RunError<E>>> {
-        if self.outcome.is_none() && self.run.stop.as_mut().poll(context).is_ready() {
-            self.end(Ok(()));
+        if self.run.stop.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Ok(()));
         }
         self.show_life();
         for _ in 0..STEPS_PER_TURN {
-            let stepped = match self.running.poll_next_unpin(context) {
-                Poll::Ready(Some((result, job))) => self.finish(job, result).map(|()| true),
-                Poll::Ready(None) => match self.outcome.take() {
-                    Some(outcome) => return Poll::Ready(outcome),
-                    None => self.step(context),
-                },
-                Poll::Pending if self.outcome.is_some() => Ok(false),
-                Poll::Pending => self.step(context),
-            };
-            match stepped {
-                Ok(true) => {}
-                Ok(false) => return Poll::Pending,
-                Err(error) => self.end(Err(error)),
+            if let Poll::Ready(Some((result, job))) = self.running.poll_next_unpin(context) {
+                self.finish(job, result)?;
+            } else if !self.step(context)? {
+                return Poll::Pending;
             }
         }
         context.waker().wake_by_ref();
@@ -317,8 +324,7 @@ where
             }
             Err((OnError::Retry(pause), _)) => {
                 let runtime = &self.run.member.consumer.kafka.running()?.runtime;
-                self.retries
-                    .push((Box::pin(runtime.sleep_until(Instant::now() + pause.min(RETRY_MAX))), job));
+                self.retries.push((Box::pin(runtime.sleep_until(Instant::now() + pause.min(WAIT_MAX))), job));
             }
             Err((OnError::Stop, error)) => {
                 let Key { topic, partition } = job.key;
@@ -331,9 +337,22 @@ where
         Ok(())
     }
 
-    /// Starts nothing more. The first error is the outcome.
-    fn end(&mut self, outcome: Result<(), RunError<E>>) {
-        self.outcome = Some(self.outcome.take().unwrap_or(Ok(())).and(outcome));
+    /// Waits for the running handlers, and starts no others. Returns the first error.
+    async fn drain(&mut self) -> Result<(), RunError<E>> {
+        let runtime = &self.run.member.consumer.kafka.running()?.runtime;
+        let mut grace = pin!(runtime.sleep_until(Instant::now() + self.run.grace));
+        let mut outcome = Ok(());
+        while !self.running.is_empty() {
+            tokio::select! {
+                biased;
+                Some((result, job)) = self.running.next() => outcome = outcome.and(self.finish(job, result)),
+                () = &mut grace => {
+                    tracing::warn!(handlers = self.running.len(), "dropping the handlers that did not end in time");
+                    self.running.clear();
+                }
+            }
+        }
+        outcome
     }
 }
 
