@@ -5,6 +5,12 @@
 #[path = "../checks/connections.rs"]
 mod checks;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+libfuzzer_sys::fuzz_target!(init: ignore_broken_pipes(), |data: &[u8]| {
     checks::check_connection(data);
 });
+
+/// Rust's `main` does this too, but the fuzzer has its own.
+fn ignore_broken_pipes() {
+    // SAFETY: ignoring a signal installs no handler.
+    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
+}
