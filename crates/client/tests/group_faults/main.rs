@@ -9,6 +9,7 @@ mod outage;
 mod random;
 
 use std::{
+    sync::Arc,
     thread::{self, sleep},
     time::{Duration, Instant},
 };
@@ -37,7 +38,7 @@ enum Mode {
 
 /// A cluster with one topic. Node 1 is the first coordinator.
 struct World {
-    cluster: Cluster,
+    cluster: Arc<Cluster>,
     mode: Mode,
     session: Duration,
 }
@@ -60,7 +61,7 @@ impl World {
     fn on(cluster: Builder, mode: Mode, session: Duration) -> Self {
         let cluster =
             cluster.nodes(NODES as u16).group_heartbeat_interval(ms(50)).group_session_timeout(session);
-        Self { cluster: cluster.start(), mode, session }
+        Self { cluster: Arc::new(cluster.start()), mode, session }
     }
 
     fn client(&self) -> KafkaBuilder {
@@ -99,6 +100,18 @@ impl World {
 
     fn committed(&self) -> Option<i64> {
         self.cluster.committed(GROUP, TOPIC, 0)
+    }
+}
+
+/// A dropped member tries to commit and leave for 10 s. Until then the cluster keeps its ports, because the member would
+/// otherwise reach the next test's cluster and use up its faults.
+impl Drop for World {
+    fn drop(&mut self) {
+        let cluster = self.cluster.clone();
+        thread::spawn(move || {
+            thread::sleep(Duration::from_secs(12));
+            drop(cluster);
+        });
     }
 }
 
