@@ -54,6 +54,8 @@ const STATIC_FROM: i16 = 5;
 struct Generation {
     /// The topics that the member subscribed to.
     topics: Vec<Arc<str>>,
+    /// The partitions that the member owned when it joined. It may have lost them since.
+    claimed: BTreeSet<Key>,
     assigned: BTreeSet<Key>,
     /// The topics that the member has divided. Empty unless it is the leader.
     divided: TopicSizes,
@@ -105,7 +107,9 @@ pub(super) async fn leave(member: &Member, identity: &Identity) -> Result<(), Er
 
 /// Reads the assigned partitions. Completes when the member is ready to join again.
 async fn work(member: &Member, generation: &Generation, rebalance: &Notify) -> Result<(), Error> {
-    if member.keep_only(&generation.assigned).await {
+    if !generation.claimed.is_subset(&generation.assigned) {
+        // The leader has given these partitions to nobody, and waits for another round.
+        member.keep_only(&generation.assigned).await;
         return Ok(());
     }
     tokio::select! {
@@ -222,7 +226,7 @@ async fn probe(member: &Member, is_traceable: &AtomicBool) -> Result<Infallible,
 async fn join_once(member: &Member, is_traceable: &AtomicBool) -> Result<Option<Generation>, Error> {
     let (coordinator, connection) = (&member.coordinator, member.rebalance_connection());
     let topics = member.topics(None).await;
-    let request = join_request(member, &topics)?;
+    let (request, claimed) = (join_request(member, &topics)?, member.owned());
     let least = if request.group_instance_id.is_some() { STATIC_FROM } else { 1 };
     let send = |version| {
         is_traceable.store(version >= EARLY_ID_FROM, Ordering::Relaxed);
@@ -267,7 +271,7 @@ async fn join_once(member: &Member, is_traceable: &AtomicBool) -> Result<Option<
     };
     // A static member gets its old assignment back, even if it returns with other topics.
     let is_wanted = assigned.iter().all(|key| topics.binary_search(&key.topic).is_ok());
-    Ok(is_wanted.then_some(Generation { topics, assigned, divided }))
+    Ok(is_wanted.then_some(Generation { topics, claimed, assigned, divided }))
 }
 
 /// Whether a step of a rebalance has succeeded. If not, the member joins again.

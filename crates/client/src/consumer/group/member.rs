@@ -314,11 +314,11 @@ impl Member {
         Ok(())
     }
 
-    /// Hands over all other partitions: waits for the reader, and commits. Returns whether there were any.
-    pub(super) async fn keep_only(&self, kept: &BTreeSet<Key>) -> bool {
+    /// Hands over all other partitions: waits for the reader, and commits.
+    pub(super) async fn keep_only(&self, kept: &BTreeSet<Key>) {
         let others: Vec<Key> = self.owned().difference(kept).cloned().collect();
         if others.is_empty() {
-            return false;
+            return;
         }
         let (stop, stopped) = oneshot::channel();
         self.mailbox.send(Notice::Revoke(others, stop));
@@ -326,7 +326,6 @@ impl Member {
         // With KIP-848, a heartbeat can raise the epoch while the commit is under way. A failure is logged.
         let _ = self.commit_last(self.config.protocol == GroupProtocol::Consumer).await;
         self.owned.lock().retain(|key, _| kept.contains(key));
-        true
     }
 
     /// Commits nothing more for a topic that was deleted, because a new one may have its name.
