@@ -114,6 +114,7 @@ pub struct Error {
 #[derive(Clone)]
 struct ErrorDetails {
     kind: ErrorKind,
+    code: Option<ErrorCode>,
     written: Option<Written>,
     what: Box<str>,
     topic: Option<Arc<str>>,
@@ -126,6 +127,7 @@ impl Error {
     pub(crate) fn new(kind: ErrorKind, what: impl Into<Box<str>>) -> Self {
         let inner = ErrorDetails {
             kind,
+            code: None,
             written: None,
             what: what.into(),
             topic: None,
@@ -135,7 +137,7 @@ impl Error {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Like [`Error::new`], with the cause. It inherits topic and partition from there.
+    /// Like [`Error::new`], with the cause. It inherits code, topic and partition from there.
     pub(crate) fn because(
         kind: ErrorKind,
         what: impl Into<Box<str>>,
@@ -145,7 +147,8 @@ impl Error {
         let what = with_cause(what.into(), &source.to_string());
         let ours = source.downcast_ref::<Self>();
         let (topic, partition) = ours.map_or((None, None), |it| (it.inner.topic.clone(), it.partition()));
-        let inner = ErrorDetails { kind, written: None, what, topic, partition, source: Some(source) };
+        let code = ours.and_then(|it| it.inner.code);
+        let inner = ErrorDetails { kind, code, written: None, what, topic, partition, source: Some(source) };
         Self { inner: Arc::new(inner) }
     }
 
@@ -178,6 +181,18 @@ impl Error {
         self.inner.kind
     }
 
+    /// Kafka's name for the error with which a broker refused a call of [`Admin`](crate::Admin), such as
+    /// `TOPIC_ALREADY_EXISTS`. Errors of producers and consumers may lack it.
+    pub fn code_name(&self) -> Option<&'static str> {
+        self.inner.code?.name()
+    }
+
+    /// Changes the kind. Everything else stays the same.
+    pub(crate) fn with_kind(mut self, kind: ErrorKind) -> Self {
+        Arc::make_mut(&mut self.inner).kind = kind;
+        self
+    }
+
     /// Whether the failed record may still be in the log. `None` if the error is not about a record.
     pub fn written(&self) -> Option<Written> {
         self.inner.written
@@ -200,10 +215,12 @@ impl Error {
             code if code.is_retriable() => ErrorKind::Retriable,
             _ => ErrorKind::Broker,
         };
-        match reason.filter(|reason| !reason.is_empty()) {
+        let mut error = match reason.filter(|reason| !reason.is_empty()) {
             Some(reason) => Self::new(kind, format!("{doing} was refused: {code}: {reason}")),
             None => Self::new(kind, format!("{doing} was refused: {code}")),
-        }
+        };
+        Arc::make_mut(&mut error.inner).code = Some(code);
+        error
     }
 }
 

@@ -30,6 +30,13 @@ pub struct ApiDescription {
     pub versions: RangeInclusive<i16>,
 }
 
+impl ApiDescription {
+    /// Its name, such as `Produce`. `None` if the API is newer than this client.
+    pub fn name(&self) -> Option<&'static str> {
+        ottla_protocol::ApiKey(self.key).name()
+    }
+}
+
 /// A feature of the cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]

@@ -156,7 +156,7 @@ fn check(code: ErrorCode, reason: Option<&str>, doing: impl FnOnce() -> String) 
 /// Prevents retries of an error that the protocol calls temporary, but that lasts until an operator acts.
 fn lasting(error: Error) -> Error {
     match error.kind() {
-        ErrorKind::Retriable => Error::new(ErrorKind::Broker, error.to_string()),
+        ErrorKind::Retriable => error.with_kind(ErrorKind::Broker),
         _ => error,
     }
 }

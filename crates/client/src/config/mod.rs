@@ -97,6 +97,24 @@ impl Config {
         reader.finish()
     }
 
+    /// Like [`from_properties`](Self::from_properties), but a later property replaces an earlier one for the same
+    /// setting, even under another name. Use it to combine defaults, files and flags.
+    ///
+    /// # Errors
+    /// The same as [`from_properties`](Self::from_properties).
+    pub fn from_overrides<N, V>(properties: impl IntoIterator<Item = (N, V)>) -> Result<Self, Error>
+    where
+        N: AsRef<str>,
+        V: AsRef<str>,
+    {
+        let mut reader = properties::Reader::default();
+        for (property, value) in properties {
+            reader.read(property.as_ref(), value.as_ref());
+            reader.allow_overrides();
+        }
+        reader.finish()
+    }
+
     /// The properties that were accepted but have no effect, for example to log them.
     pub fn ignored(&self) -> &[Ignored] {
         &self.ignored

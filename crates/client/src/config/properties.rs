@@ -53,6 +53,12 @@ impl Reader {
         }
     }
 
+    /// Lets later properties replace those that were read so far.
+    pub(super) fn allow_overrides(&mut self) {
+        self.given.clear();
+        self.config.client.security.properties.extend(std::mem::take(&mut self.security));
+    }
+
     /// Checks everything and returns the settings.
     pub(super) fn finish(mut self) -> Result<Config, Error> {
         if !self.config.producer.idempotence {
@@ -171,6 +177,18 @@ mod tests {
         let error = Config::from_properties(properties.iter().copied()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Config);
         assert_eq!(error.to_string(), expected);
+    }
+
+    #[test]
+    fn overrides_are_checked_together_and_the_last_one_wins() {
+        let pairs = [
+            ("linger.ms", "20"),
+            ("acks", "1"),
+            ("queue.buffering.max.ms", "7"),
+            ("enable.idempotence", "false"),
+        ];
+        assert_eq!(Config::from_overrides(pairs).unwrap().producer.linger, Duration::from_millis(7));
+        assert!(Config::from_properties(pairs).is_err());
     }
 
     #[test]
