@@ -1,6 +1,11 @@
-//! Decodes the configuration file, as editors and shells on any system save it.
+//! Decodes text files, as editors and shells on any system save them.
 
-use std::fmt;
+use std::{fmt, fs::File, io::Read, path::Path};
+
+use crate::failure::Failure;
+
+/// The size of the largest file of settings or offsets, in MiB.
+const FILE_MIB_MAX: u64 = 64;
 
 /// The reasons why a file is not text, with the line.
 #[derive(Debug, Eq, PartialEq)]
@@ -34,6 +39,18 @@ pub fn decode(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
         _ => utf8(bytes, fallback),
     }
     .and_then(without_nul)
+}
+
+/// Reads and decodes a file of settings or offsets.
+pub(crate) fn read_file(path: &Path, fallback: Fallback) -> Result<String, Failure> {
+    let (name, mut bytes) = (path.display(), Vec::new());
+    File::open(path)
+        .and_then(|file| file.take((FILE_MIB_MAX << 20) + 1).read_to_end(&mut bytes))
+        .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    if bytes.len() as u64 > FILE_MIB_MAX << 20 {
+        return Err(Failure::usage(format!("{name} is larger than {FILE_MIB_MAX} MiB")));
+    }
+    decode(bytes, fallback).map_err(|error| Failure::usage(format!("{name}:{}: {error}", error.line)))
 }
 
 fn utf8(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
@@ -78,7 +95,8 @@ fn without_nul(text: String) -> Result<String, NotText> {
     }
 }
 
-fn line_at_end(text: &str) -> usize {
+/// The number of the last line, from 1.
+pub(crate) fn line_at_end(text: &str) -> usize {
     1 + text.matches('\n').count()
 }
 

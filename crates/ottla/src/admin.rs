@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_cli::password;
 use ottla_engine::{
     Broker, SecurityError, UserChange,
     rules::Mechanism,
@@ -11,7 +12,7 @@ use ottla_storage::Storage;
 
 use crate::{
     config::{Config, ConfigError},
-    password, user,
+    user,
 };
 
 /// The setting with the password.

@@ -19,12 +19,22 @@ pub struct Args {
 pub enum Command {
     /// Run the broker.
     Serve(ServeArgs),
+    /// The commands for any Kafka cluster.
+    #[command(flatten)]
+    Client(ottla_cli::Command),
     /// Inspect, check, back up or repair a data directory.
     #[command(subcommand)]
     Storage(StorageCommand),
-    /// Add, list or remove users while no broker is running.
-    #[command(subcommand)]
-    User(UserCommand),
+    /// Print the completions for a shell.
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages of all commands.
+    Man {
+        /// The directory for the pages, such as /usr/local/share/man/man1
+        dir: PathBuf,
+    },
 }
 
 /// The flags of `ottla serve`. They override the environment and the configuration file.
@@ -84,36 +94,6 @@ pub enum StorageCommand {
         /// Repair without asking
         #[arg(long)]
         yes: bool,
-    },
-}
-
-/// The subcommands of `ottla user`. A password is never an argument, because others could see it.
-#[derive(Clone, Debug, Subcommand)]
-pub enum UserCommand {
-    /// Add a user, or change the password of a user. Asks for the password, or reads it from the first line of the
-    /// standard input.
-    Add {
-        /// The name of the user
-        #[arg(value_name = "NAME")]
-        name: String,
-        /// The data directory of the broker. It is created if it is missing
-        #[arg(long, value_name = "DIR", default_value = "ottla-data")]
-        data: PathBuf,
-    },
-    /// Remove a user. The permissions of the user stay.
-    Remove {
-        /// The name of the user
-        #[arg(value_name = "NAME")]
-        name: String,
-        /// The data directory of the broker
-        #[arg(long, value_name = "DIR", default_value = "ottla-data")]
-        data: PathBuf,
-    },
-    /// List the users, and the mechanisms with which they can authenticate.
-    List {
-        /// The data directory of the broker
-        #[arg(long, value_name = "DIR", default_value = "ottla-data")]
-        data: PathBuf,
     },
 }
 

@@ -9,7 +9,7 @@ mod listen;
 mod listener_security;
 mod log;
 mod log_levels;
-mod password;
+mod manual;
 mod repair;
 mod serve;
 mod start_output;
@@ -31,7 +31,12 @@ fn main() -> ExitCode {
     match Args::parse().command {
         Command::Serve(args) => serve(&args),
         Command::Storage(command) => storage::run(&command),
-        Command::User(command) => user::run(&command),
+        Command::Client(ottla_cli::Command::User(ref it)) if let Some(data) = &it.flags.data => {
+            user::run(&it.flags.command, data, it.options.output)
+        }
+        Command::Client(command) => ottla_cli::run(command),
+        Command::Completions { shell } => manual::completions(shell),
+        Command::Man { dir } => manual::pages(&dir),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `ottla user`: creates, lists and removes users in a data directory that no broker is using.
+//! `ottla user --data`: creates, lists and removes users in a data directory that no broker is using.
 
 use std::{
     collections::BTreeMap,
@@ -8,6 +8,11 @@ use std::{
     process::ExitCode,
 };
 
+use ottla_cli::{
+    Format,
+    password::{self, PasswordError},
+    user::{Command, Outcome},
+};
 use ottla_engine::{
     SECURITY_TEXT_MAX, USERS_MAX,
     rules::{Credential, ITERATIONS_DEFAULT, Mechanism, text_salt},
@@ -17,19 +22,12 @@ use ottla_storage::{Random, SecurityChange, SecurityStore, StateStoreError, Syst
 use ottla_storage_local::{IdleState, IdleStateError, LocalStorageError};
 use thiserror::Error;
 
-use crate::{
-    args::UserCommand,
-    log,
-    password::{self, PasswordError},
-};
+use crate::log;
 
 /// Why a command failed.
 #[derive(Debug, Error)]
 enum UserError {
-    #[error(
-        "a broker is using {0}: stop it first, or change users through it with `kafka-configs --alter \
-         --entity-type users`"
-    )]
+    #[error("a broker is using {0}: stop it first, or leave out --data to reach the running broker")]
     InUse(String),
     #[error("cannot create the data directory {0}: {1}")]
     Create(String, io::Error),
@@ -50,34 +48,35 @@ enum UserError {
 }
 
 impl UserError {
-    /// The exit code, as documented in `docs/operating.md`.
+    /// The exit code, as documented in `docs/command-line.md`.
     fn exit_code(&self) -> u8 {
         match self {
             Self::InUse(_) | Self::Create(..) | Self::Data(_) | Self::Store(_) => 4,
             Self::Name | Self::Password(_) => 2,
-            Self::Full | Self::Unknown(_) | Self::System(_) => 1,
+            Self::Unknown(_) => 8,
+            Self::Full | Self::System(_) => 1,
         }
     }
 }
 
 /// Runs the command and returns the exit code.
-pub fn run(command: &UserCommand) -> ExitCode {
+pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
     // An upgrade of old data may have something to say.
     log::start();
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let done = runtime.map_err(UserError::from).and_then(|runtime| {
         runtime.block_on(async {
             match command {
-                UserCommand::Add { name, data } => add(name, data).await,
-                UserCommand::Remove { name, data } => remove(name, data).await,
-                UserCommand::List { data } => list(data).await,
+                Command::Add { name } => add(name, data).await,
+                Command::Remove { name } => remove(name, data).await,
+                Command::List => list(data).await,
             }
         })
     });
     match done {
-        Ok(text) => {
+        Ok(outcome) => {
             // The change is made, whether anybody reads this or not.
-            let _ = io::stdout().write_all(text.as_bytes());
+            let _ = io::stdout().write_all(outcome.render(format).as_bytes());
             ExitCode::SUCCESS
         }
         Err(error) => {
@@ -87,7 +86,7 @@ pub fn run(command: &UserCommand) -> ExitCode {
     }
 }
 
-async fn add(name: &str, data: &Path) -> Result<String, UserError> {
+async fn add(name: &str, data: &Path) -> Result<Outcome, UserError> {
     if name.is_empty() || name.len() > SECURITY_TEXT_MAX || name.chars().any(char::is_control) {
         return Err(UserError::Name);
     }
@@ -107,10 +106,10 @@ async fn add(name: &str, data: &Path) -> Result<String, UserError> {
     let credentials = credentials(&password, &SystemRandom::open()?);
     let changes = credentials.iter().map(|it| SecurityChange::SetUser(user_row(name, it))).collect();
     state.security().change_security(changes).await?;
-    Ok(if exists { format!("Changed the password of {name}.\n") } else { format!("Added {name}.\n") })
+    Ok(if exists { Outcome::Changed(name.into()) } else { Outcome::Added(name.into()) })
 }
 
-async fn remove(name: &str, data: &Path) -> Result<String, UserError> {
+async fn remove(name: &str, data: &Path) -> Result<Outcome, UserError> {
     let state = IdleState::open(data).map_err(|error| opening(data, error))?;
     let users = state.security().load_security().await?.users;
     let changes: Vec<_> = users
@@ -122,22 +121,17 @@ async fn remove(name: &str, data: &Path) -> Result<String, UserError> {
         return Err(UserError::Unknown(name.into()));
     }
     state.security().change_security(changes).await?;
-    Ok(format!("Removed {name}.\n"))
+    Ok(Outcome::Removed(name.into()))
 }
 
-/// Lists the users, one on each line, with the mechanisms for which they have a password.
-async fn list(data: &Path) -> Result<String, UserError> {
+/// Lists the users with the mechanisms for which they have a password.
+async fn list(data: &Path) -> Result<Outcome, UserError> {
     let state = IdleState::open(data).map_err(|error| opening(data, error))?;
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for user in state.security().load_security().await?.users {
         users.entry(user.name).or_default().push(user.mechanism);
     }
-    let line = |(name, mechanisms): (&String, &Vec<String>)| {
-        // Clients can create users with any name.
-        let name: String = name.chars().map(|it| if it.is_control() { '\u{fffd}' } else { it }).collect();
-        format!("{name}  {}\n", mechanisms.join(","))
-    };
-    Ok(users.iter().map(line).collect())
+    Ok(Outcome::Listed(users.into_iter().collect()))
 }
 
 fn opening(data: &Path, error: IdleStateError) -> UserError {

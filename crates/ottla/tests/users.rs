@@ -51,7 +51,10 @@ fn users_are_added_before_the_first_start() {
     assert_eq!(user(&["add", "bob"], &data, b"first"), (Some(0), "Added bob.\n".into()));
     assert_eq!(user(&["add", "bob"], &data, b"other\n"), (Some(0), "Changed the password of bob.\n".into()));
     let both = "SCRAM-SHA-256,SCRAM-SHA-512";
-    assert_eq!(user(&["list"], &data, b""), (Some(0), format!("alice  {both}\nbob  {both}\n")));
+    assert_eq!(
+        user(&["list", "-o", "plain"], &data, b""),
+        (Some(0), format!("alice\t{both}\nbob\t{both}\n"))
+    );
 
     let rows = stored(&data);
     assert_eq!(rows.len(), 4);
@@ -78,7 +81,7 @@ fn a_running_broker_keeps_its_users() {
     for arguments in [&["add", "alice"][..], &["remove", "alice"], &["list"]] {
         let (code, text) = user(arguments, dir.path(), b"secret\n");
         assert_eq!(code, Some(4), "{text}");
-        assert!(text.contains("a broker is using") && text.contains("kafka-configs --alter"), "{text}");
+        assert!(text.contains("a broker is using") && text.contains("leave out --data"), "{text}");
     }
 }
 
@@ -99,7 +102,7 @@ fn mistakes_change_nothing() {
     check(&["add", ""], b"secret\n", 2, "the name of a user must have 1 to 1000 bytes");
     check(&["add", "a\nb"], b"secret\n", 2, "the name of a user must have 1 to 1000 bytes");
     check(&["add", &"x".repeat(1001)], b"secret\n", 2, "the name of a user must have 1 to 1000 bytes");
-    check(&["remove", "bob"], b"", 1, "there is no user bob");
+    check(&["remove", "bob"], b"", 8, "there is no user bob");
     check(&["add", "alice", "secret"], b"", 2, "unexpected argument");
     let rows = stored(dir.path());
     assert!(rows.len() == 2 && rows.iter().all(|row| has_password(row, "secret")));

@@ -10,12 +10,12 @@ use std::{
     path::Path,
 };
 
+use ottla_cli::properties::{self, Property};
 use ottla_engine::settings::{BROKER, Setting, nearest};
 
 use super::{
     ConfigError, Place,
     layer::{Layer, Placed, of_listener},
-    properties::{self, Property},
 };
 
 /// The broker settings of Kafka 3.9 and 4.3, without those for TLS and SASL.

@@ -10,9 +10,7 @@ mod file;
 mod kafka;
 mod layer;
 mod listeners;
-mod properties;
 mod show;
-mod text;
 mod topics;
 mod variables;
 
@@ -32,8 +30,8 @@ use thiserror::Error;
 
 pub use address::HostPort;
 pub use listeners::{Advertised, Listener};
+pub use ottla_cli::text::{Fallback, decode};
 pub use show::show;
-pub use text::{Fallback, decode};
 pub use topics::DeclaredTopic;
 
 use crate::{admin, args::ServeArgs};
@@ -315,7 +313,7 @@ impl Layered {
 fn parse_file(path: &Path, bytes: Vec<u8>) -> Result<Layer, ConfigError> {
     let is_properties = path.extension().is_some_and(|it| it.eq_ignore_ascii_case("properties"));
     let fallback = if is_properties { Fallback::Latin1 } else { Fallback::Refuse };
-    let text = text::decode(bytes, fallback)
+    let text = decode(bytes, fallback)
         .map_err(|error| ConfigError::new(Place::File { path: path.into(), line: error.line }, error))?;
     if is_properties { kafka::parse(path, &text) } else { file::parse(path, &text) }
 }

@@ -1,0 +1,258 @@
+//! `ottla acl`: permissions.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use ottla_client::{
+    Admin,
+    admin::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType},
+};
+
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result},
+    table::{Table, row},
+    terminal::{self, Consent},
+};
+
+const OPERATIONS: [(&str, AclOperation); 14] = [
+    ("all", AclOperation::All),
+    ("read", AclOperation::Read),
+    ("write", AclOperation::Write),
+    ("create", AclOperation::Create),
+    ("delete", AclOperation::Delete),
+    ("alter", AclOperation::Alter),
+    ("describe", AclOperation::Describe),
+    ("cluster-action", AclOperation::ClusterAction),
+    ("describe-configs", AclOperation::DescribeConfigs),
+    ("alter-configs", AclOperation::AlterConfigs),
+    ("idempotent-write", AclOperation::IdempotentWrite),
+    ("create-tokens", AclOperation::CreateTokens),
+    ("describe-tokens", AclOperation::DescribeTokens),
+    ("two-phase-commit", AclOperation::TwoPhaseCommit),
+];
+
+/// The subcommands of `ottla acl`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Allow or deny operations
+    Add(Flags),
+    /// List permissions. With a resource, lists all that apply to it, through prefixes and * too
+    List(Flags),
+    /// Remove permissions. Shows them first. Without --deny, it removes only those that allow
+    Remove {
+        #[command(flatten)]
+        flags: Flags,
+        #[command(flatten)]
+        consent: Consent,
+    },
+}
+
+/// Describes new permissions, or selects existing ones.
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// A user's name, or * for all. Can be repeated
+    #[arg(long, short, value_name = "NAME")]
+    user: Vec<String>,
+    /// A principal with its type, such as Group:admins. Can be repeated
+    #[arg(long, value_name = "TYPE:NAME")]
+    principal: Vec<String>,
+    /// A topic, or * for all. Can be repeated
+    #[arg(long, short)]
+    topic: Vec<String>,
+    /// A consumer group, or * for all. Can be repeated
+    #[arg(long, short)]
+    group: Vec<String>,
+    /// A transactional id, or * for all. Can be repeated
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// The cluster itself
+    #[arg(long)]
+    cluster: bool,
+    /// Treat the names of resources as prefixes
+    #[arg(long)]
+    prefixed: bool,
+    /// Operations, separated by commas
+    #[arg(long, value_delimiter = ',', ignore_case = true, value_parser = operation_parser())]
+    operation: Vec<AclOperation>,
+    /// Write, describe and create the topics, and use the transactional ids
+    #[arg(long)]
+    producer: bool,
+    /// Read and describe the topics, and join the groups
+    #[arg(long)]
+    consumer: bool,
+    /// Deny instead of allow
+    #[arg(long)]
+    deny: bool,
+    /// Only for clients with this IP address
+    #[arg(long, value_name = "IP", value_parser = host)]
+    host: Option<String>,
+}
+
+/// Runs a subcommand.
+pub async fn run(command: Command, context: &Context) -> Result {
+    match command {
+        Command::Add(flags) => {
+            let acls = flags.new_acls()?;
+            let created = context.admin().await?.create_acls(acls).await?.into_iter();
+            context.print(&table(&created.filter_map(|(acl, it)| context.check(it).map(|()| acl)).collect()))
+        }
+        Command::List(flags) => {
+            let acls = flags.select(&context.admin().await?, AclPattern::Match, None).await?;
+            context.print_or(&table(&acls), "No permission matches.")
+        }
+        Command::Remove { flags, consent } => remove(&flags, consent, context).await,
+    }
+}
+
+async fn remove(flags: &Flags, consent: Consent, context: &Context) -> Result {
+    if flags.principals().is_empty() && flags.resources().is_empty() {
+        return Err(Failure::usage("name a user or a resource, for example with --user or --topic"));
+    }
+    let admin = &context.admin().await?;
+    let acls = flags.select(admin, AclPattern::Literal, Some(AclPermission::Allow)).await?;
+    if acls.is_empty() {
+        return Err(Failure::new(Exit::NotFound, "no permission matches")
+            .hint("`ottla acl list` lists them. Prefixes need --prefixed, and denials --deny."));
+    }
+    context.print(&table(&acls))?;
+    consent.ask("Remove these permissions?")?;
+    let deleted = admin.delete_acls(acls.into_iter().map(AclFilter::from)).await?;
+    let count: usize = deleted.into_iter().filter_map(|(_, it)| context.check(it)).map(|it| it.len()).sum();
+    terminal::note(&format!("Permissions removed: {count}."));
+    Ok(())
+}
+
+impl Flags {
+    fn principals(&self) -> Vec<String> {
+        let users = self.user.iter().map(|it| format!("User:{}", it.strip_prefix("User:").unwrap_or(it)));
+        users.chain(self.principal.iter().cloned()).collect()
+    }
+
+    fn resources(&self) -> Vec<(AclResourceType, &str)> {
+        use AclResourceType::{Cluster, Group, Topic, TransactionalId};
+        let named = [(Topic, &self.topic), (Group, &self.group), (TransactionalId, &self.transactional_id)];
+        let named = named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, &**name)));
+        named.chain(self.cluster.then_some((Cluster, "kafka-cluster"))).collect()
+    }
+
+    /// The operations for one type of resource. The roles are those of `kafka-acls.sh`.
+    fn operations(&self, kind: AclResourceType) -> Vec<AclOperation> {
+        use AclOperation::{Create, Describe, Read, Write};
+        let (producer, consumer): (&[_], &[_]) = match kind {
+            AclResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
+            AclResourceType::Group => (&[], &[Read]),
+            AclResourceType::TransactionalId => (&[Write, Describe], &[]),
+            _ => (&[], &[]),
+        };
+        let roles =
+            producer.iter().filter(|_| self.producer).chain(consumer.iter().filter(|_| self.consumer));
+        roles.chain(&self.operation).copied().collect()
+    }
+
+    fn is_prefix(&self, kind: AclResourceType) -> bool {
+        self.prefixed && kind != AclResourceType::Cluster
+    }
+
+    fn new_acls(&self) -> Result<BTreeSet<Acl>> {
+        let missing = |what: &str| {
+            Failure::usage(format!("name {what}"))
+                .hint("An example: ottla acl add --user shop --consumer --topic orders --group billing")
+        };
+        let (principals, resources) = (self.principals(), self.resources());
+        if principals.is_empty() || resources.is_empty() {
+            return Err(missing("a user and a resource"));
+        }
+        let mut acls = BTreeSet::new();
+        for (kind, name) in resources {
+            if name.ends_with('*') && (name != "*" || self.prefixed) {
+                return Err(Failure::usage(format!(
+                    "{name} is not a pattern: * stands for all names only on its own"
+                ))
+                .hint("For a prefix, leave out the * and add --prefixed."));
+            }
+            let operations = self.operations(kind);
+            if operations.is_empty() {
+                return Err(missing(&format!("the operations for {name}")));
+            }
+            for (principal, operation) in
+                principals.iter().flat_map(|it| operations.iter().map(move |op| (it, *op)))
+            {
+                let acl = if self.deny { Acl::deny } else { Acl::allow }(principal, operation, kind, name);
+                let acl = acl.host(self.host.as_deref().unwrap_or("*"));
+                acls.insert(if self.is_prefix(kind) { acl.prefixed() } else { acl });
+            }
+        }
+        Ok(acls)
+    }
+
+    /// The existing permissions that match. `pattern` and `permission` apply unless a flag replaces them.
+    async fn select(
+        &self,
+        admin: &Admin,
+        pattern: AclPattern,
+        permission: Option<AclPermission>,
+    ) -> Result<BTreeSet<Acl>> {
+        let any_resource = AclFilter {
+            host: self.host.clone(),
+            permission: self.deny.then_some(AclPermission::Deny).or(permission),
+            pattern: self.prefixed.then_some(AclPattern::Prefixed),
+            ..AclFilter::all()
+        };
+        let mut filters = Vec::from_iter(self.resources().into_iter().map(|(kind, name)| AclFilter {
+            resource_type: Some(kind),
+            name: Some(name.into()),
+            pattern: Some(if self.is_prefix(kind) { AclPattern::Prefixed } else { pattern }),
+            ..any_resource.clone()
+        }));
+        if filters.is_empty() {
+            filters.push(any_resource);
+        }
+        let mut acls = BTreeSet::new();
+        for filter in filters {
+            acls.extend(admin.describe_acls(filter).await?);
+        }
+        let principals = self.principals();
+        let any_operation = self.operation.is_empty() && !self.producer && !self.consumer;
+        acls.retain(|acl| {
+            (principals.is_empty() || principals.contains(&acl.principal))
+                && (any_operation || self.operations(acl.resource_type).contains(&acl.operation))
+        });
+        Ok(acls)
+    }
+}
+
+fn operation_parser() -> impl TypedValueParser<Value = AclOperation> {
+    PossibleValuesParser::new(OPERATIONS.map(|(name, _)| name)).map(|given| {
+        let found = OPERATIONS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(&given));
+        found.map_or(AclOperation::Unknown, |(_, operation)| operation)
+    })
+}
+
+/// Apache Kafka compares hosts as text, and writes IPv6 addresses with all eight groups.
+fn host(text: &str) -> Result<String, &'static str> {
+    match text.parse() {
+        Ok(IpAddr::V6(address)) => Ok(address.segments().map(|it| format!("{it:x}")).join(":")),
+        Err(_) if text != "*" => Err("write an IP address; brokers do not look up names"),
+        _ => Ok(text.into()),
+    }
+}
+
+fn table(acls: &BTreeSet<Acl>) -> Table {
+    let rows = acls.iter().map(|acl| {
+        let permission = if acl.permission == AclPermission::Allow { "allow" } else { "deny" };
+        let operation = OPERATIONS.into_iter().find(|(_, it)| *it == acl.operation).map(|(name, _)| name);
+        let kind = match acl.resource_type {
+            AclResourceType::Topic => "topic",
+            AclResourceType::Group => "group",
+            AclResourceType::Cluster => "cluster",
+            AclResourceType::TransactionalId => "transactional-id",
+            AclResourceType::DelegationToken => "delegation-token",
+            AclResourceType::User => "user",
+            _ => "unknown",
+        };
+        let is_prefix = acl.pattern == AclPattern::Prefixed;
+        row![&acl.principal, permission, operation, kind, &*acl.name, is_prefix, &acl.host]
+    });
+    Table::of(&["principal", "permission", "operation", "resource", "name", "prefixed", "host"], rows)
+}

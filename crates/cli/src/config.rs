@@ -1,0 +1,181 @@
+//! `ottla config`: the settings of topics, brokers and groups.
+
+use ottla_client::{
+    Admin,
+    admin::{ConfigChanges, ConfigEntry, ConfigResource, ConfigSource},
+};
+
+use crate::{
+    cluster,
+    context::{Context, Pair, pair},
+    failure::{Exit, Failure, Result},
+    lookup,
+    table::{Table, row},
+};
+
+/// The columns of a table of changed settings. A setting without a value has returned to its default.
+pub const CHANGE_COLUMNS: &[&str] = &["setting", "value"];
+/// Stands for a password or a key.
+const HIDDEN: &str = "(hidden)";
+
+/// The subcommands of `ottla config`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Show settings, and where their values come from
+    Get {
+        #[command(flatten)]
+        owner: Owner,
+        /// The settings [default: those that somebody has set]
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        /// Include the settings that have their default value
+        #[arg(long, short, conflicts_with = "names")]
+        all: bool,
+    },
+    /// Change settings. All others stay as they are
+    Set {
+        #[command(flatten)]
+        owner: Owner,
+        /// The settings with their new values
+        #[arg(value_name = "NAME=VALUE", required = true, value_parser = pair)]
+        settings: Vec<Pair>,
+    },
+    /// Return settings to their defaults
+    Unset {
+        #[command(flatten)]
+        owner: Owner,
+        /// The settings
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+}
+
+/// The object that has the settings.
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub struct Owner {
+    /// The settings of this topic
+    #[arg(long, short)]
+    topic: Option<String>,
+    /// The settings of this broker
+    #[arg(long, value_name = "ID")]
+    broker: Option<i32>,
+    /// The defaults of all brokers
+    #[arg(long)]
+    all_brokers: bool,
+    /// The settings of this consumer group
+    #[arg(long, short)]
+    group: Option<String>,
+}
+
+impl Owner {
+    async fn find(self, admin: &Admin) -> Result<ConfigResource> {
+        Ok(match self {
+            Self { topic: Some(name), .. } => ConfigResource::Topic(lookup::topic(admin, &name).await?.name),
+            Self { broker: Some(id), .. } => {
+                ConfigResource::Broker(cluster::brokers(admin, Some(id)).await?[0])
+            }
+            Self { group: Some(id), .. } => ConfigResource::Group(id),
+            _ => ConfigResource::AllBrokers,
+        })
+    }
+}
+
+/// Runs a subcommand.
+pub async fn run(command: Command, context: &Context) -> Result {
+    let admin = &context.admin().await?;
+    let (owner, set, unset) = match command {
+        Command::Get { owner, names, all } => {
+            return get(admin, owner.find(admin).await?, &names, all, context).await;
+        }
+        Command::Set { owner, settings } => (owner, settings, Vec::new()),
+        Command::Unset { owner, names } => (owner, Vec::new(), names),
+    };
+    print_changes(&change(admin, owner.find(admin).await?, &set, &unset).await?, &unset, context)
+}
+
+/// Makes all changes or none, and returns them.
+pub async fn change(
+    admin: &Admin,
+    resource: ConfigResource,
+    set: &[Pair],
+    unset: &[String],
+) -> Result<Table> {
+    // A user may have the permission to change settings without the one to read them.
+    let known = entries(admin, resource.clone()).await.unwrap_or_default();
+    let entry = |name: &str| known.iter().find(|it| it.name == name);
+    // Brokers accept the removal of any name, so a typing error would go unnoticed.
+    if let Some(name) = unset.iter().find(|name| !known.is_empty() && entry(name).is_none()) {
+        return Err(unknown(name, &known));
+    }
+    let changes =
+        set.iter().fold(ConfigChanges::of(resource), |changes, (name, value)| changes.set(name, value));
+    let changes = unset.iter().fold(changes, ConfigChanges::delete);
+    if let Err(error) = admin.alter_configs([changes]).await?.remove(0).1 {
+        let mut strangers = set.iter().filter(|(name, _)| entry(name).is_none());
+        let hint = strangers.find_map(|(name, _)| lookup::suggestion(name, known.iter().map(|it| &it.name)));
+        return Err(hint.into_iter().fold(error.into(), Failure::hint));
+    }
+    let set = set.iter().map(|(name, value)| {
+        let looks_secret = ["password", "secret", "jaas.config", ".key"].iter().any(|it| name.ends_with(it));
+        let is_secret = looks_secret || entry(name).is_some_and(|it| it.is_sensitive);
+        row![name, if is_secret { HIDDEN } else { value }]
+    });
+    Ok(Table::of(CHANGE_COLUMNS, set.chain(unset.iter().map(|name| row![name, None::<String>]))))
+}
+
+/// Prints the result of [`change`].
+pub fn print_changes(changes: &Table, unset: &[String], context: &Context) -> Result {
+    context.print_changes(changes, |row| match unset.contains(&row[0]) {
+        true => format!("Unset {}.", row[0]),
+        false => format!("Set {} to {}.", row[0], row[1]),
+    })
+}
+
+async fn get(
+    admin: &Admin,
+    resource: ConfigResource,
+    names: &[String],
+    all: bool,
+    context: &Context,
+) -> Result {
+    let known = entries(admin, resource).await?;
+    let chosen: Vec<_> = if names.is_empty() {
+        known.iter().filter(|it| all || !it.is_default()).collect()
+    } else {
+        let find =
+            |name: &String| known.iter().find(|it| it.name == *name).ok_or_else(|| unknown(name, &known));
+        names.iter().map(find).collect::<Result<_>>()?
+    };
+    let rows = chosen.into_iter().map(|it| {
+        row![&it.name, if it.is_sensitive { Some(HIDDEN) } else { it.value.as_deref() }, source(it.source)]
+    });
+    context.print_or(
+        &Table::of(&["setting", "value", "source"], rows),
+        "All settings have their default values.",
+    )
+}
+
+async fn entries(admin: &Admin, resource: ConfigResource) -> Result<Vec<ConfigEntry>> {
+    let mut entries = admin.describe_configs([resource]).await?.remove(0).1?.entries;
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(entries)
+}
+
+fn unknown(name: &str, known: &[ConfigEntry]) -> Failure {
+    let hint = lookup::suggestion(name, known.iter().map(|it| &it.name));
+    Failure::new(Exit::NotFound, format!("there is no setting {name} here"))
+        .hint(hint.unwrap_or_else(|| "`ottla config get --all` lists the settings.".into()))
+}
+
+fn source(source: ConfigSource) -> &'static str {
+    match source {
+        ConfigSource::DynamicTopicConfig => "topic",
+        ConfigSource::DynamicGroupConfig => "group",
+        ConfigSource::DynamicBrokerConfig => "broker",
+        ConfigSource::DynamicDefaultBrokerConfig => "all-brokers",
+        ConfigSource::StaticBrokerConfig => "broker-start",
+        ConfigSource::DefaultConfig => "default",
+        _ => "unknown",
+    }
+}

@@ -1,0 +1,220 @@
+//! The options that all commands have, and the cluster and output that they select.
+
+use std::{cell::Cell, collections::BTreeMap, env, path::PathBuf, time::Duration};
+
+use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config};
+use tokio::net::TcpStream;
+
+use crate::{
+    failure::{Exit, Failure, Result},
+    position, profile,
+    table::{Format, Table},
+    terminal::{self, quoted},
+};
+
+const BOOTSTRAP: &str = "bootstrap.servers";
+const TIMEOUT: &str = "default.api.timeout.ms";
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
+/// How long a broker may refuse connections because it is still starting.
+const START_TIME: Duration = Duration::from_secs(1);
+/// The prefixes of properties that are for the schema registry, not for the client.
+const OF_REGISTRY: [&str; 2] = ["schema.registry.", "basic.auth."];
+
+/// A setting with its value.
+pub type Pair = (String, String);
+
+/// The options that all commands have.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Connection and output")]
+pub struct Options {
+    /// Brokers, separated by commas [default: $OTTLA_BOOTSTRAP, or localhost:9092]
+    #[arg(long, short, global = true, value_name = "HOST:PORT", alias = "bootstrap-server")]
+    bootstrap: Option<String>,
+    /// A section of ~/.config/ottla/profiles.toml [default: $OTTLA_PROFILE]
+    #[arg(long, global = true, value_name = "NAME")]
+    profile: Option<String>,
+    /// A file of client properties, as for Kafka's tools and kcat
+    #[arg(long, short = 'F', global = true, value_name = "FILE", alias = "command-config")]
+    properties: Option<PathBuf>,
+    /// A client property of Java or librdkafka. Can be repeated
+    // Parsed later, because clap would repeat a wrong value, which may be a password.
+    #[arg(short = 'X', global = true, value_name = "NAME=VALUE")]
+    property: Vec<String>,
+    /// How long to wait for the cluster [default: 15s]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = position::duration)]
+    timeout: Option<Duration>,
+    /// The form of the output
+    #[arg(long, short, global = true, value_name = "FORMAT", default_value = "table")]
+    pub output: Format,
+}
+
+/// The settings of one run, and its exit code so far.
+pub struct Context {
+    /// The form of the output.
+    pub format: Format,
+    /// The bootstrap addresses, each with a port.
+    pub seeds: Vec<String>,
+    /// The flags that select this cluster in a suggested command, each after a blank. They contain no secrets.
+    pub cluster_flags: String,
+    /// The user's properties by source. Later sources win.
+    layers: Vec<BTreeMap<String, String>>,
+    exit: Cell<Exit>,
+}
+
+impl Context {
+    /// Reads the profile and the file of properties.
+    pub fn new(options: &Options) -> Result<Self> {
+        let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
+        let bootstrap = |value: Option<String>| Vec::from_iter(value.map(|it| (BOOTSTRAP.to_owned(), it)));
+        let profile = options.profile.clone().or_else(|| variable("OTTLA_PROFILE"));
+        let flags =
+            options.property.iter().map(|it| pair(it).map_err(|_| Failure::usage("-X needs NAME=VALUE")));
+        // A profile comes after the variable, so that its password goes to its own cluster.
+        let layers = [
+            bootstrap(variable("OTTLA_BOOTSTRAP")),
+            profile.as_deref().map(profile::named).transpose()?.unwrap_or_default(),
+            options.properties.as_deref().map(profile::properties_file).transpose()?.unwrap_or_default(),
+            flags.collect::<Result<_>>()?,
+            bootstrap(options.bootstrap.clone()),
+            Vec::from_iter(options.timeout.map(|it| (TIMEOUT.to_owned(), it.as_millis().to_string()))),
+        ];
+        let layers = Vec::from(layers.map(BTreeMap::from_iter));
+        let addresses =
+            layers.iter().rev().find_map(|it| it.get(BOOTSTRAP).or(it.get("metadata.broker.list")));
+        let seeds = seeds(addresses.map_or("localhost", String::as_str));
+        let (format, cluster_flags) = (options.output, options.cluster_flags());
+        Ok(Self { format, seeds, cluster_flags, layers, exit: Cell::new(Exit::Success) })
+    }
+
+    /// The value that the user gave a property under this name.
+    pub fn property(&self, name: &str) -> Option<&str> {
+        self.layers.iter().rev().find_map(|layer| layer.get(name)).map(String::as_str)
+    }
+
+    /// The time limit of one call.
+    pub fn timeout(&self) -> Duration {
+        self.property(TIMEOUT).and_then(|it| it.parse().ok()).map_or(TIMEOUT_DEFAULT, Duration::from_millis)
+    }
+
+    /// A client that has not connected yet. The user's properties replace `defaults`, and `flags` replace both.
+    pub fn client(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Kafka> {
+        let (seeds, timeout) = (self.seeds.join(","), self.timeout().as_millis().to_string());
+        let ours = [("client.id", "ottla"), (TIMEOUT, &timeout)];
+        let users = self.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
+        let users = users.filter(|(name, _)| !OF_REGISTRY.iter().any(|prefix| name.starts_with(prefix)));
+        let all = ours.into_iter().chain(defaults.iter().copied()).chain(users);
+        let config = Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?;
+        Ok(KafkaBuilder::from(config).build()?)
+    }
+
+    /// Like [`Context::client`], and waits for a broker. It fails early if nothing listens, unless the user has set a
+    /// time limit.
+    pub async fn connect(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Kafka> {
+        let kafka = self.client(defaults, flags)?;
+        tokio::select! {
+            connected = kafka.connect() => connected?,
+            Some(failure) = self.nothing_listens(), if self.property(TIMEOUT).is_none() => return Err(failure),
+        }
+        Ok(kafka)
+    }
+
+    /// Connects for administration.
+    pub async fn admin(&self) -> Result<Admin> {
+        Ok(self.connect(&[], &[]).await?.admin())
+    }
+
+    /// Reports the failure of one object, so that the command can go on with the others.
+    pub fn check<T>(&self, result: Result<T, impl Into<Failure>>) -> Option<T> {
+        result.map_err(|error| self.fail(error.into())).ok()
+    }
+
+    /// Reports a failure. The first one decides the exit code.
+    pub fn fail(&self, failure: Failure) {
+        let exit = failure.report();
+        if self.exit() == Exit::Success {
+            self.exit.set(exit);
+        }
+    }
+
+    /// The exit code so far.
+    pub fn exit(&self) -> Exit {
+        self.exit.get()
+    }
+
+    /// Prints a table.
+    pub fn print(&self, table: &Table) -> Result {
+        terminal::print(&table.render(self.format))
+    }
+
+    /// Prints a table. If it is empty, people see this sentence instead.
+    pub fn print_or(&self, table: &Table, empty: &str) -> Result {
+        if table.is_empty() && self.format == Format::Table && self.exit() == Exit::Success {
+            terminal::note(empty);
+        }
+        self.print(table)
+    }
+
+    /// Prints a table of changes. People see a sentence for each row.
+    pub fn print_changes(&self, table: &Table, sentence: impl Fn(&[String]) -> String) -> Result {
+        if self.format == Format::Table {
+            terminal::print(&table.sentences(sentence))
+        } else {
+            self.print(table)
+        }
+    }
+
+    async fn nothing_listens(&self) -> Option<Failure> {
+        tokio::time::sleep(START_TIME).await;
+        let mut errors = Vec::new();
+        for seed in &self.seeds {
+            errors.push(format!("{seed}: {}", TcpStream::connect(seed).await.err()?));
+        }
+        let failure = Failure::new(Exit::Unreachable, format!("cannot connect to {}", errors.join("; ")));
+        Some(failure.hint("Start a broker with `ottla serve`, or name another with --bootstrap."))
+    }
+}
+
+impl Options {
+    fn cluster_flags(&self) -> String {
+        let file = self.properties.as_ref().map(|path| path.display().to_string());
+        let flags = [("-b", &self.bootstrap), ("--profile", &self.profile), ("-F", &file)];
+        let flags = flags
+            .into_iter()
+            .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(value.as_ref()?))));
+        let properties = self.property.iter().filter_map(|it| it.split_once('=')).map(|(name, value)| {
+            let is_secret =
+                ["password", "secret", "jaas", "key", "user.info", "url"].iter().any(|it| name.contains(it));
+            let is_secret = is_secret && !name.ends_with(".location");
+            format!(" -X {}={}", quoted(name), quoted(if is_secret { "..." } else { value }))
+        });
+        flags.chain(properties).collect()
+    }
+}
+
+/// Parses `NAME=VALUE`.
+pub fn pair(text: &str) -> Result<Pair, &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    Ok((name.trim().into(), value.into()))
+}
+
+/// Splits a list of addresses. As in librdkafka, the port is optional, and so is a prefix such as `PLAINTEXT://`.
+fn seeds(list: &str) -> Vec<String> {
+    let seed = |text: &str| {
+        let address = text.split_once("://").map_or(text, |(_, address)| address);
+        if address.contains(':') && !address.ends_with(']') {
+            address.into()
+        } else {
+            format!("{address}:9092")
+        }
+    };
+    list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(seed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_address_gets_the_default_port() {
+        let seeds = super::seeds("a, b:1,[::1],PLAINTEXT://[::1]:2,");
+        assert_eq!(seeds, ["a:9092", "b:1", "[::1]:9092", "[::1]:2"]);
+    }
+}

@@ -1,0 +1,118 @@
+//! Why a command failed, what to try, and the exit code.
+
+use std::{fmt::Display, io};
+
+use ottla_client::ErrorKind;
+
+use crate::terminal;
+
+/// The result of a command, or of one of its steps.
+pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
+
+/// The exit codes, as listed in `docs/command-line.md`. The broker uses 4 and 5.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Exit {
+    /// Everything was done, or the reader closed the output.
+    Success = 0,
+    /// A failure that has no code of its own.
+    Failed = 1,
+    /// A flag, a setting or the input is wrong.
+    Usage = 2,
+    /// The cluster cannot be reached, or did not answer in time.
+    Unreachable = 3,
+    /// The doctor found a problem, or nobody confirmed a change.
+    NeedsAttention = 6,
+    /// Authentication failed, or a permission is missing.
+    Denied = 7,
+    /// A topic, partition, group, user or setting does not exist.
+    NotFound = 8,
+    /// Ctrl-C ended the work early.
+    Interrupted = 130,
+}
+
+/// An error for the user.
+#[derive(Debug)]
+pub struct Failure {
+    /// The exit code.
+    pub exit: Exit,
+    /// Empty if there is nothing more to say.
+    pub message: String,
+    hint: Option<String>,
+}
+
+impl Failure {
+    /// A failure with this exit code.
+    pub fn new(exit: Exit, message: impl Display) -> Self {
+        Self { exit, message: message.to_string(), hint: None }
+    }
+
+    /// A failure with [`Exit::Failed`].
+    pub fn other(message: impl Display) -> Self {
+        Self::new(Exit::Failed, message)
+    }
+
+    /// A failure with [`Exit::Usage`].
+    pub fn usage(message: impl Display) -> Self {
+        Self::new(Exit::Usage, message)
+    }
+
+    /// A failed write to the standard output. A closed pipe ends the command quietly.
+    pub fn output(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::BrokenPipe => Self::new(Exit::Success, ""),
+            _ => Self::other(format!("cannot write the output: {error}")),
+        }
+    }
+
+    /// Says what to try, as a sentence.
+    pub fn hint(self, hint: impl Display) -> Self {
+        Self { hint: Some(hint.to_string()), ..self }
+    }
+
+    /// Prints the failure, and returns its exit code.
+    pub fn report(self) -> Exit {
+        if !self.message.is_empty() {
+            terminal::note(&format!("ottla: {}", self.message));
+        }
+        if let Some(hint) = self.hint {
+            terminal::note(&format!("  {hint}"));
+        }
+        self.exit
+    }
+}
+
+impl From<ottla_client::Error> for Failure {
+    fn from(error: ottla_client::Error) -> Self {
+        let (exit, hint) = match (error.code_name().unwrap_or_default(), error.kind()) {
+            ("TOPIC_ALREADY_EXISTS", _) => (Exit::Failed, "Add --if-not-exists to accept an existing topic."),
+            ("INVALID_REPLICATION_FACTOR", _) => {
+                (Exit::Failed, "Each replica needs a broker. `ottla cluster describe` lists the brokers.")
+            }
+            ("INVALID_CONFIG", _) => {
+                (Exit::Usage, "`ottla config get --all` lists settings and their values.")
+            }
+            ("NON_EMPTY_GROUP" | "GROUP_SUBSCRIBED_TO_TOPIC", _) => {
+                (Exit::Failed, "Stop the members first. `ottla group describe` lists them.")
+            }
+            ("GROUP_ID_NOT_FOUND", _) => (Exit::NotFound, "`ottla group list` lists the groups."),
+            ("SECURITY_DISABLED", _) => (Exit::Failed, "Set authorizer.class.name on the brokers."),
+            (code, _) if code.ends_with("AUTHORIZATION_FAILED") => {
+                (Exit::Denied, "An administrator can grant the permission with `ottla acl add`.")
+            }
+            (_, ErrorKind::Auth) => {
+                (Exit::Denied, "Check the settings for TLS and SASL in the profile, or set them with -X.")
+            }
+            (_, ErrorKind::UnknownTopic) => (Exit::NotFound, "`ottla topic list` lists the topics."),
+            (_, ErrorKind::OffsetOutOfRange) => (Exit::Failed, "`ottla topic describe` shows the offsets."),
+            (_, ErrorKind::Timeout | ErrorKind::Retriable) => {
+                (Exit::Unreachable, "`ottla doctor` looks for the cause, and --timeout allows more time.")
+            }
+            (_, ErrorKind::UnsupportedVersion) => {
+                (Exit::Failed, "`ottla cluster api-versions` shows what the brokers support.")
+            }
+            (_, ErrorKind::Config) => return Self::usage(error),
+            _ => return Self::other(error),
+        };
+        Self::new(exit, error).hint(hint)
+    }
+}

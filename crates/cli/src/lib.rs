@@ -1,0 +1,100 @@
+//! The commands of `ottla` that work with any Kafka cluster. They reach it through `ottla-client` alone.
+//!
+//! Each command has a module with its flags. Results go to the standard output, and everything else to the standard
+//! error. Text from a cluster passes [`terminal::escaped`] before it reaches a terminal.
+
+#![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
+
+mod acl;
+mod cluster;
+mod config;
+mod context;
+mod failure;
+mod group;
+mod interrupt;
+mod lookup;
+pub mod password;
+mod position;
+mod profile;
+pub mod properties;
+mod quota;
+mod table;
+pub mod terminal;
+pub mod text;
+mod topic;
+pub mod user;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+
+use context::{Context, Options};
+use failure::{Failure, Result};
+pub use table::Format;
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create, list, describe, change or delete topics
+    Topic(Family<topic::Command>),
+    /// Show consumer groups and their lag, move their offsets, or delete them
+    Group(Family<group::Command>),
+    /// Show or change the settings of a topic, a broker or a group
+    Config(Family<config::Command>),
+    /// Show the brokers, and the APIs that they support
+    Cluster(Family<cluster::Command>),
+    /// Add, list or remove users
+    User(Single<user::Flags>),
+    /// Add, list or remove permissions
+    Acl(Family<acl::Command>),
+    /// Show or change the limits of clients
+    Quota(Family<quota::Command>),
+}
+
+/// A command with subcommands, and the options that all commands have.
+#[derive(Debug, Args)]
+pub struct Family<C: Subcommand> {
+    #[command(subcommand)]
+    command: C,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// The flags of a command, and the options that all commands have.
+#[derive(Debug, Args)]
+pub struct Single<F: Args> {
+    /// The command's own flags.
+    #[command(flatten)]
+    pub flags: F,
+    /// The shared options.
+    #[command(flatten)]
+    pub options: Options,
+}
+
+/// Runs a command and returns its exit code.
+pub fn run(command: Command) -> ExitCode {
+    match command {
+        Command::Topic(it) => execute(&it.options, it.command, topic::run),
+        Command::Group(it) => execute(&it.options, it.command, group::run),
+        Command::Config(it) => execute(&it.options, it.command, config::run),
+        Command::Cluster(it) => execute(&it.options, it.command, cluster::run),
+        Command::User(it) => execute(&it.options, it.flags.command, user::run),
+        Command::Acl(it) => execute(&it.options, it.command, acl::run),
+        Command::Quota(it) => execute(&it.options, it.command, quota::run),
+    }
+}
+
+/// Runs a command on this thread. It may block, because the client has a thread of its own.
+fn execute<C>(options: &Options, command: C, run: impl AsyncFnOnce(C, &Context) -> Result) -> ExitCode {
+    let outcome = Context::new(options).and_then(|context| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::other(format!("cannot start: {error}")))?;
+        runtime.spawn(terminal::show_waiting());
+        context.check(runtime.block_on(run(command, &context)));
+        // A name lookup cannot be cancelled, and must not delay the exit.
+        runtime.shutdown_background();
+        Ok(context.exit())
+    });
+    terminal::clear_progress();
+    ExitCode::from(outcome.unwrap_or_else(Failure::report) as u8)
+}

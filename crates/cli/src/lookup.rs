@@ -1,0 +1,75 @@
+//! Finds the topics and partitions that the user names, and suggests a name if one is nearly right.
+
+use std::{collections::HashSet, sync::Arc};
+
+use ottla_client::{Admin, ErrorKind, admin::TopicDescription};
+
+use crate::failure::{Exit, Failure, Result};
+
+/// A topic's name, and the number of one of its partitions.
+pub type Partition = (Arc<str>, i32);
+
+/// Describes topics, each once. Fails if one of them is missing.
+pub async fn topics(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescription>> {
+    let mut topics = Vec::new();
+    for (name, topic) in admin.describe_topics(distinct(names)).await? {
+        match topic {
+            Ok(topic) => topics.push(topic),
+            Err(error) => return Err(topic_failure(admin, &name, error).await),
+        }
+    }
+    Ok(topics)
+}
+
+/// Describes one topic.
+pub async fn topic(admin: &Admin, name: &str) -> Result<TopicDescription> {
+    Ok(topics(admin, &[name.to_owned()]).await?.remove(0))
+}
+
+/// The chosen partitions of a topic, or all if none is chosen.
+pub fn partitions(topic: &TopicDescription, chosen: &[i32]) -> Result<Vec<Partition>> {
+    let name: Arc<str> = topic.name.as_str().into();
+    let all: Vec<_> = topic.partitions.iter().map(|it| it.partition).collect();
+    if let Some(missing) = chosen.iter().find(|it| all.binary_search(it).is_err()) {
+        let failure = Failure::new(Exit::NotFound, format!("topic {name} has no partition {missing}"));
+        return Err(failure.hint(format!("Its partitions are 0 to {}.", all.len().saturating_sub(1))));
+    }
+    let mut numbers = if chosen.is_empty() { all } else { chosen.to_vec() };
+    numbers.sort_unstable();
+    numbers.dedup();
+    Ok(numbers.into_iter().map(|number| (name.clone(), number)).collect())
+}
+
+/// Converts an error about a topic. If the topic is missing, the failure suggests a similar one.
+pub async fn topic_failure(admin: &Admin, name: &str, error: ottla_client::Error) -> Failure {
+    if error.kind() != ErrorKind::UnknownTopic {
+        return error.into();
+    }
+    let topics = admin.list_topics().await.unwrap_or_default();
+    let hint = suggestion(name, topics.iter().map(|topic| &topic.name));
+    Failure::new(Exit::NotFound, format!("there is no topic {name}")).hint(
+        hint.unwrap_or_else(|| {
+            "`ottla topic list` lists the topics, and `ottla topic create` adds one.".into()
+        }),
+    )
+}
+
+/// Asks whether the user meant the nearest of the known names, if one is near.
+pub fn suggestion(name: &str, known: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
+    // The distance takes quadratic time, and nobody types longer names.
+    const NAME_BYTES_MAX: usize = 255;
+    let lower = Some(name.to_lowercase()).filter(|it| it.len() <= NAME_BYTES_MAX)?;
+    let edits_max = name.len().div_ceil(4).min(3);
+    let (edits, nearest) = known
+        .into_iter()
+        .filter(|it| it.as_ref() != name && it.as_ref().len().abs_diff(name.len()) <= edits_max)
+        .map(|it| (strsim::osa_distance(&lower, &it.as_ref().to_lowercase()), it))
+        .min_by_key(|(edits, _)| *edits)?;
+    (edits <= edits_max).then(|| format!("Did you mean {}?", nearest.as_ref()))
+}
+
+/// The names in their order, without repetitions.
+pub fn distinct(names: &[String]) -> Vec<&str> {
+    let mut seen = HashSet::new();
+    names.iter().map(String::as_str).filter(|name| seen.insert(*name)).collect()
+}

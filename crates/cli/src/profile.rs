@@ -1,0 +1,86 @@
+//! Client properties from files: named profiles, and the properties files of other tools.
+//!
+//! No error repeats a value, because it may be a password.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
+
+use toml::de::{DeTable, DeValue};
+
+use crate::{
+    context::Pair,
+    failure::{Failure, Result},
+    lookup, properties,
+    text::{self, Fallback},
+};
+
+/// The properties of a profile.
+pub fn named(name: &str) -> Result<Vec<Pair>> {
+    let path = path().ok_or_else(|| Failure::usage("set OTTLA_PROFILES to the file of profiles"))?;
+    let file = path.display();
+    let text = text::read_file(&path, Fallback::Refuse)?;
+    let profiles = DeTable::parse(&text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        Failure::usage(format!("{file}:{}: {}", text::line_at_end(before), error.message()))
+    })?;
+    let profiles = profiles.get_ref();
+    let Some(DeValue::Table(profile)) = profiles.get(name).map(|it| it.get_ref()) else {
+        let hint = lookup::suggestion(name, profiles.keys().map(|it| it.get_ref()));
+        let hint = hint.unwrap_or_else(|| format!("Add a section [{name}] with client properties."));
+        return Err(Failure::usage(format!("{file} has no profile {name}")).hint(hint));
+    };
+    let mut pairs = Vec::new();
+    flatten("", profile, &mut pairs)
+        .map_err(|name| Failure::usage(format!("{file}: put the value of {name} in quotes")))?;
+    // The profile must work in every directory.
+    for (_, value) in pairs
+        .iter_mut()
+        .filter(|(name, value)| name.ends_with(".location") && !["", "probe"].contains(&&**value))
+    {
+        let beside = path.parent().unwrap_or(Path::new("")).join(&value);
+        let at_home = value.strip_prefix("~/").and_then(|rest| Some(env::home_dir()?.join(rest)));
+        *value = at_home.unwrap_or(beside).display().to_string();
+    }
+    Ok(pairs)
+}
+
+/// The properties in a file of Java's format.
+pub fn properties_file(path: &Path) -> Result<Vec<Pair>> {
+    let properties = properties::parse(&text::read_file(path, Fallback::Latin1)?).map_err(|error| {
+        Failure::usage(format!(r"{}:{}: \u needs four hexadecimal digits", path.display(), error.line))
+            .hint(r"Write a backslash as \\.")
+    })?;
+    Ok(properties.into_iter().map(|it| (it.name, it.value)).collect())
+}
+
+fn path() -> Option<PathBuf> {
+    let variable = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let configuration = || variable("XDG_CONFIG_HOME").or_else(|| Some(env::home_dir()?.join(".config")));
+    variable("OTTLA_PROFILES").or_else(|| Some(configuration()?.join("ottla/profiles.toml")))
+}
+
+/// Joins the names of nested tables, which is how TOML reads `sasl.username`. The error is the name of a bad value.
+fn flatten(prefix: &str, table: &DeTable<'_>, pairs: &mut Vec<Pair>) -> Result<(), String> {
+    for (key, value) in table {
+        let name = format!("{prefix}{}", key.get_ref());
+        match value.get_ref() {
+            DeValue::Table(inner) => flatten(&format!("{name}."), inner, pairs)?,
+            value => pairs.push((name.clone(), as_text(value).ok_or(name)?)),
+        }
+    }
+    Ok(())
+}
+
+fn as_text(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => Some(number.to_string()),
+        DeValue::Boolean(flag) => Some(flag.to_string()),
+        DeValue::Array(values) => {
+            Some(values.iter().map(|it| as_text(it.get_ref())).collect::<Option<Vec<_>>>()?.join(","))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,272 @@
+//! `ottla topic`: its flags, and the commands that create, grow and delete.
+
+mod replicas;
+mod show;
+
+use std::time::Duration;
+
+use clap::value_parser;
+use ottla_client::{
+    Admin, ErrorKind,
+    admin::{ConfigResource, NewPartitions, NewTopic, RecordsToDelete, TopicDescription},
+};
+
+use crate::{
+    config,
+    context::{Context, Pair, pair},
+    failure::{Failure, Result},
+    lookup,
+    position::{self, Position},
+    table::{Table, row},
+    terminal::Consent,
+};
+
+/// The subcommands of `ottla topic`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Create topics
+    Create(Create),
+    /// List the topics
+    List {
+        /// Include Kafka's own topics
+        #[arg(long)]
+        internal: bool,
+    },
+    /// Show partitions, offsets, sizes and settings
+    Describe {
+        /// The topics [default: all]
+        #[arg(value_name = "TOPIC")]
+        topics: Vec<String>,
+    },
+    /// Change the settings, partitions or replicas of a topic
+    Alter(Alter),
+    /// Add partitions. New records with a key may then go to another partition than before
+    AddPartitions {
+        /// The topic
+        topic: String,
+        /// How many partitions to add
+        #[arg(value_parser = value_parser!(i32).range(1..))]
+        count: i32,
+    },
+    /// Make the first replica of each partition its leader
+    ElectLeaders {
+        /// The topic
+        topic: String,
+        /// Let any replica lead a partition that has no leader. Records that this replica lacks are lost
+        #[arg(long)]
+        unclean: bool,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Delete the oldest records of a topic
+    #[command(after_help = position::HELP)]
+    DeleteRecords(DeleteRecords),
+    /// Delete topics with all their records
+    Delete(Delete),
+}
+
+/// The flags of `create`.
+#[derive(Debug, clap::Args)]
+pub struct Create {
+    /// The names
+    #[arg(value_name = "TOPIC", required = true)]
+    topics: Vec<String>,
+    /// The number of partitions [default: the broker's num.partitions]
+    #[arg(long, short, value_name = "N", value_parser = value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// The number of copies [default: the broker's default.replication.factor]
+    #[arg(long, short, value_name = "N", alias = "replication-factor", value_parser = value_parser!(i16).range(1..))]
+    replicas: Option<i16>,
+    /// A setting, such as retention.ms=86400000. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", alias = "config", value_parser = pair)]
+    set: Vec<Pair>,
+    /// Accept a topic that exists, and leave it as it is
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
+/// The flags of `alter`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("change").args(["set", "unset", "partitions", "replicas"]).required(true).multiple(true))]
+pub struct Alter {
+    /// The topic
+    topic: String,
+    /// Change a setting. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    set: Vec<Pair>,
+    /// Return a setting to its default. Can be repeated
+    #[arg(long, value_name = "NAME")]
+    unset: Vec<String>,
+    /// The new number of partitions. It can only grow
+    #[arg(long, short, value_name = "N", value_parser = value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// The new number of copies. The brokers copy the records in the background
+    #[arg(long, short, value_name = "N", alias = "replication-factor", value_parser = value_parser!(u16).range(1..))]
+    replicas: Option<u16>,
+}
+
+/// The flags of `delete-records`.
+#[derive(Debug, clap::Args)]
+pub struct DeleteRecords {
+    /// The topic
+    topic: String,
+    /// Delete the records before this position; `end` deletes all
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    before: Position,
+    /// Only these partitions, separated by commas
+    #[arg(long, short, value_name = "N", value_delimiter = ',')]
+    partition: Vec<i32>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// The flags of `delete`.
+#[derive(Debug, clap::Args)]
+pub struct Delete {
+    /// The topics
+    #[arg(value_name = "TOPIC", required = true)]
+    topics: Vec<String>,
+    /// Accept a topic that does not exist
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// Runs a subcommand.
+pub async fn run(command: Command, context: &Context) -> Result {
+    let admin = &context.admin().await?;
+    match command {
+        Command::Create(flags) => create(admin, flags, context).await,
+        Command::List { internal } => show::list(admin, internal, context).await,
+        Command::Describe { topics } => show::describe(admin, topics, context).await,
+        Command::Alter(flags) => alter(admin, flags, context).await,
+        Command::AddPartitions { topic, count } => {
+            let topic = lookup::topic(admin, &topic).await?;
+            let total = count.saturating_add(topic.partitions.len() as i32);
+            grow(admin, &topic, total).await?;
+            let table = Table::of(&["topic", "partitions"], [row![topic.name, total]]);
+            context.print_changes(&table, |row| format!("Topic {} has {} partitions now.", row[0], row[1]))
+        }
+        Command::ElectLeaders { topic, unclean, consent } => {
+            let topic = lookup::topic(admin, &topic).await?;
+            if unclean {
+                consent.ask("Accept the loss of records that the new leaders lack?")?;
+            }
+            replicas::elect_leaders(admin, &topic, unclean, context).await
+        }
+        Command::DeleteRecords(flags) => delete_records(admin, flags, context).await,
+        Command::Delete(flags) => delete(admin, flags, context).await,
+    }
+}
+
+async fn create(admin: &Admin, flags: Create, context: &Context) -> Result {
+    let topics = lookup::distinct(&flags.topics).into_iter().map(|name| {
+        let topic = flags.partitions.into_iter().fold(NewTopic::new(name), NewTopic::partitions);
+        let topic = flags.replicas.into_iter().fold(topic, NewTopic::replication_factor);
+        flags.set.iter().fold(topic, |topic, (name, value)| topic.setting(name, value))
+    });
+    let mut created = Vec::new();
+    for (name, result) in admin.create_topics(topics).await? {
+        match result {
+            Ok(()) => created.push(name),
+            Err(error) if flags.if_not_exists && error.code_name() == Some("TOPIC_ALREADY_EXISTS") => {}
+            Err(error) => context.fail(error.into()),
+        }
+    }
+    wait_until_known(admin, &created, 1).await;
+    let table = Table::of(&["topic"], created.iter().map(|name| row![name]));
+    context.print_changes(&table, |row| format!("Created topic {}.", row[0]))
+}
+
+async fn alter(admin: &Admin, flags: Alter, context: &Context) -> Result {
+    let name = &flags.topic;
+    let topic = lookup::topic(admin, name).await?;
+    let mut changes = Table::new(config::CHANGE_COLUMNS);
+    let steps = async {
+        // Settings come first, because a mistake in them should stop the changes that cannot be undone.
+        if !(flags.set.is_empty() && flags.unset.is_empty()) {
+            changes = config::change(admin, ConfigResource::topic(name), &flags.set, &flags.unset).await?;
+        }
+        if let Some(total) = flags.partitions {
+            grow(admin, &topic, total).await?;
+            changes.push(row!["partitions", total.to_string()]);
+        }
+        if let Some(count) = flags.replicas {
+            replicas::set_count(admin, &lookup::topic(admin, name).await?, count.into()).await?;
+            changes.push(row!["replicas", count.to_string()]);
+        }
+        Ok(())
+    };
+    let outcome: Result = steps.await;
+    config::print_changes(&changes, &flags.unset, context).and(outcome)
+}
+
+async fn grow(admin: &Admin, topic: &TopicDescription, total: i32) -> Result {
+    let (name, count) = (&topic.name, topic.partitions.len());
+    if count > total as usize {
+        return Err(Failure::usage(format!(
+            "topic {name} has {count} partitions, and the number can only grow"
+        ))
+        .hint("Create a smaller topic, and copy the records."));
+    }
+    if count < total as usize {
+        admin.create_partitions([NewPartitions::increase_to(name, total)]).await?.remove(0).1?;
+        wait_until_known(admin, std::slice::from_ref(name), total as usize).await;
+    }
+    Ok(())
+}
+
+/// Gives the brokers up to five seconds to hear of new partitions, so that the next command finds them.
+async fn wait_until_known(admin: &Admin, names: &[String], partitions: usize) {
+    let is_missing = |(_, topic): &(_, Result<TopicDescription, ottla_client::Error>)| match topic {
+        Ok(topic) => topic.partitions.len() < partitions,
+        Err(error) => matches!(error.kind(), ErrorKind::UnknownTopic | ErrorKind::Retriable),
+    };
+    for _ in 0..100 {
+        if !admin.describe_topics(names).await.is_ok_and(|topics| topics.iter().any(is_missing)) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+async fn delete_records(admin: &Admin, flags: DeleteRecords, context: &Context) -> Result {
+    let partitions = lookup::partitions(&lookup::topic(admin, &flags.topic).await?, &flags.partition)?;
+    let offsets = flags.before.offsets(admin, &partitions).await?;
+    let starts = Position::Beginning.offsets(admin, &partitions).await?;
+    let ends = Position::End.offsets(admin, &partitions).await?;
+    let (mut count, mut cuts) = (0i64, Vec::new());
+    for (((topic, number), offset), (start, end)) in
+        partitions.into_iter().zip(offsets).zip(starts.into_iter().zip(ends))
+    {
+        if offset > end {
+            return Err(Failure::usage(format!(
+                "partition {number} ends at offset {end}, so nothing was deleted"
+            ))
+            .hint("Choose partitions with --partition, or delete all records with --before end."));
+        }
+        count = count.saturating_add(offset.saturating_sub(start).max(0));
+        cuts.push((topic, number, RecordsToDelete::Before(offset.max(start))));
+    }
+    flags.consent.ask(&format!("Delete up to {count} records of topic {}?", flags.topic))?;
+    let deleted = admin.delete_records(cuts).await?.into_iter();
+    let rows =
+        deleted.filter_map(|(topic, number, it)| Some(row![topic, number, context.check(it)?.low_watermark]));
+    let table = Table::of(&["topic", "partition", "start"], rows);
+    context.print_changes(&table, |row| format!("Partition {} starts at offset {} now.", row[1], row[2]))
+}
+
+async fn delete(admin: &Admin, flags: Delete, context: &Context) -> Result {
+    let names = lookup::distinct(&flags.topics);
+    flags.consent.ask(&format!("Delete {} with all records?", names.join(", ")))?;
+    let mut table = Table::new(&["topic"]);
+    for (name, result) in admin.delete_topics(names).await? {
+        match result {
+            Ok(()) => table.push(row![name]),
+            Err(error) if flags.if_exists && error.kind() == ErrorKind::UnknownTopic => {}
+            Err(error) => context.fail(lookup::topic_failure(admin, &name, error).await),
+        }
+    }
+    context.print_changes(&table, |row| format!("Deleted topic {}.", row[0]))
+}

@@ -1,0 +1,92 @@
+//! `ottla topic list` and `describe`.
+
+use std::collections::{BTreeSet, HashMap};
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use ottla_client::{
+    Admin, ErrorKind,
+    admin::{ConfigResource, ConfigSource, TopicDescription},
+};
+
+use crate::{
+    context::Context,
+    failure::Result,
+    lookup::{self, Partition},
+    position,
+    table::{Table, row},
+};
+
+const NONE: &str = "There are no topics. `ottla topic create` adds one.";
+
+/// Prints one line for each topic.
+pub async fn list(admin: &Admin, internal: bool, context: &Context) -> Result {
+    let rows = all(admin, internal, context).await?.into_iter().map(|topic| {
+        let replicas = topic.partitions.iter().map(|it| it.replicas.len()).min();
+        row![topic.name, topic.partitions.len(), replicas]
+    });
+    context.print_or(&Table::of(&["topic", "partitions", "replicas"], rows), NONE)
+}
+
+/// Prints a section for each of these topics, or for all.
+pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> Result {
+    let topics = if names.is_empty() {
+        all(admin, false, context).await?
+    } else {
+        lookup::topics(admin, &names).await?
+    };
+    let partitions =
+        topics.iter().map(|it| lookup::partitions(it, &[])).collect::<Result<Vec<_>>>()?.concat();
+    let (bounds, settings, sizes) = tokio::join!(
+        position::bounds(admin, &partitions),
+        admin.describe_configs(topics.iter().map(|topic| ConfigResource::topic(&topic.name))),
+        sizes(admin, &topics),
+    );
+    let mut logs = partitions.into_iter().zip(bounds?);
+    let mut table = Table::new(&["topic", "id", "partitions", "settings"]);
+    for (topic, (_, settings)) in topics.into_iter().zip(settings?) {
+        let rows = topic.partitions.into_iter().zip(&mut logs).map(|(it, (partition, bounds))| {
+            let (start, end) = bounds.unzip();
+            row![it.partition, it.leader, it.replicas, it.in_sync, start, end, sizes.get(&partition).copied()]
+        });
+        let partitions =
+            Table::of(&["partition", "leader", "replicas", "in_sync", "start", "end", "bytes"], rows);
+        let mut settings = context.check(settings).map(|it| it.entries).unwrap_or_default();
+        settings.retain(|it| it.source == ConfigSource::DynamicTopicConfig);
+        settings.sort_by(|one, other| one.name.cmp(&other.name));
+        let settings =
+            Table::of(&["setting", "value"], settings.into_iter().map(|it| row![it.name, it.value]));
+        table.push(row![
+            topic.name,
+            topic.id.map(|id| BASE64_URL_SAFE_NO_PAD.encode(id)),
+            partitions,
+            settings
+        ]);
+    }
+    context.print_or(&table, NONE)
+}
+
+async fn all(admin: &Admin, internal: bool, context: &Context) -> Result<Vec<TopicDescription>> {
+    let listed = admin.list_topics().await?;
+    let names = listed.iter().filter(|it| internal || !it.is_internal).map(|it| &it.name);
+    let topics = admin.describe_topics(names).await?.into_iter().filter_map(|(_, topic)| match topic {
+        // It was deleted between the two calls.
+        Err(error) if error.kind() == ErrorKind::UnknownTopic => None,
+        topic => context.check(topic),
+    });
+    Ok(topics.collect())
+}
+
+/// The size of each partition's largest replica. Empty for users who may not describe the cluster.
+async fn sizes(admin: &Admin, topics: &[TopicDescription]) -> HashMap<Partition, i64> {
+    let leaders: BTreeSet<_> =
+        topics.iter().flat_map(|it| &it.partitions).filter_map(|it| it.leader).collect();
+    let brokers = admin.describe_log_dirs(leaders).await.unwrap_or_default();
+    let mut sizes = HashMap::new();
+    for replica in
+        brokers.into_iter().flat_map(|(_, dirs)| dirs.unwrap_or_default()).flat_map(|it| it.replicas)
+    {
+        let size = sizes.entry((replica.topic, replica.partition)).or_default();
+        *size = replica.size_bytes.max(*size);
+    }
+    sizes
+}

@@ -1,0 +1,8 @@
+//! The commands for any cluster, run by a shell as users run them.
+//!
+//! With `OTTLA_SCRATCH_BROKER=HOST:PORT`, the tests in `transcript` use that broker. **They delete all its topics and groups.**
+
+#![allow(clippy::disallowed_methods, reason = "the tests wait for other processes")]
+
+mod shell;
+mod transcript;

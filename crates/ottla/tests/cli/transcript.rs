@@ -1,0 +1,80 @@
+//! Golden tests. Each file in `transcripts/` starts with an empty broker and an empty directory.
+//!
+//! A line that starts with `$ ` is a command, and `> ` continues it. The following lines are its output, as
+//! [`Shell::check`] compares it. A line that starts with `## ` is a comment. `UPDATE_DOCS=1` rewrites outputs that differ.
+
+use std::{env, fs, thread, time::Duration};
+
+use ottla_testing_internal::TestBroker;
+use parking_lot::Mutex;
+
+use crate::shell::{Shell, matches};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+macro_rules! transcripts {
+    ($($name:ident)*) => {$(
+        #[test]
+        fn $name() {
+            replay(stringify!($name));
+        }
+    )*};
+}
+
+transcripts! { topic config cluster group access }
+
+fn replay(name: &str) {
+    let path = format!("{ROOT}/tests/cli/transcripts/{name}.txt");
+    let text = fs::read_to_string(&path).unwrap();
+    let (mut updated, mut differences) = (String::new(), String::new());
+    on_empty_broker(|shell| {
+        let mut lines = text.split_inclusive('\n').peekable();
+        while let Some(line) = lines.next() {
+            updated += line;
+            let Some(mut script) = line.strip_prefix("$ ").map(str::to_owned) else { continue };
+            while let Some(line) = lines.next_if(|it| it.starts_with("> ")) {
+                updated += line;
+                script += &line[2..];
+            }
+            let is_output = |it: &&str| !it.starts_with("$ ") && !it.starts_with("## ");
+            let expected: String = std::iter::from_fn(|| lines.next_if(is_output)).collect();
+            let actual = run(shell, &script);
+            if matches(&actual, &expected) {
+                updated += &expected;
+            } else {
+                differences += &format!("$ {script}{actual}--- expected:\n{expected}\n");
+                updated.extend(actual.lines().map(|line| format!("{line}\n")));
+                updated += if expected == "\n" || expected.ends_with("\n\n") { "\n" } else { "" };
+            }
+        }
+    });
+    if env::var_os("UPDATE_DOCS").is_some() {
+        return fs::write(path, updated).unwrap();
+    }
+    assert!(differences.is_empty(), "{differences}");
+}
+
+fn run(shell: &Shell, script: &str) -> String {
+    if env::var_os("OTTLA_SCRATCH_BROKER").is_some() {
+        // Apache Kafka's brokers learn of a change after the controller has confirmed it.
+        thread::sleep(Duration::from_millis(300));
+    }
+    shell.run(script)
+}
+
+fn on_empty_broker(test: impl FnOnce(&Shell)) {
+    static EXTERNAL: Mutex<()> = Mutex::new(());
+    let Ok(address) = env::var("OTTLA_SCRATCH_BROKER") else {
+        let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        let broker = TestBroker::start(&[authorizer, "super.users=User:ANONYMOUS", "node.id=1"]);
+        return test(&Shell::new(broker.address()));
+    };
+    let (_turn, shell) = (EXTERNAL.lock(), Shell::new(address));
+    for kind in ["group", "topic"] {
+        let script = format!(
+            "ottla {kind} list -o plain | cut -f1 | xargs -rd '\\n' ottla {kind} delete -y >/dev/null"
+        );
+        shell.check(&script, "");
+    }
+    test(&shell);
+}
