@@ -1,0 +1,86 @@
+//! Remembers schemas and unusable ids. The least recently used entry leaves first.
+
+use std::{
+    collections::{HashMap, hash_map},
+    time::{Duration, Instant},
+};
+
+use crate::{Error, Schema};
+
+const ENTRIES_MAX: usize = 1000;
+/// The limit for the text of all schemas. Their parsed form grows with it.
+const BYTES_MAX: usize = 16 << 20;
+/// How long an id counts as unusable. Its schema may be imported or replicated later.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(crate) struct Cache(HashMap<u32, Entry>);
+
+struct Entry {
+    schema: Result<Schema, Error>,
+    bytes: usize,
+    loaded: Instant,
+    used: Instant,
+}
+
+impl Cache {
+    /// `load` returns the schema and the size of its text. Failures of the registry itself are not remembered.
+    pub fn get(
+        &mut self,
+        id: u32,
+        now: Instant,
+        load: impl FnOnce() -> Result<(Schema, usize), Error>,
+    ) -> Result<&Schema, Error> {
+        if self.0.get(&id).is_none_or(|it| it.schema.is_err() && now - it.loaded >= FAILURE_LIFETIME) {
+            self.0.remove(&id);
+            self.make_room();
+        }
+        let entry = match self.0.entry(id) {
+            hash_map::Entry::Occupied(entry) => entry.into_mut(),
+            hash_map::Entry::Vacant(place) => {
+                let (schema, bytes) = match load() {
+                    Ok((schema, bytes)) => (Ok(schema), bytes),
+                    Err(error) if error.is_about_record() => (Err(error), 0),
+                    Err(error) => return Err(error),
+                };
+                place.insert(Entry { schema, bytes, loaded: now, used: now })
+            }
+        };
+        entry.used = now;
+        entry.schema.as_ref().map_err(Error::clone)
+    }
+
+    fn make_room(&mut self) {
+        while (self.0.len() >= ENTRIES_MAX || self.0.values().map(|it| it.bytes).sum::<usize>() >= BYTES_MAX)
+            && let Some((&id, _)) = self.0.iter().min_by_key(|(_, it)| it.used)
+        {
+            self.0.remove(&id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_id_is_asked_for_again_later() {
+        let (mut cache, now) = (Cache::default(), crate::now());
+        assert!(cache.get(1, now, || Err(Error::record("unknown"))).is_err());
+        assert!(cache.get(1, now + FAILURE_LIFETIME / 2, || Ok((Schema::Json, 0))).is_err());
+        assert!(cache.get(1, now + FAILURE_LIFETIME, || Ok((Schema::Json, 0))).is_ok());
+    }
+
+    #[test]
+    fn the_size_is_bounded_and_a_schema_in_use_stays() {
+        for (bytes, entries) in [(1, ENTRIES_MAX), (BYTES_MAX / 4, 4)] {
+            let (mut cache, start) = (Cache::default(), crate::now());
+            for id in 0..1100 {
+                let now = start + Duration::from_secs(id.into());
+                cache.get(id, now, || Ok((Schema::Json, bytes))).unwrap();
+                cache.get(0, now, || panic!("evicted")).unwrap();
+            }
+            assert_eq!(cache.0.len(), entries);
+        }
+    }
+}
