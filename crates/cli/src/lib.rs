@@ -9,6 +9,7 @@ mod acl;
 mod cluster;
 mod config;
 mod context;
+mod doctor;
 mod failure;
 mod group;
 mod interrupt;
@@ -49,6 +50,8 @@ pub enum Command {
     Acl(Family<acl::Command>),
     /// Show or change the limits of clients
     Quota(Family<quota::Command>),
+    /// Find out what is wrong with the connection or the cluster, and how to mend it
+    Doctor(Single<doctor::Flags>),
 }
 
 /// A command with subcommands, and the options that all commands have.
@@ -81,6 +84,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::User(it) => execute(&it.options, it.flags.command, user::run),
         Command::Acl(it) => execute(&it.options, it.command, acl::run),
         Command::Quota(it) => execute(&it.options, it.command, quota::run),
+        Command::Doctor(it) => execute(&it.options, it.flags, doctor::run),
     }
 }
 

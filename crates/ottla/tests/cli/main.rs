@@ -4,5 +4,6 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests wait for other processes")]
 
+mod doctor;
 mod shell;
 mod transcript;

@@ -21,7 +21,7 @@ macro_rules! transcripts {
     )*};
 }
 
-transcripts! { topic config cluster group access }
+transcripts! { topic config cluster group access doctor }
 
 fn replay(name: &str) {
     let path = format!("{ROOT}/tests/cli/transcripts/{name}.txt");

@@ -1,0 +1,232 @@
+//! Asks the cluster. A failed request is a fact like any other, and nothing here decides what is a fault.
+
+pub mod network;
+pub mod probe;
+pub mod watch;
+
+use std::time::Duration;
+
+use ottla_client::{
+    Admin, Error, ErrorKind,
+    admin::{
+        ApiDescription, ClusterDescription, ConfigDescription, ConfigResource, GroupDescription,
+        LogDirDescription, QuorumDescription, TopicDescription,
+    },
+};
+use tokio::time::timeout;
+
+use super::Flags;
+use crate::{
+    context::Context,
+    failure::Result,
+    group::lag::{self, GroupProgress},
+};
+use network::Network;
+use probe::Probe;
+use watch::Watch;
+
+const TIMEOUT: &str = "default.api.timeout.ms";
+/// How long a small request may take, unless the user has set a time limit.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// How many topics to describe at once. This keeps responses below the client's size limit.
+const TOPICS_MAX: usize = 1000;
+
+/// Everything that the doctor has seen.
+pub struct Facts {
+    /// The bootstrap and advertised addresses.
+    pub network: Network,
+    /// `None` if the addresses do not lead to exactly one cluster.
+    pub cluster: Option<Cluster>,
+}
+
+/// The answers of the brokers.
+pub struct Cluster {
+    /// The brokers and the controller.
+    pub description: ClusterDescription,
+    /// Whether every broker answered at its advertised address.
+    pub is_all_reached: bool,
+    /// The APIs of each broker.
+    pub versions: Partial<(i32, Vec<ApiDescription>)>,
+    /// The controllers. `None` if they did not answer in time.
+    pub quorum: Option<Result<QuorumDescription, Error>>,
+    /// The settings of each broker.
+    pub settings: Partial<(ConfigResource, ConfigDescription)>,
+    /// The data directories of each broker.
+    pub disks: Partial<(i32, Vec<LogDirDescription>)>,
+    /// All topics.
+    pub topics: Partial<TopicDescription>,
+    /// The `min.insync.replicas` of each topic.
+    pub in_sync_min: Partial<(String, usize)>,
+    /// All consumer groups.
+    pub groups: Partial<Group>,
+    /// The outcome of `--probe`. `None` if nothing was sent.
+    pub probe: Option<Result<Probe>>,
+    /// The outcome of `--watch`.
+    pub watch: Option<Watch>,
+}
+
+/// A consumer group.
+pub struct Group {
+    /// Its name.
+    pub id: String,
+    /// The number of its members.
+    pub members: usize,
+    /// Its committed offsets.
+    pub progress: GroupProgress,
+}
+
+/// The answers that arrived, and the reasons why others did not.
+pub struct Partial<T> {
+    /// The answers.
+    pub known: Vec<T>,
+    /// The reasons.
+    pub gaps: Vec<String>,
+}
+
+/// Gathers all facts. Fails only if a setting is wrong.
+pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
+    context.client(&[], &[])?;
+    let patience = context.property(TIMEOUT).map_or(PATIENCE, |_| context.timeout());
+    let network = Network::explore(context, patience).await?;
+    let Some((description, reached)) = network.usable() else { return Ok(Facts { network, cluster: None }) };
+
+    // A large cluster needs time, but the client would spend all of it on a dead broker.
+    let is_all_reached = reached.len() == description.brokers.len();
+    let (call, connect) =
+        if is_all_reached { (context.timeout(), patience) } else { (patience, patience / 4) };
+    let (call, connect) = (milliseconds(call), milliseconds(connect));
+    let seeds = reached.iter().map(|it| &*it.address).collect::<Vec<_>>().join(",");
+    let seeds = ("bootstrap.servers", &*seeds);
+    let overrides = [seeds, (TIMEOUT, &call), ("allow.auto.create.topics", "false")];
+    let admin = context.client(&[("socket.connection.setup.timeout.ms", &connect)], &overrides)?.admin();
+
+    let ids = || description.brokers.iter().map(|it| it.id);
+    // The quorum has its own client: an unanswered request blocks all later ones on its connection.
+    let of_quorum = context.client(&[("socket.connection.setup.timeout.ms", &connect)], &overrides)?.admin();
+    let (versions, quorum, settings, disks, (mut topics, in_sync_min), mut groups) = tokio::join!(
+        admin.describe_api_versions(ids()),
+        timeout(patience, of_quorum.describe_quorum()),
+        admin.describe_configs(ids().map(ConfigResource::Broker)),
+        admin.describe_log_dirs(ids()),
+        topics(&admin),
+        groups(&admin),
+    );
+    // Brokers hide forbidden objects without an error, so a restricted user's empty list proves nothing.
+    if matches!(&quorum, Ok(Err(error)) if error.kind() == ErrorKind::Auth) {
+        topics.gaps.extend(topics.known.is_empty().then(|| "topics that this user may not describe".into()));
+        groups.gaps.extend(groups.known.is_empty().then(|| "groups that this user may not describe".into()));
+    }
+    let mut cluster = Cluster {
+        description: description.clone(),
+        is_all_reached,
+        versions: Partial::of(versions),
+        quorum: quorum.ok(),
+        settings: Partial::of(settings),
+        disks: Partial::of(disks),
+        topics,
+        in_sync_min,
+        groups,
+        probe: None,
+        watch: None,
+    };
+    if let Some(name) = &flags.probe
+        && let Some(topic) = context.check(crate::lookup::topic(&admin, name).await)
+    {
+        cluster.probe = Some(probe::send(context, seeds, &topic.name, patience.saturating_mul(2)).await);
+    }
+    if let Some(duration) = flags.watch {
+        cluster.watch = Some(Watch::run(&admin, duration).await?);
+    }
+    Ok(Facts { network, cluster: Some(cluster) })
+}
+
+/// A numeric setting.
+pub fn number(settings: &ConfigDescription, name: &str) -> Option<usize> {
+    settings.get(name)?.value.as_ref()?.parse().ok()
+}
+
+impl<T> Partial<T> {
+    fn unknown(gaps: Vec<String>) -> Self {
+        Self { known: Vec::new(), gaps }
+    }
+}
+
+/// The result of an admin call about several objects.
+type Answers<K, V> = Result<Vec<(K, Result<V, Error>)>, Error>;
+
+impl<K, V> Partial<(K, V)> {
+    fn of(answers: Answers<K, V>) -> Self {
+        let mut all = Self::unknown(Vec::from_iter(answers.as_ref().err().map(Error::to_string)));
+        for (key, answer) in answers.unwrap_or_default() {
+            match answer {
+                Ok(value) => all.known.push((key, value)),
+                // The object was deleted after it was listed.
+                Err(error)
+                    if matches!(
+                        error.code_name(),
+                        Some("GROUP_ID_NOT_FOUND" | "UNKNOWN_TOPIC_OR_PARTITION")
+                    ) => {}
+                Err(error) => all.gaps.push(error.to_string()),
+            }
+        }
+        all
+    }
+}
+
+async fn topics(admin: &Admin) -> (Partial<TopicDescription>, Partial<(String, usize)>) {
+    let listed = admin.list_topics().await;
+    let mut topics = Partial::unknown(Vec::from_iter(listed.as_ref().err().map(Error::to_string)));
+    let listed = listed.unwrap_or_default();
+    let parts = listed.chunks(TOPICS_MAX).map(|part| admin.describe_topics(part.iter().map(|it| &it.name)));
+    let settings = admin.describe_configs(listed.iter().map(|it| ConfigResource::topic(&it.name)));
+    let (parts, settings) = tokio::join!(futures_util::future::join_all(parts), settings);
+    for part in parts.into_iter().map(Partial::of) {
+        topics.known.extend(part.known.into_iter().map(|(_, topic)| topic));
+        topics.gaps.extend(part.gaps);
+    }
+    let Partial { known, gaps } = Partial::of(settings);
+    let minimum = |(resource, settings)| match resource {
+        ConfigResource::Topic(name) => Some((name, number(&settings, "min.insync.replicas")?)),
+        _ => None,
+    };
+    (topics, Partial { known: known.into_iter().filter_map(minimum).collect(), gaps })
+}
+
+/// The groups that use the classic protocol or that of KIP-848.
+async fn group_ids(admin: &Admin) -> Partial<String> {
+    let list = match admin.list_groups().await {
+        Ok(list) => list,
+        Err(error) => return Partial::unknown(vec![error.to_string()]),
+    };
+    let gaps = list.failures.iter().map(|(id, error)| format!("the groups of broker {id}: {error}"));
+    let mut ids = Partial::unknown(gaps.collect());
+    for group in list.groups {
+        match group.group_type.map(|it| it.to_lowercase()).as_deref() {
+            None | Some("classic" | "consumer") => ids.known.push(group.id),
+            Some(other) => ids.gaps.push(format!("group {} has the unsupported type {other}", group.id)),
+        }
+    }
+    ids
+}
+
+async fn groups(admin: &Admin) -> Partial<Group> {
+    let ids = group_ids(admin).await;
+    let described: Partial<(String, GroupDescription)> = Partial::of(admin.describe_groups(&ids.known).await);
+    let mut groups = Partial::unknown([ids.gaps, described.gaps].concat());
+    if described.known.is_empty() {
+        return groups;
+    }
+    let asked: Vec<_> = described.known.iter().map(|(id, _)| (id.as_str(), Vec::new())).collect();
+    let all = lag::of_groups(admin, &asked).await.map_err(|failure| groups.gaps.push(failure.message));
+    for ((id, group), progress) in described.known.into_iter().zip(all.unwrap_or_default()) {
+        match progress {
+            Ok(progress) => groups.known.push(Group { id, members: group.members.len(), progress }),
+            Err(error) => groups.gaps.push(error.to_string()),
+        }
+    }
+    groups
+}
+
+fn milliseconds(duration: Duration) -> String {
+    duration.as_millis().max(1).to_string()
+}

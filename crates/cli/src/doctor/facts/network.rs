@@ -1,0 +1,124 @@
+//! Tries each bootstrap address and each advertised address on its own, and each IP address behind them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
+
+use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
+use ottla_client::{
+    Error,
+    admin::{BrokerDescription, ClusterDescription},
+};
+use tokio::{
+    net::{TcpStream, lookup_host},
+    time::timeout,
+};
+
+use super::{TIMEOUT, milliseconds};
+use crate::{context::Context, failure::Result, lookup};
+
+/// How many addresses are tried at once. Each has a client with a thread.
+const VISITS_MAX: usize = 32;
+
+/// The outcomes of all addresses.
+pub struct Network {
+    /// The bootstrap addresses, each once.
+    pub seeds: Vec<String>,
+    /// The outcome of each bootstrap address, and of each address in [`Network::cluster`].
+    pub visits: BTreeMap<String, Visit>,
+    /// The user's `security.protocol`, in capitals.
+    pub protocol: String,
+}
+
+/// The outcome at each IP address of a name, or the reason why the name has none.
+pub type Visit = Result<Vec<(SocketAddr, Contact)>, String>;
+
+/// The outcome at one IP address.
+pub enum Contact {
+    /// TCP did not connect, for this reason.
+    Closed(String),
+    /// TCP connected, but TLS, SASL or the first requests failed.
+    Failed(Error),
+    /// A broker described its cluster.
+    Answered(ClusterDescription),
+}
+
+impl Network {
+    /// Tries the bootstrap addresses, and then those that the cluster advertises.
+    pub async fn explore(context: &Context, patience: Duration) -> Result<Self> {
+        let seeds: Vec<_> = lookup::distinct(&context.seeds).into_iter().map(String::from).collect();
+        let protocol = context.property("security.protocol").unwrap_or("PLAINTEXT").trim().to_uppercase();
+        let visitor = Visitor { context, patience, has_tls: protocol.ends_with("SSL") };
+        let mut network = Self { visits: visitor.all(&seeds).await?, seeds, protocol };
+        let advertised = network.cluster().into_iter().flat_map(|it| &it.brokers).map(|it| &it.address);
+        let new: BTreeSet<_> = advertised.filter(|it| !network.visits.contains_key(*it)).collect();
+        let visits = visitor.all(new).await?;
+        network.visits.extend(visits);
+        Ok(network)
+    }
+
+    /// The answers from the IP addresses of a name.
+    pub fn answers(&self, address: &str) -> Vec<&ClusterDescription> {
+        let contacts = self.visits.get(address).into_iter().flatten().flatten();
+        contacts
+            .filter_map(|(_, it)| if let Contact::Answered(cluster) = it { Some(cluster) } else { None })
+            .collect()
+    }
+
+    /// The cluster behind the bootstrap addresses, if there is exactly one.
+    pub fn cluster(&self) -> Option<&ClusterDescription> {
+        let mut answers = self.seeds.iter().flat_map(|seed| self.answers(seed));
+        answers.next().filter(|first| answers.all(|it| it.cluster_id == first.cluster_id))
+    }
+
+    /// The cluster and the brokers that answer. `None` if none does, or if a request could reach another cluster.
+    pub fn usable(&self) -> Option<(&ClusterDescription, Vec<&BrokerDescription>)> {
+        let cluster = self.cluster()?;
+        let reached: Vec<_> =
+            cluster.brokers.iter().filter(|it| !self.answers(&it.address).is_empty()).collect();
+        let is_one = reached
+            .iter()
+            .flat_map(|it| self.answers(&it.address))
+            .all(|it| it.cluster_id == cluster.cluster_id);
+        (is_one && !reached.is_empty()).then_some((cluster, reached))
+    }
+}
+
+struct Visitor<'a> {
+    context: &'a Context,
+    patience: Duration,
+    has_tls: bool,
+}
+
+impl Visitor<'_> {
+    async fn all(&self, addresses: impl IntoIterator<Item = &String>) -> Result<BTreeMap<String, Visit>> {
+        let visits = stream::iter(addresses).map(|it| async move { Ok((it.clone(), self.visit(it).await?)) });
+        visits.buffer_unordered(VISITS_MAX).try_collect().await
+    }
+
+    async fn visit(&self, address: &str) -> Result<Visit> {
+        let ips: BTreeSet<_> = match timeout(self.patience, lookup_host(address)).await {
+            Ok(Ok(ips)) => ips.collect(),
+            Ok(Err(error)) => return Ok(Err(error.to_string())),
+            Err(_) => return Ok(Err("the name server did not answer in time".into())),
+        };
+        let contacts = ips.into_iter().map(|ip| async move { Ok((ip, self.contact(address, ip).await?)) });
+        try_join_all(contacts).await.map(Ok)
+    }
+
+    async fn contact(&self, address: &str, ip: SocketAddr) -> Result<Contact> {
+        match timeout(self.patience, TcpStream::connect(ip)).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => return Ok(Contact::Closed(error.to_string())),
+            Err(_) => return Ok(Contact::Closed("the connection timed out".into())),
+        }
+        // A certificate is valid for the name, not for the IP address.
+        let seed = if self.has_tls { address.to_owned() } else { ip.to_string() };
+        let kafka = self
+            .context
+            .client(&[], &[("bootstrap.servers", &seed), (TIMEOUT, &milliseconds(self.patience))])?;
+        Ok(kafka.admin().describe_cluster().await.map_or_else(Contact::Failed, Contact::Answered))
+    }
+}

@@ -1,0 +1,139 @@
+//! Faults of versions, the controller and disks.
+
+use std::collections::BTreeMap;
+
+use ottla_client::{ErrorKind, admin::ApiDescription};
+
+use super::{Commands, numbered};
+use crate::doctor::{
+    facts::Cluster,
+    report::{Check, Fault, Status, counted},
+};
+
+/// The newest version of Fetch in Kafka 2.1.
+const FETCH_OF_2_1: i16 = 10;
+/// A disk with less free space than this is nearly full.
+const FREE_PERCENT_MIN: i128 = 10;
+
+/// The first contact can find this fault too.
+pub const OLD_VERSION: Fault = Fault {
+    code: "old-version",
+    severity: Status::Problem,
+    what: "A broker's protocol is older than that of Kafka 2.1.",
+    why: "The clients of Kafka 4 and of Ottla do not support it.",
+    fix: "Upgrade the broker, and check it with:",
+};
+const MIXED_VERSIONS: Fault = Fault {
+    code: "mixed-versions",
+    severity: Status::Warning,
+    what: "The brokers support different versions of the protocol.",
+    why: "This is normal during an upgrade. Otherwise a broker was left out, and features depend on which \
+          broker a client asks.",
+    fix: "Finish the upgrade. This shows the differences:",
+};
+const NO_CONTROLLER: Fault = Fault {
+    code: "no-controller",
+    severity: Status::Problem,
+    what: "The cluster has no controller that answers.",
+    why: "Topics cannot be created or changed, and a failed leader is not replaced.",
+    fix: "Start a majority of the controllers, or of the ZooKeeper servers. Then check again:",
+};
+const DISK_FULL: Fault = Fault {
+    code: "disk-full",
+    severity: Status::Warning,
+    what: "A disk is nearly full.",
+    why: "A broker cannot accept records once its disk is full.",
+    fix: "Enlarge the disk or remove other files. If a topic fills it, limit that topic, which deletes its \
+          oldest records:",
+};
+const DISK_FAILED: Fault = Fault {
+    code: "disk-failed",
+    severity: Status::Problem,
+    what: "A data directory is offline.",
+    why: "The broker cannot serve the replicas in it.",
+    fix: "Repair or replace the disk, and restart the broker. Then check again:",
+};
+
+/// Checks that the brokers are recent enough, and alike.
+pub fn versions(cluster: &Cluster, ottla: Commands<'_>) -> Check {
+    let known = &cluster.versions.known;
+    let mut check = Check::new("versions", format!("checked {}", counted(known.len(), "broker")));
+    check.skip(&cluster.versions.gaps);
+    let mut alike: BTreeMap<BTreeMap<i16, i16>, (&[ApiDescription], Vec<i32>)> = BTreeMap::new();
+    for (id, apis) in known {
+        let newest = apis.iter().map(|it| (it.key, *it.versions.end())).collect();
+        alike.entry(newest).or_insert((apis, Vec::new())).1.push(*id);
+    }
+    for (apis, ids) in alike.values() {
+        let fetch = apis.iter().find(|it| it.name() == Some("Fetch")).map_or(0, |it| *it.versions.end());
+        for (fault, applies) in [(&OLD_VERSION, fetch < FETCH_OF_2_1), (&MIXED_VERSIONS, alike.len() > 1)] {
+            if applies {
+                let detail = format!("{}, Fetch up to version {fetch}", counted(apis.len(), "API"));
+                check.find(fault, &numbered("broker", ids), detail, ottla.run("cluster api-versions"));
+            }
+        }
+    }
+    check
+}
+
+/// Checks that there is a controller. With KRaft, metadata names a random broker, so only the quorum can tell.
+pub fn controller(cluster: &Cluster, ottla: Commands<'_>) -> Check {
+    const NAME: &str = "controller";
+    let detail = match (&cluster.quorum, cluster.description.controller) {
+        (_, None) => "the brokers name no controller",
+        (Some(Ok(quorum)), _) if quorum.leader >= 0 => {
+            return Check::new(NAME, format!("node {}", quorum.leader));
+        }
+        (Some(Ok(_)), _) => "the quorum has no leader",
+        (Some(Err(error)), Some(id)) if error.kind() == ErrorKind::UnsupportedVersion => {
+            if cluster.versions.known.iter().any(|(broker, _)| *broker == id) {
+                return Check::new(NAME, format!("node {id}"));
+            }
+            return Check::skipped(NAME, format!("node {id} does not answer"));
+        }
+        (Some(Err(error)), _) if error.kind() != ErrorKind::Timeout => {
+            return Check::skipped(NAME, error.to_string());
+        }
+        _ if cluster.is_all_reached => "the brokers answer, but the quorum did not in time",
+        _ => return Check::skipped(NAME, "the quorum did not answer in time"),
+    };
+    let mut check = Check::new(NAME, "none");
+    check.find(&NO_CONTROLLER, "cluster", detail.into(), ottla.run("doctor"));
+    check
+}
+
+/// Checks that each data directory works and has space.
+pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
+    let disks: Vec<_> =
+        cluster.disks.known.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))).collect();
+    let mut check = Check::new("disks", format!("checked {}", counted(disks.len(), "disk")));
+    check.skip(&cluster.disks.gaps);
+    for (id, disk) in disks {
+        let subject = format!("{} of broker {id}", disk.path);
+        if let Some(error) = &disk.error {
+            check.find(&DISK_FAILED, &subject, error.to_string(), ottla.run("doctor"));
+            continue;
+        }
+        let (Some(total @ 1..), Some(free)) = (disk.total_bytes, disk.usable_bytes) else {
+            check.skip(&[format!("the size of {subject} is not reported")]);
+            continue;
+        };
+        let percent = i128::from(free) * 100 / i128::from(total);
+        if percent >= FREE_PERCENT_MIN {
+            continue;
+        }
+        let mut detail = format!("{percent}% free ({} MiB)", free >> 20);
+        // Deleting records helps only if they take a real share of the disk. Internal topics must keep theirs.
+        let replicas = || disk.replicas.iter().filter(|it| !it.topic.starts_with('_'));
+        let held = replicas().map(|it| it.size_bytes).fold(0, i64::saturating_add);
+        detail += &format!(", topics hold {} MiB", held >> 20);
+        let command = match replicas().max_by_key(|it| it.size_bytes).filter(|_| held > total / 10) {
+            Some(largest) => {
+                ottla.set(&largest.topic, &format!("retention.bytes={}", largest.size_bytes / 2))
+            }
+            None => format!("df -h -- {}", crate::terminal::quoted(&disk.path)),
+        };
+        check.find(&DISK_FULL, &subject, detail, command);
+    }
+    check
+}

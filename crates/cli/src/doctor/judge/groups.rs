@@ -1,0 +1,138 @@
+//! Faults of groups: lag, offsets outside the log, and rebalances.
+
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+
+use super::{Commands, numbered};
+use crate::{
+    doctor::{
+        facts::{Cluster, Group, watch::Watch},
+        report::{Check, Fault, Status, counted},
+    },
+    terminal::quoted,
+};
+
+/// The restart of one member causes two rebalances.
+const REBALANCES_MAX: usize = 2;
+/// A longer rebalance counts as stuck. It has outlasted the default session of a dead member, which is 45 s.
+const UNSETTLED_MAX: Duration = Duration::from_secs(50);
+
+const LAG: Fault = Fault {
+    code: "lag",
+    severity: Status::Warning,
+    what: "Groups are far behind.",
+    why: "They handle records late, and retention may delete records before they are read.",
+    fix: "Add members, up to one for each partition, or repair the slow one. This shows who is behind:",
+};
+const LAG_WITHOUT_MEMBERS: Fault = Fault {
+    code: "lag-without-members",
+    severity: Status::Warning,
+    what: "Groups are far behind and have no members.",
+    why: "Their application has probably stopped, and retention may delete records before they are read.",
+    fix: "Start the application. If it is gone for good, delete its group:",
+};
+const OFFSETS_DELETED: Fault = Fault {
+    code: "offsets-deleted",
+    severity: Status::Warning,
+    what: "Records were deleted before a group read them.",
+    why: "They are lost to the group. With auto.offset.reset=latest, it also skips all records that \
+          remain.",
+    fix: "Raise the topic's retention. Stop the members, and continue at the oldest record:",
+};
+const OFFSETS_PAST_END: Fault = Fault {
+    code: "offsets-past-end",
+    severity: Status::Warning,
+    what: "A group has committed offsets beyond the end of a partition.",
+    why: "The log was truncated or the commit was wrong. The group can miss new records.",
+    fix: "Stop the members, and continue at the end:",
+};
+const REBALANCING: Fault = Fault {
+    code: "rebalancing",
+    severity: Status::Problem,
+    what: "Groups rebalance again and again.",
+    why: "Each rebalance pauses partitions, and records can be handled twice.",
+    fix: "Look for members that crash, or that need longer than max.poll.interval.ms between polls. With \
+          group.instance.id, a restart causes no rebalance. This shows the members:",
+};
+const REBALANCE_STUCK: Fault = Fault {
+    code: "rebalance-stuck",
+    severity: Status::Problem,
+    what: "A rebalance does not finish.",
+    why: "Nobody reads the partitions that wait for it.",
+    fix: "Restart the member that has stopped polling. This shows the members:",
+};
+
+/// Checks the committed offsets of all groups. The worst lag comes first.
+pub fn lag(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Check {
+    let total =
+        |group: &Group| group.progress.values().filter_map(|it| it.lag()).fold(0, i64::saturating_add);
+    let mut groups: Vec<_> = cluster.groups.known.iter().map(|it| (total(it), it)).collect();
+    groups.sort_by_key(|(lag, _)| Reverse(*lag));
+    let largest = groups.first().map(|(lag, _)| format!(", the largest lag is {lag}")).unwrap_or_default();
+    let mut check = Check::new("groups", format!("checked {}{largest}", counted(groups.len(), "group")));
+    check.skip(&cluster.groups.gaps);
+    for (lag, group) in groups {
+        let Group { id, members, progress } = group;
+        let unknown = progress.values().filter(|it| it.bounds.is_none()).count();
+        if unknown > 0 {
+            check.skip(&[format!("the end is unknown for {} of group {id}", counted(unknown, "partition"))]);
+        }
+        if lag > lag_max {
+            let (fault, command) =
+                if *members == 0 { (&LAG_WITHOUT_MEMBERS, "group delete") } else { (&LAG, "group describe") };
+            let detail = format!("{} behind, with {}", counted(lag, "record"), counted(members, "member"));
+            check.find(fault, id, detail, ottla.about(command, id, ""));
+        }
+        outside_the_log(&mut check, group, ottla);
+    }
+    check
+}
+
+/// Checks how often and for how long the groups rebalanced.
+pub fn rebalances(watch: &Watch, ottla: Commands<'_>) -> Check {
+    let time = format!("{:.0} s", watch.duration.as_secs_f64());
+    let mut check =
+        Check::new("rebalances", format!("watched {} for {time}", counted(watch.groups.len(), "group")));
+    check.skip(&watch.gaps);
+    if watch.samples <= REBALANCES_MAX + 1 {
+        check.skip(&["the time was too short to see repeated rebalances".into()]);
+    }
+    for (id, history) in &watch.groups {
+        let command = ottla.about("group describe", id, "");
+        let unsettled = format!("still rebalancing after {} s", history.unsettled.as_secs());
+        if history.rebalances > REBALANCES_MAX {
+            check.find(
+                &REBALANCING,
+                id,
+                format!("at least {} rebalances in {time}", history.rebalances),
+                command,
+            );
+        } else if history.unsettled > UNSETTLED_MAX {
+            check.find(&REBALANCE_STUCK, id, unsettled, command);
+        } else if !history.unsettled.is_zero() {
+            check.note(format!("{id}: {unsettled}"));
+        } else if history.rebalances > 0 {
+            check.note(format!("{id}: {}", counted(history.rebalances, "rebalance")));
+        }
+    }
+    check
+}
+
+/// The commands name their partitions, so that the group keeps its place in the others.
+fn outside_the_log(check: &mut Check, group: &Group, ottla: Commands<'_>) {
+    let mut found: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+    for ((topic, partition), progress) in &group.progress {
+        if let Some((committed, (start, end))) = progress.committed.zip(progress.bounds)
+            && !(start..=end).contains(&committed)
+        {
+            found.entry((topic, committed < start)).or_default().push(*partition);
+        }
+    }
+    for ((topic, is_deleted), partitions) in found {
+        let (fault, to) =
+            if is_deleted { (&OFFSETS_DELETED, "beginning") } else { (&OFFSETS_PAST_END, "end") };
+        let list = partitions.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+        let flags = format!(" --topic={} --to {to}", quoted(&format!("{topic}:{list}")));
+        let detail = format!("{} of topic {topic}", numbered("partition", &partitions));
+        check.find(fault, &group.id, detail, ottla.about("group reset-offsets", &group.id, &flags));
+    }
+}

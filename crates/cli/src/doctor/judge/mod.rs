@@ -1,0 +1,77 @@
+//! Turns facts into findings. Each file starts with the faults that it can find. Nothing here does I/O.
+
+mod brokers;
+mod groups;
+mod network;
+mod topics;
+
+use super::{
+    Flags,
+    facts::Facts,
+    report::{Check, Report},
+};
+use crate::terminal::quoted;
+
+const NO_CLUSTER: &str = "mend the addresses first";
+
+/// Runs all checks. `cluster_flags` go into the suggested commands.
+pub fn all(facts: &Facts, flags: &Flags, cluster_flags: &str) -> Report {
+    let ottla = Commands { cluster_flags };
+    let mut checks =
+        vec![network::bootstrap(&facts.network, ottla), network::advertised(&facts.network, ottla)];
+    let Some(cluster) = &facts.cluster else {
+        let names = ["versions", "controller", "disks", "leaders", "replicas", "groups"].into_iter();
+        let names =
+            names.chain(flags.probe.as_ref().map(|_| "probe")).chain(flags.watch.map(|_| "rebalances"));
+        checks.extend(names.map(|name| Check::skipped(name, NO_CLUSTER)));
+        return Report::new(checks);
+    };
+    checks.extend([
+        brokers::versions(cluster, ottla),
+        brokers::controller(cluster, ottla),
+        brokers::disks(cluster, ottla),
+        topics::leaders(cluster, ottla),
+        topics::replicas(cluster, ottla),
+        groups::lag(cluster, flags.max_lag, ottla),
+    ]);
+    checks.extend(flags.probe.as_ref().map(|topic| topics::probe(cluster, topic, ottla)));
+    checks.extend(cluster.watch.as_ref().map(|watch| groups::rebalances(watch, ottla)));
+    Report::new(checks)
+}
+
+/// Writes command lines of `ottla` for the user's cluster.
+#[derive(Clone, Copy)]
+struct Commands<'a> {
+    cluster_flags: &'a str,
+}
+
+impl Commands<'_> {
+    /// A command whose words are already quoted.
+    fn run(self, words: &str) -> String {
+        format!("ottla {words}{}", self.cluster_flags)
+    }
+
+    /// A command about a topic or a group. Each of the `flags` follows a blank.
+    fn about(self, command: &str, name: &str, flags: &str) -> String {
+        if name.starts_with('-') {
+            format!("{} -- {}", self.run(&format!("{command}{flags}")), quoted(name))
+        } else {
+            self.run(&format!("{command} {}{flags}", quoted(name)))
+        }
+    }
+
+    /// The command that changes a setting of a topic.
+    fn set(self, topic: &str, setting: &str) -> String {
+        self.run(&format!("config set --topic={} {setting}", quoted(topic)))
+    }
+}
+
+/// Names sorted numbers, and joins runs: `partitions 0-2, 5`.
+fn numbered(noun: &str, numbers: &[i32]) -> String {
+    let run = |run: &[i32]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    };
+    let runs: Vec<_> = numbers.chunk_by(|one, next| one.checked_add(1) == Some(*next)).map(run).collect();
+    format!("{noun}{} {}", if numbers.len() == 1 { "" } else { "s" }, runs.join(", "))
+}

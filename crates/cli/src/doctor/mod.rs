@@ -1,0 +1,35 @@
+//! `ottla doctor`: [`facts`] asks the cluster, [`judge`] finds the faults without any I/O, and [`report`] prints them.
+
+mod facts;
+mod judge;
+mod report;
+
+use std::time::Duration;
+
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result},
+    position, terminal,
+};
+
+/// The flags of `ottla doctor`.
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// Write one record to this topic, read it back, and show the times. The record stays in the topic
+    #[arg(long, value_name = "TOPIC")]
+    probe: Option<String>,
+    /// Watch for groups that rebalance again and again, for this long or for 1m. Ctrl-C reports early
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "1m", value_parser = position::duration)]
+    watch: Option<Duration>,
+    /// Warn if a group is more than this many records behind
+    #[arg(long, value_name = "RECORDS", default_value_t = 10_000, value_parser = clap::value_parser!(i64).range(0..))]
+    max_lag: i64,
+}
+
+/// Examines the cluster and prints the report.
+pub async fn run(flags: Flags, context: &Context) -> Result {
+    let facts = facts::gather(&flags, context).await?;
+    let report = judge::all(&facts, &flags, &context.cluster_flags);
+    terminal::print(&report.render(context.format))?;
+    if report.needs_attention() { Err(Failure::new(Exit::NeedsAttention, "")) } else { Ok(()) }
+}

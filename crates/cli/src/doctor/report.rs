@@ -1,0 +1,261 @@
+//! The doctor's report, and its three formats. The form for people shortens long lists; the others are complete.
+
+use serde::Serialize;
+
+use crate::{
+    table::{self, Format},
+    terminal::{self, Style, escaped, styled},
+};
+
+/// How many lines of a list people see.
+const LINES_MAX: usize = 5;
+/// The column at which the summary of a check starts.
+const SUMMARY_AT: usize = 21;
+
+/// The outcome of a check, from best to worst.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    /// The whole check ran and found nothing.
+    Ok,
+    /// The check, or a part of it, could not run.
+    Skipped,
+    /// The cluster works, but something is at risk.
+    Warning,
+    /// Something does not work.
+    Problem,
+}
+
+/// A kind of fault.
+#[derive(Debug, Serialize)]
+pub struct Fault {
+    /// A stable name for scripts.
+    pub code: &'static str,
+    /// A warning or a problem.
+    pub severity: Status,
+    /// The fault, as a sentence.
+    pub what: &'static str,
+    /// Why it matters.
+    pub why: &'static str,
+    /// How to mend it. This introduces the commands.
+    pub fix: &'static str,
+}
+
+/// One area that the doctor examines.
+#[derive(Debug, Serialize)]
+pub struct Check {
+    name: &'static str,
+    status: Status,
+    summary: String,
+    notes: Vec<String>,
+    skipped: Vec<String>,
+    findings: Vec<Finding>,
+}
+
+/// All checks.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    status: Status,
+    checks: Vec<Check>,
+}
+
+/// A fault with all its cases.
+#[derive(Debug, Serialize)]
+struct Finding {
+    #[serde(flatten)]
+    fault: &'static Fault,
+    cases: Vec<Case>,
+}
+
+#[derive(Debug, Serialize)]
+struct Case {
+    subject: String,
+    detail: String,
+    command: String,
+}
+
+impl Check {
+    /// A check without findings. `summary` says what was examined.
+    pub fn new(name: &'static str, summary: impl Into<String>) -> Self {
+        let summary = summary.into();
+        Self {
+            name,
+            status: Status::Ok,
+            summary,
+            notes: Vec::new(),
+            skipped: Vec::new(),
+            findings: Vec::new(),
+        }
+    }
+
+    /// A check that did not run at all.
+    pub fn skipped(name: &'static str, reason: impl Into<String>) -> Self {
+        Self { status: Status::Skipped, ..Self::new(name, reason) }
+    }
+
+    /// Records why parts of the check did not run.
+    pub fn skip(&mut self, reasons: &[String]) {
+        if !reasons.is_empty() {
+            self.status = self.status.max(Status::Skipped);
+            self.skipped.extend_from_slice(reasons);
+        }
+    }
+
+    /// Adds a fact that is no fault.
+    pub fn note(&mut self, note: impl Into<String>) {
+        self.notes.push(note.into());
+    }
+
+    /// Adds a case of a fault.
+    pub fn find(&mut self, fault: &'static Fault, subject: &str, detail: String, command: String) {
+        self.status = self.status.max(fault.severity);
+        let case = Case { subject: subject.into(), detail, command };
+        match self.findings.iter_mut().find(|it| it.fault.code == fault.code) {
+            Some(finding) => finding.cases.push(case),
+            None => self.findings.push(Finding { fault, cases: vec![case] }),
+        }
+    }
+
+    fn for_people(&self, width: usize) -> String {
+        let head = format!("{}{:12}", self.status.styled(&format!("{:9}", self.status.name())), self.name);
+        let mut text = format!("{head}{}", wrapped(&self.summary, SUMMARY_AT, width));
+        let skipped = shortened(self.skipped.iter().map(|it| format!("not checked: {it}")));
+        for line in shortened(self.notes.iter().cloned()).chain(skipped) {
+            text += &format!("{:SUMMARY_AT$}{}", "", wrapped(&line, SUMMARY_AT, width));
+        }
+        text
+    }
+
+    fn plain(&self) -> String {
+        let line = |kind: &str, fields: &[&str]| {
+            let fields: Vec<_> = fields.iter().map(|it| escaped(it)).collect();
+            format!("{}\t{kind}\t{}\n", self.name, fields.join("\t"))
+        };
+        let mut text = line(self.status.name(), &[&self.summary]);
+        text.extend(self.notes.iter().map(|it| line("note", &[it])));
+        text.extend(self.skipped.iter().map(|it| line("not-checked", &[it])));
+        for Finding { fault, cases } in &self.findings {
+            text.extend(
+                cases.iter().map(|it| line("finding", &[fault.code, &it.subject, &it.detail, &it.command])),
+            );
+        }
+        text
+    }
+}
+
+impl Report {
+    /// A report whose status is that of its worst check.
+    pub fn new(checks: Vec<Check>) -> Self {
+        Self { status: checks.iter().map(|it| it.status).max().unwrap_or(Status::Ok), checks }
+    }
+
+    /// Whether there is a warning or a problem.
+    pub fn needs_attention(&self) -> bool {
+        self.status >= Status::Warning
+    }
+
+    /// The escaped text to print.
+    pub fn render(&self, format: Format) -> String {
+        match format {
+            Format::Json => table::json(self),
+            Format::Plain => self.checks.iter().map(Check::plain).collect(),
+            Format::Table => self.for_people(terminal::width().map_or(usize::MAX, usize::from)),
+        }
+    }
+
+    fn for_people(&self, width: usize) -> String {
+        let mut text: String = self.checks.iter().map(|it| it.for_people(width)).collect();
+        let mut totals = Vec::new();
+        for severity in [Status::Problem, Status::Warning] {
+            let findings =
+                self.checks.iter().flat_map(|it| &it.findings).filter(|it| it.fault.severity == severity);
+            let findings: Vec<_> = findings.map(|it| it.for_people(width)).collect();
+            totals.extend((!findings.is_empty()).then(|| counted(findings.len(), severity.name())));
+            text.extend(findings);
+        }
+        let found = if totals.is_empty() { "no fault".into() } else { totals.join(" and ") };
+        let verdict = match self
+            .checks
+            .iter()
+            .filter(|it| it.status == Status::Skipped || !it.skipped.is_empty())
+            .count()
+        {
+            0 if totals.is_empty() => "All is well.".into(),
+            0 => format!("Found {found}."),
+            skipped => format!("Found {found}. Could not complete {}.", counted(skipped, "check")),
+        };
+        format!("{text}\n{}\n", self.status.styled(&verdict))
+    }
+}
+
+/// A number with its noun, such as `2 topics`.
+pub fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+impl Finding {
+    fn for_people(&self, width: usize) -> String {
+        let Fault { severity, what, why, fix, .. } = self.fault;
+        let mut text = format!("\n{}: {}", severity.styled(severity.name()), wrapped(what, 9, width));
+        for line in shortened(self.cases.iter().map(|it| format!("{}: {}", it.subject, it.detail))) {
+            text += &format!("  - {}", wrapped(&line, 4, width));
+        }
+        text += &format!("  Why: {}  Fix: {}", wrapped(why, 7, width), wrapped(fix, 7, width));
+        let mut commands: Vec<_> = self.cases.iter().take(LINES_MAX).map(|it| &it.command).collect();
+        commands.dedup();
+        // A command stays on one line, so that it can be copied.
+        text.extend(commands.iter().map(|it| format!("    {}\n", styled(Style::Bold, &escaped(it)))));
+        text
+    }
+}
+
+impl Status {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Skipped => "skipped",
+            Self::Warning => "warning",
+            Self::Problem => "problem",
+        }
+    }
+
+    fn styled(self, text: &str) -> String {
+        match self {
+            Self::Ok => styled(Style::Green, text),
+            Self::Skipped | Self::Warning => styled(Style::Yellow, text),
+            Self::Problem => styled(Style::Red, text),
+        }
+    }
+}
+
+fn shortened(lines: impl ExactSizeIterator<Item = String>) -> impl Iterator<Item = String> {
+    let hidden = lines.len().saturating_sub(LINES_MAX);
+    lines.take(LINES_MAX).chain((hidden > 0).then(|| format!("and {hidden} more (-o json lists all)")))
+}
+
+/// Escapes a text that starts at column `indent`, and breaks it between words.
+fn wrapped(text: &str, indent: usize, width: usize) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    let mut column = 0;
+    for word in escaped(text).split(' ') {
+        let length = word.chars().count();
+        column += 1 + length;
+        match lines.last_mut() {
+            Some(line) if column <= width => line.extend([" ", word]),
+            _ => {
+                lines.push(word.into());
+                column = indent + length;
+            }
+        }
+    }
+    lines.join(&format!("\n{:indent$}", "")) + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn text_is_escaped_and_fits_the_width() {
+        assert_eq!(super::wrapped("one two three\n 4", 2, 9), "one two\n  three\\n\n  4\n");
+    }
+}
