@@ -8,14 +8,18 @@
 mod acl;
 mod cluster;
 mod config;
+mod consume;
 mod context;
 mod doctor;
+mod escapes;
 mod failure;
 mod group;
 mod interrupt;
+mod json_record;
 mod lookup;
 pub mod password;
 mod position;
+mod produce;
 mod profile;
 pub mod properties;
 mod quota;
@@ -38,6 +42,10 @@ pub use table::Format;
 pub enum Command {
     /// Create, list, describe, change or delete topics
     Topic(Family<topic::Command>),
+    /// Write lines, files or JSON to a topic
+    Produce(Single<produce::Flags>),
+    /// Print the records of topics
+    Consume(Single<consume::Flags>),
     /// Show consumer groups and their lag, move their offsets, or delete them
     Group(Family<group::Command>),
     /// Show or change the settings of a topic, a broker or a group
@@ -78,6 +86,8 @@ pub struct Single<F: Args> {
 pub fn run(command: Command) -> ExitCode {
     match command {
         Command::Topic(it) => execute(&it.options, it.command, topic::run),
+        Command::Produce(it) => execute(&it.options, it.flags, produce::run),
+        Command::Consume(it) => execute(&it.options, it.flags, consume::run),
         Command::Group(it) => execute(&it.options, it.command, group::run),
         Command::Config(it) => execute(&it.options, it.command, config::run),
         Command::Cluster(it) => execute(&it.options, it.command, cluster::run),

@@ -5,5 +5,6 @@
 #![allow(clippy::disallowed_methods, reason = "the tests wait for other processes")]
 
 mod doctor;
+mod records;
 mod shell;
 mod transcript;

@@ -1,0 +1,170 @@
+//! `ottla consume`: `source` reads the chosen records, `decode` and `template` shape them, and `output` writes them.
+
+mod decode;
+mod output;
+mod range;
+mod source;
+mod template;
+
+use std::{
+    pin::pin,
+    task::{self, Poll, Waker},
+    time::{Duration, Instant},
+};
+
+use ottla_client::{Error, consumer::Event};
+
+use self::{decode::Encoding, output::Output, source::Source, template::Template};
+use crate::{
+    context::Context,
+    escapes::Separator,
+    failure::{Exit, Failure, Result},
+    interrupt::Interrupt,
+    position::{self, Position},
+    terminal,
+};
+
+/// How often an idle command looks at its output and its time limits.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The flags of `ottla consume`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = format!("{}\n\n{}", position::HELP, template::HELP))]
+pub struct Flags {
+    /// The topics to read
+    #[arg(value_name = "TOPIC", required_unless_present = "include")]
+    topics: Vec<String>,
+    /// Read the topics whose whole name matches
+    #[arg(long, value_name = "REGEX", conflicts_with = "topics")]
+    include: Option<String>,
+    /// Where to start in each partition, unless the group has committed an offset [default: beginning]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    from: Option<Position>,
+    /// Stop before this position, or at the end if that comes first [default: wait for new records]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    until: Option<Position>,
+    /// Stop after this many records
+    #[arg(long, short = 'n', value_name = "N")]
+    count: Option<u64>,
+    /// Stop if nothing arrives for this long
+    #[arg(long, value_name = "DURATION", value_parser = position::duration)]
+    idle: Option<Duration>,
+    /// Join this group, and commit the printed records
+    #[arg(long, short, conflicts_with = "partition")]
+    group: Option<String>,
+    /// Read only these partitions. Can be repeated
+    #[arg(long, short, value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// How to print a record [default: '%s\n']
+    #[arg(long, short, value_name = "TEMPLATE", allow_hyphen_values = true)]
+    format: Option<Template>,
+    /// Print the key and this text before each value
+    #[arg(long, short = 'K', value_name = "TEXT", conflicts_with = "format")]
+    key_separator: Option<Separator>,
+    /// Print this text for a null key, value or header value [default: nothing]
+    #[arg(long, value_name = "TEXT")]
+    null: Option<String>,
+    /// How to show keys. Numbers are big-endian
+    #[arg(long, value_name = "TYPE")]
+    key_as: Option<Encoding>,
+    /// How to show values
+    #[arg(long, value_name = "TYPE")]
+    value_as: Option<Encoding>,
+    /// Decode Avro, Protobuf and JSON Schema [default: the property schema.registry.url]
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
+    /// Print no progress and no final count
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+/// Prints records until a limit, a signal or a failure. Then it flushes, commits and leaves the group.
+pub async fn run(flags: Flags, context: &Context) -> Result {
+    let mut output = Output::new(&flags, context)?;
+    let mut source = Source::open(&flags, context).await?;
+    let interrupt = Interrupt::listen()?;
+    terminal::take_over_progress();
+    context.check(copy(&mut source, &mut output, &interrupt, &flags, context).await);
+    context.check(output.flush());
+    let closed = source.close().await;
+    // A member that could not join repeats its error, and has nothing to commit.
+    if output.count() > 0 || context.exit() == Exit::Success {
+        context.check(closed);
+    }
+    if interrupt.has_arrived() && !flags.quiet {
+        terminal::note(&format!("{}.", output.summary()));
+    }
+    Ok(())
+}
+
+async fn copy(
+    source: &mut Source,
+    output: &mut Output<'_>,
+    interrupt: &Interrupt,
+    flags: &Flags,
+    context: &Context,
+) -> Result {
+    while !source.has_ended() && flags.count != Some(output.count()) {
+        if interrupt.has_arrived() {
+            // A signal is the normal end of a command that has no other.
+            let is_early = flags.until.is_some() || flags.count.is_some();
+            return if is_early { Err(Failure::new(Exit::Interrupted, "")) } else { Ok(()) };
+        }
+        // Most records have arrived already, and need neither a timer nor a flush.
+        let polled = pin!(source.next_event()).poll(&mut task::Context::from_waker(Waker::noop()));
+        let event = match polled {
+            Poll::Ready(event) => event,
+            Poll::Pending => match wait(source, output, interrupt, flags, context).await? {
+                Some(event) => event,
+                None if interrupt.has_arrived() => continue,
+                None => break,
+            },
+        };
+        match event {
+            Ok(Event::Record(record)) => {
+                if source.admit(&record)? {
+                    output.print(record)?;
+                }
+            }
+            other => {
+                // After a rebalance or a seek, it would be too late to acknowledge.
+                output.flush()?;
+                source.handle(other)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Flushes, and waits for an event. Returns `None` if the command should end instead.
+async fn wait(
+    source: &mut Source,
+    output: &mut Output<'_>,
+    interrupt: &Interrupt,
+    flags: &Flags,
+    context: &Context,
+) -> Result<Option<Result<Event, Error>>> {
+    output.flush()?;
+    let since = Instant::now();
+    loop {
+        if let Ok(event) = tokio::time::timeout(TICK, source.next_event()).await {
+            return Ok(Some(event));
+        }
+        tokio::select! {
+            checked = source.check_other_members() => checked?,
+            () = interrupt.arrived() => return Ok(None),
+        }
+        let is_overdue = since.elapsed() > context.timeout();
+        // Joining takes seconds, but a member may also never get a partition.
+        let is_idle = flags.idle.is_some_and(|limit| since.elapsed() >= limit)
+            && (source.has_partitions() || is_overdue);
+        if is_idle || interrupt.has_arrived() || source.has_ended() || output.is_closed() {
+            return Ok(None);
+        }
+        if is_overdue && flags.until.is_some() && flags.group.is_none() {
+            let failure = Failure::new(Exit::Unreachable, "the cluster does not send the remaining records");
+            return Err(failure.hint("`ottla doctor` looks for the cause, and --timeout allows more time."));
+        }
+        output.show_waiting(if source.has_partitions() { "records" } else { "the group" });
+    }
+}

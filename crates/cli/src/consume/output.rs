@@ -1,0 +1,151 @@
+//! Buffers records for the standard output.
+//!
+//! Invariant: a record is acknowledged only after the output has accepted all of its bytes.
+
+use std::{
+    fs::File,
+    io::{self, IsTerminal, Write},
+    os::fd::AsFd,
+    time::{Duration, Instant},
+};
+
+use ottla_client::consumer::Record;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use super::{
+    Flags,
+    decode::Decoder,
+    template::{Appearance, Template},
+};
+use crate::{
+    context::Context,
+    failure::{Failure, Result},
+    json_record,
+    table::Format,
+    terminal,
+};
+
+const FLUSH_BYTES: usize = 128 << 10;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The standard output.
+pub struct Output<'a> {
+    /// Not `Stdout`, which would search the bytes for newlines.
+    file: File,
+    buffer: Vec<u8>,
+    /// The last record in the buffer. All are from one partition, so its acknowledgement covers them.
+    last: Option<Record>,
+    decoder: Decoder<'a>,
+    /// `None` for JSON.
+    template: Option<Template>,
+    appearance: Appearance<'a>,
+    count: u64,
+    /// `None` if there is no progress line.
+    shown_at: Option<Instant>,
+    /// Whether the output ends with a newline, so that a progress line overwrites nothing.
+    is_at_line_start: bool,
+}
+
+impl<'a> Output<'a> {
+    /// Checks the flags that shape the output.
+    pub fn new(flags: &'a Flags, context: &'a Context) -> Result<Self> {
+        let is_json = context.format == Format::Json;
+        if is_json && (flags.format.is_some() || flags.key_separator.is_some() || flags.null.is_some()) {
+            return Err(Failure::usage(
+                "-o json cannot be combined with --format, --key-separator or --null",
+            ));
+        }
+        let template = (!is_json)
+            .then(|| flags.format.clone().unwrap_or_else(|| Template::line(flags.key_separator.as_ref())));
+        let file = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(Failure::output)?);
+        // A larger pipe needs fewer context switches. But a group commits what is in the pipe, even if nobody reads it.
+        #[cfg(target_os = "linux")]
+        if flags.group.is_none() {
+            let _ = rustix::pipe::fcntl_setpipe_size(&file, 4 * FLUSH_BYTES);
+        }
+        let is_terminal = file.is_terminal();
+        // The reader of a pipe probably writes to the terminal itself.
+        let has_progress = !flags.quiet && (is_terminal || file.metadata().is_ok_and(|it| it.is_file()));
+        Ok(Self {
+            file,
+            buffer: Vec::new(),
+            last: None,
+            decoder: Decoder::new(flags, template.as_ref(), context)?,
+            template,
+            appearance: Appearance { null: flags.null.as_deref().unwrap_or_default(), is_terminal },
+            count: 0,
+            shown_at: has_progress.then(Instant::now),
+            is_at_line_start: true,
+        })
+    }
+
+    /// Adds a record, and flushes if the buffer is full.
+    pub fn print(&mut self, record: Record) -> Result {
+        if self
+            .last
+            .as_ref()
+            .is_some_and(|it| it.partition() != record.partition() || it.topic() != record.topic())
+        {
+            self.flush()?;
+        }
+        let decoded = self.decoder.decode(&record)?;
+        match &self.template {
+            Some(template) => template.write(&mut self.buffer, &record, &decoded, self.appearance),
+            None => json_record::write(&mut self.buffer, &record, &decoded),
+        }
+        self.last = Some(record);
+        self.count += 1;
+        if self.buffer.len() >= FLUSH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    /// Writes the buffer, and acknowledges its records. After a failure, print no more.
+    pub fn flush(&mut self) -> Result {
+        let Some(last) = self.last.take() else { return Ok(()) };
+        if self.appearance.is_terminal {
+            terminal::clear_progress();
+            self.is_at_line_start = self.buffer.ends_with(b"\n");
+            if self.template.is_none() {
+                self.buffer =
+                    terminal::escaped_json(&String::from_utf8_lossy(&self.buffer)).into_owned().into();
+            }
+        } else if self.progress_is_due() {
+            terminal::progress(&self.summary());
+        }
+        self.file.write_all(&self.buffer).map_err(Failure::output)?;
+        self.buffer.clear();
+        last.ack();
+        Ok(())
+    }
+
+    /// The number of records so far.
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// The count, for people.
+    pub fn summary(&self) -> String {
+        format!("Read {} record{}", self.count, if self.count == 1 { "" } else { "s" })
+    }
+
+    /// Whether the reader has closed the pipe.
+    pub fn is_closed(&self) -> bool {
+        let mut files = [PollFd::new(&self.file, PollFlags::OUT)];
+        poll(&mut files, Some(&Timespec::default())).is_ok()
+            && files[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+    }
+
+    /// Says in the progress line why nothing is printed.
+    pub fn show_waiting(&mut self, awaited: &str) {
+        if self.is_at_line_start && self.progress_is_due() {
+            terminal::progress(&format!("{}. Waiting for {awaited}; Ctrl-C stops.", self.summary()));
+        }
+    }
+
+    fn progress_is_due(&mut self) -> bool {
+        let is_due = self.shown_at.is_some_and(|at| at.elapsed() >= PROGRESS_INTERVAL);
+        if is_due {
+            self.shown_at = Some(Instant::now());
+        }
+        is_due
+    }
+}

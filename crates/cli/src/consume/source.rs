@@ -1,0 +1,207 @@
+//! Reads partitions, alone or in a group, and tracks which have reached `--until`.
+//!
+//! The last offset before the limit may have no record, because of transactions or compaction. So a partition also
+//! ends at a later record, and at the end of its log.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use ottla_client::{
+    Admin, Consumer, Error, ErrorKind, GroupConsumer,
+    consumer::{Event, Rebalance, Record, StartAt},
+};
+
+use super::{
+    Flags,
+    range::{self, Range},
+};
+use crate::{
+    context::Context,
+    failure::{Failure, Result},
+    lookup::Partition,
+    terminal,
+};
+
+const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The records that the flags select.
+pub struct Source {
+    reader: Reader,
+    admin: Admin,
+    ranges: BTreeMap<Partition, Range>,
+    /// The partitions that have not reached `--until`. `None` without that flag.
+    unfinished: Option<BTreeSet<Partition>>,
+    /// The partition of the last record, and its limit. This saves a lookup for each record.
+    current: Option<(Partition, i64)>,
+    has_from: bool,
+    /// Whether the user has chosen what happens if a position is not in the log.
+    has_reset_rule: bool,
+}
+
+enum Reader {
+    Alone(Box<Consumer>),
+    Member { member: Box<GroupConsumer>, group: String, checked_at: Instant },
+}
+
+/// Calls a method that both kinds of reader have.
+macro_rules! either {
+    ($reader:expr, $($call:tt)*) => {
+        match $reader {
+            Reader::Alone(consumer) => consumer.$($call)*,
+            Reader::Member { member, .. } => member.$($call)*,
+        }
+    };
+}
+
+impl Source {
+    /// Connects, and starts to fetch.
+    pub async fn open(flags: &Flags, context: &Context) -> Result<Self> {
+        let mut defaults = vec![("isolation.level", "read_committed")];
+        // It can take an empty fetch to find the end of a partition.
+        defaults.extend(flags.until.map(|_| ("fetch.max.wait.ms", "50")));
+        let kafka = context.connect(&defaults, &[]).await?;
+        let mut ranges = range::find(&kafka, flags, context).await?;
+        let builder = kafka.consumer().auto_ack(false).report_partition_ends(flags.until.is_some());
+        let reader = if let Some(group) = flags.group.clone() {
+            let member = match &flags.include {
+                Some(pattern) => builder.group_id(&group).subscribe_pattern(pattern)?,
+                None => builder.group_id(&group).subscribe(&flags.topics)?,
+            };
+            Reader::Member { member: Box::new(member), group, checked_at: Instant::now() }
+        } else {
+            ranges.retain(|_, range| range.from < range.until);
+            let mut consumer = builder.build()?;
+            consumer.assign(
+                ranges.iter().map(|((topic, number), it)| (topic.clone(), *number, StartAt::Offset(it.from))),
+            );
+            Reader::Alone(Box::new(consumer))
+        };
+        Ok(Self {
+            reader,
+            admin: kafka.admin(),
+            unfinished: flags.until.map(|_| ranges.keys().cloned().collect()),
+            ranges,
+            current: None,
+            has_from: flags.from.is_some(),
+            has_reset_rule: context.property("auto.offset.reset").is_some(),
+        })
+    }
+
+    /// Waits for an event. Dropping the future loses nothing.
+    pub async fn next_event(&mut self) -> Result<Event, Error> {
+        either!(&mut self.reader, next_event().await)
+    }
+
+    /// Whether all partitions have reached `--until`.
+    pub fn has_ended(&self) -> bool {
+        self.unfinished.as_ref().is_some_and(BTreeSet::is_empty)
+    }
+
+    /// Whether any partition is assigned.
+    pub fn has_partitions(&self) -> bool {
+        !either!(&self.reader, assignment()).is_empty()
+    }
+
+    /// Whether a record lies before `--until`. Finishes its partition if no later record does.
+    pub fn admit(&mut self, record: &Record) -> Result<bool> {
+        if self.unfinished.is_none() {
+            return Ok(true);
+        }
+        let partition = || (record.topic().clone(), record.partition());
+        let until = match &self.current {
+            Some(((topic, number), until)) if *number == record.partition() && topic == record.topic() => {
+                *until
+            }
+            // A partition without a range is newer than the command, and so are its records.
+            _ => self.current.insert((partition(), self.ranges.get(&partition()).map_or(0, |it| it.until))).1,
+        };
+        if record.offset().saturating_add(1) >= until {
+            self.finish(&partition())?;
+        }
+        Ok(record.offset() < until)
+    }
+
+    /// Handles anything but a record.
+    pub fn handle(&mut self, event: Result<Event, Error>) -> Result {
+        match event {
+            Ok(Event::EndOfPartition { topic, partition, .. }) => self.finish(&(topic, partition))?,
+            Ok(Event::Rebalance(Rebalance::Assigned(partitions))) if self.has_from => {
+                self.apply_from(&partitions)?
+            }
+            Ok(Event::Rebalance(Rebalance::Lost(_))) => {
+                terminal::note(
+                    "The group has dropped this member. Joining again; some records may be repeated.",
+                );
+            }
+            Ok(Event::Retrying(error)) if error.kind() == ErrorKind::Auth => return Err(error.into()),
+            Ok(Event::Retrying(error)) => terminal::note(&format!("Still trying: {error}")),
+            Ok(_) => {}
+            Err(error) => match (error.kind(), error.topic(), error.partition()) {
+                (ErrorKind::OffsetOutOfRange, Some(topic), Some(number)) if !self.has_reset_rule => {
+                    terminal::note(&format!("Continuing at the first record: {error}"));
+                    either!(&mut self.reader, seek(topic, number, StartAt::Earliest))?;
+                }
+                _ => return Err(error.into()),
+            },
+        }
+        Ok(())
+    }
+
+    /// Finishes the partitions in which the group has reached `--until`. This member may never be assigned them.
+    pub async fn check_other_members(&mut self) -> Result {
+        if let (Reader::Member { group, checked_at, .. }, Some(unfinished)) =
+            (&mut self.reader, &mut self.unfinished)
+            && checked_at.elapsed() >= GROUP_CHECK_INTERVAL
+        {
+            for (_, committed) in self.admin.list_group_offsets([group]).await? {
+                let committed = committed?;
+                unfinished.retain(|partition| {
+                    let Range { first, until, .. } = self.ranges[partition];
+                    first < until && committed.get(partition).is_none_or(|offset| *offset < until)
+                });
+            }
+            *checked_at = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Commits the acknowledged records, and leaves the group.
+    pub async fn close(self) -> Result {
+        let Reader::Member { member, .. } = self.reader else { return Ok(()) };
+        member
+            .close()
+            .await
+            .map_err(|error| Failure::from(error).hint("The group may read the last records again."))
+    }
+
+    fn finish(&mut self, partition: &Partition) -> Result {
+        if let Some(unfinished) = &mut self.unfinished {
+            unfinished.remove(partition);
+        }
+        match &mut self.reader {
+            Reader::Alone(consumer) => consumer.unassign([(&*partition.0, partition.1)]),
+            Reader::Member { member, .. } => member.pause(&partition.0, partition.1)?,
+        }
+        Ok(())
+    }
+
+    /// Committed offsets win over `--from`, so that a restart neither skips nor repeats records.
+    fn apply_from(&mut self, assigned: &[Partition]) -> Result {
+        let Reader::Member { member, .. } = &mut self.reader else { return Ok(()) };
+        let mut is_overruled = false;
+        for ((topic, number), range) in assigned.iter().filter_map(|it| self.ranges.get_key_value(it)) {
+            match member.committed(topic, *number) {
+                Some(offset) => is_overruled |= offset != range.from,
+                None => member.seek(topic, *number, StartAt::Offset(range.from))?,
+            }
+        }
+        if is_overruled {
+            terminal::note(
+                "The group continues at its offsets, not at --from. `ottla group reset-offsets` moves them.",
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,227 @@
+//! `ottla produce`: `input` splits the input, `parser` makes a record of each piece, and `sender` sends and counts.
+
+mod input;
+mod parser;
+mod sender;
+
+use std::{
+    fmt::Display,
+    io::IsTerminal,
+    path::{Path, PathBuf},
+};
+
+use ottla_client::Kafka;
+
+use self::{
+    input::{Next, Splitter},
+    parser::Parser,
+    sender::Sender,
+};
+use crate::{
+    context::Context,
+    escapes::Separator,
+    failure::{Exit, Failure, Result},
+    lookup, terminal,
+};
+
+/// Larger than the client's default, because a file arrives much faster than the records of a service.
+const BATCH_BYTES: usize = 256 << 10;
+const LARGER_RECORDS: &str =
+    "Larger records need -X max.request.size=BYTES, and max.message.bytes on the topic.";
+
+/// The flags of `ottla produce`.
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// The topic to write to
+    topic: String,
+    /// Send each file as one record; - is the standard input [default: each line of the standard input]
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Send each line of the files as a record
+    #[arg(long, short)]
+    lines: bool,
+    /// Each line describes a record, as `ottla consume -o json` prints it
+    #[arg(long, conflicts_with_all = ["key_separator", "header_separator", "null"])]
+    json: bool,
+    /// Use the partition that each JSON line names
+    #[arg(long, requires = "json", conflicts_with = "partition")]
+    keep_partition: bool,
+    /// The key of records that have none of their own
+    #[arg(long, short)]
+    key: Option<String>,
+    /// Each line has a key before this text, such as : or '\t'
+    #[arg(long, short = 'K', value_name = "TEXT")]
+    key_separator: Option<Separator>,
+    /// A header for every record. Can be repeated
+    #[arg(long, short = 'H', value_name = "NAME=VALUE")]
+    header: Vec<String>,
+    /// Each line starts with headers, as in a=1,b=2, and then this text
+    #[arg(long, value_name = "TEXT")]
+    header_separator: Option<Separator>,
+    /// A key, value or header value that equals this text is null
+    #[arg(long, value_name = "TEXT")]
+    null: Option<String>,
+    /// The text that ends a line [default: \n or \r\n]
+    #[arg(long, short = 'D', value_name = "TEXT", allow_hyphen_values = true)]
+    delimiter: Option<Separator>,
+    /// Keep carriage returns and byte-order marks, and do not convert UTF-16
+    #[arg(long)]
+    exact: bool,
+    /// The partition [default: by the key's hash, as in Java]
+    #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// How to compress batches
+    #[arg(long, short = 'z', value_name = "CODEC", value_parser = ["none", "gzip", "snappy", "lz4", "zstd"])]
+    compression: Option<String>,
+    /// How many replicas must confirm a record [default: all]
+    #[arg(long, value_parser = ["all", "-1", "1", "0"], allow_negative_numbers = true)]
+    acks: Option<String>,
+    /// Print no report unless something fails
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+/// Sends the input up to its end or the first failure, and reports the outcomes.
+pub async fn run(flags: Flags, context: &Context) -> Result {
+    // A mistyped name must not leave half of the files sent.
+    for path in flags.files.iter().filter(|path| *path != input::STANDARD) {
+        path.metadata().map_err(|error| unreadable(path, error))?;
+    }
+    let kafka = connect(&flags, context).await?;
+    let partitions = match lookup::topic(&kafka.admin(), &flags.topic).await {
+        Err(failure)
+            if failure.exit == Exit::NotFound
+                && context.property("allow.auto.create.topics") == Some("true") =>
+        {
+            None
+        }
+        Err(failure) => return Err(failure),
+        Ok(topic) => {
+            lookup::partitions(&topic, flags.partition.as_slice())?;
+            i32::try_from(topic.partitions.len()).ok()
+        }
+    };
+    let parser = Parser::new(&flags, partitions);
+    terminal::take_over_progress();
+    let mut sender = Sender::new(kafka)?;
+    let standard = [PathBuf::from(input::STANDARD)];
+    for path in if flags.files.is_empty() { &standard[..] } else { &flags.files } {
+        if context
+            .check(send_file(path, &flags, &parser, record_bytes_max(context), &mut sender).await)
+            .is_none()
+        {
+            break;
+        }
+    }
+    let mut outcomes = sender.finish().await;
+    if let Some(error) = outcomes.first_error.take() {
+        context.fail(error.into());
+    }
+    if acks(&flags, context) == "0" {
+        outcomes.maybe_written += std::mem::take(&mut outcomes.written);
+    }
+    if flags.quiet && context.exit() == Exit::Success {
+        Ok(())
+    } else {
+        outcomes.print(&flags.topic, context)
+    }
+}
+
+async fn send_file(
+    path: &Path,
+    flags: &Flags,
+    parser: &Parser<'_>,
+    record_bytes_max: usize,
+    sender: &mut Sender,
+) -> Result {
+    let mut file = input::open(path).map_err(|error| unreadable(path, error))?;
+    let is_typed = file.is_terminal();
+    if is_typed && !flags.quiet {
+        terminal::note("Type the records. Ctrl-D ends the input.");
+    }
+    sender.shows_progress = !is_typed && !flags.quiet;
+    // JSON needs up to six bytes for a byte of the record.
+    let bytes_max = record_bytes_max.saturating_mul(if flags.json { 8 } else { 1 });
+    let mut splitter = if flags.has_lines() {
+        Splitter::lines(flags.delimiter.as_ref(), flags.exact, bytes_max)
+    } else {
+        Splitter::whole(bytes_max)
+    };
+    let mut line = 1u64;
+    let at = |line, mut failure: Failure| {
+        let place = match (path == input::STANDARD, flags.has_lines()) {
+            (true, true) => format!("line {line}"),
+            (false, true) => format!("{}:{line}", path.display()),
+            (_, false) => path.display().to_string(),
+        };
+        failure.message = format!("{place}: {}", failure.message);
+        failure
+    };
+    while !sender.has_failed() {
+        match splitter.next().map_err(|it| at(line, it))? {
+            Next::Piece(piece) => {
+                if let Some(record) = parser.record(piece).map_err(|it| at(line, it))? {
+                    sender.send(record).await.map_err(|it| at(line, it))?;
+                }
+                line += 1;
+            }
+            // People end typed input with Ctrl-C as often as with Ctrl-D.
+            Next::NeedsInput if sender.interrupt.has_arrived() && is_typed => break,
+            Next::NeedsInput if sender.interrupt.has_arrived() => {
+                return Err(at(line, sender::interrupted()));
+            }
+            Next::NeedsInput => {
+                sender.show_progress();
+                if input::becomes_readable(&file) {
+                    splitter.fill(&mut file).map_err(|error| unreadable(path, error))?;
+                }
+            }
+            Next::End => break,
+        }
+    }
+    Ok(())
+}
+
+impl Flags {
+    fn has_lines(&self) -> bool {
+        let separators = [&self.delimiter, &self.key_separator, &self.header_separator];
+        self.files.is_empty() || self.lines || self.json || separators.iter().any(|it| it.is_some())
+    }
+}
+
+async fn connect(flags: &Flags, context: &Context) -> Result<Kafka> {
+    let batch = BATCH_BYTES.min(record_bytes_max(context)).to_string();
+    let is_idempotent = matches!(acks(flags, context), "all" | "-1").to_string();
+    let mut defaults = vec![("batch.size", &*batch), ("enable.idempotence", &is_idempotent)];
+    // The client compares this with buffer.memory even if nothing is fetched.
+    defaults.push(("fetch.max.bytes", "1"));
+    let half = (context.timeout() / 2).as_millis().to_string();
+    if let Some(limit) = context.property("default.api.timeout.ms") {
+        defaults.extend([
+            ("delivery.timeout.ms", limit),
+            ("max.block.ms", limit),
+            ("request.timeout.ms", &half),
+        ]);
+    }
+    let chosen = [("acks", &flags.acks), ("compression.type", &flags.compression)];
+    let chosen: Vec<_> = chosen.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
+    context.connect(&defaults, &chosen).await
+}
+
+fn acks<'a>(flags: &'a Flags, context: &'a Context) -> &'a str {
+    flags
+        .acks
+        .as_deref()
+        .or(context.property("acks"))
+        .or(context.property("request.required.acks"))
+        .unwrap_or("all")
+}
+
+fn record_bytes_max(context: &Context) -> usize {
+    let property = context.property("max.request.size").or(context.property("message.max.bytes"));
+    property.and_then(|it| it.trim().parse().ok()).unwrap_or(1 << 20)
+}
+
+fn unreadable(path: &Path, error: impl Display) -> Failure {
+    Failure::usage(format!("cannot read {}: {error}", path.display()))
+}

@@ -1,0 +1,114 @@
+//! Makes a record of a line or a file.
+
+use bytes::{Buf, Bytes};
+use memchr::memmem::Finder;
+use ottla_client::{Record, producer::Header};
+
+use super::Flags;
+use crate::{
+    failure::{Exit, Failure, Result},
+    json_record,
+};
+
+/// The layout of the input.
+pub struct Parser<'a> {
+    flags: &'a Flags,
+    /// The parts that the flags give every record.
+    fixed: Record,
+    key_separator: Option<Finder<'a>>,
+    header_separator: Option<Finder<'a>>,
+    partition_count: Option<i32>,
+}
+
+impl<'a> Parser<'a> {
+    /// The number of partitions is `None` if the topic does not exist yet.
+    pub fn new(flags: &'a Flags, partition_count: Option<i32>) -> Self {
+        let bytes = |text: &str| flags.unless_null(text.to_owned().into());
+        let header = |text: &String| match text.split_once('=') {
+            Some((name, value)) => Header { name: name.into(), value: bytes(value) },
+            None => Header { name: text.as_str().into(), value: None },
+        };
+        let fixed = Record {
+            partition: flags.partition,
+            key: flags.key.as_deref().and_then(bytes),
+            headers: flags.header.iter().map(header).collect(),
+            ..Record::new(&flags.topic)
+        };
+        let [key_separator, header_separator] = [&flags.key_separator, &flags.header_separator]
+            .map(|it| it.as_ref().map(|it| Finder::new(&it.0)));
+        Self { flags, fixed, key_separator, header_separator, partition_count }
+    }
+
+    /// Returns `None` for an empty line, if lines must have several parts.
+    pub fn record(&self, mut line: Bytes) -> Result<Option<Record>> {
+        if self.flags.json {
+            return (!line.trim_ascii().is_empty()).then(|| self.json(&line)).transpose();
+        }
+        if line.is_empty() && (self.key_separator.is_some() || self.header_separator.is_some()) {
+            return Ok(None);
+        }
+        let mut record = self.fixed.clone();
+        if let Some(separator) = &self.header_separator {
+            let list = take_before(&mut line, separator).ok_or_else(|| {
+                Failure::usage("the header separator is missing")
+                    .hint("A line without headers starts with the separator.")
+            })?;
+            let list = self.flags.unless_null(list).unwrap_or_default();
+            for header in list.split(|byte| *byte == b',').filter(|it| !it.is_empty()) {
+                record.headers.push(self.header(list.slice_ref(header))?);
+            }
+        }
+        match self.key_separator.as_ref().map(|separator| take_before(&mut line, separator)) {
+            Some(Some(key)) => record.key = self.flags.unless_null(key),
+            Some(None) if self.flags.key.is_none() => {
+                return Err(Failure::usage("the key separator is missing")
+                    .hint("Add --key to give such lines a key."));
+            }
+            _ => {}
+        }
+        record.value = self.flags.unless_null(line);
+        Ok(Some(record))
+    }
+
+    /// Reads `name=value` as kcat prints it, or `name:value` as Kafka's tools do.
+    fn header(&self, text: Bytes) -> Result<Header> {
+        let end = memchr::memchr2(b'=', b':', &text);
+        let name = str::from_utf8(&text[..end.unwrap_or(text.len())]);
+        Ok(Header {
+            name: name.map_err(|_| Failure::usage("the name of a header is not UTF-8"))?.into(),
+            value: end.and_then(|end| self.flags.unless_null(text.slice(end + 1..))),
+        })
+    }
+
+    fn json(&self, line: &[u8]) -> Result<Record> {
+        let mut record = json_record::read(line, self.fixed.topic.clone()).map_err(|error| {
+            Failure::usage(error)
+                .hint(r#"Write lines like {"key":"k","value":"v"}. Without --json, each line is a value."#)
+        })?;
+        if !self.flags.keep_partition {
+            record.partition = self.fixed.partition;
+        } else if let (Some(partition), Some(count)) = (record.partition, self.partition_count)
+            && !(0..count).contains(&partition)
+        {
+            let failure =
+                Failure::new(Exit::NotFound, format!("topic {} has no partition {partition}", record.topic));
+            return Err(failure.hint("Leave out --keep-partition, or run `ottla topic add-partitions`."));
+        }
+        record.key = record.key.or_else(|| self.fixed.key.clone());
+        record.headers.extend_from_slice(&self.fixed.headers);
+        Ok(record)
+    }
+}
+
+impl Flags {
+    fn unless_null(&self, bytes: Bytes) -> Option<Bytes> {
+        self.null.as_ref().is_none_or(|null| bytes != *null).then_some(bytes)
+    }
+}
+
+/// Removes the first part of a line, and the separator after it.
+fn take_before(line: &mut Bytes, separator: &Finder<'_>) -> Option<Bytes> {
+    let part = line.split_to(separator.find(line)?);
+    line.advance(separator.needle().len());
+    Some(part)
+}

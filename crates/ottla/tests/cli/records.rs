@@ -1,0 +1,113 @@
+//! `produce` and `consume` in situations that a transcript cannot set up.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    thread,
+};
+
+use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
+
+use crate::shell::Shell;
+
+fn start(partitions: i32) -> (Cluster, Shell) {
+    let cluster = Cluster::builder().topic("t", partitions).start();
+    let shell = Shell::new(cluster.bootstrap_servers());
+    (cluster, shell)
+}
+
+fn record(value: &[u8]) -> NewRecord<'_> {
+    NewRecord { value: Some(value), ..NewRecord::default() }
+}
+
+#[test]
+fn the_end_is_found_after_offsets_without_records() {
+    let (cluster, shell) = start(4);
+    cluster.append("t", 0, &[record(b"a")]);
+    cluster.append_commit_marker("t", 0);
+    cluster.append_compacted("t", 1, &[record(b"b")], 3);
+    cluster.append_commit_marker("t", 2);
+    shell.check("ottla consume t --until end | sort", "a\nb");
+    shell.check("ottla consume t --until 2 -g g", "a");
+    shell.check("ottla consume t --until end -g g", "b");
+    assert_eq!([0, 1, 2].map(|partition| cluster.committed("g", "t", partition)), [2, 7, 1].map(Some));
+}
+
+#[test]
+fn a_new_group_keeps_its_start_without_any_record() {
+    let (cluster, shell) = start(1);
+    cluster.append("t", 0, &[record(b"old")]);
+    shell.check("ottla consume t -g g --from end --until end", "");
+    assert_eq!(cluster.committed("g", "t", 0), Some(1));
+}
+
+#[test]
+fn input_larger_than_the_memory_arrives_in_order() {
+    let (_cluster, shell) = start(1);
+    shell.check(
+        "seq -f %01000g 12000 >in; ottla produce t -X buffer.memory=2000000 <in; ottla consume t --until end | cmp - in",
+        "Wrote 12000 records to t.",
+    );
+    shell.check("ottla consume t | head -c 3", "000");
+}
+
+#[test]
+fn records_without_an_answer_are_maybe_written() {
+    let (cluster, shell) = start(1);
+    let _hook = cluster.on_request(Filter::api(ApiKey::PRODUCE), Action::LoseAnswer);
+    shell.check("echo a | ottla produce t --timeout 2s -o plain 2>/dev/null", "t\t0\t0\t1\n[exit 3]");
+}
+
+#[test]
+fn a_refusal_ends_endless_work() {
+    let (cluster, shell) = start(1);
+    let refuse =
+        |api| cluster.on_request(Filter::api(api), Action::Fail(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+    let _hooks = [ApiKey::PRODUCE, ApiKey::FETCH].map(refuse);
+    shell.check("ottla produce t 2>/dev/null < <(yes)", "Wrote 0 records to t; [..] not written.\n[exit 7]");
+    shell.check("ottla consume t 2>/dev/null", "[exit 7]");
+}
+
+#[test]
+fn an_outage_is_not_taken_for_the_end() {
+    let (cluster, shell) = start(1);
+    cluster.append("t", 0, &[record(b"a")]);
+    let _hook = cluster.on_request(Filter::api(ApiKey::FETCH), Action::Ignore);
+    shell.check("ottla consume t --until end --timeout 1s 2>/dev/null", "[exit 3]");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn records_cannot_control_a_terminal() {
+    let (_cluster, shell) = start(1);
+    shell.check(r"printf '\xff\a:\e[2J\xc2\x9b' | ottla produce t -q -K: -H $'\e=\r'", "");
+    let on_terminal = |flags| format!("TERM=dumb script -qec 'ottla consume t -n 1 {flags}' /dev/null");
+    shell.check(&on_terminal("-f %k,%s,%h"), r"\xff\u{7},\u{1b}[2J\u{9b},\u{1b}=\r");
+    shell.check(&on_terminal("-o json"), r#"{[..],"value":"\u001b[2J\u009b",[..]}"#);
+}
+
+#[test]
+fn decoded_records_can_still_be_copied() {
+    const SCHEMA: &str = r#"{"schema":"{\"type\":\"array\",\"items\":\"int\"}"}"#;
+    let registry = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", registry.local_addr().unwrap());
+    thread::spawn(move || {
+        for (mut stream, status) in
+            registry.incoming().flatten().zip(["200 OK", "200 OK", "401 Unauthorized"])
+        {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}", SCHEMA.len());
+            stream.write_all(format!("{head}\r\n\r\n{SCHEMA}").as_bytes()).unwrap();
+        }
+    });
+    let (cluster, shell) = start(1);
+    cluster.append("t", 0, &[record(b"plain"), record(b"\0\0\0\0\x01\x02\x54\0")]);
+    shell.check(&format!("ottla consume t -n 2 --schema-registry {url}"), "plain\n[42]");
+    shell.check(
+        &format!("ottla consume t -n 2 -o json -X schema.registry.url={url} | ottla produce t -q --json"),
+        "",
+    );
+    shell.check("ottla consume t --from 3 -n 1 --value-as hex", "0000000001025400");
+    shell.check(&format!("ottla consume t -g g --schema-registry {url} 2>/dev/null"), "plain\n[exit 1]");
+    assert_eq!(cluster.committed("g", "t", 0), Some(1));
+}
