@@ -74,7 +74,8 @@ fn check(mode: Mode, filter: &Filter, action: &Action) {
     let outage = world.cluster.on_request(filter.clone(), action.clone());
     record.ack();
     assert!(run_until(&runtime, || {
-        member.try_recv().unwrap();
+        // A member that loses its partition gets the record again.
+        member.try_recv().unwrap().as_ref().map(Record::ack);
         begun.elapsed() > ms(2000)
     }));
     let after = world.cluster.counts();
