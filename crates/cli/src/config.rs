@@ -112,9 +112,9 @@ pub async fn change(
         set.iter().fold(ConfigChanges::of(resource), |changes, (name, value)| changes.set(name, value));
     let changes = unset.iter().fold(changes, ConfigChanges::delete);
     if let Err(error) = admin.alter_configs([changes]).await?.remove(0).1 {
-        let mut strangers = set.iter().filter(|(name, _)| entry(name).is_none());
-        let hint = strangers.find_map(|(name, _)| lookup::suggestion(name, known.iter().map(|it| &it.name)));
-        return Err(hint.into_iter().fold(error.into(), Failure::hint));
+        let is_invalid = error.code_name() == Some("INVALID_CONFIG") && !known.is_empty();
+        let stranger = set.iter().find(|(name, _)| is_invalid && entry(name).is_none());
+        return Err(stranger.map_or_else(|| error.into(), |(name, _)| unknown(name, &known)));
     }
     let set = set.iter().map(|(name, value)| {
         let looks_secret = ["password", "secret", "jaas.config", ".key"].iter().any(|it| name.ends_with(it));

@@ -147,7 +147,7 @@ impl Consent {
             return Ok(());
         }
         if !io::stdin().is_terminal() {
-            return Err(refused.hint(format!("{question} Then add --yes.")));
+            return Err(refused.hint(format!("{question} Confirm with --yes.")));
         }
         clear_progress();
         write_error(&format!("{} [y/N] ", escaped(question)));

@@ -102,7 +102,7 @@ fn warnings<S: Storage>(
         ),
         (
             mechanisms.any(|it| *it != SaslMechanism::OAuthBearer) && broker.users().is_empty(),
-            "no user has a password yet. Set admin.password, or use ottla user add",
+            "no user has a password yet. Set admin.password, or stop the broker and use ottla user add --data",
         ),
         (
             checks && settings.super_users.is_empty() && !settings.allows_without_acl,

@@ -18,7 +18,7 @@ use crate::{
     lookup,
     position::{self, Position},
     table::{Table, row},
-    terminal::Consent,
+    terminal::{self, Consent},
 };
 
 /// The subcommands of `ottla topic`.
@@ -175,6 +175,13 @@ async fn create(admin: &Admin, flags: Create, context: &Context) -> Result {
         }
     }
     wait_until_known(admin, &created, 1).await;
+    // By default, a single Ottla broker accepts any number of replicas.
+    if let Some(wanted @ 2..) = flags.replicas
+        && !created.is_empty()
+        && admin.describe_cluster().await.is_ok_and(|cluster| cluster.brokers.len() == 1)
+    {
+        terminal::note(&format!("The cluster has one broker, so it keeps one copy instead of {wanted}."));
+    }
     let table = Table::of(&["topic"], created.iter().map(|name| row![name]));
     context.print_changes(&table, |row| format!("Created topic {}.", row[0]))
 }

@@ -151,7 +151,7 @@ impl File<'_> {
                     "Ottla reads only keys without a password: write the key to a file without one, and remove this setting"
                 }
                 _ if own.ends_with("sasl.jaas.config") && value.contains("user_") => {
-                    "Ottla keeps its users in the data directory: create them with ottla user add, and remove the setting"
+                    "Ottla keeps its users in the data directory: create them with ottla user add --data, and remove the setting"
                 }
                 _ => continue,
             };

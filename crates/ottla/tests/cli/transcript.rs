@@ -54,6 +54,36 @@ fn replay(name: &str) {
     assert!(differences.is_empty(), "{differences}");
 }
 
+#[test]
+fn the_terminal_in_the_readme_is_true() {
+    let readme = fs::read_to_string(format!("{ROOT}/../../README.md")).unwrap();
+    let terminal = readme.split("```").find_map(|block| block.strip_prefix("console\n$ ")).unwrap();
+    on_empty_broker(|shell| {
+        for (script, expected) in terminal.split("\n$ ").map(|step| step.split_once('\n').unwrap()) {
+            shell.check(script, expected);
+        }
+    });
+}
+
+/// Runs the commands in the last column of a page's tables, in their order.
+#[test]
+fn the_counterparts_of_other_tools_run() {
+    for page in ["from-kafka-tools", "produce-consume"] {
+        let text = fs::read_to_string(format!("{ROOT}/../../docs/{page}.md")).unwrap();
+        let cells = text.lines().filter_map(|line| Some(line.strip_suffix("` |")?.rsplit_once(" | `")?.1));
+        let scripts: Vec<_> =
+            cells.filter(|it| it.contains("ottla ")).map(|it| it.replace(r"\|", "|")).collect();
+        assert!(scripts.len() > 20, "{page}");
+        on_empty_broker(|shell| {
+            shell.check("ottla topic create orders -p 3", "Created topic orders.");
+            for script in scripts {
+                let output = run(shell, &script);
+                assert!(!output.contains("[exit "), "$ {script}\n{output}");
+            }
+        });
+    }
+}
+
 fn run(shell: &Shell, script: &str) -> String {
     if env::var_os("OTTLA_SCRATCH_BROKER").is_some() {
         // Apache Kafka's brokers learn of a change after the controller has confirmed it.
