@@ -366,8 +366,8 @@ impl ConsumerState {
         let sources = self.plan_lookups(&mut plan, now);
         self.plan_fetches(&mut plan, &sources, now, share);
         if self.is_short_of_room && self.ready.is_empty() && self.reader.is_some() {
-            // The reader waits for other partitions, and held data uses their room.
-            self.drop_ahead(|partition| partition.is_held);
+            // The reader waits for other partitions, and paused or held data uses their room.
+            self.drop_ahead(|partition| partition.is_paused || partition.is_held);
             self.plan_fetches(&mut plan, &sources, now, share);
         }
         plan

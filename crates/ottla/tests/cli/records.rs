@@ -111,3 +111,13 @@ fn decoded_records_can_still_be_copied() {
     shell.check(&format!("ottla consume t -g g --schema-registry {url} 2>/dev/null"), "plain\n[exit 1]");
     assert_eq!(cluster.committed("g", "t", 0), Some(1));
 }
+
+#[test]
+fn finished_partitions_leave_memory_for_the_others() {
+    let (cluster, shell) = start(40);
+    for partition in 0..40 {
+        cluster.append("t", partition, &[record(&[b'x'; 100_000])]);
+    }
+    let small = "-X buffer.memory=2000000 -X fetch.max.bytes=200000";
+    shell.check(&format!("ottla consume t -g g --until end {small} | grep -c x"), "40");
+}
