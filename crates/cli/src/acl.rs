@@ -84,7 +84,7 @@ pub struct Flags {
     /// Deny instead of allow
     #[arg(long)]
     deny: bool,
-    /// Only for clients with this IP address
+    /// Only for clients with this IP address. Without it, list and remove cover the permissions of every host
     #[arg(long, value_name = "IP", value_parser = host)]
     host: Option<String>,
 }

@@ -182,8 +182,9 @@ impl Options {
             .into_iter()
             .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(value.as_ref()?))));
         let properties = self.property.iter().filter_map(|it| it.split_once('=')).map(|(name, value)| {
-            let is_secret =
-                ["password", "secret", "jaas", "key", "user.info", "url"].iter().any(|it| name.contains(it));
+            let is_secret = ["password", "secret", "token", "jaas", "key", "user.info", "url"]
+                .iter()
+                .any(|it| name.contains(it));
             let is_secret = is_secret && !name.ends_with(".location");
             format!(" -X {}={}", quoted(name), quoted(if is_secret { "..." } else { value }))
         });

@@ -46,6 +46,9 @@ pub enum Command {
     Remove {
         /// The name of the user
         name: String,
+        /// Not needed with `--data`.
+        #[command(flatten)]
+        consent: terminal::Consent,
     },
 }
 
@@ -109,12 +112,13 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
             });
             Outcome::Listed(users.collect())
         }
-        Command::Remove { name } => {
+        Command::Remove { name, consent } => {
             let user = users.iter().find(|it| it.name == name).ok_or_else(|| {
                 let hint = lookup::suggestion(&name, users.iter().map(|it| &it.name));
                 Failure::new(Exit::NotFound, format!("there is no user {name}"))
                     .hint(hint.unwrap_or_else(|| "`ottla user list` lists the users.".into()))
             })?;
+            consent.ask(&format!("Remove all passwords of {name}?"))?;
             for mechanism in user.credentials.iter().filter_map(|it| it.mechanism) {
                 apply(admin, UserChange::delete_password(&name, mechanism)).await?;
             }

@@ -68,7 +68,7 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
         runtime.block_on(async {
             match command {
                 Command::Add { name } => add(name, data).await,
-                Command::Remove { name } => remove(name, data).await,
+                Command::Remove { name, .. } => remove(name, data).await,
                 Command::List => list(data).await,
             }
         })

@@ -48,6 +48,8 @@ impl<'a> Decoder<'a> {
                 .map(Into::into),
         };
         let url = flags.schema_registry.as_deref().or(context.property("schema.registry.url"));
+        // Java's clients take a list.
+        let url = url.and_then(|list| list.split(",http").next());
         Ok(Self {
             context,
             registry: url.map(|url| Registry::new(url, options)).transpose().map_err(Failure::usage)?,

@@ -129,7 +129,7 @@ async fn copy(
             other => {
                 // After a rebalance or a seek, it would be too late to acknowledge.
                 output.flush()?;
-                source.handle(other)?;
+                source.handle(other).await?;
             }
         }
     }
@@ -146,18 +146,30 @@ async fn wait(
 ) -> Result<Option<Result<Event, Error>>> {
     output.flush()?;
     let since = Instant::now();
+    let mut checked_at = since;
     loop {
         if let Ok(event) = tokio::time::timeout(TICK, source.next_event()).await {
             return Ok(Some(event));
-        }
-        tokio::select! {
-            checked = source.check_other_members() => checked?,
-            () = interrupt.arrived() => return Ok(None),
         }
         let is_overdue = since.elapsed() > context.timeout();
         // Joining takes seconds, but a member may also never get a partition.
         let is_idle = flags.idle.is_some_and(|limit| since.elapsed() >= limit)
             && (source.has_partitions() || is_overdue);
+        let checks = async {
+            if is_idle
+                || (flags.until.is_some()
+                    && flags.group.is_some()
+                    && checked_at.elapsed() > context.timeout())
+            {
+                source.check_cluster().await?;
+                checked_at = Instant::now();
+            }
+            source.check_other_members().await
+        };
+        tokio::select! {
+            checked = checks => checked?,
+            () = interrupt.arrived() => return Ok(None),
+        }
         if is_idle || interrupt.has_arrived() || source.has_ended() || output.is_closed() {
             return Ok(None);
         }

@@ -21,6 +21,7 @@ use crate::{
     context::Context,
     failure::{Failure, Result},
     lookup::Partition,
+    position::Position,
     terminal,
 };
 
@@ -58,13 +59,15 @@ macro_rules! either {
 impl Source {
     /// Connects, and starts to fetch.
     pub async fn open(flags: &Flags, context: &Context) -> Result<Self> {
-        let mut defaults = vec![("isolation.level", "read_committed")];
         // It can take an empty fetch to find the end of a partition.
-        defaults.extend(flags.until.map(|_| ("fetch.max.wait.ms", "50")));
+        let defaults = Vec::from_iter(flags.until.map(|_| ("fetch.max.wait.ms", "50")));
         let kafka = context.connect(&defaults, &[]).await?;
         let mut ranges = range::find(&kafka, flags, context).await?;
         let builder = kafka.consumer().auto_ack(false).report_partition_ends(flags.until.is_some());
         let reader = if let Some(group) = flags.group.clone() {
+            if context.property("enable.auto.commit") == Some("false") {
+                terminal::note("The group commits nothing, because enable.auto.commit is false.");
+            }
             let member = match &flags.include {
                 Some(pattern) => builder.group_id(&group).subscribe_pattern(pattern)?,
                 None => builder.group_id(&group).subscribe(&flags.topics)?,
@@ -124,12 +127,17 @@ impl Source {
     }
 
     /// Handles anything but a record.
-    pub fn handle(&mut self, event: Result<Event, Error>) -> Result {
+    pub async fn handle(&mut self, event: Result<Event, Error>) -> Result {
         match event {
-            Ok(Event::EndOfPartition { topic, partition, .. }) => self.finish(&(topic, partition))?,
-            Ok(Event::Rebalance(Rebalance::Assigned(partitions))) if self.has_from => {
-                self.apply_from(&partitions)?
+            Ok(Event::EndOfPartition { topic, partition, offset, .. }) => {
+                if self.ranges.get(&(topic.clone(), partition)).is_some_and(|it| offset < it.until) {
+                    terminal::note(&format!(
+                        "An open transaction hides the records of {topic}:{partition} from offset {offset}."
+                    ));
+                }
+                self.finish(&(topic, partition))?
             }
+            Ok(Event::Rebalance(Rebalance::Assigned(partitions))) => self.apply_from(&partitions)?,
             Ok(Event::Rebalance(Rebalance::Lost(_))) => {
                 terminal::note(
                     "The group has dropped this member. Joining again; some records may be repeated.",
@@ -140,6 +148,11 @@ impl Source {
             Ok(_) => {}
             Err(error) => match (error.kind(), error.topic(), error.partition()) {
                 (ErrorKind::OffsetOutOfRange, Some(topic), Some(number)) if !self.has_reset_rule => {
+                    // After a truncation, the first record would repeat the whole log.
+                    let first = Position::Beginning.offsets(&self.admin, &[(topic.into(), number)]).await?[0];
+                    if either!(&self.reader, position(topic, number)).is_some_and(|it| it >= first) {
+                        return Err(Failure::from(error).hint("The log has lost its end. Continue with --from, or use `ottla group reset-offsets`."));
+                    }
                     terminal::note(&format!("Continuing at the first record: {error}"));
                     either!(&mut self.reader, seek(topic, number, StartAt::Earliest))?;
                 }
@@ -163,6 +176,15 @@ impl Source {
                 });
             }
             *checked_at = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Fails if a leader or the coordinator does not answer. This tells an outage from a quiet topic.
+    pub async fn check_cluster(&self) -> Result {
+        Position::End.offsets(&self.admin, &Vec::from_iter(self.ranges.keys().cloned())).await?;
+        if let Reader::Member { group, .. } = &self.reader {
+            self.admin.list_group_offsets([group]).await?.remove(0).1?;
         }
         Ok(())
     }
@@ -197,7 +219,7 @@ impl Source {
                 None => member.seek(topic, *number, StartAt::Offset(range.from))?,
             }
         }
-        if is_overruled {
+        if is_overruled && self.has_from {
             terminal::note(
                 "The group continues at its offsets, not at --from. `ottla group reset-offsets` moves them.",
             );

@@ -103,6 +103,8 @@ pub struct Alter {
     /// The new number of copies. The brokers copy the records in the background
     #[arg(long, short, value_name = "N", alias = "replication-factor", value_parser = value_parser!(u16).range(1..))]
     replicas: Option<u16>,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// The flags of `delete-records`.
@@ -189,6 +191,11 @@ async fn create(admin: &Admin, flags: Create, context: &Context) -> Result {
 async fn alter(admin: &Admin, flags: Alter, context: &Context) -> Result {
     let name = &flags.topic;
     let topic = lookup::topic(admin, name).await?;
+    if let Some(count) = flags.replicas
+        && topic.partitions.iter().any(|it| it.replicas.len() > count.into())
+    {
+        flags.consent.ask(&format!("Delete all but {count} of the copies of topic {name}?"))?;
+    }
     let mut changes = Table::new(config::CHANGE_COLUMNS);
     let steps = async {
         // Settings come first, because a mistake in them should stop the changes that cannot be undone.
@@ -239,6 +246,11 @@ async fn wait_until_known(admin: &Admin, names: &[String], partitions: usize) {
 }
 
 async fn delete_records(admin: &Admin, flags: DeleteRecords, context: &Context) -> Result {
+    if matches!(flags.before, Position::Time(time) if time > jiff::Timestamp::now().as_millisecond()) {
+        return Err(
+            Failure::usage("the time of --before is in the future").hint("--before end deletes all records.")
+        );
+    }
     let partitions = lookup::partitions(&lookup::topic(admin, &flags.topic).await?, &flags.partition)?;
     let offsets = flags.before.offsets(admin, &partitions).await?;
     let starts = Position::Beginning.offsets(admin, &partitions).await?;

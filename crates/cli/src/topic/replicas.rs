@@ -27,6 +27,11 @@ pub async fn set_count(admin: &Admin, topic: &TopicDescription, count: usize) ->
         let message = format!("{count} replicas need {count} brokers, but the cluster has {}", brokers.len());
         return Err(Failure::usage(message));
     }
+    // During a move, a partition lists its old and its new replicas.
+    if admin.list_reassignments().await?.iter().any(|it| *it.topic == topic.name) {
+        return Err(Failure::other(format!("the brokers are moving replicas of topic {}", topic.name))
+            .hint("Try again when they have finished."));
+    }
     let load = |id| topic.partitions.iter().filter(|it| it.replicas.contains(&id)).count();
     let mut hosts: Vec<_> =
         brokers.into_iter().map(|it| Host { id: it.id, rack: it.rack, load: load(it.id) }).collect();

@@ -14,6 +14,7 @@ use crate::{
     lookup::{self, Partition},
     position,
     table::{Table, row},
+    terminal,
 };
 
 const NONE: &str = "There are no topics. `ottla topic create` adds one.";
@@ -50,7 +51,14 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
         });
         let partitions =
             Table::of(&["partition", "leader", "replicas", "in_sync", "start", "end", "bytes"], rows);
-        let mut settings = context.check(settings).map(|it| it.entries).unwrap_or_default();
+        let mut settings = match settings {
+            // Producers and consumers usually lack this permission.
+            Err(error) if error.kind() == ErrorKind::Auth => {
+                terminal::note(&format!("You may not read the settings of topic {}.", topic.name));
+                Vec::new()
+            }
+            settings => context.check(settings).map(|it| it.entries).unwrap_or_default(),
+        };
         settings.retain(|it| it.source == ConfigSource::DynamicTopicConfig);
         settings.sort_by(|one, other| one.name.cmp(&other.name));
         let settings =

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ottla_testing::{Action, Broker, Filter};
+use ottla_testing::{Action, ApiKey, Broker, Cluster, Filter};
 use ottla_testing_internal::{Authority, Security, TestBroker};
 
 use crate::shell::Shell;
@@ -20,7 +20,10 @@ fn profiles_files_and_flags_give_the_address_and_the_credentials() {
         tls: Some(authority.server()),
         mechanisms: &["SCRAM-SHA-512"],
         users: &[("admin", "sécret")],
-        settings: &["super.users=User:admin", "allow.everyone.if.no.acl.found=false"],
+        settings: &[
+            "super.users=User:admin",
+            "authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
+        ],
         ..Security::default()
     }
     .start();
@@ -32,15 +35,22 @@ fn profiles_files_and_flags_give_the_address_and_the_credentials() {
     let profile = format!(
         "\u{feff}[prod]\r\nbootstrap.servers = ['localhost:{port}']\r\nsecurity.protocol = 'SASL_SSL'\r\n\
          ssl.ca.location = 'ca.crt'\r\nsasl.mechanism = 'SCRAM-SHA-512'\r\n'sasl.username' = 'admin'\r\n\
-         sasl.password = 'sécret'\r\nlinger.ms = 1_0\r\nschema.registry.url = 'unused'\r\n"
+         sasl.password = 'sécret'\r\nssl.endpoint.identification.algorithm = ''\r\n\
+         linger.ms = 1_0\r\nschema.registry.url = 'unused'\r\n"
     );
     fs::write(dir.join("profiles.toml"), profile).unwrap();
 
     shell.check("ottla topic create orders --profile prod", "Created topic orders.");
     shell.check("OTTLA_PROFILE=prod ottla topic list -o plain", "orders\t1\t1");
     shell.check("ottla topic list -o json", "[]");
-    shell.check("ottla topic list --profile prod -X sasl.password=wrong", "ottla: [..]\n  Check the [..]\n[exit 7]");
-    shell.check("ottla topic list --profile prd", "ottla: [..] has no profile prd\n  Did you mean prod?\n[exit 2]");
+    shell.check(
+        "ottla topic list --profile prod -X sasl.password=wrong",
+        "ottla: [..]\n  Check the [..]\n[exit 7]",
+    );
+    shell.check(
+        "ottla topic list --profile prd",
+        "ottla: [..] has no profile prd\n  Did you mean prod?\n[exit 2]",
+    );
     shell.check("ottla topic list -X hunter2", "ottla: -X needs NAME=VALUE\n[exit 2]");
     shell.check("ottla topic list -X lingr.ms=1", "ottla: [..]did you mean linger.ms?\n[exit 2]");
 
@@ -50,6 +60,10 @@ fn profiles_files_and_flags_give_the_address_and_the_credentials() {
     let delete = "ottla topic delete orders -y --profile prod -F shop";
     shell.check(delete, "ottla: [..]TOPIC_AUTHORIZATION_FAILED[..]\n  [..]`ottla acl add`.\n[exit 7]");
     shell.check("ottla acl add -u shop -t orders --operation delete --profile prod >/dev/null", "");
+    shell.check(
+        "ottla topic describe orders --profile prod -F shop >/dev/null",
+        "You may not read the settings[..]",
+    );
     shell.check(delete, "Deleted topic orders.");
 
     fs::write(dir.join("profiles.toml"), "[prod]\nsasl.password = hunter2\n").unwrap();
@@ -100,6 +114,29 @@ fn a_terminal_is_asked_before_something_is_deleted() {
 }
 
 #[test]
+fn fewer_replicas_need_consent() {
+    let cluster = Cluster::builder().nodes(3).replication_factor(3).start();
+    cluster.create_topic("t", 1);
+    let expected = "ottla: nothing was changed\n  Delete all but 1 of the copies[..]\n[exit 6]";
+    Shell::new(cluster.address(1)).check("ottla topic alter t --replicas 1", expected);
+}
+
+#[test]
+fn an_outage_does_not_pass_for_an_idle_topic() {
+    let broker = Broker::start();
+    broker.create_topic("t", 1);
+    let shell = Shell::new(broker.bootstrap_servers());
+    let fetches = broker.on_request(Filter::api(ApiKey::FETCH), Action::Hold);
+    let command = std::thread::spawn(move || shell.run("ottla consume t --idle 2s --timeout 2s"));
+    while fetches.hits() == 0 && !command.is_finished() {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+    let _silence = broker.on_request(Filter::any(), Action::Hold);
+    let output = command.join().unwrap();
+    assert!(output.ends_with("[exit 3]\n"), "{output}");
+}
+
+#[test]
 fn a_closed_pipe_is_no_error_but_a_full_disk_is() {
     let broker = TestBroker::start(&[]);
     let shell = Shell::new(broker.address());
@@ -108,7 +145,8 @@ fn a_closed_pipe_is_no_error_but_a_full_disk_is() {
         let output = shell.command("ottla").args(arguments).stdout(closed).output().unwrap();
         assert_eq!((output.status.code(), output.stderr), (Some(0), vec![]));
     }
-    shell.check("ottla cluster describe >/dev/full", "ottla: cannot write the output: No space[..]\n[exit 1]");
+    shell
+        .check("ottla cluster describe >/dev/full", "ottla: cannot write the output: No space[..]\n[exit 1]");
 }
 
 #[test]

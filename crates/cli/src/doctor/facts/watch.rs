@@ -35,10 +35,11 @@ pub struct Watch {
 
 /// The changes of one group.
 pub struct History {
-    /// The number of rebalances that began.
+    /// The number of rebalances that began, apart from those that made the group larger than ever.
     pub rebalances: usize,
     /// How long the group had been rebalancing at the last sample.
     pub unsettled: Duration,
+    members_max: usize,
     settled_at: Instant,
     last: GroupDescription,
 }
@@ -84,12 +85,20 @@ impl Watch {
         }
         let now = Instant::now();
         for (id, group) in sample.known {
-            let new =
-                || History { rebalances: 0, unsettled: Duration::ZERO, settled_at: now, last: group.clone() };
+            let new = || History {
+                rebalances: 0,
+                members_max: 0,
+                unsettled: Duration::ZERO,
+                settled_at: now,
+                last: group.clone(),
+            };
             let history = self.groups.entry(id).or_insert_with(new);
             let has_changed = !is_settled(&group) || group.members != history.last.members;
             let has_begun = group.epoch != history.last.epoch || (is_settled(&history.last) && has_changed);
-            history.rebalances += usize::from(has_begun);
+            // Members that start one after the other are no fault.
+            let is_growing = group.members.len() > history.members_max;
+            history.members_max = history.members_max.max(group.members.len());
+            history.rebalances += usize::from(has_begun && !is_growing);
             if is_settled(&group) {
                 history.settled_at = now;
             }
