@@ -165,7 +165,7 @@ async fn entries(admin: &Admin, resource: ConfigResource) -> Result<Vec<ConfigEn
 fn unknown(name: &str, known: &[ConfigEntry]) -> Failure {
     let hint = lookup::suggestion(name, known.iter().map(|it| &it.name));
     Failure::new(Exit::NotFound, format!("there is no setting {name} here"))
-        .hint(hint.unwrap_or_else(|| "`ottla config get --all` lists the settings.".into()))
+        .hint(hint.unwrap_or_else(|| "With --all, `ottla config get` lists every setting.".into()))
 }
 
 fn source(source: ConfigSource) -> &'static str {

@@ -40,7 +40,7 @@ pub struct Options {
     // Parsed later, because clap would repeat a wrong value, which may be a password.
     #[arg(short = 'X', global = true, value_name = "NAME=VALUE")]
     property: Vec<String>,
-    /// How long to wait for the cluster [default: 15s]
+    /// How long to wait for the cluster [default: 15s for most calls]
     #[arg(long, global = true, value_name = "DURATION", value_parser = position::duration)]
     timeout: Option<Duration>,
     /// The form of the output
@@ -96,6 +96,11 @@ impl Context {
         self.property(TIMEOUT).and_then(|it| it.parse().ok()).map_or(TIMEOUT_DEFAULT, Duration::from_millis)
     }
 
+    /// Whether the user has set the time limit.
+    pub fn has_own_timeout(&self) -> bool {
+        self.property(TIMEOUT).is_some()
+    }
+
     /// A client that has not connected yet. The user's properties replace `defaults`, and `flags` replace both.
     pub fn client(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Kafka> {
         let (seeds, timeout) = (self.seeds.join(","), self.timeout().as_millis().to_string());
@@ -113,7 +118,7 @@ impl Context {
         let kafka = self.client(defaults, flags)?;
         tokio::select! {
             connected = kafka.connect() => connected?,
-            Some(failure) = self.nothing_listens(), if self.property(TIMEOUT).is_none() => return Err(failure),
+            Some(failure) = self.nothing_listens(), if !self.has_own_timeout() => return Err(failure),
         }
         Ok(kafka)
     }

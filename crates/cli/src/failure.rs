@@ -89,7 +89,7 @@ impl From<ottla_client::Error> for Failure {
                 (Exit::Failed, "Each replica needs a broker. `ottla cluster describe` lists the brokers.")
             }
             ("INVALID_CONFIG", _) => {
-                (Exit::Usage, "`ottla config get --all` lists settings and their values.")
+                (Exit::Usage, "`ottla config get` shows the values of a topic, broker or group.")
             }
             ("NON_EMPTY_GROUP" | "GROUP_SUBSCRIBED_TO_TOPIC", _) => {
                 (Exit::Failed, "Stop the members first. `ottla group describe` lists them.")

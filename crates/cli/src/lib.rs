@@ -14,6 +14,7 @@ mod doctor;
 mod escapes;
 mod failure;
 mod group;
+pub mod habits;
 mod interrupt;
 mod json_record;
 mod lookup;

@@ -22,7 +22,7 @@ A POSITION is one of:
   -10                    ten offsets before the end
   2026-03-01T12:00:00Z   the first record since that time; local without Z or +01:00
   @1772366400000         the same, in milliseconds since 1970
-  90s, 15m, 2h, 7d       the first record since that long ago";
+  90s, 15m, 2h, 7d       the first record of the last 90 seconds, and so on";
 
 /// A place in a partition.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -26,6 +26,8 @@ use crate::{
 
 /// How often an idle command looks at its output and its time limits.
 const TICK: Duration = Duration::from_millis(100);
+/// How often an idle command checks that the cluster answers.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The flags of `ottla consume`.
 #[derive(Debug, clap::Args)]
@@ -146,23 +148,31 @@ async fn wait(
 ) -> Result<Option<Result<Event, Error>>> {
     output.flush()?;
     let since = Instant::now();
-    let mut checked_at = since;
-    loop {
-        if let Ok(event) = tokio::time::timeout(TICK, source.next_event()).await {
-            return Ok(Some(event));
+    if let Ok(event) = tokio::time::timeout(TICK, source.next_event()).await {
+        return Ok(Some(event));
+    }
+    let check = source.cluster_check();
+    let mut outage = pin!(async {
+        let failure = loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Err(failure) = check().await {
+                break failure;
+            }
+        };
+        if flags.until.is_some() || context.has_own_timeout() {
+            return failure;
         }
+        terminal::note(&format!("Still trying: {}", failure.message));
+        std::future::pending().await
+    });
+    loop {
         let is_overdue = since.elapsed() > context.timeout();
         // Joining takes seconds, but a member may also never get a partition.
         let is_idle = flags.idle.is_some_and(|limit| since.elapsed() >= limit)
             && (source.has_partitions() || is_overdue);
         let checks = async {
-            if is_idle
-                || (flags.until.is_some()
-                    && flags.group.is_some()
-                    && checked_at.elapsed() > context.timeout())
-            {
-                source.check_cluster().await?;
-                checked_at = Instant::now();
+            if is_idle {
+                check().await?;
             }
             source.check_other_members().await
         };
@@ -178,5 +188,10 @@ async fn wait(
             return Err(failure.hint("`ottla doctor` looks for the cause, and --timeout allows more time."));
         }
         output.show_waiting(if source.has_partitions() { "records" } else { "the group" });
+        tokio::select! {
+            event = source.next_event() => return Ok(Some(event)),
+            failure = &mut outage => return Err(failure),
+            () = tokio::time::sleep(TICK) => {}
+        }
     }
 }

@@ -180,13 +180,14 @@ impl Source {
         Ok(())
     }
 
-    /// Fails if a leader or the coordinator does not answer. This tells an outage from a quiet topic.
-    pub async fn check_cluster(&self) -> Result {
-        Position::End.offsets(&self.admin, &Vec::from_iter(self.ranges.keys().cloned())).await?;
-        if let Reader::Member { group, .. } = &self.reader {
-            self.admin.list_group_offsets([group]).await?.remove(0).1?;
+    /// A check that fails if a leader or the coordinator does not answer. It tells an outage from a quiet topic.
+    pub fn cluster_check(&self) -> impl AsyncFn() -> Result + use<> {
+        let (admin, partitions) = (self.admin.clone(), Vec::from_iter(self.ranges.keys().cloned()));
+        let group = if let Reader::Member { group, .. } = &self.reader { Some(group.clone()) } else { None };
+        async move || {
+            Position::End.offsets(&admin, &partitions).await?;
+            admin.list_group_offsets(&group).await?.into_iter().try_for_each(|(_, it)| Ok(it.map(drop)?))
         }
-        Ok(())
     }
 
     /// Commits the acknowledged records, and leaves the group.

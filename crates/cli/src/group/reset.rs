@@ -47,6 +47,8 @@ struct Target {
 
 /// Runs the command.
 pub async fn run(admin: &Admin, flags: Flags, context: &Context) -> Result {
+    /// As a time, this is in 2001.
+    const LOOKS_LIKE_A_TIME: i64 = 1_000_000_000_000;
     let id = &flags.group;
     match find(admin, id).await {
         Ok(group) if group.members.is_empty() || flags.dry_run => {}
@@ -78,6 +80,10 @@ pub async fn run(admin: &Admin, flags: Flags, context: &Context) -> Result {
     for ((partition, wanted), (start, end)) in
         partitions.into_iter().zip(wanted).zip(starts.into_iter().zip(ends))
     {
+        if wanted > end.max(LOOKS_LIKE_A_TIME) && flags.target.to.is_some() {
+            return Err(Failure::usage(format!("there is no offset {wanted}"))
+                .hint(format!("For a time, write @{wanted}.")));
+        }
         let offset = wanted.min(end).max(start);
         outside += usize::from(offset != wanted);
         table.push(row![

@@ -115,7 +115,12 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     }
     let mut outcomes = sender.finish().await;
     if let Some(error) = outcomes.first_error.take() {
-        context.fail(error.into());
+        context.fail(match error.kind() {
+            ottla_client::ErrorKind::Closed => {
+                Failure::new(Exit::Interrupted, "interrupted before the cluster confirmed all records")
+            }
+            _ => error.into(),
+        });
     }
     if acks(&flags, context) == "0" {
         outcomes.maybe_written += std::mem::take(&mut outcomes.written);
