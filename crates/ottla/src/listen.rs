@@ -5,9 +5,7 @@ use std::{
     net::{SocketAddr, TcpListener},
 };
 
-use rustix::net::{
-    AddressFamily, SocketFlags, SocketType, bind as bind_socket, listen as listen_on, socket_with, sockopt,
-};
+use rustix::net::{AddressFamily, SocketType, bind as bind_socket, listen as listen_on, socket, sockopt};
 
 use crate::{config::Listener, serve::ServeError};
 
@@ -43,7 +41,8 @@ fn bind(address: SocketAddr, all: &[Listener]) -> io::Result<TcpListener> {
     {
         return TcpListener::bind(address);
     }
-    let socket = socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    let socket = socket(AddressFamily::INET6, SocketType::STREAM, None)?;
+    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
     sockopt::set_ipv6_v6only(&socket, true)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     bind_socket(&socket, &address)?;

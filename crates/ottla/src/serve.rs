@@ -246,7 +246,9 @@ fn options(config: &Config, files: usize) -> Options {
 fn raise_file_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     // If this fails, the limit stays as it is.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    // macOS reports no maximum, but may refuse more than 10,240.
+    let current = limit.maximum.or(limit.current.map(|files| files.max(10_240)));
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     getrlimit(Resource::Nofile).current.and_then(|files| files.try_into().ok()).unwrap_or(usize::MAX)
 }
 

@@ -1,15 +1,14 @@
-//! The real disk. Uses Linux system calls, each with a portable fallback.
+//! The real disk. The calls that differ between systems are in `system`.
 //!
 //! A [`FileKind::Durable`] file is opened with O_DIRECT and O_DSYNC if the file system supports that.
-//! Otherwise fdatasync follows each write. [`RealDisk::probe`] finds out which applies by writing a block and
+//! Otherwise a sync follows each write. [`RealDisk::probe`] finds out which applies by writing a block and
 //! reading it back.
 
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, IoSlice},
-    num::NonZeroU64,
     os::{
-        fd::{AsFd, AsRawFd, BorrowedFd},
+        fd::{AsFd, BorrowedFd},
         unix::fs::{FileExt, OpenOptionsExt},
     },
     path::{Path, PathBuf},
@@ -23,9 +22,8 @@ use std::{
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 use parking_lot::Mutex;
-use rustix::io::Errno;
 
-use crate::{arena::Piece, full_disk::is_full, space::RESERVE_FILE};
+use crate::{arena::Piece, full_disk::is_full, space::RESERVE_FILE, system::system};
 
 /// The host's file systems.
 #[derive(Debug)]
@@ -72,7 +70,7 @@ impl RealDisk {
 
     /// Whether durable writes bypass the page cache.
     pub fn is_direct(&self) -> bool {
-        self.direct.load(Ordering::Relaxed)
+        self.direct.load(Ordering::Relaxed) && system().direct_flag().is_some()
     }
 
     fn place_to_sync(&self, path: &Path) -> io::Result<Arc<File>> {
@@ -114,14 +112,14 @@ impl Disk for RealDisk {
         options.read(true).write(access != Access::Read).create_new(access == Access::CreateNew);
         options.mode(0o640);
         let durable = kind == FileKind::Durable;
-        let direct = self.is_direct();
-        match kind {
-            FileKind::Durable if direct => options.custom_flags(libc::O_DIRECT | libc::O_DSYNC),
-            FileKind::Direct if direct => options.custom_flags(libc::O_DIRECT),
+        let direct = system().direct_flag().filter(|_| self.is_direct());
+        match (kind, direct) {
+            (FileKind::Durable, Some(flag)) => options.custom_flags(flag | libc::O_DSYNC),
+            (FileKind::Direct, Some(flag)) => options.custom_flags(flag),
             _ => &mut options,
         };
         let file = options.open(path)?;
-        Ok(Arc::new(RealFile { file, sync_each: durable && !direct }))
+        Ok(Arc::new(RealFile { file, sync_each: durable && direct.is_none() }))
     }
 
     fn writes_direct(&self) -> bool {
@@ -166,11 +164,7 @@ impl Disk for RealDisk {
 
     fn sync_fs(&self, path: &Path) -> Result<bool, SyncError> {
         let place = self.place_to_sync(path).map_err(SyncError::new)?;
-        match rustix::fs::syncfs(place) {
-            Ok(()) => Ok(true),
-            Err(Errno::NOSYS | Errno::PERM) => Ok(false),
-            Err(error) => Err(SyncError::new(error.into())),
-        }
+        system().sync_file_system(&place).map_err(SyncError::new)
     }
 
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
@@ -203,20 +197,11 @@ impl DiskFile for RealFile {
     }
 
     fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        let mut bufs = [io::IoSliceMut::new(buf)];
-        match rustix::io::preadv2(&self.file, &mut bufs, at, rustix::io::ReadWriteFlags::NOWAIT) {
-            Ok(n) => Ok(n),
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::WouldBlock.into()),
-            Err(error) => Err(error.into()),
-        }
+        system().read_cached(&self.file, buf, at)
     }
 
     fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
-        let Some(len) = NonZeroU64::new(len) else { return Ok(()) };
-        match rustix::fs::fadvise(&self.file, at, Some(len), rustix::fs::Advice::WillNeed) {
-            Ok(()) | Err(Errno::NOSYS | Errno::INVAL) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        system().start_reading(&self.file, at, len)
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
@@ -229,14 +214,11 @@ impl DiskFile for RealFile {
     }
 
     fn start_writeback(&self, at: u64, len: u64) -> Result<(), SyncError> {
-        sync_file_range(&self.file, at, len, libc::SYNC_FILE_RANGE_WRITE)
+        system().write_back(&self.file, at, len, false).map_err(SyncError::new)
     }
 
     fn wait_writeback(&self, at: u64, len: u64) -> Result<(), SyncError> {
-        let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-            | libc::SYNC_FILE_RANGE_WRITE
-            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        sync_file_range(&self.file, at, len, flags)
+        system().write_back(&self.file, at, len, true).map_err(SyncError::new)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -260,10 +242,10 @@ fn reads_directly(dir: &Path) -> Option<bool> {
     let path = wal_file.or_else(|| Some(dir.join(RESERVE_FILE)).filter(|path| path.exists()))?;
     let file = RealDisk::new(true).open(&path, Access::Read, FileKind::Durable);
     let read = file.and_then(|file| file.read_at(Piece::standalone(BLOCK).as_mut_slice(), 0));
-    Some(read.is_ok())
+    Some(read.is_ok() && system().direct_flag().is_some())
 }
 
-/// The most buffers that one `pwritev` call takes (IOV_MAX on Linux).
+/// The most buffers that one `pwritev` call takes (IOV_MAX on Linux and macOS).
 const MAX_BUFFERS: usize = 1024;
 
 fn write_all_at(file: &File, bufs: &[IoSlice<'_>], mut at: u64) -> io::Result<()> {
@@ -294,20 +276,6 @@ fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-fn sync_file_range(file: &File, at: u64, len: u64, flags: libc::c_uint) -> Result<(), SyncError> {
-    let offset = at.cast_signed();
-    // SAFETY: the call takes no pointers, and the descriptor stays open while `file` is borrowed.
-    let result = unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len.cast_signed(), flags) };
-    if result == 0 {
-        return Ok(());
-    }
-    match io::Error::last_os_error() {
-        // The file system lacks this call. The checkpoint's sync then does all the work.
-        error if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EINVAL | libc::ESPIPE)) => Ok(()),
-        error => Err(SyncError::new(error)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -330,7 +298,7 @@ mod tests {
         file.start_writeback(0, 10_003).unwrap();
         file.wait_writeback(0, 10_003).unwrap();
         file.sync().unwrap();
-        assert!(disk.sync_fs(dir.path()).unwrap());
+        assert_eq!(disk.sync_fs(dir.path()).unwrap(), system().direct_flag().is_some());
         assert_eq!(disk.file_len(&path).unwrap(), 10_003);
     }
 

@@ -36,6 +36,7 @@ mod segment;
 mod space;
 mod state;
 mod store;
+mod system;
 mod wal;
 mod watched_disk;
 #[cfg(test)]

@@ -21,13 +21,9 @@ use std::{
 
 use ottla_storage::{Access, BLOCK, Clock, DataDir, Disk, DiskFile, FileKind};
 use parking_lot::{Condvar, Mutex};
-use rustix::{
-    fs::{FallocateFlags, fallocate},
-    io::Errno,
-};
 use tokio::sync::Notify;
 
-use crate::{full_disk::is_full, wal::ring::write_zeros};
+use crate::{full_disk::is_full, system::system, wal::ring::write_zeros};
 
 /// File name of the reserve in a data directory.
 pub(crate) const RESERVE_FILE: &str = "state.db-reserve";
@@ -288,16 +284,8 @@ impl Reserve {
 
 /// Allocates `len` bytes of a file from position `from` on.
 fn allocate(file: &dyn DiskFile, from: u64, len: u64) -> io::Result<()> {
-    let allocated = match file.as_fd() {
-        Some(fd) => rustix::io::retry_on_intr(|| fallocate(fd, FallocateFlags::empty(), from, len)),
-        None => Err(Errno::OPNOTSUPP),
-    };
-    match allocated {
-        Ok(()) => write_zeros(file, from, BLOCK as u64),
-        // On file systems without that call, writing zeros allocates the space.
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => write_zeros(file, from, len),
-        Err(error) => Err(error.into()),
-    }
+    let is_allocated = file.as_fd().map_or(Ok(false), |fd| system().allocate(fd, from, len))?;
+    write_zeros(file, from, if is_allocated { BLOCK as u64 } else { len })
 }
 
 #[cfg(test)]

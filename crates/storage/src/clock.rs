@@ -54,9 +54,13 @@ impl Clock for SystemClock {
         self.start.elapsed()
     }
 
-    #[cfg(target_os = "linux")]
     fn with_suspensions(&self) -> Duration {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        #[cfg(target_os = "linux")]
+        let clock = rustix::time::ClockId::Boottime;
+        // On macOS, this clock goes on during sleep. The one of `Instant` does not.
+        #[cfg(not(target_os = "linux"))]
+        let clock = rustix::time::ClockId::Monotonic;
+        let time = rustix::time::clock_gettime(clock);
         Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
     }
 }

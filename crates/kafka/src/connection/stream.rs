@@ -11,7 +11,7 @@ use std::{
 
 use bytes::BytesMut;
 use ottla_storage::FileRange;
-use rustix::{buffer::spare_capacity, io::Errno};
+use rustix::buffer::spare_capacity;
 use tokio::{
     io::{AsyncBufRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest},
     net::{
@@ -161,18 +161,15 @@ impl Writer {
     pub(super) async fn send_file(&mut self, range: &FileRange, at: u64, len: usize) -> io::Result<usize> {
         let file = range.file.as_fd().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
         match self {
+            #[cfg(target_os = "linux")]
             Self::Plain(writer) => {
                 let (stream, mut at): (&TcpStream, u64) = (writer.as_ref(), at);
                 let sending = stream.async_io(Interest::WRITABLE, || {
-                    match rustix::fs::sendfile(stream, file, Some(&mut at), len) {
-                        Ok(sent) => Ok(sent),
-                        Err(Errno::AGAIN) => Err(io::ErrorKind::WouldBlock.into()),
-                        Err(error) => Err(io::Error::from(error)),
-                    }
+                    Ok(rustix::fs::sendfile(stream, file, Some(&mut at), len)?)
                 });
                 sending.await
             }
-            Self::Tls(_) => {
+            _ => {
                 // Once TLS has sent everything, it takes the bytes at once. So a slow client holds them only once.
                 self.writable().await?;
                 let mut bytes = Vec::with_capacity(len.min(TLS_BYTES));

@@ -7,9 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
-
 use super::error::{RepairError, failed};
+use crate::system::system;
 
 /// Checks that all these directories, if they exist, are in the same mount as the data directory `dir`.
 pub(super) fn check(dir: &Path, parts: impl IntoIterator<Item = PathBuf>) -> Result<(), RepairError> {
@@ -26,10 +25,7 @@ pub(super) fn check(dir: &Path, parts: impl IntoIterator<Item = PathBuf>) -> Res
     Ok(())
 }
 
-/// The device and the mount that a path leads to. The mount is 0 if the system cannot tell.
-fn mount_of(path: &Path) -> io::Result<(u64, u64)> {
-    let device = fs::metadata(path)?.dev();
-    let stat = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID);
-    let stat = stat.ok().filter(|stat| stat.stx_mask & StatxFlags::MNT_ID.bits() != 0);
-    Ok((device, stat.map_or(0, |stat| stat.stx_mnt_id)))
+/// The device and the mount that a path leads to.
+fn mount_of(path: &Path) -> io::Result<(u64, Option<u64>)> {
+    Ok((fs::metadata(path)?.dev(), system().mount_id(path)))
 }

@@ -278,6 +278,8 @@ fn make_durable(db: &Connection, path: &Path) -> Result<(), StateError> {
     if mode != "wal" {
         return Err(unsafe_setting("journal_mode", mode));
     }
+    // On macOS, a plain fsync leaves the data in the cache of the drive.
+    db.pragma_update(None, "fullfsync", true).map_err(failed)?;
     db.pragma_update(None, "synchronous", "FULL").map_err(failed)?;
     let synchronous: i64 = db.pragma_query_value(None, "synchronous", |row| row.get(0)).map_err(failed)?;
     if synchronous != 2 {

@@ -1,0 +1,75 @@
+//! The calls that only Linux has. If a file system or a sandbox lacks one, it answers like the portable call.
+
+use std::{
+    fs::File,
+    io::{self, IoSliceMut},
+    num::NonZeroU64,
+    os::fd::{AsRawFd, BorrowedFd},
+    path::Path,
+};
+
+use rustix::{
+    fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags, fadvise, fallocate, statx, syncfs},
+    io::{Errno, ReadWriteFlags, preadv2, retry_on_intr},
+};
+
+use super::System;
+
+pub(super) struct Linux;
+
+impl System for Linux {
+    fn direct_flag(&self) -> Option<i32> {
+        Some(libc::O_DIRECT)
+    }
+
+    fn sync_file_system(&self, file: &File) -> io::Result<bool> {
+        match syncfs(file) {
+            Err(Errno::NOSYS | Errno::PERM) => Ok(false),
+            synced => Ok(synced.map(|()| true)?),
+        }
+    }
+
+    fn read_cached(&self, file: &File, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        match preadv2(file, &mut [IoSliceMut::new(buf)], at, ReadWriteFlags::NOWAIT) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::WouldBlock.into()),
+            read => Ok(read?),
+        }
+    }
+
+    fn start_reading(&self, file: &File, at: u64, len: u64) -> io::Result<()> {
+        let Some(len) = NonZeroU64::new(len) else { return Ok(()) };
+        match fadvise(file, at, Some(len), Advice::WillNeed) {
+            Err(Errno::NOSYS | Errno::INVAL) => Ok(()),
+            started => Ok(started?),
+        }
+    }
+
+    fn write_back(&self, file: &File, at: u64, len: u64, wait: bool) -> io::Result<()> {
+        let waiting =
+            if wait { libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER } else { 0 };
+        let flags = libc::SYNC_FILE_RANGE_WRITE | waiting;
+        // SAFETY: the call takes no pointers, and the descriptor stays open while `file` is borrowed.
+        if unsafe { libc::sync_file_range(file.as_raw_fd(), at.cast_signed(), len.cast_signed(), flags) } == 0
+        {
+            return Ok(());
+        }
+        match io::Error::last_os_error() {
+            error if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EINVAL | libc::ESPIPE)) => {
+                Ok(())
+            }
+            error => Err(error),
+        }
+    }
+
+    fn allocate(&self, file: BorrowedFd<'_>, at: u64, len: u64) -> io::Result<bool> {
+        match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), at, len)) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
+            allocated => Ok(allocated.map(|()| true)?),
+        }
+    }
+
+    fn mount_id(&self, path: &Path) -> Option<u64> {
+        let stat = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
+        (stat.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(stat.stx_mnt_id)
+    }
+}

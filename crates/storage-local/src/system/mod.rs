@@ -1,0 +1,64 @@
+//! The calls for files that not every system has. Storage reaches them only through [`system`].
+//!
+//! Syncs of single files need nothing here: the standard library uses `fdatasync` on Linux and `F_FULLFSYNC` on macOS.
+
+#[cfg(target_os = "linux")]
+mod linux;
+
+use std::{fs::File, io, os::fd::BorrowedFd, path::Path};
+
+/// The calls of this system. `OTTLA_PORTABLE_IO=1` selects the portable ones on Linux too, so that tests cover them.
+pub(crate) fn system() -> &'static dyn System {
+    #[cfg(target_os = "linux")]
+    {
+        use std::{env, sync::LazyLock};
+        static IS_PORTABLE: LazyLock<bool> =
+            LazyLock::new(|| env::var_os("OTTLA_PORTABLE_IO").is_some_and(|it| it == "1"));
+        if !*IS_PORTABLE {
+            return &linux::Linux;
+        }
+    }
+    &Portable
+}
+
+/// Each call only makes storage faster or more precise. The default methods do without it.
+pub(crate) trait System {
+    /// The flag of `open` that bypasses the page cache. With `O_DSYNC`, such writes must be durable.
+    fn direct_flag(&self) -> Option<i32> {
+        None
+    }
+
+    /// Syncs the file system of a file. After `false`, the caller syncs each file.
+    fn sync_file_system(&self, _file: &File) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// Reads bytes that are in the page cache. After `WouldBlock`, a reader thread reads them.
+    fn read_cached(&self, _file: &File, _buf: &mut [u8], _at: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+
+    /// Starts to load a range into the page cache.
+    fn start_reading(&self, _file: &File, _at: u64, _len: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Starts to write a range to the disk, and may wait for it. The next sync then has less to do.
+    fn write_back(&self, _file: &File, _at: u64, _len: u64, _wait: bool) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Allocates a range. After `false`, the caller writes zeros.
+    fn allocate(&self, _file: BorrowedFd<'_>, _at: u64, _len: u64) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// Tells apart two mounts of one device.
+    fn mount_id(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+}
+
+struct Portable;
+
+impl System for Portable {}
