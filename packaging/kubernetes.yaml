@@ -1,0 +1,98 @@
+# One broker with a volume. Clients in the namespace connect to ottla:9092, without authentication. See docs/install.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: ottla
+spec:
+  selector:
+    app.kubernetes.io/name: ottla
+  ports:
+    - { name: kafka, port: 9092, targetPort: kafka }
+---
+# Gives the pod the name that the broker advertises.
+apiVersion: v1
+kind: Service
+metadata:
+  name: ottla-headless
+spec:
+  clusterIP: None
+  # Otherwise resolvers cache a missing name while the broker starts.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: ottla
+  ports:
+    - { name: kafka, port: 9092, targetPort: kafka }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: ottla
+spec:
+  # Keep this at 1. A second pod would be a separate broker with its own topics.
+  replicas: 1
+  serviceName: ottla-headless
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: ottla
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: ottla
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 120
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: ottla
+          # No image is published yet. Load yours into the cluster, or give its name in your registry.
+          image: ottla
+          imagePullPolicy: IfNotPresent
+          env:
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: { fieldPath: metadata.namespace }
+            - name: OTTLA_SET_ADVERTISE
+              value: ottla-0.ottla-headless.$(NAMESPACE).svc:9092
+            - name: OTTLA_SET_MEMORY
+              value: 256MiB
+          ports:
+            - { name: kafka, containerPort: 9092 }
+          # The limit also counts the page cache, so keep it well above OTTLA_SET_MEMORY.
+          resources:
+            requests: { cpu: 100m, memory: 512Mi }
+            limits: { memory: 512Mi }
+          # Allows ten minutes to replay the write-ahead log after a crash.
+          startupProbe:
+            exec: { command: [/usr/bin/ottla, health] }
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 300
+          readinessProbe:
+            exec: { command: [/usr/bin/ottla, health] }
+            periodSeconds: 10
+            timeoutSeconds: 10
+          livenessProbe:
+            exec: { command: [/usr/bin/ottla, health] }
+            periodSeconds: 20
+            timeoutSeconds: 10
+            failureThreshold: 6
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/ottla }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }
