@@ -1,0 +1,124 @@
+# A tag such as v0.1.0 publishes a release. A run by hand builds and tests the same files, and publishes nothing.
+name: release
+
+on:
+  push:
+    tags: ["v[0-9]*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  build:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { platform: linux-amd64, runner: ubuntu-24.04 }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm }
+          - { platform: darwin-amd64, runner: macos-15-intel }
+          - { platform: darwin-arm64, runner: macos-15 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    env:
+      BINARY: target/dist/${{ matrix.platform }}/ottla
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install "$version" --profile minimal
+          rustup default "$version"
+      - name: Test storage
+        run: cargo test --locked -p ottla-storage -p ottla-storage-local
+      - run: packaging/build
+      - name: Compare the version with the tag
+        if: github.event_name == 'push'
+        run: test "$("$BINARY" --version)" = "ottla ${GITHUB_REF_NAME#v}"
+      - name: Produce, kill and consume
+        run: packaging/smoke "$BINARY"
+      - run: packaging/archive "$BINARY" target/assets
+      - name: Build the Debian package, and run it under systemd
+        if: runner.os == 'Linux'
+        run: |
+          sudo dpkg --install "$(packaging/debian/build "$BINARY" target/assets)"
+          timeout 60 sh -c 'until ottla health; do sleep 1; done'
+          ottla topic create greetings
+          echo hello | ottla produce greetings
+          sudo systemctl restart ottla
+          timeout 60 sh -c 'until ottla health; do sleep 1; done'
+          test "$(ottla consume greetings --until end)" = hello
+          sudo dpkg --purge ottla
+      - name: Build and start the images
+        if: runner.os == 'Linux'
+        run: |
+          for target in ottla kafka; do
+            docker build -f packaging/image/Dockerfile --target "$target" -t "$target" .
+            docker run --detach --name "$target" "$target"
+            timeout 60 sh -c "until docker exec $target /usr/bin/ottla health; do sleep 1; done"
+            docker stop "$target"
+          done
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.platform }}
+          path: target/assets
+          if-no-files-found: error
+
+  publish:
+    if: github.event_name == 'push'
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: write
+      packages: write
+    env:
+      PRERELEASE: ${{ contains(github.ref_name, '-') }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/assets
+          merge-multiple: true
+      - name: Unpack the tested binaries
+        run: |
+          for platform in linux-amd64 linux-arm64; do
+            mkdir -p "target/dist/$platform"
+            tar -xzf target/assets/*-"$platform.tar.gz" -C "target/dist/$platform" --strip-components=2 --wildcards '*/bin/ottla'
+          done
+      - uses: docker/setup-qemu-action@v3
+      - uses: docker/setup-buildx-action@v3
+      - uses: docker/login-action@v3
+        with:
+          registry: ghcr.io
+          username: ${{ github.actor }}
+          password: ${{ github.token }}
+      - name: Push the images
+        run: |
+          push() {
+            local tags=(--tag "$2:${GITHUB_REF_NAME#v}")
+            [ "$PRERELEASE" = true ] || tags+=(--tag "$2:latest")
+            docker buildx build --push -f packaging/image/Dockerfile --target "$1" --platform linux/amd64,linux/arm64 \
+              --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "${tags[@]}" .
+          }
+          push ottla "ghcr.io/${GITHUB_REPOSITORY,,}"
+          push kafka "ghcr.io/${GITHUB_REPOSITORY,,}-kafka"
+      - name: Publish the files and their checksums
+        working-directory: target/assets
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          # GitHub renames files with a tilde, which the packages of pre-releases have.
+          for file in *~*; do [ ! -e "$file" ] || mv "$file" "${file//\~/.}"; done
+          sha256sum ottla* >SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$PRERELEASE" \
+            --notes "See the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)." ./*
