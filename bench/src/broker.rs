@@ -132,6 +132,12 @@ impl Prepared {
         Ok(Prepared { kind, dir, addr, tls, command })
     }
 
+    /// Adds arguments to the broker's command line.
+    pub fn with_args(mut self, args: &[&str]) -> Prepared {
+        self.command.args(args);
+        self
+    }
+
     /// Starts the process, without waiting until the broker responds.
     pub fn start(mut self) -> Result<Broker> {
         let started = Instant::now();

@@ -60,6 +60,13 @@ impl Device {
         Ok(find(&stats, major, minor).map(|(name, _)| Device { major, minor, name }))
     }
 
+    /// `major:minor` of the whole disk, even if the device is a partition of it.
+    pub fn disk_number(&self) -> io::Result<String> {
+        let dir = PathBuf::from(format!("/sys/dev/block/{}:{}", self.major, self.minor));
+        let file = if dir.join("partition").exists() { "../dev" } else { "dev" };
+        Ok(fs::read_to_string(dir.join(file))?.trim().to_owned())
+    }
+
     /// Reads the counters.
     pub fn counters(&self) -> io::Result<Counters> {
         let stats = fs::read_to_string("/proc/diskstats")?;
@@ -80,6 +87,22 @@ pub struct Limits {
     pub sequential: f64,
     /// Whether the writes bypassed the page cache.
     pub direct: bool,
+}
+
+/// The kind of disk, which decides the requirements of rows a and b.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskSpeed {
+    /// Ottla is compared with Kafka.
+    Fast,
+    /// Ottla is compared with the disk, because no durable broker can be faster.
+    Slow,
+}
+
+impl DiskSpeed {
+    /// A disk is slow below 500 MB/s of durable sequential writes.
+    pub fn of(limits: &Limits) -> DiskSpeed {
+        if limits.sequential < 500e6 { DiskSpeed::Slow } else { DiskSpeed::Fast }
+    }
 }
 
 /// Measures the limits in `dir`. Each measurement takes about `time`.
@@ -179,6 +202,10 @@ fn limits_in(path: &Path, time: Duration) -> io::Result<Limits> {
     }
     small.sort_unstable();
 
+    // A disk with a rate limit allows a burst at first, which must not count.
+    for block in 0..SIZE / MIB {
+        file.write_all_at(memory.bytes(), (block * MIB) as u64)?;
+    }
     let started = Instant::now();
     let mut written = 0;
     for block in (0..SIZE / MIB).cycle() {

@@ -1,7 +1,7 @@
 //! Encodes the Kafka requests of the benchmark, and decodes the fields that it needs from the responses.
 //!
 //! Each API uses one flexible version that both brokers support: Produce 9, Fetch 12, ListOffsets 6, Metadata
-//! 9, CreateTopics 5. While measuring, nothing is encoded. A request is encoded once as a [`Template`]. After
+//! 9, CreateTopics 5, DeleteTopics 4. A load encodes its request once, as a [`Template`]. After
 //! that, only its correlation id, partition and fetch offset change.
 //!
 //! This module does not use the project's codec, because a fault in the codec could then hide on both sides.
@@ -21,6 +21,7 @@ const FETCH: (i16, i16) = (1, 12);
 const LIST_OFFSETS: (i16, i16) = (2, 6);
 const METADATA: (i16, i16) = (3, 9);
 const CREATE_TOPICS: (i16, i16) = (19, 5);
+const DELETE_TOPICS: (i16, i16) = (20, 4);
 
 const CLIENT_ID: &str = "ottla-bench";
 /// The position of the API version in a request.
@@ -181,23 +182,35 @@ pub fn fetch(topic: &str, max_bytes: i32, max_wait_ms: i32) -> Template {
     Template { head: w.finish(), tail, partition_at, offset_at: Some(offset_at), batch_bytes: 0 }
 }
 
-/// A CreateTopics request for one topic with replication factor 1 and these settings.
-pub fn create_topic(topic: &str, partitions: i32, settings: &[(&str, String)]) -> Vec<u8> {
+/// A CreateTopics request for topics with replication factor 1 and these settings.
+pub fn create_topics(topics: &[impl AsRef<str>], partitions: i32, settings: &[(&str, String)]) -> Vec<u8> {
     let mut w = Writer::request(CREATE_TOPICS);
-    w.array(1);
-    w.string(topic);
-    w.i32(partitions);
-    w.i16(1);
-    w.array(0);
-    w.array(settings.len());
-    for (name, value) in settings {
-        w.string(name);
-        w.string(value);
+    w.array(topics.len());
+    for topic in topics {
+        w.string(topic.as_ref());
+        w.i32(partitions);
+        w.i16(1);
+        w.array(0);
+        w.array(settings.len());
+        for (name, value) in settings {
+            w.string(name);
+            w.string(value);
+            w.tags();
+        }
         w.tags();
     }
-    w.tags();
     w.i32(60_000);
     w.i8(0); // validate only
+    w.tags();
+    w.finish()
+}
+
+/// A DeleteTopics request.
+pub fn delete_topics(topics: &[String]) -> Vec<u8> {
+    let mut w = Writer::request(DELETE_TOPICS);
+    w.array(topics.len());
+    topics.iter().for_each(|topic| w.string(topic));
+    w.i32(60_000);
     w.tags();
     w.finish()
 }
@@ -300,13 +313,33 @@ pub fn read_fetched(response: &[u8]) -> Result<Fetched, Malformed> {
     Ok(Fetched { partition, error_code, high_watermark, records_len, records_at: r.at })
 }
 
-/// Decodes the response to [`create_topic`]: the error code and message of the topic.
+/// Decodes the response to [`create_topics`] for one topic: its error code and message.
 pub fn read_created(response: &[u8]) -> Result<(i16, String), Malformed> {
     let mut r = Reader::response(response)?;
     r.skip(4)?;
     r.expect_array(1)?;
     r.skip_string()?;
     Ok((r.i16()?, r.string()?.unwrap_or_default()))
+}
+
+/// Decodes the response to [`create_topics`] for `count` topics: the first error code, or [`NONE`].
+pub fn read_all_created(response: &[u8], count: usize) -> Result<i16, Malformed> {
+    first_topic_error(response, count, |r| {
+        r.skip_string()?; // error message
+        r.skip(6)?; // partitions, replication factor
+        for _ in 0..r.array()? {
+            r.skip_string()?;
+            r.skip_string()?;
+            r.skip(3)?; // read-only, source, sensitive
+            r.skip_tags()?;
+        }
+        Ok(())
+    })
+}
+
+/// Decodes the response to [`delete_topics`] for `count` topics: the first error code, or [`NONE`].
+pub fn read_all_deleted(response: &[u8], count: usize) -> Result<i16, Malformed> {
+    first_topic_error(response, count, |_| Ok(()))
 }
 
 /// Decodes the response to [`metadata`]: the number of partitions with a leader.
@@ -434,6 +467,27 @@ pub fn error_name(code: i16) -> &'static str {
         113 => "STALE_MEMBER_EPOCH",
         _ => "another error",
     }
+}
+
+/// Reads `count` results that start with a name and an error code. `skip_rest` skips their other fields.
+fn first_topic_error(
+    response: &[u8],
+    count: usize,
+    skip_rest: fn(&mut Reader<'_>) -> Result<(), Malformed>,
+) -> Result<i16, Malformed> {
+    let mut r = Reader::response(response)?;
+    r.skip(4)?; // throttle time
+    r.expect_array(count)?;
+    for _ in 0..count {
+        r.skip_string()?;
+        let code = r.i16()?;
+        if code != NONE {
+            return Ok(code);
+        }
+        skip_rest(&mut r)?;
+        r.skip_tags()?;
+    }
+    Ok(NONE)
 }
 
 fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {

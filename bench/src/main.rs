@@ -8,6 +8,7 @@
 
 mod broker;
 mod calls;
+mod cgroup;
 mod client;
 mod disk;
 mod failure;
@@ -36,7 +37,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::{
     broker::{Installed, Kind},
-    disk::Device,
+    cgroup::WriteLimit,
+    disk::{Device, DiskSpeed},
     failure::{Doing, Failure, Result},
     kafka::Kafka,
     machine::Machine,
@@ -83,7 +85,8 @@ fn run(options: Options, home: &Path) -> Result<bool> {
     let kinds: Vec<Kind> = kinds.collect();
     // Whether Apache Kafka is measured in any row that is (or is not) for old clients.
     let kafka_in = |old: bool| {
-        kinds.contains(&Kind::Kafka) && options.rows.iter().any(|id| (id == rows::OLD_CLIENTS) == old)
+        let mut ids = options.rows.iter().filter(|id| rows::measures(id, Kind::Kafka));
+        kinds.contains(&Kind::Kafka) && ids.any(|id| (id == rows::OLD_CLIENTS) == old)
     };
     let installed = Installed {
         kafka: kafka_in(false).then(|| Kafka::install(&options, home)).transpose()?,
@@ -95,15 +98,24 @@ fn run(options: Options, home: &Path) -> Result<bool> {
     let scratch = Scratch::create(&options.dir)?;
     let options = Options { dir: scratch.dir.clone(), ..options };
     let device = Device::of(&options.dir).doing("find the disk")?;
+    let write_limit = options.disk_limit_mb_per_s.map(|rate| {
+        let device = device.as_ref().ok_or("the data directory is not on a single block device")?;
+        WriteLimit::enter(device, rate * 1_000_000)
+    });
+    let write_limit = write_limit.transpose().doing("--disk-limit (see README.md)")?;
     let limits = disk::limits(&options.dir, Duration::from_secs(1)).doing("measure the disk")?;
-    let machine = Machine::describe(&options.dir, &limits).doing("describe the machine")?;
+    let mut machine = Machine::describe(&options.dir, &limits).doing("describe the machine")?;
+    if let Some((limit, rate)) = write_limit.as_ref().zip(options.disk_limit_mb_per_s) {
+        machine.lines.push(("limit on writes", format!("{rate} MB/s, by cgroup {:?}", limit.version)));
+    }
     for (what, value) in &machine.lines {
         eprintln!("{what}: {value}");
     }
     let context = Context { options, installed, older_kafka, device, interrupted };
     let results = measure(&context, &kinds)?;
 
-    let table = results.table(rows::mib(context.options.memory_bytes()));
+    let speed = if write_limit.is_some() { DiskSpeed::Slow } else { DiskSpeed::of(&limits) };
+    let table = results.table(rows::mib(context.options.memory_bytes()), speed);
     let failures = results.failures();
     print!("{table}");
     if !failures.is_empty() {
@@ -131,6 +143,7 @@ fn measure(context: &Context, kinds: &[Kind]) -> Result<Results> {
         let chosen = rows::ALL.iter().filter(|row| options.rows.iter().any(|id| id == row.id));
         for (index, row) in chosen.enumerate() {
             let mut order = kinds.to_vec();
+            order.retain(|kind| rows::measures(row.id, *kind));
             if (index + pass as usize) % 2 == 1 {
                 order.reverse();
             }

@@ -22,6 +22,7 @@ ottla-bench: compares Ottla with Apache Kafka under the same load
   --ottla-set K=V     an additional setting of Ottla; may be repeated
   --kafka-set K=V     an additional setting of Apache Kafka; may be repeated
   --dir PATH          where data goes (default: .cache/run in the directory of the benchmark)
+  --disk-limit N      limit writes to the disk of --dir to N MB/s, with a cgroup (needs root)
   --json PATH         where raw figures go, one JSON object per line (default: .cache/figures.jsonl)
   --write-results     also write the table to RESULTS.md
   --verify            check the CRC of all fetched data (costs CPU time of the generator)
@@ -61,6 +62,8 @@ pub struct Options {
     pub kafka_settings: Vec<String>,
     /// The directory for all data.
     pub dir: PathBuf,
+    /// The limit on writes to the disk, in MB/s.
+    pub disk_limit_mb_per_s: Option<u64>,
     /// The file for the raw figures.
     pub json: PathBuf,
     /// Whether to write RESULTS.md.
@@ -98,6 +101,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         ottla_settings: Vec::new(),
         kafka_settings: Vec::new(),
         dir: home.join(".cache/run"),
+        disk_limit_mb_per_s: None,
         json: home.join(".cache/figures.jsonl"),
         write_results: false,
         verify: false,
@@ -136,6 +140,9 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
             "--ottla-set" => options.ottla_settings.push(setting(&arg, value()?)?),
             "--kafka-set" => options.kafka_settings.push(setting(&arg, value()?)?),
             "--dir" => options.dir = value()?.into(),
+            "--disk-limit" => {
+                options.disk_limit_mb_per_s = Some(number(&arg, &value()?, |n| (10..=100_000).contains(&n))?);
+            }
             "--json" => options.json = value()?.into(),
             "--write-results" => options.write_results = true,
             "--verify" => options.verify = true,
@@ -243,8 +250,15 @@ mod tests {
     fn numbers_have_ranges() {
         assert_eq!(check("--seconds 3").unwrap().long_seconds, 3.0);
         assert_eq!(check("").unwrap().long_seconds, 60.0);
-        for line in ["--seconds 0", "--seconds x", "--rounds 0", "--passes -1", "--kill-gb NaN", "--groups 0"]
-        {
+        for line in [
+            "--seconds 0",
+            "--seconds x",
+            "--rounds 0",
+            "--passes -1",
+            "--kill-gb NaN",
+            "--groups 0",
+            "--disk-limit 0",
+        ] {
             assert!(check(line).unwrap_err().contains("must be a number in the valid range"), "{line}");
         }
     }

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::{
     broker::Kind,
+    disk::DiskSpeed,
     machine::Machine,
     rows::{self, Figures},
 };
@@ -37,6 +38,10 @@ enum Required {
     /// At most the larger of two values: Kafka's figure multiplied by the first number, or the duration of a
     /// durable 4 KiB write plus the second number in milliseconds.
     OrDurable(f64, f64),
+    /// At most the duration of a durable 4 KiB write plus this many milliseconds.
+    Durable(f64),
+    /// At least this value.
+    Floor(f64),
     /// At least this share of another figure of Ottla.
     Share(f64, &'static str),
     /// At most this value, in the unit of the line.
@@ -66,11 +71,11 @@ impl Results {
     }
 
     /// The table in Markdown. `budget_mib` is Ottla's memory budget.
-    pub fn table(&self, budget_mib: f64) -> String {
+    pub fn table(&self, budget_mib: f64, speed: DiskSpeed) -> String {
         let mut text = String::from(
             "| row | | Kafka | Ottla | ratio | required | met? |\n|---|---|---|---|---|---|---|\n",
         );
-        for line in lines() {
+        for line in lines(speed) {
             if !self.runs.keys().any(|(row, _)| *row == line.row) {
                 continue;
             }
@@ -144,6 +149,11 @@ impl Results {
                 };
                 (words, false, limit)
             }
+            Required::Durable(plus) => {
+                let limit = other(Kind::Ottla, "durable_4k_p50_ms").map(|write| write + plus);
+                (format!("≤ durable write + {plus} ms"), false, limit)
+            }
+            Required::Floor(floor) => (format!("≥ {floor}"), true, Some(floor)),
             Required::Share(share, figure) => {
                 let direct = other(Kind::Ottla, figure);
                 (format!("≥ {} % of O_DIRECT", share * 100.0), true, direct.map(|direct| share * direct))
@@ -219,33 +229,43 @@ impl Cell {
     }
 }
 
-fn lines() -> Vec<Line> {
-    use Required::{AtLeast, AtLeastOf, AtMost, Below, Budget, Limit, Nothing, OrDurable, Share};
+fn lines(speed: DiskSpeed) -> Vec<Line> {
+    use Required::{
+        AtLeast, AtLeastOf, AtMost, Below, Budget, Durable, Floor, Limit, Nothing, OrDurable, Share,
+    };
     let mut lines = Vec::new();
     // The requirements for throughput, p50, p99, CPU per GB, and CPU per request.
-    lines.extend(produce(
-        "a",
-        "16 KiB",
-        "",
-        [AtLeast(2.0), Nothing, Below("p50_ms"), AtMost(1.0 / 3.0), Nothing],
-    ));
-    lines.extend(produce("b", "1 MB", "", [AtLeast(1.0), Nothing, Nothing, AtMost(0.5), Nothing]));
+    for (row, what, on_fast_disk) in [
+        ("a", "16 KiB", [AtLeast(3.0), Nothing, Below("p50_ms"), Nothing, Nothing]),
+        ("b", "1 MB", [AtLeast(1.0), Nothing, Nothing, AtMost(0.5), Nothing]),
+    ] {
+        let (required, share) = match speed {
+            DiskSpeed::Fast => (on_fast_disk, Nothing),
+            DiskSpeed::Slow => ([Nothing; 5], Floor(0.85)),
+        };
+        lines.extend(produce(row, what, "", required));
+        let mut add = |what, figure, required| lines.push(line(row, what, figure, "", required));
+        add("share of the disk's durable sequential rate", "share_of_sequential", share);
+        add("bytes written to the device per byte produced", "disk_bytes_per_byte", Nothing);
+    }
     lines.extend(produce("c", "100 B", "", [AtLeast(1.4), Nothing, Nothing, Nothing, AtMost(0.6)]));
-    let one = [Nothing, OrDurable(1.3, 0.12), Nothing, Nothing, Nothing];
+    let one = [Nothing, Durable(0.12), Nothing, Nothing, Nothing];
     lines.extend(produce("d", "16 KiB", "16k.", one));
     lines.extend(produce("d", "100 B", "100b.", one));
     lines.extend(produce("e", "1,000 partitions", "", [AtLeast(1.5), Nothing, Nothing, Nothing, Nothing]));
     let first = "first_second_requests_per_s";
     let steady = AtLeastOf(1.5, "requests_per_s");
     lines.push(line("e", "1,000 partitions: rate in the first second", first, "/s", steady));
-    for (what, prefix) in [("1 connection", "1."), ("4 connections", "4.")] {
+    for (what, prefix, rate, cpu) in
+        [("1 connection", "1.", Nothing, Nothing), ("4 connections", "4.", AtLeast(1.2), AtMost(0.9))]
+    {
         let mut add = |name, figure, unit, required| {
             lines.push(line("f", format!("{what}: {name}"), format!("{prefix}{figure}"), unit, required));
         };
-        add("throughput", "mb_per_s", "MB/s", AtLeast(1.2));
+        add("throughput", "mb_per_s", "MB/s", rate);
         add("p50", "p50_ms", "ms", Nothing);
         add("p99", "p99_ms", "ms", Nothing);
-        add("broker CPU", "broker_cpu_ms_per_gb", "ms/GB", AtMost(0.9));
+        add("broker CPU", "broker_cpu_ms_per_gb", "ms/GB", cpu);
         add("generator cores", "generator_cores", "", Nothing);
     }
     lines.push(line("g", "throughput", "mb_per_s", "MB/s", Share(0.8, "direct_mb_per_s")));
@@ -282,7 +302,10 @@ fn lines() -> Vec<Line> {
     lines.extend(many_groups());
     lines.extend(old_clients());
     lines.extend(encrypted());
-    for row in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o", "p"] {
+    lines.extend(produce("q", "100 B, not durable", "", [Nothing, AtMost(1.0), Nothing, Nothing, Nothing]));
+    lines.extend(many_partitions());
+    lines.extend(growth());
+    for row in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o", "p", "q", "r"] {
         lines.push(line(row, "peak resident memory", "resident_peak_mib", "MiB", Budget(64.0)));
         lines.push(line(row, "peak anonymous memory", "anonymous_peak_mib", "MiB", Nothing));
     }
@@ -445,6 +468,55 @@ fn encrypted() -> Vec<Line> {
     lines
 }
 
+/// Row r.
+fn many_partitions() -> Vec<Line> {
+    use Required::{Floor, Limit, Nothing};
+    let mut lines = Vec::new();
+    let mut add = |(what, prefix), name, figure, unit, required| {
+        lines.push(line("r", format!("{what}: {name}"), format!("{prefix}{figure}"), unit, required));
+    };
+    for case in [("10,000 partitions", "10k."), ("100,000 partitions", "100k.")] {
+        add(case, "creation", "create_s", "s", Limit(10.0));
+        add(case, "idle memory per partition", "resident_kib_per_partition", "KiB", Limit(2.0));
+        add(case, "restart", "restart_s", "s", Nothing);
+    }
+    for case in [("1 KiB over 1,000 partitions", "1k."), ("1 KiB over 10,000 partitions", "10k.")] {
+        add(case, "requests", "requests_per_s", "/s", Nothing);
+        add(case, "p99", "p99_ms", "ms", Nothing);
+    }
+    add(("1 KiB", ""), "rate over 10,000 divided by rate over 1,000", "rate_10k_to_1k", "", Floor(0.8));
+    let busy = ("one busy partition", "busy.");
+    add(busy, "throughput", "mb_per_s", "MB/s", Nothing);
+    for case in [busy, ("9,999 slow partitions beside it", "slow.")] {
+        add(case, "p99", "p99_ms", "ms", Nothing);
+        add(case, "maximum", "max_ms", "ms", Limit(1000.0));
+    }
+    lines
+}
+
+/// Row s.
+fn growth() -> Vec<Line> {
+    use Required::{Limit, Nothing};
+    let (thousands, hundreds, megabytes) = (["1,000", "10,000"], ["500", "5,000"], ["1 MB", "10 MB"]);
+    let mut lines = Vec::new();
+    for (what, [usual, tenfold], figure, unit) in [
+        ("create topics", thousands, "topics.time_ms", "ms"),
+        ("delete topics", thousands, "topics.delete_ms", "ms"),
+        ("memory of topics", thousands, "topics.memory_mib", "MiB"),
+        ("create groups", thousands, "groups.time_ms", "ms"),
+        ("memory of groups", thousands, "groups.memory_mib", "MiB"),
+        ("open connections", hundreds, "connections.time_ms", "ms"),
+        ("memory of connections", hundreds, "connections.memory_mib", "MiB"),
+        ("time per record", megabytes, "record.time_ms", "ms"),
+        ("peak memory for records", megabytes, "record.memory_mib", "MiB"),
+    ] {
+        lines.push(line("s", format!("{what}: {usual}"), format!("usual.{figure}"), unit, Nothing));
+        lines.push(line("s", format!("{what}: {tenfold}"), format!("tenfold.{figure}"), unit, Nothing));
+        lines.push(line("s", format!("{what}: growth"), format!("growth.{figure}"), "times", Limit(10.0)));
+    }
+    lines
+}
+
 fn line(
     row: &'static str,
     what: impl Into<String>,
@@ -504,17 +576,26 @@ mod tests {
     }
 
     fn check(results: &Results, what: &str, expected: &str) {
-        let table = results.table(256.0);
+        let table = results.table(256.0, DiskSpeed::Fast);
         let found = table.lines().find(|line| line.contains(what)).unwrap_or("no such line");
         assert_eq!(found, expected);
     }
 
     #[test]
     fn throughput_is_compared_with_kafka() {
-        let met = results("a", &[("mb_per_s", 300.0)], &[("mb_per_s", 600.0)]);
-        check(&met, "throughput", "| a | 16 KiB: throughput | 300 MB/s | 600 MB/s | 2.00x | ≥ 2x | yes |");
-        let missed = results("a", &[("mb_per_s", 300.0)], &[("mb_per_s", 599.0)]);
-        check(&missed, "throughput", "| a | 16 KiB: throughput | 300 MB/s | 599 MB/s | 2.00x | ≥ 2x | no |");
+        let met = results("a", &[("mb_per_s", 300.0)], &[("mb_per_s", 900.0)]);
+        check(&met, "throughput", "| a | 16 KiB: throughput | 300 MB/s | 900 MB/s | 3.00x | ≥ 3x | yes |");
+        let missed = results("a", &[("mb_per_s", 300.0)], &[("mb_per_s", 899.0)]);
+        check(&missed, "throughput", "| a | 16 KiB: throughput | 300 MB/s | 899 MB/s | 3.00x | ≥ 3x | no |");
+    }
+
+    #[test]
+    fn on_a_slow_disk_throughput_is_compared_with_the_disk() {
+        for (share, end) in [(0.85, "| 0.850 | – | ≥ 0.85 | yes |"), (0.84, "| 0.840 | – | ≥ 0.85 | no |")]
+        {
+            let table = results("b", &[], &[("share_of_sequential", share)]).table(256.0, DiskSpeed::Slow);
+            assert!(table.contains(end) && !table.contains("≥ 1x"), "{table}");
+        }
     }
 
     #[test]
@@ -548,7 +629,7 @@ mod tests {
     fn a_failed_run_has_no_figure_and_does_not_meet_its_requirement() {
         let mut results = results("a", &[("mb_per_s", 300.0)], &[("mb_per_s", 900.0)]);
         results.add("a", Kind::Ottla, Err("error 56".to_owned()));
-        check(&results, "throughput", "| a | 16 KiB: throughput | 300 MB/s | FAILED | – | ≥ 2x | no |");
+        check(&results, "throughput", "| a | 16 KiB: throughput | 300 MB/s | FAILED | – | ≥ 3x | no |");
         assert!(results.any_failed());
         assert!(results.failures().contains("row a, ottla: error 56"));
     }
@@ -569,7 +650,7 @@ mod tests {
 
     #[test]
     fn the_lines_of_a_row_are_together() {
-        let shown: Vec<&str> = lines().iter().map(|line| line.row).collect();
+        let shown: Vec<&str> = lines(DiskSpeed::Fast).iter().map(|line| line.row).collect();
         assert!(shown.is_sorted());
         assert!(rows::ALL.iter().all(|row| shown.contains(&row.id)));
     }

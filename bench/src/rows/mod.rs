@@ -9,7 +9,9 @@ pub mod commit;
 pub mod encrypted;
 pub mod fetch;
 pub mod groups;
+pub mod growth;
 pub mod old_clients;
+pub mod partitions;
 pub mod produce;
 pub mod rebalance;
 pub mod start;
@@ -27,6 +29,7 @@ use std::{
 
 use crate::{
     broker::{Broker, Installed, Kind, Prepared},
+    client::{Topic, create_topic},
     disk::{self, Counters, Device},
     failure::{Doing, Failure, Result},
     generator::{Generator, Outcome, Until, Work},
@@ -45,7 +48,7 @@ pub struct Row {
 }
 
 /// All rows, in the order of the table.
-pub const ALL: [Row; 16] = [
+pub const ALL: [Row; 19] = [
     Row { id: "a", title: "16 KiB batches, 16 connections x 5 in flight, 16 partitions", run: produce::a },
     Row { id: "b", title: "1 MB batches, 4 x 5, 4 partitions", run: produce::b },
     Row { id: "c", title: "one 100 B record a request, 64 x 1, 16 partitions", run: produce::c },
@@ -66,9 +69,17 @@ pub const ALL: [Row; 16] = [
         run: old_clients::run,
     },
     Row { id: "p", title: "TLS 1.3: produce as in row a, fetch as in row f, 4 x 1", run: encrypted::run },
+    Row { id: "q", title: "one 100 B record in flight, Ottla with durability=os", run: produce::q },
+    Row { id: "r", title: "10,000 and 100,000 partitions", run: partitions::run },
+    Row { id: "s", title: "ten times the topics, groups, connections and record size", run: growth::run },
 ];
 /// The row that needs an older version of Apache Kafka.
 pub const OLD_CLIENTS: &str = "o";
+
+/// Whether a row measures this broker. Rows r and s compare Ottla with itself.
+pub fn measures(row: &str, kind: Kind) -> bool {
+    kind == Kind::Ottla || !["r", "s"].contains(&row)
+}
 
 impl Row {
     /// Runs the row with one broker, and measures the limits of the disk before and after it.
@@ -77,9 +88,12 @@ impl Row {
     /// Requirements that refer to the durable write use the faster of the two results, which is the stricter
     /// limit.
     pub fn run(&self, context: &Context, kind: Kind) -> Result<Figures> {
+        // A cgroup grants bytes in slices of up to 100 ms, which would distort a short measurement.
+        let time =
+            Duration::from_millis(if context.options.disk_limit_mb_per_s.is_some() { 2000 } else { 500 });
         let limits = || {
             context.settle()?;
-            disk::limits(&context.options.dir, Duration::from_millis(500)).doing("measure the disk")
+            disk::limits(&context.options.dir, time).doing("measure the disk")
         };
         let before = limits()?;
         let mut figures = (self.run)(context, kind)?;
@@ -92,6 +106,7 @@ impl Row {
         let faster = before.write_4k_p50.min(after.write_4k_p50);
         figures.set("durable_4k_p50_ms", faster.as_secs_f64() * 1e3);
         figures.set("durable_sequential_mb_per_s", before.sequential.max(after.sequential) / 1e6);
+        figures.set_ratio("share_of_sequential", "mb_per_s", "durable_sequential_mb_per_s");
         Ok(figures)
     }
 }
@@ -104,6 +119,13 @@ impl Figures {
     /// Adds a figure.
     pub fn set(&mut self, name: impl Into<String>, value: f64) {
         self.0.insert(name.into(), value);
+    }
+
+    /// Adds the ratio of two figures, if both exist.
+    pub fn set_ratio(&mut self, name: &str, dividend: &str, divisor: &str) {
+        if let Some((dividend, divisor)) = self.0.get(dividend).zip(self.0.get(divisor)) {
+            self.set(name, dividend / divisor);
+        }
     }
 
     /// Adds the memory of a broker at the end of its row.
@@ -138,6 +160,7 @@ impl Figures {
             set("disk_writes", disk.writes as f64);
             set("disk_flushes", disk.flushes as f64);
             set("disk_write_mb", disk.bytes_written as f64 / 1e6);
+            set("disk_bytes_per_byte", disk.bytes_written as f64 / outcome.bytes as f64);
             set("disk_read_mb", disk.bytes_read as f64 / 1e6);
         }
     }
@@ -177,6 +200,19 @@ impl Context {
     /// Starts a broker that also has a listener with TLS, which [`load`] then uses.
     pub fn start_with_tls(&self, kind: Kind) -> Result<Broker> {
         Prepared::with_keystore(&self.installed, kind, &self.options.dir, Some(tls::keystore()?))?.start()
+    }
+
+    /// Runs `work` with a new broker that has already created a topic.
+    pub fn with_broker<T>(&self, kind: Kind, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
+        let mut broker = self.start(kind)?;
+        create_topic(self, &mut broker, &Topic::new("first", 1))?;
+        work(&mut broker).map_err(|failure| blame(&mut broker, failure))
+    }
+
+    /// The resident memory of a broker in bytes, after a second without requests.
+    pub fn resident_at_rest(&self, broker: &Broker) -> Result<u64> {
+        self.pause(Duration::from_secs(1))?;
+        Ok(broker.memory()?.0.resident)
     }
 
     /// Deletes the data of all brokers of a row.

@@ -1,9 +1,9 @@
-//! Rows a to e: producing, and the cost of each acknowledgement.
+//! Rows a to e, and q: producing, and the cost of each acknowledgement.
 
 use std::time::Duration;
 
 use crate::{
-    broker::{Broker, Kind},
+    broker::{Broker, Kind, Prepared},
     client::{Topic, create_topic},
     failure::Result,
     frames::{self, Batch, Template},
@@ -101,6 +101,17 @@ impl Case {
         let measured = context.round();
         Case { prefix, partitions: 16, batch, connections: 16, in_flight: 5, measured }
     }
+
+    /// The load of row e on this many partitions.
+    pub fn of_row_e(context: &Context, prefix: &'static str, partitions: i32) -> Case {
+        let batch = Batch::filled(1 << 10, 100, context.now_ms());
+        Case { prefix, partitions, batch, connections: 16, in_flight: 5, measured: context.round() }
+    }
+
+    /// One connection that keeps five of these batches in flight to one partition.
+    pub fn of_one_partition(context: &Context, batch: Batch) -> Case {
+        Case { prefix: "", partitions: 1, batch, connections: 1, in_flight: 5, measured: context.round() }
+    }
 }
 
 /// Row a.
@@ -147,10 +158,8 @@ pub fn d(context: &Context, kind: Kind) -> Result<Figures> {
 pub fn e(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
-    let batch = Batch::filled(1 << 10, 100, context.now_ms());
     let measured = context.round();
-    let mut case =
-        Case { prefix: "warm_up.", partitions: 16, batch, connections: 16, in_flight: 5, measured };
+    let mut case = Case::of_row_e(context, "warm_up.", 16);
     let warm_up = Topic::new("warm-up", case.partitions);
     create_topic(context, &mut broker, &warm_up)?;
     rounds(context, &mut broker, &warm_up, &case, &mut figures)
@@ -177,6 +186,21 @@ pub fn e(context: &Context, kind: Kind) -> Result<Figures> {
     Ok(figures)
 }
 
+/// Row q. Both brokers acknowledge a record when the operating system has it.
+pub fn q(context: &Context, kind: Kind) -> Result<Figures> {
+    let args: &[&str] = match kind {
+        Kind::Kafka => &[],
+        Kind::Ottla => &["--set", "durability=os"],
+    };
+    let mut broker =
+        Prepared::new(&context.installed, kind, &context.options.dir)?.with_args(args).start()?;
+    let case = Case { in_flight: 1, ..Case::of_one_partition(context, Batch::single(100, context.now_ms())) };
+    let mut figures = Figures::default();
+    measure(context, &mut broker, &case, &mut figures)?;
+    figures.set_memory(&broker)?;
+    Ok(figures)
+}
+
 /// Creates a topic, and runs all rounds of a case on it.
 pub fn measure(context: &Context, broker: &mut Broker, case: &Case, figures: &mut Figures) -> Result<()> {
     let topic = Topic::new("rows", case.partitions);
@@ -193,7 +217,7 @@ fn one(context: &Context, kind: Kind, case: Case) -> Result<Figures> {
 }
 
 /// Runs the warm-up rounds and the measured round, and another one under strace if requested.
-fn rounds(
+pub fn rounds(
     context: &Context,
     broker: &mut Broker,
     topic: &Topic,
@@ -223,6 +247,11 @@ fn rounds(
 
 fn round(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> Result<(Outcome, Used)> {
     context.settle()?;
+    send(context, broker, topic, case)
+}
+
+/// Sends the load of a case for one round.
+pub fn send(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> Result<(Outcome, Used)> {
     let template = frames::produce(&topic.name, &case.batch);
     let work = Writes::new(template, case.partitions as u64, case.connections as u64, Spread::Rotating);
     let (connections, in_flight) = (case.connections, case.in_flight);
@@ -247,7 +276,7 @@ pub fn fill(
 }
 
 /// Sends one request to every partition.
-fn touch(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> Result<()> {
+pub fn touch(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> Result<()> {
     let (connections, in_flight) = (case.connections, case.in_flight);
     let requests = (case.partitions as u64).div_ceil(connections as u64);
     let template = frames::produce(&topic.name, &case.batch);

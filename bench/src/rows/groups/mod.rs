@@ -64,10 +64,15 @@ pub fn restart(context: &Context, kind: Kind) -> Result<Figures> {
     Ok(figures)
 }
 
+/// Creates the topic that the members subscribe to, and waits until the broker coordinates groups.
+pub fn prepare(context: &Context, broker: &mut Broker) -> Result<()> {
+    create_topic(context, broker, &Topic::new(create::TOPIC, create::PARTITIONS))?;
+    await_groups(context, broker)
+}
+
 fn start(context: &Context, kind: Kind) -> Result<Broker> {
     let mut broker = context.start(kind)?;
-    create_topic(context, &mut broker, &Topic::new(create::TOPIC, create::PARTITIONS))?;
-    await_groups(context, &mut broker)?;
+    prepare(context, &mut broker)?;
     Ok(broker)
 }
 
@@ -111,7 +116,8 @@ fn idle_in(context: &Context, broker: &Broker, figures: &mut Figures) -> Result<
     Ok(())
 }
 
-fn create(context: &Context, broker: &Broker, prefix: &str, count: usize) -> Result<Created> {
+/// Creates `count` groups of two members. Their names start with `prefix`.
+pub fn create(context: &Context, broker: &Broker, prefix: &str, count: usize) -> Result<Created> {
     let mut calls = Calls::connect(broker.addr(), 2 * LANES, &context.interrupted)?;
     create::run(&mut calls, prefix, count)
 }
