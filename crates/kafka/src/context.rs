@@ -70,6 +70,9 @@ impl<S: Storage> Context<S> {
     pub(crate) fn advertised(&self) -> (Str, i32) {
         match self.session.advertised().or(self.identity.advertise.as_ref()) {
             Some((host, port)) => (host.as_str().into(), i32::from(*port)),
+            None if self.session.is_from_host(self.peer.ip(), self.local.ip()) => {
+                ("localhost".into(), i32::from(self.local.port()))
+            }
             None => (self.local.ip().to_canonical().to_string().into(), i32::from(self.local.port())),
         }
     }

@@ -7,7 +7,7 @@
 use std::{
     cell::{Cell, RefCell},
     future::pending,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -47,6 +47,9 @@ pub struct ListenerSecurity {
     pub session: Option<Duration>,
     /// The address that clients are told to connect to. `None` means that of [`Identity`](crate::Identity).
     pub advertise: Option<(String, u16)>,
+    /// In a container, the source addresses of its host. Without an address to advertise, the broker tells these clients
+    /// to connect to `localhost`, because they may have no route to the container.
+    pub host_peers: Vec<IpAddr>,
     /// How long a failed authentication is answered late (`connection.failed.authentication.delay.ms`).
     pub failure_delay: Duration,
 }
@@ -138,6 +141,14 @@ impl Session {
     pub(crate) fn with_client<T>(&self, use_client: impl FnOnce(Client<'_>) -> T) -> T {
         let known = self.client.borrow().clone();
         use_client(Client { principal: &known.principal, host: &known.host })
+    }
+
+    /// Whether a connection comes from the host of the broker's container.
+    pub(crate) fn is_from_host(&self, peer: IpAddr, local: IpAddr) -> bool {
+        let (hosts, peer) = (&self.listener.host_peers, peer.to_canonical());
+        // Container engines without root forward a published port from the container's own address.
+        let is_own = peer == local.to_canonical() && !peer.is_loopback();
+        hosts.contains(&peer) || (is_own && !hosts.is_empty())
     }
 
     /// The address that the listener advertises, if it has one of its own.

@@ -19,6 +19,8 @@ pub struct Args {
 pub enum Command {
     /// Run the broker.
     Serve(ServeArgs),
+    /// Check that the broker on this machine answers. Exits with 0 or 1, and needs no credentials.
+    Health(HealthArgs),
     /// The commands for any Kafka cluster.
     #[command(flatten)]
     Client(ottla_cli::Command),
@@ -62,6 +64,26 @@ pub struct ServeArgs {
     /// Print every setting, its value and where it was given, and exit
     #[arg(long)]
     pub show_config: bool,
+}
+
+/// The flags of `ottla health`: those of `ottla serve` that decide where the broker listens.
+#[derive(Clone, Debug, clap::Args)]
+pub struct HealthArgs {
+    /// The broker's configuration file
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Address that the broker listens on, as for serve [default: from the variables and the file]
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Vec<String>,
+    /// Broker setting, as for serve
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+}
+
+impl From<HealthArgs> for ServeArgs {
+    fn from(HealthArgs { config, listen, set }: HealthArgs) -> Self {
+        Self { config, listen, set, ..Self::default() }
+    }
 }
 
 /// The subcommands of `ottla storage`. Only `repair` changes a data directory.

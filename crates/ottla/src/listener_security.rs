@@ -83,6 +83,7 @@ fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Resul
             tokens: tokens.transpose().map_err(|error| config.fault(name, tokens::ADDRESS, error))?,
             session: settings.session,
             advertise: advertised.map(|it| (it.address.host.clone(), it.address.port)),
+            host_peers: config.host_peers(name),
             failure_delay: settings.failed_authentication_delay,
         }),
         tls: tls.transpose().map_err(|Fault { setting, why }| config.fault(name, setting, why))?,

@@ -5,6 +5,7 @@ mod args;
 mod certificates;
 mod config;
 mod declared_topics;
+mod health;
 mod listen;
 mod listener_security;
 mod log;
@@ -31,6 +32,7 @@ fn main() -> ExitCode {
     resolve_names_without_plugins();
     match Args::try_parse().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit()).command {
         Command::Serve(args) => serve(&args),
+        Command::Health(args) => health::run(&args.into()),
         Command::Storage(command) => storage::run(&command),
         Command::Client(ottla_cli::Command::User(ref it)) if let Some(data) = &it.flags.data => {
             user::run(&it.flags.command, data, it.options.output)

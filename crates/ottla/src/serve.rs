@@ -16,7 +16,7 @@ use ottla_engine::{
 use ottla_kafka::{
     EMBEDDED_PROTOCOL, Identity, Listener, Patience, Server, ServerConfig, subscription_topics,
 };
-use ottla_storage::{Clock, Storage, SystemClock, SystemRandom};
+use ottla_storage::{Clock, Storage, SystemClock, SystemRandom, TopicStore};
 use ottla_storage_local::{LocalStorage, LocalStorageError, Options, RealDisk, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use thiserror::Error;
@@ -156,6 +156,12 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let options = options(&config, files);
     let storage = LocalStorage::open(world, &config.data, &options)?;
     let replayed = storage.logs().replayed();
+    if let Some(wanted) = config.image.as_ref().and_then(|image| image.cluster_id.as_ref()) {
+        let stored = storage.topics().cluster_id(wanted).await.map_err(StartError::from)?;
+        if stored != *wanted {
+            tracing::warn!("CLUSTER_ID has no effect: the data directory already has the id {stored}");
+        }
+    }
     let broker = Arc::new(Broker::start(storage, settings.clone(), clock, random).await?);
     broker.set_log_levels(log_levels);
     if let Some(password) = settings.given(admin::PASSWORD) {
@@ -198,6 +204,9 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     };
     let listeners: Vec<Listener> = bound.into_iter().map(listener).collect();
     let server = Server::start(&broker, &groups, listeners, &server).map_err(ServeError::System)?;
+    if config.image.as_ref().is_some_and(|image| image.replaces_kafka) {
+        start_output::print_kafkas_lines(settings.node_id);
+    }
 
     let fault = tokio::select! {
         _ = terminate.recv() => None,

@@ -30,6 +30,14 @@ pub fn print<S: Storage>(
     match &config.advertise[..] {
         [one] => println!("  advertised   {}", one.address),
         [_, ..] => config.advertise.iter().for_each(|advertise| println!("  advertised   {advertise}")),
+        [] if config.image.as_ref().is_some_and(|image| !image.host_peers.is_empty()) => {
+            println!(
+                "  advertised   localhost to the host, and the container's address to other containers. For other"
+            );
+            println!(
+                "               machines, or a port published under another number, set OTTLA_SET_ADVERTISE"
+            );
+        }
         [] if in_container() => {
             println!(
                 "  advertised   the address that each client connects to. In a container with published"
@@ -67,6 +75,14 @@ pub fn print<S: Storage>(
         println!("  to try it    echo hello | kcat -b {address} -P -t greetings");
         println!("               kcat -b {address} -C -t greetings -o beginning -e");
     }
+}
+
+/// Prints the lines of Kafka's log that Testcontainers and scripts wait for.
+pub fn print_kafkas_lines(node_id: i32) {
+    println!("For tools that wait for Apache Kafka's log:");
+    println!("  [BrokerLifecycleManager id={node_id}] Transitioning from RECOVERY to RUNNING.");
+    println!("  [KafkaRaftServer nodeId={node_id}] Kafka Server started (kafka.server.KafkaRaftServer)");
+    println!("  [KafkaServer id={node_id}] started (kafka.server.KafkaServer)");
 }
 
 /// Warnings about a broker that is open to everybody, or to nobody.
@@ -126,7 +142,7 @@ fn way_in(secured: &Secured) -> String {
 }
 
 /// The address with which a client on this machine can reach a listener.
-fn dialled(mut address: SocketAddr) -> SocketAddr {
+pub fn dialled(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {
             SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),

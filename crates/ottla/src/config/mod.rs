@@ -7,6 +7,7 @@
 
 mod address;
 mod file;
+mod image;
 mod kafka;
 mod layer;
 mod listeners;
@@ -21,7 +22,7 @@ use std::{
     fmt,
     fs::File,
     io::{self, Read},
-    net::{SocketAddr, ToSocketAddrs},
+    net::{IpAddr, SocketAddr, ToSocketAddrs},
     path::{Path, PathBuf},
 };
 
@@ -29,6 +30,7 @@ use ottla_engine::settings::{BROKER, BrokerSettings};
 use thiserror::Error;
 
 pub use address::HostPort;
+pub use image::Image;
 pub use listeners::{Advertised, Listener};
 pub use ottla_cli::text::{Fallback, decode};
 pub use show::show;
@@ -63,6 +65,8 @@ pub struct Config {
     overrides: BTreeMap<String, Vec<Override>>,
     /// The declared topics.
     pub topics: Vec<DeclaredTopic>,
+    /// The container image in which the broker runs, if any.
+    pub image: Option<Image>,
     /// The addresses to listen on, as they were given.
     listen: Vec<String>,
     /// Notes about the configuration file.
@@ -92,6 +96,13 @@ impl Config {
             applied.map_err(|error| ConfigError::new(given.place.clone(), error))?;
         }
         Ok(settings)
+    }
+
+    /// The source addresses of the container's host, if `localhost` reaches this listener.
+    pub fn host_peers(&self, listener: &str) -> Vec<IpAddr> {
+        let is_everywhere =
+            self.listeners.iter().any(|it| it.name == listener && it.address.ip().is_unspecified());
+        self.image.as_ref().filter(|_| is_everywhere).map(|it| it.host_peers.clone()).unwrap_or_default()
     }
 
     /// Where a listener got its own value of a setting. `None` if it has the broker's.
@@ -206,8 +217,15 @@ impl World for Machine {
 /// # Errors
 /// [`ConfigError`] for the first error found.
 pub fn load(args: &ServeArgs, world: &impl World) -> Result<Config, ConfigError> {
+    let image = Image::find(world);
+    let path = args.config.clone().or_else(|| image.as_ref()?.file(world));
+    let args = &ServeArgs { config: path, ..args.clone() };
     let file = args.config.as_deref().map(|path| read(path, world)).transpose()?;
-    let mut config = Layered::parse(args, world.variables(), file)?.resolve(world)?;
+    let mut layered = Layered::parse(args, world.variables(), file)?;
+    if let Some(image) = &image {
+        layered.layers.insert(0, image.layer(world)?);
+    }
+    let mut config = Config { image, ..layered.resolve(world)? };
     admin::configure(&mut config)?;
     Ok(config)
 }
@@ -225,7 +243,7 @@ fn read(path: &Path, world: &impl World) -> Result<Vec<u8>, ConfigError> {
 /// All given values. Later layers override earlier ones.
 #[derive(Debug)]
 pub struct Layered {
-    layers: [Layer; 3],
+    layers: Vec<Layer>,
 }
 
 impl Layered {
@@ -242,7 +260,7 @@ impl Layered {
             (Some(path), Some(bytes)) => parse_file(path, bytes)?,
             _ => Layer::default(),
         };
-        Ok(Self { layers: [file, variables::of_variables(variables)?, layer::of_flags(args)?] })
+        Ok(Self { layers: vec![file, variables::of_variables(variables)?, layer::of_flags(args)?] })
     }
 
     /// Puts the layers over the defaults and checks the result.
@@ -305,7 +323,18 @@ impl Layered {
             true => listeners.iter().map(|listener| listener.address.to_string()).collect(),
             false => listen.into_iter().map(|given| given.value).collect(),
         };
-        Ok(Config { data, listeners, advertise, settings, overrides, topics, listen, notes, places })
+        Ok(Config {
+            data,
+            listeners,
+            advertise,
+            settings,
+            overrides,
+            topics,
+            image: None,
+            listen,
+            notes,
+            places,
+        })
     }
 }
 

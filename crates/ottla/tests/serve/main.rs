@@ -2,6 +2,7 @@
 
 mod backup;
 mod configuration;
+mod health;
 mod hostile_groups;
 mod hostile_peers;
 mod process;

@@ -1,0 +1,119 @@
+//! What the container images add to the configuration. They set `OTTLA_IMAGE`; without it, nothing here has an effect.
+//!
+//! The defaults of an image are a layer below the file. As variables they would override the file, and replace a
+//! protected listener with an open one. The entry script in `packaging/image` handles Kafka's other variables.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    path::{Path, PathBuf},
+};
+
+use super::{
+    ConfigError, DeclaredTopic, Place, World,
+    layer::{Layer, Placed},
+    topics,
+};
+
+const IMAGE: &str = "OTTLA_IMAGE";
+const CREATE_TOPICS: &str = "KAFKA_CREATE_TOPICS";
+/// Connections from the host can have this source in Docker Desktop, instead of the gateway.
+const DOCKER_DESKTOP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 65, 1));
+/// The most bytes that are read of a routing table.
+const ROUTES_BYTES_MAX: usize = 1 << 20;
+
+/// The container image in which the broker runs.
+#[derive(Debug)]
+pub struct Image {
+    /// Whether it is the image that replaces `apache/kafka`.
+    pub replaces_kafka: bool,
+    /// The cluster id for a new data directory.
+    pub cluster_id: Option<String>,
+    /// The source addresses of connections that the container's host makes to a published port.
+    pub host_peers: Vec<IpAddr>,
+}
+
+impl Image {
+    /// Finds the image. `None` outside the images.
+    pub(super) fn find(world: &impl World) -> Option<Self> {
+        // Scripts on a host may keep the name of an image in this variable, so the values are not such names.
+        let replaces_kafka = match variable(world, IMAGE)?.as_str() {
+            "inside-ottla" => false,
+            "inside-ottla-kafka" => true,
+            _ => return None,
+        };
+        let table = |path| {
+            String::from_utf8_lossy(&world.read(Path::new(path), ROUTES_BYTES_MAX).unwrap_or_default())
+                .into_owned()
+        };
+        let mut host_peers = Vec::new();
+        // In Kubernetes, connections from other pods can have the gateway as their source too.
+        if variable(world, "KUBERNETES_SERVICE_HOST").is_none() {
+            host_peers.extend(table("/proc/net/route").lines().filter_map(ipv4_gateway));
+            host_peers.extend(table("/proc/net/ipv6_route").lines().filter_map(ipv6_gateway));
+            host_peers.push(DOCKER_DESKTOP);
+        }
+        let cluster_id = variable(world, "CLUSTER_ID").filter(|_| replaces_kafka);
+        Some(Self { replaces_kafka, cluster_id, host_peers })
+    }
+
+    /// The configuration file that applies without `--config`, if it exists.
+    pub(super) fn file(&self, world: &impl World) -> Option<PathBuf> {
+        let path = Path::new(match self.replaces_kafka {
+            true => "/opt/kafka/config/server.properties",
+            false => "/etc/ottla/ottla.toml",
+        });
+        let is_missing = world.read(path, 0).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        (!is_missing).then(|| path.into())
+    }
+
+    /// The image's defaults, and the topics that its variables declare.
+    pub(super) fn layer(&self, world: &impl World) -> Result<Layer, ConfigError> {
+        let mut layer = Layer::default();
+        let data = if self.replaces_kafka { "/var/lib/kafka/data" } else { "/var/lib/ottla" };
+        for (name, value) in [("data", data), ("listen", "PLAINTEXT://:9092")] {
+            layer.give(name, value.into(), Place::Variable(IMAGE.into()))?;
+        }
+        if let Some(list) = variable(world, CREATE_TOPICS).filter(|_| self.replaces_kafka) {
+            let separators = variable(world, "KAFKA_CREATE_TOPICS_SEPARATOR").unwrap_or_else(|| ",".into());
+            let entries = list.split(|it| separators.contains(it)).map(str::trim).filter(|it| !it.is_empty());
+            layer.topics = entries.map(topic).collect::<Result<_, _>>()?;
+            topics::check_names(&layer.topics)?;
+        }
+        Ok(layer)
+    }
+}
+
+/// The value of a variable, unless it is empty.
+fn variable(world: &impl World, name: &str) -> Option<String> {
+    let (_, value) = world.variables().into_iter().find(|(other, _)| other == name)?;
+    (!value.is_empty()).then(|| value.to_string_lossy().into_owned())
+}
+
+/// Reads `NAME:PARTITIONS:REPLICAS:CLEANUP_POLICY`. Only the name is required, and the replicas have no effect.
+fn topic(entry: &str) -> Result<DeclaredTopic, ConfigError> {
+    let place = Place::Variable(CREATE_TOPICS.into());
+    let mut fields = entry.splitn(4, ':');
+    let name = fields.next().unwrap_or_default();
+    let values = [("partitions", fields.next()), ("cleanup.policy", fields.nth(1))].into_iter().filter_map(
+        |(key, value)| {
+            Some((
+                key.to_owned(),
+                Placed { value: value.filter(|it| !it.is_empty())?.to_owned(), place: place.clone() },
+            ))
+        },
+    );
+    DeclaredTopic::check(name, place.clone(), values.collect())
+}
+
+/// The gateway in a line of `/proc/net/route`, which has the machine's byte order.
+fn ipv4_gateway(line: &str) -> Option<IpAddr> {
+    let bits = u32::from_str_radix(line.split_whitespace().nth(2)?, 16).ok()?;
+    (bits != 0).then(|| bits.to_ne_bytes().into())
+}
+
+/// The next hop in a line of `/proc/net/ipv6_route`.
+fn ipv6_gateway(line: &str) -> Option<IpAddr> {
+    let bits = u128::from_str_radix(line.split_whitespace().nth(4)?, 16).ok()?;
+    (bits != 0).then(|| Ipv6Addr::from(bits).into())
+}
