@@ -1,0 +1,25 @@
+# A broker with two topics. Programs on the host connect to localhost:9092, and other services to ottla:9092.
+# docs/containers.md says how to build the image. `content` needs Docker Compose 2.23.1 or later.
+services:
+  ottla:
+    image: ottla
+    ports:
+      # The broker asks for no password, so only this machine may reach it.
+      - "127.0.0.1:9092:9092"
+    volumes:
+      - data:/var/lib/ottla
+    configs:
+      - source: ottla
+        target: /etc/ottla/ottla.toml
+
+configs:
+  ottla:
+    content: |
+      [topics.orders]
+      partitions = 6
+
+      [topics.logs]
+      retention.ms = 86_400_000
+
+volumes:
+  data:

@@ -1,0 +1,40 @@
+# Run packaging/build first. Then, in the repository's root:
+#   docker build -f packaging/image/Dockerfile --target ottla -t ottla .
+#   docker build -f packaging/image/Dockerfile --target kafka -t ottla-kafka .
+# packaging/image/check reads the two final stages, so keep each of their instructions on one line.
+
+# This stage copies Debian's programs. For another architecture, it needs emulation.
+FROM debian:bookworm-slim AS kafka-root
+RUN apt-get update && apt-get install -y --no-install-recommends busybox-static ca-certificates netcat-openbsd
+COPY packaging/image /recipe
+RUN /recipe/make-root kafka /image
+
+FROM --platform=$BUILDPLATFORM debian:bookworm-slim AS ottla-root
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
+COPY packaging/image /recipe
+RUN /recipe/make-root ottla /image
+
+FROM scratch AS kafka
+ARG TARGETARCH
+COPY --from=kafka-root /image/ /
+COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
+COPY LICENSE target/dist/linux-$TARGETARCH/*-notices /usr/share/doc/ottla/
+ENV PATH=/usr/bin:/bin:/opt/kafka/bin OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
+USER 1000:1000
+EXPOSE 9092
+VOLUME ["/var/lib/kafka/data"]
+# No HEALTHCHECK, as in apache/kafka: containers that only run tools use this image too.
+CMD ["/etc/kafka/docker/run"]
+
+FROM scratch AS ottla
+ARG TARGETARCH
+COPY --from=ottla-root /image/ /
+COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
+COPY LICENSE target/dist/linux-$TARGETARCH/*-notices /usr/share/doc/ottla/
+ENV PATH=/usr/bin OTTLA_IMAGE=inside-ottla
+USER 65532:65532
+EXPOSE 9092
+VOLUME ["/var/lib/ottla"]
+HEALTHCHECK --interval=5s --timeout=10s --start-period=60s CMD ["/usr/bin/ottla", "health"]
+ENTRYPOINT ["/usr/bin/ottla"]
+CMD ["serve"]

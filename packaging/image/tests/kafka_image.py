@@ -1,0 +1,108 @@
+"""The image `ottla-kafka`, as compose files for `apache/kafka` use it."""
+
+from engine import Container, Host, equal, round_trip
+
+# The settings of Apache Kafka's example for a single node.
+SINGLE_NODE = {
+    "CLUSTER_ID": "4L6g3nShT-eMCtK--X86sw",
+    "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT_HOST://localhost:9092,PLAINTEXT://broker:19092",
+    "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+    "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@broker:29093",
+    "KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
+    "KAFKA_INTER_BROKER_LISTENER_NAME": "PLAINTEXT",
+    "KAFKA_LISTENERS": "CONTROLLER://:29093,PLAINTEXT_HOST://:9092,PLAINTEXT://:19092",
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT",
+    "KAFKA_LOG_DIRS": "/tmp/kraft-combined-logs",
+    "KAFKA_NODE_ID": "1",
+    "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1",
+    "KAFKA_PROCESS_ROLES": "broker,controller",
+    "KAFKA_TRANSACTION_STATE_LOG_MIN_ISR": "1",
+    "KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR": "1",
+}
+
+
+def start(broker: Container) -> Container:
+    broker.start()
+    broker.wait_for_log("Kafka Server started")
+    return broker
+
+
+def test_kafkas_compose_file_with_health_checks(host: Host) -> None:
+    broker = Container(host, "ottla-kafka", SINGLE_NODE)
+    broker.shell("nc -z localhost 9092", code=1)
+    start(broker).publish(9092, 9092)
+    broker.shell("""ottla health; nc -z localhost 9092; bash -c '</dev/tcp/broker/19092'
+        ./opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server localhost:9092
+        until nc -z broker 29093; do sleep 0.1; done""")
+    cluster = broker.shell("kafka-cluster.sh cluster-id --bootstrap-server localhost:9092")
+    equal(cluster, f"Cluster ID: {SINGLE_NODE['CLUSTER_ID']}\n")
+    round_trip("localhost:9092", "localhost:9092")
+    round_trip("broker:19092", "broker:19092", Container(host, "ottla", name="app"))
+    broker.stop()
+    equal((broker.root / "tmp/kraft-combined-logs/state.db").stat().st_uid, 1000)
+    equal(start(broker).shell("ottla consume from-host -n 2"), "one\ntwo\n")
+
+
+def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
+    broker = Container(host, "ottla-kafka", SINGLE_NODE)
+    init = Container(host, "ottla-kafka", {"B": "--bootstrap-server=PLAINTEXT://broker:19092"}, "init")
+    create = "/opt/kafka/bin/kafka-topics.sh $B --create --topic jobs --partitions 2 --replication-factor 1"
+    init.start(["sh", "-c", f"{create} --config retention.ms=7654321"])
+    broker.start(["sh", "-c", "sleep 1.5; exec /etc/kafka/docker/run"])
+    equal(init.process.wait(20), 0)
+    init.shell(f"""{create} --if-not-exists
+        kafka-topics $B --alter --topic jobs --partitions 3
+        kafka-configs $B --alter --entity-type topics --entity-name jobs --add-config 'cleanup.policy=[compact,delete],segment.ms=999999'
+        kafka-topics $B --describe --topic jobs | grep 7654321
+        kafka-configs $B --describe --topic jobs | grep compact,delete
+        echo a:b | kafka-console-producer.sh $B --topic jobs --property parse.key=true --property key.separator=:""")
+    consume = "kafka-console-consumer.sh $B --topic jobs --group g --from-beginning --max-messages 1 --property print.key=true"
+    equal(init.shell(f"{consume}; kafka-consumer-groups $B --list"), "a\tb\ng\n")
+    equal(init.shell("kafka-topics $B --list --exclude-internal"), "jobs\n")
+    equal(init.shell("kafka-topics $B --delete --topic jobs >&2; kafka-topics $B --list --topic jobs"), "")
+    assert "does not support --zookeeper" in init.shell("kafka-topics --list --zookeeper localhost:2181", code=1)
+
+
+def test_no_variables(host: Host) -> None:
+    broker = start(Container(host, "ottla-kafka"))
+    broker.publish(9092, 9092)
+    round_trip("localhost:9092", "localhost:9092")
+    broker.shell("test -f /var/lib/kafka/data/state.db; echo a | kafka-console-producer --topic new")
+    equal(broker.shell("kafka-console-consumer --topic other --timeout-ms 100"), "")
+
+
+def test_variables_override_the_mounted_file_and_declare_topics(host: Host) -> None:
+    env = {"KAFKA_NUM_PARTITIONS": "4", "KAFKA_A_B__C___D-E": "x=", "KAFKA_HEAP_OPTS": "-Xmx1G"}
+    broker = Container(host, "ottla-kafka", env | {"KAFKA_CREATE_TOPICS": "a:3:1, b:1:1:compact,c"})
+    mounted = "num.partitions=2\nadvertised.listeners = \\\n  PLAINTEXT://broker:9000"
+    broker.write("/mnt/shared/config/server.properties", mounted)
+    written = start(broker).shell("cat /opt/kafka/config/server.properties")
+    equal(written, f"{mounted}\na.b_c-d-e=x=\nnum.partitions=4\nnode.id=1\nlisteners=PLAINTEXT://0.0.0.0:9000\n")
+    equal(broker.shell("ottla topic list -b broker:9000 -o plain | cut -f 1,2"), "a\t3\nb\t1\nc\t4\n")
+    assert "compact" in broker.shell("ottla topic describe b -b broker:9000")
+
+
+def test_variables_of_older_images(host: Host) -> None:
+    env = {"KAFKA_ADVERTISED_HOST_NAME": "broker", "KAFKA_ZOOKEEPER_CONNECT": "localhost:2181"}
+    env |= {"KAFKA_CREATE_TOPICS": "a:1:1:compact,delete;b:2:1", "KAFKA_CREATE_TOPICS_SEPARATOR": ";"}
+    broker = start(Container(host, "ottla-kafka", env))
+    equal(broker.shell("kafka-topics --list --exclude-internal"), "a\nb\n")
+    round_trip("localhost:9092", "broker:9092", broker)
+
+
+def test_refusals(host: Host) -> None:
+    broker = Container(host, "ottla-kafka", SINGLE_NODE)
+    broker.write("/var/lib/kafka/data/meta.properties", "version=1\n")
+    broker.write("/tmp/kafka-logs/meta.properties", "version=1\n")
+    for variable, expected in [
+        ("KAFKA_LOG_DIRS=", "/tmp/kafka-logs has Apache Kafka's files"),
+        ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093,2@b:9093", "several nodes"),
+        ("KAFKA_PROCESS_ROLES=controller", "needs other nodes"),
+        ("KAFKA_LOG_DIRS=/var/lib/kafka/data", "Apache Kafka's files"),
+        ("KAFKA_SSL_KEYSTORE_FILENAME=broker.jks", "in PEM"),
+        ("KAFKA_CFG_NODE_ID=1", "rename it to KAFKA_NODE_ID"),
+        ("KAFKA_CREATE_TOPICS=a:many:1", 'KAFKA_CREATE_TOPICS: invalid value "many"'),
+    ]:
+        errors = broker.exec(*broker.image.command, variable, code=2)
+        assert expected in errors, errors
+    equal(broker.shell("ls /var/lib/kafka/data"), "meta.properties\n")
