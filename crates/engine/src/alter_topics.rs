@@ -78,7 +78,7 @@ impl<S: Storage> Broker<S> {
                 log.set_settings(settings.log_settings(&topic.name, index, log.id()));
             }
             let changed = Topic { given, settings, ..topic.clone_parts() };
-            broker.publish(broker.topics().with(Arc::new(changed)));
+            broker.publish(|topics| topics.insert([Arc::new(changed)]));
             Ok(())
         });
         changed.await?
@@ -113,7 +113,7 @@ impl<S: Storage> Broker<S> {
                 partitions.push(broker.storage().open_log(log, settings));
             }
             let changed = Topic { partitions, ..topic.clone_parts() };
-            broker.publish(broker.topics().with(Arc::new(changed)));
+            broker.publish(|topics| topics.insert([Arc::new(changed)]));
             Ok(())
         });
         changed.await?

@@ -167,8 +167,21 @@ impl<S: Storage> Broker<S> {
         work(&self.topics.read())
     }
 
-    pub(crate) fn publish(&self, topics: Topics<S>) {
-        *self.topics.write() = Arc::new(topics);
+    /// Changes the topics that clients see. They are copied only if a reader still holds the snapshot. The
+    /// caller must hold [`changing`](Self::changing).
+    pub(crate) fn publish(&self, change: impl FnOnce(&mut Topics<S>)) {
+        let mut current = self.topics.write();
+        if let Some(topics) = Arc::get_mut(&mut current) {
+            change(topics);
+            drop(current);
+        } else {
+            // Readers must not wait for the copy.
+            drop(current);
+            let old = self.topics();
+            let mut next = Topics::clone(&old);
+            change(&mut next);
+            *self.topics.write() = Arc::new(next);
+        }
         self.announce_topic_change();
     }
 

@@ -151,7 +151,7 @@ impl<S: Storage> Broker<S> {
             *broker.client_settings.broker.write() = Arc::new(settings);
             broker.client_settings.version.fetch_add(1, Ordering::AcqRel);
             if let Some(topics) = topics {
-                broker.publish(topics);
+                broker.publish(|current| *current = topics);
             }
             Ok(())
         });

@@ -89,7 +89,7 @@ impl<S: Storage> Broker<S> {
             }
         }
         // What is stored is published, even if the rest failed.
-        self.publish(self.topics().with_all(created));
+        self.publish(|topics| topics.insert(created));
         failed.map_or(Ok(()), Err)
     }
 }

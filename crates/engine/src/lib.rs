@@ -18,6 +18,7 @@ mod notices;
 mod security;
 pub mod settings;
 mod stored_limit;
+mod topic_batches;
 mod topics;
 
 pub use alter_topics::{AddPartitionsError, AlterError};
@@ -33,4 +34,5 @@ pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, user
 
 pub use names::{InvalidName, NAME_LEN_MAX, collides, metric_name, validate};
 pub use notices::Notices;
+pub use topic_batches::{TOPICS_PER_BATCH, TopicBatch, TopicOutcome};
 pub use topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics};

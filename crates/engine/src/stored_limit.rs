@@ -23,11 +23,12 @@ impl<S: Storage> Broker<S> {
 
     /// The same for a topic whose settings change.
     pub(crate) fn check_topic_growth(&self, old: &TopicSettings, new: &TopicSettings) -> Result<(), String> {
-        let more = new.throttled_bytes().saturating_sub(old.throttled_bytes());
-        if more == 0 {
-            return Ok(());
-        }
-        let before = self.topics().all().map(|topic| topic.given.throttled_bytes()).sum();
+        self.check_throttled_growth(0, new.throttled_bytes().saturating_sub(old.throttled_bytes()))
+    }
+
+    /// The same for `more` bytes of throttled replicas, after `pending` bytes that are not published yet.
+    pub(crate) fn check_throttled_growth(&self, pending: usize, more: usize) -> Result<(), String> {
+        let before = self.topics().throttled_bytes() + pending;
         self.check_growth("lists of throttled replicas", before, before + more)
     }
 }

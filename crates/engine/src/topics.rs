@@ -13,16 +13,16 @@ use std::{
 };
 
 use ottla_records::{LogId, TopicId};
-use ottla_storage::{
-    CreateTopicError, NewTopic, OffsetStore, Random, StateStoreError, Storage, TopicRow, TopicStore,
-};
+use ottla_storage::{CreateTopicError, NewTopic, Random, StateStoreError, Storage, TopicRow, TopicStore};
 use thiserror::Error;
+use tokio::task::JoinHandle;
 
 use crate::{
     broker::Broker,
     internal,
     names::{self, InvalidName},
     settings::{BrokerSettings, EffectiveTopicSettings, SettingError, TopicSettings},
+    topic_batches::Claimed,
 };
 
 /// The maximum number of partitions of all topics together. Each partition takes memory.
@@ -95,25 +95,41 @@ impl<S: Storage> fmt::Debug for Topic<S> {
 pub struct Topics<S: Storage> {
     by_name: BTreeMap<Arc<str>, Arc<Topic<S>>>,
     by_id: HashMap<TopicId, Arc<Topic<S>>>,
+    /// The topics with a dot in their name, by their [metric name](names::metric_name).
+    dotted: HashMap<String, Arc<Topic<S>>>,
+    /// The sum over all stored topics.
+    partitions: usize,
+    /// The sum over all stored topics.
+    throttled_bytes: usize,
     /// The empty internal topics, which have no rows. See [`internal`].
     built_in: Arc<[Arc<Topic<S>>]>,
 }
 
 impl<S: Storage> Clone for Topics<S> {
     fn clone(&self) -> Self {
-        let Self { by_name, by_id, built_in } = self;
-        Self { by_name: by_name.clone(), by_id: by_id.clone(), built_in: built_in.clone() }
+        let Self { by_name, by_id, dotted, built_in, .. } = self;
+        Self {
+            by_name: by_name.clone(),
+            by_id: by_id.clone(),
+            dotted: dotted.clone(),
+            built_in: built_in.clone(),
+            ..*self
+        }
     }
 }
 
 impl<S: Storage> Topics<S> {
     pub(crate) fn new(topics: impl IntoIterator<Item = Arc<Topic<S>>>, built_in: Vec<Arc<Topic<S>>>) -> Self {
-        let (mut by_name, mut by_id) = (BTreeMap::new(), HashMap::new());
-        for topic in topics {
-            by_id.insert(topic.id, topic.clone());
-            by_name.insert(topic.name.clone(), topic);
-        }
-        Self { by_name, by_id, built_in: built_in.into() }
+        let mut all = Self {
+            by_name: BTreeMap::new(),
+            by_id: HashMap::new(),
+            dotted: HashMap::new(),
+            partitions: 0,
+            throttled_bytes: 0,
+            built_in: built_in.into(),
+        };
+        all.insert(topics);
+        all
     }
 
     /// The topic with this name.
@@ -126,7 +142,12 @@ impl<S: Storage> Topics<S> {
         self.by_id.get(&id).or_else(|| self.built_in(id))
     }
 
-    fn built_in(&self, id: TopicId) -> Option<&Arc<Topic<S>>> {
+    /// The stored topic with this [metric name](names::metric_name).
+    pub(crate) fn with_metric_name(&self, name: &str) -> Option<&Arc<Topic<S>>> {
+        self.by_name.get(name).or_else(|| self.dotted.get(name))
+    }
+
+    pub(crate) fn built_in(&self, id: TopicId) -> Option<&Arc<Topic<S>>> {
         self.built_in.iter().find(|topic| topic.id == id)
     }
 
@@ -142,27 +163,40 @@ impl<S: Storage> Topics<S> {
 
     /// The number of partitions of all topics together.
     pub fn partitions(&self) -> usize {
-        self.by_name.values().map(|topic| topic.partitions.len()).sum()
+        self.partitions
     }
 
-    pub(crate) fn with(&self, topic: Arc<Topic<S>>) -> Self {
-        self.with_all([topic])
+    /// The size of the lists of throttled replicas of all topics together.
+    pub(crate) fn throttled_bytes(&self) -> usize {
+        self.throttled_bytes
     }
 
     pub(crate) fn with_all(&self, topics: impl IntoIterator<Item = Arc<Topic<S>>>) -> Self {
         let mut next = self.clone();
-        for topic in topics {
-            next.by_id.insert(topic.id, topic.clone());
-            next.by_name.insert(topic.name.clone(), topic);
-        }
+        next.insert(topics);
         next
     }
 
-    fn without(&self, topic: &Topic<S>) -> Self {
-        let mut next = self.clone();
-        next.by_id.remove(&topic.id);
-        next.by_name.remove(&topic.name);
-        next
+    /// Adds topics, or replaces those with the same ids.
+    pub(crate) fn insert(&mut self, topics: impl IntoIterator<Item = Arc<Topic<S>>>) {
+        for topic in topics {
+            self.remove(topic.id);
+            self.partitions += topic.partitions.len();
+            self.throttled_bytes += topic.given.throttled_bytes();
+            if topic.name.contains('.') {
+                self.dotted.insert(names::metric_name(&topic.name), topic.clone());
+            }
+            self.by_id.insert(topic.id, topic.clone());
+            self.by_name.insert(topic.name.clone(), topic);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: TopicId) {
+        let Some(topic) = self.by_id.remove(&id) else { return };
+        self.partitions -= topic.partitions.len();
+        self.throttled_bytes -= topic.given.throttled_bytes();
+        self.dotted.remove(&names::metric_name(&topic.name));
+        self.by_name.remove(&topic.name);
     }
 }
 
@@ -232,19 +266,7 @@ impl<S: Storage> Broker<S> {
     /// # Errors
     /// See [`CreateError`].
     pub fn check_create(&self, request: &TopicRequest) -> Result<(u32, TopicSettings), CreateError> {
-        names::validate(&request.name)?;
-        let topics = self.topics();
-        if topics.named(&request.name).is_some() {
-            return Err(CreateError::Exists(request.name.clone()));
-        }
-        if let Some(other) = topics.all().find(|topic| names::collides(&topic.name, &request.name)) {
-            return Err(CreateError::Collision(request.name.clone(), other.name.to_string()));
-        }
-        let (partitions, settings) =
-            self.check_new(request, PARTITIONS_MAX.saturating_sub(topics.partitions()))?;
-        settings.check_lengths()?;
-        self.check_topic_growth(&TopicSettings::default(), &settings).map_err(CreateError::Limit)?;
-        Ok((partitions, settings))
+        self.claim(request, &mut Claimed::default())
     }
 
     /// Checks everything but the name. `room` is the number of partitions that the broker can still have.
@@ -294,14 +316,7 @@ impl<S: Storage> Broker<S> {
     /// # Errors
     /// See [`CreateError`].
     pub async fn create(self: &Arc<Self>, request: TopicRequest) -> Result<Arc<Topic<S>>, CreateError> {
-        self.change_topics(async move |broker| broker.create_now(&request).await).await?
-    }
-
-    async fn create_now(&self, request: &TopicRequest) -> Result<Arc<Topic<S>>, CreateError> {
-        let (partitions, settings) = self.check_create(request)?;
-        let topic = self.store_new(request, partitions, settings).await?;
-        self.publish(self.topics().with(topic.clone()));
-        Ok(topic)
+        self.begin_creating(vec![request]).await.outcomes().await.remove(0)
     }
 
     /// Stores a checked topic and opens its logs. Clients do not see it yet.
@@ -352,33 +367,7 @@ impl<S: Storage> Broker<S> {
     /// # Errors
     /// See [`DeleteError`].
     pub async fn delete(self: &Arc<Self>, id: TopicId) -> Result<(), DeleteError> {
-        if !self.settings().delete_topics {
-            return Err(DeleteError::SwitchedOff);
-        }
-        self.change_topics(async move |broker| broker.delete_now(id).await).await?
-    }
-
-    async fn delete_now(&self, id: TopicId) -> Result<(), DeleteError> {
-        if self.topics().built_in(id).is_some() {
-            return Err(DeleteError::Internal);
-        }
-        let topic = self.topics().with_id(id).cloned().ok_or(DeleteError::Unknown)?;
-        self.storage().topics().mark_deleting(id).await?;
-        self.publish(self.topics().without(&topic));
-        tracing::debug!(topic = &*topic.name, "deleted a topic");
-        // From here on the topic counts as deleted. If a step below fails, it is repeated later: logs are
-        // removed at the next start, and offsets by the next check for expired ones.
-        let logs: Vec<_> = topic.partitions.iter().map(|log| self.storage().delete_log(log)).collect();
-        for deleted in logs {
-            if let Err(error) = deleted.await {
-                self.notices().failed("removing the files of a deleted topic", &error);
-                break;
-            }
-        }
-        if let Err(error) = self.storage().groups().delete_offsets_of_topic(id).await {
-            self.notices().failed("deleting the offsets of a deleted topic", &error);
-        }
-        Ok(())
+        self.begin_deleting(vec![id]).await.outcomes().await.remove(0).map(drop)
     }
 
     /// Runs one change to topics, after all earlier ones. The caller may be dropped at any time: while it
@@ -391,15 +380,22 @@ impl<S: Storage> Broker<S> {
     where
         C: Future<Output = T> + Send + 'static,
     {
+        finished(self.begin_topic_change(change).await).await
+    }
+
+    /// The first half of [`change_topics`](Self::change_topics): waits for the turn, and starts the task.
+    pub(crate) async fn begin_topic_change<T: Send + 'static, C>(
+        self: &Arc<Self>,
+        change: impl FnOnce(Arc<Self>) -> C,
+    ) -> JoinHandle<T>
+    where
+        C: Future<Output = T> + Send + 'static,
+    {
         let turn = self.changing.clone().lock_owned().await;
         let change = change(self.clone());
-        let changed = tokio::spawn(async move {
+        tokio::spawn(async move {
             let _turn = turn;
             change.await
-        });
-        changed.await.map_err(|error| match error.try_into_panic() {
-            Ok(panic) => resume_unwind(panic),
-            Err(_) => StateStoreError::Failed("the broker is stopping".into()),
         })
     }
 
@@ -407,6 +403,14 @@ impl<S: Storage> Broker<S> {
     pub async fn finish_topic_changes(&self) {
         drop(self.changing.lock().await);
     }
+}
+
+/// Waits for the task of a change to topics.
+pub(crate) async fn finished<T>(task: JoinHandle<T>) -> Result<T, StateStoreError> {
+    task.await.map_err(|error| match error.try_into_panic() {
+        Ok(panic) => resume_unwind(panic),
+        Err(_) => StateStoreError::Failed("the broker is stopping".into()),
+    })
 }
 
 #[cfg(test)]
@@ -503,6 +507,13 @@ mod tests {
         assert!(matches!(refused, CreateError::Partitions(_)), "{refused}");
         assert!(refused.to_string().contains(&format!("{} are left", most - 3)), "{refused}");
         assert!(broker.check_create(&request("b", most - 3)).is_ok());
+    }
+
+    #[tokio::test]
+    async fn earlier_topics_of_a_batch_count_against_the_limit() {
+        let requests = vec![request("a", 2), request("b", PARTITIONS_MAX as i32 - 1), request("c", 1)];
+        let outcomes = broker(&[]).await.begin_creating(requests).await.outcomes().await;
+        assert!(matches!(outcomes[..], [Ok(_), Err(CreateError::Partitions(_)), Ok(_)]), "{outcomes:?}");
     }
 
     #[tokio::test]

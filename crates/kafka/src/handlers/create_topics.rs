@@ -2,9 +2,9 @@
 //! The response contains the replication factor that applies: 1, the number of brokers.
 
 use ottla_engine::{
-    CreateError, TopicRequest,
+    CreateError, TOPICS_PER_BATCH, TopicRequest,
     rules::{Operation, ResourceKind},
-    settings::describe_topic,
+    settings::{TopicSettings, describe_topic},
 };
 use ottla_protocol::{
     EncodeError, ErrorCode, Str, Uuid,
@@ -15,7 +15,7 @@ use ottla_protocol::{
 };
 use ottla_storage::Storage;
 
-use super::{count, describe_configs::source_id};
+use super::{count, describe_configs::source_id, topic_batch::audited};
 use crate::{
     context::{Call, Context},
     errors,
@@ -43,18 +43,42 @@ async fn answer<S: Storage>(
     let too_many = partitions(&context, &request) > REQUEST_PARTITIONS_MAX;
     let creates_any = context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER);
     let mut topics: Vec<CreatableTopicResult> = Vec::with_capacity(times.len());
-    for topic in &request.topics {
-        // A name that is listed several times gets one result.
-        let times = times.remove(&topic.name).unwrap_or_default();
-        topics.push(match times {
-            0 => continue,
-            1 if !creates_any && !context.allows(Operation::Create, ResourceKind::Topic, &topic.name) => {
-                failed(topic, ErrorCode::TOPIC_AUTHORIZATION_FAILED, DENIED)
-            }
-            _ if too_many => failed(topic, ErrorCode::POLICY_VIOLATION, TOO_MANY_PARTITIONS),
-            1 => create(&context, topic, request.validate_only).await,
-            _ => failed(topic, ErrorCode::INVALID_REQUEST, "the topic is named more than once"),
-        });
+    for batch in request.topics.chunks(TOPICS_PER_BATCH) {
+        // The admitted topics, and the places of their results.
+        let (mut admitted, mut places) = (Vec::new(), Vec::new());
+        for topic in batch {
+            // A name that is listed several times gets one result.
+            let checked = match times.remove(&topic.name).unwrap_or_default() {
+                0 => continue,
+                1 if !creates_any && !context.allows(Operation::Create, ResourceKind::Topic, &topic.name) => {
+                    Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, DENIED))
+                }
+                _ if too_many => Err((ErrorCode::POLICY_VIOLATION, TOO_MANY_PARTITIONS)),
+                1 => domain_request(&context, topic),
+                _ => Err((ErrorCode::INVALID_REQUEST, "the topic is named more than once")),
+            };
+            topics.push(match checked {
+                Err((code, why)) => failed(topic, code, why),
+                Ok(new) if request.validate_only => validate(&context, topic, &new),
+                Ok(new) if !is_in_quota(&context, &new) => {
+                    failed(topic, ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED)
+                }
+                Ok(new) => {
+                    admitted.push(new);
+                    places.push((topics.len(), topic));
+                    CreatableTopicResult::default()
+                }
+            });
+        }
+        if admitted.is_empty() {
+            continue;
+        }
+        let begun = context.broker().begin_creating(admitted).await;
+        let outcomes = audited(&context, "created a topic", begun).await;
+        for ((place, topic), created) in places.into_iter().zip(outcomes) {
+            let created = created.map(|it| (it.id.0.into(), it.partitions.len(), it.given.clone()));
+            topics[place] = result(&context, topic, created);
+        }
     }
     let response = CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
     frame(call.correlation_id, call.version, &response)
@@ -71,30 +95,22 @@ fn partitions<S: Storage>(context: &Context<S>, request: &CreateTopicsRequest) -
     request.topics.iter().map(of).sum()
 }
 
-async fn create<S: Storage>(
+fn validate<S: Storage>(
     context: &Context<S>,
     topic: &CreatableTopic,
-    validate_only: bool,
+    request: &TopicRequest,
 ) -> CreatableTopicResult {
-    let request = match domain_request(context, topic) {
-        Ok(request) => request,
-        Err((code, why)) => return failed(topic, code, why),
-    };
+    let checked = context.broker().check_create(request);
+    result(context, topic, checked.map(|(count, settings)| (Uuid::default(), count as usize, settings)))
+}
+
+/// The result for a topic. `created` has its id, the number of its partitions, and its settings.
+fn result<S: Storage>(
+    context: &Context<S>,
+    topic: &CreatableTopic,
+    created: Result<(Uuid, usize, TopicSettings), CreateError>,
+) -> CreatableTopicResult {
     let broker = context.broker();
-    if !validate_only && !is_in_quota(context, &request) {
-        return failed(topic, ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED);
-    }
-    let created: Result<_, CreateError> = if validate_only {
-        broker
-            .check_create(&request)
-            .map(|(partitions, settings)| (Uuid::default(), partitions as usize, settings))
-    } else {
-        let created = broker.create(request).await;
-        if created.is_ok() {
-            context.audit_change("created a topic", &topic.name);
-        }
-        created.map(|topic| (topic.id.0.into(), topic.partitions.len(), topic.given.clone()))
-    };
     match created {
         // The client may create the topic, but not learn its settings.
         Ok((topic_id, ..))

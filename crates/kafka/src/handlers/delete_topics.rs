@@ -1,7 +1,7 @@
 //! DeleteTopics (20), versions 0 to 6: deletes topics by name, or by id from version 6 on.
 
 use ottla_engine::{
-    DeleteError, Topics,
+    DeleteError, TOPICS_PER_BATCH, Topics,
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
@@ -13,7 +13,7 @@ use ottla_protocol::{
 use ottla_records::TopicId;
 use ottla_storage::Storage;
 
-use super::count;
+use super::{count, topic_batch::audited};
 use crate::{
     context::{Call, Context},
     errors,
@@ -35,21 +35,56 @@ async fn answer<S: Storage>(
     let by_name = |name: Str| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() };
     let asked: Vec<_> =
         request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name)).collect();
-    let topics = context.broker().topics();
-    let mut times = count(asked.iter().map(|topic| meant(&context, &topics, topic)));
-    let mut responses = Vec::with_capacity(times.len());
-    for topic in asked {
-        // A topic that is listed several times gets one result.
-        let times = times.remove(&meant(&context, &topics, &topic)).unwrap_or_default();
-        let deleted = match times {
-            0 => continue,
-            1 => delete(&context, call, &topic).await,
-            _ => Err((ErrorCode::INVALID_REQUEST, "the topic is named more than once".into())),
-        };
-        responses.push(result(topic, deleted));
+    let asked = without_repeats(&context, asked);
+    let mut responses = Vec::with_capacity(asked.len());
+    for batch in asked.chunks(TOPICS_PER_BATCH) {
+        // The admitted topics, and the places of their results.
+        let (mut admitted, mut places) = (Vec::new(), Vec::new());
+        for (topic, times) in batch {
+            let checked = match times {
+                1 => admit(&context, call, topic),
+                _ => Err((ErrorCode::INVALID_REQUEST, "the topic is named more than once".into())),
+            };
+            responses.push(match checked {
+                Err(refusal) => failed(topic, refusal),
+                Ok(id) => {
+                    admitted.push(id);
+                    places.push((responses.len(), topic));
+                    DeletableTopicResult::default()
+                }
+            });
+        }
+        if admitted.is_empty() {
+            continue;
+        }
+        let begun = context.broker().begin_deleting(admitted).await;
+        let outcomes = audited(&context, "deleted a topic", begun).await;
+        for ((place, asked), deleted) in places.into_iter().zip(outcomes) {
+            responses[place] = match deleted {
+                Ok(topic) => DeletableTopicResult {
+                    name: Some((&*topic.name).into()),
+                    topic_id: topic.id.0.into(),
+                    ..DeletableTopicResult::default()
+                },
+                // Another client has just deleted the topic.
+                Err(DeleteError::Unknown) => failed(asked, unknown(asked)),
+                Err(error) => failed(asked, (errors::delete(&error), error.to_string())),
+            };
+        }
     }
     let response = DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() };
     frame(call.correlation_id, call.version, &response)
+}
+
+/// Each requested topic once, with the number of times that it is listed.
+fn without_repeats<S: Storage>(
+    context: &Context<S>,
+    asked: Vec<DeleteTopicState>,
+) -> Vec<(DeleteTopicState, usize)> {
+    let topics = context.broker().topics();
+    let mut times = count(asked.iter().map(|topic| meant(context, &topics, topic)));
+    let first = |topic| times.remove(&meant(context, &topics, &topic)).map(|times| (topic, times));
+    asked.into_iter().filter_map(first).collect()
 }
 
 /// Identifies the requested topic. A name and an id may refer to the same topic, but only a client that may describe the
@@ -69,12 +104,12 @@ fn meant<S: Storage>(
     }
 }
 
-/// Deletes a topic, and returns its name and id.
-async fn delete<S: Storage>(
+/// Finds a topic, and checks the client's permission and quota to delete it.
+fn admit<S: Storage>(
     context: &Context<S>,
     call: Call,
     asked: &DeleteTopicState,
-) -> Result<(Str, Uuid), (ErrorCode, String)> {
+) -> Result<TopicId, (ErrorCode, String)> {
     let broker = context.broker();
     if !broker.settings().delete_topics {
         let error = DeleteError::SwitchedOff;
@@ -84,7 +119,7 @@ async fn delete<S: Storage>(
     }
     let topics = broker.topics();
     let deletes_any = context.allows_silently(Operation::Delete, ResourceKind::Cluster, CLUSTER);
-    let (topic, unknown) = match &asked.name {
+    let topic = match &asked.name {
         Some(_) if !asked.topic_id.is_zero() => {
             let why = "identify the topic by name or by id, not by both";
             return Err((ErrorCode::INVALID_REQUEST, why.into()));
@@ -94,45 +129,37 @@ async fn delete<S: Storage>(
             if operation.is_some_and(|it| !context.allows(it, ResourceKind::Topic, name)) {
                 return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, DENIED.into()));
             }
-            (topics.named(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            topics.named(name)
         }
         None if asked.topic_id.is_zero() => {
             return Err((ErrorCode::INVALID_REQUEST, "neither a name nor an id is given".into()));
         }
-        None => (topics.with_id(TopicId(asked.topic_id.into())), ErrorCode::UNKNOWN_TOPIC_ID),
+        None => topics.with_id(TopicId(asked.topic_id.into())),
     };
-    let topic = topic.ok_or_else(|| (unknown, DeleteError::Unknown.to_string()))?;
+    let topic = topic.ok_or_else(|| unknown(asked))?;
     if !deletes_any && !context.allows(Operation::Delete, ResourceKind::Topic, &topic.name) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, DENIED.into()));
     }
     if !context.may_change_partitions(topic.partitions.len()) {
         return Err((ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED.into()));
     }
-    match broker.delete(topic.id).await {
-        Ok(()) => {
-            context.audit_change("deleted a topic", &topic.name);
-            Ok(((&*topic.name).into(), topic.id.0.into()))
-        }
-        // Another client has just deleted the topic.
-        Err(error @ DeleteError::Unknown) => Err((unknown, error.to_string())),
-        Err(error) => Err((errors::delete(&error), error.to_string())),
-    }
+    Ok(topic.id)
 }
 
-fn result(
-    asked: DeleteTopicState,
-    deleted: Result<(Str, Uuid), (ErrorCode, String)>,
-) -> DeletableTopicResult {
-    match deleted {
-        Ok((name, topic_id)) => {
-            DeletableTopicResult { name: Some(name), topic_id, ..DeletableTopicResult::default() }
-        }
-        Err((error_code, why)) => DeletableTopicResult {
-            name: asked.name,
-            topic_id: asked.topic_id,
-            error_code,
-            error_message: Some(why.into()),
-            ..DeletableTopicResult::default()
-        },
+fn unknown(asked: &DeleteTopicState) -> (ErrorCode, String) {
+    let code = match asked.name {
+        Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        None => ErrorCode::UNKNOWN_TOPIC_ID,
+    };
+    (code, DeleteError::Unknown.to_string())
+}
+
+fn failed(asked: &DeleteTopicState, (error_code, why): (ErrorCode, String)) -> DeletableTopicResult {
+    DeletableTopicResult {
+        name: asked.name.clone(),
+        topic_id: asked.topic_id,
+        error_code,
+        error_message: Some(why.into()),
+        ..DeletableTopicResult::default()
     }
 }

@@ -45,6 +45,7 @@ pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
 pub(crate) mod sync_group;
 pub(crate) mod telemetry;
+mod topic_batch;
 pub(crate) mod update_features;
 pub(crate) mod users;
 

@@ -36,6 +36,7 @@ mod leave_group;
 mod list_groups;
 mod list_offsets;
 mod live_settings;
+mod many_topics;
 mod members;
 mod memory;
 mod metadata;
