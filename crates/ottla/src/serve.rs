@@ -9,6 +9,7 @@ use std::{
     thread,
 };
 
+use ottla_engine::settings::Durability;
 use ottla_engine::{
     Broker, LogLevels, SecurityError, StartError,
     groups::{GroupError, GroupSettings, Owner},
@@ -241,6 +242,8 @@ fn options(config: &Config, files: usize) -> Options {
     Options {
         arena_bytes: shares.arena,
         producer_bytes: shares.producers,
+        bypass_bytes: settings.wal_bypass_bytes,
+        is_buffered: settings.durability == Durability::Os,
         wal_max: settings.wal_max,
         retention_interval: settings.retention_check_interval,
         retention_disk_percent: settings.retention_disk_percent,

@@ -5,6 +5,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
+use ottla_engine::settings::Durability;
 use ottla_engine::{
     Broker,
     settings::{BROKER, Source},
@@ -22,7 +23,11 @@ pub fn print<S: Storage>(
     broker: &Broker<S>,
     replayed: u64,
 ) {
-    let way = if direct { "direct writes" } else { "synced after each write" };
+    let way = match direct {
+        _ if config.settings.durability == Durability::Os => "a power cut can lose acknowledged records",
+        true => "direct writes",
+        false => "synced after each write",
+    };
     println!("ottla {}", env!("CARGO_PKG_VERSION"));
     for (address, secured) in listeners {
         println!("  listening on {address}{}", way_in(secured));

@@ -62,6 +62,11 @@ impl Faults {
     }
 }
 
+/// The error of a thread that has panicked.
+pub(crate) fn panicked(panic: &(dyn Any + Send)) -> io::Error {
+    io::Error::other(format!("the thread has panicked: {}", panic_message(panic)))
+}
+
 /// The message of a panic.
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();

@@ -1,7 +1,7 @@
 //! The flusher: moves durable batches from the tail of the WAL into segments, after they were acknowledged.
 //!
 //! It flushes a log when enough bytes wait for an efficient write, when the arena is filling up, and when the
-//! keeper needs old WAL files freed. Only the flusher writes to segments. If the disk is full, it waits and
+//! keeper needs old WAL files freed. If the disk is full, it waits and
 //! tries again. Any other error stops the store, because written data may be lost without a trace.
 //!
 //! A checkpoint may take the dirty marks at any moment during a flush. Two rules keep it correct:
@@ -12,7 +12,6 @@
 //!   flush.
 
 use std::{
-    any::Any,
     collections::{HashMap, HashSet},
     io,
     sync::Arc,
@@ -26,26 +25,14 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
     arena::Arena,
-    faults::{Faults, panic_message},
+    faults::{Faults, panicked},
     full_disk::is_full,
-    log::{
-        LocalLog, read_batch,
-        view::{TAIL_ENTRY_COST, TailEntry},
-    },
+    log::{LocalLog, view::TAIL_ENTRY_COST},
     retention::RetentionQueue,
-    segment::{
-        ActiveSegment, Segment,
-        files::SegmentFiles,
-        rolling::{UnflushedBatch, needs_new_segment},
-        writer::{SegmentWriter, WriteMode},
-    },
+    segment::run_writer::RunWriter,
     wal::ring::Ring,
 };
 
-/// Runs past the page cache are this many times longer, because fewer and larger writes are cheaper there.
-const DIRECT_RUNS: usize = 4;
-/// The most batches in one run, which is one `pwritev` call.
-const RUN_BATCHES: usize = 1024;
 /// The flusher wakes when this many runs' worth of new bytes wait.
 const WAKE_RUNS: usize = 2;
 /// How long the flusher sleeps if nothing wakes it.
@@ -101,6 +88,8 @@ pub(crate) struct Dirty {
     pub(crate) dirs: HashSet<LogId>,
     /// Whether there may be new log directories.
     pub(crate) root: bool,
+    /// How many bytes have bypassed the WAL.
+    bypassed_bytes: u64,
 }
 
 impl FlushQueue {
@@ -157,6 +146,16 @@ impl FlushQueue {
         self.state.lock().dirty.logs.insert(log.id(), log.clone());
     }
 
+    /// Counts bytes that have bypassed the WAL.
+    pub(crate) fn add_bypassed(&self, bytes: u64) {
+        self.state.lock().dirty.bypassed_bytes += bytes;
+    }
+
+    /// How many bytes have bypassed the WAL since the last checkpoint.
+    pub(crate) fn bypassed_bytes(&self) -> u64 {
+        self.state.lock().dirty.bypassed_bytes
+    }
+
     /// Tells the flusher to stop.
     pub(crate) fn stop(&self) {
         self.state.lock().stop = true;
@@ -178,14 +177,6 @@ pub(crate) struct Flusher {
     pub(crate) retention: Arc<RetentionQueue>,
     /// Each writer serves its own share of the logs. They run in parallel when several have work.
     pub(crate) writers: Vec<RunWriter>,
-}
-
-/// Flushes its share of the logs. A log always has the same writer.
-pub(crate) struct RunWriter {
-    pub(crate) flush_queue: Arc<FlushQueue>,
-    pub(crate) files: Arc<SegmentFiles>,
-    pub(crate) writer: SegmentWriter,
-    pub(crate) run_bytes: usize,
 }
 
 /// A log to flush, and how many bytes may stay in its tail.
@@ -218,11 +209,11 @@ impl Flusher {
                 }
             }
         }
-        self.trim_files();
+        self.trim_files(&unflushed);
     }
 
-    fn trim_files(&mut self) {
-        self.writers.iter_mut().for_each(|runs| runs.writer.trim_files());
+    fn trim_files(&self, unflushed: &HashMap<LogId, Arc<LocalLog>>) {
+        unflushed.values().for_each(|log| self.writers[0].trim(log, false));
     }
 
     /// Waits for work. `None` when the flusher must stop.
@@ -233,7 +224,7 @@ impl Flusher {
             let idle = flush_queue.wake.wait_for(&mut state, IDLE).timed_out();
             if idle {
                 // No write follows soon, so end the files with whole batches for outside readers.
-                MutexGuard::unlocked(&mut state, || self.trim_files());
+                MutexGuard::unlocked(&mut state, || self.trim_files(unflushed));
             }
         }
         (state.new_bytes, state.check_now) = (0, false);
@@ -340,143 +331,20 @@ fn is_temporary(error: &io::Error) -> bool {
     is_full(error) || error.kind() == io::ErrorKind::WouldBlock
 }
 
-fn panicked(panic: &(dyn Any + Send)) -> io::Error {
-    io::Error::other(format!("the thread has panicked: {}", panic_message(panic)))
-}
-
-impl RunWriter {
-    fn flush_logs(&mut self, due: &[Due]) -> io::Result<()> {
-        due.iter().try_for_each(|(log, keep)| self.flush_log(log, *keep))
-    }
-
-    /// Flushes a log until fewer than `keep` bytes wait, or until none wait if `keep` is 0.
-    fn flush_log(&mut self, log: &Arc<LocalLog>, keep: usize) -> io::Result<()> {
-        let mode = WriteMode { direct: !log.is_recently_read(), whole: keep == 0 };
-        let run_bytes = if mode.direct { self.run_bytes * DIRECT_RUNS } else { self.run_bytes };
-        loop {
-            if log.is_deleted() {
-                self.writer.forget(log.id());
-                let dropped = log.with(|view| view.flushed(usize::MAX));
-                drop(dropped);
-                return Ok(());
-            }
-            let run = log.with(|view| {
-                let more = !view.tail.is_empty() && view.tail_bytes >= keep;
-                if more { view.run(run_bytes, RUN_BATCHES) } else { Vec::new() }
-            });
-            if run.is_empty() {
-                return Ok(());
-            }
-            let batches = run.iter().map(unflushed_batch).collect::<io::Result<Vec<_>>>()?;
-            drop(run);
-            let _files = log.lock_files();
-            if !log.is_deleted() {
-                self.write_run(log, &batches, mode)?;
-            }
-        }
-    }
-
-    /// Writes a run into as many segments as it needs.
-    fn write_run(
-        &mut self,
-        log: &Arc<LocalLog>,
-        mut batches: &[UnflushedBatch],
-        mode: WriteMode,
-    ) -> io::Result<()> {
-        let settings = log.settings();
-        while let Some(first) = batches.first() {
-            let active = match log.with(|view| view.active) {
-                Some(active) if !needs_new_segment(&active, &settings, first) => active,
-                active => self.roll(log, active, first.base)?,
-            };
-            let (written, reached) = self.writer.append(log.id(), &active, &settings, batches, mode)?;
-            self.flush_queue.mark_written(log.id(), active.base);
-            let flushed = log.with(|view| {
-                view.active = Some(reached);
-                if let Some(segment) = view.segments.last() {
-                    segment.publish(&reached);
-                }
-                view.flushed(written)
-            });
-            self.flush_queue.mark_changed(log);
-            drop(flushed);
-            batches = &batches[written..];
-            if !mode.whole && written > 0 && batches.len() <= 1 {
-                // The rest follows with the next run.
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Drops the deleted records of a log that are in no segment yet. If all others are deleted too, the next
-    /// ones go into a new segment.
-    fn leave_segment(&mut self, log: &Arc<LocalLog>) {
-        let (dropped, is_left) = log.with(|view| {
-            let deleted = view.tail.iter().take_while(|entry| entry.next <= view.log_start).count();
-            let dropped = view.flushed(deleted);
-            let is_left = view.flushed_end <= view.log_start;
-            if is_left {
-                view.active = None;
-            }
-            (dropped, is_left)
-        });
-        drop(dropped);
-        if is_left {
-            self.writer.forget(log.id());
-        }
-        self.flush_queue.mark_changed(log);
-    }
-
-    /// Closes the active segment, if there is one, and begins a new one at `base`.
-    fn roll(
-        &mut self,
-        log: &Arc<LocalLog>,
-        active: Option<ActiveSegment>,
-        base: Offset,
-    ) -> io::Result<ActiveSegment> {
-        if let Some(mut closing) = active {
-            self.writer.close(log.id(), &mut closing)?;
-            let closed = log.with(|view| view.segments.last().cloned());
-            if let Some(closed) = closed {
-                closed.publish(&closing);
-            }
-            self.flush_queue.mark_written(log.id(), closing.base);
-        }
-        self.files.create(log.id(), base)?;
-        self.flush_queue.mark_created(log.id(), base, active.is_none());
-        let fresh = ActiveSegment::empty(base);
-        log.with(|view| {
-            view.active = Some(fresh);
-            view.segments.push(Arc::new(Segment::active(log.id(), &fresh)));
-        });
-        self.flush_queue.mark_changed(log);
-        Ok(fresh)
-    }
-}
-
 impl FlushQueue {
     /// Marks a segment whose files were written to.
-    fn mark_written(&self, log: LogId, base: Offset) {
+    pub(crate) fn mark_written(&self, log: LogId, base: Offset) {
         self.state.lock().dirty.segments.insert((log, base));
     }
 
     /// Marks a new segment. The first segment of a log also marks the log's directory as new. This holds even
     /// if the directory existed: a failed attempt or a killed broker may have left it unsynced.
-    fn mark_created(&self, log: LogId, base: Offset, is_first: bool) {
+    pub(crate) fn mark_created(&self, log: LogId, base: Offset, is_first: bool) {
         let mut state = self.state.lock();
         state.dirty.segments.insert((log, base));
         state.dirty.dirs.insert(log);
         state.dirty.root |= is_first;
     }
-}
-
-fn unflushed_batch(entry: &TailEntry) -> io::Result<UnflushedBatch> {
-    let bytes = match &entry.bytes {
-        Some(bytes) => bytes.clone(),
-        None => read_batch(entry)?,
-    };
-    Ok(UnflushedBatch { base: entry.base, next: entry.next, max_timestamp: entry.max_timestamp, bytes })
 }
 
 #[cfg(test)]
@@ -493,7 +361,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        log::{Readers, view::LogView},
+        log::{
+            Readers,
+            view::{LogView, TailEntry},
+        },
+        segment::{files::SegmentFiles, writer::SegmentWriter},
         wal::{format::FileHeader, ring::WalFile},
     };
 
@@ -506,7 +378,7 @@ mod tests {
         builder.push(&NewRecord { timestamp: TimestampMs(1), ..NewRecord::default() }).unwrap();
         let bytes = builder.build().unwrap();
         let wal = disk.open(&root.join("wal"), Access::CreateNew, FileKind::Cached).unwrap();
-        let header = FileHeader { sequence: 1, salt: 0, file_len: 0, first_lsn: 1 };
+        let header = FileHeader { sequence: 1, salt: 0, file_len: 0, first_lsn: 1, ..FileHeader::default() };
         let mut view = LogView::empty(Offset(0));
         view.push(TailEntry {
             base: Offset(0),

@@ -24,6 +24,11 @@ pub struct Options {
     pub run_bytes: usize,
     /// Only runs of at least this many bytes are written past the page cache.
     pub direct_min_bytes: usize,
+    /// If this many bytes wait for one log, they bypass the WAL (`wal.bypass.bytes`). Tests use less than a block:
+    /// then every batch of that size does, even a single one.
+    pub bypass_bytes: usize,
+    /// Whether batches are acknowledged as soon as they are in the page cache (`durability = "os"`).
+    pub is_buffered: bool,
     /// How long to wait before a full disk is tried again.
     pub full_disk_pause: Duration,
     /// How often expired segments are searched for (`log.retention.check.interval.ms`).
@@ -54,6 +59,8 @@ impl Default for Options {
             checkpoint_interval: Duration::from_secs(1),
             run_bytes: 1 << 20,
             direct_min_bytes: 512 << 10,
+            bypass_bytes: 256 << 10,
+            is_buffered: false,
             full_disk_pause: Duration::from_secs(1),
             retention_interval: Duration::from_secs(300),
             retention_disk_percent: None,

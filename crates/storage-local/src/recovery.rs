@@ -1,8 +1,8 @@
 //! Recovery: restores the logs from the checkpoint and the write-ahead log.
 //!
-//! No segment is read, unless an index of the active one is missing. Active segments are cut to the lengths
-//! in the checkpoint, and segments created later are removed. Everything after these lengths comes from the
-//! WAL. The whole WAL is read, checked and made durable before anything else on the disk is changed.
+//! Active segments are cut to the lengths that the checkpoint or a later WAL record gives, and segments created later
+//! are removed. Everything after these lengths comes from the WAL. Segments are read only to complete their indexes.
+//! The whole WAL is read, checked and made durable before anything else on the disk is changed.
 
 mod error;
 mod log;
@@ -26,7 +26,7 @@ use crate::{
     segment::files::{Part, SegmentFiles, parse_dir_name},
     wal::{
         replay::{Scan, WalError, scan},
-        ring::path,
+        ring::{path, write_zeros},
     },
 };
 
@@ -167,8 +167,14 @@ fn make_found_durable(
 ) -> Result<(), RecoveryError> {
     let fail = |path: PathBuf| move |error: io::Error| RecoveryError::Io { path, error };
     if let Some(last) = wal.live.last() {
-        let written = rewrite_range(last.file.as_ref(), 0..BLOCK as u64)
-            .and_then(|()| rewrite_range(last.file.as_ref(), wal.last_record.clone()));
+        let (file, end) = (last.file.as_ref(), wal.last_record.end.max(BLOCK as u64));
+        let written = if last.header.is_buffered && !checkpoints.current().clean {
+            // Any record may have been in flight. Those after a gap must go, or they would follow the new ones.
+            let rest = last.header.file_len.saturating_sub(end) / BLOCK as u64 * BLOCK as u64;
+            rewrite_range(file, 0..end).and_then(|()| write_zeros(file, end, rest))
+        } else {
+            rewrite_range(file, 0..BLOCK as u64).and_then(|()| rewrite_range(file, wal.last_record.clone()))
+        };
         written.map_err(fail(path(wal_dir, last.number)))?;
     }
     for file in &wal.live {
@@ -227,26 +233,33 @@ pub(crate) fn replay(
     let entries = live().flat_map(|(id, log)| log.producers.iter().map(|producer| (*id, producer.clone())));
     let mut producers = Producers::from_entries(entries, options.max_producers());
     let mut entries = 0;
-    let wal = scan(disk.as_ref(), wal_dir, options.wal_file_bytes, checkpoint.replay_from, |event| {
-        let id = event.entry.log();
-        if known.deleting.contains(&id) {
-            return Ok(());
-        }
-        if !known.live.contains(&id) {
-            return Err(WalError::Damaged {
+    let wal = scan(
+        disk.as_ref(),
+        wal_dir,
+        options.wal_file_bytes,
+        checkpoint.replay_from,
+        checkpoint.clean,
+        |event| {
+            let id = event.entry.log();
+            if known.deleting.contains(&id) {
+                return Ok(());
+            }
+            if !known.live.contains(&id) {
+                return Err(WalError::Damaged {
+                    path: path(wal_dir, event.file.number),
+                    at: event.record_at,
+                    what: format!("it refers to log {id}, which the state database does not list"),
+                });
+            }
+            let log = logs.entry(id).or_insert_with(RecoveringLog::empty);
+            entries += 1;
+            log.replay(&event, &mut producers, now).map_err(|what| WalError::Damaged {
                 path: path(wal_dir, event.file.number),
                 at: event.record_at,
-                what: format!("it refers to log {id}, which the state database does not list"),
-            });
-        }
-        let log = logs.entry(id).or_insert_with(RecoveringLog::empty);
-        entries += 1;
-        log.replay(&event, &mut producers, now).map_err(|what| WalError::Damaged {
-            path: path(wal_dir, event.file.number),
-            at: event.record_at,
-            what: format!("log {id}: {what}"),
-        })
-    })?;
+                what: format!("log {id}: {what}"),
+            })
+        },
+    )?;
     for (id, log) in &logs {
         log.check_complete().map_err(|what| WalError::Damaged {
             path: wal_dir.to_path_buf(),

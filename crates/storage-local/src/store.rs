@@ -24,8 +24,9 @@ use tokio::sync::oneshot;
 
 use crate::{
     arena::{Arena, Piece},
+    checkpoint::LogCheckpoint,
     faults::{FaultHandler, Faults},
-    flusher::{Dirty, FlushQueue, Flusher, RunWriter},
+    flusher::{Dirty, FlushQueue, Flusher},
     keeper::{
         CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper, SegmentSync,
     },
@@ -37,9 +38,12 @@ use crate::{
         files::SegmentFiles,
         freeing::Freeing,
         remover::{Removals, Remover},
+        run_writer::RunWriter,
         writer::SegmentWriter,
     },
     wal::{
+        active_file::ActiveFile,
+        bypass::{Bypass, threads::BypassThreads},
         inbox::{Control, WalInbox},
         intake::LocalAppender,
         ring::{Ring, RingLengths},
@@ -149,18 +153,17 @@ impl LogStore {
         let PreparedStart { disk, clock, random, faults, files, wal_dir, wal_max } = prepared;
         let Recovered { logs, producers, mut checkpoints, wal, epoch, replayed, unknown } = recovered;
         let unknown = Arc::new(unknown);
-        // For these logs, only the WAL holds the newest producers or log start; a clean shutdown leaves the
-        // producers there. The next checkpoint that frees WAL files must include them.
-        let behind: HashSet<LogId> = checkpoints
-            .current()
-            .logs
-            .iter()
-            .filter(|(id, saved)| {
-                let log_start_moved = logs.get(id).is_some_and(|log| log.view.log_start > saved.log_start);
-                saved.state_end < saved.flushed_end || log_start_moved
-            })
-            .map(|(id, _)| *id)
-            .collect();
+        // For these logs, only the WAL holds the newest producers, log start or length of the segments. The next
+        // checkpoint that frees WAL files must include them.
+        let unlisted = LogCheckpoint::empty();
+        let is_behind = |id: &LogId, view: &LogView| {
+            let saved = checkpoints.current().logs.get(id).unwrap_or(&unlisted);
+            saved.state_end < saved.flushed_end
+                || view.log_start > saved.log_start
+                || view.flushed_end > saved.flushed_end
+        };
+        let behind: HashSet<LogId> =
+            logs.iter().filter(|(id, log)| is_behind(id, &log.view)).map(|(id, _)| *id).collect();
         checkpoints
             .begin_life(epoch)
             .map_err(|error| RecoveryError::Io { path: root.join("checkpoint"), error })?;
@@ -178,14 +181,17 @@ impl LogStore {
         let (removals, stop) = (Arc::new(Removals::default()), Arc::new(AtomicBool::new(false)));
         let resume = wal.live.last().map(|file| (file.clone(), wal.last_record.end.max(BLOCK as u64)));
         let retention_queue = Arc::new(RetentionQueue::default());
-        let ring = Arc::new(Ring::new(
-            disk.clone(),
-            wal_dir,
-            random,
-            RingLengths { file_len: options.wal_file_bytes, max_bytes: wal_max },
-            inbox.doorbell.clone(),
-            (wal.live, wal.spares),
-        ));
+        let ring = Arc::new(
+            Ring::new(
+                disk.clone(),
+                wal_dir,
+                random,
+                RingLengths { file_len: options.wal_file_bytes, max_bytes: wal_max },
+                inbox.doorbell.clone(),
+                (wal.live, wal.spares),
+            )
+            .buffered(options.is_buffered),
+        );
         let readers = Arc::new(Readers::new(files.clone()));
         let mut next = HashMap::with_capacity(logs.len());
         let mut opened = HashMap::with_capacity(logs.len());
@@ -202,6 +208,17 @@ impl LogStore {
         }
         let logs = Arc::new(Mutex::new(opened));
         let first_free = wal.next_sequence;
+        let run_writer = {
+            let (flush_queue, files, &Options { run_bytes, direct_min_bytes, .. }) =
+                (flush_queue.clone(), files.clone(), options);
+            move || RunWriter {
+                flush_queue: flush_queue.clone(),
+                files: files.clone(),
+                writer: SegmentWriter::new(files.clone(), direct_min_bytes as u64),
+                run_bytes,
+            }
+        };
+        let bypass_threads = BypassThreads::new(run_writer.clone(), inbox.doorbell.clone());
         let wal_thread = WalThread {
             inbox: inbox.clone(),
             ring: ring.clone(),
@@ -213,14 +230,11 @@ impl LogStore {
             sequencer: Sequencer::new(next, producers, LeaderEpoch(epoch)),
             next_lsn: wal.next_lsn,
             next_sequence: wal.next_sequence,
-            next_file_wanted: false,
-            resume,
-        };
-        let run_writer = || RunWriter {
-            flush_queue: flush_queue.clone(),
-            files: files.clone(),
-            writer: SegmentWriter::new(files.clone(), options.direct_min_bytes as u64),
-            run_bytes: options.run_bytes,
+            next_file_wanted: resume
+                .as_ref()
+                .is_some_and(|(file, _)| file.header.is_buffered != options.is_buffered),
+            active: resume.map(|(file, position)| ActiveFile::new(&ring, file, position)),
+            bypass: Bypass::new(options.bypass_bytes, bypass_threads, arena.clone(), clock.clone()),
         };
         let flusher = Flusher {
             flush_queue: flush_queue.clone(),

@@ -204,7 +204,10 @@ impl DiskFile for WatchedFile {
             // An ordinary file would have found room, so the disk does not count as full.
             return self.inner.write_all_at(bufs, at);
         }
-        self.watch.with_room(self.role.purpose(), || self.inner.write_all_at(bufs, at))
+        // A start rewrites the end of the WAL. A copy-on-write file system needs room for that.
+        let is_rewrite = self.role == Role::Wal && self.watch.is_recovering();
+        let purpose = if is_rewrite { Purpose::Deletion } else { self.role.purpose() };
+        self.watch.with_room(purpose, || self.inner.write_all_at(bufs, at))
     }
 
     fn sync(&self) -> Result<(), SyncError> {

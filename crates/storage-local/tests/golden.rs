@@ -5,9 +5,10 @@
 //! |---|---|
 //! | `v1` | version 1 of each format |
 //! | `v2` | version 2 of the state database, with groups and committed offsets |
+//! | `v3` | version 2 of the write-ahead log, with batches that have bypassed it |
 //!
 //! A change of a format needs another directory, which this command writes:
-//! `OTTLA_GOLDEN=tests/golden/v3 cargo test -p ottla-storage-local --test golden -- --ignored`
+//! `OTTLA_GOLDEN=tests/golden/v4 cargo test -p ottla-storage-local --test golden -- --ignored`
 
 mod fixture;
 
@@ -42,6 +43,7 @@ fn open(dir: &Path) -> LocalStorage {
     let options = Options {
         arena_bytes: 4 << 20,
         wal_max: Some(96 << 10),
+        bypass_bytes: 0,
         wal_file_bytes: 32 << 10,
         checkpoint_interval: Duration::ZERO,
         retention_interval: Duration::from_millis(1),
@@ -89,7 +91,7 @@ fn push(builder: &mut BatchBuilder, log: LogId, number: i64) {
     }
 }
 
-const VERSIONS: [&str; 2] = ["v1", "v2"];
+const VERSIONS: [&str; 3] = ["v1", "v2", "v3"];
 
 #[tokio::test]
 async fn what_earlier_versions_have_written_is_read() {
@@ -213,7 +215,10 @@ async fn write_another() {
         id: TopicId([7; 16]),
         name: "orders".into(),
         partitions: 2,
-        settings: BTreeMap::from([("segment.bytes".into(), "8192".into())]),
+        settings: BTreeMap::from([
+            ("retention.ms".into(), "-1".into()),
+            ("segment.bytes".into(), "8192".into()),
+        ]),
     };
     store.topics().create(topic).await.unwrap();
     store.topics().cluster_id("golden-cluster").await.unwrap();

@@ -21,5 +21,5 @@ pub use client::{Sent, TestClient};
 pub use failing_disk::{FailingDisk, Failure};
 pub use power_cut::{Forgets, NOTHING, PowerCut, Recording};
 pub use security::{SecuredBroker, Security};
-pub use sim_disk::{Image, Op, SimDisk};
+pub use sim_disk::{Data, Image, Op, SimDisk};
 pub use tls::{Authority, TlsClient};

@@ -204,9 +204,10 @@ impl SimDisk {
         self.state.lock().free = bytes;
     }
 
-    /// Holds writes to files in `dir` from now on.
+    /// Holds writes to files in `dir` from now on. Releases all others.
     pub fn hold_writes(&self, dir: &Path) {
         self.state.lock().held = Some(dir.to_path_buf());
+        self.released.notify_all();
     }
 
     /// Makes writes of at least 16 KiB to files in `dir` take this long, so that other threads can run in the

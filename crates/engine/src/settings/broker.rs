@@ -119,6 +119,8 @@ pub struct BrokerSettings {
     pub strict_replication: bool,
     /// `super.users`, each as `User:NAME`.
     pub super_users: Vec<String>,
+    /// `wal.bypass.bytes`.
+    pub wal_bypass_bytes: usize,
     /// `wal.max` in bytes, at least 16 MiB. `None` if it depends on the file system.
     pub wal_max: Option<u64>,
     given: Layers,
@@ -182,12 +184,15 @@ pub struct QuotaWindows {
 pub enum Durability {
     /// After it is on disk.
     Fsync,
+    /// After the operating system has it.
+    Os,
 }
 
 impl fmt::Display for Durability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fsync => f.write_str("fsync"),
+            Self::Os => f.write_str("os"),
         }
     }
 }
@@ -358,8 +363,10 @@ impl BrokerSettings {
             },
             default_replication_factor: values.number("default.replication.factor"),
             delete_topics: values.boolean("delete.topic.enable"),
-            // The table allows no other value yet.
-            durability: Durability::Fsync,
+            durability: match values.value("durability") {
+                Some(value) if value.to_string() == "os" => Durability::Os,
+                _ => Durability::Fsync,
+            },
             failed_authentication_delay: millis("connection.failed.authentication.delay.ms"),
             fetch_max_bytes: values.number("fetch.max.bytes"),
             fetch_sessions_max: values.number("max.incremental.fetch.session.cache.slots"),
@@ -405,6 +412,7 @@ impl BrokerSettings {
             socket_request_max_bytes,
             strict_replication: values.boolean("strict.replication"),
             super_users: super_users(values.value("super.users")),
+            wal_bypass_bytes: values.number("wal.bypass.bytes"),
             wal_max: values.value("wal.max").map(|_| values.number("wal.max")),
             given,
         }
@@ -542,7 +550,7 @@ mod tests {
                 "16MiB",
                 "invalid value \"16MiB\" for memory.budget: must be at least 33554432 (32 MiB)",
             ),
-            ("durability", "os", "invalid value \"os\" for durability: must be fsync"),
+            ("durability", "no", "invalid value \"no\" for durability: must be fsync or os"),
             ("num.partition", "3", "unknown broker setting \"num.partition\"; did you mean num.partitions?"),
         ] {
             assert_eq!(settings.apply(name, text).unwrap_err().to_string(), message);

@@ -8,7 +8,7 @@
 //!    log that was copied is the moment of the backup. The database is slightly older. So no group has
 //!    committed an offset that the copy does not contain. If the broker reused a file of the log meanwhile, or
 //!    the log names a topic that the database does not have yet, this step begins again.
-//! 3. The segments are completed up to the lengths in the checkpoint.
+//! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log.
 //! 4. After everything is durable, the state database gets its name. A broker refuses a directory without it,
 //!    so an interrupted backup never passes for a whole one.
 
@@ -18,7 +18,6 @@ mod segments;
 mod wal;
 
 use std::{
-    collections::HashMap,
     fmt,
     fs::{self, File},
     io::{self, ErrorKind},
@@ -93,7 +92,7 @@ pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> 
     if let Some(checkpoint) = checkpoint {
         // Segments that are incomplete or missing after this are copied again below.
         let known = known(&data.join(STATE_FILE))?;
-        backup.copy_segments(&checkpoint, &known, &HashMap::new())?;
+        backup.copy_segments(&checkpoint, &known)?;
     }
     for attempt in 0..ATTEMPTS {
         if attempt > 0 {
@@ -129,10 +128,8 @@ impl Backup<'_> {
         if checkpoint.logs.keys().any(|log| known.is_free(*log)) {
             return Ok(None);
         }
-        match self.copy_wal(checkpoint.replay_from, &known)? {
-            Some(log_starts) if self.copy_segments(&checkpoint, &known, &log_starts)? => {
-                self.finish(&state).map(Some)
-            }
+        match self.copy_wal(checkpoint, &known)? {
+            Some(checkpoint) if self.copy_segments(&checkpoint, &known)? => self.finish(&state).map(Some),
             _ => Ok(None),
         }
     }

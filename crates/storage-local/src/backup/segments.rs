@@ -1,7 +1,7 @@
 //! Copies the segments of all logs.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -21,18 +21,16 @@ use crate::{
 };
 
 impl Backup<'_> {
-    /// Completes the copies of all segments up to the lengths in the checkpoint. `log_starts` are those that the
-    /// copied write-ahead log has moved. Returns `false` if the broker has removed segments that the copy needs.
+    /// Completes the copies of all segments up to the lengths in the checkpoint.
+    /// Returns `false` if the broker has removed segments that the copy needs.
     pub(super) fn copy_segments(
         &self,
         checkpoint: &Checkpoint,
         known: &KnownLogs,
-        log_starts: &HashMap<LogId, Offset>,
     ) -> Result<bool, BackupError> {
         let mut is_whole = true;
         for (id, log) in checkpoint.logs.iter().filter(|(id, _)| known.live.contains(id)) {
-            let log_start = log_starts.get(id).copied().unwrap_or(log.log_start).max(log.log_start);
-            is_whole &= self.copy_log(*id, log, log_start)?;
+            is_whole &= self.copy_log(*id, log)?;
         }
         // Topics may have been deleted since an earlier attempt copied their segments.
         let copies = self.target.join("logs");
@@ -46,11 +44,11 @@ impl Backup<'_> {
         Ok(is_whole)
     }
 
-    fn copy_log(&self, id: LogId, log: &LogCheckpoint, log_start: Offset) -> Result<bool, BackupError> {
+    fn copy_log(&self, id: LogId, log: &LogCheckpoint) -> Result<bool, BackupError> {
         let Some(active) = &log.active else { return Ok(true) };
         let dirs = [self.data, self.target].map(|root| root.join("logs").join(id.0.to_string()));
         let [from, to] = &dirs;
-        if log_start >= log.flushed_end {
+        if log.log_start >= log.flushed_end {
             // All records in these segments are deleted, so a start needs none of them.
             if to.exists() {
                 remove_all_files(to)?;
@@ -82,7 +80,7 @@ impl Backup<'_> {
                 remove_if_exists(&to.join(file_name(*base, part)))?;
             }
         }
-        let begins = left.first().is_some_and(|first| *first <= log_start);
+        let begins = left.first().is_some_and(|first| *first <= log.log_start);
         // Retention was removing these. Without their names, the copy does not need them.
         is_whole &= cut_short.iter().all(|base| !left.contains(base));
         Ok(is_whole && begins && left.contains(&active.base))

@@ -1,21 +1,16 @@
 //! Copies the write-ahead log up to its last complete record.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    fs, io,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
-use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 
 use super::{Backup, BackupError, error::failed, files::remove_all_files, names};
 use crate::{
+    checkpoint::{Checkpoint, LogCheckpoint},
     disk::RealDisk,
     recovery::KnownLogs,
     wal::{
-        format::{Entry, FileHeader},
+        format::{AppendEntry, Entry, FileHeader},
         replay::{read_blocks, read_header, read_record},
         ring::{number_of, path},
     },
@@ -28,21 +23,22 @@ struct Copied {
 }
 
 impl Backup<'_> {
-    /// Copies the files from the one with sequence `replay_from` on. Returns the log starts that they set. `None`
-    /// if the broker reused one of the files meanwhile, or if a record names a log that is not known.
+    /// Copies the files that follow the checkpoint. Returns the checkpoint with the log starts and lengths of segments
+    /// that they set. `None` if the broker reused one of the files meanwhile, or if a record names an unknown log.
     pub(super) fn copy_wal(
         &self,
-        replay_from: u64,
+        mut checkpoint: Checkpoint,
         known: &KnownLogs,
-    ) -> Result<Option<HashMap<LogId, Offset>>, BackupError> {
+    ) -> Result<Option<Checkpoint>, BackupError> {
+        let replay_from = checkpoint.replay_from;
         let (from, to) = (self.data.join("wal"), self.target.join("wal"));
         remove_all_files(&to)?;
         let files = in_use(&from)?;
         let first = if replay_from > 0 { Some(replay_from) } else { files.keys().next().copied() };
         // A broker that has never written a record has no file.
-        let Some(mut sequence) = first else { return Ok(Some(HashMap::new())) };
+        let Some(mut sequence) = first else { return Ok(Some(checkpoint)) };
         let mut copied: Vec<Copied> = Vec::new();
-        let (mut lsn, mut log_starts) = (None, HashMap::new());
+        let mut lsn = None;
         loop {
             let files = in_use(&from)?;
             let Some((number, header)) = files.get(&sequence).copied() else { break };
@@ -63,9 +59,13 @@ impl Backup<'_> {
                     if !known.contains(entry.log()) {
                         return Ok(None);
                     }
-                    if let Entry::LogStart { log, offset } = entry {
-                        let start = log_starts.entry(*log).or_insert(*offset);
-                        *start = (*start).max(*offset);
+                    let log = checkpoint.logs.entry(entry.log()).or_insert_with(LogCheckpoint::empty);
+                    match *entry {
+                        Entry::LogStart { offset, .. } => log.log_start = log.log_start.max(offset),
+                        Entry::Append(AppendEntry { bypassed: Some(end), base_offset, count, .. }) => {
+                            log.extend(end, base_offset.plus(count.into()));
+                        }
+                        Entry::Append(_) => {}
                     }
                 }
                 end += record.len;
@@ -81,7 +81,7 @@ impl Backup<'_> {
         let is_unchanged =
             |file: &Copied| files.get(&file.header.sequence) == Some(&(file.number, file.header));
         let is_whole = !copied.is_empty() && copied.iter().all(is_unchanged);
-        Ok(is_whole.then_some(log_starts))
+        Ok(is_whole.then_some(checkpoint))
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::ProducerEntry;
 
-use crate::segment::ActiveSegment;
+use crate::segment::{ActiveSegment, SegmentEnd};
 
 /// The format version that this code writes, and the newest that it reads.
 pub(crate) const VERSION: u32 = 1;
@@ -24,6 +24,31 @@ pub(crate) struct LogCheckpoint {
     /// The producers that the file lists. Empty in memory between checkpoints: only the WAL thread keeps
     /// producers.
     pub(crate) producers: Vec<ProducerEntry>,
+}
+
+impl LogCheckpoint {
+    /// A log that no checkpoint lists: it has no segments yet.
+    pub(crate) fn empty() -> Self {
+        let zero = Offset::ZERO;
+        Self {
+            log_start: zero,
+            flushed_end: zero,
+            active: None,
+            epochs: Vec::new(),
+            state_end: zero,
+            producers: Vec::new(),
+        }
+    }
+
+    /// Adds the batches before `next`, the last of which has bypassed the WAL. Returns whether any was new. The result
+    /// says which bytes are valid, but must not be saved: it lacks their timestamps and index entries.
+    pub(crate) fn extend(&mut self, end: SegmentEnd, next: Offset) -> bool {
+        let is_new = next > self.flushed_end;
+        if is_new {
+            (self.active, self.flushed_end) = (Some(end.extend(self.active)), next);
+        }
+        is_new
+    }
 }
 
 /// The state of all logs at a checkpoint.

@@ -51,7 +51,7 @@ pub fn check(dir: &Path, report: &mut dyn FnMut(&Problem)) -> Result<Summary, In
     let _lock = data_dir::lock(dir)?;
     let disk = Arc::new(ReadOnlyDisk::new());
     data_dir::check_no_repair(disk.as_ref(), dir)?;
-    let mut check = Check { disk, dir, report, summary: Summary::default() };
+    let mut check = Check { disk, dir, report, summary: Summary::default(), unindexed: HashSet::new() };
     let parts = DataDirParts::find(dir).map_err(|(path, error)| unreadable(&path)(error))?;
     // An interrupted first start leaves only a state database and empty directories. The next start begins
     // again from there.
@@ -71,6 +71,8 @@ struct Check<'a> {
     dir: &'a Path,
     report: &'a mut dyn FnMut(&Problem),
     summary: Summary,
+    /// The active segments whose last batches have bypassed the WAL. A start adds their index entries.
+    unindexed: HashSet<(LogId, Offset)>,
 }
 
 /// What the state database says about the logs.
@@ -178,6 +180,8 @@ impl Check<'_> {
         let logs = match replayed {
             Ok(replayed) => {
                 self.summary.replayed = replayed.entries;
+                let unindexed = replayed.logs.iter().filter(|(_, log)| log.indexed_len.is_some());
+                self.unindexed.extend(unindexed.filter_map(|(id, log)| Some((*id, log.view.active?.base))));
                 replayed.logs
             }
             Err(error) => {
@@ -298,6 +302,7 @@ impl Check<'_> {
         let ends = bases.keys().skip(1).copied().map(Some).chain([view.map(|view| view.flushed_end)]);
         let segments: Vec<(Offset, Option<Offset>)> = bases.keys().copied().zip(ends).collect();
         for (base, end) in segments {
+            let interval = if self.unindexed.contains(&(id, base)) { u64::MAX } else { interval };
             self.segment(dir, base, end, &bases[&base], view, interval)?;
         }
         if let Some(active) = view.and_then(|view| view.active.filter(|_| view.log_start < view.flushed_end))

@@ -69,8 +69,13 @@ impl Display for WalEntry<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Entry::LogStart { log, offset } => write!(f, "log_start log={log} offset={offset}"),
-            Entry::Append(AppendEntry { log, base_offset, count, epoch, position, len, .. }) => {
+            Entry::Append(AppendEntry {
+                log, base_offset, count, epoch, position, len, bypassed, ..
+            }) => {
                 write!(f, "append log={log} position={position}")?;
+                if let Some(end) = bypassed {
+                    write!(f, " segment={} segment_end={}", end.base, end.len)?;
+                }
                 match self.1 {
                     Some(header) => write!(f, " {}", Batch(header)),
                     None => {

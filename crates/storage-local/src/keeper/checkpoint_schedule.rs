@@ -36,6 +36,13 @@ impl CheckpointSchedule {
         }
     }
 
+    /// Requests a checkpoint if many bytes have bypassed the WAL. After a crash, a start has to index them.
+    pub(super) fn limit_bypassed(&mut self, bytes: u64, pressure: &Pressure, now: Duration) {
+        if bytes > 32 * self.wal_file_bytes && now >= self.last + self.interval {
+            self.request(pressure.active);
+        }
+    }
+
     /// Requests a checkpoint that frees the WAL files before `sequence`. An earlier request takes precedence.
     pub(super) fn request(&mut self, sequence: u64) {
         self.target.get_or_insert(sequence);

@@ -61,6 +61,10 @@ impl CheckpointWriter {
         let synced = self.segments.sync(unsaved);
         unsaved.logs.extend(later.logs.iter().map(|(id, log)| (*id, log.clone())));
         synced?;
+        for (id, saved) in &changed {
+            let base = saved.active.map(|active| active.base);
+            unsaved.logs[id].with(|view| view.synced_segment = view.synced_segment.max(base));
+        }
         let removed: Vec<LogId> = {
             let logs = self.logs.lock();
             let is_removed = |id: &&LogId| !logs.contains_key(id) && !self.unknown.contains(id);

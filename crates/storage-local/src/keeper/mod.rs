@@ -94,6 +94,7 @@ impl Keeper {
             self.inbox.send(Control::NextFile);
         }
         self.schedule.update(&pressure, self.deleted_logs.need_checkpoint(pressure.active), now);
+        self.schedule.limit_bypassed(self.checkpoint_writer.flush_queue.bypassed_bytes(), &pressure, now);
         // Retention runs before the checkpoint: on a full disk, deleting old segments may make room for it.
         self.retention.run(now);
         if let Some(sequence) = self.schedule.next(now)
@@ -194,7 +195,8 @@ mod tests {
         let wal = Path::new(ROOT).join("wal");
         let in_use = |sequence| {
             let file = disk.open(&ring::path(&wal, sequence), Access::CreateNew, FileKind::Durable).unwrap();
-            let header = FileHeader { sequence, salt: 0, file_len: FILE_LEN, first_lsn: 1 };
+            let header =
+                FileHeader { sequence, salt: 0, file_len: FILE_LEN, first_lsn: 1, ..FileHeader::default() };
             Arc::new(WalFile { file, header, number: sequence })
         };
         keeper.ring = Arc::new(Ring::new(

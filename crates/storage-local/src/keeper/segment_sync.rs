@@ -67,7 +67,7 @@ impl SegmentSync {
                 let done = match self.files.get(*log, *base, *part) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                     Err(error) => Err(error),
-                    Ok(file) => act(file.as_ref()).map_err(io::Error::from),
+                    Ok(file) => self.files.writeback().run(*log, || act(file.as_ref())),
                 };
                 result = result.and(done);
             }
@@ -116,12 +116,14 @@ mod tests {
         sync.sync(&dirty).unwrap();
         let mut writer = SegmentWriter::new(sync.files.clone(), u64::MAX);
         // Large enough that the writer waits for write-back.
-        let bytes = vec![0; 9 << 20].into();
+        let bytes = &vec![0; 9 << 20];
         let batch = UnflushedBatch { base, next: Offset(1), max_timestamp: TimestampMs(1), bytes };
         let (active, mode) = (ActiveSegment::empty(base), WriteMode { direct: false, whole: true });
         // The first call starts the write-back, the second one waits for it.
         failing.fail_after(1);
-        writer.append(log, &active, &LogSettings::default(), &[batch], mode).unwrap_err();
+        writer
+            .append(log, &active, &LogSettings::default(), &[batch], mode, &mut Default::default())
+            .unwrap_err();
         sync.files.get(log, base, Part::Log).unwrap().sync().expect("the system reports it once");
         sync.sync(&dirty).unwrap_err();
     }

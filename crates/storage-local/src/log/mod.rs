@@ -28,6 +28,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::view::LogView;
 pub(crate) use self::{read::Readers, tail::read_batch};
+use crate::segment::writer::WriteProgress;
 
 /// After a read of its segments, a log counts as recently read until it was flushed this many times.
 const RECENT_RUNS: u32 = 64;
@@ -44,10 +45,11 @@ pub struct LocalLog {
     /// Whether the log is in the flusher's queue.
     queued: AtomicBool,
     deleted: AtomicBool,
+    is_bypassing: AtomicBool,
     /// For how many more flushes the log counts as recently read.
     recent_reads: AtomicU32,
-    /// Held while the flusher writes segments, and while a deletion removes them.
-    files: Mutex<()>,
+    /// Held while a thread writes segments, and while a deletion removes them.
+    files: Mutex<WriteProgress>,
     readers: Arc<Readers>,
 }
 
@@ -61,8 +63,9 @@ impl LocalLog {
             watchers: AtomicU64::new(0),
             queued: AtomicBool::new(false),
             deleted: AtomicBool::new(false),
+            is_bypassing: AtomicBool::new(false),
             recent_reads: AtomicU32::new(0),
-            files: Mutex::new(()),
+            files: Mutex::default(),
             readers,
         }
     }
@@ -94,8 +97,18 @@ impl LocalLog {
 
     /// Waits until no other thread writes or removes the log's files. The caller must then check whether the
     /// log is deleted: nothing would ever remove files that are written after the deletion.
-    pub(crate) fn lock_files(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_files(&self) -> MutexGuard<'_, WriteProgress> {
         self.files.lock()
+    }
+
+    /// Whether a run is on its way past the WAL. Until it is published, the active segment must stay.
+    pub(crate) fn is_bypassing(&self) -> bool {
+        self.is_bypassing.load(Ordering::Acquire)
+    }
+
+    /// Only the WAL thread calls this.
+    pub(crate) fn set_bypassing(&self, is_bypassing: bool) {
+        self.is_bypassing.store(is_bypassing, Ordering::Release);
     }
 
     /// Records that a consumer reads the segments, and so will probably read the next bytes too.
@@ -105,8 +118,8 @@ impl LocalLog {
         }
     }
 
-    /// Whether the segments were read recently. Only the flusher calls this, once each time that it
-    /// flushes the log, because each call counts down from [`RECENT_RUNS`].
+    /// Whether the segments were read recently. Call it once for each flush of the log,
+    /// because each call counts down from [`RECENT_RUNS`].
     pub(crate) fn is_recently_read(&self) -> bool {
         let left = self.recent_reads.load(Ordering::Relaxed);
         self.recent_reads.store(left.saturating_sub(1), Ordering::Relaxed);

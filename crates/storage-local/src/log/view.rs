@@ -52,6 +52,8 @@ pub(crate) struct LogView {
     /// Oldest first. If `active` is set, the last segment is still being written.
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) active: Option<ActiveSegment>,
+    /// The base of the newest segment whose name is known to be durable. All earlier segments are durable in full.
+    pub(crate) synced_segment: Option<Offset>,
 }
 
 /// Where the record at an offset is.
@@ -78,6 +80,7 @@ impl LogView {
             appended_at: TimestampMs::NONE,
             segments: Vec::new(),
             active: None,
+            synced_segment: None,
         }
     }
 
@@ -102,6 +105,21 @@ impl LogView {
         self.epochs.note(entry.epoch, entry.base);
         self.tail_bytes += entry.len as usize;
         self.tail.push_back(entry);
+    }
+
+    /// Appends a durable batch that has bypassed the WAL. All earlier batches are in segments too.
+    pub(crate) fn push_bypassed(&mut self, base: Offset, next: Offset, epoch: LeaderEpoch) {
+        debug_assert!(self.tail.is_empty() && base == self.high_watermark, "offsets are dense");
+        (self.high_watermark, self.flushed_end) = (next, next);
+        self.epochs.note(epoch, base);
+    }
+
+    /// Makes the new bytes of the active segment visible.
+    pub(crate) fn publish(&mut self, reached: ActiveSegment) {
+        self.active = Some(reached);
+        if let Some(segment) = self.segments.last() {
+            segment.publish(&reached);
+        }
     }
 
     /// Finds an offset that is within the bounds. `None` if the log has lost it.

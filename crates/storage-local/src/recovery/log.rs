@@ -16,7 +16,7 @@ use crate::{
         Segment,
         files::{Part, SegmentFiles, parse_name},
         index::{OFFSET_ENTRY, TIME_ENTRY},
-        rebuild::rebuild,
+        rebuild::{extend_indexes, rebuild},
     },
     wal::{
         format::{AppendEntry, Entry},
@@ -39,11 +39,18 @@ pub(crate) struct RecoveringLog {
     next: Offset,
     /// The producers already account for everything before this offset.
     state_end: Offset,
+    /// If batches have bypassed the WAL: the position in the active segment up to which its indexes are known.
+    pub(crate) indexed_len: Option<u64>,
 }
 
 impl RecoveringLog {
     pub(super) fn empty() -> Self {
-        Self { view: LogView::empty(Offset::ZERO), next: Offset::ZERO, state_end: Offset::ZERO }
+        Self {
+            view: LogView::empty(Offset::ZERO),
+            next: Offset::ZERO,
+            state_end: Offset::ZERO,
+            indexed_len: None,
+        }
     }
 
     pub(crate) fn from_checkpoint(log: &LogCheckpoint) -> Self {
@@ -51,7 +58,7 @@ impl RecoveringLog {
         view.log_start = log.log_start;
         view.active = log.active;
         view.epochs = Epochs::from_entries(log.epochs.iter().copied());
-        Self { view, next: log.flushed_end, state_end: log.state_end }
+        Self { view, next: log.flushed_end, state_end: log.state_end, indexed_len: None }
     }
 
     pub(super) fn replay(
@@ -94,6 +101,16 @@ impl RecoveringLog {
                 append.base_offset
             ));
         }
+        self.view.appended_at = now;
+        self.next = next;
+        if let Some(end) = append.bypassed {
+            let same = self.view.active.filter(|active| active.base == end.base);
+            self.indexed_len = Some(same.map_or(0, |active| self.indexed_len.unwrap_or(active.len)));
+            self.view.active = Some(end.extend(same));
+            self.view.flushed(usize::MAX);
+            self.view.push_bypassed(append.base_offset, next, append.epoch);
+            return Ok(());
+        }
         self.view.push(TailEntry {
             base: append.base_offset,
             next,
@@ -105,8 +122,6 @@ impl RecoveringLog {
             len: append.len,
             crc: append.crc,
         });
-        self.view.appended_at = now;
-        self.next = next;
         Ok(())
     }
 
@@ -161,12 +176,21 @@ impl RecoveringLog {
             for (part, len) in lens {
                 cut_short |= cut(files, id, active.base, part, len)?;
             }
+            if let Some(from) = self.indexed_len.filter(|_| !cut_short) {
+                match extend_indexes(files, id, active, from) {
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => cut_short = true,
+                    extended => extended.map_err(fail(files.path(id, active.base, Part::Index)))?,
+                }
+            }
             if cut_short {
                 // The flusher appends to the indexes, so they must be complete. This is the only case in
-                // which a start reads a segment.
+                // which a start reads a whole segment.
                 let settings = LogSettings::default();
                 let rebuilt = rebuild(files, id, active.base, active.len, &settings, false);
                 let rebuilt = rebuilt.map_err(fail(files.path(id, active.base, Part::Index)))?;
+                if self.indexed_len.is_some() {
+                    *active = rebuilt;
+                }
                 active.index_len = rebuilt.index_len;
                 active.time_index_len = rebuilt.time_index_len;
                 active.since_index = rebuilt.since_index;
@@ -174,6 +198,7 @@ impl RecoveringLog {
                 let (log, segment) = (id.0, active.base.0);
                 tracing::warn!(log, segment, "an index was missing or cut; rebuilt it");
             }
+            self.view.synced_segment = Some(active.base);
             self.view.segments.push(Arc::new(Segment::active(id, active)));
         }
         self.start_at_first_segment();

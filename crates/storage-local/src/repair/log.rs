@@ -28,7 +28,9 @@ pub(super) struct FoundLog {
     /// The topic's `index.interval.bytes`.
     pub(super) index_interval: u32,
     /// The log in the checkpoint.
-    pub(super) saved: Option<LogCheckpoint>,
+    pub(super) saved: LogCheckpoint,
+    /// Whether `saved` includes later batches that have bypassed the WAL.
+    pub(super) is_extended: bool,
     pub(super) segments: Vec<FoundSegment>,
     pub(super) records: LogRecords,
     /// The leader epochs of the checkpoint and the segments.
@@ -112,8 +114,7 @@ pub(super) struct LogPlan {
 
 impl LogPlan {
     pub(super) fn new(found: FoundLog) -> Result<Self, RepairError> {
-        let FoundLog { id, name, index_interval, saved, mut segments, records, epochs } = found;
-        let saved = saved.unwrap_or_else(new_log);
+        let FoundLog { id, name, index_interval, saved, is_extended, mut segments, records, epochs } = found;
         let mut log_start = saved.log_start.max(records.log_start);
         let found_end = segments.iter().map(FoundSegment::next).max().unwrap_or(Offset::ZERO);
         let is_expired = log_start >= saved.flushed_end;
@@ -131,6 +132,9 @@ impl LogPlan {
             active = recorded.map_or(NewActive::None, NewActive::Recorded);
         }
         let limit = if let NewActive::Recorded(active) = active { Some(active.base) } else { None };
+        if let (NewActive::Recorded(recorded), true) = (active, is_extended) {
+            active = NewActive::Old(recorded.base, recorded.len);
+        }
         let mut limits: Vec<Option<Offset>> =
             segments.iter().skip(1).map(|segment| Some(segment.base)).collect();
         limits.push(limit);
@@ -313,18 +317,6 @@ fn first_before(batches: &BTreeMap<Offset, WalBatch>, end: Offset, log_start: Of
 fn base_of(batches: &BTreeMap<Offset, WalBatch>, offset: Offset) -> Offset {
     let before = batches.range(..offset).next_back();
     before.filter(|(_, batch)| batch.next > offset).map_or(offset, |(base, _)| *base)
-}
-
-/// A log that no checkpoint lists: it has no segments yet.
-fn new_log() -> LogCheckpoint {
-    LogCheckpoint {
-        log_start: Offset::ZERO,
-        flushed_end: Offset::ZERO,
-        active: None,
-        epochs: Vec::new(),
-        state_end: Offset::ZERO,
-        producers: Vec::new(),
-    }
 }
 
 /// Whether the segments and the write-ahead log continue the state in the checkpoint, as a start expects.

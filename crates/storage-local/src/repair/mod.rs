@@ -278,11 +278,12 @@ impl StorePlan {
         };
         let epoch_max = (!checkpoint.logs.is_empty()).then_some(plan.epoch);
         for (id, partition) in topics.logs.iter().filter(|(id, _)| known.live.contains(id)) {
-            let saved = checkpoint.logs.get(id).cloned();
+            let mut saved = checkpoint.logs.get(id).cloned().unwrap_or_else(LogCheckpoint::empty);
+            let records = wal.logs.remove(id).unwrap_or_else(LogRecords::none);
+            let is_extended = records.bypassed.is_some_and(|(end, next)| saved.extend(end, next));
             let mut recent = RecentFiles::new(disk.as_ref(), now, options.producer_expiration);
-            let state_end = saved.as_ref().map_or(Offset::ZERO, |saved| saved.state_end);
-            let mut epochs =
-                Epochs::from_entries(saved.iter().flat_map(|saved| saved.epochs.iter().copied()));
+            let state_end = saved.state_end;
+            let mut epochs = Epochs::from_entries(saved.epochs.iter().copied());
             let each = |path: &Path, header: &BatchHeader| {
                 // The CRC does not cover the epoch.
                 if epoch_max.is_none_or(|max| header.leader_epoch.0 <= max) {
@@ -297,7 +298,7 @@ impl StorePlan {
                     wal.producers.replay(*id, header, header.base_offset, append_time, written);
                 }
             };
-            let segments = segments::read(&files, *id, recorded_end(saved.as_ref()), each)?;
+            let segments = segments::read(&files, *id, recorded_end(&saved), each)?;
             plan.epoch = plan.epoch.max(epochs.latest().0);
             plan.logs.push(LogPlan::new(FoundLog {
                 id: *id,
@@ -305,7 +306,8 @@ impl StorePlan {
                 index_interval: partition.index_interval,
                 saved,
                 segments,
-                records: wal.logs.remove(id).unwrap_or_else(LogRecords::none),
+                records,
+                is_extended,
                 epochs,
             })?);
         }
@@ -360,8 +362,7 @@ fn is_up_to_date(entry: &ProducerEntry, log: &LogPlan) -> bool {
     entry.batches.last().is_some_and(|last| last.base_offset >= log.producers_from)
 }
 
-fn recorded_end(saved: Option<&LogCheckpoint>) -> Option<RecordedEnd> {
-    let saved = saved?;
+fn recorded_end(saved: &LogCheckpoint) -> Option<RecordedEnd> {
     let active = saved.active?;
     Some(RecordedEnd { base: active.base, len: active.len, next: saved.flushed_end })
 }

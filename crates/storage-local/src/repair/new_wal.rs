@@ -55,6 +55,7 @@ impl NewWal {
             position: self.data.len() as u32,
             len: batch.len() as u32,
             crc: header.crc,
+            bypassed: None,
         });
         self.data.extend_from_slice(batch);
         Ok(())

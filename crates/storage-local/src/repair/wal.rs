@@ -16,6 +16,7 @@ use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Producers};
 use super::error::{RepairError, failed};
 use crate::{
     checkpoint::Checkpoint,
+    segment::SegmentEnd,
     wal::{
         format::{Entry, FileHeader, FileHeaderError},
         replay::{LONGEST_FILE, WalError, read_blocks, read_header, salvage_records},
@@ -59,12 +60,21 @@ pub(super) struct LogRecords {
     pub(super) end: Offset,
     /// The number of the last WAL record about the log.
     pub(super) last_lsn: u64,
+    /// The end of the last batch that has bypassed the WAL, and the offset after it.
+    pub(super) bypassed: Option<(SegmentEnd, Offset)>,
 }
 
 impl LogRecords {
     /// The write-ahead log says nothing about the log.
     pub(super) fn none() -> Self {
-        Self { batches: BTreeMap::new(), needed: 0, log_start: Offset::ZERO, end: Offset::ZERO, last_lsn: 0 }
+        Self {
+            batches: BTreeMap::new(),
+            needed: 0,
+            log_start: Offset::ZERO,
+            end: Offset::ZERO,
+            last_lsn: 0,
+            bypassed: None,
+        }
     }
 }
 
@@ -193,6 +203,12 @@ impl SavedWal {
                 (header.timestamp_type() == TimestampType::AppendTime).then_some(header.max_timestamp);
             self.producers.replay(append.log, &header, append.base_offset, append_time, now);
         }
+        let is_needed = checkpoint.replay_from > 0 && record.file.header.sequence >= checkpoint.replay_from;
+        log.needed += usize::from(is_needed);
+        if let Some(end) = append.bypassed {
+            log.bypassed = Some((end, next));
+            return;
+        }
         let batch = WalBatch {
             next,
             epoch: append.epoch,
@@ -201,8 +217,6 @@ impl SavedWal {
             len: append.len,
         };
         log.batches.insert(append.base_offset, batch);
-        let is_needed = checkpoint.replay_from > 0 && record.file.header.sequence >= checkpoint.replay_from;
-        log.needed += usize::from(is_needed);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice};
 
-use ottla_records::{LogId, Offset, TimestampMs};
+use ottla_records::{BatchHeader, LogId, Offset, TimestampMs};
 use ottla_storage::LogSettings;
 
 use crate::segment::{
@@ -21,8 +21,14 @@ pub(crate) struct IndexedBatch {
     pub(crate) bytes: u64,
 }
 
-impl From<&UnflushedBatch> for IndexedBatch {
-    fn from(batch: &UnflushedBatch) -> Self {
+impl From<&BatchHeader> for IndexedBatch {
+    fn from(header: &BatchHeader) -> Self {
+        Self { next: header.next_offset(), max_timestamp: header.max_timestamp, bytes: header.length as u64 }
+    }
+}
+
+impl From<&UnflushedBatch<'_>> for IndexedBatch {
+    fn from(batch: &UnflushedBatch<'_>) -> Self {
         Self { next: batch.next, max_timestamp: batch.max_timestamp, bytes: batch.bytes.len() as u64 }
     }
 }
@@ -37,7 +43,7 @@ pub(crate) fn append_index(
     log: LogId,
     active: &ActiveSegment,
     settings: &LogSettings,
-    batches: &[UnflushedBatch],
+    batches: &[UnflushedBatch<'_>],
 ) -> io::Result<ActiveSegment> {
     let mut reached = *active;
     let (mut offsets, mut times) = (Vec::new(), Vec::new());

@@ -1,10 +1,9 @@
 //! Log segments in Kafka's formats: record batches in `.log`, an offset index in `.index`, a time index in
 //! `.timeindex`.
 //!
-//! The files of a segment lie in `logs/<log id>/`, and their names are the segment's base offset. Only the
-//! flusher writes them, after the batches were acknowledged. They become durable with the next checkpoint,
-//! which records their lengths. After a crash, bytes beyond these lengths are invalid, and recovery cuts them
-//! off.
+//! The files of a segment lie in `logs/<log id>/`, and their names are the segment's base offset. The next
+//! checkpoint makes them durable and records their lengths. For batches that bypass the WAL, a WAL record does that.
+//! After a crash, bytes beyond these lengths are invalid, and recovery cuts them off.
 
 mod checked;
 pub(crate) mod files;
@@ -16,6 +15,7 @@ mod read_ahead_range;
 pub(crate) mod rebuild;
 pub(crate) mod remover;
 pub(crate) mod rolling;
+pub(crate) mod run_writer;
 pub(crate) mod walk;
 pub(crate) mod writeback;
 pub(crate) mod writer;
@@ -196,6 +196,23 @@ impl Segment {
     /// Records that the batches in this range are intact.
     pub(crate) fn set_checked(&self, from: u64, to: u64) {
         self.checked.lock().add(from, to);
+    }
+}
+
+/// How far a segment is durable after a batch that has bypassed the WAL.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct SegmentEnd {
+    /// The base offset of the segment.
+    pub(crate) base: Offset,
+    /// The position after the batch.
+    pub(crate) len: u64,
+}
+
+impl SegmentEnd {
+    /// The active segment with this length. All else stays as it was `before`, so the indexes lack the new batches.
+    pub(crate) fn extend(self, before: Option<ActiveSegment>) -> ActiveSegment {
+        let before = before.filter(|it| it.base == self.base).unwrap_or(ActiveSegment::empty(self.base));
+        ActiveSegment { len: self.len, ..before }
     }
 }
 

@@ -5,10 +5,12 @@ use std::io::{self, IoSlice};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{DiskFile, LogSettings};
 
+use crate::full_disk::is_full;
 use crate::segment::{
     ActiveSegment,
     files::{Part, SegmentFiles},
-    index_writer::{IndexedBatch, add_batch, add_time_entry},
+    headers::Headers,
+    index_writer::{add_batch, add_time_entry},
     walk::{Found, Walk},
 };
 
@@ -40,6 +42,42 @@ pub(crate) fn rebuild(
     Ok(reached)
 }
 
+/// Brings the state and the indexes of the active segment up to date with its batches from position `from` on. Reads
+/// only their headers. The indexes are durable when this returns.
+///
+/// # Errors
+/// `InvalidData` if a header is damaged. Other errors come from the disk.
+pub(crate) fn extend_indexes(
+    files: &SegmentFiles,
+    log: LogId,
+    active: &mut ActiveSegment,
+    from: u64,
+) -> io::Result<()> {
+    let (file, settings) = (files.get(log, active.base, Part::Log)?, LogSettings::default());
+    let mut headers = Headers::new(file.as_ref(), from, active.len);
+    let mut reached = ActiveSegment { len: from, ..*active };
+    let (mut offsets, mut times) = (Vec::new(), Vec::new());
+    while let Some((_, header)) = headers.next()? {
+        add_batch(&mut reached, &settings, &(&header).into(), &mut offsets, &mut times);
+    }
+    let append = |part, entries: &[u8], at| -> io::Result<()> {
+        let file = files.get(log, active.base, part)?;
+        file.write_all_at(&[IoSlice::new(entries)], at)?;
+        Ok(file.sync()?)
+    };
+    let ActiveSegment { index_len, time_index_len, indexed_timestamp, .. } = *active;
+    *active = match append(Part::Index, &offsets, index_len)
+        .and_then(|()| append(Part::TimeIndex, &times, time_index_len))
+    {
+        // The broker must start on a full disk. Reads work without these entries.
+        Err(error) if is_full(&error) => {
+            ActiveSegment { index_len, time_index_len, indexed_timestamp, ..reached }
+        }
+        appended => appended.map(|()| reached)?,
+    };
+    Ok(())
+}
+
 /// Computes the index entries for the first `len` bytes of a `.log` file. Also returns the state of the segment
 /// after the last batch.
 ///
@@ -59,12 +97,7 @@ pub(crate) fn read_entries(
         match found {
             Found::Batch { at, header, fault: None } => {
                 reached.len = at;
-                let batch = IndexedBatch {
-                    next: header.next_offset(),
-                    max_timestamp: header.max_timestamp,
-                    bytes: header.length as u64,
-                };
-                add_batch(&mut reached, settings, &batch, &mut offsets, &mut times);
+                add_batch(&mut reached, settings, &(&header).into(), &mut offsets, &mut times);
             }
             Found::Batch { .. } | Found::Gap { .. } => reached.since_index = u64::MAX >> 1,
         }

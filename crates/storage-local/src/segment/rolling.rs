@@ -2,26 +2,25 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::LogSettings;
 
 use crate::segment::ActiveSegment;
 
-/// A durable batch that the flusher is about to write into a segment.
+/// A batch that is about to be written into a segment.
 #[derive(Debug)]
-pub(crate) struct UnflushedBatch {
+pub(crate) struct UnflushedBatch<'a> {
     pub(crate) base: Offset,
     pub(crate) next: Offset,
     pub(crate) max_timestamp: TimestampMs,
-    pub(crate) bytes: Bytes,
+    pub(crate) bytes: &'a [u8],
 }
 
 /// Whether `batch` must begin a new segment instead of being appended to `active`.
 pub(crate) fn needs_new_segment(
     active: &ActiveSegment,
     settings: &LogSettings,
-    batch: &UnflushedBatch,
+    batch: &UnflushedBatch<'_>,
 ) -> bool {
     if active.len == 0 {
         return false;
@@ -37,10 +36,10 @@ pub(crate) fn needs_new_segment(
 pub(crate) fn count_fitting(
     active: &ActiveSegment,
     settings: &LogSettings,
-    batches: &[UnflushedBatch],
+    batches: &[UnflushedBatch<'_>],
 ) -> usize {
     let mut reached = *active;
-    let fits = |batch: &&UnflushedBatch| {
+    let fits = |batch: &&UnflushedBatch<'_>| {
         let fits = !needs_new_segment(&reached, settings, batch);
         if reached.len == 0 {
             reached.first_timestamp = batch.max_timestamp;

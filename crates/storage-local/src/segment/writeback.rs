@@ -6,21 +6,27 @@
 
 use std::{io, sync::OnceLock};
 
+use ottla_records::LogId;
 use ottla_storage::SyncError;
 use parking_lot::RwLock;
 
 /// Whether a write-back has failed.
 #[derive(Debug, Default)]
 pub(crate) struct Writeback {
-    /// Read-locked from before the system reports a failure until `failed` is set.
-    running: RwLock<()>,
+    /// Read-locked from before the system reports a failure until `failed` is set. Logs are spread over the
+    /// locks, so that they rarely wait for each other.
+    running: [RwLock<()>; 32],
     failed: OnceLock<String>,
 }
 
 impl Writeback {
     /// Runs an operation on a segment file through which the system may report a failed write-back.
-    pub(crate) fn run(&self, operation: impl FnOnce() -> Result<(), SyncError>) -> io::Result<()> {
-        let _running = self.running.read();
+    pub(crate) fn run(
+        &self,
+        log: LogId,
+        operation: impl FnOnce() -> Result<(), SyncError>,
+    ) -> io::Result<()> {
+        let _running = self.lock_of(log).read();
         operation().map_err(|error| {
             let error = io::Error::from(error);
             let _ = self.failed.set(error.to_string());
@@ -30,7 +36,21 @@ impl Writeback {
 
     /// Fails if any write-back has failed. Waits for running operations.
     pub(crate) fn check(&self) -> io::Result<()> {
-        drop(self.running.write());
+        self.running.iter().for_each(|lock| drop(lock.write()));
+        self.outcome()
+    }
+
+    /// Like [`check`](Self::check), but waits only for the operations on one log.
+    pub(crate) fn check_log(&self, log: LogId) -> io::Result<()> {
+        drop(self.lock_of(log).write());
+        self.outcome()
+    }
+
+    fn lock_of(&self, log: LogId) -> &RwLock<()> {
+        &self.running[log.0 as usize % self.running.len()]
+    }
+
+    fn outcome(&self) -> io::Result<()> {
         self.failed.get().map_or(Ok(()), |why| Err(io::Error::other(why.clone())))
     }
 }
@@ -54,10 +74,10 @@ mod tests {
         let (begun, begins) = mpsc::channel();
         thread::scope(|scope| {
             scope.spawn(|| {
-                writeback.run(|| {
+                writeback.run(LogId(0), || {
                     begun.send(()).unwrap();
                     // Until the check waits for the lock, or has returned without waiting.
-                    while writeback.running.try_read().is_some() && !is_checked.load(Ordering::SeqCst) {
+                    while writeback.running[0].try_read().is_some() && !is_checked.load(Ordering::SeqCst) {
                         thread::yield_now();
                     }
                     Err(SyncError::new(io::ErrorKind::StorageFull.into()))

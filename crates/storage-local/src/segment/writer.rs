@@ -10,7 +10,7 @@
 //! segment.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::VecDeque,
     io::{self, IoSlice},
     sync::Arc,
 };
@@ -42,21 +42,18 @@ pub(crate) struct WriteMode {
     pub(crate) whole: bool,
 }
 
-/// How far an active segment was written, if that is beyond its published length.
-#[derive(Clone, Copy, Debug)]
-struct WriteProgress {
-    base: Offset,
-    written: u64,
-    published: u64,
+/// How far the first batch of a log's tail is already in the active segment. The lock of the log's files guards it.
+#[derive(Debug, Default)]
+pub(crate) struct WriteProgress {
+    /// A position beyond the published length, or 0.
+    pub(crate) written: u64,
 }
 
-/// Writes the active segments of some logs. No other writer may serve these logs.
+/// Writes to active segments. The caller holds the lock of the log's files.
 pub(crate) struct SegmentWriter {
     files: Arc<SegmentFiles>,
     /// Only runs of at least this many bytes go past the page cache.
     direct_min: u64,
-    /// For each log whose active segment was written beyond its published length: how far.
-    progress: HashMap<LogId, WriteProgress>,
     /// A buffer in which batches are aligned to blocks.
     staging: Option<Piece>,
     /// Ranges on their way to the disk: log, segment, position, length. This holds no open files, because
@@ -68,14 +65,7 @@ pub(crate) struct SegmentWriter {
 impl SegmentWriter {
     /// Creates a writer of these files. Runs of at least `direct_min` bytes may go past the page cache.
     pub(crate) fn new(files: Arc<SegmentFiles>, direct_min: u64) -> Self {
-        Self {
-            files,
-            direct_min,
-            progress: HashMap::new(),
-            staging: None,
-            unwritten: VecDeque::new(),
-            unwritten_bytes: 0,
-        }
+        Self { files, direct_min, staging: None, unwritten: VecDeque::new(), unwritten_bytes: 0 }
     }
 
     /// Writes `batches` to the segment at `active`, as far as they fit and `mode` wants them written now.
@@ -89,15 +79,16 @@ impl SegmentWriter {
         log: LogId,
         active: &ActiveSegment,
         settings: &LogSettings,
-        batches: &[UnflushedBatch],
+        batches: &[UnflushedBatch<'_>],
         mode: WriteMode,
+        progress: &mut WriteProgress,
     ) -> io::Result<(usize, ActiveSegment)> {
         let fitting = count_fitting(active, settings, batches);
         // The remaining batches need a new segment, so this one will be closed.
         let whole = mode.whole || fitting < batches.len();
         let bytes: u64 = batches[..fitting].iter().map(|batch| batch.bytes.len() as u64).sum();
         let end = active.len + bytes;
-        let from = self.written(log, active).min(end);
+        let from = progress.written.clamp(active.len, end);
         let direct = if mode.direct && end - from >= self.direct_min {
             self.files.direct(log, active.base)?
         } else {
@@ -118,49 +109,24 @@ impl SegmentWriter {
         } else {
             self.write_cached(log, active, &source, from, end, true)?;
         }
-        if count < fitting {
-            let published = source.end_of(count);
-            self.progress.insert(log, WriteProgress { base: active.base, written: blocks.1, published });
-        } else {
-            self.progress.remove(&log);
-        }
+        progress.written = if count < fitting { blocks.1 } else { 0 };
         let reached = append_index(&self.files, log, active, settings, &batches[..count])?;
         Ok((count, reached))
     }
 
-    /// Closes a segment: cuts its file to the published length, and completes the time index.
+    /// Closes a segment: completes the time index, and cuts off what failed or unfinished writes have left.
     ///
     /// # Errors
     /// If a write fails.
-    pub(crate) fn close(&mut self, log: LogId, active: &mut ActiveSegment) -> io::Result<()> {
-        if self.written(log, active) > active.len {
-            self.files.get(log, active.base, Part::Log)?.set_len(active.len)?;
-        }
-        self.progress.remove(&log);
-        finish_time_index(&self.files, log, active)
-    }
-
-    /// Cuts segment files to their published lengths. If that fails, the next start does it.
-    pub(crate) fn trim_files(&mut self) {
-        for (log, progress) in self.progress.drain() {
-            let file = self.files.get(log, progress.base, Part::Log);
-            if let Err(error) = file.and_then(|file| file.set_len(progress.published)) {
-                tracing::debug!(log = log.0, "cannot cut a segment to its last complete batch: {error}");
+    pub(crate) fn close(&self, log: LogId, active: &mut ActiveSegment) -> io::Result<()> {
+        finish_time_index(&self.files, log, active)?;
+        for (part, len) in Part::ALL.into_iter().zip([active.len, active.index_len, active.time_index_len]) {
+            let file = self.files.get(log, active.base, part)?;
+            if file.len()? > len {
+                file.set_len(len)?;
             }
         }
-    }
-
-    /// Removes the state of a deleted log.
-    pub(crate) fn forget(&mut self, log: LogId) {
-        self.progress.remove(&log);
-    }
-
-    /// How far the file of a segment was written.
-    fn written(&self, log: LogId, active: &ActiveSegment) -> u64 {
-        match self.progress.get(&log) {
-            Some(progress) if progress.base == active.base => active.len.max(progress.written),
-            _ => active.len,
-        }
+        Ok(())
     }
 
     /// Writes a range of the segment through the page cache.
@@ -180,7 +146,7 @@ impl SegmentWriter {
         let file = self.files.get(log, active.base, Part::Log)?;
         file.write_all_at(&slices, from)?;
         if write_back {
-            self.files.writeback().run(|| file.start_writeback(from, to - from))?;
+            self.files.writeback().run(log, || file.start_writeback(from, to - from))?;
             self.wait_for_older((log, active.base, from, to - from))?;
         }
         Ok(())
@@ -222,7 +188,7 @@ impl SegmentWriter {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 file => {
                     let file = file?;
-                    self.files.writeback().run(|| file.wait_writeback(at, len))?;
+                    self.files.writeback().run(log, || file.wait_writeback(at, len))?;
                 }
             }
         }
@@ -232,7 +198,7 @@ impl SegmentWriter {
 
 /// Consecutive batches of a segment. `start` is the position of the first one.
 struct Source<'a> {
-    batches: &'a [UnflushedBatch],
+    batches: &'a [UnflushedBatch<'a>],
     start: u64,
 }
 
@@ -248,11 +214,6 @@ impl Source<'_> {
             let part = &batch.bytes[within(from)..within(to.max(from))];
             (!part.is_empty()).then_some(part)
         })
-    }
-
-    /// The position at which the first `count` batches end.
-    fn end_of(&self, count: usize) -> u64 {
-        self.start + self.batches[..count].iter().map(|batch| batch.bytes.len() as u64).sum::<u64>()
     }
 
     /// How many batches end at or before `position`.

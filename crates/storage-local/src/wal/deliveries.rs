@@ -10,9 +10,8 @@ use crate::log::LocalLog;
 /// Answers these appends with an error.
 pub(super) fn refuse(intakes: &[Arc<Intake>], parcels: Vec<Parcel>, why: &AppendError) {
     let mut deliveries = deliveries_for(intakes);
-    for parcel in parcels {
-        let answers = parcel.appends.into_iter().map(|append| (append.ticket, Err(why.clone())));
-        deliveries[parcel.appender].answers.extend(answers);
+    for append in parcels.into_iter().flat_map(|parcel| parcel.appends) {
+        deliveries[append.appender].answers.push((append.ticket, Err(why.clone())));
     }
     deliver(intakes, deliveries);
 }

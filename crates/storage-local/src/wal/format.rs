@@ -14,8 +14,10 @@ use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::BLOCK;
 use thiserror::Error;
 
+use crate::segment::SegmentEnd;
+
 /// The WAL format version that this code writes, and the newest that it reads.
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 
 const FILE_MAGIC: [u8; 8] = *b"OTTLAWAL";
 const RECORD_MAGIC: [u8; 8] = *b"OTTLAREC";
@@ -29,8 +31,12 @@ const FILE_HEADER_LEN: usize = 56;
 pub(crate) const MAX_RECORD_LEN: usize = 1 << 30;
 
 /// The header of a WAL file.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct FileHeader {
+    /// The format of the file.
+    pub(crate) version: u32,
+    /// Whether records go through the page cache, so that a power cut can leave gaps between them.
+    pub(crate) is_buffered: bool,
     /// Increases by one with each use of any file, and so gives the order of the files.
     pub(crate) sequence: u64,
     /// A new random number for each use.
@@ -60,11 +66,12 @@ impl FileHeader {
     pub(crate) fn encode(&self, block: &mut [u8]) {
         block.fill(0);
         block[..8].copy_from_slice(&FILE_MAGIC);
-        block[12..16].copy_from_slice(&VERSION.to_le_bytes());
+        block[12..16].copy_from_slice(&self.version.to_le_bytes());
         block[16..24].copy_from_slice(&self.sequence.to_le_bytes());
         block[24..32].copy_from_slice(&self.salt.to_le_bytes());
         block[32..40].copy_from_slice(&self.file_len.to_le_bytes());
         block[40..48].copy_from_slice(&self.first_lsn.to_le_bytes());
+        block[48] = self.is_buffered.into();
         let crc = crc32c::crc32c(&block[12..FILE_HEADER_LEN]);
         block[8..12].copy_from_slice(&crc.to_le_bytes());
     }
@@ -85,6 +92,8 @@ impl FileHeader {
             return Err(FileHeaderError::Newer(version));
         }
         let decoded = Self {
+            version,
+            is_buffered: header[48] == 1,
             sequence: u64_at(header, 16),
             salt: u64_at(header, 24),
             file_len: u64_at(header, 32),
@@ -103,7 +112,14 @@ impl FileHeader {
         let after_zeros = !crc32c::crc32c(&[0; 4]);
         let rest = [0; 4].iter().fold(after_salt, |state, byte| unwind(state, *byte)) ^ after_zeros;
         let salt = u64::from(rest) << 32;
-        Some(Self { sequence: header.file_sequence, salt, file_len, first_lsn: header.lsn })
+        Some(Self {
+            version: VERSION,
+            is_buffered: false,
+            sequence: header.file_sequence,
+            salt,
+            file_len,
+            first_lsn: header.lsn,
+        })
     }
 }
 
@@ -157,6 +173,9 @@ pub(crate) struct AppendEntry {
     pub(crate) len: u32,
     /// The CRC-32C from the batch header.
     pub(crate) crc: u32,
+    /// Set if the batch has bypassed the WAL: its segment is durable up to here. The record then holds only the
+    /// batch's header, and `len` and `crc` are those of that header.
+    pub(crate) bypassed: Option<SegmentEnd>,
 }
 
 /// A record header without its directory.
@@ -238,6 +257,7 @@ impl RecordHeader {
 
 const KIND_APPEND: u8 = 1;
 const KIND_LOG_START: u8 = 2;
+const KIND_BYPASSED: u8 = 3;
 
 fn encode_entry(entry: &Entry, slot: &mut [u8]) {
     slot.fill(0);
@@ -251,6 +271,12 @@ fn encode_entry(entry: &Entry, slot: &mut [u8]) {
             slot[28..32].copy_from_slice(&append.len.to_le_bytes());
             slot[32..36].copy_from_slice(&append.epoch.0.to_le_bytes());
             slot[36..40].copy_from_slice(&append.count.to_le_bytes());
+            if let Some(end) = append.bypassed {
+                // A segment has fewer than 2^32 offsets and bytes.
+                slot[0] = KIND_BYPASSED;
+                slot[40..44].copy_from_slice(&((append.base_offset.0 - end.base.0) as u32).to_le_bytes());
+                slot[44..48].copy_from_slice(&(end.len as u32).to_le_bytes());
+            }
         }
         Entry::LogStart { offset, .. } => {
             slot[0] = KIND_LOG_START;
@@ -263,7 +289,7 @@ fn decode_entry(slot: &[u8]) -> Option<Entry> {
     let log = LogId(u64_at(slot, 8));
     let offset = Offset(i64::from_le_bytes(slot[16..24].try_into().ok()?));
     match slot[0] {
-        KIND_APPEND => Some(Entry::Append(AppendEntry {
+        KIND_APPEND | KIND_BYPASSED => Some(Entry::Append(AppendEntry {
             log,
             base_offset: offset,
             position: u32_at(slot, 24),
@@ -271,6 +297,10 @@ fn decode_entry(slot: &[u8]) -> Option<Entry> {
             epoch: LeaderEpoch(u32_at(slot, 32).cast_signed()),
             count: u32_at(slot, 36),
             crc: u32_at(slot, 4),
+            bypassed: (slot[0] == KIND_BYPASSED).then(|| SegmentEnd {
+                base: Offset(offset.0.saturating_sub(u32_at(slot, 40).into())),
+                len: u32_at(slot, 44).into(),
+            }),
         })),
         KIND_LOG_START => Some(Entry::LogStart { log, offset }),
         _ => None,
@@ -300,6 +330,7 @@ mod tests {
     fn entries() -> Vec<Entry> {
         vec![
             Entry::Append(AppendEntry {
+                bypassed: None,
                 log: LogId(7),
                 base_offset: Offset(100),
                 count: 3,
@@ -363,7 +394,14 @@ mod tests {
 
     #[test]
     fn a_file_header_reads_back_and_tells_what_is_wrong() {
-        let header = FileHeader { sequence: 9, salt: 77, file_len: 1 << 23, first_lsn: 1000 };
+        let header = FileHeader {
+            sequence: 9,
+            salt: 77,
+            file_len: 1 << 23,
+            first_lsn: 1000,
+            version: VERSION,
+            is_buffered: true,
+        };
         let mut block = vec![0; BLOCK];
         assert_eq!(FileHeader::decode(&block), Err(FileHeaderError::Unused));
         header.encode(&mut block);

@@ -4,7 +4,7 @@
 //! the append, both under the intake's lock. When the WAL thread begins a commit, it takes everything from
 //! all intakes. A piece with its appends is a [`Parcel`].
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use ottla_records::{BatchHeader, BatchMut};
 use ottla_storage::{
@@ -16,13 +16,19 @@ use tokio::sync::mpsc;
 use crate::{
     arena::{Arena, Piece},
     log::LocalLog,
+    segment::ActiveSegment,
     space::Space,
-    wal::doorbell::Doorbell,
+    wal::{doorbell::Doorbell, sequencer::Placed},
 };
+
+/// A batch of this size gets a parcel of its own, so that it can bypass the WAL without another copy.
+const OWN_PARCEL_BYTES: usize = 128 << 10;
 
 /// An append that waits for its commit.
 #[derive(Debug)]
 pub(crate) struct Append {
+    /// Number of the appender that made it.
+    pub(crate) appender: usize,
     pub(crate) log: Arc<LocalLog>,
     /// Position of the batch in its piece.
     pub(crate) at: usize,
@@ -34,11 +40,27 @@ pub(crate) struct Append {
 /// A piece of arena memory, and the batches in it.
 #[derive(Debug)]
 pub(crate) struct Parcel {
-    /// Number of the appender that made it.
-    pub(crate) appender: usize,
     /// Only the used part, rounded up to whole blocks.
     pub(crate) piece: Piece,
     pub(crate) appends: Vec<Append>,
+    /// Set if the batches are already durable at the end of this segment. The piece then holds only their headers.
+    pub(crate) bypassed: Option<ActiveSegment>,
+}
+
+impl Append {
+    /// The range of the batch in its piece.
+    pub(crate) fn range(&self) -> Range<usize> {
+        self.at..self.at + self.header.length
+    }
+
+    /// Writes the offset and the leader epoch into the batch.
+    pub(crate) fn set_place(&mut self, piece: &mut Piece, placed: Placed) {
+        if let Ok(mut batch) = BatchMut::parse(&mut piece.as_mut_slice()[self.range()]) {
+            batch.set_base_offset(placed.base);
+            batch.set_leader_epoch(placed.epoch);
+            (self.header.base_offset, self.header.leader_epoch) = (placed.base, placed.epoch);
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -100,7 +122,7 @@ impl Intake {
         }
         buffer.used = 0;
         let appends = std::mem::take(&mut buffer.appends);
-        buffer.full.push(Parcel { appender: self.number, piece, appends });
+        buffer.full.push(Parcel { piece, appends, bypassed: None });
     }
 }
 
@@ -190,6 +212,9 @@ impl LocalAppender {
         if let Some(why) = &buffer.closed {
             return Err(why.clone());
         }
+        if len >= OWN_PARCEL_BYTES {
+            self.intake.seal(&mut buffer, true);
+        }
         if buffer.open.as_ref().is_none_or(|open| open.len() - buffer.used < len) {
             self.intake.seal(&mut buffer, false);
             buffer.open = Some(self.arena.piece(len));
@@ -207,7 +232,17 @@ impl LocalAppender {
             header = *copied.header();
         }
         buffer.used += len;
-        buffer.appends.push(Append { log: log.clone(), at, header, stamp: batch.stamp, ticket });
+        buffer.appends.push(Append {
+            appender: self.number(),
+            log: log.clone(),
+            at,
+            header,
+            stamp: batch.stamp,
+            ticket,
+        });
+        if len >= OWN_PARCEL_BYTES {
+            self.intake.seal(&mut buffer, true);
+        }
         Ok(())
     }
 }

@@ -1,5 +1,7 @@
 //! The write-ahead log (WAL). There is one for all partitions, and it determines the order of their changes.
 
+pub(crate) mod active_file;
+pub(crate) mod bypass;
 mod deliveries;
 pub(crate) mod doorbell;
 pub(crate) mod format;

@@ -2,7 +2,8 @@
 //!
 //! At most one record was in flight when the broker ended, so only the last one can be torn. The first record
 //! that fails its checks is the end of the log, unless a valid record with a higher number follows. In that
-//! case acknowledged records are damaged, and the start must fail. Nothing is changed here.
+//! case acknowledged records are damaged, and the start must fail. The exception is a buffered last file,
+//! in which a power cut can leave gaps. Nothing is changed here.
 
 use std::{
     io,
@@ -94,12 +95,14 @@ pub(crate) struct Replayed<'a> {
 }
 
 /// Reads all records in order, starting with the file that has sequence `replay_from`, or with the first file
-/// if that is 0. Files of `file_len` bytes that are not needed become spares.
+/// if that is 0. Files of `file_len` bytes that are not needed become spares. After a clean shutdown, no file
+/// may have gaps.
 pub(crate) fn scan(
     disk: &dyn Disk,
     dir: &Path,
     file_len: u64,
     replay_from: u64,
+    was_clean: bool,
     mut replayed: impl FnMut(Replayed<'_>) -> Result<(), WalError>,
 ) -> Result<Scan, WalError> {
     let mut scan = list(disk, dir, file_len, replay_from)?;
@@ -119,7 +122,9 @@ pub(crate) fn scan(
                 ),
             ));
         }
-        (scan.next_lsn, scan.last_record) = scan_file(dir, file, scan.next_lsn, &mut replayed)?;
+        let may_have_gaps = file.header.is_buffered && !was_clean && index + 1 == scan.live.len();
+        (scan.next_lsn, scan.last_record) =
+            scan_file(dir, file, scan.next_lsn, may_have_gaps, &mut replayed)?;
     }
     Ok(scan)
 }
@@ -213,6 +218,7 @@ fn scan_file(
     dir: &Path,
     file: &Arc<WalFile>,
     mut lsn: u64,
+    may_have_gaps: bool,
     replayed: &mut impl FnMut(Replayed<'_>) -> Result<(), WalError>,
 ) -> Result<(u64, Range<u64>), WalError> {
     if file.header.file_len > LONGEST_FILE {
@@ -231,6 +237,12 @@ fn scan_file(
         lsn += 1;
     }
     if let Some(later) = find_later(&bytes, at, &file.header, lsn) {
+        if may_have_gaps {
+            tracing::warn!(
+                "the last records did not reach the disk, and are lost; durability = \"fsync\" prevents this"
+            );
+            return Ok((lsn, last));
+        }
         let what = format!("record {lsn} is damaged, but a later one at byte {later} is intact");
         return Err(damaged(dir, file.number, at as u64, what));
     }
@@ -302,12 +314,14 @@ fn check_batch(record: &[u8], append: &AppendEntry) -> Option<BatchHeader> {
     let start = append.position as usize;
     let batch = record.get(start..start.checked_add(append.len as usize)?)?;
     let header = BatchHeader::parse(batch).ok()?;
-    let same = header.length == batch.len()
-        && header.crc == append.crc
-        && header.base_offset == append.base_offset
+    let same = header.base_offset == append.base_offset
         && header.leader_epoch == append.epoch
         && i64::from(header.last_offset_delta) + 1 == i64::from(append.count);
-    (same && header.crc_matches(batch)).then_some(header)
+    let is_intact = match append.bypassed {
+        Some(_) => crc32c::crc32c(batch) == append.crc,
+        None => header.length == batch.len() && header.crc == append.crc && header.crc_matches(batch),
+    };
+    (same && is_intact).then_some(header)
 }
 
 /// Calls `each` with the position and header of every record of a file whose header is intact, and with its

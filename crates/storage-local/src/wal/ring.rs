@@ -22,7 +22,7 @@ use crate::{
     full_disk::is_full,
     wal::{
         doorbell::Doorbell,
-        format::{FileHeader, RecordHeader},
+        format::{FileHeader, RecordHeader, VERSION},
     },
 };
 
@@ -69,6 +69,7 @@ pub(crate) struct Ring {
     random: Arc<dyn Random>,
     file_len: u64,
     max_bytes: u64,
+    is_buffered: bool,
     state: Mutex<RingState>,
     /// Tells the keeper that a file was taken or is needed.
     changed: Condvar,
@@ -148,10 +149,23 @@ impl Ring {
             random,
             file_len,
             max_bytes,
+            is_buffered: false,
             state: Mutex::new(state),
             changed: Condvar::new(),
             doorbell,
         }
+    }
+
+    /// Sets whether the records of new files go through the page cache.
+    pub(crate) fn buffered(self, is_buffered: bool) -> Self {
+        Self { is_buffered, ..self }
+    }
+
+    /// Opens a file for writes through the page cache, if the ring and the file both allow them. Otherwise, and if no
+    /// descriptor is left, its writes stay durable.
+    pub(crate) fn open_buffered(&self, file: &WalFile) -> Option<Arc<dyn DiskFile>> {
+        let open = || self.disk.open(&path(&self.dir, file.number), Access::Write, FileKind::Cached).ok();
+        (self.is_buffered && file.header.is_buffered).then(open)?
     }
 
     /// Begins a new file with room for a record of `record_len` bytes. When this returns, its header is
@@ -163,7 +177,14 @@ impl Ring {
         first_lsn: u64,
     ) -> Result<Arc<WalFile>, NoRoom> {
         let spare = self.take_spare(record_len + BLOCK as u64)?;
-        let header = FileHeader { sequence, salt: self.random.next_u64(), file_len: spare.len, first_lsn };
+        let header = FileHeader {
+            sequence,
+            salt: self.random.next_u64(),
+            file_len: spare.len,
+            first_lsn,
+            version: VERSION,
+            is_buffered: self.is_buffered,
+        };
         let mut block = Piece::standalone(BLOCK);
         header.encode(&mut block.as_mut_slice()[..BLOCK]);
         if let Err(error) = spare.file.write_all_at(&[IoSlice::new(&block.as_slice()[..BLOCK])], 0) {
@@ -478,7 +499,8 @@ mod tests {
             move || was_free.store(ring.get().unwrap().state.try_lock().is_some(), Ordering::SeqCst)
         };
         let file = |sequence, file_len, file| {
-            let header = FileHeader { sequence, salt: 0, file_len, first_lsn: sequence };
+            let header =
+                FileHeader { sequence, salt: 0, file_len, first_lsn: sequence, ..FileHeader::default() };
             Arc::new(WalFile { file, header, number: sequence })
         };
         let live = vec![

@@ -72,20 +72,45 @@ impl Sequencer {
         append_time: Option<TimestampMs>,
         now: TimestampMs,
     ) -> Result<Decision, AppendError> {
+        if header.has_producer_id()
+            && let Sequenced::Duplicate { base_offset, append_time } = self.producers.check(log, header)?
+        {
+            return Ok(Decision::Duplicate { base: base_offset, append_time });
+        }
+        Ok(Decision::Place(self.place(log, header, append_time, now)))
+    }
+
+    /// Assigns a place to a batch that has passed the checks.
+    pub(crate) fn place(
+        &mut self,
+        log: LogId,
+        header: &BatchHeader,
+        append_time: Option<TimestampMs>,
+        now: TimestampMs,
+    ) -> Placed {
         let next = self.next.entry(log).or_insert(Offset::ZERO);
         let base = *next;
         if header.has_producer_id() {
-            match self.producers.check(log, header)? {
-                Sequenced::New => {
-                    self.undo.push(self.producers.apply(log, header, base, append_time, now));
-                }
-                Sequenced::Duplicate { base_offset, append_time } => {
-                    return Ok(Decision::Duplicate { base: base_offset, append_time });
-                }
-            }
+            self.undo.push(self.producers.apply(log, header, base, append_time, now));
         }
         *next = Offset(base.0 + i64::from(header.last_offset_delta) + 1);
-        Ok(Decision::Place(Placed { base, epoch: self.epoch, idempotent: header.has_producer_id() }))
+        Placed { base, epoch: self.epoch, idempotent: header.has_producer_id() }
+    }
+
+    /// The places that these batches would get, up to the first duplicate or refusal. Changes nothing.
+    pub(crate) fn preview<'a>(
+        &mut self,
+        log: LogId,
+        headers: impl Iterator<Item = &'a BatchHeader>,
+    ) -> Vec<Placed> {
+        let places = Vec::from_iter(headers.map_while(|header| {
+            match self.append(log, header, None, TimestampMs::NONE) {
+                Ok(Decision::Place(placed)) => Some(placed),
+                _ => None,
+            }
+        }));
+        places.iter().rev().for_each(|placed| self.undo(log, *placed));
+        places
     }
 
     /// Confirms the places assigned since the last commit. Returns the producers that were forgotten to make

@@ -5,9 +5,14 @@
 //! the changes to the sequencer are undone. After any other write error, nobody knows what the disk holds, so
 //! the store stops.
 
-use std::{collections::VecDeque, io::IoSlice, sync::Arc};
+use std::{
+    collections::VecDeque,
+    io::{self, IoSlice},
+    mem,
+    sync::Arc,
+};
 
-use ottla_records::{BatchMut, Offset};
+use ottla_records::{Offset, batch::HEADER_SIZE};
 use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, PRODUCER_BYTES};
 use tokio::sync::oneshot;
 
@@ -17,9 +22,12 @@ use crate::{
     flusher::FlushQueue,
     full_disk::is_full,
     log::{LocalLog, view::TailEntry},
+    segment::SegmentEnd,
     wal::{
+        active_file::ActiveFile,
+        bypass::Bypass,
         deliveries::{deliver, deliveries_for, notify_watchers, refuse},
-        format::{AppendEntry, Entry, RecordHeader},
+        format::{AppendEntry, Entry, RecordHeader, VERSION},
         inbox::{Control, WalInbox},
         intake::{Append, Intake, Parcel},
         ring::{NoRoom, Ring, WalFile, record_len},
@@ -47,15 +55,10 @@ pub(crate) struct WalThread {
     pub(crate) next_sequence: u64,
     /// Whether to begin the next file even if the current one is not full.
     pub(crate) next_file_wanted: bool,
-    /// The last file that recovery found, and the position of its next record. Writing continues there, because
-    /// a full disk may have no room for another file.
-    pub(crate) resume: Option<(Arc<WalFile>, u64)>,
-}
-
-/// The file being written, and the position of its next record.
-struct Active {
-    file: Arc<WalFile>,
-    position: u64,
+    /// At first, this is the last file that recovery found. Writing continues there, because a full disk may have no
+    /// room for another file.
+    pub(crate) active: Option<ActiveFile>,
+    pub(crate) bypass: Bypass,
 }
 
 /// A log start that must be made durable.
@@ -72,67 +75,77 @@ struct Placement {
     placed: Placed,
     /// Position of the batch in the record.
     position: u32,
+    /// Where the batch ends in its segment, if it has bypassed the WAL.
+    bypassed: Option<SegmentEnd>,
 }
 
 impl WalThread {
     /// Runs until it is told to stop, or until a write fails.
     pub(crate) fn run(mut self) {
-        let mut active = self.resume.take().map(|(file, position)| Active { file, position });
-        let mut backlog = VecDeque::new();
-        let mut log_starts = Vec::new();
+        let (mut backlog, mut log_starts) = (VecDeque::new(), Vec::new());
+        let why = match self.work(&mut backlog, &mut log_starts) {
+            Ok(()) => AppendError::Failed("the store was shut down".into()),
+            Err(error) => {
+                self.ring.stop();
+                self.faults.report(&format!("writing the write-ahead log failed: {error}"));
+                AppendError::Failed(error.to_string().into())
+            }
+        };
+        refuse_all(&self.inbox.intakes(), self.bypass.stop(), log_starts, &why);
+        self.inbox.refuse_all(backlog.into(), &why);
+        // No checkpoint may count on records that are not durable.
+        self.inbox.close(self.active.is_none_or(|active| active.is_synced()).then_some(self.sequencer));
+    }
+
+    fn work(&mut self, backlog: &mut VecDeque<Parcel>, log_starts: &mut Vec<NewLogStart>) -> io::Result<()> {
         let mut stopping = false;
         loop {
             let intakes = self.inbox.intakes();
             for intake in &intakes {
-                intake.take(&mut backlog);
+                intake.take(backlog);
             }
-            let controls = self.inbox.take_controls();
-            stopping |= self.handle_controls(controls, &intakes, &mut log_starts);
+            stopping |= self.handle_controls(self.inbox.take_controls(), &intakes, log_starts)?;
+            // A file of an older version cannot record runs.
+            if self.active.as_ref().is_none_or(|active| active.file.header.version == VERSION) {
+                let advanced = self.bypass.advance(backlog, &mut self.sequencer);
+                advanced
+                    .inspect_err(|error| self.faults.report(&format!("writing a segment failed: {error}")))?;
+            }
             if backlog.is_empty() && log_starts.is_empty() && !self.next_file_wanted {
-                if stopping {
-                    let why = AppendError::Failed("the store was shut down".into());
-                    return self.refuse_all(backlog, &why);
+                if stopping && self.bypass.is_idle() {
+                    return self.sync();
                 }
-                let inbox = &self.inbox;
-                inbox.doorbell.sleep_unless(|| inbox.has_work());
+                self.inbox.doorbell.sleep_unless(|| self.inbox.has_work() || self.bypass.has_written());
                 continue;
             }
-            let parcels = next_commit(&mut backlog);
-            let done = match self.make_room(&mut active, &parcels, log_starts.len()) {
-                Ok(()) => self.commit(&mut active, &intakes, parcels, std::mem::take(&mut log_starts)),
+            let count = commit_len(backlog);
+            let room = self.make_room(&backlog.make_contiguous()[..count], log_starts.len());
+            match room {
+                Err(NoRoom::Failed(error)) => return Err(error),
+                // Answer control requests meanwhile: the keeper may need one before it can free a file.
                 Err(NoRoom::Later) => {
-                    // Keep the batches and wait. Answer control requests meanwhile: the keeper may need one
-                    // before it can free a file.
-                    for parcel in parcels.into_iter().rev() {
-                        backlog.push_front(parcel);
+                    self.inbox.doorbell.sleep_unless(|| self.inbox.has_controls() || !self.ring.must_wait());
+                }
+                Ok(()) | Err(NoRoom::DiskFull) => {
+                    let (parcels, log_starts) =
+                        (Vec::from_iter(backlog.drain(..count)), mem::take(log_starts));
+                    let runs = parcels.iter().filter_map(|it| it.bypassed.and(it.appends.first()));
+                    let runs =
+                        Vec::from_iter(runs.map(|append| (append.log.clone(), append.header.base_offset)));
+                    match room {
+                        Ok(()) => self.commit(&intakes, parcels, log_starts)?,
+                        Err(_) => refuse_all(&intakes, parcels, log_starts, &AppendError::DiskFull),
                     }
-                    let (inbox, ring) = (&self.inbox, &self.ring);
-                    inbox.doorbell.sleep_unless(|| inbox.has_controls() || !ring.must_wait());
-                    Ok(())
+                    for (log, base) in runs {
+                        self.bypass.end_run(&log, log.bounds().high_watermark > base, backlog);
+                    }
                 }
-                Err(NoRoom::DiskFull) => {
-                    refuse_all(&intakes, parcels, std::mem::take(&mut log_starts), &AppendError::DiskFull);
-                    Ok(())
-                }
-                Err(NoRoom::Failed(error)) => {
-                    let why: Arc<str> = error.to_string().into();
-                    let failed = AppendError::Failed(why.clone());
-                    refuse_all(&intakes, parcels, std::mem::take(&mut log_starts), &failed);
-                    Err(why)
-                }
-            };
-            if let Err(why) = done {
-                self.ring.stop();
-                self.faults.report(&format!("writing the write-ahead log failed: {why}"));
-                return self.refuse_all(backlog, &AppendError::Failed(why));
             }
         }
     }
 
-    /// Refuses all waiting and later requests. Ends the thread's work.
-    fn refuse_all(self, backlog: VecDeque<Parcel>, why: &AppendError) {
-        self.inbox.refuse_all(backlog.into(), why);
-        self.inbox.close(Some(self.sequencer));
+    fn sync(&mut self) -> io::Result<()> {
+        self.active.as_mut().map_or(Ok(()), ActiveFile::sync)
     }
 
     /// Executes the control requests that need no write. Adds log starts to the next commit. Returns whether
@@ -142,7 +155,7 @@ impl WalThread {
         controls: Vec<Control>,
         intakes: &[Arc<Intake>],
         log_starts: &mut Vec<NewLogStart>,
-    ) -> bool {
+    ) -> io::Result<bool> {
         let mut stop = false;
         for control in controls {
             match control {
@@ -156,6 +169,7 @@ impl WalThread {
                     let _ = done.send(());
                 }
                 Control::States { logs, after, answer } => {
+                    self.sync()?;
                     let _ = answer.send(self.sequencer.states(&logs, after));
                 }
                 Control::ExpireProducers { max_age_ms } => {
@@ -166,7 +180,7 @@ impl WalThread {
                 Control::Stop => stop = true,
             }
         }
-        stop
+        Ok(stop)
     }
 
     fn count_producers(&self) {
@@ -177,13 +191,11 @@ impl WalThread {
     /// the commit has been answered.
     fn commit(
         &mut self,
-        active: &mut Option<Active>,
         intakes: &[Arc<Intake>],
         mut parcels: Vec<Parcel>,
         log_starts: Vec<NewLogStart>,
-    ) -> Result<(), Arc<str>> {
+    ) -> io::Result<()> {
         let mut deliveries = deliveries_for(intakes);
-        let Some(active) = active.as_mut() else { return Ok(()) };
 
         let mut placements = self.place(&mut parcels, &mut deliveries);
         // The row of a deleted log is removed when no WAL file up to the one active at its deletion is left.
@@ -198,7 +210,7 @@ impl WalThread {
         let starts = data_positions(header_len, &parcels);
         for placement in &mut placements {
             placement.position = starts[placement.parcel] + placement.append.at as u32;
-            entries.push(Entry::Append(append_entry(placement)));
+            entries.push(Entry::Append(append_entry(placement, &parcels[placement.parcel].piece)));
         }
         let starts = log_starts.iter().map(|new| Entry::LogStart { log: new.log.id(), offset: new.offset });
         entries.extend(starts);
@@ -207,14 +219,14 @@ impl WalThread {
             return Ok(());
         }
 
-        match self.write(active, header_len, &entries, &parcels) {
-            Ok(record_at) => {
+        match self.write(header_len, &entries, &parcels) {
+            Ok((wal, record_at)) => {
                 let forgotten = self.sequencer.committed();
                 if forgotten.producers > 0 {
                     self.inbox.note_forgotten(forgotten);
                 }
                 self.count_producers();
-                self.publish(active, record_at, parcels, placements, &mut deliveries);
+                self.publish(&wal, record_at, parcels, placements, &mut deliveries);
                 for NewLogStart { log, offset, done } in log_starts {
                     log.with(|view| {
                         view.log_start = view.log_start.max(offset);
@@ -235,7 +247,7 @@ impl WalThread {
                     if full { AppendError::DiskFull } else { AppendError::Failed(error.to_string().into()) };
                 for placement in placements.into_iter().rev() {
                     self.sequencer.undo(placement.append.log.id(), placement.placed);
-                    let answers = &mut deliveries[parcels[placement.parcel].appender].answers;
+                    let answers = &mut deliveries[placement.append.appender].answers;
                     answers.push((placement.append.ticket, Err(why.clone())));
                 }
                 // The original of a duplicate may be in this commit, so duplicates fail too.
@@ -247,28 +259,26 @@ impl WalThread {
                     let _ = new.done.send(Err(why.clone()));
                 }
                 deliver(intakes, deliveries);
-                if full { Ok(()) } else { Err(error.to_string().into()) }
+                if full { Ok(()) } else { Err(error) }
             }
         }
     }
 
     /// Ensures that the active file has room for a record with all this.
-    fn make_room(
-        &mut self,
-        active: &mut Option<Active>,
-        parcels: &[Parcel],
-        log_starts: usize,
-    ) -> Result<(), NoRoom> {
+    fn make_room(&mut self, parcels: &[Parcel], log_starts: usize) -> Result<(), NoRoom> {
         let appends: usize = parcels.iter().map(|parcel| parcel.appends.len()).sum();
         let data: usize = parcels.iter().map(|parcel| parcel.piece.len()).sum();
         let record_len = record_len(appends + log_starts, data) as u64;
-        let fits = |active: &Active| active.position + record_len <= active.file.header.file_len;
-        // Reset the flag even if this fails. The keeper then requests it again.
-        let next_file_wanted = std::mem::take(&mut self.next_file_wanted);
-        if next_file_wanted || !active.as_ref().is_some_and(fits) {
-            let file = self.ring.activate(record_len, self.next_sequence, self.next_lsn)?;
+        // Reset the flag even if the disk is full. The keeper then requests it again.
+        let next_file_wanted = mem::take(&mut self.next_file_wanted);
+        if next_file_wanted || !self.active.as_ref().is_some_and(|active| active.fits(record_len)) {
+            self.sync().map_err(NoRoom::Failed)?;
+            let file =
+                self.ring.activate(record_len, self.next_sequence, self.next_lsn).inspect_err(|why| {
+                    self.next_file_wanted = next_file_wanted && matches!(why, NoRoom::Later);
+                })?;
             self.next_sequence += 1;
-            *active = Some(Active { file, position: ottla_storage::BLOCK as u64 });
+            self.active = Some(ActiveFile::new(&self.ring, file, ottla_storage::BLOCK as u64));
         }
         Ok(())
     }
@@ -279,21 +289,40 @@ impl WalThread {
         let now = self.clock.wall();
         let mut placements = Vec::with_capacity(parcels.iter().map(|parcel| parcel.appends.len()).sum());
         for (index, parcel) in parcels.iter_mut().enumerate() {
-            let answers = &mut deliveries[parcel.appender].answers;
-            for append in std::mem::take(&mut parcel.appends) {
+            let mut end = parcel.bypassed.map(|segment| {
+                let bytes: usize = parcel.appends.iter().map(|append| append.header.length).sum();
+                SegmentEnd { base: segment.base, len: segment.len - bytes as u64 }
+            });
+            for mut append in mem::take(&mut parcel.appends) {
+                let answers = &mut deliveries[append.appender].answers;
                 if append.log.is_deleted() {
                     answers.push((append.ticket, Err(AppendError::Deleted)));
                     continue;
                 }
                 let stamp = append.stamp.append_time();
+                if let Some(end) = &mut end {
+                    end.len += append.header.length as u64;
+                    let placed = self.sequencer.place(append.log.id(), &append.header, stamp, now);
+                    assert_eq!(placed.base, append.header.base_offset, "no append passes a run");
+                    placements.push(Placement {
+                        parcel: index,
+                        append,
+                        placed,
+                        position: 0,
+                        bypassed: Some(*end),
+                    });
+                    continue;
+                }
                 match self.sequencer.append(append.log.id(), &append.header, stamp, now) {
                     Ok(Decision::Place(placed)) => {
-                        let range = append.at..append.at + append.header.length;
-                        if let Ok(mut batch) = BatchMut::parse(&mut parcel.piece.as_mut_slice()[range]) {
-                            batch.set_base_offset(placed.base);
-                            batch.set_leader_epoch(placed.epoch);
-                        }
-                        placements.push(Placement { parcel: index, append, placed, position: 0 });
+                        append.set_place(&mut parcel.piece, placed);
+                        placements.push(Placement {
+                            parcel: index,
+                            append,
+                            placed,
+                            position: 0,
+                            bypassed: None,
+                        });
                     }
                     Ok(Decision::Duplicate { base, append_time }) => {
                         let log_start = append.log.bounds().log_start;
@@ -307,21 +336,20 @@ impl WalThread {
         placements
     }
 
-    /// Writes the record. Returns its position.
+    /// Writes the record. Returns its file and position.
     fn write(
         &mut self,
-        active: &mut Active,
         header_len: usize,
         entries: &[Entry],
         parcels: &[Parcel],
-    ) -> std::io::Result<u64> {
+    ) -> io::Result<(Arc<WalFile>, u64)> {
+        let active = self.active.as_mut().expect("room was made");
         let data: usize = parcels.iter().map(|parcel| parcel.piece.len()).sum();
         let len = header_len + data;
         let header = RecordHeader {
             lsn: self.next_lsn,
             file_sequence: active.file.header.sequence,
-            len: u32::try_from(len)
-                .map_err(|_| std::io::Error::other("a record must be shorter than 4 GiB"))?,
+            len: u32::try_from(len).map_err(|_| io::Error::other("a record must be shorter than 4 GiB"))?,
             entries: entries.len() as u32,
         };
         if self.head.len() < header_len {
@@ -332,51 +360,66 @@ impl WalThread {
         let mut slices = Vec::with_capacity(1 + parcels.len());
         slices.push(IoSlice::new(head));
         slices.extend(parcels.iter().map(|parcel| IoSlice::new(parcel.piece.as_slice())));
-        let at = active.position;
-        active.file.file.write_all_at(&slices, at)?;
-        active.position += len as u64;
+        let at = active.append(&slices)?;
+        // Segments are removed as soon as a log start is published.
+        if let Some(Entry::LogStart { .. }) = entries.last() {
+            active.sync()?;
+        }
         self.next_lsn += 1;
-        Ok(at)
+        Ok((active.file.clone(), at))
     }
 
     /// Makes the durable batches visible to readers, and prepares the responses.
     fn publish(
         &self,
-        active: &Active,
+        wal: &Arc<WalFile>,
         record_at: u64,
         parcels: Vec<Parcel>,
         placements: Vec<Placement>,
         deliveries: &mut [Delivery],
     ) {
-        let (appenders, bytes): (Vec<_>, Vec<_>) =
-            parcels.into_iter().map(|parcel| (parcel.appender, parcel.piece.freeze())).unzip();
+        let parcels =
+            Vec::from_iter(parcels.into_iter().map(|parcel| (parcel.piece.freeze(), parcel.bypassed)));
         let (mut new_bytes, now) = (0, self.clock.wall());
-        for Placement { parcel, append, placed, position } in placements {
+        for run in placements.chunk_by(|one, other| one.parcel == other.parcel) {
+            let (log, (_, Some(segment))) = (&run[0].append.log, &parcels[run[0].parcel]) else { continue };
+            // A checkpoint must see the segment's length and its last offset together.
+            log.with(|view| {
+                view.publish(*segment);
+                for Placement { append, placed, .. } in run {
+                    view.push_bypassed(placed.base, append.header.next_offset(), placed.epoch);
+                }
+            });
+            self.flush_queue.mark_changed(log);
+        }
+        for Placement { parcel, append, placed, position, bypassed } in placements {
             let header = &append.header;
-            let entry = TailEntry {
+            let entry = bypassed.is_none().then(|| TailEntry {
                 base: placed.base,
                 next: Offset(placed.base.0 + i64::from(header.last_offset_delta) + 1),
                 epoch: placed.epoch,
                 max_timestamp: header.max_timestamp,
-                bytes: Some(bytes[parcel].slice(append.at..append.at + header.length)),
-                wal: active.file.clone(),
+                bytes: Some(parcels[parcel].0.slice(append.range())),
+                wal: wal.clone(),
                 at: record_at + u64::from(position),
                 len: header.length as u32,
                 crc: header.crc,
-            };
+            });
             let log_start = append.log.with(|view| {
-                view.push(entry);
+                if let Some(entry) = entry {
+                    new_bytes += header.length;
+                    view.push(entry);
+                }
                 view.appended_at = now;
                 view.log_start
             });
-            new_bytes += header.length;
-            if append.log.queue() {
+            if bypassed.is_none() && append.log.queue() {
                 self.flush_queue.push(append.log.clone());
             }
             notify_watchers(&append.log, deliveries);
             let append_time = append.stamp.append_time();
             let answer = Appended { base_offset: placed.base, log_start, append_time, duplicate: false };
-            deliveries[appenders[parcel]].answers.push((append.ticket, Ok(answer)));
+            deliveries[append.appender].answers.push((append.ticket, Ok(answer)));
         }
         self.flush_queue.add_bytes(new_bytes);
     }
@@ -395,16 +438,15 @@ fn refuse_all(
     refuse(intakes, parcels, why);
 }
 
-/// Takes parcels for one commit from the front: at least one, and at most about [`COMMIT_BYTES`].
-fn next_commit(backlog: &mut VecDeque<Parcel>) -> Vec<Parcel> {
+/// How many parcels from the front go into one commit: at least one, and at most about [`COMMIT_BYTES`].
+fn commit_len(backlog: &VecDeque<Parcel>) -> usize {
     let mut bytes = 0;
     let fits = |parcel: &&Parcel| {
         let first = bytes == 0;
         bytes += parcel.piece.len();
         first || bytes <= COMMIT_BYTES
     };
-    let count = backlog.iter().take_while(fits).count();
-    backlog.drain(..count).collect()
+    backlog.iter().take_while(fits).count()
 }
 
 /// The position of each parcel's bytes in the record.
@@ -418,15 +460,20 @@ fn data_positions(header_len: usize, parcels: &[Parcel]) -> Vec<u32> {
     parcels.iter().map(next).collect()
 }
 
-fn append_entry(placement: &Placement) -> AppendEntry {
+fn append_entry(placement: &Placement, piece: &Piece) -> AppendEntry {
     let header = &placement.append.header;
+    let (len, crc) = match placement.bypassed {
+        Some(_) => (HEADER_SIZE, crc32c::crc32c(&piece.as_slice()[placement.append.at..][..HEADER_SIZE])),
+        None => (header.length, header.crc),
+    };
     AppendEntry {
         log: placement.append.log.id(),
         base_offset: placement.placed.base,
         count: (header.last_offset_delta + 1).cast_unsigned(),
         epoch: placement.placed.epoch,
         position: placement.position,
-        len: header.length as u32,
-        crc: header.crc,
+        len: len as u32,
+        crc,
+        bypassed: placement.bypassed,
     }
 }

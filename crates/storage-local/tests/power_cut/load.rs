@@ -30,6 +30,7 @@ pub fn options() -> Options {
     Options {
         arena_bytes: 16 << 20,
         wal_file_bytes: 64 << 10,
+        bypass_bytes: usize::MAX,
         run_bytes: 16 << 10,
         direct_min_bytes: 8 << 10,
         wal_max: Some(512 << 10),
@@ -39,6 +40,39 @@ pub fn options() -> Options {
         readers: 1,
         ..Options::default()
     }
+}
+
+/// About a fifth of the batches bypass the WAL.
+pub fn bypassing() -> Options {
+    Options { bypass_bytes: 2600, ..options() }
+}
+
+/// Acknowledges from the page cache.
+pub fn buffered() -> Options {
+    Options { is_buffered: true, bypass_bytes: 4000, ..options() }
+}
+
+/// Appends without any checkpoint, so that only the runs themselves sync segments.
+pub fn load_without_checkpoints() -> Load {
+    let options =
+        Options { wal_max: Some(8 << 20), checkpoint_interval: Duration::from_secs(3600), ..bypassing() };
+    let rows = (1..=3).map(|id| (id, Row::Live)).collect();
+    let disk = SimDisk::recording(Path::new(ROOT));
+    let recorder = Recorder::new(&disk, Promised { ids: 3, rows, ..Promised::default() });
+    let mut store =
+        Store::on(Arc::new(disk.clone()), Path::new(ROOT), &recorder.rows().known(), &options).unwrap();
+    let mut user = User {
+        recorder: &recorder,
+        random: &SeededRandom::new(5),
+        logs: BTreeMap::new(),
+        ids: 3,
+        is_buffered: false,
+    };
+    (1..=3).for_each(|id| user.open(&store, id));
+    (0..40).for_each(|_| crate::block_on(user.append_some(&mut store)));
+    let load = Load { record: disk.record(), history: recorder.history(), from: 0 };
+    store.close();
+    load
 }
 
 /// Whether the log's batches come from an idempotent producer.
@@ -90,6 +124,11 @@ pub fn timestamp(number: u64) -> TimestampMs {
 /// Runs the store several times, with about this many appends in total and `logs` logs at first. The second
 /// part begins where a power cut ended the first one, and the third part where a kill ended it.
 pub fn load(seed: u64, logs: u64, appends: u64) -> Vec<Load> {
+    load_with(&options(), seed, logs, appends)
+}
+
+/// Like [`load`], with other options.
+pub fn load_with(options: &Options, seed: u64, logs: u64, appends: u64) -> Vec<Load> {
     let random = SeededRandom::new(seed);
     let mut start = Promised { ids: logs, ..Promised::default() };
     start.rows = (1..=logs).map(|id| (id, Row::Live)).collect();
@@ -103,25 +142,26 @@ pub fn load(seed: u64, logs: u64, appends: u64) -> Vec<Load> {
         }
         let recorder = Recorder::new(&disk, start.clone());
         for _life in part..2 {
-            crate::block_on(life(&disk, &recorder, &random, appends / 3));
+            crate::block_on(life(options, &disk, &recorder, &random, appends / 3));
         }
         loads.push(Load { record: disk.record(), history: recorder.history(), from: 0 });
     }
-    let killed = after_kill(&loads[0], &random, appends / 3);
+    let killed = after_kill(options, &loads[0], &random, appends / 3);
     loads.push(killed);
     loads
 }
 
 /// Runs the store on a disk that a kill left in the middle of a load.
-fn after_kill(load: &Load, random: &SeededRandom, steps: u64) -> Load {
+fn after_kill(options: &Options, load: &Load, random: &SeededRandom, steps: u64) -> Load {
     let ops = load.record.ops();
-    let is_commit = |op: &Op| matches!(op, Op::Write { durable: true, at: 1.., .. });
+    let is_commit =
+        |op: &Op| matches!(op, Op::Write { durable, at: 1.., .. } if *durable != options.is_buffered);
     let commits: Vec<usize> = (ops.len() / 2..ops.len()).filter(|at| is_commit(&ops[*at])).collect();
     let at = commits[random.next_u64() as usize % commits.len()];
     let disk = SimDisk::after_kill(&load.record, at, random.next_u64());
     let marks = ops[..at].iter().filter(|op| matches!(op, Op::Mark(_))).count();
     let recorder = Recorder::going_on(&disk, load.history.until_kill(marks, random.next_u64()));
-    crate::block_on(life(&disk, &recorder, random, steps));
+    crate::block_on(life(options, &disk, &recorder, random, steps));
     Load { record: disk.record(), history: recorder.history(), from: at }
 }
 
@@ -132,7 +172,7 @@ fn cut(record: &Recording, history: &History, random: &SeededRandom) -> (Image, 
 }
 
 /// Runs the store once, and closes it cleanly.
-async fn life(disk: &SimDisk, recorder: &Recorder, random: &SeededRandom, steps: u64) {
+async fn life(options: &Options, disk: &SimDisk, recorder: &Recorder, random: &SeededRandom, steps: u64) {
     // Slow down segment writes, so that checkpoints happen during a flush.
     disk.slow_down(&Path::new(ROOT).join("logs"), Duration::from_millis(1));
     let gone = recorder.clone();
@@ -141,12 +181,13 @@ async fn life(disk: &SimDisk, recorder: &Recorder, random: &SeededRandom, steps:
         Arc::new(SystemClock::new()),
         Path::new(ROOT),
         &recorder.rows().known(),
-        &options(),
+        options,
         Box::new(move |log: LogId| gone.begin(Change::Dropped(log.0))),
     )
     .unwrap();
     let known = recorder.rows();
-    let mut user = User { recorder, random, logs: BTreeMap::new(), ids: known.ids };
+    let mut user =
+        User { recorder, random, logs: BTreeMap::new(), ids: known.ids, is_buffered: options.is_buffered };
     for id in known.logs(Row::Live) {
         user.open(&store, id);
     }
@@ -168,6 +209,7 @@ async fn life(disk: &SimDisk, recorder: &Recorder, random: &SeededRandom, steps:
         }
     }
     store.close();
+    user.logs.iter().for_each(|(id, (_, next))| recorder.acknowledged(*id, *next));
     recorder.commit();
 }
 
@@ -177,6 +219,7 @@ struct User<'a> {
     /// The open logs, each with the number of its next batch.
     logs: BTreeMap<u64, (Arc<LocalLog>, u64)>,
     ids: u64,
+    is_buffered: bool,
 }
 
 impl User<'_> {
@@ -184,6 +227,13 @@ impl User<'_> {
         let log = store.store.open_log(LogId(id), settings(id));
         let next = log.bounds().high_watermark.0.cast_unsigned();
         self.logs.insert(id, (log, next));
+    }
+
+    /// A buffered store promises nothing until it is closed, or until a log start has moved.
+    fn acknowledged(&self, id: u64, count: u64) {
+        if !self.is_buffered {
+            self.recorder.acknowledged(id, count);
+        }
     }
 
     fn pick(&self) -> u64 {
@@ -201,7 +251,7 @@ impl User<'_> {
         }
         for (id, count, ticket) in tickets {
             store.finish(ticket).await.unwrap();
-            self.recorder.acknowledged(id, count);
+            self.acknowledged(id, count);
         }
     }
 
@@ -214,7 +264,7 @@ impl User<'_> {
             let ticket = store.start(&log, batch(id, next));
             store.finish(ticket).await.unwrap();
             next += 1;
-            self.recorder.acknowledged(id, next);
+            self.acknowledged(id, next);
             if is_large(next - 1) {
                 return;
             }
@@ -231,6 +281,7 @@ impl User<'_> {
         self.recorder.delete_records(id, start.0);
         let moved = store.store.delete_records(log, start).await.unwrap();
         assert!(moved >= start);
+        self.recorder.acknowledged(id, start.0.cast_unsigned());
         self.recorder.records_deleted(id, start.0);
     }
 
@@ -241,7 +292,7 @@ impl User<'_> {
         self.recorder.begin(Change::Deleting(id));
         let before = store.start(&log, batch(id, next));
         store.finish(before).await.unwrap();
-        self.recorder.acknowledged(id, next + 1);
+        self.acknowledged(id, next + 1);
         let under_way = store.start(&log, batch(id, next + 1));
         self.recorder.commit();
         let deleted = store.store.delete_log(&log);

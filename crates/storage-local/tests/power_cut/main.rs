@@ -16,7 +16,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use load::{Load, load};
+use load::{Load, load_with};
 use ottla_storage::{Random, SeededRandom};
 use ottla_testing_internal::{Forgets, NOTHING};
 use verify::try_cut;
@@ -62,12 +62,26 @@ fn try_images(
 
 #[test]
 fn a_power_cut_loses_nothing_acknowledged() {
+    cut_at_random(&load::options(), 1600);
+}
+
+#[test]
+fn a_power_cut_loses_nothing_that_has_bypassed_the_wal() {
+    cut_at_random(&load::bypassing(), 800);
+}
+
+#[test]
+fn a_power_cut_only_shortens_a_buffered_log() {
+    cut_at_random(&load::buffered(), 800);
+}
+
+fn cut_at_random(options: &ottla_storage_local::Options, images: usize) {
     const EACH: usize = 400;
-    let images: usize = std::env::var("OTTLA_POWER_CUTS").map_or(1600, |count| count.parse().unwrap());
+    let images: usize = std::env::var("OTTLA_POWER_CUTS").map_or(images, |count| count.parse().unwrap());
     for seed in 0..images.div_ceil(EACH) as u64 {
         // The files of a few logs are synced one by one, those of many logs all at once.
         let logs = [4, 24, 6, 2][seed as usize % 4];
-        let loads = load(seed, logs, 360);
+        let loads = load_with(options, seed, logs, 360);
         let failures = try_images(&loads, EACH, seed, NOTHING, false);
         let shown: Vec<_> = failures.iter().take(5).collect();
         assert!(failures.is_empty(), "{} of {EACH} images, seed {seed}: {shown:#?}", failures.len());

@@ -6,7 +6,7 @@ use ottla_testing_internal::{Forgets, NOTHING, Op, Recording};
 
 use crate::{
     ROOT,
-    load::{Load, load},
+    load::{Load, buffered, load, load_with, load_without_checkpoints},
     try_images,
     verify::try_cut,
 };
@@ -57,6 +57,23 @@ fn each_forgotten_sync_is_noticed() {
         let failures = try_images(&loads, IMAGES, 7, forgets, true);
         assert!(!failures.is_empty(), "it went unnoticed that {what} was not synced");
     }
+}
+
+#[test]
+fn each_forgotten_sync_of_a_run_is_noticed() {
+    let loads = [load_without_checkpoints()];
+    assert_eq!(try_images(&loads, 200, 7, NOTHING, true), [""; 0]);
+    let of_runs = ["segment", "index", "of a log", "a record"];
+    for (what, forgets) in PLANTED.iter().filter(|(what, _)| of_runs.iter().any(|it| what.contains(it))) {
+        let failures = try_images(&loads, IMAGES, 7, forgets, true);
+        assert!(!failures.is_empty(), "it went unnoticed that a run did not sync {what}");
+    }
+}
+
+#[test]
+fn a_forgotten_sync_of_a_buffered_wal_is_noticed() {
+    let loads = load_with(&buffered(), 104, 4, 120);
+    assert!(!try_images(&loads, IMAGES, 7, &|op, path| is_sync_of(op, path, "wal"), true).is_empty());
 }
 
 #[test]

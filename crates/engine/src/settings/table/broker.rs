@@ -450,8 +450,9 @@ pub static BROKER: &[Setting] = &[
         "The first password of the user `admin`. The broker creates this user if it is missing, and never changes an \
          existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
     ),
-    broker("durability", Kind::String, "fsync").valid(Valid::OneOf(&["fsync"])).doc(
-        "When a record is acknowledged. `fsync`: when it is on disk, so that it survives a power failure.",
+    broker("durability", Kind::String, "fsync").valid(Valid::OneOf(&["fsync", "os"])).doc(
+        "When a record is acknowledged. `fsync`: when it is on disk, so that it survives a power failure. `os`: \
+         when it is in the page cache, as in Kafka. It then survives a crash of the broker, but not one of the machine.",
     ),
     broker("memory.budget", Kind::Size, "268435456").valid(Valid::AtLeast(32 * MIB)).doc(
         "The maximum memory for requests, responses, buffers and the state that clients create in the \
@@ -462,6 +463,10 @@ pub static BROKER: &[Setting] = &[
     broker("strict.replication", Kind::Boolean, "false").dynamic().doc(
         "Whether a topic with more replicas than there are brokers is refused, as in Kafka. Otherwise it \
          is created with fewer replicas.",
+    ),
+    broker("wal.bypass.bytes", Kind::Size, "262144").valid(Valid::AtLeast(4096)).doc(
+        "If this many bytes wait for one partition, they are written once, to their segment, instead of twice. That costs \
+         one more sync. Durability is the same.",
     ),
     Setting::new("wal.max", Kind::Size, None).valid(Valid::AtLeast(16 * MIB)).doc(
         "The maximum size of the write-ahead log on disk. The default is 1 GiB or 5 % of the file system, \

@@ -224,6 +224,7 @@ mod tests {
             "durability",
             "memory.budget",
             "strict.replication",
+            "wal.bypass.bytes",
             "wal.max",
             "log.retention.disk.percent",
             "log.message.downconversion.enable",
