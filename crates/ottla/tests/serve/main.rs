@@ -14,7 +14,7 @@ use std::{
     io::Read,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     path::Path,
-    process::{Command, Stdio},
+    process::Stdio,
 };
 
 use ottla_protocol::{
@@ -176,7 +176,7 @@ fn the_limit_of_open_files_is_raised() {
     let dir = dir();
     let broker = command(dir.path(), &["--listen", "127.0.0.1:0"]);
     // A shell with a low limit that can be raised, as is usual for services.
-    let mut shell = Command::new("sh");
+    let mut shell = std::process::Command::new("sh");
     let script = "ulimit -Sn 64; ulimit -Hn 512; exec \"$@\"";
     shell.args(["-c", script, "sh"]).arg(broker.get_program()).args(broker.get_args());
     shell.current_dir(dir.path()).stdin(Stdio::null()).stderr(Stdio::null());

@@ -707,6 +707,7 @@ fn a_start_writes_again_what_a_killed_broker_has_committed() {
 }
 
 /// How many pages of a file are not on the disk yet. `None` if the system has no `cachestat` (Linux 6.5).
+#[cfg(target_os = "linux")]
 fn dirty_pages(file: &fs::File) -> Option<u64> {
     use std::os::fd::AsRawFd;
     const CACHESTAT: libc::c_long = 451;
@@ -715,4 +716,9 @@ fn dirty_pages(file: &fs::File) -> Option<u64> {
     let result =
         unsafe { libc::syscall(CACHESTAT, file.as_raw_fd(), range.as_ptr(), stat.as_mut_ptr(), 0_u32) };
     (result == 0).then_some(stat[1] + stat[2])
+}
+
+#[cfg(not(target_os = "linux"))]
+fn dirty_pages(_: &fs::File) -> Option<u64> {
+    None
 }
