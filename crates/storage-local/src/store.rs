@@ -280,6 +280,7 @@ impl LogStore {
                 unknown: unknown.clone(),
                 epoch,
                 unsaved: Dirty::default(),
+                changed_logs: 0,
             },
             retention: RetentionSchedule::new(
                 retention_queue.clone(),

@@ -12,7 +12,8 @@ pub(crate) struct CheckpointSchedule {
     wal_file_bytes: u64,
     /// The checkpoint must free the WAL files before this sequence; `None` if no checkpoint is needed.
     target: Option<u64>,
-    last: Duration,
+    /// No checkpoint is due before this time, unless the ring needs one.
+    earliest: Duration,
     /// The time of the last checkpoint if it found the disk full.
     found_full: Option<Duration>,
 }
@@ -20,16 +21,18 @@ pub(crate) struct CheckpointSchedule {
 impl CheckpointSchedule {
     /// Creates a schedule without a checkpoint.
     pub(crate) fn new(interval: Duration, wal_file_bytes: u64) -> Self {
-        Self { interval, wal_file_bytes, target: None, last: Duration::ZERO, found_full: None }
+        Self { interval, wal_file_bytes, target: None, earliest: interval, found_full: None }
     }
 
     /// Requests a checkpoint if the ring needs one, or if `releases_logs` is set.
     pub(super) fn update(&mut self, pressure: &Pressure, releases_logs: bool, now: Duration) {
         let at_limit = pressure.bytes + self.wal_file_bytes > pressure.max_bytes && pressure.spares < 2;
-        let due = pressure.live_bytes > 2 * self.wal_file_bytes && now >= self.last + self.interval;
+        let due = pressure.live_bytes > 2 * self.wal_file_bytes && now >= self.earliest;
+        // A large ring must not fill up while the checkpoint is being written.
+        let is_half_full = pressure.live_bytes > (pressure.max_bytes / 2).max(32 * self.wal_file_bytes);
         // On a full disk, retention frees space only after it has written a new log start to the WAL. That
         // may need one of the older files.
-        let is_wanted = due || at_limit || pressure.older_wanted || pressure.disk_full;
+        let is_wanted = due || is_half_full || at_limit || pressure.older_wanted || pressure.disk_full;
         let frees_files = pressure.live_files > 1 && is_wanted;
         if releases_logs || frees_files {
             self.request(pressure.active);
@@ -38,7 +41,7 @@ impl CheckpointSchedule {
 
     /// Requests a checkpoint if many bytes have bypassed the WAL. After a crash, a start has to index them.
     pub(super) fn limit_bypassed(&mut self, bytes: u64, pressure: &Pressure, now: Duration) {
-        if bytes > 32 * self.wal_file_bytes && now >= self.last + self.interval {
+        if bytes > 32 * self.wal_file_bytes && now >= self.earliest {
             self.request(pressure.active);
         }
     }
@@ -59,8 +62,10 @@ impl CheckpointSchedule {
         self.found_full = is_full.then_some(now);
     }
 
-    /// Records that the requested checkpoint was complete at `now`.
-    pub(super) fn complete(&mut self, now: Duration) {
-        (self.target, self.last) = (None, now);
+    /// Records that the requested checkpoint was complete at `now`. Each changed log costs a few writes, so the pause
+    /// grows by one interval for each thousand.
+    pub(super) fn complete(&mut self, now: Duration, changed_logs: usize) {
+        (self.target, self.earliest) =
+            (None, now + self.interval * (changed_logs / 1000).clamp(1, 60) as u32);
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct CheckpointWriter {
     pub(crate) epoch: i32,
     /// Changes that no checkpoint has recorded yet, apart from those in the flush queue.
     pub(crate) unsaved: Dirty,
+    /// How many logs the last checkpoint found changed.
+    pub(crate) changed_logs: usize,
 }
 
 impl CheckpointWriter {
@@ -61,6 +63,7 @@ impl CheckpointWriter {
         let synced = self.segments.sync(unsaved);
         unsaved.logs.extend(later.logs.iter().map(|(id, log)| (*id, log.clone())));
         synced?;
+        self.changed_logs = changed.len();
         for (id, saved) in &changed {
             let base = saved.active.map(|active| active.base);
             unsaved.logs[id].with(|view| view.synced_segment = view.synced_segment.max(base));

@@ -10,10 +10,12 @@ mod segment_sync;
 
 use std::{
     io,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    thread,
     time::Duration,
 };
 
@@ -37,6 +39,8 @@ use crate::{
 
 /// How long the keeper sleeps if nothing wakes it.
 const TICK: Duration = Duration::from_millis(50);
+/// The same for its helper during a checkpoint.
+const GROWTH_TICK: Duration = Duration::from_millis(2);
 
 /// The keeper thread.
 pub(crate) struct Keeper {
@@ -109,7 +113,23 @@ impl Keeper {
     /// Writes a checkpoint, and frees the WAL files before the one with this sequence. Everything in them
     /// must already be in segments.
     fn checkpoint(&mut self, sequence: u64, now: Duration) -> io::Result<()> {
-        let written = self.checkpoint_writer.write(sequence, false);
+        // Syncing many files takes long, and the WAL thread needs new files meanwhile.
+        let (ring, is_done) = (&self.ring, AtomicBool::new(false));
+        let written = thread::scope(|scope| {
+            let growing = thread::Builder::new().name("keeper".into()).spawn_scoped(scope, || {
+                while !is_done.load(Ordering::Acquire) {
+                    ring.grow()?;
+                    ring.wait(GROWTH_TICK);
+                }
+                Ok(())
+            });
+            let written = catch_unwind(AssertUnwindSafe(|| self.checkpoint_writer.write(sequence, false)));
+            is_done.store(true, Ordering::Release);
+            ring.wake();
+            // If the system has no thread left, the ring only grows later.
+            let grown: thread::Result<io::Result<()>> = growing.map_or(Ok(Ok(())), |thread| thread.join());
+            grown.and_then(|grown| Ok(grown.and(written?))).unwrap_or_else(|panic| resume_unwind(panic))
+        });
         let found_full = written.as_ref().is_err_and(is_full);
         self.schedule.record_attempt(now, found_full);
         if found_full {
@@ -118,7 +138,7 @@ impl Keeper {
         written?;
         self.ring.free_before(sequence);
         self.deleted_logs.release(sequence);
-        self.schedule.complete(self.clock.monotonic());
+        self.schedule.complete(self.clock.monotonic(), self.checkpoint_writer.changed_logs);
         Ok(())
     }
 }
@@ -178,6 +198,7 @@ mod tests {
                 unknown: Arc::default(),
                 epoch: 0,
                 unsaved: Dirty::default(),
+                changed_logs: 0,
             },
             retention: RetentionSchedule::new(Arc::default(), retention, false),
             deleted_logs: DeletedLogs::new([], 0, Box::new(|_| {})),

@@ -107,7 +107,8 @@ impl SegmentWriter {
                 self.write_cached(log, active, &source, blocks.1, end, false)?;
             }
         } else {
-            self.write_cached(log, active, &source, from, end, true)?;
+            // Short runs are left to the checkpoint, which writes several of them at once.
+            self.write_cached(log, active, &source, from, end, end - from >= self.direct_min / 8)?;
         }
         progress.written = if count < fitting { blocks.1 } else { 0 };
         let reached = append_index(&self.files, log, active, settings, &batches[..count])?;
