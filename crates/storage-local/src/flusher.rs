@@ -89,7 +89,7 @@ pub(crate) struct Dirty {
     /// Whether there may be new log directories.
     pub(crate) root: bool,
     /// How many bytes have bypassed the WAL.
-    bypassed_bytes: u64,
+    pub(crate) bypassed_bytes: u64,
 }
 
 impl FlushQueue {
