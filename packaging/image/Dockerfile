@@ -5,9 +5,19 @@
 
 # This stage copies Debian's programs. For another architecture, it needs emulation.
 FROM debian:bookworm-slim AS kafka-root
-RUN apt-get update && apt-get install -y --no-install-recommends busybox-static ca-certificates netcat-openbsd
+# The upgrade selects versions whose sources Debian still offers.
+RUN apt-get update && apt-get upgrade -y && apt-get install -y --no-install-recommends busybox-static ca-certificates netcat-openbsd
 COPY packaging/image /recipe
 RUN /recipe/make-root kafka /image
+
+# A release includes the sources of the image's GPL and LGPL programs.
+FROM kafka-root AS download-sources
+COPY packaging/sources /recipe/
+RUN /recipe/sources /sources.tar bash busybox-static libc6
+
+FROM scratch AS kafka-sources
+ARG TARGETARCH
+COPY --from=download-sources /sources.tar /ottla-kafka-image-sources-linux-$TARGETARCH.tar
 
 FROM --platform=$BUILDPLATFORM debian:bookworm-slim AS ottla-root
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
@@ -18,7 +28,7 @@ FROM scratch AS kafka
 ARG TARGETARCH
 COPY --from=kafka-root /image/ /
 COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
-COPY LICENSE target/dist/linux-$TARGETARCH/*-notices /usr/share/doc/ottla/
+COPY LICENSE target/dist/linux-$TARGETARCH/third-party-notices /usr/share/doc/ottla/
 ENV PATH=/usr/bin:/bin:/opt/kafka/bin OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
 USER 1000:1000
 EXPOSE 9092
@@ -30,7 +40,7 @@ FROM scratch AS ottla
 ARG TARGETARCH
 COPY --from=ottla-root /image/ /
 COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
-COPY LICENSE target/dist/linux-$TARGETARCH/*-notices /usr/share/doc/ottla/
+COPY LICENSE target/dist/linux-$TARGETARCH/third-party-notices /usr/share/doc/ottla/
 ENV PATH=/usr/bin OTTLA_IMAGE=inside-ottla
 USER 65532:65532
 EXPOSE 9092

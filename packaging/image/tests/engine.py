@@ -69,7 +69,8 @@ class Image:
         self.root = work / stage
         run(RECIPE / "make-root", stage, self.root)
         libraries = subprocess.run(["ldd", binary], capture_output=True, text=True).stdout
-        for library in re.findall(r"(/\S+) \(", libraries):
+        self.libraries: list[str] = re.findall(r"(/\S+) \(", libraries)
+        for library in self.libraries:
             run("install", "-D", library, f"{self.root}{library}")
 
 

@@ -1,5 +1,7 @@
 """The image `ottla-kafka`, as compose files for `apache/kafka` use it."""
 
+import os
+
 from engine import Container, Host, equal, round_trip
 
 # The settings of Apache Kafka's example for a single node.
@@ -43,6 +45,24 @@ def test_kafkas_compose_file_with_health_checks(host: Host) -> None:
     equal(start(broker).shell("ottla consume from-host -n 2"), "one\ntwo\n")
 
 
+def test_output_that_health_checks_search(host: Host) -> None:
+    broker = start(Container(host, "ottla-kafka", SINGLE_NODE))
+    lines = broker.shell("kafka-broker-api-versions.sh --bootstrap-server broker:19092").splitlines()
+    equal([lines[0], lines[-1]], ["broker:19092 (id: 1 rack: null) -> (", ")"])
+    assert "\tSaslHandshake(17): 0 to 1 [usable: 1]," in lines, lines
+    lines = broker.shell("kafka-metadata-quorum.sh --bootstrap-server broker:19092 describe --status").splitlines()
+    equal(lines[:2], [f"ClusterId:              {SINGLE_NODE['CLUSTER_ID']}", "LeaderId:               1"])
+    for call in "kafka-broker-api-versions", "kafka-metadata-quorum describe --status":
+        equal(broker.shell(f"{call} --command-config /missing || echo failed"), "failed\n")
+
+
+def test_help_and_version_need_no_broker(host: Host) -> None:
+    tools = Container(host, "ottla-kafka")
+    assert "--create" in tools.shell("kafka-topics.sh --help")
+    versions = tools.shell("for it in /opt/kafka/bin/*; do $it --help >&2; $it --version; done")
+    equal(set(versions.splitlines(keepends=True)), {tools.shell("ottla --version")})
+
+
 def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
     broker = Container(host, "ottla-kafka", SINGLE_NODE)
     init = Container(host, "ottla-kafka", {"B": "--bootstrap-server=PLAINTEXT://broker:19092"}, "init")
@@ -58,6 +78,8 @@ def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
         echo a:b | kafka-console-producer.sh $B --topic jobs --property parse.key=true --property key.separator=:""")
     consume = "kafka-console-consumer.sh $B --topic jobs --group g --from-beginning --max-messages 1 --property print.key=true"
     equal(init.shell(f"{consume}; kafka-consumer-groups $B --list"), "a\tb\ng\n")
+    equal(init.shell("kafka-consumer-groups $B --describe --group g").split()[:2], ["group", "g"])
+    assert "no consumer group other" in init.shell("kafka-consumer-groups $B --describe --group other", code=8)
     equal(init.shell("kafka-topics $B --list --exclude-internal"), "jobs\n")
     equal(init.shell("kafka-topics $B --delete --topic jobs >&2; kafka-topics $B --list --topic jobs"), "")
     assert "does not support --zookeeper" in init.shell("kafka-topics --list --zookeeper localhost:2181", code=1)
@@ -90,6 +112,30 @@ def test_variables_of_older_images(host: Host) -> None:
     round_trip("localhost:9092", "broker:9092", broker)
 
 
+def test_a_volume_that_belongs_to_root(host: Host) -> None:
+    broker = Container(host, "ottla-kafka")
+    volume = broker.root / "var/lib/kafka/data"
+    os.chown(volume, 0, 0)
+    volume.chmod(0o700)
+    assert "may have Ottla's data" in broker.exec(*broker.image.command, code=2)
+    volume.chmod(0o755)
+    (volume / "state.db").touch()
+    assert "has Ottla's data" in broker.exec(*broker.image.command, code=2)
+    (volume / "state.db").unlink()
+    for script in "ottla topic create kept", "ottla topic describe kept":
+        start(broker).shell(f"{script}; test -f /tmp/kafka-logs/state.db")
+        assert "is lost when the container is removed" in broker.log.read_text()
+        broker.stop()
+
+
+def test_leftover_variables_of_bitnami(host: Host) -> None:
+    env = {"KAFKA_CFG_NUM_PARTITIONS": "4", "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "A:PLAINTEXT"}
+    broker = Container(host, "ottla-kafka", SINGLE_NODE | env)
+    assert "rename it to KAFKA_LISTENER" in broker.shell("unset KAFKA_PROCESS_ROLES; /etc/kafka/docker/run", code=2)
+    assert "partitions" not in start(broker).shell("cat /opt/kafka/config/server.properties")
+    assert "warning: KAFKA_CFG_NUM_PARTITIONS" in broker.log.read_text()
+
+
 def test_refusals(host: Host) -> None:
     broker = Container(host, "ottla-kafka", SINGLE_NODE)
     broker.write("/var/lib/kafka/data/meta.properties", "version=1\n")
@@ -100,7 +146,9 @@ def test_refusals(host: Host) -> None:
         ("KAFKA_PROCESS_ROLES=controller", "needs other nodes"),
         ("KAFKA_LOG_DIRS=/var/lib/kafka/data", "Apache Kafka's files"),
         ("KAFKA_SSL_KEYSTORE_FILENAME=broker.jks", "in PEM"),
-        ("KAFKA_CFG_NODE_ID=1", "rename it to KAFKA_NODE_ID"),
+        ("KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN", "concerns security"),
+        ("KAFKA_CFG_LISTENERS=SSL://:9093", "concerns security"),
+        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME=a", "concerns security"),
         ("KAFKA_CREATE_TOPICS=a:many:1", 'KAFKA_CREATE_TOPICS: invalid value "many"'),
     ]:
         errors = broker.exec(*broker.image.command, variable, code=2)

@@ -1,5 +1,7 @@
 """The image `ottla`: its compose file, its health check and the addresses that it advertises."""
 
+from pathlib import Path
+
 import yaml  # type: ignore[import-untyped]
 from engine import DOCKER_DESKTOP, RECIPE, Container, Host, equal, round_trip, run
 
@@ -27,6 +29,15 @@ def test_our_compose_file(host: Host) -> None:
     broker.stop()
     equal((broker.root / service["volumes"][0].split(":/")[1] / "state.db").stat().st_uid, 65532)
     equal(start(broker).exec("ottla", "consume", "from-host", "-n", "2"), "one\ntwo\n")
+
+
+def test_names_resolve_without_libraries(host: Host) -> None:
+    broker = start(Container(host, "ottla", {"OTTLA_SET_ADVERTISE": "only-in-hosts:9092"}))
+    client = Container(host, "ottla", name="app")
+    client.write("/etc/hosts", f"{broker.address} only-in-hosts\n")
+    # A debug build brings the libraries that it links. A static binary must work with none.
+    equal(sorted(it.name for it in client.root.rglob("*.so*")), sorted(Path(it).name for it in client.image.libraries))
+    round_trip("only-in-hosts:9092", "only-in-hosts:9092", client)
 
 
 def test_docker_desktop_and_engines_without_root(host: Host) -> None:
