@@ -36,6 +36,14 @@ jobs:
           version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$version" --profile minimal
           rustup default "$version"
+      - name: Pack the source of the glibc that the binary links
+        if: runner.os == 'Linux'
+        run: |
+          # Ubuntu offers only the source of the current version.
+          sudo apt-get update
+          sudo apt-get install -y libc6-dev
+          mkdir -p target/assets
+          packaging/sources target/assets/ottla-glibc-sources-${{ matrix.platform }}.tar libc6-dev
       - name: Test storage
         run: cargo test --locked -p ottla-storage -p ottla-storage-local
       - run: packaging/build
@@ -61,8 +69,9 @@ jobs:
         run: |
           for target in ottla kafka; do
             docker build -f packaging/image/Dockerfile --target "$target" -t "$target" .
-            docker run --detach --name "$target" "$target"
+            docker run --detach --add-host broker:127.0.0.1 --name "$target" "$target"
             timeout 60 sh -c "until docker exec $target /usr/bin/ottla health; do sleep 1; done"
+            docker exec "$target" /usr/bin/ottla topic list --bootstrap broker:9092
             docker stop "$target"
           done
       - uses: actions/upload-artifact@v4
@@ -89,11 +98,13 @@ jobs:
         with:
           path: target/assets
           merge-multiple: true
-      - name: Unpack the tested binaries
+      - name: Unpack the tested binaries and their notices
         run: |
           for platform in linux-amd64 linux-arm64; do
             mkdir -p "target/dist/$platform"
-            tar -xzf target/assets/*-"$platform.tar.gz" -C "target/dist/$platform" --strip-components=2 --wildcards '*/bin/ottla'
+            name=ottla-${GITHUB_REF_NAME#v}-$platform
+            tar -xzf "target/assets/$name.tar.gz" -C target
+            cp "target/$name"/{bin/ottla,share/doc/ottla/third-party-notices} "target/dist/$platform"
           done
       - uses: docker/setup-qemu-action@v3
       - uses: docker/setup-buildx-action@v3
@@ -102,11 +113,19 @@ jobs:
           registry: ghcr.io
           username: ${{ github.actor }}
           password: ${{ github.token }}
+      # The next step reuses this build's layers, so the sources match the programs in the image.
+      - name: Pack the sources of Bash, BusyBox and glibc in the Kafka image
+        run: |
+          docker buildx build -f packaging/image/Dockerfile --target kafka-sources --platform linux/amd64,linux/arm64 \
+            --output type=local,dest=target/sources .
+          mv target/sources/linux_{amd64,arm64}/*.tar target/assets
       - name: Push the images
         run: |
           push() {
             local tags=(--tag "$2:${GITHUB_REF_NAME#v}")
             [ "$PRERELEASE" = true ] || tags+=(--tag "$2:latest")
+            # The Testcontainers modules of Node and Python read the tag as a version of Confluent's image.
+            [ "$PRERELEASE" = true ] || [ "$1" != kafka ] || tags+=(--tag "$2:8.0.0")
             docker buildx build --push -f packaging/image/Dockerfile --target "$1" --platform linux/amd64,linux/arm64 \
               --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "${tags[@]}" .
           }
