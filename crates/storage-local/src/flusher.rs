@@ -185,7 +185,6 @@ type Due = (Arc<LocalLog>, usize);
 impl Flusher {
     /// Runs until it is told to stop.
     pub(crate) fn run(mut self) {
-        self.flush_queue.state.lock().wake_bytes = WAKE_RUNS * self.run_bytes;
         // A weak reference, because the queued logs hold memory of the arena, which holds this callback.
         let flush_queue = Arc::downgrade(&self.flush_queue);
         self.arena.on_waiting(move |is_waiting| {
@@ -220,6 +219,9 @@ impl Flusher {
     fn wait(&mut self, unflushed: &mut HashMap<LogId, Arc<LocalLog>>) -> Option<u64> {
         let flush_queue = self.flush_queue.clone();
         let mut state = flush_queue.state.lock();
+        // Each round looks at all unflushed logs, so rounds are rarer if there are many.
+        let for_logs = (unflushed.len() << 10).min(self.arena.limit() / 8);
+        state.wake_bytes = (WAKE_RUNS * self.run_bytes).max(for_logs);
         if !state.is_due() {
             let idle = flush_queue.wake.wait_for(&mut state, IDLE).timed_out();
             if idle {

@@ -25,8 +25,8 @@ pub struct Options {
     /// Only runs of at least this many bytes are written past the page cache.
     pub direct_min_bytes: usize,
     /// If this many bytes wait for one log, they bypass the WAL (`wal.bypass.bytes`). Tests use less than a block:
-    /// then every batch of that size does, even a single one.
-    pub bypass_bytes: usize,
+    /// then every batch of that size does, even a single one. `None` adapts to the disk.
+    pub bypass_bytes: Option<usize>,
     /// Whether batches are acknowledged as soon as they are in the page cache (`durability = "os"`).
     pub is_buffered: bool,
     /// How long to wait before a full disk is tried again.
@@ -59,7 +59,7 @@ impl Default for Options {
             checkpoint_interval: Duration::from_secs(1),
             run_bytes: 1 << 20,
             direct_min_bytes: 512 << 10,
-            bypass_bytes: 256 << 10,
+            bypass_bytes: None,
             is_buffered: false,
             full_disk_pause: Duration::from_secs(1),
             retention_interval: Duration::from_secs(300),

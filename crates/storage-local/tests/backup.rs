@@ -35,7 +35,7 @@ fn options() -> Options {
         arena_bytes: 16 << 20,
         wal_file_bytes: 256 << 10,
         wal_max: Some(4 << 20),
-        bypass_bytes: 4090,
+        bypass_bytes: Some(4090),
         run_bytes: 32 << 10,
         direct_min_bytes: 16 << 10,
         retention_interval: Duration::from_millis(20),

@@ -118,7 +118,7 @@ async fn a_run_whose_commit_finds_the_disk_full_leaves_nothing() {
     let disk = SimDisk::recording(Path::new("/data"));
     let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Full(u64::MAX), u64::MAX)
         .only_below(Path::new("/data/wal"));
-    let options = Options { bypass_bytes: 0, ..Options::default() };
+    let options = Options { bypass_bytes: Some(0), ..Options::default() };
     let mut store =
         Store::on(Arc::new(failing.clone()), Path::new("/data"), &KnownLogs::default(), &options).unwrap();
     let log = store.log(1);
@@ -139,8 +139,11 @@ async fn a_run_whose_commit_finds_the_disk_full_leaves_nothing() {
 #[tokio::test]
 async fn check_and_repair_know_the_runs_that_no_checkpoint_records() {
     let (running, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let options =
-        Options { bypass_bytes: 0, checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
+    let options = Options {
+        bypass_bytes: Some(0),
+        checkpoint_interval: Duration::from_secs(3600),
+        ..Options::default()
+    };
     let store = fixture::try_open_with(running.path(), &options).unwrap();
     let topic =
         NewTopic { id: TopicId([9; 16]), name: "orders".into(), partitions: 1, settings: BTreeMap::new() };

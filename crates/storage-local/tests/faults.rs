@@ -24,7 +24,7 @@ fn options() -> Options {
     Options {
         arena_bytes: 16 << 20,
         wal_file_bytes: 32 << 10,
-        bypass_bytes: 2300,
+        bypass_bytes: Some(2300),
         run_bytes: 16 << 10,
         direct_min_bytes: 8 << 10,
         wal_max: Some(256 << 10),

@@ -43,7 +43,7 @@ fn open(dir: &Path) -> LocalStorage {
     let options = Options {
         arena_bytes: 4 << 20,
         wal_max: Some(96 << 10),
-        bypass_bytes: 0,
+        bypass_bytes: Some(0),
         wal_file_bytes: 32 << 10,
         checkpoint_interval: Duration::ZERO,
         retention_interval: Duration::from_millis(1),

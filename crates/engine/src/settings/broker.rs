@@ -119,8 +119,8 @@ pub struct BrokerSettings {
     pub strict_replication: bool,
     /// `super.users`, each as `User:NAME`.
     pub super_users: Vec<String>,
-    /// `wal.bypass.bytes`.
-    pub wal_bypass_bytes: usize,
+    /// `wal.bypass.bytes`. `None` if it depends on the disk.
+    pub wal_bypass_bytes: Option<usize>,
     /// `wal.max` in bytes, at least 16 MiB. `None` if it depends on the file system.
     pub wal_max: Option<u64>,
     given: Layers,
@@ -412,7 +412,7 @@ impl BrokerSettings {
             socket_request_max_bytes,
             strict_replication: values.boolean("strict.replication"),
             super_users: super_users(values.value("super.users")),
-            wal_bypass_bytes: values.number("wal.bypass.bytes"),
+            wal_bypass_bytes: values.value("wal.bypass.bytes").map(|_| values.number("wal.bypass.bytes")),
             wal_max: values.value("wal.max").map(|_| values.number("wal.max")),
             given,
         }
@@ -550,7 +550,7 @@ mod tests {
                 "16MiB",
                 "invalid value \"16MiB\" for memory.budget: must be at least 33554432 (32 MiB)",
             ),
-            ("durability", "no", "invalid value \"no\" for durability: must be fsync or os"),
+            ("durability", "no", "invalid value \"no\" for durability: must be one of: fsync, os"),
             ("num.partition", "3", "unknown broker setting \"num.partition\"; did you mean num.partitions?"),
         ] {
             assert_eq!(settings.apply(name, text).unwrap_err().to_string(), message);

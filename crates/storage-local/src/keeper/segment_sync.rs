@@ -165,7 +165,7 @@ mod tests {
             disk.add(sync.files.root().to_path_buf());
             sync.sync(&dirty).unwrap_err();
             assert_eq!(disk.unseen(), 0);
-            sync.sync(&dirty).unwrap();
+            segment_sync(Arc::new(disk)).sync(&dirty).unwrap();
         }
     }
 

@@ -33,6 +33,9 @@ const DIRECT_BYTES: usize = 1 << 20;
 /// How many bytes may be on their way from the page cache to the disk before the writer waits for them.
 const UNWRITTEN_BYTES: u64 = 8 << 20;
 
+/// The system is told at once to write runs of this length.
+const WRITEBACK_BYTES: u64 = 64 << 10;
+
 /// How to write a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteMode {
@@ -108,7 +111,14 @@ impl SegmentWriter {
             }
         } else {
             // Short runs are left to the checkpoint, which writes several of them at once.
-            self.write_cached(log, active, &source, from, end, end - from >= self.direct_min / 8)?;
+            self.write_cached(
+                log,
+                active,
+                &source,
+                from,
+                end,
+                end - from >= WRITEBACK_BYTES.min(self.direct_min / 8),
+            )?;
         }
         progress.written = if count < fitting { blocks.1 } else { 0 };
         let reached = append_index(&self.files, log, active, settings, &batches[..count])?;

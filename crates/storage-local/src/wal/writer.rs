@@ -219,8 +219,10 @@ impl WalThread {
             return Ok(());
         }
 
+        let start = self.clock.monotonic();
         match self.write(header_len, &entries, &parcels) {
             Ok((wal, record_at)) => {
+                self.bypass.committed(placements.iter().map(|it| it.append.header.length).sum(), start);
                 let forgotten = self.sequencer.committed();
                 if forgotten.producers > 0 {
                     self.inbox.note_forgotten(forgotten);

@@ -34,7 +34,7 @@ fn options() -> Options {
     Options {
         arena_bytes: 16 << 20,
         wal_file_bytes: 64 << 10,
-        bypass_bytes: 2500,
+        bypass_bytes: Some(2500),
         run_bytes: 16 << 10,
         direct_min_bytes: 8 << 10,
         wal_max: Some(256 << 10),

@@ -30,7 +30,7 @@ pub fn options() -> Options {
     Options {
         arena_bytes: 16 << 20,
         wal_file_bytes: 64 << 10,
-        bypass_bytes: usize::MAX,
+        bypass_bytes: Some(usize::MAX),
         run_bytes: 16 << 10,
         direct_min_bytes: 8 << 10,
         wal_max: Some(512 << 10),
@@ -44,12 +44,12 @@ pub fn options() -> Options {
 
 /// About a fifth of the batches bypass the WAL.
 pub fn bypassing() -> Options {
-    Options { bypass_bytes: 2600, ..options() }
+    Options { bypass_bytes: Some(2600), ..options() }
 }
 
 /// Acknowledges from the page cache.
 pub fn buffered() -> Options {
-    Options { is_buffered: true, bypass_bytes: 4000, ..options() }
+    Options { is_buffered: true, bypass_bytes: Some(4000), ..options() }
 }
 
 /// Appends without any checkpoint, so that only the runs themselves sync segments.

@@ -464,9 +464,10 @@ pub static BROKER: &[Setting] = &[
         "Whether a topic with more replicas than there are brokers is refused, as in Kafka. Otherwise it \
          is created with fewer replicas.",
     ),
-    broker("wal.bypass.bytes", Kind::Size, "262144").valid(Valid::AtLeast(4096)).doc(
+    Setting::new("wal.bypass.bytes", Kind::Size, None).valid(Valid::AtLeast(4096)).doc(
         "If this many bytes wait for one partition, they are written once, to their segment, instead of twice. That costs \
-         one more sync. Durability is the same.",
+         one more sync. Durability is the same. The default is 256 KiB, and 12 KiB while the broker measures that \
+         this makes a busy disk faster.",
     ),
     Setting::new("wal.max", Kind::Size, None).valid(Valid::AtLeast(16 * MIB)).doc(
         "The maximum size of the write-ahead log on disk. The default is 1 GiB or 5 % of the file system, \

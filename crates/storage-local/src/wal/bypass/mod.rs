@@ -9,6 +9,7 @@
 //! for a run.
 
 pub(crate) mod threads;
+mod trial;
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -20,7 +21,10 @@ use std::{
 use ottla_records::LogId;
 use ottla_storage::{BLOCK, Clock, Log};
 
-use self::threads::{BypassThreads, Run};
+use self::{
+    threads::{BypassThreads, Run},
+    trial::Trial,
+};
 use super::{
     intake::{Append, Parcel},
     sequencer::{Placed, Sequencer},
@@ -32,6 +36,10 @@ use crate::{
     segment::run_writer::RUN_BATCHES,
 };
 
+/// By default, a run starts when this many bytes wait for one log.
+const LONG_RUN_BYTES: usize = 256 << 10;
+/// The same, while the [`Trial`] allows short runs. A full batch of Java's producer is enough.
+const SHORT_RUN_BYTES: usize = 12 << 10;
 /// About how many bytes go into one run. More would delay its first batches.
 const RUN_BYTES: usize = 8 << 20;
 /// The most logs with a run at a time. Others use the WAL.
@@ -41,8 +49,9 @@ const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The runs, as the WAL thread sees them.
 pub(crate) struct Bypass {
-    /// A run starts when this many bytes wait for one log.
-    run_bytes_min: usize,
+    /// Replaces both defaults.
+    run_bytes_min: Option<usize>,
+    trial: Trial,
     threads: BypassThreads,
     arena: Arena,
     clock: Arc<dyn Clock>,
@@ -58,13 +67,23 @@ pub(crate) struct Bypass {
 impl Bypass {
     /// Begins without runs.
     pub(crate) fn new(
-        run_bytes_min: usize,
+        run_bytes_min: Option<usize>,
         threads: BypassThreads,
         arena: Arena,
         clock: Arc<dyn Clock>,
     ) -> Self {
         let (held, paused_until) = (HashMap::new(), Duration::ZERO);
-        Self { run_bytes_min, threads, arena, clock, held, spare: None, is_behind: false, paused_until }
+        Self {
+            run_bytes_min,
+            trial: Trial::default(),
+            threads,
+            arena,
+            clock,
+            held,
+            spare: None,
+            is_behind: false,
+            paused_until,
+        }
     }
 
     /// Whether no log has a run.
@@ -114,6 +133,11 @@ impl Bypass {
         Ok(())
     }
 
+    /// Measures a commit that began at `start` and has just ended.
+    pub(super) fn committed(&mut self, bytes: usize, start: Duration) {
+        self.trial.committed(bytes, start, self.clock.monotonic());
+    }
+
     /// Lets the appends of a log go on, after its run was committed or refused.
     pub(super) fn end_run(&mut self, log: &LocalLog, is_committed: bool, backlog: &mut VecDeque<Parcel>) {
         if !is_committed {
@@ -142,24 +166,21 @@ impl Bypass {
         backlog: &VecDeque<Parcel>,
         sequencer: &mut Sequencer,
     ) -> Vec<(Arc<LocalLog>, Vec<Placed>)> {
+        let default = if self.trial.allows_short_runs() { SHORT_RUN_BYTES } else { LONG_RUN_BYTES };
+        let least = self.run_bytes_min.unwrap_or(default);
         let waiting = || backlog.iter().flat_map(|parcel| &parcel.appends);
         // A run needs two syncs. So a single batch is acknowledged sooner through the WAL.
-        let is_busy = mem::take(&mut self.is_behind)
-            || !self.is_idle()
-            || waiting().nth(1).is_some()
-            || self.run_bytes_min < BLOCK;
-        if !is_busy || backlog.iter().map(|parcel| parcel.piece.len()).sum::<usize>() < self.run_bytes_min {
+        let is_busy =
+            mem::take(&mut self.is_behind) || !self.is_idle() || waiting().nth(1).is_some() || least < BLOCK;
+        if !is_busy || backlog.iter().map(|parcel| parcel.piece.len()).sum::<usize>() < least {
             return Vec::new();
         }
         // Small batches do not count, because their headers fill the WAL anyway.
         let mut sizes: BTreeMap<LogId, (&Arc<LocalLog>, usize)> = BTreeMap::new();
-        for append in
-            waiting().filter(|it| it.header.length >= BLOCK.min(self.run_bytes_min) && !it.log.is_bypassing())
-        {
+        for append in waiting().filter(|it| it.header.length >= BLOCK.min(least) && !it.log.is_bypassing()) {
             sizes.entry(append.log.id()).or_insert((&append.log, 0)).1 += append.header.length;
         }
-        let large =
-            sizes.into_values().filter(|(log, bytes)| *bytes >= self.run_bytes_min && !log.is_deleted());
+        let large = sizes.into_values().filter(|(log, bytes)| *bytes >= least && !log.is_deleted());
         let mut new = Vec::new();
         for (log, _) in large.take(RUNS_MAX - self.held.len()) {
             let mut bytes = 0;
