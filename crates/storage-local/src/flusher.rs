@@ -285,7 +285,10 @@ impl Flusher {
         for log in logs {
             let writer = writer_of(&log, self.writers.len());
             self.writers[writer].leave_segment(&log);
-            self.retention.remove_segments(log);
+            // Otherwise retention would ask again at once. Its next check does.
+            if !log.is_bypassing() {
+                self.retention.remove_segments(log);
+            }
         }
     }
 

@@ -125,13 +125,10 @@ async fn a_run_whose_commit_finds_the_disk_full_leaves_nothing() {
     store.append(&log, batch("first", 1)).await.unwrap();
     failing.fail_from_now();
     assert_eq!(store.append(&log, batch("refused", 5)).await, Err(AppendError::DiskFull));
-    store
-        .wait_until(|| {
-            disk.file_len(Path::new("/data/logs/1/00000000000000000000.log")).unwrap() == log.size()
-        })
-        .await;
     failing.mend();
     store.append(&log, batch("second", 1)).await.unwrap();
+    let segment = Path::new("/data/logs/1/00000000000000000000.log");
+    assert_eq!(disk.file_len(segment).unwrap(), batch("first", 1).len() as u64);
     assert_eq!(store.read_all(&log).await, [(0, "first".into(), 1), (1, "second".into(), 1)]);
     store.close();
 }

@@ -59,6 +59,7 @@ fn topics_are_published_once_per_batch() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the store does not tell when it has a row")]
 fn the_store_gets_a_whole_batch_before_it_answers() {
     let broker = TestBroker::start(&[]);
     let (mut client, store, names) = (broker.client(), broker.storage().topics(), names(TOPICS_PER_BATCH));

@@ -5,7 +5,10 @@ use std::{
     net::SocketAddr,
     path::Path,
     process::{Child, ChildStdout, Command, ExitStatus, Stdio},
-    sync::mpsc,
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        mpsc,
+    },
     thread,
     time::Duration,
 };
@@ -25,6 +28,10 @@ pub struct Broker {
 fn spawn(data: &Path) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(["serve", "--listen", "127.0.0.1:0", "--memory", "64MiB", "--set", "wal.max=32MiB"]);
+    // Each way of writing must survive a kill, and recover what the others have left.
+    static STARTS: AtomicUsize = AtomicUsize::new(0);
+    let ways = ["durability=fsync", "wal.bypass.bytes=8192", "durability=os"];
+    command.args(["--set", ways[STARTS.fetch_add(1, Ordering::Relaxed) % ways.len()]]);
     command.arg("--data").arg(data).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     command.spawn().unwrap()
 }

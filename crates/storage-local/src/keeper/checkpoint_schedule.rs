@@ -12,6 +12,7 @@ pub(crate) struct CheckpointSchedule {
     wal_file_bytes: u64,
     /// The checkpoint must free the WAL files before this sequence; `None` if no checkpoint is needed.
     target: Option<u64>,
+    last: Duration,
     /// No checkpoint is due before this time, unless the ring needs one.
     earliest: Duration,
     /// The time of the last checkpoint if it found the disk full.
@@ -21,7 +22,14 @@ pub(crate) struct CheckpointSchedule {
 impl CheckpointSchedule {
     /// Creates a schedule without a checkpoint.
     pub(crate) fn new(interval: Duration, wal_file_bytes: u64) -> Self {
-        Self { interval, wal_file_bytes, target: None, earliest: interval, found_full: None }
+        Self {
+            interval,
+            wal_file_bytes,
+            target: None,
+            last: Duration::ZERO,
+            earliest: interval,
+            found_full: None,
+        }
     }
 
     /// Requests a checkpoint if the ring needs one, or if `releases_logs` is set.
@@ -41,7 +49,7 @@ impl CheckpointSchedule {
 
     /// Requests a checkpoint if many bytes have bypassed the WAL. After a crash, a start has to index them.
     pub(super) fn limit_bypassed(&mut self, bytes: u64, pressure: &Pressure, now: Duration) {
-        if bytes > 32 * self.wal_file_bytes && now >= self.earliest {
+        if bytes > 32 * self.wal_file_bytes && now >= self.last + self.interval {
             self.request(pressure.active);
         }
     }
@@ -65,6 +73,7 @@ impl CheckpointSchedule {
     /// Records that the requested checkpoint was complete at `now`. Each changed log costs a few writes, so the pause
     /// grows by one interval for each thousand.
     pub(super) fn complete(&mut self, now: Duration, changed_logs: usize) {
+        self.last = now;
         (self.target, self.earliest) =
             (None, now + self.interval * (changed_logs / 1000).clamp(1, 60) as u32);
     }

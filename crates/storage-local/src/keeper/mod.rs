@@ -117,7 +117,7 @@ impl Keeper {
         let (ring, is_done) = (&self.ring, AtomicBool::new(false));
         let written = thread::scope(|scope| {
             let growing = thread::Builder::new().name("keeper".into()).spawn_scoped(scope, || {
-                while !is_done.load(Ordering::Acquire) {
+                while !is_done.load(Ordering::Acquire) && !ring.is_stopped() {
                     ring.grow()?;
                     ring.wait(GROWTH_TICK);
                 }

@@ -182,7 +182,7 @@ impl Readers {
             Lookup::Wal => Ok(None),
             Lookup::Segment(segment, next, bounds) => {
                 match self.read_segment(log, &segment, request, Waiting::Never) {
-                    Ok((pieces, more)) => Ok(Some(Read { bounds, pieces, more: more || next })),
+                    Ok((pieces, more)) => Ok(Some(from_segment(log, bounds, pieces, more || next))),
                     Err(SegmentError::WouldWait) => Ok(None),
                     Err(error) => Err(error.at(&segment, request.offset)),
                 }
@@ -203,7 +203,7 @@ impl Readers {
                 }
                 Lookup::Segment(segment, next, bounds) => {
                     match self.read_segment(log, &segment, request, Waiting::Allowed) {
-                        Ok((pieces, more)) => return Ok(Read { bounds, pieces, more: more || next }),
+                        Ok((pieces, more)) => return Ok(from_segment(log, bounds, pieces, more || next)),
                         Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
                         Err(error) => return Err(error.at(&segment, request.offset)),
                     }
@@ -394,6 +394,12 @@ fn nowait(read: io::Result<usize>) -> Result<usize, SegmentError> {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(SegmentError::WouldWait),
         other => Ok(other?),
     }
+}
+
+/// A segment can grow while it is read, so the answer gets the newest high watermark.
+fn from_segment(log: &LocalLog, before: LogBounds, pieces: Vec<ReadPiece>, more: bool) -> Read {
+    let bounds = LogBounds { log_start: before.log_start, ..log.bounds() };
+    Read { bounds, pieces, more: more || bounds.high_watermark > before.high_watermark }
 }
 
 fn from_tail(view: &LogView, first: usize, request: ReadRequest, bounds: LogBounds) -> Lookup {

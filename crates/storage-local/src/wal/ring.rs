@@ -418,6 +418,11 @@ impl Ring {
         self.changed.notify_all();
     }
 
+    /// Whether [`stop`](Self::stop) was called.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.state.lock().stopped
+    }
+
     /// Stops the ring and wakes all threads that wait for it.
     pub(crate) fn stop(&self) {
         self.state.lock().stopped = true;

@@ -387,6 +387,10 @@ impl WalThread {
             let (log, (_, Some(segment))) = (&run[0].append.log, &parcels[run[0].parcel]) else { continue };
             // A checkpoint must see the segment's length and its last offset together.
             log.with(|view| {
+                // The batches were checked when they arrived, so a waiting consumer needs no reader thread.
+                if let Some(active) = view.segments.last().filter(|_| log.watchers() != 0) {
+                    active.set_checked(active.len(), segment.len);
+                }
                 view.publish(*segment);
                 for Placement { append, placed, .. } in run {
                     view.push_bypassed(placed.base, append.header.next_offset(), placed.epoch);

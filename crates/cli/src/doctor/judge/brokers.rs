@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::{ErrorKind, admin::ApiDescription};
+use ottla_client::ErrorKind;
 
 use super::{Commands, numbered};
 use crate::doctor::{
@@ -59,7 +59,7 @@ pub fn versions(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     let known = &cluster.versions.known;
     let mut check = Check::new("versions", format!("checked {}", counted(known.len(), "broker")));
     check.skip(&cluster.versions.gaps);
-    let mut alike: BTreeMap<BTreeMap<i16, i16>, (&[ApiDescription], Vec<i32>)> = BTreeMap::new();
+    let mut alike: BTreeMap<BTreeMap<i16, i16>, _> = BTreeMap::new();
     for (id, apis) in known {
         let newest = apis.iter().map(|it| (it.key, *it.versions.end())).collect();
         alike.entry(newest).or_insert((apis, Vec::new())).1.push(*id);

@@ -63,8 +63,8 @@ pub static TOPIC: &[Setting] = &[
         .broker(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"])
         .stored_only()
         .doc(
-            "The time after which Kafka forces a log to disk, in milliseconds. In Ottla, every record is \
-             on disk before it is acknowledged.",
+            "The time after which Kafka forces a log to disk, in milliseconds. In Ottla, `durability` \
+             decides when records are on disk.",
         ),
     topic("follower.replication.throttled.replicas", Kind::List, "")
         .valid(Valid::ThrottledReplicas)

@@ -5,8 +5,8 @@
 //! 3. An ordinary commit takes the offsets, and records each batch's header and its place in the segment.
 //! 4. That commit publishes and acknowledges the batches. The later appends go on.
 //!
-//! Before step 3, the run lies beyond the recorded length of its segment, so a crash removes it. Other logs never wait
-//! for a run.
+//! Before step 3, the run lies beyond the recorded length of its segment, so a crash removes it. Commits of other logs
+//! go on meanwhile.
 
 pub(crate) mod threads;
 mod trial;
@@ -57,6 +57,9 @@ pub(crate) struct Bypass {
     clock: Arc<dyn Clock>,
     /// For each log with a run: its later appends.
     held: HashMap<LogId, Vec<Parcel>>,
+    /// Logs whose last run was not committed. A record that found the disk full may still be valid. So their bytes stay,
+    /// and no run starts, until the next record has replaced it.
+    refused: Vec<Arc<LocalLog>>,
     /// Memory for parcels that are split.
     spare: Option<Piece>,
     /// Whether appends had to wait for the last run.
@@ -80,6 +83,7 @@ impl Bypass {
             arena,
             clock,
             held,
+            refused: Vec::new(),
             spare: None,
             is_behind: false,
             paused_until,
@@ -133,15 +137,21 @@ impl Bypass {
         Ok(())
     }
 
-    /// Measures a commit that began at `start` and has just ended.
+    /// Call it after each successful write of a record, which began at `start`.
     pub(super) fn committed(&mut self, bytes: usize, start: Duration) {
+        self.refused.drain(..).filter(|log| !log.is_deleted()).for_each(|log| self.threads.discard(&log));
         self.trial.committed(bytes, start, self.clock.monotonic());
     }
 
     /// Lets the appends of a log go on, after its run was committed or refused.
-    pub(super) fn end_run(&mut self, log: &LocalLog, is_committed: bool, backlog: &mut VecDeque<Parcel>) {
+    pub(super) fn end_run(
+        &mut self,
+        log: &Arc<LocalLog>,
+        is_committed: bool,
+        backlog: &mut VecDeque<Parcel>,
+    ) {
         if !is_committed {
-            self.threads.discard(log);
+            self.refused.push(log.clone());
         }
         log.set_bypassing(false);
         for parcel in self.held.remove(&log.id()).into_iter().flatten().rev() {
@@ -172,7 +182,10 @@ impl Bypass {
         // A run needs two syncs. So a single batch is acknowledged sooner through the WAL.
         let is_busy =
             mem::take(&mut self.is_behind) || !self.is_idle() || waiting().nth(1).is_some() || least < BLOCK;
-        if !is_busy || backlog.iter().map(|parcel| parcel.piece.len()).sum::<usize>() < least {
+        if !is_busy
+            || !self.refused.is_empty()
+            || backlog.iter().map(|parcel| parcel.piece.len()).sum::<usize>() < least
+        {
             return Vec::new();
         }
         // Small batches do not count, because their headers fill the WAL anyway.

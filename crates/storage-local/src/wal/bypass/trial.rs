@@ -10,6 +10,8 @@ use std::{mem, time::Duration};
 const WINDOW: Duration = Duration::from_millis(500);
 /// A disk counts as slow if the mean commit takes this long.
 const SLOW_COMMIT: Duration = Duration::from_millis(1);
+/// With smaller commits, the time goes to the syncs, not to the bytes.
+const LARGE_COMMIT_BYTES: usize = 128 << 10;
 /// The longest time between two comparisons.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -57,7 +59,9 @@ impl Trial {
         }
         let window = mem::replace(&mut self.window, Window { start: now, ..Window::default() });
         let rate = window.bytes as f64 / elapsed.as_secs_f64();
-        let is_limited = window.writing > elapsed * 3 / 4 && window.writing > SLOW_COMMIT * window.commits;
+        let is_limited = window.writing > elapsed * 3 / 4
+            && window.writing > SLOW_COMMIT * window.commits
+            && window.bytes > LARGE_COMMIT_BYTES * window.commits as usize;
         self.short_runs = match self.short_runs.take() {
             None if is_limited && now >= self.next_trial => {
                 Some(ShortRuns { since: now, rate_before: rate, was_faster: false })
@@ -83,7 +87,7 @@ impl Trial {
 mod tests {
     use super::*;
 
-    /// The percentage of ten minutes with short runs. `bytes` gives a commit's size from the second and the choice.
+    /// The percentage of ten minutes with short runs. `bytes` gives a commit's batches from the second and the choice.
     fn percent_short(commit_us: u64, idle_us: u64, bytes: impl Fn(u64, bool) -> usize) -> u64 {
         let (mut trial, mut short) = (Trial::default(), 0);
         let commits = 600_000_000 / (commit_us + idle_us);
@@ -91,7 +95,7 @@ mod tests {
             let is_short = trial.allows_short_runs();
             short += u64::from(is_short);
             trial.committed(
-                bytes(start.as_secs(), is_short),
+                bytes(start.as_secs(), is_short) << 14,
                 start,
                 start + Duration::from_micros(commit_us),
             );
@@ -104,6 +108,7 @@ mod tests {
         let doubled = |_, is_short| if is_short { 200 } else { 100 };
         assert_eq!(percent_short(5000, 0, doubled), 99);
         assert_eq!(percent_short(5000, 0, |_, is_short| if is_short { 50 } else { 100 }), 1);
+        assert_eq!(percent_short(5000, 0, |_, _| 4), 0, "slow syncs and a light load");
         assert_eq!(percent_short(500, 0, doubled), 0, "a fast disk");
         assert_eq!(percent_short(5000, 5000, doubled), 0, "a disk that keeps up");
     }
