@@ -5,6 +5,7 @@ mod args;
 mod certificates;
 mod config;
 mod declared_topics;
+mod glibc;
 mod health;
 mod listen;
 mod listener_security;
@@ -29,7 +30,7 @@ use args::{Args, Command, ServeArgs};
 use config::{Config, Machine};
 
 fn main() -> ExitCode {
-    resolve_names_without_plugins();
+    glibc::resolve_names_without_plugins();
     match Args::try_parse().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit()).command {
         Command::Serve(args) => serve(&args),
         Command::Health(args) => health::run(&args.into()),
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
 }
 
 fn serve(args: &ServeArgs) -> ExitCode {
+    glibc::release_large_buffers();
     let config = match config::load(args, &Machine) {
         Ok(config) => config,
         Err(error) => {
@@ -72,19 +74,5 @@ fn show(config: &Config) -> ExitCode {
             ExitCode::FAILURE
         }
         _ => ExitCode::SUCCESS,
-    }
-}
-
-/// Makes a static binary use only `/etc/hosts` and DNS. Otherwise glibc loads the plugins in the host's
-/// `nsswitch.conf`, which can crash it if they belong to another version.
-fn resolve_names_without_plugins() {
-    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-    {
-        use std::ffi::{c_char, c_int};
-        unsafe extern "C" {
-            fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
-        }
-        // SAFETY: both arguments are C strings, and no other thread runs yet.
-        unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
     }
 }

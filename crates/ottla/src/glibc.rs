@@ -1,0 +1,26 @@
+//! Settings of glibc. With another C library, these functions do nothing. Call them before any thread starts.
+
+/// Returns large buffers to the system when they are freed. By default, glibc keeps those of up to 32 MiB in its heap,
+/// which then grows far beyond the memory budget.
+pub fn release_large_buffers() {
+    // SAFETY: the calls take no pointers, and no other thread runs yet.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 2 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
+    }
+}
+
+/// Makes a static binary use only `/etc/hosts` and DNS. Otherwise glibc loads the plugins in the host's
+/// `nsswitch.conf`, which can crash it if they belong to another version.
+pub fn resolve_names_without_plugins() {
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    {
+        use std::ffi::{c_char, c_int};
+        unsafe extern "C" {
+            fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
+        }
+        // SAFETY: both arguments are C strings, and no other thread runs yet.
+        unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+    }
+}
