@@ -45,9 +45,13 @@ fn from(offset: i64, max_bytes: usize) -> ReadRequest {
     ReadRequest { offset: Offset(offset), max_bytes, at_least_one: true }
 }
 
-/// Whether the read returns a file range at once.
+/// Whether the read returns a file range at once. The portable calls cannot see the page cache, so they leave every
+/// read to a reader thread.
 fn is_there(log: &Arc<LocalLog>, request: ReadRequest) -> bool {
     let read = log.read_now(request).unwrap();
+    if !cfg!(target_os = "linux") || std::env::var("OTTLA_PORTABLE_IO").is_ok_and(|it| it == "1") {
+        return read.is_none();
+    }
     read.is_some_and(|read| matches!(read.pieces[..], [ReadPiece::File(_)]))
 }
 

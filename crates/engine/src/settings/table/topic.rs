@@ -55,8 +55,8 @@ pub static TOPIC: &[Setting] = &[
         .broker(&["log.flush.interval.messages"])
         .stored_only()
         .doc(
-            "The number of records after which Kafka forces a log to disk. In Ottla, every record is on \
-             disk before it is acknowledged.",
+            "The number of records after which Kafka forces a log to disk. In Ottla, `durability` decides \
+             when records are on disk.",
         ),
     topic("flush.ms", Kind::Long, FOREVER)
         .valid(Valid::AtLeast(0))
