@@ -34,14 +34,20 @@ impl Backup<'_> {
         let (from, to) = (self.data.join("wal"), self.target.join("wal"));
         remove_all_files(&to)?;
         let files = in_use(&from)?;
-        let first = if replay_from > 0 { Some(replay_from) } else { files.keys().next().copied() };
+        let first = (replay_from > 0 || !files.is_empty()).then_some(replay_from.max(1));
         // A broker that has never written a record has no file.
         let Some(mut sequence) = first else { return Ok(Some(checkpoint)) };
         let mut copied: Vec<Copied> = Vec::new();
         let mut lsn = None;
         loop {
             let files = in_use(&from)?;
-            let Some((number, header)) = files.get(&sequence).copied() else { break };
+            let Some((number, header)) = files.get(&sequence).copied() else {
+                // Files are reused in any order. If a later one exists, this is a gap and not the end.
+                if files.range(sequence..).next().is_some() {
+                    return Ok(None);
+                }
+                break;
+            };
             let mut next = *lsn.get_or_insert(header.first_lsn);
             if header.first_lsn > next {
                 // After its end was read, the previous file got more records. Read it again.
