@@ -88,7 +88,7 @@ impl<S: Storage> Broker<S> {
                 None => break,
             }
         }
-        // What is stored is published, even if the rest failed.
+        // Publish the stored topics, even if others failed.
         self.publish(|topics| topics.insert(created));
         failed.map_or(Ok(()), Err)
     }

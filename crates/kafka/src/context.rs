@@ -26,7 +26,7 @@ pub(crate) struct Context<S: Storage> {
     pub(crate) broker_handle: Rc<BrokerHandle<S>>,
     pub(crate) groups: Rc<Groups<S>>,
     pub(crate) identity: Arc<Identity>,
-    /// Who the client is.
+    /// The client's identity.
     pub(crate) session: Rc<Session>,
     pub(crate) authentication: Checks,
     pub(crate) sessions: Arc<FetchSessions>,

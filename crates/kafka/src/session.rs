@@ -34,7 +34,7 @@ const SESSION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The maximum size of a request before the client has authenticated, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// What clients of a listener must do to become known.
+/// The authentication that a listener requires.
 #[derive(Clone, Debug, Default)]
 pub struct ListenerSecurity {
     /// The name of the listener. Empty if it has none.

@@ -50,7 +50,7 @@ fn bind(address: SocketAddr, all: &[Listener]) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// What to do if an address cannot be bound.
+/// Advice for an address that cannot be bound.
 pub fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => "stop the process that uses it, or use another port with --listen",

@@ -141,7 +141,7 @@ fn opening(data: &Path, error: IdleStateError) -> UserError {
     }
 }
 
-/// What the broker keeps about a password: one credential for each mechanism.
+/// The stored form of a password: one credential for each mechanism.
 pub fn credentials(password: &str, random: &dyn Random) -> [Credential; 2] {
     Mechanism::ALL.map(|it| {
         Credential::new(

@@ -77,7 +77,7 @@ impl FlushQueueState {
     }
 }
 
-/// What was written since the last checkpoint and still needs a sync.
+/// The changes that the next checkpoint must make durable.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     /// Logs whose checkpointed state has changed.

@@ -1,4 +1,4 @@
-//! What the container images add to the configuration. They set `OTTLA_IMAGE`; without it, nothing here has an effect.
+//! The configuration of the container images. They set `OTTLA_IMAGE`; without it, nothing here has an effect.
 //!
 //! The defaults of an image are a layer below the file. As variables they would override the file, and replace a
 //! protected listener with an open one. The entry script in `packaging/image` handles Kafka's other variables.

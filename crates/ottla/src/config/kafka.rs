@@ -193,7 +193,7 @@ impl File<'_> {
     }
 }
 
-/// What to do about Java's files for keys.
+/// Advice for users of Java's keystores.
 const KEYSTORES: &str = "Ottla reads keys and certificates in PEM: convert the file with keytool and openssl, and set the \
                          type to PEM. docs/security-from-kafka.md shows the commands";
 

@@ -1,4 +1,4 @@
-//! What all commands share: finding the cluster, terminals, pipes, completions and man pages.
+//! Behaviour that all commands share: finding the cluster, terminals, pipes, completions and man pages.
 
 use std::fs;
 

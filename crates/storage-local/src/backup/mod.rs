@@ -54,7 +54,7 @@ pub(crate) fn is_incomplete(dir: &Path) -> bool {
     !dir.join(STATE_FILE).exists() && dir.join(UNFINISHED_STATE).exists()
 }
 
-/// What a backup contains.
+/// The size of a backup.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct BackupSummary {
     /// The number of topics.

@@ -32,9 +32,9 @@ use crate::{
     wal::{replay::WalError, ring},
 };
 
-/// What to do about a damaged or missing file of a log.
+/// Advice for a damaged or missing file of a log.
 const RESTORE: &str = "restore it from a backup, or run `ottla storage repair`";
-/// What to do if the files do not fit together.
+/// Advice for files that do not fit together.
 const RESTORE_ALL: &str = "restore the data directory from a backup, or run `ottla storage repair`";
 
 /// Checks the whole data directory `dir`, which no broker may be using. Calls `report` for each problem as
