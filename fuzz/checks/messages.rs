@@ -91,6 +91,15 @@ macro_rules! with_messages {
              DescribeClientQuotasResponse)
             (ALTER_CLIENT_QUOTAS, alter_client_quotas, AlterClientQuotasRequest,
              AlterClientQuotasResponse)
+            (ADD_PARTITIONS_TO_TXN, add_partitions_to_txn, AddPartitionsToTxnRequest,
+             AddPartitionsToTxnResponse)
+            (ADD_OFFSETS_TO_TXN, add_offsets_to_txn, AddOffsetsToTxnRequest, AddOffsetsToTxnResponse)
+            (END_TXN, end_txn, EndTxnRequest, EndTxnResponse)
+            (WRITE_TXN_MARKERS, write_txn_markers, WriteTxnMarkersRequest, WriteTxnMarkersResponse)
+            (TXN_OFFSET_COMMIT, txn_offset_commit, TxnOffsetCommitRequest, TxnOffsetCommitResponse)
+            (DESCRIBE_TRANSACTIONS, describe_transactions, DescribeTransactionsRequest,
+             DescribeTransactionsResponse)
+            (LIST_TRANSACTIONS, list_transactions, ListTransactionsRequest, ListTransactionsResponse)
         }
     };
 }
