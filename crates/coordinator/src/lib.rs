@@ -1,4 +1,4 @@
-//! Consumer groups as pure state machines.
+//! Consumer groups and transactions as pure state machines.
 //!
 //! | module | contents |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | [`assignor`] | which member of a group gets which partitions |
 //! | [`consumer`] | consumer groups of the new protocol (KIP-848) |
 //! | [`classic`] | classic groups, in which a member assigns the partitions: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
+//! | [`transaction`] | a transactional id: its producer, its transaction, and fencing |
 //!
 //! Architecture invariants:
 //! - No I/O, no clock, no randomness and no async code. Requests, the time and new member ids are arguments,
@@ -21,6 +22,7 @@ pub mod consumer;
 pub mod effects;
 pub mod ids;
 mod memory;
+pub mod transaction;
 
 pub use effects::{Effects, Token};
 pub use ids::{Generation, GroupEpoch, InstanceId, MemberEpoch, MemberId};

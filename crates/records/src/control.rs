@@ -8,14 +8,85 @@
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::batch::{BatchHeader, HEADER_SIZE};
 use crate::builder::{BatchBuilder, BuildError, NewRecord};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use crate::walk::Record;
+use crate::walk::{Record, Records};
 
 /// The version to write in keys and values.
 const VERSION: i16 = 0;
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
+
+/// How a transaction ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Its records and offsets count.
+    Commit,
+    /// Consumers of committed records skip its records, and its offsets are dropped.
+    Abort,
+}
+
+impl Outcome {
+    /// The outcome in a marker. `None` for any other batch.
+    #[must_use]
+    pub fn of(header: &BatchHeader, batch: &[u8]) -> Option<Self> {
+        let payload = batch.get(HEADER_SIZE..header.length).filter(|_| header.is_control())?;
+        let record = Records::new(header, payload).ok()?.next()?.ok()?;
+        match ControlRecord::parse(&record).ok()? {
+            ControlRecord::Commit { .. } => Some(Self::Commit),
+            ControlRecord::Abort { .. } => Some(Self::Abort),
+            ControlRecord::Other { .. } => None,
+        }
+    }
+}
+
+/// A producer in one epoch. A higher epoch fences the lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerInstance {
+    /// The producer id.
+    pub id: ProducerId,
+    /// The epoch.
+    pub epoch: ProducerEpoch,
+}
+
+impl ProducerInstance {
+    /// The producer with this id and epoch.
+    #[must_use]
+    pub fn new(id: i64, epoch: i16) -> Self {
+        Self { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
+    }
+
+    /// The producer that wrote a batch.
+    #[must_use]
+    pub fn of(header: &BatchHeader) -> Self {
+        Self { id: header.producer_id, epoch: header.producer_epoch }
+    }
+}
+
+/// Ends a producer's transaction in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    /// The producer.
+    pub producer: ProducerInstance,
+    /// How the transaction ends.
+    pub outcome: Outcome,
+}
+
+impl Marker {
+    /// The marker as a batch at offset 0.
+    #[must_use]
+    pub fn to_batch(self, timestamp: TimestampMs, coordinator_epoch: i32) -> Bytes {
+        let batch = if self.outcome == Outcome::Commit { commit_batch } else { abort_batch };
+        batch(
+            Offset::ZERO,
+            LeaderEpoch::NONE,
+            timestamp,
+            (self.producer.id, self.producer.epoch),
+            coordinator_epoch,
+        )
+    }
+}
 
 /// A control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -37,7 +37,7 @@ pub use batch::{BatchError, BatchHeader, Compression, RecordBatch, RecordFault, 
 pub use builder::{BatchBuilder, BuildError, NewHeader, NewRecord};
 pub use by_time::{find_by_time, greatest_timestamp};
 pub use compression::{CompressError, Compressor, DecompressError, Decompressor, Level, LevelError, Pieces};
-pub use control::{ControlError, ControlRecord};
+pub use control::{ControlError, ControlRecord, Marker, Outcome, ProducerInstance};
 pub use convert::{
     ConvertError, FetchedMessages, MessageFault, MessageFormat, downgrade, is_message_set, recompress,
     recompress_produced, upgrade,
