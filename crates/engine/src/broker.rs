@@ -22,6 +22,7 @@ use crate::{
     security::Security,
     settings::{BrokerSettings, SettingError, TopicSettings},
     topics::{Topic, Topics, fresh_id},
+    transactions::Transactions,
 };
 
 /// How many producer ids are reserved at a time.
@@ -46,6 +47,7 @@ pub struct Broker<S: Storage> {
     storage: S,
     pub(crate) client_settings: ClientSettings,
     pub(crate) security: Security,
+    pub(crate) transactions: Transactions,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     cluster_id: String,
@@ -83,12 +85,15 @@ impl<S: Storage> Broker<S> {
         let built_in = internal::open(&storage, &settings)
             .map_err(|error| StartError::Setting("an internal topic".into(), error))?;
         let topics = Topics::new(stored, built_in);
+        let transactions =
+            Transactions::load(&storage, &topics, &*clock, settings.memory_shares().stored).await?;
         let notices = Notices::new(clock.clone());
         let memory = Budget::new(settings.memory_shares().responses);
         Ok(Self {
             storage,
             client_settings,
             security,
+            transactions,
             clock,
             random,
             cluster_id,

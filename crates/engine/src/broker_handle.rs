@@ -7,12 +7,19 @@
 use std::{cell::RefCell, collections::HashMap, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
-use ottla_records::{BatchError, LogId, ProduceLimits, TimestampMs, TimestampType, check_produced};
+use ottla_coordinator::transaction::Refusal;
+use ottla_records::{
+    BatchError, LogId, ProduceLimits, ProducerInstance, TimestampMs, TimestampType, check_produced,
+};
 use ottla_storage::{Appender, DeliveryReceiver, Log, Produced, Stamp, Storage, Ticket};
 use thiserror::Error;
 use tokio::sync::Notify;
 
-use crate::{broker::Broker, topics::Topic};
+use crate::{
+    broker::Broker,
+    topics::Topic,
+    transactions::{Turn, partition_of},
+};
 
 /// The reasons why a batch is refused.
 #[derive(Debug, Error)]
@@ -26,6 +33,9 @@ pub enum ProduceError {
     /// The topic has no such partition.
     #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
+    /// The batch belongs to no open transaction.
+    #[error(transparent)]
+    Transaction(#[from] Refusal),
 }
 
 type Waiters = Rc<RefCell<HashMap<LogId, Vec<Rc<Waiter>>>>>;
@@ -80,7 +90,7 @@ impl<S: Storage> BrokerHandle<S> {
     }
 
     /// Appends a batch to a partition without waiting. Batches keep the order of the calls. `limits` must be
-    /// those of the topic.
+    /// those of the topic. A transactional batch needs the `turn` of its transactional id.
     ///
     /// # Errors
     /// See [`ProduceError`].
@@ -90,12 +100,17 @@ impl<S: Storage> BrokerHandle<S> {
         partition: i32,
         bytes: &Bytes,
         limits: &ProduceLimits,
+        turn: Option<&Turn<S>>,
     ) -> Result<Ticket, ProduceError> {
         if topic.is_internal {
             return Err(ProduceError::Internal);
         }
         let log = topic.partition(partition).ok_or(ProduceError::UnknownPartition(partition))?;
         let checked = check_produced(bytes, limits)?;
+        if checked.header.is_transactional() {
+            turn.ok_or(Refusal::NotAdded)?
+                .admit(ProducerInstance::of(&checked.header), partition_of(topic, partition))?;
+        }
         let stamp = match topic.settings.timestamp_type {
             TimestampType::AppendTime => Stamp::AppendTime(self.broker.clock().wall()),
             TimestampType::CreateTime if checked.max_timestamp_differs() => {

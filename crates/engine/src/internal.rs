@@ -15,9 +15,12 @@ use crate::{
     topics::Topic,
 };
 
+/// The id of `__consumer_offsets`.
+pub(crate) const OFFSETS_TOPIC: TopicId = TopicId(*b"consumer_offsets");
+
 /// The names and ids. The store assigns log ids from 1 upwards and never reaches these.
 const INTERNAL: [(&str, TopicId, LogId); 2] = [
-    ("__consumer_offsets", TopicId(*b"consumer_offsets"), LogId(u64::MAX)),
+    ("__consumer_offsets", OFFSETS_TOPIC, LogId(u64::MAX)),
     ("__transaction_state", TopicId(*b"transactionstate"), LogId(u64::MAX - 1)),
 ];
 

@@ -1,5 +1,5 @@
 //! The broker without its network protocols: topics and partitions, appending, reading, waiting for new
-//! records, and groups. It uses domain types. A protocol adapter translates requests into calls of a
+//! records, groups and transactions. It uses domain types. A protocol adapter translates requests into calls of a
 //! [`Broker`] and a [`BrokerHandle`].
 //!
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O of
@@ -20,6 +20,7 @@ pub mod settings;
 mod stored_limit;
 mod topic_batches;
 mod topics;
+pub mod transactions;
 
 pub use alter_topics::{AddPartitionsError, AlterError};
 pub use broker::{Broker, StartError};

@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_protocol::{
-    ApiKey, EncodeError, RequestFrame,
+    ApiKey, EncodeError, RequestFrame, Response,
     messages::list_partition_reassignments::ListPartitionReassignmentsRequest,
 };
 use ottla_storage::Storage;
@@ -12,16 +12,18 @@ use ottla_storage::Storage;
 use crate::{
     context::{Call, Context},
     handlers::{
-        acls, alter_configs, alter_partition_reassignments, alter_replica_log_dirs, api_versions,
-        client_quotas, consumer_group_describe, consumer_group_heartbeat, create_partitions, create_topics,
-        delete_groups, delete_records, delete_topics, describe_cluster, describe_configs, describe_groups,
-        describe_log_dirs, describe_producers, describe_quorum, describe_topic_partitions, elect_leaders,
-        fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group, list_config_resources,
-        list_groups, list_offsets, list_partition_reassignments, metadata, offset_commit, offset_delete,
-        offset_fetch, offset_for_leader_epoch, produce, sasl_authenticate, sasl_handshake, sync_group,
-        telemetry, update_features, users,
+        acls, add_offsets_to_txn, add_partitions_to_txn, alter_configs, alter_partition_reassignments,
+        alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
+        consumer_group_heartbeat, create_partitions, create_topics, delete_groups, delete_records,
+        delete_topics, describe_cluster, describe_configs, describe_groups, describe_log_dirs,
+        describe_producers, describe_quorum, describe_topic_partitions, describe_transactions, elect_leaders,
+        end_txn, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group,
+        list_config_resources, list_groups, list_offsets, list_partition_reassignments, list_transactions,
+        metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
+        sasl_authenticate, sasl_handshake, sync_group, telemetry, txn_offset_commit, update_features, users,
+        write_txn_markers,
     },
-    reply::{Frame, Reply, RequestError},
+    reply::{Frame, Reply, RequestError, frame},
     throttle,
 };
 
@@ -106,10 +108,25 @@ impl<S: Storage> Api<S> {
             Ok(delete_records::handle(context, call, frame.request()?))
         }),
         Self::new(ApiKey::INIT_PRODUCER_ID, 0, 5, |context, call, frame| {
-            Ok(init_producer_id::handle(context, call, frame.request()?))
+            Ok(later(context, call, frame.request()?, init_producer_id::answer))
         }),
         Self::new(ApiKey::OFFSET_FOR_LEADER_EPOCH, 0, 4, |context, call, frame| {
             offset_for_leader_epoch::handle(context, call, &frame.request()?)
+        }),
+        Self::new(ApiKey::ADD_PARTITIONS_TO_TXN, 0, 5, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, add_partitions_to_txn::answer))
+        }),
+        Self::new(ApiKey::ADD_OFFSETS_TO_TXN, 0, 4, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, add_offsets_to_txn::answer))
+        }),
+        Self::new(ApiKey::END_TXN, 0, 5, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, end_txn::answer))
+        }),
+        Self::new(ApiKey::WRITE_TXN_MARKERS, 0, 2, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, write_txn_markers::answer))
+        }),
+        Self::new(ApiKey::TXN_OFFSET_COMMIT, 0, 5, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, txn_offset_commit::answer))
         }),
         Self::new(ApiKey::DESCRIBE_ACLS, 0, 3, |context, call, frame| {
             Ok(in_turn(context, call, frame.request()?, acls::describe))
@@ -181,6 +198,12 @@ impl<S: Storage> Api<S> {
         Self::new(ApiKey::DESCRIBE_PRODUCERS, 0, 0, |context, call, frame| {
             Ok(describe_producers::handle(context, call, frame.request()?))
         }),
+        Self::new(ApiKey::DESCRIBE_TRANSACTIONS, 0, 0, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, describe_transactions::answer))
+        }),
+        Self::new(ApiKey::LIST_TRANSACTIONS, 0, 2, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, list_transactions::answer))
+        }),
         Self::new(ApiKey::CONSUMER_GROUP_HEARTBEAT, 0, 1, |context, call, frame| {
             Ok(consumer_group_heartbeat::handle(
                 context,
@@ -220,6 +243,20 @@ pub(crate) fn dispatch<S: Storage>(
         Some(api) => Err(RequestError::UnknownVersion(api.versions())),
         None => Err(RequestError::UnknownApi),
     }
+}
+
+/// Answers with the response of an asynchronous handler.
+fn later<S: Storage, R, F>(
+    context: &Context<S>,
+    call: Call,
+    request: R,
+    answer: fn(Context<S>, Call, R) -> F,
+) -> Reply
+where
+    F: Future<Output: Response> + 'static,
+{
+    let response = answer(context.clone(), call, request);
+    Reply::Later(Box::pin(async move { frame(call.correlation_id, call.version, &response.await) }))
 }
 
 /// Builds a response only when the connection is about to write it. Otherwise a client that does not read could

@@ -2,8 +2,9 @@
 
 use ottla_engine::{
     AddPartitionsError, AlterError, CreateError, DeleteError, ProduceError, SecurityError,
-    coordinator::{classic, consumer},
+    coordinator::{classic, consumer, transaction::Refusal},
     groups::GroupError,
+    transactions::TransactionError,
 };
 use ottla_protocol::ErrorCode;
 use ottla_records::{
@@ -19,6 +20,7 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
         ProduceError::Internal => ErrorCode::INVALID_TOPIC_EXCEPTION,
         ProduceError::UnknownPartition(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ProduceError::Batch(error) => batch(error),
+        ProduceError::Transaction(refusal) => transaction(&(*refusal).into()),
     }
 }
 
@@ -191,6 +193,25 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
             ErrorCode::NOT_COORDINATOR
         }
         GroupError::Stopping => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+    }
+}
+
+/// The error for a request about a transaction. `handlers::transactions` adapts it to older clients.
+pub(crate) fn transaction(error: &TransactionError) -> ErrorCode {
+    match error {
+        TransactionError::Refused(Refusal::UnknownProducer) => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
+        TransactionError::Refused(Refusal::Fenced) => ErrorCode::PRODUCER_FENCED,
+        TransactionError::Refused(Refusal::InvalidState) => ErrorCode::INVALID_TXN_STATE,
+        TransactionError::Refused(Refusal::NotAdded) => ErrorCode::TRANSACTION_ABORTABLE,
+        TransactionError::Refused(Refusal::Ending) => ErrorCode::CONCURRENT_TRANSACTIONS,
+        TransactionError::EmptyId => ErrorCode::INVALID_REQUEST,
+        TransactionError::Timeout(_) => ErrorCode::INVALID_TRANSACTION_TIMEOUT,
+        TransactionError::Pattern(_) => ErrorCode::INVALID_REGULAR_EXPRESSION,
+        TransactionError::Group(error) => group(error),
+        TransactionError::Marker(error) => append(error),
+        TransactionError::Store(error) => producer_id(error),
+        // Clients retry after a short wait.
+        TransactionError::NoMemory | TransactionError::Stopping => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The server: accepts connections and distributes them over network threads.
 //!
 //! Each network thread has its own tokio runtime, which runs the tasks of its connections, and its own
-//! [`BrokerHandle`]. The listeners run on the first thread.
+//! [`BrokerHandle`]. The listeners and the upkeep of transactions run on the first thread.
 
 use std::{
     io,
@@ -45,14 +45,14 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 
 /// The maximum number of network threads. A storage supports no more appenders, and would not wake fetches on
 /// further threads.
-const THREADS_MAX: usize = 64;
+const THREADS_MAX: usize = 63;
 
 /// The configuration of a server.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     /// How the broker identifies itself to clients.
     pub identity: Identity,
-    /// The number of network threads. Values outside 1 to 64 are set to the nearest limit.
+    /// The number of network threads. Values outside 1 to 63 are set to the nearest limit.
     pub threads: usize,
     /// How many file descriptors connections may use. Storage fails if it gets none.
     pub sockets_max: usize,
@@ -148,7 +148,11 @@ impl Server {
             // Without one of its threads, the broker would lose a part of the connections.
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let run = move || {
-                LocalSet::new().block_on(&runtime, thread.serve(connections, listeners, senders));
+                let tasks = LocalSet::new();
+                if number == 0 {
+                    tasks.spawn_local(thread.broker.clone().keep_transactions());
+                }
+                tasks.block_on(&runtime, thread.serve(connections, listeners, senders));
             };
             threads.push(thread::Builder::new().name(format!("network-{number}")).spawn(run)?);
         }

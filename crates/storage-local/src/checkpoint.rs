@@ -267,6 +267,7 @@ mod tests {
             batches: Vec::new(),
         };
         let log = LogCheckpoint {
+            transactions: LogCheckpoint::empty().transactions,
             log_start: Offset(1),
             flushed_end: Offset(2),
             active: None,

@@ -98,7 +98,8 @@ fn the_checkpoint() {
     });
     assert_eq!(end.unwrap(), bytes.len());
     assert!(number > 1, "{number} frames");
-    assert_eq!(again, bytes);
+    // The header has a newer version.
+    assert_eq!(again[12..], bytes[12..]);
 }
 
 #[test]

@@ -25,8 +25,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, DataDir, DeliveryReceiver, Log, LogSettings, ProducerEntry, Storage, StorageError, TopicRow,
-    TopicState,
+    AppendError, DataDir, DeliveryReceiver, Log, LogSettings, Produced, ProducerEntry, Storage, StorageError,
+    Ticket, TopicRow, TopicState,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -236,6 +236,10 @@ impl Storage for LocalStorage {
     fn appender(&self) -> (LocalAppender, DeliveryReceiver) {
         let (appender, deliveries) = self.logs.appender();
         (appender.watching(self.space.clone()), deliveries)
+    }
+
+    fn append_marker(&self, log: &Arc<LocalLog>, marker: Produced) -> Ticket {
+        self.logs.append_marker(log, marker)
     }
 
     fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<LocalLog> {

@@ -231,7 +231,9 @@ pub(crate) fn replay(
     let mut logs: BTreeMap<LogId, RecoveringLog> =
         live().map(|(id, log)| (*id, RecoveringLog::from_checkpoint(log))).collect();
     let entries = live().flat_map(|(id, log)| log.producers.iter().map(|producer| (*id, producer.clone())));
-    let mut producers = Producers::from_entries(entries, options.max_producers());
+    let pinned =
+        live().flat_map(|(id, log)| log.transactions.open.iter().map(|open| (*id, open.producer.id)));
+    let mut producers = Producers::from_entries(entries, pinned, options.max_producers());
     let mut entries = 0;
     let wal = scan(
         disk.as_ref(),
@@ -300,6 +302,7 @@ mod tests {
         for id in [1, 2, 3].map(LogId) {
             files.create(id, Offset(0)).unwrap();
             let saved = LogCheckpoint {
+                transactions: LogCheckpoint::empty().transactions,
                 log_start: Offset(0),
                 flushed_end: Offset(1),
                 active: Some(ActiveSegment::empty(Offset(0))),

@@ -17,7 +17,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, BLOCK, Clock, DeliveryReceiver, Disk, Log, LogSettings, ProducerEntry, Random, StorageError,
+    AppendError, Appender, BLOCK, Clock, DeliveryReceiver, Disk, Log, LogSettings, Produced, ProducerEntry,
+    Random, StorageError, Ticket,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -71,6 +72,8 @@ pub struct World {
 /// The logs of a data directory.
 pub struct LogStore {
     arena: Arena,
+    /// Appends markers even on a full disk, as long as the WAL has room.
+    markers: LocalAppender,
     inbox: Arc<WalInbox>,
     readers: Arc<Readers>,
     flush_queue: Arc<FlushQueue>,
@@ -219,7 +222,13 @@ impl LogStore {
             }
         };
         let bypass_threads = BypassThreads::new(run_writer.clone(), inbox.doorbell.clone());
+        let (markers, marker_intake) = inbox.add_intake(|number| {
+            let (appender, intake, _) =
+                LocalAppender::new(number, arena.clone(), inbox.doorbell.clone(), usize::MAX);
+            (intake.clone(), (appender, intake))
+        });
         let wal_thread = WalThread {
+            markers: marker_intake,
             inbox: inbox.clone(),
             ring: ring.clone(),
             arena: arena.clone(),
@@ -329,6 +338,7 @@ impl LogStore {
         }
         Ok(Self {
             arena,
+            markers,
             inbox,
             readers,
             flush_queue,
@@ -365,6 +375,11 @@ impl LogStore {
                 LocalAppender::new(number, self.arena.clone(), doorbell, self.max_batch);
             (intake, (appender, receiver))
         })
+    }
+
+    /// Appends the marker of a transaction, after all batches that any appender has accepted.
+    pub fn append_marker(&self, log: &Arc<LocalLog>, marker: Produced) -> Ticket {
+        self.markers.append(log, marker)
     }
 
     /// Opens a recovered log or a new one. If the log existed but was not recovered, this stops the store,

@@ -138,7 +138,7 @@ async fn check_copy(dir: &Path, topic: TopicId, acknowledged: &[i64]) {
         assert!(partition == 1 || bounds.log_start == Offset(0), "partition {partition}: {bounds:?}");
         let mut next = bounds.log_start;
         while next < bounds.high_watermark {
-            let request = ottla_storage::ReadRequest { offset: next, max_bytes: 1 << 20, at_least_one: true };
+            let request = ottla_storage::ReadRequest::new(next, 1 << 20);
             let read = conformance::read(&log, request).await.unwrap();
             for found in Batches::new(conformance::bytes(&read)).map_while(Result::ok) {
                 assert_eq!(found.header().base_offset, next);

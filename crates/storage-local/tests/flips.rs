@@ -59,7 +59,7 @@ struct Rest {
 }
 
 async fn read(log: &Arc<LocalLog>, offset: i64) -> Result<Bytes, ReadError> {
-    let request = ReadRequest { offset: Offset(offset), max_bytes: 1, at_least_one: true };
+    let request = ReadRequest::new(Offset(offset), 1);
     let read = match log.read_now(request)? {
         Some(read) => read,
         None => log.read(request).await?,

@@ -145,7 +145,7 @@ async fn everything(store: &Store) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut offset = Offset(0);
     while offset < log.bounds().high_watermark {
-        let request = ReadRequest { offset, max_bytes: 1, at_least_one: true };
+        let request = ReadRequest::new(offset, 1);
         let read = match log.read_now(request).unwrap() {
             Some(read) => read,
             None => log.read(request).await.unwrap(),

@@ -42,7 +42,7 @@ fn first_segment(dir: &Path) -> PathBuf {
 }
 
 fn from(offset: i64, max_bytes: usize) -> ReadRequest {
-    ReadRequest { offset: Offset(offset), max_bytes, at_least_one: true }
+    ReadRequest::new(Offset(offset), max_bytes)
 }
 
 /// Whether the read returns a file range at once. The portable calls cannot see the page cache, so they leave every

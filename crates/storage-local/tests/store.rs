@@ -11,7 +11,7 @@ use ottla_storage_local::{KnownLogs, Options};
 use ottla_testing_internal::SimDisk;
 
 fn all(offset: i64) -> ReadRequest {
-    ReadRequest { offset: Offset(offset), max_bytes: 100 << 20, at_least_one: true }
+    ReadRequest::new(Offset(offset), 100 << 20)
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn reads_outside_are_refused_and_bounds_kept() {
     store.append(&log, batch("a", 3)).await.unwrap();
     assert!(matches!(log.read_now(all(4)), Err(ReadError::OutOfRange { .. })));
     assert!(log.read_now(all(3)).unwrap().unwrap().pieces.is_empty());
-    let small = ReadRequest { offset: Offset(0), max_bytes: 10, at_least_one: false };
+    let small = ReadRequest { at_least_one: false, ..ReadRequest::new(Offset(0), 10) };
     assert!(log.read_now(small).unwrap().unwrap().pieces.is_empty());
     let small = ReadRequest { at_least_one: true, ..small };
     assert!(log.read_now(small).unwrap().unwrap().bytes() > 10);

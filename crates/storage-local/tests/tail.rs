@@ -36,7 +36,7 @@ async fn many_small_batches_are_read_at_once_after_a_start() {
     let log = store.log(1);
     store.append(&log, batch("new", 1)).await.unwrap();
     let before = counting.operations();
-    let request = ReadRequest { offset: Offset(1), max_bytes: 1 << 20, at_least_one: true };
+    let request = ReadRequest::new(Offset(1), 1 << 20);
     assert!(log.read_now(request).unwrap().is_none(), "it would have to be read from the disk");
     let read = log.read(request).await.unwrap();
     let offsets: Vec<_> =

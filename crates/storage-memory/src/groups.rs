@@ -3,6 +3,8 @@
 //! Each method does its work when it is called. So calls take effect in order, no matter when the returned
 //! futures are polled.
 
+mod transactions;
+
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     future::{Future, ready},
@@ -21,6 +23,7 @@ use parking_lot::Mutex;
 #[derive(Clone, Debug, Default)]
 pub struct MemoryGroups {
     groups: Arc<Mutex<Groups>>,
+    transactions: Arc<Mutex<transactions::Transactions>>,
     failure: Arc<Mutex<Option<Failure>>>,
 }
 
@@ -73,9 +76,21 @@ struct Group {
     row: Option<GroupRow>,
     members: BTreeMap<Arc<str>, MemberRow>,
     offsets: BTreeMap<OffsetKey, OffsetRow>,
+    /// The offsets of open transactions with their ids, in the order of their arrival.
+    pending: Vec<(Arc<str>, OffsetRow)>,
 }
 
 impl Group {
+    fn is_empty(&self) -> bool {
+        self.row.is_none() && self.offsets.is_empty() && self.pending.is_empty()
+    }
+
+    /// Deletes the committed and the pending offsets of some partitions.
+    fn delete_offsets(&mut self, is_deleted: impl Fn(&OffsetKey) -> bool) {
+        self.offsets.retain(|key, _| !is_deleted(key));
+        self.pending.retain(|(_, row)| !is_deleted(&row.key));
+    }
+
     fn stored(&self) -> Option<StoredGroup> {
         let row = self.row.clone()?;
         Some(StoredGroup { row, members: self.members.values().cloned().collect() })
@@ -157,7 +172,7 @@ impl Groups {
     fn update(&mut self, id: &str, change: impl FnOnce(&mut Group)) {
         if let Some(group) = self.0.get_mut(id) {
             change(group);
-            if group.row.is_none() && group.offsets.is_empty() {
+            if group.is_empty() {
                 self.0.remove(id);
             }
         }
@@ -170,6 +185,7 @@ impl Groups {
         }
         if !offsets.is_empty() {
             let group = self.0.entry(group.into()).or_default();
+            group.pending.retain(|(_, pending)| offsets.iter().all(|row| row.key != pending.key));
             group.offsets.extend(offsets.into_iter().map(|row| (row.key, row)));
         }
         Ok(())
@@ -307,7 +323,7 @@ impl OffsetStore for MemoryGroups {
         keys: Vec<OffsetKey>,
     ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
         ready(self.change(|groups| {
-            groups.update(group, |group| group.offsets.retain(|key, _| !keys.contains(key)));
+            groups.update(group, |group| group.delete_offsets(|key| keys.contains(key)));
             Ok(())
         }))
     }
@@ -317,7 +333,7 @@ impl OffsetStore for MemoryGroups {
         group: &str,
     ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
         ready(self.change(|groups| {
-            groups.update(group, |group| group.offsets.clear());
+            groups.update(group, |group| group.delete_offsets(|_| true));
             Ok(())
         }))
     }
@@ -325,9 +341,9 @@ impl OffsetStore for MemoryGroups {
     async fn delete_offsets_of_topic(&self, topic: TopicId) -> Result<(), StateStoreError> {
         self.change(|groups| {
             for group in groups.0.values_mut() {
-                group.offsets.retain(|key, _| key.topic != topic);
+                group.delete_offsets(|key| key.topic == topic);
             }
-            groups.0.retain(|_, group| group.row.is_some() || !group.offsets.is_empty());
+            groups.0.retain(|_, group| !group.is_empty());
             Ok(())
         })
     }

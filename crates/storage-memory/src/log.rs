@@ -9,10 +9,13 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use ottla_records::{BatchMut, LeaderEpoch, LogId, Offset, RecordBatch, TimestampMs, find_by_time};
+use ottla_records::{
+    BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, Outcome, RecordBatch, TimestampMs, find_by_time,
+};
 use ottla_storage::{
-    AppendError, Appended, EpochEnd, FoundRecord, Log, LogBounds, LogSettings, Produced, ProducerEntry,
-    Producers, Read, ReadError, ReadPiece, ReadRequest, Sequenced, TimeQuery,
+    Aborted, AbortedSearch, AppendError, Appended, EpochEnd, FoundRecord, Log, LogBounds, LogSettings,
+    OpenTransaction, OpenTransactions, Produced, ProducerEntry, Producers, Read, ReadError, ReadPiece,
+    ReadRequest, Sequenced, TimeQuery,
 };
 use parking_lot::Mutex;
 
@@ -33,6 +36,8 @@ pub(crate) struct Content {
     leader_epoch: LeaderEpoch,
     batches: Vec<Batch>,
     producers: Producers,
+    open: OpenTransactions,
+    aborted: Vec<Aborted>,
     deleted: bool,
     /// Whether reads behave as if the data were on disk.
     cold: bool,
@@ -132,6 +137,8 @@ impl Content {
             leader_epoch: LeaderEpoch::NONE,
             batches: Vec::new(),
             producers: Producers::new(max_producers),
+            open: OpenTransactions::default(),
+            aborted: Vec::new(),
             deleted: false,
             cold: false,
             broken: false,
@@ -139,7 +146,12 @@ impl Content {
     }
 
     fn bounds(&self) -> LogBounds {
-        LogBounds { log_start: self.log_start, high_watermark: self.next, leader_epoch: self.leader_epoch }
+        LogBounds {
+            log_start: self.log_start,
+            high_watermark: self.next,
+            last_stable: self.open.first().unwrap_or(self.next).max(self.log_start),
+            leader_epoch: self.leader_epoch,
+        }
     }
 
     fn append(
@@ -155,7 +167,7 @@ impl Content {
             append_time,
             duplicate,
         };
-        let idempotent = batch.header.has_producer_id();
+        let idempotent = batch.header.has_producer_id() && !batch.header.is_control();
         if idempotent
             && let Sequenced::Duplicate { base_offset, append_time } =
                 self.producers.check(log, &batch.header)?
@@ -171,6 +183,9 @@ impl Content {
             let _undo = self.producers.apply(log, &batch.header, base, append_time, now);
             self.producers.forget_excess();
         }
+        let header = BatchHeader { base_offset: base, ..batch.header };
+        self.producers.follow_transaction(log, &header);
+        self.aborted.extend(self.open.apply(&header, Outcome::of(&header, &bytes)));
         self.next = base.plus(i64::from(batch.header.last_offset_delta) + 1);
         self.leader_epoch = epoch;
         let max_timestamp = done.append_time.unwrap_or(batch.header.max_timestamp);
@@ -201,14 +216,19 @@ impl Content {
             bytes = bytes.saturating_add(batch.bytes.len());
             whole_first || bytes <= request.max_bytes
         };
-        let wanted = self.batches[first..].iter().take_while(fits);
+        let end = if request.offset < request.end {
+            self.batches.partition_point(|batch| batch.base < request.end)
+        } else {
+            first
+        };
+        let wanted = self.batches[first..end].iter().take_while(fits);
         let pieces: Vec<_> = wanted.map(|batch| ReadPiece::Memory(batch.bytes.clone())).collect();
-        let more = first + pieces.len() < self.batches.len();
+        let more = first + pieces.len() < end;
         Ok(Read { bounds, pieces, more })
     }
 
     fn read_again(&self, offset: Offset, skip: u64, len: usize) -> Result<Bytes, ReadError> {
-        let request = ReadRequest { offset, max_bytes: usize::MAX, at_least_one: true };
+        let request = ReadRequest::new(offset, usize::MAX);
         let mut skip = usize::try_from(skip).unwrap_or(usize::MAX);
         for piece in self.read(request)?.pieces {
             let ReadPiece::Memory(bytes) = piece else { continue };
@@ -334,6 +354,18 @@ impl Log for MemoryLog {
             let newest = content.batches.iter().map(|batch| batch.max_timestamp).max();
             Ok(newest.map(|newest| (content.log_start, newest)).into_iter().collect())
         }
+    }
+
+    fn open_transactions(&self) -> Vec<OpenTransaction> {
+        self.content.lock().open.iter().collect()
+    }
+
+    fn find_aborted(
+        self: &Arc<Self>,
+        mut search: AbortedSearch,
+    ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static {
+        let _ = search.consider(self.content.lock().aborted.iter().copied());
+        async { Ok(search) }
     }
 
     fn is_deleted(&self) -> bool {

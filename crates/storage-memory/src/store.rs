@@ -191,6 +191,9 @@ impl StoreState {
             if let Some(thread) = self.appenders.get(appender) {
                 // The thread may have ended.
                 let _ = thread.send(delivery);
+            } else {
+                // Markers come from no appender.
+                delivery.answers.into_iter().for_each(|(ticket, answer)| drop(ticket.send(answer)));
             }
         }
     }
@@ -234,6 +237,10 @@ impl Storage for MemoryStorage {
         let appender = MemoryAppender { number: state.appenders.len(), shared: self.shared.clone() };
         state.appenders.push(sender);
         (appender, receiver)
+    }
+
+    fn append_marker(&self, log: &Arc<MemoryLog>, marker: Produced) -> Ticket {
+        MemoryAppender { number: usize::MAX, shared: self.shared.clone() }.append(log, marker)
     }
 
     fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<MemoryLog> {

@@ -1,7 +1,7 @@
 //! The storage interfaces of the broker.
 //!
 //! This crate contains the traits ([`Storage`], [`Log`], [`Appender`], [`TopicStore`], [`GroupStore`],
-//! [`OffsetStore`], [`SettingStore`], [`SecurityStore`]), their types, the byte [`Budget`], and the abstractions for time, randomness and the disk
+//! [`OffsetStore`], [`TransactionStore`], [`SettingStore`], [`SecurityStore`]), their types, the byte [`Budget`], and the abstractions for time, randomness and the disk
 //! ([`Clock`], [`Random`], [`Disk`]). The implementation on local disk is in `ottla-storage-local`, and the
 //! one in memory, for tests, is in `ottla-storage-memory`.
 //!
@@ -13,6 +13,7 @@ mod clock;
 mod disk;
 mod groups;
 mod log;
+mod log_transactions;
 mod offsets;
 mod producers;
 mod random;
@@ -20,6 +21,7 @@ mod security;
 mod settings;
 mod state_error;
 mod topics;
+mod transactions;
 
 pub use budget::{Budget, Reservation};
 pub use clock::{Clock, ManualClock, SystemClock};
@@ -30,6 +32,7 @@ pub use log::{
     Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadPiece, ReadRequest, Stamp, Storage,
     StorageError, Ticket, TicketSender, TimeQuery,
 };
+pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
 pub use offsets::{
     Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,
     OffsetTopic,
@@ -43,3 +46,4 @@ pub use security::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, 
 pub use settings::{SettingStore, SettingsOwner, StoredSettings};
 pub use state_error::StateStoreError;
 pub use topics::{CreateTopicError, NewTopic, ProducerIdBlock, TopicRow, TopicState, TopicStore};
+pub use transactions::{TransactionChange, TransactionRow, TransactionStore};

@@ -24,7 +24,10 @@ use ottla_records::{
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{DiskFile, GroupStore, OffsetStore, ProducerEntry, SecurityStore, SettingStore, TopicStore};
+use crate::{
+    AbortedSearch, DiskFile, GroupStore, OffsetStore, OpenTransaction, ProducerEntry, SecurityStore,
+    SettingStore, TopicStore, TransactionStore,
+};
 
 /// The settings of a topic that its logs use.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -167,6 +170,8 @@ pub struct LogBounds {
     pub log_start: Offset,
     /// The offset after the last durable record.
     pub high_watermark: Offset,
+    /// The first offset of the oldest open transaction, or else the high watermark. Never before the log start.
+    pub last_stable: Offset,
     /// The leader epoch of the last record; [`LeaderEpoch::NONE`] if the log never had one.
     pub leader_epoch: LeaderEpoch,
 }
@@ -180,6 +185,15 @@ pub struct ReadRequest {
     pub max_bytes: usize,
     /// Whether to return the whole first batch even if it is larger than `max_bytes`.
     pub at_least_one: bool,
+    /// The start of a batch at which the read stops, as if the log ended there.
+    pub end: Offset,
+}
+
+impl ReadRequest {
+    /// Reads up to the high watermark, and returns at least one batch.
+    pub fn new(offset: Offset, max_bytes: usize) -> Self {
+        Self { offset, max_bytes, at_least_one: true, end: Offset(i64::MAX) }
+    }
 }
 
 /// A part of a file that can be sent unchanged.
@@ -224,7 +238,7 @@ pub struct Read {
     pub bounds: LogBounds,
     /// Consecutive record batches. Empty at the high watermark.
     pub pieces: Vec<ReadPiece>,
-    /// Whether there are more records before the high watermark. This may also be true if there are none. A
+    /// Whether there are more records before the end. This may also be true if there are none. A
     /// reader that only waits for new records while this is false misses nothing.
     pub more: bool,
 }
@@ -359,6 +373,18 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
         self: &Arc<Self>,
     ) -> impl Future<Output = Result<Vec<(Offset, TimestampMs)>, ReadError>> + Send + 'static;
 
+    /// The open transactions, sorted by producer id.
+    fn open_transactions(&self) -> Vec<OpenTransaction>;
+
+    /// Completes a search for aborted transactions. Its range must end at the last stable offset or earlier.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    fn find_aborted(
+        self: &Arc<Self>,
+        search: AbortedSearch,
+    ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static;
+
     /// Whether the log has been deleted.
     fn is_deleted(&self) -> bool;
 
@@ -458,8 +484,8 @@ pub trait Storage: Send + Sync + 'static {
     type Appender: Appender<Log = Self::Log>;
     /// The store of topics and their settings.
     type Topics: TopicStore;
-    /// The store of groups, their members and committed offsets.
-    type Groups: GroupStore + OffsetStore;
+    /// The store of groups, their members and committed offsets, and of the transactions that commit offsets.
+    type Groups: GroupStore + OffsetStore + TransactionStore;
     /// The store of the other settings.
     type Settings: SettingStore;
     /// The store of users, permissions and quotas.
@@ -486,8 +512,11 @@ pub trait Storage: Send + Sync + 'static {
     /// If the file system does not tell its size.
     fn data_dir(&self) -> io::Result<DataDir>;
 
-    /// Creates an appender for the calling thread, with the receiver of its results. There can be at most 64.
+    /// Creates an appender for the calling thread, with the receiver of its results. There can be at most 63.
     fn appender(&self) -> (Self::Appender, DeliveryReceiver);
+
+    /// Appends the marker of a transaction. It follows every batch that any appender has accepted before this call.
+    fn append_marker(&self, log: &Arc<Self::Log>, marker: Produced) -> Ticket;
 
     /// Opens the log with this id: a recovered one, or a new empty one. Each id is opened only once.
     fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<Self::Log>;

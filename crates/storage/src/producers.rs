@@ -6,11 +6,12 @@
 //!
 //! The memory for producers of all logs together is limited. When it is full, the producer that has been
 //! inactive longest is dropped. A retry from a dropped producer cannot be recognised and is written again.
+//! Producers with an open transaction are pinned: they are never dropped. The coordinator limits their number.
 //!
 //! This is a pure state machine. Applied batches can be undone in reverse order.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     ops::Bound,
 };
 
@@ -72,8 +73,9 @@ type Key = (LogId, ProducerId);
 #[derive(Clone, Debug)]
 pub struct Producers {
     known: BTreeMap<Key, Box<Producer>>,
-    /// The same producers in the order of their last writes. Writes are numbered.
+    /// The same producers in the order of their last writes. Writes are numbered. Pinned ones may be missing.
     by_last_write: BTreeMap<u64, Key>,
+    pinned: BTreeSet<Key>,
     next_write: u64,
     max: usize,
 }
@@ -117,12 +119,22 @@ const NO_BATCH: ProducerBatch = ProducerBatch {
 impl Producers {
     /// No producers yet. [`forget_excess`](Self::forget_excess) limits them to `max`.
     pub fn new(max: usize) -> Self {
-        Self { known: BTreeMap::new(), by_last_write: BTreeMap::new(), next_write: 0, max: max.max(1) }
+        Self {
+            known: BTreeMap::new(),
+            by_last_write: BTreeMap::new(),
+            pinned: BTreeSet::new(),
+            next_write: 0,
+            max: max.max(1),
+        }
     }
 
-    /// Restores the producers stored in a checkpoint.
-    pub fn from_entries(entries: impl IntoIterator<Item = (LogId, ProducerEntry)>, max: usize) -> Self {
-        let mut producers = Self::new(max);
+    /// Restores the producers stored in a checkpoint. Those in `pinned` have an open transaction.
+    pub fn from_entries(
+        entries: impl IntoIterator<Item = (LogId, ProducerEntry)>,
+        pinned: impl IntoIterator<Item = (LogId, ProducerId)>,
+        max: usize,
+    ) -> Self {
+        let mut producers = Self { pinned: pinned.into_iter().collect(), ..Self::new(max) };
         let mut entries: Vec<_> = entries.into_iter().collect();
         entries.sort_by_key(|(_, entry)| entry.last_timestamp);
         for (log, entry) in entries {
@@ -186,7 +198,7 @@ impl Producers {
                 got: header.producer_epoch,
             });
         }
-        if header.producer_epoch > producer.epoch {
+        if header.producer_epoch > producer.epoch || producer.count == 0 {
             let begins = header.base_sequence == Sequence(0);
             return if begins { Ok(Sequenced::New) } else { Err(out_of_order(Sequence(0))) };
         }
@@ -252,9 +264,25 @@ impl Producers {
         now: TimestampMs,
     ) {
         let last = self.known.get(&(log, header.producer_id)).and_then(|producer| producer.batches().last());
-        if last.is_none_or(|last| last.base_offset < base_offset) {
+        if !header.is_control() && last.is_none_or(|last| last.base_offset < base_offset) {
             let _stays = self.apply(log, header, base_offset, append_time, now);
             self.forget_excess();
+        }
+    }
+
+    /// Pins the producer of a transactional batch that is durable. A marker releases it, and may raise its epoch.
+    pub fn follow_transaction(&mut self, log: LogId, header: &BatchHeader) {
+        let key = (log, header.producer_id);
+        if header.is_control() {
+            self.pinned.remove(&key);
+            if let Some(producer) = self.known.get_mut(&key) {
+                self.by_last_write.insert(producer.written, key);
+                if header.producer_epoch > producer.epoch {
+                    (producer.epoch, producer.count) = (header.producer_epoch, 0);
+                }
+            }
+        } else if header.is_transactional() {
+            self.pinned.insert(key);
         }
     }
 
@@ -276,10 +304,12 @@ impl Producers {
     /// [`apply`](Self::apply) can no longer be undone after this.
     pub fn forget_excess(&mut self) -> Forgotten {
         let mut forgotten = Forgotten { producers: 0, last_write: TimestampMs::NONE };
-        while self.known.len() > self.max
+        while self.by_last_write.len() > self.max
             && let Some((_, key)) = self.by_last_write.pop_first()
         {
-            if let Some(producer) = self.known.remove(&key) {
+            if !self.pinned.contains(&key)
+                && let Some(producer) = self.known.remove(&key)
+            {
                 forgotten.producers += 1;
                 forgotten.last_write = forgotten.last_write.max(producer.last_timestamp);
             }
@@ -294,13 +324,17 @@ impl Producers {
             if last_write.is_some_and(|last| now.0.saturating_sub(last.0) <= max_age_ms) {
                 return;
             }
-            self.known.remove(&oldest.remove());
+            let key = oldest.remove();
+            if !self.pinned.contains(&key) {
+                self.known.remove(&key);
+            }
         }
     }
 
     /// Drops the producers of a deleted log.
     pub fn forget_log(&mut self, log: LogId) {
         let all = (log, ProducerId(i64::MIN))..=(log, ProducerId(i64::MAX));
+        self.pinned.extract_if(all.clone(), |_| true).for_each(drop);
         let gone: Vec<(Key, u64)> =
             self.known.range(all).map(|(key, producer)| (*key, producer.written)).collect();
         for (key, written) in gone {
@@ -384,6 +418,21 @@ mod tests {
     }
 
     #[test]
+    fn a_producer_stays_while_its_transaction_is_open() {
+        let (mut producers, open) =
+            (Producers::new(1), BatchHeader { attributes: 0x10, ..header(1, 0, 0, 1) });
+        let _ = write(&mut producers, &open, 0);
+        producers.follow_transaction(LOG, &open);
+        let _ = [2, 3].map(|id| write(&mut producers, &header(id, 0, 0, 1), id));
+        assert_eq!(producers.forget_excess().producers, 1);
+        producers.expire(TimestampMs(1000), 1);
+        assert!(matches!(producers.check(LOG, &open), Ok(Sequenced::Duplicate { .. })));
+        producers.follow_transaction(LOG, &BatchHeader { attributes: 0x30, ..open });
+        producers.expire(TimestampMs(1000), 1);
+        assert!(producers.is_empty());
+    }
+
+    #[test]
     fn sequences_wrap_to_zero() {
         let mut producers = Producers::new(10);
         let _ = write(&mut producers, &header(1, 0, i32::MAX - 1, 3), 0);
@@ -464,7 +513,7 @@ mod tests {
         let mut entries = producers.entries(LOG, None, 4);
         entries.extend(producers.entries(LOG, Some(ProducerId(3)), 4));
         entries.extend(producers.entries(LOG, Some(ProducerId(7)), 4));
-        let mut again = Producers::from_entries(entries.into_iter().map(|entry| (LOG, entry)), 100);
+        let mut again = Producers::from_entries(entries.into_iter().map(|entry| (LOG, entry)), [], 100);
         assert_eq!((again.len(), all(&again)), (10, all(&producers)));
         assert!(expects(7)(&again.check(LOG, &header(1, 0, 8, 1))));
         // The write-ahead log also contains the last batches.

@@ -69,8 +69,8 @@ pub struct CommitClaim {
     pub instance_id: Option<InstanceId>,
     /// The generation, or the member epoch of KIP-848. -1 if the sender is no member.
     pub epoch: i32,
-    /// Whether the request's version supports member epochs (OffsetCommit 9).
-    pub tells_epochs: bool,
+    /// The kind of request.
+    pub via: CommitVia,
 }
 
 /// The sender of an offset fetch, according to the request (from OffsetFetch 9).
@@ -406,6 +406,7 @@ impl Group {
         partitions: impl IntoIterator<Item = TopicPartition>,
         now: Duration,
     ) -> Result<(), GroupError> {
+        let via = claim.via;
         if self.is_blank() && claim.epoch >= 0 {
             return Err(GroupError::NotFound);
         }
@@ -416,10 +417,9 @@ impl Group {
                     instance_id: claim.instance_id.as_ref().map(InstanceId::as_str),
                     generation: Generation(claim.epoch),
                 };
-                Ok(group.may_commit(&claim, false, now)?)
+                Ok(group.may_commit(&claim, via == CommitVia::Transaction, now)?)
             }
             Protocol::Consumer(group) => {
-                let via = if claim.tells_epochs { CommitVia::Commit } else { CommitVia::OldCommit };
                 let epoch = MemberEpoch(claim.epoch);
                 let commits = group.may_commit(&claim.member_id, claim.instance_id.as_ref(), epoch, via)?;
                 Ok(partitions.into_iter().try_for_each(|partition| commits.check(partition))?)

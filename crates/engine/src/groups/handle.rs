@@ -13,6 +13,7 @@ use ottla_coordinator::{
 };
 use ottla_storage::{
     Expirable, Expiry, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, Storage,
+    TransactionStore,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -250,8 +251,30 @@ impl<S: Storage> Groups<S> {
         claim: CommitClaim,
         offsets: Vec<OffsetRow>,
     ) -> Result<(), GroupError> {
-        let stored = self.call_at_once(group, move |operation| operation.commit(&claim, offsets)).await?;
-        Ok(stored.await?)
+        Ok(self
+            .begin_commit(group, claim, offsets, |store, group, offsets| store.commit_offsets(group, offsets))
+            .await?
+            .await?)
+    }
+
+    /// Calls `store` if the sender may commit these offsets. The group cannot change in between.
+    pub(crate) async fn begin_commit<F: Send + 'static>(
+        &self,
+        group: &str,
+        claim: CommitClaim,
+        offsets: Vec<OffsetRow>,
+        store: impl FnOnce(&S::Groups, &str, Vec<OffsetRow>) -> F + Send + 'static,
+    ) -> Result<F, GroupError> {
+        self.call_at_once(group, move |operation| operation.commit(&claim, offsets, store)).await
+    }
+
+    /// The partitions for which open transactions have offsets of the group, sorted. Ask before you fetch offsets:
+    /// a transaction may commit in between.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn unstable_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, GroupError> {
+        Ok(self.store().pending_offsets(group).await?)
     }
 
     /// Finds the topics that a regular expression in a subscription matches now (KIP-848). The expression

@@ -54,4 +54,5 @@ pub use group::{CommitClaim, FetchClaim, GroupDescription, GroupOverview};
 pub use handle::{Groups, LeavingMember, Member, SyncRequest};
 pub use owner::Owner;
 pub use patterns::Subscriber;
+pub(crate) use patterns::compile_for;
 pub use settings::{GroupSettings, SubscriptionTopics};

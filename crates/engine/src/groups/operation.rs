@@ -163,11 +163,12 @@ impl<'a, S: Storage> Operation<'a, S> {
 
     /// Starts to store offsets, in the order of commits. The caller waits for the result itself, so that a
     /// commit passes through the owner only once.
-    pub(super) fn commit(
+    pub(super) fn commit<F>(
         &mut self,
         claim: &CommitClaim,
         mut offsets: Vec<OffsetRow>,
-    ) -> Result<impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<S>, GroupError> {
+        store: impl FnOnce(&S::Groups, &str, Vec<OffsetRow>) -> F,
+    ) -> Result<F, GroupError> {
         let now = self.context.now();
         let partitions = offsets.iter().map(|row| TopicPartition::new(row.key.topic, row.key.partition));
         self.group.may_commit(claim, partitions, now)?;
@@ -176,7 +177,7 @@ impl<'a, S: Storage> Operation<'a, S> {
         // still exists here, it can only be deleted after this commit, and its offsets are deleted with it.
         Ok(broker.while_topics_stay(|topics| {
             offsets.retain(|row| topics.with_id(row.key.topic).is_some());
-            broker.storage().groups().commit_offsets(&self.group.id(), offsets)
+            store(broker.storage().groups(), &self.group.id(), offsets)
         }))
     }
 

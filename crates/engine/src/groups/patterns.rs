@@ -131,13 +131,18 @@ fn names<S: Storage>(
 /// # Errors
 /// A message for the author of the expression.
 fn compile(text: &str) -> Result<meta::Regex, Arc<str>> {
+    compile_for(text, false)
+}
+
+/// Compiles an expression for whole names. `unicode` is for names that need not be ASCII.
+pub(crate) fn compile_for(text: &str, unicode: bool) -> Result<meta::Regex, Arc<str>> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(format!("it has more than {TEXT_BYTES_MAX} bytes").into());
     }
     let text = &*pattern_syntax::translate(text)?;
     // Topic names are ASCII, and Unicode classes are large. So Unicode is only enabled if the expression
     // needs it.
-    let parsed = parse(text, false).or_else(|_| parse(text, true))?;
+    let parsed = parse(text, unicode).or_else(|_| parse(text, true))?;
     let whole = Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]);
     let config = meta::Config::new()
         .nfa_size_limit(Some(COMPILED_BYTES_MAX))

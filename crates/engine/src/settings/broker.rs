@@ -115,6 +115,12 @@ pub struct BrokerSettings {
     pub session: Option<Duration>,
     /// `socket.request.max.bytes`, reduced to a quarter of the memory budget and to 100 MiB.
     pub socket_request_max_bytes: u32,
+    /// `transaction.max.timeout.ms`.
+    pub transaction_max_timeout: Duration,
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
+    pub transactional_id_check_interval: Duration,
+    /// `transactional.id.expiration.ms`.
+    pub transactional_id_expiration: Duration,
     /// `strict.replication`.
     pub strict_replication: bool,
     /// `super.users`, each as `User:NAME`.
@@ -399,6 +405,11 @@ impl BrokerSettings {
             offset_metadata_max_bytes: values.number("offset.metadata.max.bytes"),
             offsets_retention: Duration::from_secs(60 * values.number::<u64>("offsets.retention.minutes")),
             offsets_retention_check_interval: millis("offsets.retention.check.interval.ms"),
+            transaction_max_timeout: millis("transaction.max.timeout.ms"),
+            transactional_id_check_interval: millis(
+                "transaction.remove.expired.transaction.cleanup.interval.ms",
+            ),
+            transactional_id_expiration: millis("transactional.id.expiration.ms"),
             producer_id_expiration: millis("producer.id.expiration.ms"),
             quota_windows: QuotaWindows {
                 count: values.number("quota.window.num"),

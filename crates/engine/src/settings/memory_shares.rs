@@ -22,8 +22,8 @@ pub struct MemoryShares {
     /// How many partitions all fetch sessions may hold together. They take at most about a sixteenth of the
     /// budget.
     pub session_partitions: usize,
-    /// The limit for each of these kinds of stored state: permissions, passwords, quotas, settings of groups, and lists
-    /// of throttled replicas.
+    /// The limit for each of these kinds of stored state: permissions, passwords, quotas, settings of groups, lists
+    /// of throttled replicas, and transactions.
     pub stored: usize,
 }
 

@@ -1,4 +1,7 @@
-//! DescribeProducers (61), version 0: lists the idempotent producers that the broker remembers for each partition.
+//! DescribeProducers (61), version 0: lists the idempotent producers that the broker remembers for each partition, with
+//! their open transactions.
+
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_engine::rules::{Operation, ResourceKind};
 use ottla_protocol::{
@@ -8,7 +11,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::Sequence;
-use ottla_storage::{ProducerEntry, Storage};
+use ottla_storage::{Log, OpenTransaction, ProducerEntry, Storage};
 
 use super::count;
 use crate::{
@@ -54,10 +57,7 @@ async fn answer<S: Storage>(
                     partition.error_code = ErrorCode::INVALID_REQUEST;
                     partition.error_message = Some("the partition is named more than once".into());
                 }
-                Ok(log) => {
-                    let producers = context.broker().storage().producers(log).await;
-                    partition.active_producers = producers.iter().map(state).collect();
-                }
+                Ok(log) => partition.active_producers = producers(&context, log).await,
                 Err(error_code) => partition.error_code = error_code,
             }
             partitions.push(partition);
@@ -67,13 +67,30 @@ async fn answer<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
+async fn producers<S: Storage>(context: &Context<S>, log: &Arc<S::Log>) -> Vec<ProducerState> {
+    let known = context.broker().storage().producers(log).await;
+    let mut states =
+        BTreeMap::from_iter(known.iter().map(|producer| (producer.producer_id, state(producer))));
+    for OpenTransaction { producer, first } in log.open_transactions() {
+        // A repair forgets producers, but not their transactions.
+        let forgotten = ProducerState {
+            producer_id: producer.id.0,
+            producer_epoch: producer.epoch.0.into(),
+            ..ProducerState::default()
+        };
+        let state = states.entry(producer.id).or_insert(forgotten);
+        (state.current_txn_start_offset, state.coordinator_epoch) =
+            (first.0, context.broker().leader_epoch().0);
+    }
+    states.into_values().collect()
+}
+
 fn state(producer: &ProducerEntry) -> ProducerState {
     ProducerState {
         producer_id: producer.producer_id.0,
         producer_epoch: producer.producer_epoch.0.into(),
         last_sequence: producer.batches.last().map_or(Sequence::NONE, |last| last.last_sequence).0,
         last_timestamp: producer.last_timestamp.0,
-        // There are no transactions.
         coordinator_epoch: -1,
         ..ProducerState::default()
     }

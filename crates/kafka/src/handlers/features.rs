@@ -14,9 +14,11 @@ pub(crate) struct Feature {
 }
 
 /// The features, sorted by name. They never change.
-pub(crate) const FEATURES: [Feature; 2] = [
+pub(crate) const FEATURES: [Feature; 3] = [
     // Groups of KIP-848.
     Feature { name: Str::from_static("group.version"), min: 0, level: 1 },
     // The version of Apache Kafka whose requests the broker supports: from 3.3-IV3 to 4.3-IV0.
     Feature { name: Str::from_static("metadata.version"), min: 7, level: 30 },
+    // Transactions of KIP-890.
+    Feature { name: Str::from_static("transaction.version"), min: 0, level: 2 },
 ];

@@ -1,6 +1,6 @@
-//! FindCoordinator (10), versions 0 to 6: finds the coordinator of a group. It is always this broker, even
-//! for a group that does not exist yet. From version 4 on, a request may have several keys (KIP-699);
-//! repeated keys are answered once. Transactions and share groups are not supported: the response is
+//! FindCoordinator (10), versions 0 to 6: finds the coordinator of a group or a transactional id. It is always this
+//! broker, even for one that does not exist yet. From version 4 on, a request may have several keys (KIP-699);
+//! repeated keys are answered once. Share groups are not supported: the response is
 //! INVALID_REQUEST, which no client retries.
 
 use ottla_engine::rules::{Operation, ResourceKind};
@@ -72,20 +72,16 @@ fn find<S: Storage>(context: &Context<S>, call: Call, key_type: i8, key: &str) -
         return refused(error_code, if key_type == GROUP { "group authorization failed" } else { DENIED });
     }
     let missing = match key_type {
-        GROUP => {
+        GROUP | TRANSACTION => {
             let (host, port) = context.advertised();
             let node_id = context.identity.node_id;
             return Coordinator { node_id, host, port, error_message: None, ..Coordinator::default() };
-        }
-        TRANSACTION => {
-            context.broker().notices().unsupported("a transaction coordinator", context.peer);
-            "transactions are not supported by this broker"
         }
         SHARE => {
             context.broker().notices().unsupported("a share group coordinator", context.peer);
             "share groups are not supported by this broker"
         }
-        _ => "the key type is unknown: request the coordinator of a group (0)",
+        _ => "the key type is unknown: request the coordinator of a group (0) or a transaction (1)",
     };
     refused(ErrorCode::INVALID_REQUEST, missing)
 }

@@ -1,64 +1,59 @@
-//! InitProducerId (22), versions 0 to 5: returns an id for an idempotent producer. Every request gets a new
-//! id, even if the producer sends its current one (KIP-360): without transactions, producers increase their
-//! epoch themselves. Transactions are not supported: for a transactional id, the response is INVALID_REQUEST,
-//! which no client retries.
+//! InitProducerId (22), versions 0 to 5: returns the id and the epoch of a producer.
+//!
+//! An idempotent producer always gets a new id, even if it sends its current one (KIP-360). A transactional id gets its
+//! next epoch. If it has an open transaction, the response waits until that is aborted.
+
+use std::time::Duration;
 
 use ottla_engine::rules::{Operation, ResourceKind};
 use ottla_protocol::{
-    EncodeError, ErrorCode,
+    ErrorCode,
     messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
 };
+use ottla_records::ProducerInstance;
 use ottla_storage::Storage;
 
+use super::transactions::Codes;
 use crate::{
     context::{Call, Context},
     errors,
     permissions::CLUSTER,
-    reply::{Frame, Reply, frame},
 };
 
-/// No producer id and no epoch.
-const NONE: (i64, i16) = (-1, -1);
+const CODES: Codes = Codes { fenced_from: 4, abortable_from: 5 };
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: InitProducerIdRequest) -> Reply {
-    let context = context.clone();
-    Reply::Later(Box::pin(answer(context, call, request)))
-}
-
-async fn answer<S: Storage>(
+pub(crate) async fn answer<S: Storage>(
     context: Context<S>,
     call: Call,
     request: InitProducerIdRequest,
-) -> Result<Frame, EncodeError> {
-    let failed = |error_code| InitProducerIdResponse {
-        error_code,
-        producer_id: NONE.0,
-        producer_epoch: NONE.1,
-        ..InitProducerIdResponse::default()
+) -> InitProducerIdResponse {
+    let (error_code, producer_id, producer_epoch) = match init(&context, call, &request).await {
+        Ok(producer) => (ErrorCode::NONE, producer.id.0, producer.epoch.0),
+        Err(code) => (code, -1, -1),
     };
-    let told = (request.producer_id, request.producer_epoch);
-    let response = if let Err(denied) = check(&context, request.transactional_id.as_deref()) {
-        failed(denied)
-    } else if request.transactional_id.is_some() {
-        context.broker().notices().unsupported("a transactional producer", context.peer);
-        failed(ErrorCode::INVALID_REQUEST)
-    } else if told != NONE && (told.0 == NONE.0 || told.1 == NONE.1) {
-        // The request has an id without an epoch, or an epoch without an id.
-        failed(ErrorCode::INVALID_REQUEST)
-    } else {
-        match context.broker().next_producer_id().await {
-            Ok(id) => InitProducerIdResponse {
-                producer_id: id.0,
-                producer_epoch: 0,
-                ..InitProducerIdResponse::default()
-            },
-            Err(error) => {
-                context.broker().notices().failed("assigning a producer id", &error);
-                failed(errors::producer_id(&error))
-            }
-        }
+    InitProducerIdResponse { error_code, producer_id, producer_epoch, ..Default::default() }
+}
+
+async fn init<S: Storage>(
+    context: &Context<S>,
+    call: Call,
+    request: &InitProducerIdRequest,
+) -> Result<ProducerInstance, ErrorCode> {
+    check(context, request.transactional_id.as_deref())?;
+    let sender = match (request.producer_id, request.producer_epoch) {
+        (-1, -1) => None,
+        (-1, _) | (_, -1) => return Err(ErrorCode::INVALID_REQUEST),
+        (id, epoch) => Some(ProducerInstance::new(id, epoch)),
     };
-    frame(call.correlation_id, call.version, &response)
+    let broker = context.broker();
+    if let Some(id) = &request.transactional_id {
+        let timeout = Duration::from_millis(u64::try_from(request.transaction_timeout_ms).unwrap_or(0));
+        return broker.init_transactions(id, sender, timeout).await.map_err(|error| CODES.of(call, error));
+    }
+    broker.next_producer_id().await.map(|id| ProducerInstance::new(id.0, 0)).map_err(|error| {
+        broker.notices().failed("assigning a producer id", &error);
+        errors::producer_id(&error)
+    })
 }
 
 /// A client may use an idempotent producer if it may write to any topic.

@@ -9,7 +9,8 @@
 //! | -5, -6 | none, because there is no tiered storage | 9, 11 |
 //!
 //! Version 0 gets a list of offsets: the starts of the newest segments that are not newer than the time. From
-//! version 4 on, an offset comes with its leader epoch (KIP-320).
+//! version 4 on, an offset comes with its leader epoch (KIP-320). For consumers of committed records, the log ends at
+//! the last stable offset.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use ottla_protocol::{
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{FoundRecord, Log, Storage, TimeQuery};
 
-use super::{check_epoch, count, epoch_at};
+use super::{check_epoch, count, epoch_at, transactions::READ_COMMITTED};
 use crate::{
     context::{Call, Context},
     errors,
@@ -76,7 +77,7 @@ async fn answer<S: Storage>(
                 // It is unclear which of the requests for this partition counts.
                 respond(call, index, Err(ErrorCode::INVALID_REQUEST))
             } else {
-                respond(call, index, find(&context, call, log, partition).await)
+                respond(call, index, find(&context, call, log, partition, request.isolation_level).await)
             });
         }
         answers.push(ListOffsetsTopicResponse {
@@ -95,6 +96,7 @@ async fn find<S: Storage>(
     call: Call,
     log: Option<&Arc<S::Log>>,
     asked: &ListOffsetsPartition,
+    isolation_level: i8,
 ) -> Result<Option<FoundRecord>, ErrorCode> {
     let is_known = match asked.timestamp {
         EARLIEST_PENDING_UPLOAD => call.version >= 11,
@@ -109,9 +111,11 @@ async fn find<S: Storage>(
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     check_epoch(context, asked.current_leader_epoch)?;
     let bounds = log.bounds();
+    let end = if isolation_level == READ_COMMITTED { bounds.last_stable } else { Offset(i64::MAX) };
     let without_time =
         |offset, leader_epoch| Ok(Some(FoundRecord { offset, timestamp: TimestampMs::NONE, leader_epoch }));
     let wanted = match asked.timestamp {
+        LATEST if end < bounds.high_watermark => return without_time(end, epoch_at(context, &**log, end)),
         // The next record will have the broker's current epoch.
         LATEST => return without_time(bounds.high_watermark, context.broker().leader_epoch()),
         EARLIEST | EARLIEST_LOCAL => {
@@ -121,7 +125,8 @@ async fn find<S: Storage>(
         GREATEST => TimeQuery::Greatest,
         time => TimeQuery::AtOrAfter(TimestampMs(time)),
     };
-    log.find_by_time(wanted).await.map_err(|error| errors::read(&error))
+    let found = log.find_by_time(wanted).await.map_err(|error| errors::read(&error))?;
+    Ok(found.filter(|found| found.offset < end))
 }
 
 /// The offsets for version 0, in descending order.

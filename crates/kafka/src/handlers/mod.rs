@@ -2,6 +2,8 @@
 //! result.
 
 pub(crate) mod acls;
+pub(crate) mod add_offsets_to_txn;
+pub(crate) mod add_partitions_to_txn;
 pub(crate) mod alter_configs;
 pub(crate) mod alter_partition_reassignments;
 pub(crate) mod alter_replica_log_dirs;
@@ -22,7 +24,9 @@ pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_producers;
 pub(crate) mod describe_quorum;
 pub(crate) mod describe_topic_partitions;
+pub(crate) mod describe_transactions;
 pub(crate) mod elect_leaders;
+pub(crate) mod end_txn;
 mod features;
 pub(crate) mod fetch;
 pub(crate) mod find_coordinator;
@@ -35,6 +39,7 @@ pub(crate) mod list_config_resources;
 pub(crate) mod list_groups;
 pub(crate) mod list_offsets;
 pub(crate) mod list_partition_reassignments;
+pub(crate) mod list_transactions;
 pub(crate) mod metadata;
 pub(crate) mod offset_commit;
 pub(crate) mod offset_delete;
@@ -46,8 +51,11 @@ pub(crate) mod sasl_handshake;
 pub(crate) mod sync_group;
 pub(crate) mod telemetry;
 mod topic_batch;
+mod transactions;
+pub(crate) mod txn_offset_commit;
 pub(crate) mod update_features;
 pub(crate) mod users;
+pub(crate) mod write_txn_markers;
 
 use std::{collections::HashMap, hash::Hash};
 

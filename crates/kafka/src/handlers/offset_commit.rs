@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use ottla_engine::{
     Topic, Topics,
-    coordinator::{InstanceId, MemberId},
+    coordinator::{InstanceId, MemberId, consumer::CommitVia},
     groups::{CommitClaim, GroupError},
     rules::{Operation, ResourceKind},
 };
@@ -60,7 +60,7 @@ pub(crate) fn handle<S: Storage>(
         member_id: MemberId::from(request.member_id.as_str()),
         instance_id: request.group_instance_id.as_deref().map(InstanceId::from),
         epoch: request.generation_id_or_member_epoch,
-        tells_epochs: call.version >= EPOCHS_FROM,
+        via: if call.version >= EPOCHS_FROM { CommitVia::Commit } else { CommitVia::OldCommit },
     };
     let (broker, groups, group_id) = (context.broker().clone(), context.groups.clone(), request.group_id);
     Ok(Reply::Later(Box::pin(async move {
@@ -168,7 +168,7 @@ fn find<'a, S: Storage>(
 }
 
 /// Whether a text has at most `units_max` UTF-16 code units. Kafka measures the length in this unit.
-fn fits(text: &str, units_max: usize) -> bool {
+pub(super) fn fits(text: &str, units_max: usize) -> bool {
     text.len() <= units_max || text.encode_utf16().take(units_max.saturating_add(1)).count() <= units_max
 }
 

@@ -4,8 +4,8 @@
 //!
 //! From version 8 on, a request may list several groups (KIP-709). From version 9 on, members of KIP-848
 //! groups identify themselves. From version 10 on, topics are identified by id. The group id may be empty:
-//! Kafka still supports this old habit. `require_stable` has no effect, because there are no transactions
-//! that could still change an offset.
+//! Kafka still supports this old habit. With `require_stable`, a partition gets UNSTABLE_OFFSET_COMMIT while an
+//! open transaction has an offset for it (KIP-447).
 //!
 //! Offsets come with the metadata that clients stored with them. To keep responses in proportion to requests,
 //! each partition is answered once, and the size of a response is limited.
@@ -57,7 +57,8 @@ async fn answer<S: Storage>(
     request: OffsetFetchRequest,
 ) -> Result<Frame, EncodeError> {
     let bytes_left = context.memory.responses.total() / 2;
-    let mut fetch = Fetch { context, call, bytes_left, listed: HashSet::new() };
+    let mut fetch =
+        Fetch { context, call, bytes_left, listed: HashSet::new(), require_stable: request.require_stable };
     let mut response = OffsetFetchResponse::default();
     if call.version >= SEVERAL_FROM {
         for group in request.groups {
@@ -87,6 +88,7 @@ struct Fetch<S: Storage> {
     bytes_left: usize,
     /// Groups for which the response already lists all offsets.
     listed: HashSet<Str>,
+    require_stable: bool,
 }
 
 /// Why the offsets of a group cannot be returned.
@@ -147,6 +149,11 @@ impl<S: Storage> Fetch<S> {
             let place = group.topics.len();
             group.topics.push(self.unfilled(&topics, topic, place, &mut places));
         }
+        for (topic, partition) in
+            self.unstable(&group.group_id).await?.iter().filter_map(|key| places.remove(key))
+        {
+            group.topics[topic].partitions[partition].error_code = ErrorCode::UNSTABLE_OFFSET_COMMIT;
+        }
         let mut keys: Vec<OffsetKey> = places.keys().copied().collect();
         // A store reads fastest if the keys are sorted by topic.
         keys.sort_unstable();
@@ -200,12 +207,7 @@ impl<S: Storage> Fetch<S> {
                     Entry::Vacant(entry) => drop(entry.insert((place, partitions.len()))),
                 }
             }
-            partitions.push(OffsetFetchResponsePartitions {
-                partition_index: index,
-                committed_offset: -1,
-                error_code,
-                ..OffsetFetchResponsePartitions::default()
-            });
+            partitions.push(without_offset(index, error_code));
         }
         OffsetFetchResponseTopics {
             name: asked.name,
@@ -221,6 +223,7 @@ impl<S: Storage> Fetch<S> {
         group: &mut OffsetFetchResponseGroup,
         claim: Option<FetchClaim>,
     ) -> Result<(), Failed> {
+        let unstable = self.unstable(&group.group_id).await?;
         let mut from = None;
         let mut last = None;
         loop {
@@ -246,7 +249,10 @@ impl<S: Storage> Fetch<S> {
                     });
                 }
                 if let Some(topic) = group.topics.last_mut() {
-                    topic.partitions.push(committed(row));
+                    topic.partitions.push(match unstable.binary_search(&row.key) {
+                        Ok(_) => without_offset(row.key.partition.0, ErrorCode::UNSTABLE_OFFSET_COMMIT),
+                        Err(_) => committed(row),
+                    });
                 }
             }
             match page.next {
@@ -254,6 +260,11 @@ impl<S: Storage> Fetch<S> {
                 None => return Ok(()),
             }
         }
+    }
+
+    /// The partitions whose offsets the client must ask for again, sorted.
+    async fn unstable(&self, group: &str) -> Result<Vec<OffsetKey>, GroupError> {
+        if self.require_stable { self.context.groups.unstable_offsets(group).await } else { Ok(Vec::new()) }
     }
 
     /// Counts the bytes that an offset adds to the response.
@@ -296,6 +307,10 @@ fn unfetched(asked: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
     }
 }
 
+fn without_offset(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions { partition_index, committed_offset: -1, error_code, ..Default::default() }
+}
+
 fn committed(row: OffsetRow) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index: row.key.partition.0,
@@ -309,12 +324,7 @@ fn committed(row: OffsetRow) -> OffsetFetchResponsePartitions {
 /// Sets the error of the group in each partition, and removes all other data.
 fn refuse(group: &mut OffsetFetchResponseGroup) {
     for partition in group.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        *partition = OffsetFetchResponsePartitions {
-            partition_index: partition.partition_index,
-            committed_offset: -1,
-            error_code: group.error_code,
-            ..OffsetFetchResponsePartitions::default()
-        };
+        *partition = without_offset(partition.partition_index, group.error_code);
     }
 }
 

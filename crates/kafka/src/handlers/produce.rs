@@ -3,9 +3,10 @@
 //! may be compressed with zstd from version 7 on. Topics are identified by id from version 13 on.
 //!
 //! The response is sent when all batches are durable. With acks=0 there is no response, so an error closes
-//! the connection. Transactions are not supported.
+//! the connection.
 
 mod convert;
+mod transaction;
 
 use std::{iter, sync::Arc, vec};
 
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use ottla_engine::{
     ProduceError, Topic, Topics,
     rules::{Operation, ResourceKind},
+    transactions::Turn,
 };
 use ottla_protocol::{
     EncodeError, ErrorCode, Records, Str, Uuid,
@@ -46,9 +48,6 @@ const STORAGE_ERROR_FROM: i16 = 4;
 /// The first version whose clients know zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
 
-/// The first version whose responses have error messages.
-const MESSAGE_FROM: i16 = 8;
-
 /// The maximum number of invalid records that a response lists, over all partitions. Each takes far more
 /// space there than in the request. Records that are not listed fail too, with their batch.
 const NAMED_RECORDS_MAX: usize = 1000;
@@ -57,6 +56,7 @@ const NAMED_RECORDS_MAX: usize = 1000;
 type Outcome = Result<Ticket, Refusal>;
 
 /// Why a batch was refused.
+#[derive(Clone)]
 struct Refusal {
     code: ErrorCode,
     why: String,
@@ -82,8 +82,25 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: ProduceRequest,
 ) -> Result<Reply, RequestError> {
+    let sender =
+        request.topic_data.iter().flat_map(|topic| &topic.partition_data).find_map(transaction::sender);
+    let Some(sender) = sender else { return start_all(context, call, request, Ok(None)) };
+    let context = context.clone();
+    Ok(Reply::First(Box::pin(async move {
+        let turn = transaction::enter(&context, call, &request, sender).await;
+        start_all(&context, call, request, turn.map(Some))
+    })))
+}
+
+/// Starts to append all batches.
+fn start_all<S: Storage>(
+    context: &Context<S>,
+    call: Call,
+    request: ProduceRequest,
+    turn: Result<Option<Turn<S>>, Refusal>,
+) -> Result<Reply, RequestError> {
     let topics = context.broker().topics();
-    let mut producing = Producing::new(context, call, &request);
+    let mut producing = Producing { call, acks: request.acks, turn, to_name: NAMED_RECORDS_MAX };
     let mut started = Vec::with_capacity(request.topic_data.len());
     let mut rest = request.topic_data.into_iter();
     while let Some(data) = rest.as_slice().first() {
@@ -129,7 +146,7 @@ fn needs_conversion<S: Storage>(call: Call, topic: &Topic<S>, data: &TopicProduc
 /// converted at a time, so the others need no memory yet.
 async fn convert_and_append<S: Storage>(
     context: Context<S>,
-    mut producing: Producing,
+    mut producing: Producing<S>,
     mut started: Vec<Started>,
     rest: vec::IntoIter<TopicProduceData>,
 ) -> Result<Reply, RequestError> {
@@ -171,44 +188,37 @@ fn nothing_appended() -> Ticket {
 }
 
 /// The values that all partitions of a request share.
-struct Producing {
+struct Producing<S: Storage> {
     call: Call,
     acks: i16,
-    /// Whether the client may use the transactional id of the request, if it has one.
-    transactional: Option<Result<(), ErrorCode>>,
+    /// If the request has transactional batches: the turn of their transactional id.
+    turn: Result<Option<Turn<S>>, Refusal>,
     /// How many more invalid records the response may list.
     to_name: usize,
 }
 
-impl Producing {
-    fn new<S: Storage>(context: &Context<S>, call: Call, request: &ProduceRequest) -> Self {
-        let transactional = request.transactional_id.as_ref();
-        let transactional =
-            transactional.map(|id| context.check(Operation::Write, ResourceKind::TransactionalId, id));
-        Self { call, acks: request.acks, transactional, to_name: NAMED_RECORDS_MAX }
-    }
-
+impl<S: Storage> Producing<S> {
     /// Starts to append the batch of a partition.
-    fn start<S: Storage>(
+    fn start(
         &mut self,
         context: &Context<S>,
         topic: Result<&Arc<Topic<S>>, ErrorCode>,
         partition: &PartitionProduceData,
     ) -> Outcome {
-        let (topic, batch) = self.check(context, topic, partition)?;
+        let (topic, batch) = self.check(topic, partition)?;
         let limits = context.broker_handle.limits(topic);
         self.append(context, topic, partition.index, batch, &limits)
     }
 
     /// The same for records that must be converted first. An error closes the connection.
-    async fn convert_and_start<S: Storage>(
+    async fn convert_and_start(
         &mut self,
         context: &Context<S>,
         topic: Result<&Arc<Topic<S>>, ErrorCode>,
         partition: &PartitionProduceData,
         conversion: Conversion,
     ) -> Result<Outcome, RequestError> {
-        let (topic, records) = match self.check(context, topic, partition) {
+        let (topic, records) = match self.check(topic, partition) {
             Ok(checked) => checked,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -234,18 +244,13 @@ impl Producing {
     }
 
     /// Checks what does not depend on the records themselves.
-    fn check<'a, S: Storage>(
+    fn check<'a>(
         &self,
-        context: &Context<S>,
         topic: Result<&'a Arc<Topic<S>>, ErrorCode>,
         partition: &'a PartitionProduceData,
     ) -> Result<(&'a Arc<Topic<S>>, &'a Bytes), Refusal> {
         let Self { call, acks, .. } = *self;
-        match self.transactional {
-            None => {}
-            Some(Ok(())) => return Err(no_transactions(context, call)),
-            Some(Err(denied)) => return Err(Refusal::new(denied, DENIED)),
-        }
+        self.turn.as_ref().map_err(Refusal::clone)?;
         let topic = topic.map_err(|code| match code {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => Refusal::new(code, DENIED),
             _ => Refusal::new(code, "there is no such topic"),
@@ -257,11 +262,11 @@ impl Producing {
         let Records::Bytes(records) = &partition.records else {
             return Err(Refusal::new(ErrorCode::INVALID_RECORD, "the partition has no records"));
         };
-        check_offered(context, call, records)?;
+        check_offered(call, records)?;
         Ok((topic, records))
     }
 
-    fn append<S: Storage>(
+    fn append(
         &mut self,
         context: &Context<S>,
         topic: &Arc<Topic<S>>,
@@ -269,11 +274,15 @@ impl Producing {
         batch: &Bytes,
         limits: &ProduceLimits,
     ) -> Outcome {
-        let appended = context.broker_handle.append(topic, partition, batch, limits);
+        let turn = self.turn.as_ref().ok().and_then(Option::as_ref);
+        let appended = context.broker_handle.append(topic, partition, batch, limits, turn);
         appended.map_err(|error| self.refuse(batch, limits, &error))
     }
 
     fn refuse(&mut self, batch: &Bytes, limits: &ProduceLimits, error: &ProduceError) -> Refusal {
+        if let ProduceError::Transaction(refused) = *error {
+            return transaction::refusal(self.call, refused.into());
+        }
         let ProduceError::Batch(BatchError::Record { index, fault }) = *error else { return refusal(error) };
         let batch = RecordBatch::parse(batch.clone()).ok();
         self.refuse_records(|| {
@@ -294,13 +303,6 @@ fn reply(call: Call, acks: i16, started: Vec<Started>) -> Result<Reply, RequestE
         return unanswered(&started);
     }
     Ok(Reply::Detached(Box::pin(answer(call, started))))
-}
-
-fn no_transactions<S: Storage>(context: &Context<S>, call: Call) -> Refusal {
-    if call.version < MESSAGE_FROM {
-        context.broker().notices().unsupported("a transactional producer", context.peer);
-    }
-    Refusal::new(ErrorCode::INVALID_REQUEST, "transactions are not supported by this broker")
 }
 
 /// The code for a topic that does not exist.
@@ -325,13 +327,11 @@ fn refusal(error: &ProduceError) -> Refusal {
     Refusal::new(errors::produce(error), error.to_string())
 }
 
-/// Rejects batches that are valid in Kafka, but not supported by this broker or this version of the request.
+/// Rejects batches that this version of the request does not allow.
 /// Malformed batches are detected later.
-fn check_offered<S: Storage>(context: &Context<S>, call: Call, bytes: &Bytes) -> Result<(), Refusal> {
+fn check_offered(call: Call, bytes: &Bytes) -> Result<(), Refusal> {
     let Ok(header) = BatchHeader::parse(bytes) else { return Ok(()) };
-    if header.is_transactional() {
-        return Err(no_transactions(context, call));
-    }
+
     if call.version < ZSTD_FROM && matches!(header.compression(), Ok(Compression::Zstd)) {
         let why = format!("zstd needs version {ZSTD_FROM} of the request: update the client");
         return Err(Refusal::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, why));

@@ -73,7 +73,8 @@ fn other_kinds_of_coordinators_are_refused_with_the_reason() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     for version in 1..=6 {
-        for (key_type, why) in [(1, "transactions"), (2, "share groups"), (3, "key type"), (-1, "key type")] {
+        assert_eq!(find(&mut client, version, 1, "shop"), find(&mut client, version, 0, "shop"));
+        for (key_type, why) in [(2, "share groups"), (3, "key type"), (-1, "key type")] {
             let found = find(&mut client, version, key_type, "shop");
             assert_eq!(found.error_code, ErrorCode::INVALID_REQUEST, "version {version}");
             assert_eq!((found.node_id, &*found.host, found.port), (-1, "", -1));
@@ -81,7 +82,5 @@ fn other_kinds_of_coordinators_are_refused_with_the_reason() {
         }
     }
     let peer = client.local_address().to_string();
-    for what in ["transaction coordinator", "share group coordinator"] {
-        assert_eq!(log.lines(&[&peer, what]).len(), 1);
-    }
+    assert_eq!(log.lines(&[&peer, "share group coordinator"]).len(), 1);
 }

@@ -9,8 +9,6 @@ use ottla_protocol::{
 use ottla_storage::{StateStoreError, Storage};
 use ottla_testing_internal::TestBroker;
 
-use crate::support::Log;
-
 fn outcome(answer: &InitProducerIdResponse) -> (ErrorCode, i64, i16, i32) {
     (answer.error_code, answer.producer_id, answer.producer_epoch, answer.throttle_time_ms)
 }
@@ -88,24 +86,4 @@ fn errors_of_the_store_make_producers_retry() {
     }
     broker.storage().topics().fail_changes(None);
     assert_eq!(client.call(5, &InitProducerIdRequest::default()).error_code, ErrorCode::NONE);
-}
-
-#[test]
-fn transactions_are_refused_and_logged_once() {
-    let log = Log::from_now_on();
-    let broker = TestBroker::start(&[]);
-    let mut client = broker.client();
-    for version in InitProducerIdRequest::VERSIONS {
-        for name in ["", "shop-1"] {
-            let request = InitProducerIdRequest {
-                transactional_id: Some(name.into()),
-                transaction_timeout_ms: 60_000,
-                ..InitProducerIdRequest::default()
-            };
-            assert_eq!(outcome(&client.call(version, &request)), (ErrorCode::INVALID_REQUEST, -1, -1, 0));
-            assert!(!ErrorCode::INVALID_REQUEST.is_retriable());
-        }
-    }
-    let lines = log.lines(&[&client.local_address().to_string(), "transactional"]);
-    assert_eq!(lines.len(), 1, "{lines:?}");
 }

@@ -53,3 +53,4 @@ mod replicas;
 mod support;
 mod sync_group;
 mod tls;
+mod transactions;

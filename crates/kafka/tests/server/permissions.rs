@@ -111,6 +111,7 @@ impl World {
         let known =
             self.admin.call(12, &MetadataRequest { topics: Some(topics), ..MetadataRequest::default() });
         commit(&mut self.admin, GROUP);
+        crate::transactions::producer::Producer::start(&mut self.admin, "tx");
         Topic { name: TOPIC, id: known.topics[0].topic_id }
     }
 }

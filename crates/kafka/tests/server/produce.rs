@@ -247,7 +247,7 @@ fn batches_that_only_brokers_write_are_refused() {
     check_batch_refused("a delete horizon", &patched(&good, 21, [0, 0x40]), ErrorCode::INVALID_RECORD);
     check_batch_refused("append time", &patched(&good, 21, [0, 0x08]), ErrorCode::INVALID_TIMESTAMP);
     // The marker also belongs to a transaction, and that error is reported first.
-    check_batch_refused("a marker", &marker, ErrorCode::INVALID_REQUEST);
+    check_batch_refused("a marker", &marker, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
 }
 
 #[test]
@@ -302,37 +302,6 @@ fn zstd_needs_version_7() {
             check_refused(version, &answer, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
         }
     }
-}
-
-#[test]
-fn transactions_are_refused() {
-    let log = Log::from_now_on();
-    let transactional = builder(&["1"])
-        .producer(ProducerId(1), ProducerEpoch(0), Sequence(0))
-        .transactional()
-        .build()
-        .unwrap();
-    check_batch_refused("a batch of a transaction", &transactional, ErrorCode::INVALID_REQUEST);
-    assert!(!ErrorCode::INVALID_REQUEST.is_retriable());
-
-    let broker = TestBroker::start(&[]);
-    let mut client = broker.client();
-    let topic = create(&mut client, "a", 1);
-    for version in VERSIONS {
-        for id in ["", "shop"] {
-            let mut request = produce_request(version, &topic, &[(0, batch(&["1"]))]);
-            request.transactional_id = Some(id.into());
-            let answers = partitions(client.call(version, &request));
-            check_refused(version, &answers[0], ErrorCode::INVALID_REQUEST);
-            if let Some(message) = &answers[0].error_message {
-                assert!(message.contains("transactions"), "{message}");
-            }
-        }
-    }
-    // Versions without error messages have the reason in the log.
-    let lines = log.lines(&[&client.local_address().to_string(), "transactional"]);
-    assert_eq!(lines.len(), 1, "{lines:?}");
-    check_written(&produce(&mut client, LATEST, &topic, 0, &batch(&["1"])), 0);
 }
 
 #[test]

@@ -73,6 +73,9 @@ impl Backup<'_> {
         for (part, len) in lens {
             is_whole &= copy_part(&dirs, active.base, part, Some(len))?;
         }
+        if let Some(index) = log.transactions.indexes.last().filter(|index| index.base == active.base) {
+            is_whole &= copy_part(&dirs, active.base, Part::TxnIndex, Some(index.len()))?;
+        }
         // Retention removes old segments at any time, and cuts the files while they are being copied.
         let left = bases(from)?;
         for base in bases(to)?.difference(&left) {

@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::ProducerEntry;
 
-use crate::segment::{ActiveSegment, SegmentEnd};
+use crate::{
+    log::transactions::LogTransactions,
+    segment::{ActiveSegment, SegmentEnd},
+};
 
 /// The format version that this code writes, and the newest that it reads.
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 
 /// The state of a log at a checkpoint.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -24,6 +27,7 @@ pub(crate) struct LogCheckpoint {
     /// The producers that the file lists. Empty in memory between checkpoints: only the WAL thread keeps
     /// producers.
     pub(crate) producers: Vec<ProducerEntry>,
+    pub(crate) transactions: LogTransactions,
 }
 
 impl LogCheckpoint {
@@ -37,6 +41,7 @@ impl LogCheckpoint {
             epochs: Vec::new(),
             state_end: zero,
             producers: Vec::new(),
+            transactions: LogTransactions::default(),
         }
     }
 

@@ -5,14 +5,22 @@
 use std::path::Path;
 
 use bytes::{Buf, BufMut, BytesMut};
-use ottla_records::{LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use ottla_storage::{ProducerBatch, ProducerEntry};
+use ottla_records::{
+    LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, ProducerInstance, Sequence, TimestampMs,
+};
+use ottla_storage::{OpenTransaction, ProducerBatch, ProducerEntry};
 
 use super::{
     content::{Increment, LogCheckpoint, VERSION},
     error::CheckpointError,
 };
-use crate::segment::ActiveSegment;
+use crate::{
+    log::transactions::LogTransactions,
+    segment::{
+        ActiveSegment,
+        txn_index::{self, TXN_ENTRY, TxnIndex},
+    },
+};
 
 const MAGIC: [u8; 8] = *b"OTTLACKP";
 /// Length of the file header in bytes.
@@ -21,6 +29,9 @@ pub(super) const FILE_HEADER: usize = 16;
 const FRAME_HEADER: usize = 16;
 /// Length of a frame without any logs in bytes.
 const SHORTEST_FRAME: usize = FRAME_HEADER + 21;
+/// Flags for the optional parts of a log.
+const HAS_ACTIVE: u8 = 1;
+const HAS_TRANSACTIONS: u8 = 2;
 
 fn check_header(bytes: &[u8], path: &Path) -> Result<(), CheckpointError> {
     let damaged = |what| CheckpointError::Damaged { path: path.to_path_buf(), at: 0, what };
@@ -166,7 +177,8 @@ fn decode(from: &mut &[u8]) -> Option<Increment> {
 fn encode_log(log: &LogCheckpoint, out: &mut BytesMut) {
     out.put_i64_le(log.log_start.0);
     out.put_i64_le(log.flushed_end.0);
-    out.put_u8(log.active.is_some().into());
+    let has_transactions = log.transactions.end > Offset::ZERO;
+    out.put_u8(u8::from(log.active.is_some()) * HAS_ACTIVE + u8::from(has_transactions) * HAS_TRANSACTIONS);
     if let Some(active) = &log.active {
         out.put_i64_le(active.base.0);
         out.put_u64_le(active.len);
@@ -188,12 +200,16 @@ fn encode_log(log: &LogCheckpoint, out: &mut BytesMut) {
     for producer in &log.producers {
         encode_producer(producer, out);
     }
+    if has_transactions {
+        encode_transactions(&log.transactions, out);
+    }
 }
 
 fn decode_log(from: &mut &[u8]) -> Option<LogCheckpoint> {
     let log_start = offset(from)?;
     let flushed_end = offset(from)?;
-    let active = match from.try_get_u8().ok()? {
+    let parts = from.try_get_u8().ok()?;
+    let active = match parts & HAS_ACTIVE {
         0 => None,
         _ => Some(ActiveSegment {
             base: offset(from)?,
@@ -210,7 +226,49 @@ fn decode_log(from: &mut &[u8]) -> Option<LogCheckpoint> {
     let epochs = list(from, |from| Some((LeaderEpoch(from.try_get_i32_le().ok()?), offset(from)?)))?;
     let state_end = offset(from)?;
     let producers = list(from, decode_producer)?;
-    Some(LogCheckpoint { log_start, flushed_end, active, epochs, state_end, producers })
+    let transactions =
+        if parts & HAS_TRANSACTIONS == 0 { LogTransactions::default() } else { decode_transactions(from)? };
+    Some(LogCheckpoint { log_start, flushed_end, active, epochs, state_end, producers, transactions })
+}
+
+fn encode_transactions(transactions: &LogTransactions, out: &mut BytesMut) {
+    out.put_i64_le(transactions.end.0);
+    out.put_u32_le(transactions.open.iter().len() as u32);
+    for open in transactions.open.iter() {
+        out.put_i64_le(open.producer.id.0);
+        out.put_i16_le(open.producer.epoch.0);
+        out.put_i64_le(open.first.0);
+    }
+    out.put_u32_le(transactions.indexes.len() as u32);
+    for index in &transactions.indexes {
+        out.put_i64_le(index.base.0);
+        out.put_u32_le(index.entries);
+        out.put_u32_le(index.crc);
+        out.put_i64_le(index.first.0);
+        out.put_i64_le(index.last.0);
+    }
+    out.put_u32_le(transactions.unindexed.len() as u32);
+    transactions.unindexed.iter().for_each(|aborted| txn_index::put_entry(aborted, out));
+}
+
+fn decode_transactions(from: &mut &[u8]) -> Option<LogTransactions> {
+    let end = offset(from)?;
+    let open = list(from, |from| {
+        let producer = ProducerInstance::new(from.try_get_i64_le().ok()?, from.try_get_i16_le().ok()?);
+        Some(OpenTransaction { producer, first: offset(from)? })
+    })?;
+    let indexes = list(from, |from| {
+        Some(TxnIndex {
+            base: offset(from)?,
+            entries: from.try_get_u32_le().ok()?,
+            crc: from.try_get_u32_le().ok()?,
+            first: offset(from)?,
+            last: offset(from)?,
+            is_checked: false,
+        })
+    })?;
+    let unindexed = list(from, |from| txn_index::entries(from.split_off(..TXN_ENTRY)?).next())?;
+    Some(LogTransactions { end, open: open.into_iter().collect(), indexes, unindexed })
 }
 
 fn encode_producer(producer: &ProducerEntry, out: &mut BytesMut) {

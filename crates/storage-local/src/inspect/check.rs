@@ -323,7 +323,7 @@ impl Check<'_> {
         view: Option<&LogView>,
         interval: u64,
     ) -> Result<(), InspectError> {
-        let paths = Part::ALL.map(|part| dir.join(format!("{:020}.{}", base.0, part.suffix())));
+        let paths = Part::ALWAYS.map(|part| dir.join(format!("{:020}.{}", base.0, part.suffix())));
         if !parts.contains(&Part::Log) {
             self.refuses(&paths[0], None, format!("it is missing; {RESTORE}"));
             return Ok(());
@@ -332,7 +332,7 @@ impl Check<'_> {
         let counts = active.map(|active| [active.len, active.index_len, active.time_index_len]);
         let mut lens = [0; 3];
         let mut readable = paths.clone();
-        for (at, part) in Part::ALL.into_iter().enumerate() {
+        for (at, part) in Part::ALWAYS.into_iter().enumerate() {
             if !parts.contains(&part) {
                 self.problem(&Problem::new(&paths[at], None, "it is missing", Impact::Rebuilt));
                 // Point to any readable file; with a length of 0, nothing is read from it.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_records::Offset;
-use ottla_storage::{Access, BLOCK, Disk, FileKind};
+use ottla_storage::{Aborted, Access, BLOCK, Disk, FileKind};
 
 use super::{
     data_dir::{self, DIRS, is_data_dir, sorted},
@@ -22,6 +22,7 @@ use crate::{
     segment::{
         files::{Part, parse_name},
         index::{OFFSET_ENTRY, TIME_ENTRY, read_offset_entry, read_time_entry},
+        txn_index::{self, TXN_ENTRY},
         walk::{Found, Walk},
     },
     space::RESERVE_FILE,
@@ -163,11 +164,27 @@ impl Dump<'_> {
             Kind::Segment(Part::Log) => self.log(path),
             Kind::Segment(Part::Index) => self.index(path),
             Kind::Segment(Part::TimeIndex) => self.time_index(path),
+            Kind::Segment(Part::TxnIndex) => self.txn_index(path),
             Kind::Wal => self.wal(path),
             Kind::Checkpoint => self.checkpoint(path),
             Kind::State => self.state(path),
             Kind::Reserve => self.reserve(path),
         }
+    }
+
+    fn txn_index(&mut self, path: &Path) -> Result<(), InspectError> {
+        let file = self.disk.open(path, Access::Read, FileKind::Cached).map_err(unreadable(path))?;
+        let len = file.len().map_err(unreadable(path))?;
+        self.line(format_args!("{}: aborted transactions, {len} bytes", path.display()))?;
+        let mut entries = Entries::<TXN_ENTRY>::new(file.as_ref(), len);
+        while let Some(entry) = entries.next().map_err(unreadable(path))? {
+            for Aborted { producer_id, first, last, last_stable } in txn_index::entries(&entry) {
+                self.line(format_args!(
+                    "  aborted producer={producer_id} first={first} last={last} last_stable={last_stable}"
+                ))?;
+            }
+        }
+        Ok(())
     }
 
     fn reserve(&mut self, path: &Path) -> Result<(), InspectError> {

@@ -121,6 +121,7 @@ fn log_checkpoint(log: &LocalLog) -> LogCheckpoint {
         epochs: view.epochs.entries().to_vec(),
         state_end: Offset::ZERO,
         producers: Vec::new(),
+        transactions: view.transactions.clone(),
     })
 }
 

@@ -36,9 +36,9 @@ impl SegmentSync {
             if !matches!(synced, Ok(false)) {
                 // Linux before 5.8 reports no failed write-back here, and later versions report only those
                 // since the start. Each file reports its own failures, whatever the range. A range of one
-                // byte avoids waiting for what the flusher is writing now. Indexes are only hints and are not
-                // checked.
-                let written = self.for_each_file(dirty, &[Part::Log], |file| file.wait_writeback(0, 1));
+                // byte avoids waiting for what the flusher is writing now. The other indexes are only hints.
+                let written =
+                    self.for_each_file(dirty, &[Part::Log, Part::TxnIndex], |file| file.wait_writeback(0, 1));
                 return synced.map_err(io::Error::from).and(written);
             }
         }

@@ -8,6 +8,7 @@ mod read_ahead;
 mod reread;
 mod seek;
 mod tail;
+pub(crate) mod transactions;
 pub(crate) mod view;
 
 use std::{
@@ -22,7 +23,8 @@ use std::{
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
-    EpochEnd, FoundRecord, Log, LogBounds, LogSettings, Read, ReadError, ReadRequest, TimeQuery,
+    AbortedSearch, EpochEnd, FoundRecord, Log, LogBounds, LogSettings, OpenTransaction, Read, ReadError,
+    ReadRequest, TimeQuery,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -205,6 +207,22 @@ impl Log for LocalLog {
     ) -> impl Future<Output = Result<Vec<(Offset, TimestampMs)>, ReadError>> + Send + 'static {
         let (readers, log) = (self.readers.clone(), self.clone());
         async move { readers.on_reader_thread(move |readers| readers.segments(&log)).await }
+    }
+
+    fn open_transactions(&self) -> Vec<OpenTransaction> {
+        self.with(|view| view.transactions.open.iter().collect())
+    }
+
+    fn find_aborted(
+        self: &Arc<Self>,
+        mut search: AbortedSearch,
+    ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static {
+        let indexes = self.with(|view| view.transactions.search(&mut search));
+        let rest = (!indexes.is_empty()).then(|| (self.readers.clone(), self.clone()));
+        async move {
+            let Some((readers, log)) = rest else { return Ok(search) };
+            readers.on_reader_thread(move |readers| readers.find_aborted(&log, &indexes, search)).await
+        }
     }
 
     fn is_deleted(&self) -> bool {

@@ -10,6 +10,7 @@
 use std::{collections::VecDeque, fmt, io, sync::Arc, thread::JoinHandle};
 
 use bytes::Bytes;
+use ottla_records::Offset;
 use ottla_storage::{
     DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadPiece, ReadRequest,
 };
@@ -180,13 +181,11 @@ impl Readers {
         match self.look_up(log, request)? {
             Lookup::Read(read) => Ok(Some(read)),
             Lookup::Wal => Ok(None),
-            Lookup::Segment(segment, next, bounds) => {
-                match self.read_segment(log, &segment, request, Waiting::Never) {
-                    Ok((pieces, more)) => Ok(Some(from_segment(log, bounds, pieces, more || next))),
-                    Err(SegmentError::WouldWait) => Ok(None),
-                    Err(error) => Err(error.at(&segment, request.offset)),
-                }
-            }
+            Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Never) {
+                Ok(read) => Ok(Some(read)),
+                Err(SegmentError::WouldWait) => Ok(None),
+                Err(error) => Err(error.at(&place.segment, request.offset)),
+            },
         }
     }
 
@@ -201,13 +200,11 @@ impl Readers {
                         return Ok(read);
                     }
                 }
-                Lookup::Segment(segment, next, bounds) => {
-                    match self.read_segment(log, &segment, request, Waiting::Allowed) {
-                        Ok((pieces, more)) => return Ok(from_segment(log, bounds, pieces, more || next)),
-                        Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
-                        Err(error) => return Err(error.at(&segment, request.offset)),
-                    }
-                }
+                Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Allowed) {
+                    Ok(read) => return Ok(read),
+                    Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) => return Err(error.at(&place.segment, request.offset)),
+                },
             }
         }
         Err(ReadError::Failed("the segment at this offset is missing".into()))
@@ -223,12 +220,12 @@ impl Readers {
             if request.offset < bounds.log_start || request.offset > bounds.high_watermark {
                 return Err(ReadError::OutOfRange { offset: request.offset, bounds });
             }
-            match view.place(request.offset) {
+            match if request.offset < request.end { view.place(request.offset) } else { Some(Place::End) } {
                 Some(Place::End) => Ok(Lookup::Read(Read { bounds, pieces: Vec::new(), more: false })),
                 Some(Place::Tail(first)) => Ok(from_tail(view, first, request, bounds)),
                 Some(Place::Segment(at)) => {
-                    let is_last = at + 1 == view.segments.len() && view.tail.is_empty();
-                    Ok(Lookup::Segment(view.segments[at].clone(), !is_last, bounds))
+                    let (segment, end) = (view.segments[at].clone(), view.segment_end(at));
+                    Ok(Lookup::Segment(SegmentPlace { len: segment.len(), segment, end, bounds }))
                 }
                 None => Err(ReadError::Damaged {
                     offset: request.offset,
@@ -238,15 +235,15 @@ impl Readers {
         })
     }
 
-    /// Reads from a segment, starting with the batch that holds the requested offset. Also returns whether
-    /// the segment has more after that.
+    /// Reads from a segment, starting with the batch that holds the requested offset.
     fn read_segment(
         &self,
         log: &LocalLog,
-        segment: &Arc<Segment>,
+        place: &SegmentPlace,
         request: ReadRequest,
         waiting: Waiting,
-    ) -> Result<(Vec<ReadPiece>, bool), SegmentError> {
+    ) -> Result<Read, SegmentError> {
+        let &SegmentPlace { ref segment, len, end, bounds } = place;
         log.record_read();
         let file = self.file(segment, Part::Log, waiting)?;
         let index = self.index(segment, waiting)?;
@@ -257,18 +254,21 @@ impl Readers {
             may_wait: waiting == Waiting::Allowed,
             interval: log.settings().index_interval_bytes.into(),
         };
-        let found = seek.seek(request.offset, segment.len());
+        let found = seek.seek(request.offset, len);
         if index.is_none() || segment.index_is_wrong() || found.as_ref().is_ok_and(|s| s.index_is_wrong) {
             self.want_rebuild(log, segment);
         }
-        match self.read_from(segment, &file, found?, request, waiting) {
+        let found = found?;
+        let len = if request.end < end { seek.seek(request.end, len)?.at } else { len };
+        let (pieces, more) = match self.read_from(segment, &file, found, len, request, waiting) {
             // The header of a damaged batch may claim offsets that belong to other batches.
             Err(SegmentError::Damaged { at, what, .. }) if waiting == Waiting::Allowed => {
                 let found = seek.seek_past(at, what, request.offset)?;
-                self.read_from(segment, &file, found, request, waiting)
+                self.read_from(segment, &file, found, len, request, waiting)?
             }
-            read => read,
-        }
+            read => read?,
+        };
+        Ok(Read { bounds, pieces, more: more || end < bounds.high_watermark.min(request.end) })
     }
 
     /// The offset index of a segment; `None` if it is missing. Without it, the segment is read from its
@@ -299,17 +299,18 @@ impl Readers {
         }
     }
 
-    /// Reads from the given batch on.
+    /// Reads from the given batch on, up to position `segment_len`. Also returns whether there is more before that.
     fn read_from(
         &self,
         segment: &Arc<Segment>,
         file: &Arc<dyn DiskFile>,
         FoundBatch { at, header, .. }: FoundBatch,
+        segment_len: u64,
         request: ReadRequest,
         waiting: Waiting,
     ) -> Result<(Vec<ReadPiece>, bool), SegmentError> {
-        let (segment_len, first_len) = (segment.len(), header.length);
-        if first_len > request.max_bytes && !request.at_least_one {
+        let first_len = header.length;
+        if at >= segment_len || (first_len > request.max_bytes && !request.at_least_one) {
             return Ok((Vec::new(), true));
         }
         let wanted = if request.at_least_one { request.max_bytes.max(first_len) } else { request.max_bytes };
@@ -379,8 +380,17 @@ impl fmt::Debug for Readers {
 enum Lookup {
     Read(Read),
     Wal,
-    /// In this segment. The flag is `true` if the log continues after it.
-    Segment(Arc<Segment>, bool, LogBounds),
+    Segment(SegmentPlace),
+}
+
+/// A segment and its log at one moment. The segment may grow afterwards.
+struct SegmentPlace {
+    segment: Arc<Segment>,
+    /// Its length in bytes.
+    len: u64,
+    /// The offset after its last record.
+    end: Offset,
+    bounds: LogBounds,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -396,17 +406,11 @@ fn nowait(read: io::Result<usize>) -> Result<usize, SegmentError> {
     }
 }
 
-/// A segment can grow while it is read, so the answer gets the newest high watermark.
-fn from_segment(log: &LocalLog, before: LogBounds, pieces: Vec<ReadPiece>, more: bool) -> Read {
-    let bounds = LogBounds { log_start: before.log_start, ..log.bounds() };
-    Read { bounds, pieces, more: more || bounds.high_watermark > before.high_watermark }
-}
-
 fn from_tail(view: &LogView, first: usize, request: ReadRequest, bounds: LogBounds) -> Lookup {
     let mut pieces: Vec<ReadPiece> = Vec::new();
     let mut room = request.max_bytes;
     let mut next = first;
-    for entry in view.tail.range(first..) {
+    for entry in view.tail.range(first..).take_while(|entry| entry.base < request.end) {
         let Some(bytes) = &entry.bytes else { break };
         // The first batch is returned whole whatever its size, if the request asks for at least one. It must
         // never be cut off: a consumer could not get past it.
@@ -427,6 +431,10 @@ fn from_tail(view: &LogView, first: usize, request: ReadRequest, bounds: LogBoun
     }
     match view.tail.get(first) {
         Some(entry) if pieces.is_empty() && entry.bytes.is_none() => Lookup::Wal,
-        _ => Lookup::Read(Read { bounds, pieces, more: next < view.tail.len() }),
+        _ => Lookup::Read(Read {
+            bounds,
+            pieces,
+            more: view.tail.get(next).is_some_and(|entry| entry.base < request.end),
+        }),
     }
 }

@@ -28,20 +28,21 @@ const READS_MAX: usize = 64;
 
 /// Reads batches of the tail that are not in memory. `None` if they have moved into a segment meanwhile.
 pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>, ReadError> {
-    let (bounds, entries) = log.with(|view| {
+    let (bounds, mut entries) = log.with(|view| {
         let entries = match view.place(request.offset) {
             Some(Place::Tail(first)) => view.run_from(first, request.max_bytes.min(COPY_MAX), BATCHES_MAX),
             _ => Vec::new(),
         };
         (view.bounds(), entries)
     });
+    entries.retain(|entry| entry.base < request.end);
     let Some(first) = entries.first() else { return Ok(None) };
     if first.len as usize > request.max_bytes && !request.at_least_one {
         return Ok(Some(Read { bounds, pieces: Vec::new(), more: true }));
     }
     let (bytes, count) = read_batches(&entries)
         .map_err(|error| ReadError::Damaged { offset: first.base, detail: error.to_string().into() })?;
-    let more = entries[count - 1].next < bounds.high_watermark;
+    let more = entries[count - 1].next < bounds.high_watermark.min(request.end);
     Ok(Some(Read { bounds, pieces: vec![ReadPiece::Memory(bytes)], more }))
 }
 

@@ -8,11 +8,11 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
-use ottla_storage::LogBounds;
+use ottla_storage::{Aborted, LogBounds};
 
 use crate::{
-    log::epochs::Epochs,
-    segment::{ActiveSegment, Segment},
+    log::{epochs::Epochs, transactions::LogTransactions},
+    segment::{ActiveSegment, Segment, txn_index::TxnIndex},
     wal::ring::WalFile,
 };
 
@@ -44,6 +44,7 @@ pub(crate) struct LogView {
     /// The offset after the last record in a segment.
     pub(crate) flushed_end: Offset,
     pub(crate) epochs: Epochs,
+    pub(crate) transactions: LogTransactions,
     pub(crate) tail: VecDeque<TailEntry>,
     /// Total length of the batches in `tail`.
     pub(crate) tail_bytes: usize,
@@ -75,6 +76,7 @@ impl LogView {
             high_watermark: start,
             flushed_end: start,
             epochs: Epochs::default(),
+            transactions: LogTransactions::default(),
             tail: VecDeque::new(),
             tail_bytes: 0,
             appended_at: TimestampMs::NONE,
@@ -89,6 +91,7 @@ impl LogView {
         LogBounds {
             log_start: self.log_start,
             high_watermark: self.high_watermark,
+            last_stable: self.transactions.open.first().unwrap_or(self.high_watermark).max(self.log_start),
             leader_epoch: self.epochs.latest(),
         }
     }
@@ -159,6 +162,36 @@ impl LogView {
         }
         self.tail_bytes -= done.iter().map(|entry| entry.len as usize).sum::<usize>();
         done
+    }
+
+    /// The offset after the last record of the segment with this index.
+    pub(crate) fn segment_end(&self, index: usize) -> Offset {
+        self.segments.get(index + 1).map_or(self.flushed_end, |next| next.base())
+    }
+
+    /// The oldest index that lacks aborted transactions, and these transactions.
+    pub(crate) fn next_to_index(&mut self) -> Option<(TxnIndex, Vec<Aborted>)> {
+        let unindexed = &mut self.transactions.unindexed;
+        unindexed.drain(..unindexed.partition_point(|it| it.last < self.log_start));
+        let marker = unindexed.first()?.last;
+        let Some(Place::Segment(at)) = self.place(marker) else { return None };
+        let (base, end) = (self.segments[at].base(), self.segment_end(at));
+        let aborted = self.transactions.unindexed.iter().take_while(|it| it.last < end).copied().collect();
+        Some((self.transactions.index_mut(base).map_or(TxnIndex::empty(base), |index| *index), aborted))
+    }
+
+    /// Publishes the index of [`next_to_index`](Self::next_to_index) with its new entries.
+    pub(crate) fn indexed(&mut self, index: TxnIndex) {
+        let LogTransactions { indexes, unindexed, .. } = &mut self.transactions;
+        *unindexed = unindexed.split_off(unindexed.partition_point(|it| it.last <= index.last));
+        indexes.pop_if(|last| last.base == index.base);
+        indexes.push(index);
+    }
+
+    /// Forgets the indexes of aborted transactions whose segments were removed.
+    pub(crate) fn forget_removed_indexes(&mut self) {
+        let first = self.segments.first().map(|segment| segment.base());
+        self.transactions.indexes.retain(|index| first.is_some_and(|first| index.base >= first));
     }
 
     /// The greatest timestamp in the tail; `None` if the tail is empty. A batch without timestamps counts by

@@ -57,6 +57,7 @@ impl RecoveringLog {
         let mut view = LogView::empty(log.flushed_end);
         view.log_start = log.log_start;
         view.active = log.active;
+        view.transactions = log.transactions.clone();
         view.epochs = Epochs::from_entries(log.epochs.iter().copied());
         Self { view, next: log.flushed_end, state_end: log.state_end, indexed_len: None }
     }
@@ -84,6 +85,9 @@ impl RecoveringLog {
         now: TimestampMs,
     ) -> Result<(), String> {
         let Some(header) = event.header else { return Err("an append without a batch".into()) };
+        if self.view.transactions.apply(&header, event.outcome) {
+            producers.follow_transaction(event.entry.log(), &header);
+        }
         // In a checkpoint, the segments may be ahead of the producers or behind them.
         if append.base_offset >= self.state_end && header.has_producer_id() {
             let append_time =
@@ -202,6 +206,19 @@ impl RecoveringLog {
             self.view.segments.push(Arc::new(Segment::active(id, active)));
         }
         self.start_at_first_segment();
+        self.view.forget_removed_indexes();
+        for (base, part) in
+            names.iter().filter_map(|name| parse_name(name)).filter(|(_, part)| *part == Part::TxnIndex)
+        {
+            // Replay has found the later entries again. Readers report a file that is too short.
+            cut(
+                files,
+                id,
+                base,
+                part,
+                self.view.transactions.index_mut(base).map_or(0, |index| index.len()),
+            )?;
+        }
         Ok(RecoveredLog { view: self.view, next: self.next })
     }
 
@@ -237,7 +254,7 @@ fn closed_segment(files: &SegmentFiles, id: LogId, base: Offset) -> Result<Segme
     Ok(if indexed { segment } else { segment.with_wrong_index() })
 }
 
-/// Cuts a file of the active segment to its length at the checkpoint. Returns `true` for an index that is
+/// Cuts a file of a segment to its length at the checkpoint. Returns `true` for an index that is
 /// missing or shorter than that.
 fn cut(files: &SegmentFiles, id: LogId, base: Offset, part: Part, len: u64) -> Result<bool, RecoveryError> {
     let path = files.path(id, base, part);

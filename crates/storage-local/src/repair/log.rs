@@ -13,7 +13,11 @@ use super::{
     segments::{FoundSegment, Run},
     wal::{LogRecords, WalBatch},
 };
-use crate::{checkpoint::LogCheckpoint, log::epochs::Epochs, segment::ActiveSegment};
+use crate::{
+    checkpoint::LogCheckpoint,
+    log::{epochs::Epochs, transactions::LogTransactions},
+    segment::ActiveSegment,
+};
 
 /// The most offsets in one empty batch.
 pub(super) const EMPTY_MAX: i64 = i32::MAX as i64;
@@ -94,6 +98,7 @@ pub(super) struct LogPlan {
     /// The offset of the next record.
     pub(super) end: Offset,
     pub(super) epochs: Epochs,
+    pub(super) transactions: LogTransactions,
     /// The lost ranges from the log start on.
     pub(super) lost: Vec<LostRange>,
     /// The producers in the checkpoint account for all batches before this offset.
@@ -165,6 +170,7 @@ impl LogPlan {
             flushed_end,
             end,
             epochs,
+            transactions: saved.transactions,
             lost: Vec::new(),
             state_end: saved.state_end,
             producers_from: Offset::ZERO,

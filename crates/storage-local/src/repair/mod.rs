@@ -359,7 +359,7 @@ impl StorePlan {
 /// Whether the producer has written nothing that is lost. Otherwise its next batch would seem to leave a gap, and
 /// the broker would refuse it.
 fn is_up_to_date(entry: &ProducerEntry, log: &LogPlan) -> bool {
-    entry.batches.last().is_some_and(|last| last.base_offset >= log.producers_from)
+    entry.batches.last().map_or(Offset::ZERO, |last| last.base_offset) >= log.producers_from
 }
 
 fn recorded_end(saved: &LogCheckpoint) -> Option<RecordedEnd> {

@@ -61,6 +61,7 @@ pub(super) fn write(
             epochs: log.epochs.entries().to_vec(),
             state_end: log.end,
             producers: plan.producers_of(log),
+            transactions: log.transactions.clone(),
         };
         changed.push((log.id, saved));
     }

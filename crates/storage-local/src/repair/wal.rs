@@ -168,7 +168,7 @@ impl SavedWal {
             .logs
             .iter()
             .flat_map(|(id, log)| log.producers.iter().map(|entry| (*id, entry.clone())));
-        let producers = Producers::from_entries(entries, max_producers);
+        let producers = Producers::from_entries(entries, [], max_producers);
         Self { logs: BTreeMap::new(), torn: BTreeMap::new(), producers, gap, epoch: 0 }
     }
 

@@ -174,7 +174,9 @@ impl Retention {
             let is_left = view.active.is_none() && view.flushed_end <= log_start;
             let followed = view.segments.iter().skip(1).take_while(|next| next.base() <= log_start).count();
             let count = if is_left { view.segments.len() } else { followed };
-            (view.segments.drain(..count).collect::<Vec<_>>(), log_start)
+            let removed = Vec::from_iter(view.segments.drain(..count));
+            view.forget_removed_indexes();
+            (removed, log_start)
         });
         if !removed.is_empty() {
             if !log.is_deleted() {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::segment::writeback::Writeback;
 
-/// One of the three files of a segment.
+/// One of the files of a segment.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) enum Part {
     /// Record batches.
@@ -24,11 +24,15 @@ pub(crate) enum Part {
     Index,
     /// The time index.
     TimeIndex,
+    /// The aborted transactions, if there are any.
+    TxnIndex,
 }
 
 impl Part {
     /// All of them.
-    pub(crate) const ALL: [Self; 3] = [Self::Log, Self::Index, Self::TimeIndex];
+    pub(crate) const ALL: [Self; 4] = [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex];
+    /// Those that every segment has.
+    pub(crate) const ALWAYS: [Self; 3] = [Self::Log, Self::Index, Self::TimeIndex];
 
     /// The extension of the file name.
     pub(crate) fn suffix(self) -> &'static str {
@@ -36,6 +40,7 @@ impl Part {
             Self::Log => "log",
             Self::Index => "index",
             Self::TimeIndex => "timeindex",
+            Self::TxnIndex => "txnindex",
         }
     }
 }

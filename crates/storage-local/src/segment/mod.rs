@@ -1,5 +1,5 @@
 //! Log segments in Kafka's formats: record batches in `.log`, an offset index in `.index`, a time index in
-//! `.timeindex`.
+//! `.timeindex`, aborted transactions in `.txnindex`.
 //!
 //! The files of a segment lie in `logs/<log id>/`, and their names are the segment's base offset. The next
 //! checkpoint makes them durable and records their lengths. For batches that bypass the WAL, a WAL record does that.
@@ -16,6 +16,7 @@ pub(crate) mod rebuild;
 pub(crate) mod remover;
 pub(crate) mod rolling;
 pub(crate) mod run_writer;
+pub(crate) mod txn_index;
 pub(crate) mod walk;
 pub(crate) mod writeback;
 pub(crate) mod writer;

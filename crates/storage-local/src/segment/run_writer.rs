@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     flusher::FlushQueue,
-    log::{LocalLog, read_batch},
+    log::{LocalLog, read_batch, view::LogView},
 };
 
 /// Runs past the page cache are this many times longer, because fewer and larger writes are cheaper there.
@@ -69,6 +69,7 @@ impl RunWriter {
                 bytes,
             }));
             self.write_run(log, &batches, mode, &mut progress)?;
+            self.index_aborted(log)?;
         }
     }
 
@@ -142,7 +143,7 @@ impl RunWriter {
                 Vec::from_iter(closed.take_while(|base| Some(*base) >= view.synced_segment)),
             )
         });
-        for (base, part) in closed.into_iter().flat_map(|base| Part::ALL.map(|part| (base, part))) {
+        for (base, part) in closed.into_iter().flat_map(|base| Part::ALWAYS.map(|part| (base, part))) {
             match sync(base, part) {
                 // Retention has removed it.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -186,6 +187,21 @@ impl RunWriter {
                 // The rest follows with the next run.
                 break;
             }
+        }
+        Ok(())
+    }
+
+    /// Moves the aborted transactions whose markers are in segments into the indexes of these segments.
+    fn index_aborted(&self, log: &Arc<LocalLog>) -> io::Result<()> {
+        while let Some((index, aborted)) = log.with(LogView::next_to_index) {
+            let file = self.files.get_or_create(log.id(), index.base, Part::TxnIndex)?;
+            let longer = index.append(file.as_ref(), &aborted)?;
+            match index.entries {
+                0 => self.flush_queue.mark_created(log.id(), index.base, false),
+                _ => self.flush_queue.mark_written(log.id(), index.base),
+            }
+            log.with(|view| view.indexed(longer));
+            self.flush_queue.mark_changed(log);
         }
         Ok(())
     }

@@ -131,7 +131,8 @@ impl SegmentWriter {
     /// If a write fails.
     pub(crate) fn close(&self, log: LogId, active: &mut ActiveSegment) -> io::Result<()> {
         finish_time_index(&self.files, log, active)?;
-        for (part, len) in Part::ALL.into_iter().zip([active.len, active.index_len, active.time_index_len]) {
+        for (part, len) in Part::ALWAYS.into_iter().zip([active.len, active.index_len, active.time_index_len])
+        {
             let file = self.files.get(log, active.base, part)?;
             if file.len()? > len {
                 file.set_len(len)?;

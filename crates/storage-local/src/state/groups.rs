@@ -45,7 +45,8 @@ pub(super) fn number_or_new(db: &Connection, group: &str) -> Result<i64, Request
 pub(super) fn delete_if_empty(db: &Connection, number: i64) -> Result<(), RequestError> {
     let mut delete = db.prepare_cached(
         "DELETE FROM groups WHERE number = ?1 AND kind IS NULL
-         AND NOT EXISTS (SELECT 1 FROM group_offsets WHERE group_number = ?1)",
+         AND NOT EXISTS (SELECT 1 FROM group_offsets WHERE group_number = ?1)
+         AND NOT EXISTS (SELECT 1 FROM pending_offsets WHERE group_number = ?1)",
     )?;
     delete.execute([number])?;
     Ok(())

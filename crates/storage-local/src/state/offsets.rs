@@ -21,6 +21,7 @@ pub(super) const GROUPS_STEP: i64 = 1000;
 pub(super) fn commit(db: &Connection, group: &str, offsets: &[OffsetRow]) -> Result<(), RequestError> {
     let Some(first) = offsets.first() else { return Ok(()) };
     let group = number_or_new(db, group)?;
+    delete_pending(db, group, offsets.iter().map(|row| row.key))?;
     let mut topic = (first.key.topic, topic_number_or_new(db, first)?);
     let mut put = db.prepare_cached(
         "INSERT OR REPLACE INTO group_offsets (group_number, topic_number, partition_index, offset, leader_epoch,
@@ -139,13 +140,33 @@ pub(super) fn topics(db: &Connection, group: Option<&str>) -> Result<Vec<OffsetT
 /// Deletes a group's offsets of these partitions.
 pub(super) fn delete(db: &Connection, group: &str, keys: &[OffsetKey]) -> Result<(), RequestError> {
     let Some(group) = number(db, group)? else { return Ok(()) };
+    delete_pending(db, group, keys.iter().copied())?;
     delete_of(db, group, keys)
+}
+
+/// Deletes the offsets that open transactions have sent for these partitions.
+fn delete_pending(
+    db: &Connection,
+    group: i64,
+    keys: impl Iterator<Item = OffsetKey>,
+) -> Result<(), RequestError> {
+    if db.prepare_cached("SELECT 1 FROM pending_offsets WHERE group_number = ?1")?.exists([group])? {
+        let mut delete = db.prepare_cached(
+            "DELETE FROM pending_offsets WHERE group_number = ?1 AND partition_index = ?3
+             AND topic_number = (SELECT number FROM offset_topics WHERE id = ?2)",
+        )?;
+        for key in keys {
+            delete.execute(params![group, key.topic.0, key.partition.0])?;
+        }
+    }
+    Ok(())
 }
 
 /// Deletes all offsets of a group.
 pub(super) fn delete_of_group(db: &Connection, group: &str) -> Result<(), RequestError> {
     let Some(group) = number(db, group)? else { return Ok(()) };
     db.prepare_cached("DELETE FROM group_offsets WHERE group_number = ?1")?.execute([group])?;
+    db.prepare_cached("DELETE FROM pending_offsets WHERE group_number = ?1")?.execute([group])?;
     delete_if_empty(db, group)
 }
 
@@ -157,6 +178,12 @@ pub(super) fn delete_of_topic(
     after: i64,
 ) -> Result<Option<i64>, RequestError> {
     let Some(topic) = topic_number(db, topic)? else { return Ok(None) };
+    // Pending offsets go first, because a transaction may commit them between two steps.
+    let mut pending =
+        db.prepare_cached("DELETE FROM pending_offsets WHERE topic_number = ?1 RETURNING group_number")?;
+    for group in pending.query_map([topic], |row| row.get(0))?.collect::<Result<Vec<_>, _>>()? {
+        delete_if_empty(db, group)?;
+    }
     let mut select = db.prepare_cached(
         "SELECT max(number) FROM (SELECT number FROM groups WHERE number > ?1 ORDER BY number LIMIT ?2)",
     )?;
@@ -234,7 +261,8 @@ fn topic_number(db: &Connection, id: TopicId) -> Result<Option<i64>, RequestErro
     Ok(select.query_row([id.0], |row| row.get(0)).optional()?)
 }
 
-fn topic_number_or_new(db: &Connection, row: &OffsetRow) -> Result<i64, RequestError> {
+/// The number of the offset's topic.
+pub(super) fn topic_number_or_new(db: &Connection, row: &OffsetRow) -> Result<i64, RequestError> {
     if let Some(number) = topic_number(db, row.key.topic)? {
         return Ok(number);
     }

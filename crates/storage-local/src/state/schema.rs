@@ -27,10 +27,10 @@ const WAL_HEADER: i64 = 32;
 /// Length of the header before each page in a -wal file, in bytes.
 const FRAME_HEADER: i64 = 24;
 /// How many prepared statements a connection caches. There are fewer than this.
-const STATEMENTS: usize = 64;
+const STATEMENTS: usize = 96;
 
 /// The migrations from an empty database to the newest format. Each is one transaction.
-const MIGRATIONS: [&str; 5] = [TOPICS, GROUPS, KEEP_RECORDS, SETTINGS, SECURITY];
+const MIGRATIONS: [&str; 6] = [TOPICS, GROUPS, KEEP_RECORDS, SETTINGS, SECURITY, TRANSACTIONS];
 
 /// Version 1.
 const TOPICS: &str = "
@@ -164,6 +164,45 @@ const SECURITY: &str = "
         value REAL NOT NULL,
         UNIQUE (user, client_id, ip, name)
     ) STRICT;
+";
+
+/// Version 6. Transactional ids, and the partitions and offsets of open transactions.
+const TRANSACTIONS: &str = "
+CREATE TABLE transactions (
+    number INTEGER PRIMARY KEY,
+    id TEXT NOT NULL UNIQUE,
+    producer_id INTEGER NOT NULL,
+    producer_epoch INTEGER NOT NULL CHECK (producer_epoch BETWEEN 0 AND 32766),
+    previous_id INTEGER,
+    previous_epoch INTEGER CHECK (previous_epoch BETWEEN 0 AND 32766),
+    is_previous_fenced INTEGER NOT NULL,
+    timeout_ms INTEGER NOT NULL CHECK (timeout_ms BETWEEN 1 AND 2147483647),
+    started_at INTEGER,
+    is_committed INTEGER,
+    updated_at INTEGER NOT NULL
+) STRICT;
+
+CREATE TABLE transaction_partitions (
+    transaction_number INTEGER NOT NULL,
+    topic BLOB NOT NULL CHECK (length(topic) = 16),
+    partition_index INTEGER NOT NULL CHECK (partition_index BETWEEN 0 AND 2147483647),
+    PRIMARY KEY (transaction_number, topic, partition_index)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE pending_offsets (
+    arrival INTEGER PRIMARY KEY,
+    transaction_number INTEGER NOT NULL,
+    group_number INTEGER NOT NULL,
+    topic_number INTEGER NOT NULL,
+    partition_index INTEGER NOT NULL CHECK (partition_index BETWEEN 0 AND 2147483647),
+    offset INTEGER NOT NULL,
+    leader_epoch INTEGER CHECK (leader_epoch BETWEEN -2147483648 AND 2147483647),
+    metadata TEXT NOT NULL,
+    committed_at INTEGER NOT NULL,
+    UNIQUE (group_number, topic_number, partition_index, transaction_number)
+) STRICT;
+
+CREATE INDEX pending_offsets_by_transaction ON pending_offsets (transaction_number);
 ";
 
 /// The newest format version.

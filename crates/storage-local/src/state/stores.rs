@@ -1,4 +1,4 @@
-//! Implements the stores of topics, groups, committed offsets, settings and security for the state database.
+//! Implements the stores of topics, groups, committed offsets, transactions, settings and security for the state database.
 //!
 //! Each change is sent to the writer when the method is called, so changes take effect in the order of the
 //! calls.
@@ -10,11 +10,11 @@ use ottla_storage::{
     CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing, GroupStore,
     NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic, ProducerIdBlock,
     SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, StateStoreError, StoredGroup,
-    StoredSettings, TopicRow, TopicStore,
+    StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
 };
 use rusqlite::Connection;
 
-use super::{StateDb, expiry, groups, offsets, security, settings, topics};
+use super::{StateDb, expiry, groups, offsets, security, settings, topics, transactions};
 
 impl TopicStore for StateDb {
     async fn load(&self) -> Result<Vec<TopicRow>, StateStoreError> {
@@ -173,6 +173,39 @@ impl OffsetStore for StateDb {
     ) -> impl Future<Output = Result<Expired, StateStoreError>> + Send + 'static + use<> {
         let group = group.to_owned();
         self.delete(move |db| expiry::expire(db, &group, &which, expiry, max))
+    }
+}
+
+impl TransactionStore for StateDb {
+    async fn load_transactions(
+        &self,
+        first: &str,
+        max: usize,
+    ) -> Result<Vec<TransactionRow>, StateStoreError> {
+        let first = first.to_owned();
+        self.read(move |db| transactions::load(db, &first, max)).await
+    }
+
+    async fn transaction_partitions(&self, id: &str) -> Result<Vec<OffsetKey>, StateStoreError> {
+        let id = id.to_owned();
+        self.read(move |db| transactions::partitions(db, &id)).await
+    }
+
+    fn change_transaction(
+        &self,
+        change: TransactionChange,
+    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
+        self.request(move |db| transactions::change(db, &change))
+    }
+
+    async fn delete_transaction(&self, id: &str) -> Result<(), StateStoreError> {
+        let id = id.to_owned();
+        self.delete(move |db| transactions::delete(db, &id)).await
+    }
+
+    async fn pending_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, StateStoreError> {
+        let group = group.to_owned();
+        self.read(move |db| transactions::pending(db, &group)).await
     }
 }
 

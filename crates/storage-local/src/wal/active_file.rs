@@ -1,7 +1,8 @@
 //! The WAL file that is being written.
 //!
 //! Each write is durable, unless the file is buffered (`durability = "os"`). The WAL thread syncs a buffered file before
-//! anything builds on it: the next file, a checkpoint, or the removal of segments. So a power cut only shortens the log.
+//! anything builds on it: the next file, a checkpoint, the removal of segments, or the end of a transaction.
+//! So a power cut only shortens the log.
 
 use std::{
     io::{self, IoSlice},

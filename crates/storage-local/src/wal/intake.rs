@@ -96,10 +96,11 @@ impl Intake {
         !buffer.full.is_empty() || !buffer.appends.is_empty()
     }
 
-    /// Sends responses to the network thread.
+    /// Sends responses to the network thread. Without one, as for markers, this completes the tickets itself.
     pub(crate) fn deliver(&self, delivery: Delivery) {
-        // If the thread has ended, nothing waits for the responses.
-        let _ = self.deliveries.send(delivery);
+        if let Err(unsent) = self.deliveries.send(delivery) {
+            unsent.0.answers.into_iter().for_each(|(ticket, answer)| drop(ticket.send(answer)));
+        }
     }
 
     /// Closes the intake. Later appends fail with `why`.

@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_records::BatchHeader;
+use ottla_records::{BatchHeader, Outcome};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 use thiserror::Error;
 
@@ -92,6 +92,8 @@ pub(crate) struct Replayed<'a> {
     pub(crate) entry: &'a Entry,
     /// The batch header, if the entry is an append.
     pub(crate) header: Option<BatchHeader>,
+    /// The outcome, if the batch is the marker of a transaction.
+    pub(crate) outcome: Option<Outcome>,
 }
 
 /// Reads all records in order, starting with the file that has sequence `replay_from`, or with the first file
@@ -230,7 +232,13 @@ fn scan_file(
     let (mut at, mut last) = (BLOCK, 0..0);
     while let Some(record) = read_record(&bytes[at.min(bytes.len())..], &file.header, lsn) {
         for (entry, header) in &record.entries {
-            replayed(Replayed { file, record_at: at as u64, entry, header: *header })?;
+            let outcome = match (entry, header) {
+                (Entry::Append(append), Some(header)) => {
+                    Outcome::of(header, &bytes[at + append.position as usize..])
+                }
+                _ => None,
+            };
+            replayed(Replayed { file, record_at: at as u64, entry, header: *header, outcome })?;
         }
         last = at as u64..(at + record.len) as u64;
         at += record.len;

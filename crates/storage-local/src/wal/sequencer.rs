@@ -72,7 +72,7 @@ impl Sequencer {
         append_time: Option<TimestampMs>,
         now: TimestampMs,
     ) -> Result<Decision, AppendError> {
-        if header.has_producer_id()
+        if has_sequence(header)
             && let Sequenced::Duplicate { base_offset, append_time } = self.producers.check(log, header)?
         {
             return Ok(Decision::Duplicate { base: base_offset, append_time });
@@ -90,11 +90,11 @@ impl Sequencer {
     ) -> Placed {
         let next = self.next.entry(log).or_insert(Offset::ZERO);
         let base = *next;
-        if header.has_producer_id() {
+        if has_sequence(header) {
             self.undo.push(self.producers.apply(log, header, base, append_time, now));
         }
         *next = Offset(base.0 + i64::from(header.last_offset_delta) + 1);
-        Placed { base, epoch: self.epoch, idempotent: header.has_producer_id() }
+        Placed { base, epoch: self.epoch, idempotent: has_sequence(header) }
     }
 
     /// The places that these batches would get, up to the first duplicate or refusal. Changes nothing.
@@ -113,9 +113,13 @@ impl Sequencer {
         places
     }
 
-    /// Confirms the places assigned since the last commit. Returns the producers that were forgotten to make
-    /// room for new ones.
-    pub(crate) fn committed(&mut self) -> Forgotten {
+    /// Confirms the places of these batches, which are all since the last commit. Returns the producers that were
+    /// forgotten to make room for new ones.
+    pub(crate) fn committed<'a>(
+        &mut self,
+        batches: impl Iterator<Item = (LogId, &'a BatchHeader)>,
+    ) -> Forgotten {
+        batches.for_each(|(log, header)| self.producers.follow_transaction(log, header));
         self.undo.clear();
         self.producers.forget_excess()
     }
@@ -163,4 +167,9 @@ impl Sequencer {
     pub(crate) fn expire_producers(&mut self, now: TimestampMs, max_age_ms: i64) {
         self.producers.expire(now, max_age_ms);
     }
+}
+
+/// Whether an idempotent producer has numbered the batch. Markers come from the broker.
+fn has_sequence(header: &BatchHeader) -> bool {
+    header.has_producer_id() && !header.is_control()
 }

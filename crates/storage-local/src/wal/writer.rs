@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{Offset, batch::HEADER_SIZE};
+use ottla_records::{Offset, Outcome, batch::HEADER_SIZE};
 use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, PRODUCER_BYTES};
 use tokio::sync::oneshot;
 
@@ -42,6 +42,8 @@ const COMMIT_BYTES: usize = 4 << 20;
 /// The WAL thread.
 pub(crate) struct WalThread {
     pub(crate) inbox: Arc<WalInbox>,
+    /// The intake for the markers of transactions.
+    pub(crate) markers: Arc<Intake>,
     pub(crate) ring: Arc<Ring>,
     /// Lends memory to the idempotent producers.
     pub(crate) arena: Arena,
@@ -100,10 +102,14 @@ impl WalThread {
     fn work(&mut self, backlog: &mut VecDeque<Parcel>, log_starts: &mut Vec<NewLogStart>) -> io::Result<()> {
         let mut stopping = false;
         loop {
+            // Markers are taken first and placed last. So they follow all batches that were accepted before them.
+            let mut markers = Vec::new();
+            self.markers.take(&mut markers);
             let intakes = self.inbox.intakes();
-            for intake in &intakes {
+            for intake in intakes.iter().filter(|intake| !Arc::ptr_eq(intake, &self.markers)) {
                 intake.take(backlog);
             }
+            backlog.extend(markers);
             stopping |= self.handle_controls(self.inbox.take_controls(), &intakes, log_starts)?;
             // A file of an older version cannot record runs.
             if self.active.as_ref().is_none_or(|active| active.file.header.version == VERSION) {
@@ -220,10 +226,15 @@ impl WalThread {
         }
 
         let start = self.clock.monotonic();
-        match self.write(header_len, &entries, &parcels) {
+        // Retention builds on a log start at once, and the state database on the batches of a transaction.
+        let must_sync =
+            !log_starts.is_empty() || placements.iter().any(|it| it.append.header.is_transactional());
+        match self.write(header_len, &entries, &parcels, must_sync) {
             Ok((wal, record_at)) => {
                 self.bypass.committed(placements.iter().map(|it| it.append.header.length).sum(), start);
-                let forgotten = self.sequencer.committed();
+                let forgotten = self
+                    .sequencer
+                    .committed(placements.iter().map(|it| (it.append.log.id(), &it.append.header)));
                 if forgotten.producers > 0 {
                     self.inbox.note_forgotten(forgotten);
                 }
@@ -338,12 +349,13 @@ impl WalThread {
         placements
     }
 
-    /// Writes the record. Returns its file and position.
+    /// Writes the record. Returns its file and position. `must_sync` makes it durable in a buffered file too.
     fn write(
         &mut self,
         header_len: usize,
         entries: &[Entry],
         parcels: &[Parcel],
+        must_sync: bool,
     ) -> io::Result<(Arc<WalFile>, u64)> {
         let active = self.active.as_mut().expect("room was made");
         let data: usize = parcels.iter().map(|parcel| parcel.piece.len()).sum();
@@ -363,8 +375,7 @@ impl WalThread {
         slices.push(IoSlice::new(head));
         slices.extend(parcels.iter().map(|parcel| IoSlice::new(parcel.piece.as_slice())));
         let at = active.append(&slices)?;
-        // Segments are removed as soon as a log start is published.
-        if let Some(Entry::LogStart { .. }) = entries.last() {
+        if must_sync {
             active.sync()?;
         }
         self.next_lsn += 1;
@@ -394,6 +405,7 @@ impl WalThread {
                 view.publish(*segment);
                 for Placement { append, placed, .. } in run {
                     view.push_bypassed(placed.base, append.header.next_offset(), placed.epoch);
+                    view.transactions.apply(&append.header, None);
                 }
             });
             self.flush_queue.mark_changed(log);
@@ -415,6 +427,7 @@ impl WalThread {
                 if let Some(entry) = entry {
                     new_bytes += header.length;
                     view.push(entry);
+                    view.transactions.apply(header, Outcome::of(header, &parcels[parcel].0[append.at..]));
                 }
                 view.appended_at = now;
                 view.log_start

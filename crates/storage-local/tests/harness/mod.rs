@@ -135,7 +135,7 @@ impl Store {
         let mut found = Vec::new();
         let mut offset = log.bounds().log_start;
         while offset < log.bounds().high_watermark {
-            let request = ReadRequest { offset, max_bytes: 1 << 20, at_least_one: true };
+            let request = ReadRequest::new(offset, 1 << 20);
             let read = match log.read_now(request).map_err(|e| e.to_string())? {
                 Some(read) => read,
                 None => log.read(request).await.map_err(|e| e.to_string())?,

@@ -124,7 +124,8 @@ impl World {
             Event::Read { log, place, max_bytes, at_least_one } => {
                 let end = self.model[*log].end();
                 let offset = Offset((end + 2) * i64::from(*place) / 65_536 - i64::from(*place == 0));
-                let request = ReadRequest { offset, max_bytes: *max_bytes, at_least_one: *at_least_one };
+                let request =
+                    ReadRequest { at_least_one: *at_least_one, ..ReadRequest::new(offset, *max_bytes) };
                 self.read(*log, request).await;
             }
             Event::EpochEnd { log, back } => self.ask_epoch(*log, self.epoch - back),
@@ -184,7 +185,7 @@ impl World {
     }
 
     async fn read(&mut self, log: usize, request: ReadRequest) {
-        let ReadRequest { offset, max_bytes, at_least_one } = request;
+        let ReadRequest { offset, max_bytes, at_least_one, .. } = request;
         let read = match self.logs[log].read_now(request) {
             Ok(Some(read)) => Ok(read),
             Ok(None) => self.logs[log].read(request).await,
@@ -350,13 +351,12 @@ impl World {
                 let batch = &self.model[log].batches[at];
                 if batch.base >= self.model[log].start {
                     let offset = Offset(batch.next - 1);
-                    self.read(log, ReadRequest { offset, max_bytes: 1, at_least_one: true }).await;
+                    self.read(log, ReadRequest::new(offset, 1)).await;
                 }
             }
             let everything = ReadRequest {
-                offset: self.logs[log].bounds().log_start,
-                max_bytes: 1 << 20,
                 at_least_one: false,
+                ..ReadRequest::new(self.logs[log].bounds().log_start, 1 << 20)
             };
             self.read(log, everything).await;
         }

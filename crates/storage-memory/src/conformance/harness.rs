@@ -121,7 +121,7 @@ fn fill(mut builder: BatchBuilder, value: &str, records: usize) -> Bytes {
 
 /// A request for all records from `offset`.
 pub(super) fn from(offset: i64) -> ReadRequest {
-    ReadRequest { offset: Offset(offset), max_bytes: 1 << 30, at_least_one: true }
+    ReadRequest::new(Offset(offset), 1 << 30)
 }
 
 /// Reads as a network thread does: first from memory, and from disk if necessary.
@@ -160,7 +160,7 @@ pub(super) async fn batches<L: Log>(log: &Arc<L>, offset: i64) -> Vec<RecordBatc
     let mut next = Offset(offset);
     let end = log.bounds().high_watermark;
     while next < end {
-        let request = ReadRequest { offset: next, max_bytes: 64 << 10, at_least_one: true };
+        let request = ReadRequest::new(next, 64 << 10);
         let read = bytes(&read(log, request).await.unwrap());
         let before = next;
         // The last batch may be cut off.

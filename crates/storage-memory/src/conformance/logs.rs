@@ -74,7 +74,7 @@ async fn a_read_keeps_its_limit<S: Storage>(user: &mut User<S>, log: &Arc<S::Log
     let first = batches(log, 0).await[0].bytes().len();
     for max_bytes in [0, 1, first - 1, first, first + 1, all.len() / 2, all.len() - 1, all.len(), usize::MAX]
     {
-        let limited = ReadRequest { offset: Offset(0), max_bytes, at_least_one: false };
+        let limited = ReadRequest { at_least_one: false, ..ReadRequest::new(Offset(0), max_bytes) };
         let given = bytes(&read(log, limited).await.unwrap());
         assert!(given.len() <= max_bytes, "{} bytes for a limit of {max_bytes}", given.len());
         assert!(all.starts_with(&given));

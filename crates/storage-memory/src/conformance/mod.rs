@@ -26,6 +26,7 @@ mod security;
 mod settings;
 mod times;
 mod topics;
+mod transactions;
 
 pub use self::{
     groups::{GroupSnapshot, group_snapshot, groups},
@@ -36,4 +37,5 @@ pub use self::{
     settings::settings,
     times::times,
     topics::topics,
+    transactions::transactions,
 };

@@ -39,7 +39,7 @@ fn deliver(deliveries: &mut DeliveryReceiver) -> Vec<LogId> {
 }
 
 fn read(log: &MemoryLog, offset: i64) -> Result<Option<Read>, ReadError> {
-    log.read_now(ReadRequest { offset: Offset(offset), max_bytes: 1 << 20, at_least_one: true })
+    log.read_now(ReadRequest::new(Offset(offset), 1 << 20))
 }
 
 #[test]
@@ -51,6 +51,7 @@ fn topics_conform() {
 
 #[test]
 fn groups_conform() {
+    run(async { conformance::transactions(&MemoryGroups::default()).await });
     run(async { conformance::groups(&MemoryGroups::default()).await });
 }
 
@@ -162,7 +163,7 @@ fn the_log_start_moves_and_cold_logs_wait() {
         log.set_cold(true);
         assert!(read(&log, 6).unwrap().is_none());
         assert!(read(&log, 7).unwrap().is_some(), "a read at the end never needs the disk");
-        let request = ReadRequest { offset: Offset(6), max_bytes: 0, at_least_one: true };
+        let request = ReadRequest::new(Offset(6), 0);
         assert_eq!(log.read(request).await.unwrap().pieces.len(), 1);
     });
 }

@@ -193,13 +193,13 @@ fn claim(member: &Member) -> CommitClaim {
         member_id: MemberId::from(&*member.member_id),
         instance_id: None,
         epoch: member.generation,
-        tells_epochs: true,
+        via: consumer::CommitVia::Commit,
     }
 }
 
 /// A commit from a client that is no member.
 fn nobody() -> CommitClaim {
-    CommitClaim { member_id: "".into(), instance_id: None, epoch: -1, tells_epochs: true }
+    CommitClaim { member_id: "".into(), instance_id: None, epoch: -1, via: consumer::CommitVia::Commit }
 }
 
 fn heartbeat(epoch: i32, joins: bool) -> Heartbeat {

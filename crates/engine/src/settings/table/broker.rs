@@ -417,6 +417,16 @@ pub static BROKER: &[Setting] = &[
     broker("super.users", Kind::String, "").doc(
         "Users who may do everything, separated by semicolons: `User:admin;User:operator`.",
     ),
+    broker("transaction.max.timeout.ms", Kind::Int, "900000").valid(Valid::AtLeast(1)).doc(
+        "The highest `transaction.timeout.ms` that a producer may ask for. An open [transaction](transactions.md) \
+         holds back consumers of committed records for at most this long.",
+    ),
+    broker("transaction.remove.expired.transaction.cleanup.interval.ms", Kind::Int, "3600000")
+        .valid(Valid::AtLeast(1))
+        .doc("How often the broker deletes expired transactional ids, in milliseconds."),
+    broker("transactional.id.expiration.ms", Kind::Int, "604800000")
+        .valid(Valid::AtLeast(1))
+        .doc("How long the broker remembers a transactional id that is not used, in milliseconds."),
     broker("unclean.leader.election.enable", Kind::Boolean, "false")
         .dynamic()
         .stored_only()

@@ -25,7 +25,7 @@ use ottla_records::{
 use ottla_storage::{FileRange, Log, ReadError, ReadPiece, ReadRequest, Storage};
 use thiserror::Error;
 
-use super::{Slot, failed};
+use super::{Slot, failed, read_log};
 use crate::{
     context::Context,
     conversion::{Input, Room, Turn, Unconverted},
@@ -99,9 +99,11 @@ pub(super) async fn convert<S: Storage>(
         let offset = Offset(asked.fetch_offset);
         let partition_max = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
         let bytes_max = partition_max.min(PARTITION_BYTES_MAX).min(room);
+        let end =
+            slot.result.committed.as_ref().map_or(log.bounds().high_watermark, |committed| committed.end);
         let converted = match room {
             0 => Ok(None),
-            _ => Stored { log, readable, bytes_max }.convert(&mut turn, offset, slot.result.bytes).await,
+            _ => Stored { log, readable, bytes_max, end }.convert(&mut turn, offset, slot.result.bytes).await,
         };
         slot.result = match converted {
             Ok(part) => slot.result.converted(part),
@@ -127,6 +129,8 @@ struct Stored<'a, L: Log> {
     log: &'a Arc<L>,
     readable: Readable,
     bytes_max: usize,
+    /// The client gets no record from here on.
+    end: Offset,
 }
 
 impl<L: Log> Stored<'_, L> {
@@ -139,12 +143,8 @@ impl<L: Log> Stored<'_, L> {
         mut size: usize,
     ) -> Result<Option<Part>, Failure> {
         loop {
-            let request =
-                ReadRequest { offset, max_bytes: size.min(PARTITION_BYTES_MAX), at_least_one: true };
-            let read = match self.log.read_now(request)? {
-                Some(read) => read,
-                None => self.log.read(request).await?,
-            };
+            let request = ReadRequest::new(offset, size.min(PARTITION_BYTES_MAX));
+            let read = read_log(self.log, ReadRequest { end: self.end, ..request }).await?;
             let (loaded, pieces) = (read.bytes(), Arc::new(read.pieces));
             let codec_memory = may_be_compressed(&pieces).then(|| usual_memory(loaded));
             let input = Input { size: loaded, codec_memory, loaded };
@@ -157,7 +157,7 @@ impl<L: Log> Stored<'_, L> {
             if !bytes.is_empty() {
                 return Ok(Some(part(bytes, room)));
             }
-            if next == offset || next >= self.log.bounds().high_watermark {
+            if next == offset || next >= self.end {
                 return Ok(None);
             }
             (offset, size) = (next, PARTITION_BYTES_MAX);

@@ -6,7 +6,7 @@
 //! wake it up. Unknown partitions do not end the wait. Otherwise, a client that requests one of them would
 //! fetch in a busy loop.
 //!
-//! There are no followers and no transactions, so everything readable is committed.
+//! Consumers of committed records read up to the last stable offset; see [`committed`].
 
 use std::{collections::HashSet, rc::Rc, sync::Arc, time::Duration};
 
@@ -24,10 +24,11 @@ use ottla_records::{LeaderEpoch, LogId, Offset, TopicId};
 use ottla_storage::{Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest, Storage};
 use tokio::time::{Instant, timeout_at};
 
+mod committed;
 mod convert;
 
-use self::convert::Readable;
-use super::{check_epoch, end_of_epoch, storage_error_known_from};
+use self::{committed::Committed, convert::Readable};
+use super::{check_epoch, end_of_epoch, storage_error_known_from, transactions::READ_COMMITTED};
 use crate::{
     context::{Call, Context},
     errors,
@@ -64,6 +65,8 @@ struct PartitionResult {
     /// can fetch them.
     more: bool,
     diverging: Option<EpochEndOffset>,
+    /// Set for a consumer of committed records.
+    committed: Option<Committed>,
 }
 
 pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: FetchRequest) -> Reply {
@@ -222,7 +225,9 @@ async fn read<S: Storage>(
     let mut at_least_one = quota > 0;
     for (slot, wanted) in slots.iter_mut().zip(&fetching.partitions) {
         if let (true, Ok(log)) = (slot.stale, &slot.log) {
-            slot.result = read_one(context, readable, log, &wanted.from, room, at_least_one).await;
+            slot.result =
+                read_one(context, readable, request.isolation_level, log, &wanted.from, room, at_least_one)
+                    .await;
             slot.stale = false;
         }
         room = room.saturating_sub(slot.result.bytes);
@@ -233,6 +238,7 @@ async fn read<S: Storage>(
 async fn read_one<S: Storage>(
     context: &Context<S>,
     readable: Readable,
+    isolation_level: i8,
     log: &Arc<S::Log>,
     from: &FetchPartition,
     room: usize,
@@ -248,14 +254,15 @@ async fn read_one<S: Storage>(
         }
     }
     let max_bytes = usize::try_from(from.partition_max_bytes).unwrap_or(0).min(room);
-    let request = ReadRequest { offset: Offset(from.fetch_offset), max_bytes, at_least_one };
-    let read = match log.read_now(request) {
-        Ok(Some(read)) => Ok(read),
-        Ok(None) => log.read(request).await,
-        Err(error) => Err(error),
+    let request = ReadRequest { at_least_one, ..ReadRequest::new(Offset(from.fetch_offset), max_bytes) };
+    let read = match isolation_level {
+        READ_COMMITTED => {
+            committed::read(log, request).await.map(|(read, committed)| (read, Some(committed)))
+        }
+        _ => read_log(log, request).await.map(|read| (read, None)),
     };
     match read {
-        Ok(read) => {
+        Ok((read, committed)) => {
             let (more, bounds) = (read.more, Some(read.bounds));
             let (bytes, readable_bytes) = (read.bytes(), readable.readable_bytes(&read.pieces));
             if readable_bytes == 0 && bytes > 0 {
@@ -263,6 +270,7 @@ async fn read_one<S: Storage>(
                     bounds,
                     bytes,
                     more,
+                    committed,
                     to_convert: true,
                     ..PartitionResult::default()
                 };
@@ -271,6 +279,7 @@ async fn read_one<S: Storage>(
                 bounds,
                 bytes,
                 more,
+                committed,
                 parts: parts(context, log, request.offset, read),
                 ..PartitionResult::default()
             };
@@ -280,6 +289,14 @@ async fn read_one<S: Storage>(
             result
         }
         Err(error) => failed(context, log, &error),
+    }
+}
+
+/// Reads from memory if possible, and else from the disk.
+async fn read_log<L: Log>(log: &Arc<L>, request: ReadRequest) -> Result<Read, ReadError> {
+    match log.read_now(request)? {
+        Some(read) => Ok(read),
+        None => log.read(request).await,
     }
 }
 
@@ -398,6 +415,7 @@ impl PartitionResult {
             bytes: parts.iter().map(Part::len).sum(),
             parts,
             more: true,
+            committed: self.committed.take(),
             ..Self::default()
         }
     }
@@ -438,10 +456,10 @@ impl PartitionResult {
             partition_index: index,
             error_code: storage_error_known_from(STORAGE_ERROR_FROM, call, self.error),
             high_watermark: summary.high_watermark,
-            last_stable_offset: summary.high_watermark,
+            last_stable_offset: self.bounds.map_or(-1, |bounds| bounds.last_stable.0),
             log_start_offset: summary.log_start,
             diverging_epoch: self.diverging.unwrap_or_default(),
-            aborted_transactions: None,
+            aborted_transactions: self.committed.map(|committed| committed.aborted),
             records,
             ..PartitionData::default()
         }

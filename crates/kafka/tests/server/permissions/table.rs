@@ -35,6 +35,7 @@ use ottla_protocol::{
         describe_producers::{self, DescribeProducersRequest},
         describe_quorum::DescribeQuorumRequest,
         describe_topic_partitions::{self, DescribeTopicPartitionsRequest},
+        describe_transactions::DescribeTransactionsRequest,
         describe_user_scram_credentials::DescribeUserScramCredentialsRequest,
         elect_leaders::{ElectLeadersRequest, TopicPartitions},
         fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState},
@@ -48,6 +49,7 @@ use ottla_protocol::{
         list_groups::ListGroupsRequest,
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
         list_partition_reassignments::ListPartitionReassignmentsRequest,
+        list_transactions::ListTransactionsRequest,
         metadata::{MetadataRequest, MetadataRequestTopic},
         offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
         offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
@@ -63,7 +65,12 @@ use ottla_protocol::{
 };
 
 use super::{Answer, Asking, CLUSTER, Entry, GROUP, NO_TOPIC, TOPIC};
-use crate::support::{batch, new_topic, produce_request};
+use crate::{
+    support::{batch, new_topic, produce_request},
+    transactions::producer::{Producer, added},
+};
+
+const PRODUCER: Producer = Producer { name: "tx", id: 1, epoch: 0 };
 
 /// The answers to a client that lacks a permission.
 const NO_TOPIC_PERMISSION: Answer = Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
@@ -371,6 +378,89 @@ pub(super) const ENTRIES: &[Entry] = &[
         from: 0,
         needs: &[((ClusterAction, Cluster, CLUSTER), NO_TOPIC_PERMISSION)],
         ask: end_of_epoch,
+    },
+    Entry {
+        api: ApiKey::ADD_PARTITIONS_TO_TXN,
+        from: 0,
+        needs: &[
+            ((Write, TransactionalId, "tx"), NO_ID_PERMISSION),
+            ((Write, Topic, TOPIC), NO_TOPIC_PERMISSION),
+        ],
+        ask: |it| {
+            it.version = it.version.min(3);
+            added(it.call(&PRODUCER.adding(it.version, it.topic.name, &[0]))).pop()
+        },
+    },
+    Entry {
+        api: ApiKey::ADD_PARTITIONS_TO_TXN,
+        from: 4,
+        needs: &[((ClusterAction, Cluster, CLUSTER), NO_CLUSTER_PERMISSION)],
+        ask: |it| Some(it.call(&PRODUCER.adding(it.version, it.topic.name, &[0])).error_code),
+    },
+    Entry {
+        api: ApiKey::ADD_OFFSETS_TO_TXN,
+        from: 0,
+        needs: &[
+            ((Write, TransactionalId, "tx"), NO_ID_PERMISSION),
+            ((Read, Group, GROUP), NO_GROUP_PERMISSION),
+        ],
+        ask: |it| Some(it.call(&PRODUCER.adding_offsets(it.group)).error_code),
+    },
+    Entry {
+        api: ApiKey::END_TXN,
+        from: 0,
+        needs: &[((Write, TransactionalId, "tx"), NO_ID_PERMISSION)],
+        ask: |it| Some(it.call(&PRODUCER.ending(true)).error_code),
+    },
+    Entry {
+        api: ApiKey::WRITE_TXN_MARKERS,
+        from: 0,
+        needs: &[((Alter, Cluster, CLUSTER), NO_CLUSTER_PERMISSION)],
+        ask: |it| {
+            Some(
+                it.call(&PRODUCER.marking(it.topic.name, false)).markers[0].topics[0].partitions[0]
+                    .error_code,
+            )
+        },
+    },
+    Entry {
+        api: ApiKey::WRITE_TXN_MARKERS,
+        from: 0,
+        needs: &[((ClusterAction, Cluster, CLUSTER), NO_CLUSTER_PERMISSION)],
+        ask: |it| {
+            Some(
+                it.call(&PRODUCER.marking(it.topic.name, false)).markers[0].topics[0].partitions[0]
+                    .error_code,
+            )
+        },
+    },
+    Entry {
+        api: ApiKey::TXN_OFFSET_COMMIT,
+        from: 0,
+        needs: &[
+            ((Write, TransactionalId, "tx"), NO_ID_PERMISSION),
+            ((Read, Group, GROUP), NO_GROUP_PERMISSION),
+            ((Read, Topic, TOPIC), NO_TOPIC_PERMISSION),
+        ],
+        ask: |it| {
+            Some(it.call(&PRODUCER.committing(it.group, it.topic.name, 1)).topics[0].partitions[0].error_code)
+        },
+    },
+    Entry {
+        api: ApiKey::DESCRIBE_TRANSACTIONS,
+        from: 0,
+        needs: &[((Describe, TransactionalId, "tx"), NO_ID_PERMISSION)],
+        ask: |it| {
+            let request =
+                DescribeTransactionsRequest { transactional_ids: vec!["tx".into()], ..Default::default() };
+            Some(it.call(&request).transaction_states[0].error_code)
+        },
+    },
+    Entry {
+        api: ApiKey::LIST_TRANSACTIONS,
+        from: 0,
+        needs: &[((Describe, TransactionalId, "tx"), LEFT_OUT)],
+        ask: |it| it.call(&ListTransactionsRequest::default()).transaction_states.first().and(SEEN),
     },
     Entry {
         api: ApiKey::DESCRIBE_ACLS,
@@ -689,7 +779,11 @@ pub(super) const ENTRIES: &[Entry] = &[
 ];
 
 fn produce_to(it: &mut Asking<'_>, transactional_id: Option<Str>) -> Answer {
-    let mut request = produce_request(it.version, &it.topic, &[(0, batch(&["a"]))]);
+    let mut request = produce_request(
+        it.version,
+        &it.topic,
+        &[(0, if transactional_id.is_some() { PRODUCER.batch(0) } else { batch(&["a"]) })],
+    );
     request.transactional_id = transactional_id;
     Some(it.call(&request).responses[0].partition_responses[0].error_code)
 }

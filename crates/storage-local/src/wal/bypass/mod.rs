@@ -199,9 +199,10 @@ impl Bypass {
             let mut bytes = 0;
             let headers =
                 waiting().filter(|it| Arc::ptr_eq(&it.log, log)).map(|it| &it.header).take(RUN_BATCHES);
+            // Replay reads the outcome of a marker from the WAL, so a marker ends the run.
             let headers = headers.take_while(|header| {
                 bytes += header.length;
-                bytes - header.length < RUN_BYTES
+                bytes - header.length < RUN_BYTES && !header.is_control()
             });
             let places = sequencer.preview(log.id(), headers);
             if !places.is_empty()

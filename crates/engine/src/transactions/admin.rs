@@ -1,0 +1,142 @@
+//! What operators do with transactions: list them, describe them, and end those that hang.
+
+use std::{ops::ControlFlow, sync::Arc};
+
+use futures_util::future::join_all;
+use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
+use ottla_records::{Marker, Outcome, ProducerId};
+use ottla_storage::{Log, Storage};
+use tokio::task::spawn_blocking;
+
+use super::{
+    TransactionError, now,
+    rows::{self, Pages},
+};
+use crate::{Broker, groups::compile_for};
+
+/// A transactional id in a list.
+#[derive(Clone, Debug)]
+pub struct TransactionOverview {
+    /// The id.
+    pub id: Arc<str>,
+    /// Its producer and its latest transaction.
+    pub record: Record,
+    /// The state of that transaction.
+    pub state: State,
+}
+
+impl<S: Storage> Broker<S> {
+    /// The state of an id, if it is known.
+    ///
+    /// # Errors
+    /// If the id is empty, or the store fails.
+    pub async fn describe_transaction(&self, id: &str) -> Result<Option<Transaction>, TransactionError> {
+        if id.is_empty() {
+            return Err(TransactionError::EmptyId);
+        }
+        if let Some(transaction) = self.look_at(id, Transaction::clone).await {
+            return Ok(Some(transaction));
+        }
+        let record = rows::load(self.storage().groups(), id).await?;
+        Ok(record.map(|record| Transaction::restore(record, Vec::new(), now(&**self.clock()))))
+    }
+
+    /// Calls `each` with the ids in order, until it breaks. A regular expression selects the ids that it matches whole.
+    ///
+    /// # Errors
+    /// If the expression is invalid, or the store fails.
+    pub async fn list_transactions(
+        &self,
+        pattern: Option<String>,
+        mut each: impl FnMut(TransactionOverview) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, TransactionError> {
+        let _one_at_a_time = self.transactions.listing.lock().await;
+        let pattern = match pattern {
+            Some(text) => {
+                Some(off_thread(move || compile_for(&text, true)).await?.map_err(TransactionError::Pattern)?)
+            }
+            None => None,
+        };
+        let mut pages = Pages::default();
+        while let Some(mut page) = pages.next(self.storage().groups()).await? {
+            if let Some(pattern) = pattern.clone() {
+                page =
+                    off_thread(move || page.into_iter().filter(|(id, _)| pattern.is_match(&**id)).collect())
+                        .await?;
+            }
+            let current = page.into_iter().map(|(id, stored)| async move {
+                let (record, state) = self
+                    .look_at(&id, |it| (*it.record(), it.state()))
+                    .await
+                    .unwrap_or((stored, stored.state()));
+                TransactionOverview { id, record, state }
+            });
+            if join_all(current).await.into_iter().try_for_each(&mut each).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Ends the transaction that the marker's producer has open in this log, if there is one. If it belongs to a
+    /// transactional id, it can only be aborted, and that happens in all its partitions.
+    ///
+    /// # Errors
+    /// See [`TransactionError`].
+    pub async fn force_end(
+        self: &Arc<Self>,
+        log: &Arc<S::Log>,
+        marker: Marker,
+    ) -> Result<(), TransactionError> {
+        let find = {
+            let log = log.clone();
+            move || log.open_transactions().into_iter().find(|open| open.producer.id == marker.producer.id)
+        };
+        let Some(open) = find() else { return Ok(()) };
+        if marker.producer.epoch < open.producer.epoch {
+            return Err(Refusal::Fenced.into());
+        }
+        // The transaction may end by itself meanwhile. The producer's next one must then stay.
+        let Some(id) = self.owner_of(open.producer.id).await else {
+            if find() == Some(open) {
+                self.append_marker(log, marker).await?;
+            }
+            return Ok(());
+        };
+        self.in_turn(&id, move |mut turn| async move {
+            match (turn.transaction()?.state(), marker.outcome) {
+                _ if find() != Some(open) => Ok(()),
+                (State::Ongoing, Outcome::Abort) => turn.abort().await,
+                _ => Err(Refusal::InvalidState.into()),
+            }
+        })
+        .await
+    }
+
+    /// The id that has an unfinished transaction of this producer.
+    async fn owner_of(&self, producer: ProducerId) -> Option<Arc<str>> {
+        let owns = |it: &Transaction| {
+            it.record().producer.id == producer
+                || it.markers().iter().any(|(_, marker)| marker.producer.id == producer)
+        };
+        let candidates =
+            self.transactions.ids(|slot| slot.is_none_or(|slot| slot.transaction.as_ref().is_some_and(owns)));
+        for id in candidates {
+            if self.look_at(&id, owns).await == Some(true) {
+                return Some(id);
+            }
+        }
+        None
+    }
+
+    /// Reads the state of an id that is in memory.
+    async fn look_at<T>(&self, id: &str, read: impl FnOnce(&Transaction) -> T) -> Option<T> {
+        self.transactions.get(id)?.lock().await.transaction.as_ref().map(read)
+    }
+}
+
+async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, TransactionError> {
+    spawn_blocking(work).await.map_err(|_| TransactionError::Stopping)
+}

@@ -1,0 +1,81 @@
+//! Transactions. This module runs the state machine of `ottla-coordinator`: it stores its changes and writes its markers.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `table` | the transactional ids in memory, and their recovery |
+//! | `turn` | [`Turn`]: the right to use one id, and the steps of a change |
+//! | `requests` | what producers do |
+//! | `admin` | what operators do |
+//! | `upkeep` | time-outs, missing markers and expired ids |
+//! | `rows` | records as rows of the store, and back |
+//!
+//! Invariants:
+//! - The requests of one id take turns. A batch is appended during a turn, and storage puts markers after all earlier
+//!   batches. So no batch follows the marker of its transaction.
+//! - A turn runs in a task of its own, so a closed connection does not interrupt it.
+//! - Ids with an unfinished transaction are in memory. Others may exist only as rows.
+
+mod admin;
+mod requests;
+mod rows;
+mod table;
+mod turn;
+mod upkeep;
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_coordinator::{
+    assignor::TopicPartition,
+    transaction::{Now, Refusal},
+};
+use ottla_records::PartitionIndex;
+use ottla_storage::{AppendError, Clock, StateStoreError, Storage};
+use thiserror::Error;
+
+pub(crate) use self::table::Transactions;
+pub use self::{admin::TransactionOverview, requests::TransactionalOffsets, turn::Turn};
+use crate::{Topic, groups::GroupError, internal::OFFSETS_TOPIC};
+
+/// Stands for the offsets of all groups among the partitions of a transaction. It gets no markers.
+pub const OFFSETS_PARTITION: TopicPartition = TopicPartition::new(OFFSETS_TOPIC, PartitionIndex(0));
+
+/// The reasons why a request about a transaction fails.
+#[derive(Clone, Debug, Error)]
+pub enum TransactionError {
+    /// The state of the transactional id does not allow it.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The transactional id is empty.
+    #[error("the transactional id is empty")]
+    EmptyId,
+    /// The time-out is not between 1 ms and this maximum.
+    #[error("transaction.timeout.ms must be between 1 and {}, the broker's transaction.max.timeout.ms", .0.as_millis())]
+    Timeout(Duration),
+    /// A regular expression is invalid.
+    #[error("the regular expression is invalid: {0}")]
+    Pattern(Arc<str>),
+    /// The request can succeed when other transactions have ended.
+    #[error("open transactions have reached their memory limit (a sixteenth of memory.budget)")]
+    NoMemory,
+    /// The group refuses the offsets.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
+    /// An operator's marker was not written.
+    #[error(transparent)]
+    Marker(#[from] AppendError),
+    /// The broker is stopping.
+    #[error("the broker is stopping")]
+    Stopping,
+}
+
+/// A partition as transactions name it.
+pub fn partition_of<S: Storage>(topic: &Topic<S>, index: i32) -> TopicPartition {
+    TopicPartition::new(topic.id, PartitionIndex(index))
+}
+
+fn now(clock: &dyn Clock) -> Now {
+    Now { wall: clock.wall(), monotonic: clock.monotonic() }
+}

@@ -1,0 +1,158 @@
+//! The transactional ids in memory, and how a start finds the unfinished transactions.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use ottla_coordinator::{
+    assignor::TopicPartition,
+    transaction::{State, Transaction},
+};
+use ottla_storage::{Budget, Clock, Log, Reservation, StateStoreError, Storage, TransactionStore};
+use parking_lot::Mutex;
+
+use super::{TransactionError, now, partition_of, rows::Pages};
+use crate::Topics;
+
+/// The memory for an id, besides its text.
+const ID_BYTES: usize = 768;
+/// The memory for a partition of a transaction, which includes its marker.
+pub(super) const PARTITION_BYTES: usize = 320;
+
+/// The lock of a slot is the turn of its id.
+pub(super) type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
+
+/// The state of one id.
+pub(super) struct Slot {
+    /// `None` if the id is unknown or has not been read yet.
+    pub(super) transaction: Option<Transaction>,
+    /// Whether the store may have a change that `transaction` lacks. That happens only while the broker stops.
+    pub(super) is_unsure: bool,
+    pub(super) used_at: Duration,
+    /// The memory for the partitions.
+    pub(super) partitions: Vec<Reservation>,
+    _memory: Option<Reservation>,
+}
+
+impl Slot {
+    fn shared(
+        transaction: Option<Transaction>,
+        memory: Option<Reservation>,
+        partitions: Option<Reservation>,
+    ) -> SharedSlot {
+        let partitions = Vec::from_iter(partitions);
+        Arc::new(
+            Self { transaction, is_unsure: false, used_at: Duration::ZERO, partitions, _memory: memory }
+                .into(),
+        )
+    }
+
+    /// Whether the store knows all of it.
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_unsure && self.transaction.as_ref().is_none_or(Transaction::is_idle)
+    }
+}
+
+/// The transactional ids in memory.
+pub(crate) struct Transactions {
+    slots: Mutex<HashMap<Arc<str>, SharedSlot>>,
+    memory: Budget,
+    /// Held while ids are listed, which can take much time and memory.
+    pub(super) listing: tokio::sync::Mutex<()>,
+}
+
+impl Transactions {
+    /// Finds the transactions that are open in the store or in a log. They are kept even beyond `memory_bytes`.
+    pub(crate) async fn load<S: Storage>(
+        storage: &S,
+        topics: &Topics<S>,
+        clock: &dyn Clock,
+        memory_bytes: usize,
+    ) -> Result<Self, StateStoreError> {
+        let mut in_logs: HashMap<_, Vec<_>> = HashMap::new();
+        for topic in topics.all() {
+            for (index, log) in (0..).zip(topic.partitions.iter()) {
+                for open in log.open_transactions() {
+                    in_logs
+                        .entry(open.producer.id)
+                        .or_default()
+                        .push((partition_of(topic, index), open.producer));
+                }
+            }
+        }
+        let (mut slots, memory, mut pages) = (HashMap::new(), Budget::new(memory_bytes), Pages::default());
+        while let Some(page) = pages.next(storage.groups()).await? {
+            for (id, record) in page {
+                let producers = record.previous.map(|it| it.producer).into_iter().chain([record.producer]);
+                let open =
+                    Vec::from_iter(producers.filter_map(|producer| in_logs.remove(&producer.id)).flatten());
+                if open.is_empty() && record.state() != State::Ongoing {
+                    continue;
+                }
+                let stored = storage.groups().transaction_partitions(&id).await?;
+                let stored = stored.iter().map(|key| TopicPartition::new(key.topic, key.partition)).collect();
+                let mut transaction = Transaction::restore(record, stored, now(clock));
+                transaction.adopt(open, now(clock));
+                let partitions = memory.try_reserve(transaction.partitions().count() * PARTITION_BYTES);
+                let slot =
+                    Slot::shared(Some(transaction), memory.try_reserve(ID_BYTES + id.len()), partitions);
+                slots.insert(id, slot);
+            }
+        }
+        for (partition, producer) in in_logs.into_values().flatten() {
+            tracing::warn!(
+                topic = topics.with_id(partition.topic).map(|topic| &*topic.name),
+                partition = partition.partition.0,
+                producer = producer.id.0,
+                "an open transaction belongs to no transactional id, and holds back consumers of committed records; \
+                 `ottla transaction abort` ends it"
+            );
+        }
+        Ok(Self { slots: Mutex::new(slots), memory, listing: tokio::sync::Mutex::default() })
+    }
+
+    /// The slot of an id that is in memory.
+    pub(super) fn get(&self, id: &str) -> Option<SharedSlot> {
+        self.slots.lock().get(id).cloned()
+    }
+
+    /// The slot of an id, or a new one.
+    pub(super) fn get_or_add(&self, id: &Arc<str>) -> Result<SharedSlot, TransactionError> {
+        if let Some(slot) = self.get(id) {
+            return Ok(slot);
+        }
+        let memory = self.reserve(ID_BYTES + id.len())?;
+        Ok(self
+            .slots
+            .lock()
+            .entry(id.clone())
+            .or_insert_with(|| Slot::shared(None, Some(memory), None))
+            .clone())
+    }
+
+    /// The ids in memory whose slots are `wanted`. A slot that is in use is passed as `None`.
+    pub(super) fn ids(&self, wanted: impl Fn(Option<&Slot>) -> bool) -> Vec<Arc<str>> {
+        let slots = self.slots.lock();
+        slots
+            .iter()
+            .filter(|(_, slot)| wanted(slot.try_lock().ok().as_deref()))
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+
+    /// Reserves memory. Idle ids make room for it.
+    pub(super) fn reserve(&self, bytes: usize) -> Result<Reservation, TransactionError> {
+        let after_eviction = || {
+            self.evict(Duration::MAX);
+            self.memory.try_reserve(bytes)
+        };
+        self.memory.try_reserve(bytes).or_else(after_eviction).ok_or(TransactionError::NoMemory)
+    }
+
+    /// Drops the idle ids that were last used at this time or earlier.
+    pub(super) fn evict(&self, used_at: Duration) {
+        self.slots.lock().retain(|_, slot| {
+            Arc::get_mut(slot)
+                .map(tokio::sync::Mutex::get_mut)
+                .is_none_or(|slot| !slot.is_idle() || slot.used_at > used_at)
+        });
+    }
+}

@@ -1,0 +1,184 @@
+//! The right to use one transactional id, and the steps of a change: store it, apply it, write its markers.
+
+use std::sync::Arc;
+
+use ottla_coordinator::{
+    assignor::TopicPartition,
+    transaction::{Change, Now, Refusal, Transaction},
+};
+use ottla_records::{BatchHeader, Marker, ProducerInstance};
+use ottla_storage::{AppendError, Produced, Stamp, StateStoreError, Storage, Ticket, TransactionStore};
+use tokio::{sync::OwnedMutexGuard, task::yield_now};
+
+use super::{
+    TransactionError, now, rows,
+    table::{PARTITION_BYTES, Slot},
+};
+use crate::Broker;
+
+/// How many markers are appended before other tasks get the thread.
+const MARKERS_AT_ONCE: usize = 500;
+
+/// The right to use one transactional id. Its other requests wait until this is dropped.
+pub struct Turn<S: Storage> {
+    pub(super) broker: Arc<Broker<S>>,
+    pub(super) id: Arc<str>,
+    pub(super) slot: OwnedMutexGuard<Slot>,
+}
+
+impl<S: Storage> Broker<S> {
+    /// Runs `work` in the turn of an id. It runs to its end even if the caller stops waiting.
+    pub(super) async fn in_turn<T: Send + 'static, F>(
+        self: &Arc<Self>,
+        id: &str,
+        work: impl FnOnce(Turn<S>) -> F + Send + 'static,
+    ) -> Result<T, TransactionError>
+    where
+        F: Future<Output = Result<T, TransactionError>> + Send,
+    {
+        let (broker, id) = (self.clone(), id.into());
+        let task = tokio::spawn(async move { work(Turn::take(broker, id).await?).await });
+        task.await.unwrap_or(Err(TransactionError::Stopping)).inspect_err(|error| {
+            if matches!(error, TransactionError::Store(_) | TransactionError::NoMemory) {
+                self.notices().failed("changing a transaction", error);
+            }
+        })
+    }
+
+    /// Starts to append a marker.
+    pub(super) fn append_marker(&self, log: &Arc<S::Log>, marker: Marker) -> Ticket {
+        let bytes = marker.to_batch(self.clock().wall(), self.leader_epoch().0);
+        let header = BatchHeader::parse(&bytes).expect("a marker is a batch");
+        self.storage().append_marker(log, Produced { bytes, header, stamp: Stamp::Keep })
+    }
+}
+
+impl<S: Storage> Turn<S> {
+    /// Waits for the turn, and does what is overdue.
+    async fn take(broker: Arc<Broker<S>>, id: Arc<str>) -> Result<Self, TransactionError> {
+        if id.is_empty() {
+            return Err(TransactionError::EmptyId);
+        }
+        let slot = broker.transactions.get_or_add(&id)?.lock_owned().await;
+        let mut turn = Self { broker, id, slot };
+        if turn.slot.is_unsure {
+            return Err(TransactionError::Stopping);
+        }
+        let now = turn.now();
+        turn.slot.used_at = now.monotonic;
+        if turn.slot.transaction.is_none() {
+            let record = rows::load(turn.broker.storage().groups(), &turn.id).await?;
+            turn.slot.transaction = record.map(|record| Transaction::restore(record, Vec::new(), now));
+        }
+        turn.write_markers().await;
+        if turn.transaction().is_ok_and(|it| it.is_timed_out(now)) {
+            turn.abort().await?;
+            let why =
+                format!("{:?} was open for longer than its transaction.timeout.ms, and is aborted", turn.id);
+            turn.broker.notices().failed("a transaction", &why);
+        }
+        Ok(turn)
+    }
+
+    /// Checks that a producer may write to a partition now.
+    ///
+    /// # Errors
+    /// See [`Refusal`].
+    pub fn admit(&self, sender: ProducerInstance, partition: TopicPartition) -> Result<(), Refusal> {
+        self.transaction()?.admit(sender, partition)
+    }
+
+    pub(super) fn transaction(&self) -> Result<&Transaction, Refusal> {
+        self.slot.transaction.as_ref().ok_or(Refusal::UnknownProducer)
+    }
+
+    pub(super) fn now(&self) -> Now {
+        now(&**self.broker.clock())
+    }
+
+    /// The producer in its next epoch, or one with a new id.
+    pub(super) async fn next_producer(&self) -> Result<ProducerInstance, StateStoreError> {
+        match self.transaction().ok().and_then(|it| it.record().next_producer()) {
+            Some(next) => Ok(next),
+            None => Ok(ProducerInstance::new(self.broker.next_producer_id().await?.0, 0)),
+        }
+    }
+
+    /// Aborts an open transaction without its producer.
+    pub(super) async fn abort(&mut self) -> Result<(), TransactionError> {
+        let change = self.transaction()?.abort(self.next_producer().await?, self.now())?;
+        self.make(change).await
+    }
+
+    /// Makes a change, if there is one.
+    pub(super) async fn make(&mut self, change: Option<Change>) -> Result<(), TransactionError> {
+        let Some(change) = change else { return Ok(()) };
+        let stored = change.must_store.then(|| (self.broker.clone(), rows::to_stored(&self.id, &change)));
+        let store = async {
+            let Some((broker, stored)) = stored else { return Ok(()) };
+            Ok(broker.storage().groups().change_transaction(stored).await?)
+        };
+        self.make_with(change, store).await
+    }
+
+    /// Makes a change that `store` makes durable.
+    pub(super) async fn make_with(
+        &mut self,
+        change: Change,
+        store: impl Future<Output = Result<(), TransactionError>>,
+    ) -> Result<(), TransactionError> {
+        let bytes = change.partitions.len() * PARTITION_BYTES;
+        let memory = (bytes > 0).then(|| self.broker.transactions.reserve(bytes)).transpose()?;
+        self.slot.is_unsure = true;
+        let stored = store.await;
+        self.slot.is_unsure = matches!(stored, Err(TransactionError::Store(StateStoreError::Failed(_))));
+        stored?;
+        let now = self.now();
+        self.slot.partitions.extend(memory);
+        match &mut self.slot.transaction {
+            Some(transaction) => transaction.apply(change, now),
+            new => *new = Some(Transaction::restore(change.record, change.partitions, now)),
+        }
+        self.write_markers().await;
+        Ok(())
+    }
+
+    /// Writes the missing markers. The next turn repeats those that fail; the decision holds anyway.
+    async fn write_markers(&mut self) {
+        let Self { broker, slot, .. } = self;
+        let Some(transaction) = slot.transaction.as_mut().filter(|it| !it.markers().is_empty()) else {
+            return;
+        };
+        let mut tickets = Vec::with_capacity(transaction.markers().len());
+        for markers in transaction.markers().chunks(MARKERS_AT_ONCE) {
+            if !tickets.is_empty() {
+                yield_now().await;
+            }
+            let topics = broker.topics();
+            tickets.extend(markers.iter().filter_map(|&(partition, marker)| {
+                let topic = topics.with_id(partition.topic).filter(|topic| !topic.is_internal)?;
+                Some((
+                    broker.append_marker(topic.partition(partition.partition.0)?, marker),
+                    (partition, marker),
+                ))
+            }));
+        }
+        let mut left = Vec::new();
+        for (ticket, marker) in tickets {
+            if let Some(error) = ticket.await.err().filter(|error| *error != AppendError::Deleted) {
+                broker.notices().failed("writing the marker of a transaction", &error);
+                left.push(marker);
+            }
+        }
+        transaction.markers_left(left);
+        if slot.is_idle() {
+            slot.partitions = Vec::new();
+        }
+    }
+}
+
+impl<S: Storage> std::fmt::Debug for Turn<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Turn").field("id", &self.id).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,76 @@
+//! The work that no request asks for: time-outs, missing markers, and expired ids.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use ottla_coordinator::transaction::{Record, Transaction};
+use ottla_storage::{Storage, TransactionStore};
+use tokio::time::sleep;
+
+use super::{TransactionError, now, rows::Pages};
+use crate::Broker;
+
+/// How late a time-out may be noticed.
+const TICK: Duration = Duration::from_millis(500);
+/// How long an idle id stays in memory.
+const IDLE: Duration = Duration::from_secs(120);
+/// How many overdue transactions end at a time.
+const AT_ONCE: usize = 250;
+
+impl<S: Storage> Broker<S> {
+    /// Ends overdue transactions and deletes expired ids. It must run as long as producers can use transactions, and never
+    /// returns.
+    pub async fn keep_transactions(self: Arc<Self>) {
+        let ending = async {
+            loop {
+                self.end_overdue_transactions().await;
+                sleep(TICK).await;
+            }
+        };
+        let expiring = async {
+            loop {
+                sleep(self.settings().transactional_id_check_interval).await;
+                if let Err(error) = self.expire_transactional_ids().await {
+                    self.notices().failed("deleting expired transactional ids", &error);
+                }
+            }
+        };
+        tokio::join!(ending, expiring);
+    }
+
+    async fn end_overdue_transactions(self: &Arc<Self>) {
+        let now = now(&**self.clock());
+        let is_overdue = |it: &Transaction| it.is_timed_out(now) || !it.markers().is_empty();
+        let ids = self
+            .transactions
+            .ids(|slot| slot.and_then(|slot| slot.transaction.as_ref()).is_some_and(is_overdue));
+        for ids in ids.chunks(AT_ONCE) {
+            // Each turn begins with what is overdue. After an error, the next tick tries again.
+            join_all(ids.iter().map(|id| self.in_turn(id, |_| async { Ok(()) }))).await;
+        }
+        self.transactions
+            .evict(now.monotonic.saturating_sub(IDLE.min(self.settings().transactional_id_expiration)));
+    }
+
+    async fn expire_transactional_ids(self: &Arc<Self>) -> Result<(), TransactionError> {
+        let age = i64::try_from(self.settings().transactional_id_expiration.as_millis()).unwrap_or(i64::MAX);
+        let limit = self.clock().wall().0.saturating_sub(age);
+        let is_old = move |record: &Record| record.updated_at.0 <= limit;
+        let mut pages = Pages::default();
+        while let Some(page) = pages.next(self.storage().groups()).await? {
+            // An id in memory was used a moment ago, whatever the wall clock says.
+            let old =
+                page.iter().filter(|(id, record)| is_old(record) && self.transactions.get(id).is_none());
+            let deletions = old.map(|(id, _)| {
+                self.in_turn(id, move |mut turn| async move {
+                    if turn.slot.transaction.take_if(|it| it.is_idle() && is_old(it.record())).is_some() {
+                        turn.broker.storage().groups().delete_transaction(&turn.id).await?;
+                    }
+                    Ok(())
+                })
+            });
+            join_all(deletions).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+}

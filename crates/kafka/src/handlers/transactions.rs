@@ -1,0 +1,33 @@
+//! What the handlers of transactions share: the isolation level, and the error codes that each version knows.
+
+use ottla_engine::transactions::TransactionError;
+use ottla_protocol::ErrorCode;
+
+use crate::{context::Call, errors};
+
+/// The isolation level of consumers that see only committed records.
+pub(super) const READ_COMMITTED: i8 = 1;
+
+/// The first versions of a request whose clients know the newer error codes.
+#[derive(Clone, Copy)]
+pub(super) struct Codes {
+    /// PRODUCER_FENCED (KIP-588).
+    pub(super) fenced_from: i16,
+    /// TRANSACTION_ABORTABLE (KIP-890).
+    pub(super) abortable_from: i16,
+}
+
+impl Codes {
+    /// The code of an error.
+    pub(super) fn of(self, call: Call, error: impl Into<TransactionError>) -> ErrorCode {
+        match errors::transaction(&error.into()) {
+            ErrorCode::PRODUCER_FENCED if call.version < self.fenced_from => {
+                ErrorCode::INVALID_PRODUCER_EPOCH
+            }
+            ErrorCode::TRANSACTION_ABORTABLE if call.version < self.abortable_from => {
+                ErrorCode::INVALID_TXN_STATE
+            }
+            code => code,
+        }
+    }
+}

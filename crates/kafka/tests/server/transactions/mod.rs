@@ -1,0 +1,356 @@
+//! Transactions in every version of their requests. `crates/ottla/tests/history` tests them with crashes.
+
+pub mod producer;
+
+use std::{sync::Arc, thread, time::Duration};
+
+use ottla_protocol::{
+    ErrorCode as Code, Records,
+    messages::{
+        describe_producers::{DescribeProducersRequest, TopicRequest},
+        describe_transactions::{DescribeTransactionsRequest, TransactionState},
+        fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic},
+        list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+        list_transactions::ListTransactionsRequest,
+        offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
+        txn_offset_commit::TxnOffsetCommitRequest,
+    },
+};
+use ottla_records::{BatchHeader, Batches};
+use ottla_storage::{AppendError, Appender, ManualClock, Produced, Stamp, StateStoreError, Storage};
+use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
+use ottla_testing_internal::{Setup, TestBroker, TestClient};
+
+use self::producer::{Producer, added};
+use crate::{
+    members,
+    support::{CREATED, Topic, batch, create, produce},
+};
+
+fn start(options: MemoryOptions, settings: &[&str]) -> (TestBroker, TestClient, Topic, Arc<ManualClock>) {
+    let clock = Arc::new(ManualClock::at(CREATED));
+    let broker = TestBroker::over(
+        MemoryStorage::new(options),
+        &Setup { settings, clock: clock.clone(), ..Setup::default() },
+    );
+    let mut client = broker.client();
+    let topic = create(&mut client, "t", 2);
+    (broker, client, topic, clock)
+}
+
+fn usual() -> (TestBroker, TestClient, Topic, Arc<ManualClock>) {
+    start(MemoryOptions::default(), members::AT_ONCE)
+}
+
+#[expect(clippy::disallowed_methods, reason = "the broker works in the background")]
+fn until(mut is_done: impl FnMut() -> bool) {
+    assert!((0..6000).any(|_| is_done() || {
+        thread::sleep(Duration::from_millis(10));
+        false
+    }));
+}
+
+fn fetching(version: i16, topic: &Topic, partition: i32) -> FetchRequest {
+    let partitions = vec![FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() }];
+    let mut wanted = FetchTopic { partitions, ..Default::default() };
+    if version < 13 {
+        wanted.topic = topic.name.into()
+    } else {
+        wanted.topic_id = topic.id
+    }
+    FetchRequest { isolation_level: 1, min_bytes: 1, topics: vec![wanted], ..Default::default() }
+}
+
+/// The last stable offset, and the first offsets of aborted transactions. Checks that the records end there.
+fn stable(response: &FetchResponse) -> (i64, Vec<i64>) {
+    let data = &response.responses[0].partitions[0];
+    let Records::Bytes(bytes) = &data.records else { panic!("{data:?}") };
+    assert_eq!(Batches::new(bytes.clone()).count() as i64, data.last_stable_offset);
+    (
+        data.last_stable_offset,
+        data.aborted_transactions.as_ref().unwrap().iter().map(|it| it.first_offset).collect(),
+    )
+}
+
+fn read(client: &mut TestClient, topic: &Topic, partition: i32) -> (i64, Vec<i64>) {
+    stable(&client.call(12, &fetching(12, topic, partition)))
+}
+
+fn describe(client: &mut TestClient, name: &str) -> TransactionState {
+    client
+        .call(0, &DescribeTransactionsRequest { transactional_ids: vec![name.into()], ..Default::default() })
+        .transaction_states
+        .remove(0)
+}
+
+fn commit(client: &mut TestClient, version: i16, request: &TxnOffsetCommitRequest) -> Code {
+    client.call(version, request).topics[0].partitions[0].error_code
+}
+
+#[test]
+fn consumers_stop_at_open_transactions_and_learn_of_aborted_ones() {
+    let (broker, ref mut client, ref topic, _) = usual();
+    let (aborted, open) = (Producer::start(client, "a"), Producer::start(client, "b"));
+    assert_eq!(aborted.send(client, 12, topic, 0, 0), Ok(0));
+    let mut consumer = broker.client();
+    let waiting = consumer.send(12, &FetchRequest { max_wait_ms: 600_000, ..fetching(12, topic, 0) });
+    produce(client, 9, topic, 0, &batch(&["plain"]));
+    assert_eq!(open.send(client, 13, topic, 0, 0), Ok(2));
+    let offset_at = |client: &mut TestClient, version, isolation_level, timestamp| {
+        let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: "t".into(), partitions, ..Default::default() }];
+        client
+            .call(
+                version,
+                &ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() },
+            )
+            .topics[0]
+            .partitions[0]
+            .offset
+    };
+    for version in 2..=11 {
+        assert_eq!(
+            [(0, -1), (1, -1), (0, 5), (1, 5)].map(|(level, time)| offset_at(client, version, level, time)),
+            [3, 0, 0, -1]
+        );
+    }
+    aborted.end(client, 5, false).unwrap();
+    assert_eq!(stable(&consumer.receive(waiting)), (2, vec![0]));
+    for version in 4..=18 {
+        assert_eq!(stable(&client.call(version, &fetching(version, topic, 0))), (2, vec![0]));
+    }
+    open.end(client, 5, true).unwrap();
+    assert_eq!(read(client, topic, 0), (5, vec![0]));
+}
+
+#[test]
+fn the_old_protocol_needs_added_partitions_and_refuses_late_batches() {
+    let (_broker, ref mut client, ref topic, _) = usual();
+    let it = Producer::start(client, "a");
+    for (sequence, version) in (0..).zip(3..=11) {
+        let refused = if version < 11 { Code::INVALID_TXN_STATE } else { Code::TRANSACTION_ABORTABLE };
+        assert_eq!(
+            it.add(client, version % 6, topic, &[0, 2]),
+            [Code::OPERATION_NOT_ATTEMPTED, Code::UNKNOWN_TOPIC_OR_PARTITION]
+        );
+        assert_eq!(it.send(client, version, topic, 0, sequence), Err(refused));
+        assert_eq!(it.add(client, version % 6, topic, &[0]), [Code::NONE]);
+        let mut verifying = it.adding(5, "t", &[0, 1]);
+        verifying.transactions[0].verify_only = true;
+        assert_eq!(added(client.call(5, &verifying)), [Code::NONE, Code::TRANSACTION_ABORTABLE]);
+        assert_eq!(
+            [(); 2].map(|()| it.send(client, version, topic, 0, sequence)),
+            [Ok(2 * i64::from(sequence)); 2]
+        );
+        assert_eq!(
+            [true, true, false].map(|commits| it.end(client, version % 5, commits)),
+            [Ok(it), Ok(it), Err(Code::INVALID_TXN_STATE)]
+        );
+    }
+    assert_eq!(read(client, topic, 0), (18, vec![]));
+    assert_eq!(
+        produce(client, 12, topic, 0, &it.batch(9)).error_code,
+        Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    );
+}
+
+#[test]
+fn a_new_instance_aborts_and_fences_the_old_one() {
+    let (_broker, ref mut client, ref topic, _) = usual();
+    let zombie = Producer::start(client, "a");
+    zombie.send(client, 12, topic, 0, 0).unwrap();
+    let new = Producer { id: -1, epoch: -1, ..zombie };
+    for version in 0..=5 {
+        assert_eq!(new.init(client, version, 1000), Ok(Producer { epoch: version + 2, ..zombie }));
+        let fenced = |from| if version < from { Code::INVALID_PRODUCER_EPOCH } else { Code::PRODUCER_FENCED };
+        assert_eq!(zombie.add(client, version, topic, &[0]), [fenced(2)]);
+        assert_eq!(client.call(version.min(4), &zombie.adding_offsets("g")).error_code, fenced(2));
+        assert_eq!(zombie.end(client, version, true), Err(fenced(2)));
+        assert_eq!(zombie.init(client, version.max(3), 1000), Err(fenced(4)));
+        assert_eq!(commit(client, version, &zombie.committing("g", "t", 1)), Code::INVALID_PRODUCER_EPOCH);
+        assert_eq!(zombie.send(client, 8 + version, topic, 1, 0), Err(Code::INVALID_PRODUCER_EPOCH));
+    }
+    assert_eq!(read(client, topic, 0), (2, vec![0]));
+    assert_eq!(Producer { id: 99, ..zombie }.end(client, 5, true), Err(Code::INVALID_PRODUCER_ID_MAPPING));
+    assert_eq!(
+        [0, 900_001].map(|timeout| new.init(client, 5, timeout)),
+        [Err(Code::INVALID_TRANSACTION_TIMEOUT); 2]
+    );
+    assert_eq!(Producer { name: "", ..new }.init(client, 5, 1000), Err(Code::INVALID_REQUEST));
+}
+
+#[test]
+fn offsets_appear_with_their_transaction_and_only_then() {
+    let (_broker, ref mut client, ref topic, _) = usual();
+    let (it, member) = (Producer::start(client, "a"), members::alone(client, "g"));
+    let fetch = |client: &mut TestClient, require_stable| {
+        let topics = Some(vec![OffsetFetchRequestTopic {
+            name: "t".into(),
+            partition_indexes: vec![0],
+            ..Default::default()
+        }]);
+        let answer = client.call(
+            7,
+            &OffsetFetchRequest { group_id: "g".into(), topics, require_stable, ..Default::default() },
+        );
+        (answer.topics[0].partitions[0].committed_offset, answer.topics[0].partitions[0].error_code)
+    };
+    for (version, commits) in (0..=5).flat_map(|version| [(version, false), (version, true)]) {
+        let (request, before) = (it.committing("g", "t", version.into()), i64::from(version) - 1);
+        if version < 5 {
+            assert_eq!(
+                commit(client, version, &request),
+                if version < 4 { Code::INVALID_TXN_STATE } else { Code::TRANSACTION_ABORTABLE }
+            );
+            assert_eq!(client.call(version, &it.adding_offsets("g")).error_code, Code::NONE);
+        }
+        assert_eq!(commit(client, version, &request), Code::NONE);
+        assert_eq!(
+            [fetch(client, false), fetch(client, true)],
+            [(before, Code::NONE), (-1, Code::UNSTABLE_OFFSET_COMMIT)]
+        );
+        it.end(client, 4, commits).unwrap();
+        assert_eq!(fetch(client, true), (before + i64::from(commits), Code::NONE));
+    }
+    let of = |member_id: &str, generation_id| TxnOffsetCommitRequest {
+        member_id: member_id.into(),
+        generation_id,
+        ..it.committing("g", topic.name, 9)
+    };
+    assert_eq!(commit(client, 5, &of("other", member.generation)), Code::UNKNOWN_MEMBER_ID);
+    assert_eq!(commit(client, 5, &of(&member.id, member.generation + 1)), Code::ILLEGAL_GENERATION);
+    assert_eq!(fetch(client, true), (5, Code::NONE));
+    assert_eq!(commit(client, 5, &of(&member.id, member.generation)), Code::NONE);
+}
+
+#[test]
+fn transactions_time_out_and_ids_expire() {
+    let (_broker, ref mut client, ref topic, clock) =
+        start(MemoryOptions::default(), &["transaction.remove.expired.transaction.cleanup.interval.ms=20"]);
+    let it = Producer::start(client, "a");
+    it.send(client, 12, topic, 0, 0).unwrap();
+    clock.advance(Duration::from_secs(61));
+    until(|| read(client, topic, 0) == (2, vec![0]));
+    assert_eq!(it.end(client, 5, true), Err(Code::PRODUCER_FENCED));
+    let it = it.end(client, 5, false).unwrap();
+    assert_eq!(it.epoch, 1);
+    clock.advance(Duration::from_secs(8 * 24 * 3600));
+    until(|| describe(client, "a").error_code == Code::TRANSACTIONAL_ID_NOT_FOUND);
+    assert_eq!(it.send(client, 12, topic, 0, 0), Err(Code::INVALID_PRODUCER_ID_MAPPING));
+    assert_ne!(it.init(client, 5, 1000).unwrap().id, it.id);
+}
+
+#[test]
+fn a_full_disk_delays_a_decision_or_its_markers() {
+    let (broker, ref mut client, ref topic, _) =
+        start(MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() }, &[]);
+    let (it, storage) = (Producer::start(client, "a"), broker.storage());
+    it.add(client, 3, topic, &[0]);
+    storage.groups().fail_changes(Some(StateStoreError::DiskFull));
+    assert_eq!(it.end(client, 3, true), Err(Code::COORDINATOR_LOAD_IN_PROGRESS));
+    assert_eq!((storage.waiting(), &*describe(client, "a").transaction_state), (0, "Ongoing"));
+    storage.groups().fail_changes(None);
+    let refuse_markers = |client: &TestClient| {
+        until(|| {
+            storage.fail(&AppendError::DiskFull);
+            client.has_answer()
+        })
+    };
+    let sent = client.send(3, &it.ending(true));
+    refuse_markers(client);
+    assert_eq!(client.receive(sent).error_code, Code::NONE);
+    let sent = client.send(3, &it.adding(3, "t", &[1]));
+    refuse_markers(client);
+    assert_eq!(added(client.receive(sent)), [Code::CONCURRENT_TRANSACTIONS]);
+    until(|| {
+        storage.commit();
+        read(client, topic, 0).0 == 1
+    });
+    assert_eq!(&*describe(client, "a").transaction_state, "CompleteCommit");
+}
+
+#[test]
+fn idle_ids_leave_memory_and_open_transactions_are_limited() {
+    let (_broker, ref mut client, ref topic, _) =
+        start(MemoryOptions::default(), &["memory.budget=67108864"]);
+    let all =
+        Vec::from_iter((0..200).map(|number| Producer::start(client, format!("{number:030000}").leak())));
+    let open = all.iter().take_while(|it| it.add(client, 3, topic, &[0]) == [Code::NONE]).count();
+    assert_eq!(open, 134);
+    assert_eq!(all[open].send(client, 12, topic, 0, 0), Err(Code::NOT_ENOUGH_REPLICAS));
+    all[0].end(client, 3, true).unwrap();
+    assert_eq!(all[open].send(client, 12, topic, 0, 0), Ok(1));
+}
+
+#[test]
+fn operators_list_and_describe() {
+    let (_broker, ref mut client, ref topic, clock) = usual();
+    let [old, young, done] = ["alt-ä", "young", "done"].map(|name| Producer::start(client, name));
+    old.add(client, 3, topic, &[1, 0]);
+    clock.advance(Duration::from_secs(10));
+    young.send(client, 12, topic, 0, 0).unwrap();
+    done.end(client, 5, false).unwrap();
+    let found = describe(client, old.name);
+    assert_eq!(
+        (found.producer_id, found.transaction_start_time_ms, found.transaction_timeout_ms),
+        (old.id, CREATED, 60_000)
+    );
+    assert_eq!((&*found.topics[0].topic, &found.topics[0].partitions[..]), ("t", &[0, 1][..]));
+    let all = ListTransactionsRequest::default;
+    let pattern =
+        |text: &str| ListTransactionsRequest { transactional_id_pattern: Some(text.into()), ..all() };
+    let states = ListTransactionsRequest {
+        state_filters: vec!["Ongoing".into(), "Dead".into(), "Odd".into()],
+        ..all()
+    };
+    assert_eq!(client.call(0, &states).unknown_state_filters, ["Odd"]);
+    assert_eq!(client.call(2, &pattern("(")).error_code, Code::INVALID_REGULAR_EXPRESSION);
+    for (version, request, expected) in [
+        (0, all(), vec![old, done, young]),
+        (0, states, vec![old, young]),
+        (0, ListTransactionsRequest { producer_id_filters: vec![done.id], ..all() }, vec![done]),
+        (1, ListTransactionsRequest { duration_filter: 5000, ..all() }, vec![old]),
+        (2, pattern("alt-.|you"), vec![old]),
+    ] {
+        let found = client.call(version, &request).transaction_states;
+        assert!(
+            found.iter().map(|it| &*it.transactional_id).eq(expected.iter().map(|it| it.name)),
+            "{request:?}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn operators_end_hanging_transactions_and_cannot_tear_others() {
+    for version in 0..=2 {
+        let (broker, ref mut client, ref topic, _) = usual();
+        let (live, foreign) = (Producer::start(client, "a"), Producer { name: "", id: 5000, epoch: 3 });
+        let (bytes, log) =
+            (foreign.batch(0), broker.broker().topics().named("t").unwrap().partitions[0].clone());
+        drop(broker.storage().appender().0.append(
+            &log,
+            Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep },
+        ));
+        assert_eq!([0, 1].map(|partition| live.send(client, 12, topic, partition, 0)), [Ok(1), Ok(0)]);
+        let topics =
+            vec![TopicRequest { name: "t".into(), partition_indexes: vec![0], ..Default::default() }];
+        let found = client.call(0, &DescribeProducersRequest { topics, ..Default::default() });
+        assert!(
+            found.topics[0].partitions[0]
+                .active_producers
+                .iter()
+                .map(|it| it.current_txn_start_offset)
+                .eq([1, 0])
+        );
+        let mut mark = |it: Producer, commits| {
+            client.call(version, &it.marking("t", commits)).markers[0].topics[0].partitions[0].error_code
+        };
+        assert_eq!(
+            [mark(Producer { epoch: 2, ..foreign }, false), mark(live, true)],
+            [Code::INVALID_PRODUCER_EPOCH, Code::INVALID_TXN_STATE]
+        );
+        assert_eq!([foreign, foreign, live].map(|it| mark(it, false)), [Code::NONE; 3]);
+        assert_eq!([read(client, topic, 0), read(client, topic, 1)], [(4, vec![0, 1]), (2, vec![0])]);
+        assert_eq!(live.end(client, 5, true), Err(Code::PRODUCER_FENCED));
+    }
+}

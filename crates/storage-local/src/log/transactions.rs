@@ -1,0 +1,106 @@
+//! The transactions of a log, and the search for aborted ones.
+//!
+//! An aborted transaction stays in memory until its marker is in a segment. It then moves into that segment's
+//! `.txnindex`. A checkpoint saves all of this at one moment, and replay continues from there.
+
+use std::io::{self, ErrorKind};
+
+use ottla_records::{BatchHeader, Offset, Outcome};
+use ottla_storage::{Aborted, AbortedSearch, Log, OpenTransactions, ReadError};
+
+use super::{LocalLog, Readers};
+use crate::segment::{
+    files::{Part, file_name},
+    txn_index::TxnIndex,
+};
+
+/// The transactions of a log.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct LogTransactions {
+    /// The offset after the last transactional batch that this accounts for.
+    pub(crate) end: Offset,
+    pub(crate) open: OpenTransactions,
+    /// The indexes of segments, oldest first.
+    pub(crate) indexes: Vec<TxnIndex>,
+    /// The aborted transactions that are in no index yet, sorted by marker.
+    pub(crate) unindexed: Vec<Aborted>,
+}
+
+impl Default for LogTransactions {
+    fn default() -> Self {
+        Self {
+            end: Offset::ZERO,
+            open: OpenTransactions::default(),
+            indexes: Vec::new(),
+            unindexed: Vec::new(),
+        }
+    }
+}
+
+impl LogTransactions {
+    /// Follows a durable batch. `outcome` is set for a marker. Returns `false` if the batch belongs to no transaction, or
+    /// is already accounted for.
+    pub(crate) fn apply(&mut self, header: &BatchHeader, outcome: Option<Outcome>) -> bool {
+        let is_new = header.is_transactional() && header.base_offset >= self.end;
+        if is_new {
+            self.end = header.next_offset();
+            self.unindexed.extend(self.open.apply(header, outcome));
+        }
+        is_new
+    }
+
+    /// The index of the segment at `base`.
+    pub(crate) fn index_mut(&mut self, base: Offset) -> Option<&mut TxnIndex> {
+        let at = self.indexes.binary_search_by_key(&base, |index| index.base).ok()?;
+        self.indexes.get_mut(at)
+    }
+
+    /// Searches the transactions in memory. Returns the indexes that the search needs too.
+    pub(super) fn search(&self, search: &mut AbortedSearch) -> Vec<TxnIndex> {
+        let first = self.unindexed.partition_point(|it| it.last < search.range().start);
+        let _ = search.consider(self.unindexed[first..].iter().copied());
+        let first = self.indexes.partition_point(|index| index.last < search.range().start);
+        self.indexes[first..].iter().filter(|index| index.matters_to(search)).copied().collect()
+    }
+}
+
+impl Readers {
+    /// Completes a search for aborted transactions with these indexes.
+    pub(super) fn find_aborted(
+        &self,
+        log: &LocalLog,
+        indexes: &[TxnIndex],
+        mut search: AbortedSearch,
+    ) -> Result<AbortedSearch, ReadError> {
+        let offset = search.range().start;
+        for index in indexes {
+            if index.matters_to(&search) {
+                self.search_index(log, index, &mut search)
+                    .map_err(|error| failure(log, index, offset, &error))?;
+            }
+        }
+        Ok(search)
+    }
+
+    fn search_index(&self, log: &LocalLog, index: &TxnIndex, search: &mut AbortedSearch) -> io::Result<()> {
+        let file = self.files.get(log.id(), index.base, Part::TxnIndex)?;
+        if !index.is_checked {
+            index.check(file.as_ref())?;
+            log.with(|view| view.transactions.index_mut(index.base).map(|index| index.is_checked = true));
+        }
+        index.search(file.as_ref(), search)
+    }
+}
+
+fn failure(log: &LocalLog, index: &TxnIndex, offset: Offset, error: &io::Error) -> ReadError {
+    let (bounds, name) = (log.bounds(), file_name(index.base, Part::TxnIndex));
+    match error.kind() {
+        _ if log.is_deleted() => ReadError::Deleted,
+        _ if offset < bounds.log_start => ReadError::OutOfRange { offset, bounds },
+        ErrorKind::NotFound | ErrorKind::InvalidData => {
+            let detail = format!("{name} of log {}: {error}; `ottla storage repair` rebuilds it", log.id());
+            ReadError::Damaged { offset, detail: detail.into() }
+        }
+        _ => ReadError::Failed(format!("{name} of log {}: {error}", log.id()).into()),
+    }
+}
