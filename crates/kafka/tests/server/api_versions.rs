@@ -9,7 +9,7 @@ use ottla_testing_internal::TestBroker;
 
 /// What Apache Kafka supports, for the APIs in this broker: the oldest versions are those of 3.9, the newest
 /// those of 4.3.
-const KAFKA: [(ApiKey, i16, i16); 49] = [
+const KAFKA: [(ApiKey, i16, i16); 56] = [
     (ApiKey::PRODUCE, 0, 13),
     (ApiKey::FETCH, 0, 18),
     (ApiKey::LIST_OFFSETS, 0, 11),
@@ -30,6 +30,11 @@ const KAFKA: [(ApiKey, i16, i16); 49] = [
     (ApiKey::DELETE_RECORDS, 0, 2),
     (ApiKey::INIT_PRODUCER_ID, 0, 5),
     (ApiKey::OFFSET_FOR_LEADER_EPOCH, 0, 4),
+    (ApiKey::ADD_PARTITIONS_TO_TXN, 0, 5),
+    (ApiKey::ADD_OFFSETS_TO_TXN, 0, 4),
+    (ApiKey::END_TXN, 0, 5),
+    (ApiKey::WRITE_TXN_MARKERS, 0, 2),
+    (ApiKey::TXN_OFFSET_COMMIT, 0, 5),
     (ApiKey::DESCRIBE_ACLS, 0, 3),
     (ApiKey::CREATE_ACLS, 0, 3),
     (ApiKey::DELETE_ACLS, 0, 3),
@@ -53,6 +58,8 @@ const KAFKA: [(ApiKey, i16, i16); 49] = [
     (ApiKey::UPDATE_FEATURES, 0, 2),
     (ApiKey::DESCRIBE_CLUSTER, 0, 2),
     (ApiKey::DESCRIBE_PRODUCERS, 0, 0),
+    (ApiKey::DESCRIBE_TRANSACTIONS, 0, 0),
+    (ApiKey::LIST_TRANSACTIONS, 0, 2),
     (ApiKey::CONSUMER_GROUP_HEARTBEAT, 0, 1),
     (ApiKey::CONSUMER_GROUP_DESCRIBE, 0, 1),
     (ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, 0, 0),
@@ -103,12 +110,13 @@ fn features_are_listed_in_the_form_that_clients_can_parse() {
         assert_eq!(
             supported,
             match version {
-                4.. => vec![("group.version", 0, 1), metadata],
+                4.. => vec![("group.version", 0, 1), metadata, ("transaction.version", 0, 2)],
                 3 => vec![metadata],
                 _ => vec![],
             }
         );
-        let in_use = vec![("group.version", 1, 1), ("metadata.version", 30, 30)];
+        let in_use =
+            vec![("group.version", 1, 1), ("metadata.version", 30, 30), ("transaction.version", 2, 2)];
         assert_eq!(finalized, if version >= 3 { in_use } else { vec![] });
         assert_eq!(answer.finalized_features_epoch, if version >= 3 { 0 } else { -1 });
     }
