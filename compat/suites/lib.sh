@@ -1,6 +1,6 @@
 # Sourced by the suites: which checks to run, how one is reported, and where what they need comes from.
-# From compat/run: $1 the broker's address; CACHE where downloads stay; NOT_YET the list of checks to skip (may be
-# empty); ONLY a pattern of names (may be empty); BROKER_DATA the broker's data directory (may be empty).
+# From compat/run: $1 the broker's address; CACHE where downloads stay; ONLY a pattern of names (may be empty);
+# BROKER_DATA the broker's data directory (may be empty).
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 addr=${1:?broker address}
 CACHE=${CACHE:-$here/../.cache}; mkdir -p "$CACHE"; CACHE=$(cd "$CACHE" && pwd)
@@ -9,19 +9,7 @@ result() { printf '%s %.2f %s\n' "$1" "$2" "$3"; }                          # RE
 
 skip_suite() { result SKIP 0 "$1"; exit 0; }                                # NAME: REASON
 
-not_yet() {  # NAME: prints the reason for which the check is skipped, or fails
-  local why pattern
-  while IFS=$'\t' read -r why pattern; do
-    if [ -n "$pattern" ] && [[ $1 =~ ^($pattern)$ ]]; then echo "$why"; return 0; fi
-  done < <(grep -v '^#' "${NOT_YET:-/dev/null}")
-  return 1
-}
-
-wanted() {  # NAME: whether the check is to run; says so if it is skipped
-  local why
-  [ -z "${ONLY:-}" ] || [[ $1 =~ $ONLY ]] || return 1
-  if why=$(not_yet "$1"); then result SKIP 0 "$1: $why"; return 1; fi
-}
+wanted() { [ -z "${ONLY:-}" ] || [[ $1 =~ $ONLY ]]; }                       # NAME: whether the check is to run
 
 since() { awk -v a="$1" -v b="$EPOCHREALTIME" 'BEGIN { print b - a }'; }    # EPOCHREALTIME of the start
 
@@ -136,7 +124,7 @@ crate_tests() {  # CRATE VERSION CARGO-OPTION…
     { result FAIL 0 "$crate: its tests do not build: $(grep -m2 '^error' <<< "$why" | tr '\n' ' ')"; exit 0; }
   local skip=()
   while read -r name; do
-    why=$(not_yet "$crate $name") && { result SKIP 0 "$crate $name: $why"; skip+=(--skip "$name"); }
+    wanted "$crate $name" || skip+=(--skip "$name")
   done < <(cargo test -q "$@" --tests -- --list 2>/dev/null | sed -n 's/: test$//p' | sort -u)
-  cargo test "$@" --tests --no-fail-fast -- --test-threads=1 "${skip[@]}" 2>&1 | grep --line-buffered -vE '^(warning|error: (test failed|[0-9]+ target))'
+  cargo test "$@" --tests --no-fail-fast -- --test-threads=1 --exact "${skip[@]}" 2>&1 | grep --line-buffered -vE '^(warning|error: (test failed|[0-9]+ target))'
 }

@@ -58,14 +58,6 @@ ONLY = re.compile(os.environ.get("ONLY") or "")
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
-def not_yet():
-    """The reasons for skipping checks, each with a pattern for the names of the checks."""
-    path = os.environ.get("NOT_YET")
-    lines = open(path, encoding="utf-8") if path else []
-    found = [line.rstrip("\n").split("\t") for line in lines if "\t" in line and not line.startswith("#")]
-    return [(why, re.compile(pattern)) for why, pattern in found]
-
-
 class Java:
     """A Java process that runs Kafka's programs."""
 
@@ -165,7 +157,7 @@ def read(path):
 
 
 def main():
-    java, skipped = None, not_yet()
+    java = None
     for path in TRANSCRIPTS:
         parts = read(path)
         section = os.path.basename(path).removesuffix(".txt").replace("-", " ")
@@ -176,10 +168,6 @@ def main():
         java = java or Java()
         for i, part in enumerate(parts):
             if not isinstance(part, tuple):
-                continue
-            if why := next((why for why, pattern in skipped if pattern.fullmatch(name(part))), None):
-                if ONLY.search(name(part)):
-                    print(f"SKIP 0 {name(part)}: {why}", flush=True)
                 continue
             start, wanted = time.time(), part[1]
             while True:

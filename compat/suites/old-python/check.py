@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Callable, Optional
 
 sys.path.insert(1, str(Path(__file__).parent.parent / "python"))
-from checks import not_yet, wanted
+from checks import wanted
 from clients import CLIENTS, MODERN, UNAVAILABLE, Client, ClientError, Program
 
 LONG_AGO = 1_600_000_000_000                               # a timestamp that no clock gives by chance
@@ -46,8 +46,6 @@ class Checks:
         name, start = f"{self.client.name}: {name}", time.time()
         if not wanted(name):
             return
-        if why := not_yet(name):
-            return print(f"SKIP 0 {name}: {why}", flush=True)
         if self.old is None or self.old.process.poll() is not None:
             self.old = Program(self.client, self.address)
         try:

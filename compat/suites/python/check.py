@@ -6,7 +6,7 @@ import confluent_kafka as ck
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic, RecordsToDelete
 from aiokafka.structs import OffsetAndMetadata
-from checks import not_yet, wanted
+from checks import wanted
 from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec
 from confluent_kafka.admin import NewTopic as CkNewTopic
 
@@ -19,8 +19,6 @@ async def check(name, f):
     start = time.time()
     if not wanted(name):
         return
-    if why := not_yet(name):
-        return print(f"SKIP 0 {name}: {why}", flush=True)
     try:
         await asyncio.wait_for(f(), 90)
         print(f"PASS {time.time() - start:.2f} {name}", flush=True)

@@ -2,7 +2,7 @@
 import os
 
 import pytest
-from checks import not_yet, wanted
+from checks import wanted
 
 protocol = os.environ["TEST_CONSUMER_GROUP_PROTOCOL"]
 seconds: dict[str, float] = {}
@@ -12,9 +12,6 @@ def shown(name):
 
 def pytest_collection_modifyitems(items):
     items[:] = [item for item in items if wanted(shown(item.name))]
-    for item in items:
-        if why := not_yet(shown(item.name)):
-            item.add_marker(pytest.mark.skip(reason=why))
 
 def pytest_runtest_logreport(report):
     name = report.nodeid.split("::")[-1]

@@ -1,6 +1,6 @@
 // Checks a broker through the public API of IBM/sarama (and zap logging through sarama): go run . ADDR [PROTOCOL-VERSION…]
 // Prints 'PASS|FAIL|SKIP SECONDS NAME' per check, for the protocol versions 2.8.0 (sarama's default) and 4.3.1. The
-// environment says which checks to run: ONLY, and the list in the file that NOT_YET names.
+// environment variable ONLY says which checks to run.
 package main
 
 import (
@@ -80,25 +80,9 @@ func all() {
 	check("zap: log lines through an async producer", zapLog)
 }
 
-// notYet returns the reason for which a check is skipped, or nothing.
-func notYet(name string) string {
-	list, _ := os.ReadFile(os.Getenv("NOT_YET"))
-	for line := range strings.Lines(string(list)) {
-		why, pattern, ok := strings.Cut(strings.TrimSpace(line), "\t")
-		if ok && !strings.HasPrefix(line, "#") && regexp.MustCompile("^("+pattern+")$").MatchString(name) {
-			return why
-		}
-	}
-	return ""
-}
-
 func check(name string, f func() error) {
 	name = "sarama " + version.String() + ": " + name
 	if !regexp.MustCompile(os.Getenv("ONLY")).MatchString(name) {
-		return
-	}
-	if why := notYet(name); why != "" {
-		fmt.Printf("SKIP 0 %s: %s\n", name, why)
 		return
 	}
 	start, done := time.Now(), make(chan error, 1)

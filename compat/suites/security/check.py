@@ -31,7 +31,7 @@ from pathlib import Path
 
 import credentials
 from administrator import Administrator
-from checks import not_yet, wanted
+from checks import wanted
 from relay import FETCH, PRODUCE, SASL_HANDSHAKE, Relay
 
 SECURED = {name.removeprefix("SECURED_"): value for name, value in os.environ.items() if name.startswith("SECURED_")}
@@ -192,8 +192,6 @@ def drive(task: Task, action: str) -> subprocess.CompletedProcess[str]:
 
 
 def outcome(name: str, check: Callable[[], None]) -> str:
-    if why := not_yet(name):
-        return f"SKIP 0 {name}: {why}"
     start = time.monotonic()
     try:
         check()
