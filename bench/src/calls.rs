@@ -1,4 +1,4 @@
-//! Sends requests of any kind over many connections. Used for the members of groups.
+//! Sends requests of any kind over many connections. Used for the members of groups, and for transactions.
 //!
 //! The other rows use `generator.rs`, whose requests are all alike and have fixed slots. Here, each request
 //! is a separate frame, which is copied into the buffer of its connection, and each response is returned as a

@@ -10,7 +10,10 @@ use std::{
 use crate::{
     broker::Broker,
     failure::{Doing, Result},
-    frames::{self, groups},
+    frames::{
+        self, groups,
+        transactions::{self, Identity},
+    },
     rows::Context,
 };
 
@@ -98,12 +101,26 @@ pub fn await_groups(context: &Context, broker: &mut Broker) -> Result<()> {
     until_done(context, broker, "coordinates no groups", try_groups)
 }
 
+/// Gets a producer id for a transactional id. Apache Kafka first has to create its topic for transactions.
+pub fn init_producer(context: &Context, broker: &mut Broker, name: &str) -> Result<Identity> {
+    let mut last = None;
+    until_done(context, broker, "coordinates no transactions", |addr| {
+        let mut client = Client::connect(addr, Duration::from_secs(30))?;
+        client.call(&transactions::find_coordinator(name))?;
+        let response = client.call(&transactions::init_producer_id(name))?;
+        let (code, identity) = transactions::read_identity(&response).map_err(io::Error::other)?;
+        last = Some(identity);
+        Ok(groups::expect_none(name, code).err())
+    })?;
+    Ok(last.expect("the last attempt succeeded"))
+}
+
 /// Repeats an attempt until it is complete or the time is over. `Ok(Some(..))` says what is still missing.
 fn until_done(
     context: &Context,
     broker: &mut Broker,
     complaint: &str,
-    attempt: impl Fn(SocketAddr) -> io::Result<Option<String>>,
+    mut attempt: impl FnMut(SocketAddr) -> io::Result<Option<String>>,
 ) -> Result<()> {
     let deadline = Instant::now() + TOPIC_TIMEOUT;
     loop {

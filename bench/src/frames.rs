@@ -5,11 +5,12 @@
 //! that, only its correlation id, partition and fetch offset change.
 //!
 //! This module does not use the project's codec, because a fault in the codec could then hide on both sides.
-//! `frames/groups.rs` has the frames of consumer groups, and `frames/messages.rs` those of clients from
-//! before Kafka 0.11.
+//! `frames/groups.rs` has the frames of consumer groups, `frames/transactions.rs` those of transactions, and
+//! `frames/messages.rs` those of clients from before Kafka 0.11.
 
 pub mod groups;
 pub mod messages;
+pub mod transactions;
 
 use std::sync::Arc;
 
@@ -154,12 +155,21 @@ pub fn produce(topic: &str, batch: &Batch) -> Template {
 
 /// A Fetch request for one partition, without a session. Partition and offset change with each request.
 pub fn fetch(topic: &str, max_bytes: i32, max_wait_ms: i32) -> Template {
+    fetch_isolated(topic, max_bytes, max_wait_ms, 0)
+}
+
+/// The same with `read_committed`.
+pub fn fetch_committed(topic: &str, max_bytes: i32, max_wait_ms: i32) -> Template {
+    fetch_isolated(topic, max_bytes, max_wait_ms, 1)
+}
+
+fn fetch_isolated(topic: &str, max_bytes: i32, max_wait_ms: i32, isolation_level: i8) -> Template {
     let mut w = Writer::request(FETCH);
     w.i32(-1); // replica id: a consumer
     w.i32(max_wait_ms);
     w.i32(1); // min bytes
     w.i32(max_bytes);
-    w.i8(0); // read uncommitted
+    w.i8(isolation_level);
     w.i32(0);
     w.i32(-1); // session epoch: none
     w.array(1);
@@ -458,11 +468,15 @@ pub fn error_name(code: i16) -> &'static str {
         37 => "INVALID_PARTITIONS",
         40 => "INVALID_CONFIG",
         42 => "INVALID_REQUEST",
+        45 => "OUT_OF_ORDER_SEQUENCE_NUMBER",
+        47 => "INVALID_PRODUCER_EPOCH",
+        48 => "INVALID_TXN_STATE",
         56 => "KAFKA_STORAGE_ERROR",
         69 => "GROUP_ID_NOT_FOUND",
         79 => "MEMBER_ID_REQUIRED",
         81 => "GROUP_MAX_SIZE_REACHED",
         87 => "INVALID_RECORD",
+        90 => "PRODUCER_FENCED",
         110 => "FENCED_MEMBER_EPOCH",
         113 => "STALE_MEMBER_EPOCH",
         _ => "another error",

@@ -305,7 +305,10 @@ fn lines(speed: DiskSpeed) -> Vec<Line> {
     lines.extend(produce("q", "100 B, not durable", "", [Nothing, AtMost(1.0), Nothing, Nothing, Nothing]));
     lines.extend(many_partitions());
     lines.extend(growth());
-    for row in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o", "p", "q", "r"] {
+    lines.extend(transactions("t", "new protocol"));
+    lines.extend(transactions("u", "old protocol"));
+    for row in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o", "p", "q", "r", "t", "u"]
+    {
         lines.push(line(row, "peak resident memory", "resident_peak_mib", "MiB", Budget(64.0)));
         lines.push(line(row, "peak anonymous memory", "anonymous_peak_mib", "MiB", Nothing));
     }
@@ -320,6 +323,8 @@ fn lines(speed: DiskSpeed) -> Vec<Line> {
         ("d", small),
         ("h", small),
         ("k", small),
+        ("t", small),
+        ("u", small),
     ] {
         let at = lines.iter().position(|line| line.row == row).expect("a row of the table");
         lines.insert(at, line(row, what, figure, unit, Nothing));
@@ -372,6 +377,21 @@ fn commits() -> Vec<Line> {
         add("commits per device flush", "acks_per_flush", "", Nothing);
     }
     lines
+}
+
+/// Rows t and u.
+fn transactions(row: &'static str, what: &str) -> [Line; 7] {
+    use Required::{AtLeast, Nothing};
+    [
+        ("transactions", "requests_per_s", "/s", AtLeast(2.0)),
+        ("p50", "p50_ms", "ms", Nothing),
+        ("p99", "p99_ms", "ms", Nothing),
+        ("retries per transaction", "retries_per_transaction", "", Nothing),
+        ("broker CPU per transaction", "broker_cpu_us_per_request", "us", Nothing),
+        ("generator CPU per transaction", "generator_cpu_us_per_request", "us", Nothing),
+        ("transactions per device flush", "acks_per_flush", "", Nothing),
+    ]
+    .map(|(name, figure, unit, required)| line(row, format!("{what}: {name}"), figure, unit, required))
 }
 
 /// Row l.

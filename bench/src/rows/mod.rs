@@ -15,6 +15,7 @@ pub mod partitions;
 pub mod produce;
 pub mod rebalance;
 pub mod start;
+pub mod transactions;
 pub mod wake;
 
 use std::{
@@ -48,7 +49,7 @@ pub struct Row {
 }
 
 /// All rows, in the order of the table.
-pub const ALL: [Row; 19] = [
+pub const ALL: [Row; 21] = [
     Row { id: "a", title: "16 KiB batches, 16 connections x 5 in flight, 16 partitions", run: produce::a },
     Row { id: "b", title: "1 MB batches, 4 x 5, 4 partitions", run: produce::b },
     Row { id: "c", title: "one 100 B record a request, 64 x 1, 16 partitions", run: produce::c },
@@ -72,6 +73,8 @@ pub const ALL: [Row; 19] = [
     Row { id: "q", title: "one 100 B record in flight, Ottla with durability=os", run: produce::q },
     Row { id: "r", title: "10,000 and 100,000 partitions", run: partitions::run },
     Row { id: "s", title: "ten times the topics, groups, connections and record size", run: growth::run },
+    Row { id: "t", title: "transactions, 16 producers x 3 partitions", run: transactions::new_protocol },
+    Row { id: "u", title: "the same with the protocol before Kafka 4.0", run: transactions::old_protocol },
 ];
 /// The row that needs an older version of Apache Kafka.
 pub const OLD_CLIENTS: &str = "o";
