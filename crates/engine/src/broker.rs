@@ -77,6 +77,7 @@ impl<S: Storage> Broker<S> {
         let client_settings = ClientSettings::load(&storage, settings).await?;
         let settings = client_settings.broker();
         storage.set_producer_expiration(settings.producer_id_expiration);
+        storage.set_cleaner_pace(settings.cleaner_pace);
         let security = Security::load(&storage, &settings, &*random).await?;
         let cluster_id = storage.topics().cluster_id(&fresh_id(&*random).to_string()).await?;
         let rows = storage.topics().load().await?.into_iter().filter(|row| row.state == TopicState::Live);

@@ -79,7 +79,7 @@ impl<S: Storage> BrokerHandle<S> {
         let settings = &topic.settings;
         let mut limits = ProduceLimits {
             size_max: settings.max_message_bytes as usize,
-            key_required: settings.keys_required,
+            key_required: settings.compaction.is_some(),
             ..ProduceLimits::default()
         };
         if settings.timestamp_type == TimestampType::CreateTime {

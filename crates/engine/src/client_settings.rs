@@ -148,6 +148,7 @@ impl<S: Storage> Broker<S> {
             }
             let topics = with_defaults(&broker.topics(), &settings);
             broker.storage().set_producer_expiration(settings.producer_id_expiration);
+            broker.storage().set_cleaner_pace(settings.cleaner_pace);
             *broker.client_settings.broker.write() = Arc::new(settings);
             broker.client_settings.version.fetch_add(1, Ordering::AcqRel);
             if let Some(topics) = topics {

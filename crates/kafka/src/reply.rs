@@ -5,8 +5,8 @@ use std::{fmt, future::Future, ops::RangeInclusive, pin::Pin, rc::Rc, sync::Arc}
 
 use bytes::{Buf, Bytes};
 use ottla_protocol::{DecodeError, EncodeError, Encoder, Piece, Response, encode_response};
-use ottla_records::Offset;
-use ottla_storage::{FileRange, Log, ReadError, Reservation};
+
+use ottla_storage::{FileRange, Log, ReadError, ReadOrigin, Reservation};
 use thiserror::Error;
 
 use crate::conversion::Room;
@@ -128,8 +128,8 @@ impl Part {
 #[derive(Clone)]
 pub(crate) struct Origin {
     log: Rc<dyn ReadAgain>,
-    offset: Offset,
-    /// The number of bytes after the start of the batch that contains the offset.
+    read: ReadOrigin,
+    /// The number of bytes after the start of the read.
     skip: u64,
 }
 
@@ -144,14 +144,14 @@ impl Origin {
     /// # Errors
     /// The records no longer exist, or the disk cannot be read.
     pub(crate) async fn read(&self, at: usize, len: usize) -> Result<Bytes, ReadError> {
-        self.log.read_again(self.offset, self.skip + at as u64, len).await
+        self.log.read_again(self.read.clone(), self.skip + at as u64, len).await
     }
 }
 
 impl fmt::Debug for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Origin")
-            .field("offset", &self.offset)
+            .field("offset", &self.read.offset)
             .field("skip", &self.skip)
             .finish_non_exhaustive()
     }
@@ -159,20 +159,20 @@ impl fmt::Debug for Origin {
 
 /// A log of any storage.
 trait ReadAgain {
-    fn read_again(&self, offset: Offset, skip: u64, len: usize) -> Reading;
+    fn read_again(&self, read: ReadOrigin, skip: u64, len: usize) -> Reading;
 }
 
 type Reading = Pin<Box<dyn Future<Output = Result<Bytes, ReadError>>>>;
 
 impl<L: Log> ReadAgain for Arc<L> {
-    fn read_again(&self, offset: Offset, skip: u64, len: usize) -> Reading {
-        Box::pin(Log::read_again(self, offset, skip, len))
+    fn read_again(&self, read: ReadOrigin, skip: u64, len: usize) -> Reading {
+        Box::pin(Log::read_again(self, read, skip, len))
     }
 }
 
-/// The position of the batch that contains `offset`.
-pub(crate) fn origin<L: Log>(log: &Arc<L>, offset: Offset) -> Origin {
-    Origin { log: Rc::new(log.clone()), offset, skip: 0 }
+/// The position at which a read began.
+pub(crate) fn origin<L: Log>(log: &Arc<L>, read: ReadOrigin) -> Origin {
+    Origin { log: Rc::new(log.clone()), read, skip: 0 }
 }
 
 /// A response frame, in parts.

@@ -37,7 +37,7 @@ use crate::{
 
 /// The maximum number of segment files to keep open, even if the system allows more.
 const OPEN_FILES_MAX: usize = 16_384;
-/// File descriptors for the write-ahead log, checkpoints, the database and listeners.
+/// File descriptors for the write-ahead log, checkpoints, compaction, the database and listeners.
 const OTHER_FILES: usize = 64;
 /// File descriptors of each network thread.
 const THREAD_FILES: usize = 4;
@@ -242,6 +242,7 @@ fn options(config: &Config, files: usize) -> Options {
     Options {
         arena_bytes: shares.arena,
         producer_bytes: shares.producers,
+        cleaner_bytes: shares.cleaner,
         bypass_bytes: settings.wal_bypass_bytes,
         is_buffered: settings.durability == Durability::Os,
         wal_max: settings.wal_max,

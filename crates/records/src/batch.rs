@@ -158,6 +158,27 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
+    /// A whole batch without records, which stands for `offsets` removed ones. Clients skip it.
+    #[must_use]
+    pub fn empty(base_offset: Offset, offsets: i32, leader_epoch: LeaderEpoch) -> Self {
+        let header = Self {
+            base_offset,
+            length: HEADER_SIZE,
+            leader_epoch,
+            magic: MAGIC,
+            crc: 0,
+            attributes: 0,
+            last_offset_delta: offsets - 1,
+            base_timestamp: TimestampMs::NONE,
+            max_timestamp: TimestampMs::NONE,
+            producer_id: ProducerId::NONE,
+            producer_epoch: ProducerEpoch::NONE,
+            base_sequence: Sequence::NONE,
+            record_count: 0,
+        };
+        Self { crc: crc::crc32c(&header.to_bytes()[ATTRIBUTES_AT..]), ..header }
+    }
+
     /// Reads the header at the start of `bytes`, which may end anywhere after it.
     ///
     /// # Errors

@@ -64,6 +64,8 @@ struct Pool {
     limit: usize,
     /// Bytes of the limit that other users have borrowed.
     lent: AtomicUsize,
+    /// The sum of all [`Loan`]s.
+    loans: AtomicUsize,
     /// Notified when memory returns while a request is waiting.
     returned: Notify,
 }
@@ -82,6 +84,7 @@ impl Arena {
                 writers: AtomicUsize::new(0),
                 limit,
                 lent: AtomicUsize::new(0),
+                loans: AtomicUsize::new(0),
                 returned: Notify::new(),
             }),
         }
@@ -108,6 +111,13 @@ impl Arena {
         if self.pool.lent.swap(bytes, Ordering::Relaxed) > bytes {
             self.pool.returned.notify_waiters();
         }
+    }
+
+    /// Lends `bytes` more of the limit, until the loan is dropped.
+    pub(crate) fn loan(&self, bytes: usize) -> Loan {
+        self.pool.loans.fetch_add(bytes, Ordering::Relaxed);
+        self.shrink(self.limit().saturating_sub(self.held()));
+        Loan { arena: self.clone(), bytes }
     }
 
     /// Registers a callback: `tell` gets `true` when a request begins to wait for room, and `false` when it
@@ -205,7 +215,20 @@ impl Pool {
     }
 
     fn limit(&self) -> usize {
-        self.limit.saturating_sub(self.lent.load(Ordering::Relaxed))
+        self.limit.saturating_sub(self.lent.load(Ordering::Relaxed) + self.loans.load(Ordering::Relaxed))
+    }
+}
+
+/// A part of an arena's limit that is used elsewhere.
+pub(crate) struct Loan {
+    arena: Arena,
+    bytes: usize,
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        self.arena.pool.loans.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.arena.pool.returned.notify_waiters();
     }
 }
 

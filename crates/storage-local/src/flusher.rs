@@ -62,6 +62,8 @@ struct FlushQueueState {
     /// Everything in WAL files before this sequence is in segments.
     done_before: u64,
     dirty: Dirty,
+    /// Whether compaction waits for a checkpoint.
+    checkpoint_wanted: bool,
     stop: bool,
 }
 
@@ -134,6 +136,17 @@ impl FlushQueue {
     pub(crate) fn leave_segment(&self, log: Arc<LocalLog>) {
         self.state.lock().to_leave.push(log);
         self.wake.notify_one();
+    }
+
+    /// Requests a checkpoint that includes this log.
+    pub(crate) fn want_checkpoint(&self, log: &Arc<LocalLog>) {
+        self.mark_changed(log);
+        self.state.lock().checkpoint_wanted = true;
+    }
+
+    /// Whether a checkpoint was requested since the last call.
+    pub(crate) fn take_checkpoint_wanted(&self) -> bool {
+        std::mem::take(&mut self.state.lock().checkpoint_wanted)
     }
 
     /// Takes the marks for a checkpoint to make durable.

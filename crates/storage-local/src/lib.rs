@@ -13,6 +13,7 @@
 mod arena;
 mod backup;
 mod checkpoint;
+mod cleaner;
 #[cfg(test)]
 mod closing_file;
 mod data_dir_parts;

@@ -25,8 +25,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, DataDir, DeliveryReceiver, Log, LogSettings, Produced, ProducerEntry, Storage, StorageError,
-    Ticket, TopicRow, TopicState,
+    AppendError, CleanerPace, DataDir, DeliveryReceiver, Log, LogSettings, Produced, ProducerEntry, Storage,
+    StorageError, Ticket, TopicRow, TopicState,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -259,6 +259,10 @@ impl Storage for LocalStorage {
 
     fn set_producer_expiration(&self, age: Duration) {
         self.logs.set_producer_expiration(age);
+    }
+
+    fn set_cleaner_pace(&self, pace: CleanerPace) {
+        self.logs.set_cleaner_pace(pace);
     }
 
     fn delete_records(

@@ -42,6 +42,8 @@ pub struct Options {
     /// [`PRODUCER_BYTES`]. If the limit is reached, the producer that was silent longest is forgotten. At
     /// most half of the arena is used.
     pub producer_bytes: usize,
+    /// The part of the arena that compaction may use for its keys, in bytes.
+    pub cleaner_bytes: usize,
     /// The most segment files to keep open.
     pub max_open_files: NonZeroUsize,
     /// Number of threads that read what is not in memory.
@@ -66,6 +68,7 @@ impl Default for Options {
             retention_disk_percent: None,
             producer_expiration: Duration::from_secs(24 * 3600),
             producer_bytes: 32 << 20,
+            cleaner_bytes: 32 << 20,
             max_open_files: NonZeroUsize::new(1024).unwrap_or(NonZeroUsize::MIN),
             readers: 2,
             max_batch: 64 << 20,

@@ -17,8 +17,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, Appender, BLOCK, Clock, DeliveryReceiver, Disk, Log, LogSettings, Produced, ProducerEntry,
-    Random, StorageError, Ticket,
+    AppendError, Appender, BLOCK, CleanerPace, Clock, DeliveryReceiver, Disk, Log, LogSettings, Produced,
+    ProducerEntry, Random, StorageError, Ticket,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 use crate::{
     arena::{Arena, Piece},
     checkpoint::LogCheckpoint,
+    cleaner::{Cleaner, Pacer},
     faults::{FaultHandler, Faults},
     flusher::{Dirty, FlushQueue, Flusher},
     keeper::{
@@ -79,6 +80,7 @@ pub struct LogStore {
     flush_queue: Arc<FlushQueue>,
     removals: Arc<Removals>,
     retention: Arc<RetentionQueue>,
+    pacer: Arc<Pacer>,
     /// Tells the keeper to stop.
     stop: Arc<AtomicBool>,
     ring: Arc<Ring>,
@@ -102,6 +104,7 @@ struct Threads {
     keeper: Option<JoinHandle<()>>,
     retention: Option<JoinHandle<()>>,
     remover: Option<JoinHandle<()>>,
+    cleaner: Option<JoinHandle<()>>,
     readers: Vec<JoinHandle<()>>,
 }
 
@@ -188,7 +191,7 @@ impl LogStore {
             Ring::new(
                 disk.clone(),
                 wal_dir,
-                random,
+                random.clone(),
                 RingLengths { file_len: options.wal_file_bytes, max_bytes: wal_max },
                 inbox.doorbell.clone(),
                 (wal.live, wal.spares),
@@ -271,7 +274,22 @@ impl LogStore {
             reported: false,
         });
         let producer_max_age_ms = Arc::new(AtomicI64::new(millis(options.producer_expiration)));
-        let wall_clock = WallClock::new(clock.clone());
+        let wall_clock = WallClock::new(clock.clone(), "retention by time");
+        let pacer = Arc::new(Pacer::new(clock.clone()));
+        let cleaner = Cleaner {
+            logs: logs.clone(),
+            files: files.clone(),
+            readers: readers.clone(),
+            writer: run_writer(),
+            removals: removals.clone(),
+            retention: retention_queue.clone(),
+            arena: arena.clone(),
+            map_bytes: options.cleaner_bytes,
+            pacer: pacer.clone(),
+            clock: clock.clone(),
+            random,
+            faults: faults.clone(),
+        };
         let keeper = Keeper {
             ring: ring.clone(),
             inbox: inbox.clone(),
@@ -328,6 +346,7 @@ impl LogStore {
             keeper: spawn("keeper", Box::new(move || keeper.run()))?,
             retention: spawn("retention", Box::new(move || retention.run()))?,
             remover: spawn("remover", Box::new(move || remover.run()))?,
+            cleaner: spawn("cleaner", Box::new(move || cleaner.run()))?,
             readers: Vec::new(),
         };
         for number in 0..options.readers.max(1) {
@@ -345,6 +364,7 @@ impl LogStore {
             removals,
             retention: retention_queue,
             stop,
+            pacer,
             ring,
             faults,
             logs,
@@ -453,6 +473,11 @@ impl LogStore {
         self.producer_max_age_ms.store(millis(age), Ordering::Relaxed);
     }
 
+    /// Sets how often and how fast compacted logs are cleaned. None is cleaned before the first call.
+    pub fn set_cleaner_pace(&self, pace: CleanerPace) {
+        self.pacer.set(pace);
+    }
+
     /// Deletes the records of a log before `offset`. See [`Storage::delete_records`].
     ///
     /// [`Storage::delete_records`]: ottla_storage::Storage::delete_records
@@ -486,6 +511,8 @@ impl LogStore {
     /// Waits for the threads, so a network thread must not call this.
     pub fn close(&self) {
         let mut threads = self.threads.lock();
+        self.pacer.stop();
+        join(threads.cleaner.take());
         self.inbox.send(Control::Stop);
         join(threads.wal.take());
         self.retention.stop();

@@ -14,8 +14,8 @@ use ottla_records::{
 };
 use ottla_storage::{
     Aborted, AbortedSearch, AppendError, Appended, EpochEnd, FoundRecord, Log, LogBounds, LogSettings,
-    OpenTransaction, OpenTransactions, Produced, ProducerEntry, Producers, Read, ReadError, ReadPiece,
-    ReadRequest, Sequenced, TimeQuery,
+    OpenTransaction, OpenTransactions, Produced, ProducerEntry, Producers, Read, ReadError, ReadOrigin,
+    ReadPiece, ReadRequest, Sequenced, TimeQuery,
 };
 use parking_lot::Mutex;
 
@@ -224,7 +224,7 @@ impl Content {
         let wanted = self.batches[first..end].iter().take_while(fits);
         let pieces: Vec<_> = wanted.map(|batch| ReadPiece::Memory(batch.bytes.clone())).collect();
         let more = first + pieces.len() < end;
-        Ok(Read { bounds, pieces, more })
+        Ok(Read { bounds, pieces, more, origin: request.offset.into() })
     }
 
     fn read_again(&self, offset: Offset, skip: u64, len: usize) -> Result<Bytes, ReadError> {
@@ -325,12 +325,12 @@ impl Log for MemoryLog {
 
     fn read_again(
         self: &Arc<Self>,
-        offset: Offset,
+        origin: ReadOrigin,
         skip: u64,
         len: usize,
     ) -> impl Future<Output = Result<Bytes, ReadError>> + Send + 'static {
         let log = self.clone();
-        async move { log.content.lock().read_again(offset, skip, len) }
+        async move { log.content.lock().read_again(origin.offset, skip, len) }
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {

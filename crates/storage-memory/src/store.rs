@@ -13,8 +13,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
-    AppendError, Appender, DataDir, Delivery, DeliveryReceiver, Log, LogSettings, Produced, ProducerEntry,
-    Storage, StorageError, Ticket, TicketSender,
+    AppendError, Appender, CleanerPace, DataDir, Delivery, DeliveryReceiver, Log, LogSettings, Produced,
+    ProducerEntry, Storage, StorageError, Ticket, TicketSender,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -273,6 +273,9 @@ impl Storage for MemoryStorage {
         let producers = log.producers();
         async { producers }
     }
+
+    /// Logs are never compacted here.
+    fn set_cleaner_pace(&self, _pace: CleanerPace) {}
 
     /// Producers never expire here.
     fn set_producer_expiration(&self, _age: Duration) {}

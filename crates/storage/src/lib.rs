@@ -10,6 +10,7 @@
 
 mod budget;
 mod clock;
+mod compaction;
 mod disk;
 mod groups;
 mod log;
@@ -25,12 +26,13 @@ mod transactions;
 
 pub use budget::{Budget, Reservation};
 pub use clock::{Clock, ManualClock, SystemClock};
+pub use compaction::{CleanerPace, Compaction};
 pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{
     AppendError, Appended, Appender, DataDir, Delivery, DeliveryReceiver, EpochEnd, FileRange, FoundRecord,
-    Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadPiece, ReadRequest, Stamp, Storage,
-    StorageError, Ticket, TicketSender, TimeQuery,
+    Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Stamp,
+    Storage, StorageError, Ticket, TicketSender, TimeQuery,
 };
 pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
 pub use offsets::{

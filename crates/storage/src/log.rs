@@ -1,12 +1,13 @@
 //! Partition logs: appends that return tickets, reads that return pieces, and the store that holds all logs.
 //!
 //! Every implementation keeps these invariants:
-//! - The offsets of a log are dense.
+//! - The offsets of a log are dense, until compaction removes records.
 //! - A record can be read only once it is durable.
 //! - A ticket reports success only once its batch is durable.
 //! - The high watermark never goes back.
 
 use std::{
+    any::Any,
     fmt,
     future::Future,
     io,
@@ -25,12 +26,12 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    AbortedSearch, DiskFile, GroupStore, OffsetStore, OpenTransaction, ProducerEntry, SecurityStore,
-    SettingStore, TopicStore, TransactionStore,
+    AbortedSearch, CleanerPace, Compaction, DiskFile, GroupStore, OffsetStore, OpenTransaction,
+    ProducerEntry, SecurityStore, SettingStore, TopicStore, TransactionStore,
 };
 
 /// The settings of a topic that its logs use.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct LogSettings {
     /// The topic and the partition, for messages. Empty if they are unknown.
     pub name: Arc<str>,
@@ -48,6 +49,8 @@ pub struct LogSettings {
     pub retention_age: Option<Duration>,
     /// Whether old records may be deleted to keep the disk from filling up: `cleanup.policy` has `delete`.
     pub is_expendable: bool,
+    /// Set if `cleanup.policy` has `compact`.
+    pub compaction: Option<Compaction>,
 }
 
 impl Default for LogSettings {
@@ -62,6 +65,7 @@ impl Default for LogSettings {
             retention_bytes: None,
             retention_age: None,
             is_expendable: false,
+            compaction: None,
         }
     }
 }
@@ -179,7 +183,7 @@ pub struct LogBounds {
 /// A request to read from a log.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
-    /// The first offset to read. The whole batch that contains it is returned.
+    /// The first offset to read. The whole batch that contains it is returned, or the next one after a gap.
     pub offset: Offset,
     /// The maximum number of bytes to return. The last batch may be cut off.
     pub max_bytes: usize,
@@ -231,6 +235,21 @@ impl ReadPiece {
     }
 }
 
+/// Where a read began, for [`Log::read_again`].
+#[derive(Clone, Debug)]
+pub struct ReadOrigin {
+    /// The offset that led to the first batch.
+    pub offset: Offset,
+    /// Keeps the bytes available if compaction replaces them. Only the log knows its type.
+    pub source: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+impl From<Offset> for ReadOrigin {
+    fn from(offset: Offset) -> Self {
+        Self { offset, source: None }
+    }
+}
+
 /// The result of a read.
 #[derive(Clone, Debug)]
 pub struct Read {
@@ -241,6 +260,8 @@ pub struct Read {
     /// Whether there are more records before the end. This may also be true if there are none. A
     /// reader that only waits for new records while this is false misses nothing.
     pub more: bool,
+    /// Where the pieces begin.
+    pub origin: ReadOrigin,
 }
 
 impl Read {
@@ -337,14 +358,13 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Read, ReadError>> + Send + 'static;
 
     /// Reads bytes again that an earlier read returned and that were dropped since. Returns up to `len`
-    /// bytes, beginning `skip` bytes after the start of the batch that contains `offset`, and always at least
-    /// one.
+    /// bytes, beginning `skip` bytes after its origin, and always at least one.
     ///
     /// # Errors
-    /// See [`ReadError`]. Retention may have deleted the bytes in the meantime.
+    /// See [`ReadError`]. Retention or compaction may have removed the bytes in the meantime.
     fn read_again(
         self: &Arc<Self>,
-        offset: Offset,
+        origin: ReadOrigin,
         skip: u64,
         len: usize,
     ) -> impl Future<Output = Result<Bytes, ReadError>> + Send + 'static;
@@ -533,6 +553,9 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Changes how long a log remembers an idempotent producer that has stopped writing.
     fn set_producer_expiration(&self, age: Duration);
+
+    /// Sets how often and how fast compacted logs are cleaned. None is cleaned before the first call.
+    fn set_cleaner_pace(&self, pace: CleanerPace);
 
     /// Deletes the records before `offset`, or all records if it is beyond the high watermark. Returns the new
     /// log start, which is later if these records were deleted before. When this returns, the records are gone

@@ -85,13 +85,20 @@ impl FromIterator<OpenTransaction> for OpenTransactions {
 pub struct AbortedSearch {
     range: Range<Offset>,
     max: usize,
+    /// The range does not end before this offset.
+    least_end: Offset,
     found: BinaryHeap<(Offset, ProducerId)>,
 }
 
 impl AbortedSearch {
     /// Looks for at most `max` transactions. There are more only if all of them include the start of the range.
     pub fn new(range: Range<Offset>, max: usize) -> Self {
-        Self { range, max, found: BinaryHeap::new() }
+        Self { least_end: range.start.plus(1), range, max, found: BinaryHeap::new() }
+    }
+
+    /// Keeps the range from ending before this offset. In a compacted log, it could otherwise be left without a batch.
+    pub fn reach(&mut self, offset: Offset) {
+        self.least_end = self.least_end.max(offset);
     }
 
     /// The offsets that the result covers. The end moves only to the start of a batch.
@@ -107,7 +114,7 @@ impl AbortedSearch {
             }
             if let Some(&(first, _)) = self.found.peek()
                 && self.found.len() > self.max
-                && first > self.range.start
+                && first >= self.least_end
             {
                 self.found.pop();
                 self.range.end = first;

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, fmt, net::IpAddr, time::Duration};
 
 use ottla_coordinator::assignor::Assignor;
+use ottla_storage::CleanerPace;
 
 use super::{
     change::{Given, SettingChange, SettingChanges, to_stored},
@@ -105,6 +106,8 @@ pub struct BrokerSettings {
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval: Duration,
+    /// `log.cleaner.backoff.ms` and `log.cleaner.io.max.bytes.per.second`.
+    pub cleaner_pace: CleanerPace,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration: Duration,
     /// `quota.window.num` and `quota.window.size.seconds`.
@@ -410,6 +413,10 @@ impl BrokerSettings {
                 "transaction.remove.expired.transaction.cleanup.interval.ms",
             ),
             transactional_id_expiration: millis("transactional.id.expiration.ms"),
+            cleaner_pace: CleanerPace {
+                backoff: millis("log.cleaner.backoff.ms"),
+                bytes_per_second: values.double("log.cleaner.io.max.bytes.per.second"),
+            },
             producer_id_expiration: millis("producer.id.expiration.ms"),
             quota_windows: QuotaWindows {
                 count: values.number("quota.window.num"),

@@ -1,13 +1,15 @@
 //! How `memory.budget` is divided. Only conversions divide their share further, in `crates/kafka/src/conversion.rs`.
 
 /// The shares of `memory.budget`, in bytes. `arena`, `responses`, `frames` and `largest_request` add up to the
-/// budget. `producers` and `groups` are parts of them. The others are limits, whose memory is not reserved.
+/// budget. `producers`, `cleaner` and `groups` are parts of them. The others are limits, whose memory is not reserved.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MemoryShares {
     /// For batches until they are in a segment.
     pub arena: usize,
     /// The part of `arena` that the state of idempotent producers may take.
     pub producers: usize,
+    /// The part of `arena` that compaction may take for its keys.
+    pub cleaner: usize,
     /// For responses until they are written, and for groups.
     pub responses: usize,
     /// The part of `responses` that groups may take.
@@ -35,6 +37,7 @@ impl MemoryShares {
         Self {
             arena: budget / 8 * 3,
             producers: budget / 8,
+            cleaner: budget / 8,
             responses,
             groups: responses / 4 * 3,
             frames: budget / 8,
@@ -58,6 +61,7 @@ mod tests {
             assert_eq!(shares.arena + shares.responses + shares.frames + shares.largest_request, budget);
         }
         let expected = MemoryShares {
+            cleaner: 32 << 20,
             arena: 96 * MIB,
             producers: 32 * MIB,
             responses: 64 * MIB,

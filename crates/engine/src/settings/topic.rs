@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_records::{Compression, Level, LogId, TimestampType};
-use ottla_storage::LogSettings;
+use ottla_storage::{Compaction, LogSettings};
 
 use super::{
     broker::BrokerSettings,
@@ -21,7 +21,7 @@ pub struct TopicSettings {
 
 /// The effective settings of a topic: the values given for the topic, or else for the broker, or else the
 /// defaults.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct EffectiveTopicSettings {
     /// `segment.bytes`, at least 1 MiB.
     pub segment_bytes: u32,
@@ -50,8 +50,8 @@ pub struct EffectiveTopicSettings {
     pub retention_age: Option<Duration>,
     /// Whether old records may be deleted: `cleanup.policy` has `delete`.
     pub deletes_old_records: bool,
-    /// Whether records must have keys: `cleanup.policy` has `compact`.
-    pub keys_required: bool,
+    /// Set if `cleanup.policy` has `compact`. Records must then have keys.
+    pub compaction: Option<Compaction>,
 }
 
 impl TopicSettings {
@@ -102,10 +102,7 @@ impl TopicSettings {
     /// The given settings that have no effect yet. Values that match the actual behaviour are left out.
     pub fn without_effect(&self) -> impl Iterator<Item = (&'static Setting, &Value)> {
         let given = self.given.iter().filter_map(|(name, value)| Some((Setting::find(TOPIC, name)?, value)));
-        given.filter(|(setting, value)| match setting.name {
-            "cleanup.policy" => value.to_string().split(',').any(|policy| policy == "compact"),
-            _ => !setting.acts && setting.default_value().as_ref() != Some(value),
-        })
+        given.filter(|(setting, value)| !setting.acts && setting.default_value().as_ref() != Some(value))
     }
 
     /// The given settings by name, as text that [`validate`](Self::validate) accepts. For the topic store.
@@ -130,7 +127,7 @@ impl TopicSettings {
             timestamp_type: if append_time { TimestampType::AppendTime } else { TimestampType::CreateTime },
             timestamp_before_max_ms: values.number("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: values.number("message.timestamp.after.max.ms"),
-            keys_required: values.has("cleanup.policy", "compact"),
+            compaction: values.has("cleanup.policy", "compact").then(|| values.compaction()),
             retention_bytes: limit("retention.bytes"),
             retention_age: limit("retention.ms").map(Duration::from_millis),
             deletes_old_records,
@@ -173,6 +170,7 @@ impl EffectiveTopicSettings {
             index_interval_bytes: self.index_interval_bytes,
             retention_bytes: self.retention_bytes,
             retention_age: self.retention_age,
+            compaction: self.compaction,
             is_expendable: self.deletes_old_records,
         }
     }
@@ -204,6 +202,16 @@ pub(super) struct Resolved<'a> {
 }
 
 impl Resolved<'_> {
+    fn compaction(&self) -> Compaction {
+        let millis = |name| Duration::from_millis(self.number(name));
+        Compaction {
+            dirty_ratio: self.double("min.cleanable.dirty.ratio"),
+            min_lag: millis("min.compaction.lag.ms"),
+            max_lag: Some(millis("max.compaction.lag.ms")).filter(|lag| lag.as_millis() < i64::MAX as u128),
+            delete_retention: millis("delete.retention.ms"),
+        }
+    }
+
     /// `compression.type` with its level; `None` for `producer`.
     fn compression(&self) -> Option<Level> {
         let codecs = [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
@@ -366,6 +374,7 @@ mod tests {
         let effective = topic(&[]).resolve(&BrokerSettings::default());
         let week = Duration::from_secs(7 * 24 * 3600);
         let expected = LogSettings {
+            compaction: None,
             name: "t-0".into(),
             retention_age: Some(week),
             is_expendable: true,

@@ -237,6 +237,17 @@ pub(super) trait Values {
         }
     }
 
+    /// Reads a floating-point number.
+    ///
+    /// # Panics
+    /// If the table has none under this name. No input can cause this.
+    fn double(&self, name: &'static str) -> f64 {
+        match self.value(name) {
+            Some(Value::Double(number)) => number,
+            _ => panic!("the table has no double {name}"),
+        }
+    }
+
     /// Reads a boolean.
     ///
     /// # Panics

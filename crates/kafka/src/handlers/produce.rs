@@ -136,9 +136,9 @@ fn find<'a, S: Storage>(
     topics.named(&data.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-/// Whether any of the batches has another codec than its topic.
+/// Whether any of the batches must be decompressed or compressed.
 fn needs_conversion<S: Storage>(call: Call, topic: &Topic<S>, data: &TopicProduceData) -> bool {
-    topic.settings.compression.is_some()
+    (topic.settings.compression.is_some() || topic.settings.compaction.is_some())
         && data.partition_data.iter().any(|partition| Conversion::needed(call, topic, partition).is_some())
 }
 

@@ -266,5 +266,4 @@ fn settings_without_effect_are_logged() {
     let settings = [("flush.messages", "1"), ("cleanup.policy", "compact"), ("segment.bytes", "2000000")];
     create_with(&mut broker.client(), "compacted", 1, &settings);
     log.lines(&["WARN", "compacted", "flush.messages=1 has no effect yet"]);
-    log.lines(&["WARN", "compacted", "cleanup.policy=compact has no effect yet"]);
 }

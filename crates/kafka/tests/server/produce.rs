@@ -524,8 +524,19 @@ fn records_of_a_compacted_topic_need_keys() {
     let mut keyed = BatchBuilder::new();
     let key = Some(&b"k"[..]);
     keyed.push(&NewRecord { timestamp: TimestampMs(CREATED), key, ..NewRecord::default() }).unwrap();
-    let answer = produce(&mut client, 9, &topic, 0, &keyed.build().unwrap());
-    assert_eq!(answer.error_code, ErrorCode::NONE, "{answer:?}");
+    let mut mixed = builder(&["a"]);
+    for key in [key, None] {
+        mixed.push(&NewRecord { timestamp: TimestampMs(CREATED), key, ..NewRecord::default() }).unwrap();
+    }
+    let batches = [keyed, mixed].map(|it| ottla_records::RecordBatch::parse(it.build().unwrap()).unwrap());
+    for codec in 0..=4 {
+        let compression = ottla_records::Compression::from_attributes(codec).unwrap();
+        let [good, bad] = batches.each_ref().map(|it| {
+            produce(&mut client, 9, &topic, 0, &ottla_records::recompress(it, compression, 8 << 20).unwrap())
+        });
+        assert_eq!((good.base_offset, bad.error_code), (codec.into(), ErrorCode::INVALID_RECORD));
+        assert!(bad.record_errors.iter().map(|it| it.batch_index).eq([0, 2]), "{bad:?}");
+    }
 }
 
 #[test]

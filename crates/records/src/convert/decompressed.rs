@@ -30,7 +30,10 @@ impl<'a> DecompressedRecords<'a> {
         if count < 0 {
             return Err(BatchError::RecordCount { count }.into());
         }
-        let input = Input::compressed(decompressor, compression, Lz4Checksum::Standard, payload, memory)?;
+        let input = match compression {
+            Compression::None => Input::Plain(payload),
+            _ => Input::compressed(decompressor, compression, Lz4Checksum::Standard, payload, memory)?,
+        };
         Ok(Self { input, base: Base::of(header), count, index: 0, given: 0 })
     }
 
@@ -41,6 +44,7 @@ impl<'a> DecompressedRecords<'a> {
     }
 
     /// The next record with its encoded bytes; `None` after the last one.
+    #[inline]
     pub(super) fn next_encoded(&mut self) -> Result<Option<(&[u8], Body<'_>)>, ConvertError> {
         self.input.skip(std::mem::take(&mut self.given));
         let (index, count) = (self.index, self.count);

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `message` | the layout of a message and its checks |
 //! | `up`, `down`, `recompress`, `produced`, `fetched` | the five conversions |
+//! | `filter` | removes records from a batch |
 //! | `input`, `decompressed` | decompress the input piece by piece, or record by record |
 //! | `output` | compresses the output piece by piece |
 //!
@@ -21,6 +22,7 @@
 pub(crate) mod decompressed;
 mod down;
 mod fetched;
+mod filter;
 mod input;
 mod message;
 mod output;
@@ -36,8 +38,11 @@ use crate::memory::OutOfMemory;
 
 pub use down::downgrade;
 pub use fetched::FetchedMessages;
+pub use filter::BatchFilter;
 pub use message::MessageFault;
-pub use produced::{DECOMPRESSED_MAX, FAULTS_MAX, recompress_produced, usual_recompression_memory};
+pub use produced::{
+    DECOMPRESSED_MAX, FAULTS_MAX, check_all_records, recompress_produced, usual_recompression_memory,
+};
 pub use recompress::recompress;
 pub use up::upgrade;
 

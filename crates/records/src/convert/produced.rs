@@ -1,7 +1,6 @@
 //! Gives a batch from a producer the codec of its topic: [`recompress_produced`].
 //!
-//! This is the only place where a broker sees the records of a compressed batch before it stores them. So
-//! they are checked one by one, like uncompressed ones.
+//! The records are checked one by one, like uncompressed ones. [`check_all_records`] does only that.
 
 use bytes::Bytes;
 
@@ -66,6 +65,28 @@ pub fn recompress_produced(
     Ok(trim(records, &memory))
 }
 
+/// Checks a batch from a producer, like [`check_produced`], including its compressed records.
+///
+/// # Errors
+///
+/// Those of [`recompress_produced`].
+pub fn check_all_records(
+    batch: &Bytes,
+    limits: &ProduceLimits,
+    memory_max: usize,
+) -> Result<(), ConvertError> {
+    let compression = check_produced(batch, limits)?.header.compression()?;
+    check_each(
+        &RecordBatch::parse(batch.clone())?,
+        compression,
+        limits,
+        DECOMPRESSED_MAX,
+        &Memory::new(memory_max),
+        |_| Ok(()),
+    )
+    .map(drop)
+}
+
 /// The `memory_max` of [`recompress_produced`] that usually suffices for a batch of `size` bytes, and lets the
 /// codec use its largest tables.
 #[must_use]
@@ -90,8 +111,21 @@ fn compress_again(
         Compression::None => DECOMPRESSED_MAX.min(limits.size_max.saturating_sub(HEADER_SIZE)),
         _ => DECOMPRESSED_MAX,
     };
+    let max_timestamp = check_each(batch, old, limits, limit, memory, |record| output.extend(record))?;
+    Ok((max_timestamp, output.finish_pending()?))
+}
+
+/// Checks records of up to `limit` bytes, and passes them on until one is invalid. Returns their greatest timestamp.
+fn check_each(
+    batch: &RecordBatch,
+    compression: Compression,
+    limits: &ProduceLimits,
+    limit: usize,
+    memory: &Memory,
+    mut valid: impl FnMut(&[u8]) -> Result<(), ConvertError>,
+) -> Result<TimestampMs, ConvertError> {
     let mut decompressor = Decompressor::new();
-    let mut records = DecompressedRecords::new(batch, old, &mut decompressor, memory)?;
+    let mut records = DecompressedRecords::new(batch, compression, &mut decompressor, memory)?;
     let (mut index, mut size, mut max_timestamp) = (0, 0, TimestampMs::NONE);
     let mut faults = Vec::new();
     while let Some((bytes, record)) = records.next_encoded()? {
@@ -114,12 +148,12 @@ fn compress_again(
             Err(error) => return Err(error.into()),
         }
         if faults.is_empty() {
-            output.extend(bytes)?;
+            valid(bytes)?;
         }
         index += 1;
     }
     if !faults.is_empty() {
         return Err(ConvertError::Records(faults));
     }
-    Ok((max_timestamp, output.finish_pending()?))
+    Ok(max_timestamp)
 }

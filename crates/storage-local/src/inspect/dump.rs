@@ -165,6 +165,11 @@ impl Dump<'_> {
             Kind::Segment(Part::Index) => self.index(path),
             Kind::Segment(Part::TimeIndex) => self.time_index(path),
             Kind::Segment(Part::TxnIndex) => self.txn_index(path),
+            Kind::Segment(Part::Cleaned) => {
+                let cleaned =
+                    crate::segment::cleaned::Cleaned::read(&self.disk, path).map_err(unreadable(path))?;
+                self.line(format_args!("{}: {cleaned:?}", path.display()))
+            }
             Kind::Wal => self.wal(path),
             Kind::Checkpoint => self.checkpoint(path),
             Kind::State => self.state(path),

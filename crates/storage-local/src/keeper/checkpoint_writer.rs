@@ -82,7 +82,10 @@ impl CheckpointWriter {
         self.add_producers(&mut changed)?;
         let increment = Increment { replay_from, epoch: self.epoch, clean, changed, removed };
         self.checkpoints.write(increment)?;
-        self.unsaved = later;
+        for (id, log) in std::mem::replace(&mut self.unsaved, later).logs {
+            let base = self.checkpoints.current().logs.get(&id).and_then(|saved| Some(saved.active?.base));
+            log.with(|view| view.checkpointed_segment = base);
+        }
         Ok(())
     }
 

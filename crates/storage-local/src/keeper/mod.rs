@@ -99,6 +99,9 @@ impl Keeper {
         }
         self.schedule.update(&pressure, self.deleted_logs.need_checkpoint(pressure.active), now);
         self.schedule.limit_bypassed(self.checkpoint_writer.flush_queue.bypassed_bytes(), &pressure, now);
+        if self.checkpoint_writer.flush_queue.take_checkpoint_wanted() {
+            self.schedule.request(pressure.active);
+        }
         // Retention runs before the checkpoint: on a full disk, deleting old segments may make room for it.
         self.retention.run(now);
         if let Some(sequence) = self.schedule.next(now)

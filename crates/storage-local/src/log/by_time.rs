@@ -76,6 +76,9 @@ impl Readers {
     /// The time by which retention judges a segment: its greatest timestamp. Without timestamps, it is the time
     /// of the last write to the segment, as in Kafka.
     pub(crate) fn segment_time(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<TimestampMs> {
+        if let Some(cleaned) = segment.cleaned().filter(|it| it.time != TimestampMs::NONE) {
+            return Ok(cleaned.time);
+        }
         match self.newest_timestamp(log, segment)? {
             TimestampMs::NONE => {
                 self.files.disk().modified(&self.files.path(segment.log(), segment.base(), Part::Log))
@@ -89,7 +92,7 @@ impl Readers {
         if let Some(known) = segment.newest_timestamp() {
             return Ok(known);
         }
-        let file = self.files.get(segment.log(), segment.base(), Part::Log)?;
+        let file = self.files.of(segment, Part::Log)?;
         let read = match self.read_newest_timestamp(log, segment, file.as_ref()) {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 self.want_rebuild(log, segment);
@@ -164,7 +167,7 @@ impl Readers {
         from: Offset,
         time: TimestampMs,
     ) -> io::Result<Option<FoundRecord>> {
-        let file = self.files.get(segment.log(), segment.base(), Part::Log)?;
+        let file = self.files.of(segment, Part::Log)?;
         match self.find_by_index(log, segment, file.as_ref(), from, time) {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 self.want_rebuild(log, segment);
@@ -229,7 +232,7 @@ impl Readers {
 
     /// The greatest timestamp in a segment that begins before the log start.
     fn greatest_from(&self, log: &LocalLog, segment: &Arc<Segment>, from: Offset) -> io::Result<TimestampMs> {
-        let file = self.files.get(segment.log(), segment.base(), Part::Log)?;
+        let file = self.files.of(segment, Part::Log)?;
         match self.greatest_by_index(log, segment, file.as_ref(), from) {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 self.want_rebuild(log, segment);
@@ -272,10 +275,10 @@ impl Readers {
     }
 
     fn open_indexes(&self, segment: &Segment) -> io::Result<Indexes> {
-        let open = |part| match self.files.get(segment.log(), segment.base(), part) {
+        let open = |part| match self.files.of(segment, part) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 // Without its batches, the segment was removed.
-                self.files.get(segment.log(), segment.base(), Part::Log)?;
+                self.files.of(segment, Part::Log)?;
                 Err(invalid("an index is missing"))
             }
             file => file,
@@ -327,12 +330,13 @@ impl<'a> Search<'a> {
     /// The headers from the last index entry on that is not above `offset`.
     fn headers_after(&self, offset: Offset) -> io::Result<Headers<'a>> {
         let entry = self.seek.entry_before(offset, self.len).map_err(as_io)?;
-        let Some((last, at)) = entry else { return Ok(Headers::new(self.file, 0, self.len)) };
-        let named = Headers::new(self.file, at, self.len).next()?;
+        let from = |at| Headers::new(self.file, at, self.len).with_gaps(self.segment.has_gaps());
+        let Some((last, at)) = entry else { return Ok(from(0)) };
+        let named = from(at).next()?;
         if named.is_none_or(|(_, header)| header.last_offset() != last) {
             return Err(invalid("the offset index names another batch"));
         }
-        Ok(Headers::new(self.file, at, self.len))
+        Ok(from(at))
     }
 
     fn time_entries(&self) -> u64 {
@@ -387,7 +391,7 @@ fn each_intact_batch<T>(
     file: &dyn DiskFile,
     mut look: impl FnMut(u64, &BatchHeader) -> io::Result<Option<T>>,
 ) -> io::Result<Option<T>> {
-    let mut walk = Walk::new(file, segment.len(), Some(segment.base()));
+    let mut walk = Walk::new(file, segment.len(), Some(segment.base())).with_gaps(segment.has_gaps());
     while let Some(found) = walk.next()? {
         if let Found::Batch { at, header, fault: None | Some(Fault::Offset { .. }) } = found
             && let Some(found) = look(at, &header)?

@@ -6,7 +6,7 @@ use std::io;
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{DiskFile, ReadError};
 
-use crate::segment::Segment;
+use crate::segment::{Segment, may_follow};
 
 /// The system loads at least this many bytes at a time when it reads ahead.
 const PIECE: usize = 64 << 10;
@@ -58,13 +58,13 @@ pub(super) struct Checked {
 }
 
 /// Checks all whole batches in `bytes`. A batch that is cut off at the end is not an error.
-pub(super) fn check_batches(bytes: &[u8]) -> Checked {
+pub(super) fn check_batches(bytes: &[u8], has_gaps: bool) -> Checked {
     let (mut good, mut expected) = (0, None);
     let bad = |good, what| Checked { good, fault: Some(what) };
     while bytes.len() - good >= HEADER_SIZE {
         let rest = &bytes[good..];
         let Ok(header) = BatchHeader::parse(rest) else { return bad(good, "a batch header is invalid") };
-        if expected.is_some_and(|expected| header.base_offset != expected) {
+        if expected.is_some_and(|expected| !may_follow(expected, header.base_offset, has_gaps)) {
             return bad(good, "a batch does not begin at the offset after the previous batch");
         }
         let Some(batch) = rest.get(..header.length) else { break };

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AbortedSearch, EpochEnd, FoundRecord, Log, LogBounds, LogSettings, OpenTransaction, Read, ReadError,
-    ReadRequest, TimeQuery,
+    ReadOrigin, ReadRequest, TimeQuery,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -80,6 +80,11 @@ impl LocalLog {
     /// The current settings.
     pub(crate) fn settings(&self) -> LogSettings {
         self.settings.lock().clone()
+    }
+
+    /// Whether the topic is compacted.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.settings.lock().compaction.is_some()
     }
 
     /// Whether the topic's settings are known.
@@ -177,14 +182,14 @@ impl Log for LocalLog {
 
     fn read_again(
         self: &Arc<Self>,
-        offset: Offset,
+        origin: ReadOrigin,
         skip: u64,
         len: usize,
     ) -> impl Future<Output = Result<Bytes, ReadError>> + Send + 'static {
         let (readers, log) = (self.readers.clone(), self.clone());
         async move {
             readers
-                .on_reader_thread(move |readers| readers.read_again_blocking(&log, offset, skip, len))
+                .on_reader_thread(move |readers| readers.read_again_blocking(&log, origin, skip, len))
                 .await
         }
     }
@@ -217,7 +222,7 @@ impl Log for LocalLog {
         self: &Arc<Self>,
         mut search: AbortedSearch,
     ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static {
-        let indexes = self.with(|view| view.transactions.search(&mut search));
+        let indexes = self.with(|view| view.search_aborted(&mut search));
         let rest = (!indexes.is_empty()).then(|| (self.readers.clone(), self.clone()));
         async move {
             let Some((readers, log)) = rest else { return Ok(search) };

@@ -10,9 +10,9 @@
 use std::{collections::VecDeque, fmt, io, sync::Arc, thread::JoinHandle};
 
 use bytes::Bytes;
-use ottla_records::Offset;
+use ottla_records::{Offset, batch::HEADER_SIZE};
 use ottla_storage::{
-    DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadPiece, ReadRequest,
+    DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
 };
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -137,6 +137,7 @@ impl Readers {
 
     fn rebuild(&self, segment: &Segment, settings: &LogSettings) {
         let (log, base) = (segment.log(), segment.base());
+        let Some(_names) = segment.hold_names() else { return };
         match rebuild(&self.files, log, base, segment.len(), settings, true) {
             Ok(rebuilt) => {
                 segment.set_index_lens(&rebuilt);
@@ -177,8 +178,12 @@ impl Readers {
     }
 
     /// Reads only what is in memory, or in resident pages of checked segments. `None` if the read would wait.
-    pub(crate) fn read_now(&self, log: &LocalLog, request: ReadRequest) -> Result<Option<Read>, ReadError> {
-        match self.look_up(log, request)? {
+    pub(crate) fn read_now(
+        &self,
+        log: &LocalLog,
+        mut request: ReadRequest,
+    ) -> Result<Option<Read>, ReadError> {
+        match self.look_up(log, &mut request)? {
             Lookup::Read(read) => Ok(Some(read)),
             Lookup::Wal => Ok(None),
             Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Never) {
@@ -190,10 +195,10 @@ impl Readers {
     }
 
     /// Reads, and waits for the disk if necessary.
-    pub(super) fn read_blocking(&self, log: &LocalLog, request: ReadRequest) -> Result<Read, ReadError> {
+    pub(super) fn read_blocking(&self, log: &LocalLog, mut request: ReadRequest) -> Result<Read, ReadError> {
         // Between the lookup and the read, the records may move or be deleted. Then look them up again.
         for _ in 0..4 {
-            match self.look_up(log, request)? {
+            match self.look_up(log, &mut request)? {
                 Lookup::Read(read) => return Ok(read),
                 Lookup::Wal => {
                     if let Some(read) = tail::read(log, request)? {
@@ -210,8 +215,9 @@ impl Readers {
         Err(ReadError::Failed("the segment at this offset is missing".into()))
     }
 
-    /// Reads from memory if possible. Otherwise returns where the records are.
-    fn look_up(&self, log: &LocalLog, request: ReadRequest) -> Result<Lookup, ReadError> {
+    /// Reads from memory if possible. Otherwise returns where the records are. Moves the request past the empty ends of
+    /// cleaned segments.
+    fn look_up(&self, log: &LocalLog, request: &mut ReadRequest) -> Result<Lookup, ReadError> {
         if log.is_deleted() {
             return Err(ReadError::Deleted);
         }
@@ -220,12 +226,25 @@ impl Readers {
             if request.offset < bounds.log_start || request.offset > bounds.high_watermark {
                 return Err(ReadError::OutOfRange { offset: request.offset, bounds });
             }
+            request.offset = view.skip_removed(request.offset, request.end);
             match if request.offset < request.end { view.place(request.offset) } else { Some(Place::End) } {
-                Some(Place::End) => Ok(Lookup::Read(Read { bounds, pieces: Vec::new(), more: false })),
-                Some(Place::Tail(first)) => Ok(from_tail(view, first, request, bounds)),
+                Some(Place::End) => Ok(Lookup::Read(Read {
+                    bounds,
+                    pieces: Vec::new(),
+                    more: false,
+                    origin: request.offset.into(),
+                })),
+                Some(Place::Tail(first)) => Ok(from_tail(view, first, *request, bounds)),
                 Some(Place::Segment(at)) => {
                     let (segment, end) = (view.segments[at].clone(), view.segment_end(at));
-                    Ok(Lookup::Segment(SegmentPlace { len: segment.len(), segment, end, bounds }))
+                    // Some clients handle empty batches badly, so they get one only if nothing else follows.
+                    let (end, len) = match segment.cleaned() {
+                        Some(it) if request.offset < it.records_end && it.records_end < end => {
+                            (it.records_end, segment.len().saturating_sub(HEADER_SIZE as u64))
+                        }
+                        _ => (end, segment.len()),
+                    };
+                    Ok(Lookup::Segment(SegmentPlace { len, segment, end, bounds }))
                 }
                 None => Err(ReadError::Damaged {
                     offset: request.offset,
@@ -268,7 +287,8 @@ impl Readers {
             }
             read => read?,
         };
-        Ok(Read { bounds, pieces, more: more || end < bounds.high_watermark.min(request.end) })
+        let origin = ReadOrigin { offset: request.offset, source: Some(segment.clone()) };
+        Ok(Read { bounds, pieces, origin, more: more || end < bounds.high_watermark.min(request.end) })
     }
 
     /// The offset index of a segment; `None` if it is missing. Without it, the segment is read from its
@@ -292,10 +312,9 @@ impl Readers {
         part: Part,
         waiting: Waiting,
     ) -> Result<Arc<dyn DiskFile>, SegmentError> {
-        let (log, base) = (segment.log(), segment.base());
         match waiting {
-            Waiting::Never => self.files.opened(log, base, part).ok_or(SegmentError::WouldWait),
-            Waiting::Allowed => Ok(self.files.get(log, base, part)?),
+            Waiting::Never => self.files.opened_of(segment, part).ok_or(SegmentError::WouldWait),
+            Waiting::Allowed => Ok(self.files.of(segment, part)?),
         }
     }
 
@@ -352,7 +371,7 @@ impl Readers {
             bytes.truncate(read);
         }
         if !segment.is_checked(at, end) {
-            let checked = check_batches(&bytes);
+            let checked = check_batches(&bytes, segment.has_gaps());
             segment.set_checked(at, at + checked.good as u64);
             if let Some(what) = checked.fault {
                 if checked.good == 0 {
@@ -434,6 +453,7 @@ fn from_tail(view: &LogView, first: usize, request: ReadRequest, bounds: LogBoun
         _ => Lookup::Read(Read {
             bounds,
             pieces,
+            origin: request.offset.into(),
             more: view.tail.get(next).is_some_and(|entry| entry.base < request.end),
         }),
     }

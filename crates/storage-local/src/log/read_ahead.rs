@@ -56,7 +56,7 @@ impl Readers {
     /// Asks the system to load the rest of the range, and checks the first batches in it. Returns where the
     /// next step begins, or `None` if a batch is damaged.
     fn read_ahead_step(&self, segment: &Segment, step: ReadAheadStep) -> io::Result<Option<u64>> {
-        let file = self.files.get(segment.log(), segment.base(), Part::Log)?;
+        let file = self.files.of(segment, Part::Log)?;
         file.start_reading(step.asked, step.until.saturating_sub(step.asked))?;
         let at = segment.checked_until(step.at);
         if at >= step.until {
@@ -64,7 +64,7 @@ impl Readers {
         }
         let mut bytes = vec![0; STEP.min(usize::try_from(segment.len() - at).unwrap_or(STEP))];
         let read = file.read_at(&mut bytes, at)?;
-        let checked = check_batches(&bytes[..read]);
+        let checked = check_batches(&bytes[..read], segment.has_gaps());
         let good = match BatchHeader::parse(&bytes[..read]) {
             _ if checked.good > 0 => checked.good as u64,
             // This batch is longer than a step.

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::Offset;
-use ottla_storage::{Log as _, ReadError};
+use ottla_storage::{Log as _, ReadError, ReadOrigin};
 
 use super::{
     LocalLog,
@@ -34,14 +34,19 @@ enum SegmentPosition<'a> {
 }
 
 impl Readers {
-    /// Reads up to `len` bytes. Begins `skip` bytes after the start of the batch that holds `offset`.
+    /// Reads up to `len` bytes. Begins `skip` bytes after the origin of the first read.
     pub(super) fn read_again_blocking(
         &self,
         log: &LocalLog,
-        mut offset: Offset,
+        ReadOrigin { mut offset, source }: ReadOrigin,
         mut skip: u64,
         len: usize,
     ) -> Result<Bytes, ReadError> {
+        if let Some(segment) = source.and_then(|source| source.downcast::<Segment>().ok()) {
+            let at =
+                self.position(&segment, segment.len(), offset).map_err(|error| error.at(&segment, offset))?;
+            return self.copy(&segment, at + skip, segment.len(), len);
+        }
         loop {
             match start(log, offset, skip)? {
                 StartPoint::Tail(entry, at) => return from_tail(&entry, at, len),
@@ -74,7 +79,7 @@ impl Readers {
 
     /// The position of the batch that holds `offset` in the first `len` bytes of a segment.
     fn position(&self, segment: &Segment, len: u64, offset: Offset) -> Result<u64, SegmentError> {
-        let file = self.files.get(segment.log(), segment.base(), Part::Log)?;
+        let file = self.files.of(segment, Part::Log)?;
         let index = self.index(segment, Waiting::Allowed)?;
         let (log, index) = (file.as_ref(), index.as_deref());
         let seek = Seek { segment, log, index, may_wait: true, interval: u64::MAX };
@@ -85,7 +90,7 @@ impl Readers {
         let failed = |error: io::Error| {
             ReadError::Failed(format!("a segment of log {}: {error}", segment.log()).into())
         };
-        let file = self.files.get(segment.log(), segment.base(), Part::Log).map_err(failed)?;
+        let file = self.files.of(segment, Part::Log).map_err(failed)?;
         let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(len);
         let mut bytes = vec![0; len];
         if file.read_at(&mut bytes, at).map_err(failed)? < len {
@@ -102,7 +107,8 @@ fn start(log: &LocalLog, offset: Offset, skip: u64) -> Result<StartPoint, ReadEr
     log.with(|view| {
         let bounds = view.bounds();
         match view.place(offset) {
-            Some(Place::Segment(at)) if offset >= bounds.log_start => {
+            // The batches of a cleaned segment are not those that were read from the tail.
+            Some(Place::Segment(at)) if offset >= bounds.log_start && !view.segments[at].has_gaps() => {
                 let segments = view.segments[at..].iter().map(|segment| (segment.clone(), segment.len()));
                 Ok(StartPoint::Segments(segments.collect(), view.flushed_end))
             }

@@ -1,4 +1,4 @@
-//! Finds the batch that holds an offset in a segment.
+//! Finds the batch that holds an offset in a segment. In a gap that compaction has left, that is the next batch.
 //!
 //! The index is only a hint for where to begin. An entry is used only if a matching batch is at its position.
 //! From there on, each batch must begin at the offset after the previous one. If the index is wrong, an
@@ -15,6 +15,7 @@ use super::content::SegmentError;
 use crate::segment::{
     Segment,
     index::{self, OFFSET_ENTRY, read_offset_entry},
+    may_follow,
     walk::crc_matches,
 };
 
@@ -176,17 +177,18 @@ impl Seek<'_> {
             Some(number) => self.entry(number)?,
         };
         let start = first.map_or(0, |(_, position)| position);
+        let has_gaps = self.segment.has_gaps();
         let (mut at, mut last, mut expected) = (start, start, None);
         let mut window = Window { bytes: vec![0; SCAN], len: 0, at: 0 };
         loop {
             let header = if at < len { self.header(&mut window, at, len)? } else { None };
             let fits = |header: &BatchHeader| match (expected, first) {
-                (Some(expected), _) => header.base_offset == expected,
+                (Some(expected), _) => may_follow(expected, header.base_offset, has_gaps),
                 (None, Some((offset, position))) => position > 0 && header.last_offset() == offset,
-                (None, None) => header.base_offset == self.segment.base(),
+                (None, None) => may_follow(self.segment.base(), header.base_offset, has_gaps),
             };
             let follows = header.filter(|header| {
-                fits(header) && header.base_offset <= wanted && header.last_offset_delta >= 0
+                fits(header) && (has_gaps || header.base_offset <= wanted) && header.last_offset_delta >= 0
             });
             let Some(header) = follows else {
                 return Ok(Err(ChainBreak { at, at_once: expected.is_none() && first.is_some() }));

@@ -38,12 +38,12 @@ pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>,
     entries.retain(|entry| entry.base < request.end);
     let Some(first) = entries.first() else { return Ok(None) };
     if first.len as usize > request.max_bytes && !request.at_least_one {
-        return Ok(Some(Read { bounds, pieces: Vec::new(), more: true }));
+        return Ok(Some(Read { bounds, pieces: Vec::new(), more: true, origin: request.offset.into() }));
     }
     let (bytes, count) = read_batches(&entries)
         .map_err(|error| ReadError::Damaged { offset: first.base, detail: error.to_string().into() })?;
     let more = entries[count - 1].next < bounds.high_watermark.min(request.end);
-    Ok(Some(Read { bounds, pieces: vec![ReadPiece::Memory(bytes)], more }))
+    Ok(Some(Read { bounds, pieces: vec![ReadPiece::Memory(bytes)], more, origin: request.offset.into() }))
 }
 
 /// Reads consecutive batches of a log, up to the first one that cannot be read. Returns their bytes and their

@@ -66,7 +66,7 @@ impl LogTransactions {
 
 impl Readers {
     /// Completes a search for aborted transactions with these indexes.
-    pub(super) fn find_aborted(
+    pub(crate) fn find_aborted(
         &self,
         log: &LocalLog,
         indexes: &[TxnIndex],
@@ -74,9 +74,13 @@ impl Readers {
     ) -> Result<AbortedSearch, ReadError> {
         let offset = search.range().start;
         for index in indexes {
-            if index.matters_to(&search) {
-                self.search_index(log, index, &mut search)
-                    .map_err(|error| failure(log, index, offset, &error))?;
+            // Compaction removes an index together with the aborted records.
+            let is_cleaned = || log.with(|view| view.log_start <= offset && index.base < view.cleaned_end());
+            if index.matters_to(&search)
+                && let Err(error) = self.search_index(log, index, &mut search)
+                && !is_cleaned()
+            {
+                return Err(failure(log, index, offset, &error));
             }
         }
         Ok(search)

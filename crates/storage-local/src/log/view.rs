@@ -8,7 +8,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
-use ottla_storage::{Aborted, LogBounds};
+use ottla_storage::{Aborted, AbortedSearch, LogBounds};
 
 use crate::{
     log::{epochs::Epochs, transactions::LogTransactions},
@@ -55,6 +55,10 @@ pub(crate) struct LogView {
     pub(crate) active: Option<ActiveSegment>,
     /// The base of the newest segment whose name is known to be durable. All earlier segments are durable in full.
     pub(crate) synced_segment: Option<Offset>,
+    /// The base of the active segment in the last durable checkpoint. Only earlier segments may be cleaned.
+    pub(crate) checkpointed_segment: Option<Offset>,
+    /// Whether compaction is replacing segments. None may be removed meanwhile.
+    pub(crate) is_swapping: bool,
 }
 
 /// Where the record at an offset is.
@@ -83,6 +87,8 @@ impl LogView {
             segments: Vec::new(),
             active: None,
             synced_segment: None,
+            checkpointed_segment: None,
+            is_swapping: false,
         }
     }
 
@@ -188,10 +194,36 @@ impl LogView {
         indexes.push(index);
     }
 
-    /// Forgets the indexes of aborted transactions whose segments were removed.
+    /// Forgets the aborted transactions whose segments were removed or cleaned.
     pub(crate) fn forget_removed_indexes(&mut self) {
-        let first = self.segments.first().map(|segment| segment.base());
-        self.transactions.indexes.retain(|index| first.is_some_and(|first| index.base >= first));
+        let first = self.cleaned_end();
+        self.transactions.indexes.retain(|index| index.base >= first);
+        self.transactions.unindexed.retain(|aborted| aborted.last >= first);
+    }
+
+    /// The offset after the segments that were removed or cleaned.
+    pub(crate) fn cleaned_end(&self) -> Offset {
+        self.segments
+            .get(self.segments.partition_point(|segment| segment.has_gaps()))
+            .map_or(self.flushed_end, |first| first.base())
+    }
+
+    /// Moves an offset past the empty ends of cleaned segments, as long as a batch follows before `end`.
+    pub(crate) fn skip_removed(&self, mut offset: Offset, end: Offset) -> Offset {
+        while let Some(Place::Segment(at)) = self.place(offset)
+            && let Some(cleaned) = self.segments[at].cleaned()
+            && (cleaned.records_end..cleaned.end).contains(&offset)
+            && cleaned.end < end.min(self.high_watermark)
+        {
+            offset = cleaned.end;
+        }
+        offset
+    }
+
+    /// Searches the aborted transactions in memory. Returns the indexes that the search needs too.
+    pub(crate) fn search_aborted(&self, search: &mut AbortedSearch) -> Vec<TxnIndex> {
+        search.reach(self.cleaned_end());
+        self.transactions.search(search)
     }
 
     /// The greatest timestamp in the tail; `None` if the tail is empty. A batch without timestamps counts by

@@ -14,9 +14,11 @@ use crate::{
     },
     segment::{
         Segment,
+        cleaned::Cleaned,
         files::{Part, SegmentFiles, parse_name},
         index::{OFFSET_ENTRY, TIME_ENTRY},
         rebuild::{extend_indexes, rebuild},
+        swap,
     },
     wal::{
         format::{AppendEntry, Entry},
@@ -57,6 +59,7 @@ impl RecoveringLog {
         let mut view = LogView::empty(log.flushed_end);
         view.log_start = log.log_start;
         view.active = log.active;
+        view.checkpointed_segment = log.active.map(|active| active.base);
         view.transactions = log.transactions.clone();
         view.epochs = Epochs::from_entries(log.epochs.iter().copied());
         Self { view, next: log.flushed_end, state_end: log.state_end, indexed_len: None }
@@ -145,10 +148,15 @@ impl RecoveringLog {
     pub(super) fn finish(mut self, id: LogId, files: &SegmentFiles) -> Result<RecoveredLog, RecoveryError> {
         let dir = files.dir(id);
         let fail = |path: PathBuf| move |error| RecoveryError::Io { path, error };
-        let names = match files.disk().list(&dir) {
+        let mut names = match files.disk().list(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other.map_err(fail(dir.clone()))?,
         };
+        if names.iter().any(|name| swap::is_temporary(name)) {
+            names = swap::recover(files, id, &names)
+                .and_then(|()| files.disk().list(&dir))
+                .map_err(fail(dir.clone()))?;
+        }
         let mut bases: Vec<Offset> =
             names.iter().filter_map(|name| parse_name(name)).map(|(base, _)| base).collect();
         bases.sort_unstable();
@@ -166,7 +174,8 @@ impl RecoveringLog {
             if begun_later || expired {
                 files.remove(id, base, &mut drop).map_err(fail(dir.clone()))?;
             } else if Some(base) < active {
-                let segment = closed_segment(files, id, base)?;
+                let cleaned = cleaned(files, id, base, next.unwrap_or(self.view.flushed_end))?;
+                let segment = closed_segment(files, id, base)?.with_cleaned(cleaned);
                 self.view.segments.push(Arc::new(segment));
             }
         }
@@ -252,6 +261,21 @@ fn closed_segment(files: &SegmentFiles, id: LogId, base: Offset) -> Result<Segme
     let segment = Segment::closed(id, base, log_len, index_len.unwrap_or(0), times_len.unwrap_or(0));
     let indexed = whole(index_len, OFFSET_ENTRY) && whole(times_len, TIME_ENTRY);
     Ok(if indexed { segment } else { segment.with_wrong_index() })
+}
+
+/// What compaction knows about a segment, if it has written it. The next segment begins at `end`.
+fn cleaned(
+    files: &SegmentFiles,
+    id: LogId,
+    base: Offset,
+    end: Offset,
+) -> Result<Option<Cleaned>, RecoveryError> {
+    let path = files.path(id, base, Part::Cleaned);
+    match Cleaned::read(files.disk().as_ref(), &path) {
+        Ok(found) => Ok(Some(found.filter(|it| it.end == end).unwrap_or(Cleaned::unknown(base, end)))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(RecoveryError::Io { path, error }),
+    }
 }
 
 /// Cuts a file of a segment to its length at the checkpoint. Returns `true` for an index that is

@@ -38,7 +38,7 @@ use crate::{
 const EMPTIED_BYTES: u64 = 1 << 20;
 
 /// The logs of a store.
-type Logs = Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>;
+pub(crate) type Logs = Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>;
 
 /// The retention thread.
 pub(crate) struct Retention {
@@ -173,7 +173,13 @@ impl Retention {
             let log_start = view.log_start;
             let is_left = view.active.is_none() && view.flushed_end <= log_start;
             let followed = view.segments.iter().skip(1).take_while(|next| next.base() <= log_start).count();
-            let count = if is_left { view.segments.len() } else { followed };
+            let count = if view.is_swapping {
+                0
+            } else if is_left {
+                view.segments.len()
+            } else {
+                followed
+            };
             let removed = Vec::from_iter(view.segments.drain(..count));
             view.forget_removed_indexes();
             (removed, log_start)

@@ -15,17 +15,20 @@ pub(crate) struct WallClock {
     /// What the wall clock showed at time zero of the other clock, in milliseconds.
     zero_ms: i64,
     was_set: bool,
+    /// What depends on the clock, for messages.
+    user: &'static str,
 }
 
 impl WallClock {
     /// Trusts what the clock shows now.
-    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(clock: Arc<dyn Clock>, user: &'static str) -> Self {
         let zero_ms = zero_ms(clock.as_ref());
-        Self { clock, zero_ms, was_set: false }
+        Self { clock, zero_ms, was_set: false, user }
     }
 
     /// The time; `None` if somebody has set the clock and it is not back yet.
-    pub(super) fn now(&mut self) -> Option<TimestampMs> {
+    pub(crate) fn now(&mut self) -> Option<TimestampMs> {
+        let user = self.user;
         let zero_ms = zero_ms(self.clock.as_ref());
         let ahead_ms = zero_ms.saturating_sub(self.zero_ms);
         let was_set = u128::from(ahead_ms.unsigned_abs()) > TOLERANCE.as_millis();
@@ -36,11 +39,11 @@ impl WallClock {
         if was_set && !self.was_set {
             tracing::warn!(
                 ahead_s = ahead_ms / 1000,
-                "the clock was set while the broker ran: retention by time pauses until the clock is back or \
+                "the clock was set while the broker ran: {user} pauses until the clock is back or \
                  the broker is restarted"
             );
         } else if self.was_set && !was_set {
-            tracing::info!("the clock is back: retention by time continues");
+            tracing::info!("the clock is back: {user} continues");
         }
         self.was_set = was_set;
         (!was_set).then(|| self.clock.wall())
@@ -61,7 +64,7 @@ mod tests {
     #[test]
     fn time_counts_only_while_the_clock_is_right() {
         let clock = Arc::new(ManualClock::at(1_000_000_000));
-        let mut wall = WallClock::new(clock.clone());
+        let mut wall = WallClock::new(clock.clone(), "a test");
         let hour = 3_600_000;
         // The clock is set by this many milliseconds. Then an hour passes.
         for (set_by, is_right) in [
@@ -79,14 +82,18 @@ mod tests {
         }
         clock.set_wall_by(hour);
         assert_eq!(wall.now(), None);
-        assert_eq!(WallClock::new(clock.clone()).now(), Some(clock.wall()), "a restart trusts the clock");
+        assert_eq!(
+            WallClock::new(clock.clone(), "a test").now(),
+            Some(clock.wall()),
+            "a restart trusts the clock"
+        );
     }
 
     /// A machine whose clock is a little wrong, and is set right once an hour.
     #[test]
     fn small_corrections_never_add_up() {
         let clock = Arc::new(ManualClock::at(1_000_000_000));
-        let mut wall = WallClock::new(clock.clone());
+        let mut wall = WallClock::new(clock.clone(), "a test");
         for hour in 0..24 * 60 {
             clock.advance(Duration::from_secs(3600));
             // 50 ppm

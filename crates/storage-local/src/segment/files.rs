@@ -13,7 +13,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 use parking_lot::Mutex;
 
-use crate::segment::writeback::Writeback;
+use crate::segment::{Segment, swap, writeback::Writeback};
 
 /// One of the files of a segment.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -26,11 +26,14 @@ pub(crate) enum Part {
     TimeIndex,
     /// The aborted transactions, if there are any.
     TxnIndex,
+    /// The state of compaction, if it has written the segment.
+    Cleaned,
 }
 
 impl Part {
     /// All of them.
-    pub(crate) const ALL: [Self; 4] = [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::Cleaned];
     /// Those that every segment has.
     pub(crate) const ALWAYS: [Self; 3] = [Self::Log, Self::Index, Self::TimeIndex];
 
@@ -41,6 +44,7 @@ impl Part {
             Self::Index => "index",
             Self::TimeIndex => "timeindex",
             Self::TxnIndex => "txnindex",
+            Self::Cleaned => "cleaned",
         }
     }
 }
@@ -162,8 +166,21 @@ impl SegmentFiles {
         }
     }
 
+    /// Opens a file of a segment for a reader, even if compaction has replaced the segment.
+    pub(crate) fn of(&self, segment: &Segment, part: Part) -> io::Result<Arc<dyn DiskFile>> {
+        let named = self.get(segment.log(), segment.base(), part);
+        // The name may have passed to another segment until this moment.
+        segment.retired_file(part).unwrap_or(named)
+    }
+
+    /// Like [`of`](Self::of), if the file is already open.
+    pub(crate) fn opened_of(&self, segment: &Segment, part: Part) -> Option<Arc<dyn DiskFile>> {
+        let named = self.opened(segment.log(), segment.base(), part);
+        segment.retired_file(part).map_or(named, Result::ok)
+    }
+
     /// Returns a file if it is already open. Never waits for the disk.
-    pub(crate) fn opened(&self, log: LogId, base: Offset, part: Part) -> Option<Arc<dyn DiskFile>> {
+    fn opened(&self, log: LogId, base: Offset, part: Part) -> Option<Arc<dyn DiskFile>> {
         self.open.lock().find(&(log, base, part))
     }
 
@@ -248,16 +265,19 @@ impl SegmentFiles {
                 other => other?,
             }
         }
-        let files = {
-            let mut open = self.open.lock();
-            open.removals += 1;
-            Part::ALL.map(|part| open.take(&(log, base, part)))
-        };
+        let files = self.close(log, base, &Part::ALL);
         drop(batches);
-        files.into_iter().flatten().for_each(removed);
+        files.into_iter().for_each(removed);
+        Ok(())
+    }
+
+    /// Drops files from the cache after their names were removed or replaced. Returns those that were open.
+    pub(crate) fn close(&self, log: LogId, base: Offset, parts: &[Part]) -> Vec<Arc<dyn DiskFile>> {
         let direct = self.direct.lock().pop(&(log, base));
         drop(direct);
-        Ok(())
+        let mut open = self.open.lock();
+        open.removals += 1;
+        parts.iter().filter_map(|part| open.take(&(log, base, *part))).collect()
     }
 
     /// Removes a log's directory and everything in it, if it exists. Passes files to `removed` like
@@ -281,6 +301,9 @@ impl SegmentFiles {
             names => names?,
         };
         for name in names {
+            if swap::is_temporary(&name) {
+                self.disk.remove_file(&doomed.join(&name))?;
+            }
             let Some((base, part)) = parse_name(&name) else { continue };
             let path = doomed.join(name);
             // Lock for one file at a time, because network threads need the lock.

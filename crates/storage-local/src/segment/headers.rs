@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind};
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::DiskFile;
 
+use super::may_follow;
+
 /// How many bytes to read at a time.
 const WINDOW: usize = 16 << 10;
 
@@ -15,6 +17,7 @@ pub(crate) struct Headers<'a> {
     end: u64,
     /// The offset of the next batch; `None` before the first one.
     expected: Option<Offset>,
+    has_gaps: bool,
     window: Vec<u8>,
     window_at: u64,
 }
@@ -22,7 +25,12 @@ pub(crate) struct Headers<'a> {
 impl<'a> Headers<'a> {
     /// Begins at position `at`, where a batch must begin, and ends at position `end`.
     pub(crate) fn new(file: &'a dyn DiskFile, at: u64, end: u64) -> Self {
-        Self { file, at, end, expected: None, window: Vec::new(), window_at: 0 }
+        Self { file, at, end, expected: None, has_gaps: false, window: Vec::new(), window_at: 0 }
+    }
+
+    /// Sets whether offsets may be missing between batches.
+    pub(crate) fn with_gaps(self, has_gaps: bool) -> Self {
+        Self { has_gaps, ..self }
     }
 
     /// The position and the header of the next batch; `None` at the end.
@@ -34,11 +42,11 @@ impl<'a> Headers<'a> {
         if at >= self.end {
             return Ok(None);
         }
-        let (left, expected) = (self.end - at, self.expected);
+        let (left, expected, has_gaps) = (self.end - at, self.expected, self.has_gaps);
         let follows = |header: &BatchHeader| {
             header.length as u64 <= left
                 && header.last_offset_delta >= 0
-                && expected.is_none_or(|expected| header.base_offset == expected)
+                && expected.is_none_or(|expected| may_follow(expected, header.base_offset, has_gaps))
         };
         let header = BatchHeader::parse(self.bytes(at)?).ok();
         let Some(header) = header.filter(follows) else {

@@ -6,6 +6,7 @@
 //! After a crash, bytes beyond these lengths are invalid, and recovery cuts them off.
 
 mod checked;
+pub(crate) mod cleaned;
 pub(crate) mod files;
 pub(crate) mod freeing;
 pub(crate) mod headers;
@@ -16,21 +17,32 @@ pub(crate) mod rebuild;
 pub(crate) mod remover;
 pub(crate) mod rolling;
 pub(crate) mod run_writer;
+pub(crate) mod swap;
 pub(crate) mod txn_index;
 pub(crate) mod walk;
 pub(crate) mod writeback;
 pub(crate) mod writer;
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::{
+    io,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
+    },
+};
 
 use ottla_records::{LogId, Offset, TimestampMs};
-use parking_lot::Mutex;
+use ottla_storage::DiskFile;
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::read_ahead_range::ReadAheadStep;
-use self::{checked::Checked, read_ahead_range::ReadAheadRange};
+use self::{checked::Checked, cleaned::Cleaned, files::Part, read_ahead_range::ReadAheadRange};
 
 /// The greatest timestamp of a closed segment has not been read since the start.
 const UNREAD: i64 = i64::MIN;
+
+/// The open files of a segment.
+pub(crate) type OpenParts = Vec<(Part, Arc<dyn DiskFile>)>;
 
 /// A segment as its readers see it.
 #[derive(Debug)]
@@ -53,6 +65,12 @@ pub(crate) struct Segment {
     index_is_wrong: bool,
     /// Whether a rebuild of the indexes was already requested.
     rebuilding: AtomicBool,
+    /// Set if compaction has written the segment.
+    cleaned: Option<Cleaned>,
+    /// Held while the indexes are rebuilt, so that the segment keeps its file names.
+    names: Mutex<()>,
+    /// The files, once compaction has begun to replace the segment.
+    retired: OnceLock<OpenParts>,
 }
 
 impl Segment {
@@ -76,7 +94,42 @@ impl Segment {
             ahead: Mutex::default(),
             index_is_wrong: false,
             rebuilding: AtomicBool::new(false),
+            cleaned: None,
+            names: Mutex::default(),
+            retired: OnceLock::new(),
         }
+    }
+
+    /// Sets what compaction knows about the segment.
+    pub(crate) fn with_cleaned(self, cleaned: Option<Cleaned>) -> Self {
+        Self { cleaned, ..self }
+    }
+
+    /// What compaction knows about the segment, if it has written it.
+    pub(crate) fn cleaned(&self) -> Option<&Cleaned> {
+        self.cleaned.as_ref()
+    }
+
+    /// Whether offsets may be missing between its batches.
+    pub(crate) fn has_gaps(&self) -> bool {
+        self.cleaned.is_some()
+    }
+
+    /// Gives up the file names. Readers that still have the segment use these open files.
+    pub(crate) fn retire(&self, files: OpenParts) {
+        let _names = self.names.lock();
+        self.retired.get_or_init(|| files);
+    }
+
+    /// A file of a retired segment. `None` while the segment has its names.
+    pub(crate) fn retired_file(&self, wanted: Part) -> Option<io::Result<Arc<dyn DiskFile>>> {
+        let found = self.retired.get()?.iter().find(|(part, _)| *part == wanted);
+        Some(found.map(|(_, file)| file.clone()).ok_or(io::ErrorKind::NotFound.into()))
+    }
+
+    /// Keeps the segment from being retired. `None` if it already is.
+    pub(crate) fn hold_names(&self) -> Option<MutexGuard<'_, ()>> {
+        Some(self.names.lock()).filter(|_| self.retired.get().is_none())
     }
 
     /// Marks an index as missing or cut.
@@ -198,6 +251,11 @@ impl Segment {
     pub(crate) fn set_checked(&self, from: u64, to: u64) {
         self.checked.lock().add(from, to);
     }
+}
+
+/// Whether a batch may begin at `base` if the one before it ended at `expected`.
+pub(crate) fn may_follow(expected: Offset, base: Offset, has_gaps: bool) -> bool {
+    base == expected || (has_gaps && base > expected)
 }
 
 /// How far a segment is durable after a batch that has bypassed the WAL.

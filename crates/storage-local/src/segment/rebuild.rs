@@ -37,7 +37,9 @@ pub(crate) fn rebuild(
     closed: bool,
 ) -> io::Result<ActiveSegment> {
     let file = files.get(log, base, Part::Log)?;
-    let (reached, entries) = read_entries(file.as_ref(), base, len, settings, closed)?;
+    let is_cleaned = files.disk().file_len(&files.path(log, base, Part::Cleaned)).is_ok();
+    let walk = Walk::new(file.as_ref(), len, Some(base)).with_gaps(is_cleaned);
+    let (reached, entries) = entries_of(walk, base, len, settings, closed)?;
     write_entries(files, log, base, &entries)?;
     Ok(reached)
 }
@@ -90,7 +92,16 @@ pub(crate) fn read_entries(
     settings: &LogSettings,
     closed: bool,
 ) -> io::Result<(ActiveSegment, IndexEntries)> {
-    let mut walk = Walk::new(file, len, Some(base));
+    entries_of(Walk::new(file, len, Some(base)), base, len, settings, closed)
+}
+
+fn entries_of(
+    mut walk: Walk<'_>,
+    base: Offset,
+    len: u64,
+    settings: &LogSettings,
+    closed: bool,
+) -> io::Result<(ActiveSegment, IndexEntries)> {
     let mut reached = ActiveSegment::empty(base);
     let (mut offsets, mut times) = (Vec::new(), Vec::new());
     while let Some(found) = walk.next()? {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_records::LogId;
-use ottla_storage::{Disk, Log};
+use ottla_storage::{Disk, DiskFile, Log};
 use parking_lot::{Condvar, Mutex};
 
 use crate::{
@@ -40,6 +40,8 @@ pub(crate) struct Removals {
 struct RemovalsState {
     logs: VecDeque<Arc<LocalLog>>,
     segments: VecDeque<Arc<Segment>>,
+    /// Files that have lost their names.
+    files: Vec<Arc<dyn DiskFile>>,
     /// The length of the queued segments in bytes.
     queued_bytes: u64,
     /// Bytes of removed files that still occupy disk space.
@@ -62,6 +64,12 @@ impl Removals {
         let mut state = self.state.lock();
         state.queued_bytes += segments.iter().map(|segment| segment.len()).sum::<u64>();
         state.segments.extend(segments);
+        self.wake.notify_one();
+    }
+
+    /// Queues files that have lost their names, so that their space is freed.
+    pub(crate) fn free(&self, files: impl Iterator<Item = Arc<dyn DiskFile>>) {
+        self.state.lock().files.extend(files);
         self.wake.notify_one();
     }
 
@@ -131,7 +139,11 @@ impl Remover {
     fn wait(&mut self, at_most: Option<Duration>) -> bool {
         let mut state = self.removals.state.lock();
         state.unfreed_bytes = self.freeing.bytes();
-        let is_idle = state.logs.is_empty() && state.segments.is_empty() && !state.hurry && !state.stop;
+        let is_idle = state.logs.is_empty()
+            && state.segments.is_empty()
+            && state.files.is_empty()
+            && !state.hurry
+            && !state.stop;
         match at_most {
             Some(at_most) if is_idle => drop(self.removals.wake.wait_for(&mut state, at_most)),
             None if is_idle => self.removals.wake.wait(&mut state),
@@ -156,6 +168,8 @@ impl Remover {
     /// Removes expired segments and some of the deleted logs. After an error, the next call tries the same
     /// ones again.
     fn remove_some(&mut self) -> io::Result<()> {
+        let files = std::mem::take(&mut self.removals.state.lock().files);
+        files.into_iter().for_each(|file| self.freeing.add(file));
         loop {
             let Some(segment) = self.removals.state.lock().segments.front().cloned() else { break };
             self.files.remove(segment.log(), segment.base(), &mut |file| self.freeing.add(file))?;

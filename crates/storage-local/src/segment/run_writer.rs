@@ -96,6 +96,17 @@ impl RunWriter {
         Ok(Some((count, reached)))
     }
 
+    /// Closes the active segment, so that its records can be compacted.
+    pub(crate) fn close_segment(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
+        let mut progress = log.lock_files();
+        let (active, end) = log.with(|view| (view.active, view.flushed_end));
+        if active.is_some_and(|active| active.len > 0) && !log.is_bypassing() && !log.is_deleted() {
+            progress.written = 0;
+            self.roll(log, active, end)?;
+        }
+        Ok(())
+    }
+
     /// Drops the deleted records of a log that are in no segment yet. If all others are deleted too, the next
     /// ones go into a new segment.
     pub(crate) fn leave_segment(&self, log: &Arc<LocalLog>) {

@@ -12,6 +12,8 @@ use ottla_records::{
 };
 use ottla_storage::DiskFile;
 
+use super::may_follow;
+
 /// How many bytes to read at a time.
 const WINDOW: usize = 256 << 10;
 /// The most bytes whose CRC the search for intact batches checks. This bounds the cost of a file that was
@@ -62,6 +64,7 @@ pub(crate) struct Walk<'a> {
     expected: Option<Offset>,
     /// Whether the next batch must begin at exactly that offset. After damage it may begin later.
     exact: bool,
+    has_gaps: bool,
     window: Vec<u8>,
     window_at: u64,
     searched: u64,
@@ -70,7 +73,22 @@ pub(crate) struct Walk<'a> {
 impl<'a> Walk<'a> {
     /// Walks over the first `len` bytes of a file. `base` is the offset of its first batch, if known.
     pub(crate) fn new(file: &'a dyn DiskFile, len: u64, base: Option<Offset>) -> Self {
-        Self { file, len, at: 0, expected: base, exact: true, window: Vec::new(), window_at: 0, searched: 0 }
+        Self {
+            file,
+            len,
+            at: 0,
+            expected: base,
+            exact: true,
+            has_gaps: false,
+            window: Vec::new(),
+            window_at: 0,
+            searched: 0,
+        }
+    }
+
+    /// Sets whether offsets may be missing between batches.
+    pub(crate) fn with_gaps(self, has_gaps: bool) -> Self {
+        Self { has_gaps, ..self }
     }
 
     /// Returns the next item of the file; `None` at the end.
@@ -101,10 +119,8 @@ impl<'a> Walk<'a> {
 
     /// Whether the batch's offset is allowed after the previous batches.
     fn follows(&self, header: &BatchHeader) -> bool {
-        let fits = |expected| {
-            if self.exact { header.base_offset == expected } else { header.base_offset >= expected }
-        };
-        self.expected.is_none_or(fits)
+        self.expected
+            .is_none_or(|expected| may_follow(expected, header.base_offset, self.has_gaps || !self.exact))
     }
 
     fn batch(&mut self, at: u64, header: BatchHeader, good: bool) -> Found {

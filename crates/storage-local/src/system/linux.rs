@@ -68,6 +68,11 @@ impl System for Linux {
         }
     }
 
+    fn lower_priority(&self) {
+        // On Linux, this affects only the calling thread. It still gets a tenth of a busy core.
+        let _ = rustix::process::nice(10);
+    }
+
     fn mount_id(&self, path: &Path) -> Option<u64> {
         let stat = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
         (stat.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(stat.stx_mnt_id)

@@ -53,6 +53,9 @@ pub(crate) trait System {
         Ok(false)
     }
 
+    /// Lets other threads go before the calling one.
+    fn lower_priority(&self) {}
+
     /// Tells apart two mounts of one device.
     fn mount_id(&self, _path: &Path) -> Option<u64> {
         None

@@ -161,25 +161,28 @@ pub static BROKER: &[Setting] = &[
     broker("listener.security.protocol.map", Kind::String, "").doc(
         "The protocols of listeners that are not named after one, such as `INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL`.",
     ),
+    broker("log.cleaner.backoff.ms", Kind::Long, "15000")
+        .valid(Valid::AtLeast(0))
+        .dynamic()
+        .doc("How long [compaction](compaction.md) pauses when no partition needs it, in milliseconds."),
     broker("log.cleaner.delete.retention.ms", Kind::Long, "86400000")
         .valid(Valid::AtLeast(0))
         .dynamic()
-        .stored_only()
         .doc("The `delete.retention.ms` of topics that do not set it."),
+    broker("log.cleaner.io.max.bytes.per.second", Kind::Double, "1.7976931348623157E308")
+        .dynamic()
+        .doc("How many bytes compaction may read and write in a second. There is no limit by default."),
     broker("log.cleaner.max.compaction.lag.ms", Kind::Long, FOREVER)
         .valid(Valid::AtLeast(1))
         .dynamic()
-        .stored_only()
         .doc("The `max.compaction.lag.ms` of topics that do not set it."),
     broker("log.cleaner.min.cleanable.ratio", Kind::Double, "0.5")
         .valid(Valid::Between(0, 1))
         .dynamic()
-        .stored_only()
         .doc("The `min.cleanable.dirty.ratio` of topics that do not set it."),
     broker("log.cleaner.min.compaction.lag.ms", Kind::Long, "0")
         .valid(Valid::AtLeast(0))
         .dynamic()
-        .stored_only()
         .doc("The `min.compaction.lag.ms` of topics that do not set it."),
     broker("log.cleanup.policy", Kind::List, "delete")
         .valid(POLICIES)
@@ -435,11 +438,9 @@ pub static BROKER: &[Setting] = &[
     meaningless("cordoned.log.dirs", Kind::List),
     meaningless("follower.fetch.last.tiered.offset.enable", Kind::Boolean),
     meaningless("group.coordinator.cached.buffer.max.bytes", Kind::Int),
-    meaningless("log.cleaner.backoff.ms", Kind::Long),
     meaningless("log.cleaner.dedupe.buffer.size", Kind::Long),
     meaningless("log.cleaner.io.buffer.load.factor", Kind::Double),
     meaningless("log.cleaner.io.buffer.size", Kind::Int),
-    meaningless("log.cleaner.io.max.bytes.per.second", Kind::Double),
     meaningless("log.cleaner.threads", Kind::Int),
     meaningless("metric.reporters", Kind::List),
     meaningless("num.io.threads", Kind::Int),

@@ -14,8 +14,7 @@ const fn topic(name: &'static str, kind: Kind, default: &'static str) -> Setting
 pub static TOPIC: &[Setting] = &[
     topic("cleanup.policy", Kind::List, "delete").valid(POLICIES).broker(&["log.cleanup.policy"]).doc(
         "How old records are removed. `delete`: retention deletes whole segments. `compact`: at least the \
-         last record of each key is kept. Compaction is not implemented yet, so a topic without `delete` \
-         keeps all its records.",
+         last record of each key is kept; see [compaction](compaction.md).",
     ),
     topic("compression.gzip.level", Kind::Int, "-1")
         .valid(GZIP_LEVELS)
@@ -40,8 +39,7 @@ pub static TOPIC: &[Setting] = &[
     topic("delete.retention.ms", Kind::Long, "86400000")
         .valid(Valid::AtLeast(0))
         .broker(&["log.cleaner.delete.retention.ms"])
-        .stored_only()
-        .doc("How long a compacted topic keeps the markers of deleted keys, in milliseconds."),
+        .doc("How long a compacted topic keeps a tombstone after its first cleaning, in milliseconds."),
     topic("file.delete.delay.ms", Kind::Long, "60000")
         .valid(Valid::AtLeast(0))
         .broker(&["log.segment.delete.delay.ms"])
@@ -105,7 +103,6 @@ pub static TOPIC: &[Setting] = &[
     topic("max.compaction.lag.ms", Kind::Long, FOREVER)
         .valid(Valid::AtLeast(1))
         .broker(&["log.cleaner.max.compaction.lag.ms"])
-        .stored_only()
         .doc("The maximum time before a record of a compacted topic is compacted, in milliseconds."),
     topic("max.message.bytes", Kind::Int, "1048588")
         .valid(Valid::AtLeast(0))
@@ -144,12 +141,10 @@ pub static TOPIC: &[Setting] = &[
     topic("min.cleanable.dirty.ratio", Kind::Double, "0.5")
         .valid(Valid::Between(0, 1))
         .broker(&["log.cleaner.min.cleanable.ratio"])
-        .stored_only()
         .doc("The minimum ratio of new data in a compacted log before it is compacted again."),
     topic("min.compaction.lag.ms", Kind::Long, "0")
         .valid(Valid::AtLeast(0))
         .broker(&["log.cleaner.min.compaction.lag.ms"])
-        .stored_only()
         .doc("The minimum time before a record of a compacted topic is compacted, in milliseconds."),
     topic("min.insync.replicas", Kind::Int, "1")
         .valid(Valid::AtLeast(1))

@@ -280,7 +280,7 @@ async fn read_one<S: Storage>(
                 bytes,
                 more,
                 committed,
-                parts: parts(context, log, request.offset, read),
+                parts: parts(context, log, read),
                 ..PartitionResult::default()
             };
             if readable_bytes < bytes {
@@ -302,7 +302,7 @@ async fn read_log<L: Log>(log: &Arc<L>, request: ReadRequest) -> Result<Read, Re
 
 /// Turns the pieces that were read into parts of the response. Records in memory count against the memory for
 /// responses. If that is full, only their position is kept.
-fn parts<S: Storage>(context: &Context<S>, log: &Arc<S::Log>, offset: Offset, read: Read) -> Vec<Part> {
+fn parts<S: Storage>(context: &Context<S>, log: &Arc<S::Log>, read: Read) -> Vec<Part> {
     let in_memory = read.pieces.iter().map(|piece| match piece {
         ReadPiece::Memory(bytes) => bytes.len(),
         ReadPiece::File(_) => 0,
@@ -316,7 +316,7 @@ fn parts<S: Storage>(context: &Context<S>, log: &Arc<S::Log>, offset: Offset, re
         return files.collect();
     }
     let reservation = context.memory.responses.try_reserve(in_memory).map(Rc::new);
-    let origin = origin(log, offset);
+    let origin = origin(log, read.origin);
     let mut skip = 0;
     let part = |piece: ReadPiece| {
         let origin = origin.behind(skip);

@@ -1,14 +1,14 @@
 //! Converts records from producers before they are appended: messages of formats 0 and 1 become a batch, and
-//! a batch gets the codec of its topic.
+//! a batch gets the codec of its topic. Compacted topics decompress batches to check their keys.
 
 use bytes::Bytes;
 use ottla_engine::Topic;
 use ottla_protocol::{Records, messages::produce::PartitionProduceData};
 use ottla_records::{
-    BatchError, BatchHeader, Level, ProduceLimits,
+    BatchError, BatchHeader, Compression, Level, ProduceLimits,
     convert::{
-        ConvertError, is_compressed, is_message_set, recompress_produced, upgrade, usual_memory,
-        usual_recompression_memory,
+        ConvertError, check_all_records, is_compressed, is_message_set, recompress_produced, upgrade,
+        usual_memory, usual_recompression_memory,
     },
 };
 use ottla_storage::Storage;
@@ -26,6 +26,8 @@ pub(super) enum Conversion {
     Upgrade(Option<Level>),
     /// A batch gets the codec of the topic.
     Recompress(Level),
+    /// A compressed batch stays as it is, if all its records are valid.
+    Check,
 }
 
 impl Conversion {
@@ -45,7 +47,9 @@ impl Conversion {
             return Some(Self::Upgrade(codec));
         }
         let current = BatchHeader::parse(records).ok()?.compression().ok()?;
-        codec.filter(|codec| codec.compression() != current).map(Self::Recompress)
+        let check =
+            (topic.settings.compaction.is_some() && current != Compression::None).then_some(Self::Check);
+        codec.filter(|codec| codec.compression() != current).map(Self::Recompress).or(check)
     }
 
     /// Converts the records. Returns the batch and the memory that it holds.
@@ -61,7 +65,7 @@ impl Conversion {
         let size = records.len();
         let compressed = match self {
             Self::Upgrade(_) => is_compressed(records),
-            Self::Recompress(_) => true,
+            Self::Recompress(_) | Self::Check => true,
         };
         // A conversion takes long, so this checks the size first. Uncompressed messages may be smaller as a
         // batch.
@@ -73,7 +77,7 @@ impl Conversion {
             Self::Upgrade(Some(level)) | Self::Recompress(level) => {
                 Some(usual_recompression_memory(level, size))
             }
-            Self::Upgrade(None) => compressed.then(|| usual_memory(size)),
+            Self::Upgrade(None) | Self::Check => compressed.then(|| usual_memory(size)),
         };
         let (records, limits) = (records.clone(), *limits);
         let mut turn = context.conversions.turn().await;
@@ -88,11 +92,16 @@ impl Conversion {
         let codec = match self {
             Self::Recompress(level) => return recompress_produced(records, level, limits, room),
             Self::Upgrade(codec) => codec,
+            Self::Check => return check_all_records(records, limits, room).map(|()| records.clone()),
         };
         let batch = upgrade(records, room)?;
-        let Some(level) = codec else { return Ok(batch) };
+
         // The size of the batch only counts once it has its final codec.
         let limits = ProduceLimits { size_max: usize::MAX, ..*limits };
-        recompress_produced(&batch, level, &limits, room.saturating_sub(batch.len()))
+        let room = room.saturating_sub(batch.len());
+        if limits.key_required {
+            check_all_records(&batch, &limits, room)?;
+        }
+        codec.map_or(Ok(batch.clone()), |level| recompress_produced(&batch, level, &limits, room))
     }
 }

@@ -1,0 +1,119 @@
+//! Removes records from a batch, as compaction does: [`BatchFilter`].
+
+use bytes::Bytes;
+
+use super::ConvertError;
+use super::decompressed::DecompressedRecords;
+use super::output::Output;
+use crate::batch::{
+    BatchError, BatchHeader, DELETE_HORIZON_FLAG, HEADER_SIZE, RecordBatch, RecordFault, SIZE_MAX,
+    TimestampType, seal,
+};
+use crate::compression::{Decompressor, Lz4Checksum};
+use crate::ids::TimestampMs;
+use crate::memory::Memory;
+use crate::varint;
+use crate::walk::{Base, Body, Record};
+
+/// Reads and rewrites batches of any codec. The caller must have checked their CRCs.
+#[derive(Debug)]
+pub struct BatchFilter {
+    decompressor: Decompressor,
+    memory_max: usize,
+}
+
+impl BatchFilter {
+    /// A filter that uses at most `memory_max` bytes, besides a batch and a copy of it.
+    #[must_use]
+    pub fn new(memory_max: usize) -> Self {
+        Self { decompressor: Decompressor::new(), memory_max }
+    }
+
+    /// Calls `each` with every record.
+    ///
+    /// # Errors
+    ///
+    /// If the records cannot be read within the memory, or their offsets do not ascend within the batch.
+    pub fn for_each(
+        &mut self,
+        batch: &RecordBatch,
+        each: &mut dyn FnMut(&Record<'_>),
+    ) -> Result<(), ConvertError> {
+        let (header, memory) = (batch.header(), Memory::new(self.memory_max));
+        let mut records =
+            DecompressedRecords::new(batch, header.compression()?, &mut self.decompressor, &memory)?;
+        let (base, mut index, mut last) = (Base::of(header), 0, -1);
+        while let Some((_, body)) = records.next_encoded()? {
+            let offset_delta = body.offset_delta;
+            if offset_delta <= last || offset_delta > header.last_offset_delta {
+                return Err(
+                    BatchError::Record { index, fault: RecordFault::OffsetDelta { offset_delta } }.into()
+                );
+            }
+            (index, last) = (index + 1, offset_delta);
+            each(&base.record(body));
+        }
+        Ok(())
+    }
+
+    /// The batch with only the records for which `kept` is true. Offsets, timestamps and the codec stay. With a `horizon`, the
+    /// batch says that its tombstones may go at that time (KIP-534).
+    ///
+    /// # Errors
+    ///
+    /// If the records cannot be read or compressed within the memory.
+    pub fn retain(
+        &mut self,
+        batch: &RecordBatch,
+        kept: &[bool],
+        horizon: Option<TimestampMs>,
+    ) -> Result<Bytes, ConvertError> {
+        let (old, compression) = (batch.header(), batch.header().compression()?);
+        let mut new = BatchHeader { record_count: 0, ..*old };
+        if let Some(horizon) = horizon {
+            (new.base_timestamp, new.attributes) = (horizon, old.attributes | DELETE_HORIZON_FLAG);
+        }
+        // Timestamps that count from the horizon are longer.
+        let size = old.length + old.length / 8;
+        let memory = Memory::new(self.memory_max.saturating_add(size));
+        let mut output = Output::new(compression, Lz4Checksum::Standard, HEADER_SIZE, size, &memory)?;
+        let mut records = DecompressedRecords::new(batch, compression, &mut self.decompressor, &memory)?;
+        let (mut newest, mut head) = (TimestampMs::NONE, Vec::new());
+        for is_kept in kept {
+            let Some((bytes, body)) = records.next_encoded()?.filter(|_| *is_kept) else { continue };
+            (new.record_count, newest) =
+                (new.record_count + 1, newest.max(body.timestamp(old.base_timestamp)));
+            if horizon.is_none() {
+                output.extend(bytes)?;
+                continue;
+            }
+            let rest =
+                shift_time(bytes, &body, old.base_timestamp.0.wrapping_sub(new.base_timestamp.0), &mut head)
+                    .ok_or(ConvertError::TooLarge)?;
+            output.extend(&head)?;
+            output.extend(rest)?;
+        }
+        if old.timestamp_type() == TimestampType::CreateTime {
+            new.max_timestamp = newest;
+        }
+        let mut bytes = output.finish_pending()?;
+        if bytes.len() > SIZE_MAX {
+            return Err(ConvertError::TooLarge);
+        }
+        seal(new, &mut bytes);
+        Ok(bytes.into())
+    }
+}
+
+/// Adds `shift` to the timestamp delta of a record. Writes the new start of the record to `head`, and returns the rest.
+fn shift_time<'a>(mut record: &'a [u8], body: &Body<'_>, shift: i64, head: &mut Vec<u8>) -> Option<&'a [u8]> {
+    varint::read_i32(&mut record)?;
+    let (attributes, mut rest) = record.split_first()?;
+    varint::read_i64(&mut rest)?;
+    let delta = body.timestamp_delta.wrapping_add(shift);
+    head.clear();
+    varint::write_i32(i32::try_from(1 + varint::size_of_i64(delta) + rest.len()).ok()?, head);
+    head.push(*attributes);
+    varint::write_i64(delta, head);
+    Some(rest)
+}

@@ -1,0 +1,96 @@
+//! The last offset of each key in a range of a log, in a fixed amount of memory.
+//!
+//! A key is stored as its SipHash of 128 bits. The hash has a new random key in each round. So nobody can choose a key that
+//! collides with another one, and so removes its value.
+
+use std::ops::Range;
+
+use ottla_records::Offset;
+use siphasher::sip128::SipHasher13;
+
+/// A hash, and the number of its last record. Numbers count offsets from 1, so 0 is a free slot.
+type Slot = [u32; 5];
+
+/// The share of the slots that may be used, in percent.
+const LOAD: usize = 85;
+
+/// The keys of the records from an offset on.
+pub(super) struct KeyMap {
+    hasher: SipHasher13,
+    slots: Vec<Slot>,
+    /// How many more keys fit.
+    room: usize,
+    /// One bit for each number: whether a later record has the same key. It saves hashing these keys again.
+    replaced: Vec<u8>,
+    /// The offset of number 1.
+    first: Option<Offset>,
+    /// Records before this offset are mapped.
+    end: Offset,
+}
+
+impl KeyMap {
+    /// A map for these offsets that takes at most about `bytes`.
+    pub(super) fn new(offsets: &Range<Offset>, bytes: usize, secret: &[u8; 16]) -> Self {
+        let records = u32::try_from(offsets.end.0 - offsets.start.0).unwrap_or(u32::MAX) as usize;
+        let replaced = vec![0; (records / 8).min(bytes / 8) + 1];
+        let slots = (2 * records).min((bytes - bytes / 8) / size_of::<Slot>()) + 2;
+        Self {
+            hasher: SipHasher13::new_with_key(secret),
+            slots: vec![[0; 5]; slots],
+            room: slots * LOAD / 100,
+            replaced,
+            first: None,
+            end: offsets.end,
+        }
+    }
+
+    /// The memory that it takes.
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.slots[..]) + self.replaced.len()
+    }
+
+    /// The end of the mapped offsets. It moves to the first record that does not fit.
+    pub(super) fn end(&self) -> Offset {
+        self.end
+    }
+
+    /// Adds the next record.
+    pub(super) fn insert(&mut self, key: &[u8], offset: Offset) {
+        let number = (offset.0 - self.first.get_or_insert(offset).0 + 1) as usize;
+        if offset >= self.end || self.room == 0 || number / 8 >= self.replaced.len() {
+            self.end = self.end.min(offset);
+            return;
+        }
+        let (at, [a, b, c, d]) = self.find(key);
+        match self.slots[at][4] as usize {
+            0 => self.room -= 1,
+            earlier => self.replaced[earlier / 8] |= 1 << (earlier % 8),
+        }
+        self.slots[at] = [a, b, c, d, number as u32];
+    }
+
+    /// Whether a later mapped record has the same key.
+    pub(super) fn is_replaced(&self, key: &[u8], offset: Offset) -> bool {
+        match self.first {
+            Some(first) if offset < first => self.slots[self.find(key).0][4] != 0,
+            _ => self.is_known_replaced(offset),
+        }
+    }
+
+    /// Whether this is a mapped record, and a later one has the same key.
+    pub(super) fn is_known_replaced(&self, offset: Offset) -> bool {
+        let number = self.first.and_then(|first| usize::try_from(offset.0 - first.0 + 1).ok()).unwrap_or(0);
+        self.replaced.get(number / 8).is_some_and(|bits| bits & 1 << (number % 8) != 0)
+    }
+
+    /// The slot that has the key or is free for it, and the hash of the key.
+    fn find(&self, key: &[u8]) -> (usize, [u32; 4]) {
+        let (high, low) = self.hasher.hash(key).as_u64();
+        let hash = [high, high >> 32, low, low >> 32].map(|part| part as u32);
+        let mut at = ((u128::from(high) * self.slots.len() as u128) >> 64) as usize;
+        while self.slots[at][4] != 0 && self.slots[at][..4] != hash {
+            at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
+        }
+        (at, hash)
+    }
+}

@@ -1,0 +1,126 @@
+//! The cleaner: removes the records of compacted logs that have a later record with the same key.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `plan` | whether a log needs a round, and which segments it may change |
+//! | `round` | one round: maps the keys of the new records, then rewrites the segments in order |
+//! | `key_map` | the last offset of each key |
+//! | `rules` | which records and markers stay |
+//! | `source`, `output` | read the old segments, and write a new one |
+//! | `pacer` | pauses, the limit of bytes per second, and the stop |
+//!
+//! An error before a [swap](crate::segment::swap) changes nothing, and the log is tried again later. An error during one stops
+//! the store.
+
+mod key_map;
+mod output;
+mod pacer;
+mod plan;
+mod round;
+mod rules;
+mod source;
+
+use std::{
+    collections::HashMap,
+    io::{self, ErrorKind},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_records::{LogId, TimestampMs};
+use ottla_storage::{Clock, Log, Random};
+
+pub(crate) use self::pacer::Pacer;
+use self::plan::Need;
+use crate::{
+    arena::Arena,
+    faults::Faults,
+    log::{LocalLog, Readers},
+    retention::{Logs, RetentionQueue, WallClock},
+    segment::{files::SegmentFiles, remover::Removals, run_writer::RunWriter},
+    system::system,
+};
+
+/// The longest pause while a log waits for a checkpoint.
+const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
+/// After an error, a log waits for this many times `log.cleaner.backoff.ms`.
+const BACKOFFS_AFTER_ERROR: u32 = 20;
+
+/// The cleaner thread.
+pub(crate) struct Cleaner {
+    pub(crate) logs: Logs,
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) readers: Arc<Readers>,
+    /// Moves the records of quiet logs into segments.
+    pub(crate) writer: RunWriter,
+    pub(crate) removals: Arc<Removals>,
+    pub(crate) retention: Arc<RetentionQueue>,
+    /// Lends the memory of a round.
+    pub(crate) arena: Arena,
+    /// The most memory for keys.
+    pub(crate) map_bytes: usize,
+    pub(crate) pacer: Arc<Pacer>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) random: Arc<dyn Random>,
+    pub(crate) faults: Faults,
+}
+
+impl Cleaner {
+    /// Runs until it is told to stop, or until the store fails. Each pass gives every log one round.
+    pub(crate) fn run(mut self) {
+        system().lower_priority();
+        let mut wall_clock = WallClock::new(self.clock.clone(), "compaction by time");
+        let (mut pause, mut failed) = (Duration::MAX, HashMap::<LogId, Duration>::new());
+        while let Some(backoff) = self.pacer.pause(pause) {
+            pause = Duration::MAX;
+            failed
+                .retain(|_, at| self.clock.monotonic() - *at < backoff.saturating_mul(BACKOFFS_AFTER_ERROR));
+            let logs = Vec::from_iter(
+                self.logs
+                    .lock()
+                    .values()
+                    .filter(|log| log.is_compacted() && !failed.contains_key(&log.id()))
+                    .cloned(),
+            );
+            for log in logs {
+                if self.pacer.is_stopped() || self.faults.first().is_some() {
+                    return;
+                }
+                let log_start = log.bounds().log_start;
+                match self.visit(&log, wall_clock.now()) {
+                    Ok(until_next) => pause = pause.min(until_next),
+                    Err(error) if error.kind() == ErrorKind::Interrupted || log.is_deleted() => {}
+                    // Retention has removed a segment.
+                    Err(error)
+                        if error.kind() == ErrorKind::NotFound && log.bounds().log_start > log_start => {}
+                    Err(error) => {
+                        tracing::warn!("{}: compaction failed, and will be tried again: {error}", log.name());
+                        failed.insert(log.id(), self.clock.monotonic());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Does what a log needs, and returns how soon it needs more. `now` is `None` while the clock cannot be trusted.
+    fn visit(&mut self, log: &Arc<LocalLog>, now: Option<TimestampMs>) -> io::Result<Duration> {
+        Ok(match self.need(log, now)? {
+            Need::Nothing => Duration::MAX,
+            Need::Checkpoint => {
+                self.writer.flush_queue.want_checkpoint(log);
+                CHECKPOINT_PAUSE
+            }
+            Need::Round(plan) => {
+                if self.clean(log, *plan, now)? {
+                    Duration::ZERO
+                } else {
+                    Duration::MAX
+                }
+            }
+        })
+    }
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}

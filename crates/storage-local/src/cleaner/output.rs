@@ -1,0 +1,147 @@
+//! Writes the files of a cleaned segment under their temporary names.
+
+use std::{
+    io::{self, ErrorKind, IoSlice},
+    sync::Arc,
+};
+
+use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
+use ottla_storage::{Access, DiskFile, FileKind, LogSettings};
+
+use super::Cleaner;
+use crate::segment::{
+    ActiveSegment, Segment,
+    cleaned::Cleaned,
+    files::Part,
+    index_writer::{add_batch, add_time_entry},
+    swap,
+};
+
+/// How many bytes go to the disk at a time. A commit of the WAL may have to wait for them.
+const PIECE: usize = 256 << 10;
+/// The cleaner leaves this many free bytes to producers, or a sixteenth of a small disk.
+const FREE_MIN: u64 = 64 << 20;
+
+/// A segment that is being written.
+pub(super) struct Output<'a> {
+    cleaner: &'a Cleaner,
+    log: LogId,
+    settings: &'a LogSettings,
+    reached: ActiveSegment,
+    batches: NewFile,
+    offsets: NewFile,
+    times: NewFile,
+}
+
+struct NewFile {
+    file: Arc<dyn DiskFile>,
+    written: u64,
+    pending: Vec<u8>,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn create(
+        cleaner: &'a Cleaner,
+        log: LogId,
+        base: Offset,
+        settings: &'a LogSettings,
+    ) -> io::Result<Self> {
+        check_space(cleaner)?;
+        // After a kill, the end of the previous swap may not be durable. A start would then take these files for its own.
+        cleaner.files.disk().sync_dir(&cleaner.files.dir(log)).inspect_err(|error| {
+            if error.kind() != ErrorKind::NotFound {
+                cleaner.faults.report(&format!("compacting log {log} failed: {error}"));
+            }
+        })?;
+        let [batches, offsets, times] = Part::ALWAYS.map(|part| NewFile::create(cleaner, log, base, part));
+        Ok(Self {
+            cleaner,
+            log,
+            settings,
+            reached: ActiveSegment::empty(base),
+            batches: batches?,
+            offsets: offsets?,
+            times: times?,
+        })
+    }
+
+    /// The length of its batches in bytes.
+    pub(super) fn len(&self) -> u64 {
+        self.reached.len
+    }
+
+    pub(super) fn append(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> io::Result<()> {
+        add_batch(
+            &mut self.reached,
+            self.settings,
+            &header.into(),
+            &mut self.offsets.pending,
+            &mut self.times.pending,
+        );
+        while let Some(part) = bytes.split_off(..PIECE - self.batches.pending.len()) {
+            self.batches.pending.extend_from_slice(part);
+            self.write_piece()?;
+        }
+        self.batches.pending.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Makes the files durable. `epoch` is that of the last replaced batch.
+    pub(super) fn finish(mut self, cleaned: Cleaned, epoch: LeaderEpoch) -> io::Result<Segment> {
+        // Without this batch, a consumer could not get past the removed records at the end.
+        if cleaned.records_end < cleaned.end {
+            let offsets = i32::try_from(cleaned.end.0 - cleaned.records_end.0).map_err(io::Error::other)?;
+            let empty = BatchHeader::empty(cleaned.records_end, offsets, epoch);
+            self.append(&empty, &empty.to_bytes())?;
+        }
+        add_time_entry(&mut self.reached, &mut self.times.pending);
+        let state = NewFile {
+            pending: cleaned.encode(),
+            ..NewFile::create(self.cleaner, self.log, self.reached.base, Part::Cleaned)?
+        };
+        let mut files = [self.batches, self.offsets, self.times, state];
+        files.iter_mut().try_for_each(NewFile::write)?;
+        files.iter().try_for_each(|new| new.file.sync())?;
+        Ok(Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned)))
+    }
+
+    /// Sends a piece to the disk as soon as the previous one has arrived.
+    fn write_piece(&mut self) -> io::Result<()> {
+        self.cleaner.pacer.allow(PIECE)?;
+        check_space(self.cleaner)?;
+        let at = self.batches.written;
+        [&mut self.batches, &mut self.offsets, &mut self.times].into_iter().try_for_each(NewFile::write)?;
+        if let Some(previous) = at.checked_sub(PIECE as u64) {
+            self.batches.file.wait_writeback(previous, PIECE as u64)?;
+        }
+        Ok(self.batches.file.start_writeback(at, PIECE as u64)?)
+    }
+}
+
+impl NewFile {
+    fn create(Cleaner { files, .. }: &Cleaner, log: LogId, base: Offset, part: Part) -> io::Result<Self> {
+        let file = files.disk().open(
+            &swap::new_path(files, log, base, part),
+            Access::CreateNew,
+            FileKind::Cached,
+        )?;
+        Ok(Self { file, written: 0, pending: Vec::new() })
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        if !self.pending.is_empty() {
+            self.file.write_all_at(&[IoSlice::new(&self.pending)], self.written)?;
+        }
+        self.written += self.pending.len() as u64;
+        self.pending.clear();
+        Ok(())
+    }
+}
+
+fn check_space(Cleaner { files, .. }: &Cleaner) -> io::Result<()> {
+    let (free, size) = files.disk().space(files.root())?;
+    if free < FREE_MIN.min(size / 16) {
+        return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment"));
+    }
+    Ok(())
+}

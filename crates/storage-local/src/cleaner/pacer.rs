@@ -1,0 +1,70 @@
+//! When the cleaner works: its pauses, its limit of bytes per second, and its stop.
+
+use std::{io, sync::Arc, time::Duration};
+
+use ottla_storage::{CleanerPace, Clock};
+use parking_lot::{Condvar, Mutex};
+
+/// The shortest pause without work, so that a setting of 0 does not take a whole core.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+
+/// The cleaner waits here. A new pace or the stop wakes it.
+pub(crate) struct Pacer {
+    state: Mutex<State>,
+    changed: Condvar,
+    clock: Arc<dyn Clock>,
+}
+
+#[derive(Default)]
+struct State {
+    pace: Option<CleanerPace>,
+    is_stopped: bool,
+    /// When the last read or write was allowed.
+    last: Duration,
+}
+
+impl Pacer {
+    /// Begins with a pause that lasts until a pace is set.
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { state: Mutex::default(), changed: Condvar::new(), clock }
+    }
+
+    /// Changes the pace.
+    pub(crate) fn set(&self, pace: CleanerPace) {
+        if self.state.lock().pace.replace(pace) != Some(pace) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Ends the cleaner's work.
+    pub(crate) fn stop(&self) {
+        self.state.lock().is_stopped = true;
+        self.changed.notify_one();
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.state.lock().is_stopped
+    }
+
+    /// Waits for the backoff, but at most this long. Returns the backoff; `None` after the stop.
+    pub(super) fn pause(&self, at_most: Duration) -> Option<Duration> {
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, |state| state.pace.is_none() && !state.is_stopped);
+        let backoff = state.pace.filter(|_| !state.is_stopped)?.backoff.max(BACKOFF_MIN);
+        self.changed.wait_for(&mut state, backoff.min(at_most));
+        Some(backoff)
+    }
+
+    /// Waits until this many bytes may be read or written. Fails with `Interrupted` after the stop.
+    pub(super) fn allow(&self, bytes: usize) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let pace = state.pace.filter(|_| !state.is_stopped).ok_or(io::ErrorKind::Interrupted)?;
+        let wait = (state.last + Duration::from_secs_f64(bytes as f64 / pace.bytes_per_second.max(1.0)))
+            .saturating_sub(self.clock.monotonic());
+        if !wait.is_zero() {
+            self.changed.wait_for(&mut state, wait);
+        }
+        state.last = self.clock.monotonic();
+        Ok(())
+    }
+}

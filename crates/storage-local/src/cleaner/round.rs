@@ -1,0 +1,207 @@
+//! One round: maps the keys of the new records, and then rewrites all segments up to the last mapped record.
+//!
+//! Segments are replaced from the oldest on. So a tombstone or a marker never goes before the records that it hides, wherever
+//! a crash interrupts the round.
+
+use std::{
+    collections::VecDeque,
+    io::{self, ErrorKind},
+    ops::Range,
+    sync::Arc,
+};
+
+use ottla_records::{ConvertError, LeaderEpoch, Offset, RecordBatch, TimestampMs, convert::BatchFilter};
+use ottla_storage::{Log, LogSettings};
+
+use super::{
+    Cleaner,
+    key_map::KeyMap,
+    output::Output,
+    plan::{Closed, Plan},
+    rules::{Kept, Rules},
+    source::Source,
+};
+use crate::{
+    log::LocalLog,
+    segment::{OpenParts, Segment, cleaned::Cleaned, files::Part, swap},
+};
+
+/// The most segments that become one. Their files are open during the swap.
+const MERGED_MAX: usize = 8;
+/// The usual memory for buffers and codecs.
+const BUFFER_BYTES: usize = 4 << 20;
+
+/// The second half of a round.
+struct Rewrite<'a> {
+    cleaner: &'a Cleaner,
+    log: &'a Arc<LocalLog>,
+    settings: LogSettings,
+    rules: Rules,
+    mapped_end: Offset,
+    /// The segments that are left to do.
+    segments: VecDeque<Closed>,
+}
+
+impl Cleaner {
+    /// Runs a round. Returns whether some keys did not fit into memory, and need another one.
+    pub(super) fn clean(
+        &self,
+        log: &Arc<LocalLog>,
+        plan: Plan,
+        now: Option<TimestampMs>,
+    ) -> io::Result<bool> {
+        let began = self.clock.monotonic();
+        let mut keys = KeyMap::new(&plan.dirty, self.map_bytes, &self.random.next_16());
+        let _loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
+        // A producer's batch was checked within the same limit.
+        let mut filter = BatchFilter::new(self.map_bytes + 2 * BUFFER_BYTES);
+        self.map_keys(log, &plan, &mut keys, &mut filter)?;
+
+        let Plan { settings, compaction, mut segments, dirty } = plan;
+        let mapped_end = keys.end();
+        segments.retain(|it| it.segment.base() < mapped_end);
+        let (bytes_before, mut bytes_after) = (segments.iter().map(|it| it.segment.len()).sum::<u64>(), 0);
+        let rules = Rules::new(keys, filter, now, compaction.delete_retention);
+        let mut rewrite =
+            Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
+        while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
+            bytes_after += rewrite.replace_next(base)?;
+        }
+        let ms = (self.clock.monotonic() - began).as_millis();
+        tracing::info!(
+            bytes_before,
+            bytes_after,
+            ms,
+            "{}: compacted the records before offset {mapped_end}",
+            log.name()
+        );
+        Ok(mapped_end < dirty.end)
+    }
+
+    fn map_keys(
+        &self,
+        log: &LocalLog,
+        plan: &Plan,
+        keys: &mut KeyMap,
+        filter: &mut BatchFilter,
+    ) -> io::Result<()> {
+        let Range { start, end } = plan.dirty;
+        for closed in plan.segments.iter().filter(|it| start < it.end && it.end <= end) {
+            let mut source = Source::open(self, log, closed)?;
+            while let Some(batch) = source.next()? {
+                if batch.header().base_offset >= keys.end() {
+                    return Ok(());
+                }
+                if batch.header().is_control() || batch.header().next_offset() <= start {
+                    continue;
+                }
+                let mapped = filter.for_each(&batch, &mut |record| {
+                    if let Some(key) = record.key.filter(|_| record.offset >= start) {
+                        keys.insert(key, record.offset);
+                    }
+                });
+                mapped.map_err(|error| unreadable(&batch, &error))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Rewrite<'_> {
+    /// Replaces the next segments by one, and returns its length.
+    fn replace_next(&mut self, base: Offset) -> io::Result<u64> {
+        let (Cleaner { files, faults, retention, .. }, log) = (self.cleaner, self.log);
+        let prepared = self.write(base).and_then(|(old, new)| Ok((self.claim(&old)?, old, new)));
+        // If the new files stay, the next attempt or the next start removes them.
+        let (open, old, new) = prepared.inspect_err(|_| drop(swap::discard(files, log.id(), base)))?;
+        let len = new.len();
+        self.swap(old, open, new).inspect_err(|error| {
+            if !log.is_deleted() {
+                faults.report(&format!("replacing compacted segments of {} failed: {error}", log.name()));
+            }
+        })?;
+        log.with(|view| view.is_swapping = false);
+        retention.remove_segments(log.clone());
+        Ok(len)
+    }
+
+    /// Writes what stays of the next segments. Returns them, and the new one.
+    fn write(&mut self, base: Offset) -> io::Result<(Vec<Arc<Segment>>, Segment)> {
+        let settings = &self.settings;
+        let mut output = Output::create(self.cleaner, self.log.id(), base, settings)?;
+        let (mut old, mut cleaned, mut epoch) = (Vec::new(), Cleaned::unknown(base, base), LeaderEpoch(0));
+        // Retention goes by the newest record of a segment, so merged ones would never expire.
+        let most = if settings.retention_age.is_some() { 1 } else { MERGED_MAX };
+        let fits = |len, next: &Closed| {
+            len + next.segment.len() <= u64::from(settings.segment_bytes)
+                && next.end.0 - base.0 <= i32::MAX.into()
+        };
+        while let Some(closed) = self
+            .segments
+            .pop_front_if(|next| old.is_empty() || (old.len() < most && fits(output.len(), next)))
+        {
+            let mut source = Source::open(self.cleaner, self.log, &closed)?;
+            while let Some(batch) = source.next()? {
+                if let Some(Kept { batch, horizon }) =
+                    self.rules.apply(&batch).map_err(|error| unreadable(&batch, &error))?
+                {
+                    output.append(batch.header(), batch.bytes())?;
+                    cleaned.records_end = batch.header().next_offset();
+                    cleaned.horizon = cleaned.horizon.into_iter().chain(horizon).min();
+                }
+            }
+            (cleaned.end, cleaned.clean_end, epoch) =
+                (closed.end, closed.end.min(self.mapped_end), source.epoch);
+            cleaned.time = cleaned.time.max(self.cleaner.readers.segment_time(self.log, &closed.segment)?);
+            old.push(closed.segment.clone());
+        }
+        Ok((old, output.finish(cleaned, epoch)?))
+    }
+
+    /// Opens the files of the old segments, and keeps retention away from them. Fails if they must not be replaced any more.
+    fn claim(&self, old: &[Arc<Segment>]) -> io::Result<Vec<OpenParts>> {
+        let open = |segment: &Arc<Segment>| {
+            let parts =
+                Part::ALWAYS.into_iter().map(|part| Ok((part, self.cleaner.files.of(segment, part)?)));
+            parts
+                .filter(|it: &io::Result<_>| {
+                    !it.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+                })
+                .collect()
+        };
+        let open = old.iter().map(open).collect::<io::Result<_>>()?;
+        let is_claimed = self.log.is_compacted()
+            && self.log.with(|view| {
+                view.is_swapping = view.segments.first().is_some_and(|first| first.base() <= old[0].base());
+                view.is_swapping
+            });
+        if is_claimed { Ok(open) } else { Err(ErrorKind::Interrupted.into()) }
+    }
+
+    fn swap(&self, old: Vec<Arc<Segment>>, open: Vec<OpenParts>, new: Segment) -> io::Result<()> {
+        let (Cleaner { files, removals, writer, .. }, log, base) = (self.cleaner, self.log, new.base());
+        swap::commit(files, log.id(), base)?;
+        old.iter().zip(&open).for_each(|(segment, parts)| segment.retire(parts.clone()));
+        swap::move_in(files, log.id(), base)?;
+        // The flusher must not be adding to the `.txnindex` of an old segment.
+        let writing = log.lock_files();
+        log.with(|view| {
+            let at = view.segments.partition_point(|segment| segment.base() < base);
+            view.segments.splice(at..at + old.len(), [Arc::new(new)]);
+            view.forget_removed_indexes();
+        });
+        drop(writing);
+        writer.flush_queue.mark_changed(log);
+        swap::finish(files, log.id(), base, old.into_iter().skip(1).map(|segment| segment.base()))?;
+        removals.free(open.into_iter().flatten().map(|(_, file)| file));
+        Ok(())
+    }
+}
+
+fn unreadable(batch: &RecordBatch, error: &ConvertError) -> io::Error {
+    let advice = if *error == ConvertError::Memory { "; raise memory.budget" } else { "" };
+    io::Error::other(format!(
+        "the batch at offset {} cannot be read: {error}{advice}",
+        batch.header().base_offset
+    ))
+}

@@ -1,0 +1,96 @@
+//! Which records and markers stay. The batches of a round come here in order, from the start of the log.
+//!
+//! - A record goes if a later one has the same key. Records without a key stay.
+//! - A tombstone gets a delete horizon once the earlier values of its key are gone, and goes after that time (KIP-534).
+//! - A marker gets one once all records of its transaction are gone.
+
+use std::{collections::HashSet, time::Duration};
+
+use ottla_records::{ConvertError, Offset, ProducerId, RecordBatch, TimestampMs, convert::BatchFilter};
+
+use super::{key_map::KeyMap, millis};
+
+/// A marker stays at least this long. A fetch that has just listed an aborted transaction must still find its end.
+const MARKER_RETENTION: Duration = Duration::from_secs(60);
+
+/// A batch that stays.
+pub(super) struct Kept {
+    pub(super) batch: RecordBatch,
+    /// When more of it may go.
+    pub(super) horizon: Option<TimestampMs>,
+}
+
+/// The rules of one round.
+pub(super) struct Rules {
+    keys: KeyMap,
+    filter: BatchFilter,
+    /// `None` while the clock cannot be trusted. Tombstones and markers then stay.
+    now: Option<TimestampMs>,
+    delete_retention: Duration,
+    /// The producers whose current transaction keeps records.
+    with_records: HashSet<ProducerId>,
+    /// For each record of the current batch, whether it stays.
+    kept: Vec<bool>,
+}
+
+impl Rules {
+    pub(super) fn new(
+        keys: KeyMap,
+        filter: BatchFilter,
+        now: Option<TimestampMs>,
+        delete_retention: Duration,
+    ) -> Self {
+        Self { keys, filter, now, delete_retention, with_records: HashSet::new(), kept: Vec::new() }
+    }
+
+    /// What stays of a batch that is not aborted.
+    pub(super) fn apply(&mut self, batch: &RecordBatch) -> Result<Option<Kept>, ConvertError> {
+        let header = batch.header();
+        let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
+        let is_expired = horizon.is_some() && horizon <= self.now;
+        self.kept.clear();
+        let retention = if header.is_control() {
+            let is_needed = self.with_records.remove(&header.producer_id);
+            self.kept.push(is_needed || !is_expired);
+            (!is_needed).then_some(self.delete_retention.max(MARKER_RETENTION))
+        } else {
+            self.choose_records(batch, is_expired)?.then_some(self.delete_retention)
+        };
+        if !self.kept.contains(&true) {
+            return Ok(None);
+        }
+        if header.is_transactional() && !header.is_control() {
+            self.with_records.insert(header.producer_id);
+        }
+        let new_horizon = self
+            .now
+            .zip(retention)
+            .filter(|_| horizon.is_none() && header.next_offset() <= self.keys.end())
+            .map(|(now, retention)| TimestampMs(now.0.saturating_add(millis(retention))));
+        let batch = if new_horizon.is_some() || self.kept.contains(&false) {
+            RecordBatch::parse(self.filter.retain(batch, &self.kept, new_horizon)?)?
+        } else {
+            batch.clone()
+        };
+        Ok(Some(Kept { batch, horizon: retention.and(horizon.or(new_horizon)) }))
+    }
+
+    /// Fills `kept`. Returns whether a tombstone stays.
+    fn choose_records(&mut self, batch: &RecordBatch, is_expired: bool) -> Result<bool, ConvertError> {
+        let (header, mut has_tombstone) = (batch.header(), false);
+        // This saves decompressing most batches of a log with few keys.
+        if (header.base_offset.0..header.next_offset().0)
+            .all(|offset| self.keys.is_known_replaced(Offset(offset)))
+        {
+            return Ok(false);
+        }
+        self.filter.for_each(batch, &mut |record| {
+            let is_tombstone = record.key.is_some() && record.value.is_none();
+            let goes = (is_tombstone && is_expired)
+                || record.key.is_some_and(|key| self.keys.is_replaced(key, record.offset));
+            has_tombstone |= is_tombstone && !goes;
+            self.kept.push(!goes);
+        })?;
+        Ok(has_tombstone)
+    }
+}

@@ -1,0 +1,166 @@
+//! Reads the batches of a closed segment, checks them, and leaves out those that are aborted or deleted.
+
+use std::{
+    collections::{HashSet, VecDeque},
+    fmt::Display,
+    io::{self, ErrorKind},
+    sync::Arc,
+};
+
+use bytes::BytesMut;
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, ProducerId, RecordBatch, batch::HEADER_SIZE};
+use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError};
+
+use super::{Cleaner, plan::Closed};
+use crate::{
+    arena::Loan,
+    log::LocalLog,
+    segment::{
+        files::{Part, file_name},
+        may_follow,
+        walk::crc_matches,
+    },
+};
+
+/// How many bytes to read at a time.
+const WINDOW: usize = 256 << 10;
+/// A longer batch gets its memory only after its CRC was checked.
+const LARGE_BATCH: usize = 2 << 20;
+/// How many aborted transactions to look up at a time.
+const ABORTED_AT_ONCE: usize = 4096;
+
+/// The batches of a segment that count.
+pub(super) struct Source<'a> {
+    cleaner: &'a Cleaner,
+    log: &'a LocalLog,
+    closed: &'a Closed,
+    file: Arc<dyn DiskFile>,
+    log_start: Offset,
+    /// The position of the next batch.
+    at: u64,
+    /// The offset after the previous batch.
+    next: Offset,
+    /// The leader epoch of the previous batch.
+    pub(super) epoch: LeaderEpoch,
+    /// The bytes from `at` on.
+    buffer: BytesMut,
+    /// The memory for a large batch and its copy.
+    loan: Option<Loan>,
+    /// The producers whose current transaction is aborted.
+    aborting: HashSet<ProducerId>,
+    /// The aborted transactions that begin before `searched`.
+    ahead: VecDeque<(Offset, ProducerId)>,
+    searched: Offset,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn open(cleaner: &'a Cleaner, log: &'a LocalLog, closed: &'a Closed) -> io::Result<Self> {
+        Ok(Self {
+            cleaner,
+            log,
+            closed,
+            file: cleaner.files.of(&closed.segment, Part::Log)?,
+            log_start: log.bounds().log_start,
+            at: 0,
+            next: closed.segment.base(),
+            epoch: LeaderEpoch(0),
+            buffer: BytesMut::new(),
+            loan: None,
+            aborting: HashSet::new(),
+            ahead: VecDeque::new(),
+            searched: Offset::ZERO,
+        })
+    }
+
+    /// The next batch; `None` at the end.
+    pub(super) fn next(&mut self) -> io::Result<Option<RecordBatch>> {
+        while self.at < self.closed.segment.len() {
+            let batch = self.read()?;
+            if self.next > self.log_start
+                && batch.header().record_count > 0
+                && !self.is_aborted(batch.header())?
+            {
+                return Ok(Some(batch));
+            }
+        }
+        if self.next == self.closed.end { Ok(None) } else { Err(self.damaged(&"records are missing")) }
+    }
+
+    fn read(&mut self) -> io::Result<RecordBatch> {
+        self.fill(HEADER_SIZE)?;
+        let header = BatchHeader::parse(&self.buffer).map_err(|error| self.damaged(&error))?;
+        if !may_follow(self.next, header.base_offset, self.closed.segment.has_gaps())
+            || header.next_offset() > self.closed.end
+        {
+            return Err(self.damaged(&"a batch has the wrong offset"));
+        }
+        let is_large = header.length > LARGE_BATCH;
+        if is_large && !crc_matches(|buf, at| self.file.read_at(buf, at), self.at, &header)? {
+            return Err(self.damaged(&"a batch does not match its CRC"));
+        }
+        self.loan = is_large.then(|| self.cleaner.arena.loan(2 * header.length));
+        self.fill(header.length)?;
+        let batch = RecordBatch::parse(self.buffer.split_to(header.length).freeze());
+        if is_large {
+            self.buffer = BytesMut::new();
+        }
+        let batch = batch
+            .and_then(|batch| batch.check_crc().map(|()| batch))
+            .map_err(|error| self.damaged(&error))?;
+        (self.at, self.next, self.epoch) =
+            (self.at + header.length as u64, header.next_offset(), header.leader_epoch);
+        Ok(batch)
+    }
+
+    /// Reads until the buffer has `len` bytes.
+    fn fill(&mut self, len: usize) -> io::Result<()> {
+        let have = self.buffer.len();
+        if have < len {
+            self.buffer.resize(len.max(WINDOW.min((self.closed.segment.len() - self.at) as usize)), 0);
+            self.cleaner.pacer.allow(self.buffer.len() - have)?;
+            if have + self.file.read_at(&mut self.buffer[have..], self.at + have as u64)? < self.buffer.len()
+            {
+                return Err(self.damaged(&"the file ends too early"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows the transactions as a consumer does.
+    fn is_aborted(&mut self, header: &BatchHeader) -> io::Result<bool> {
+        if !header.is_transactional() {
+            return Ok(false);
+        }
+        if header.base_offset >= self.searched {
+            self.search(header.base_offset.max(self.log_start))?;
+        }
+        while let Some((_, producer)) = self.ahead.pop_front_if(|(first, _)| *first <= header.base_offset) {
+            self.aborting.insert(producer);
+        }
+        if header.is_control() {
+            self.aborting.remove(&header.producer_id);
+        }
+        Ok(self.aborting.contains(&header.producer_id))
+    }
+
+    fn search(&mut self, from: Offset) -> io::Result<()> {
+        let mut search = AbortedSearch::new(from..self.closed.end, ABORTED_AT_ONCE);
+        let indexes = self.log.with(|view| view.search_aborted(&mut search));
+        let search =
+            self.cleaner.readers.find_aborted(self.log, &indexes, search).map_err(|error| match error {
+                ReadError::OutOfRange { .. } => ErrorKind::Interrupted.into(),
+                error => io::Error::other(error),
+            })?;
+        (self.searched, self.ahead) = (search.range().end, search.into_found().into());
+        self.aborting.clear();
+        Ok(())
+    }
+
+    fn damaged(&self, what: &dyn Display) -> io::Error {
+        let (name, log, at) = (file_name(self.closed.segment.base(), Part::Log), self.log.id(), self.at);
+        io::Error::new(
+            ErrorKind::InvalidData,
+            format!("{name} of log {log} is damaged at position {at}: {what}; run `ottla storage check`"),
+        )
+    }
+}

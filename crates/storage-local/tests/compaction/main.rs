@@ -1,0 +1,202 @@
+//! Compaction against a map of the last values, with transactions, all codecs, power cuts and failing disks.
+//! `OTTLA_COMPACTION_SEEDS` sets the number of random logs.
+
+#[path = "../harness/mod.rs"]
+mod harness;
+mod model;
+
+use std::{env, ops::Range, path::Path, sync::Arc, time::Duration};
+
+use model::{EAGER, HOUR, Model, ROOT, Running, last, values};
+use ottla_records::Offset;
+use ottla_storage::{Compaction, Disk, Log, LogSettings, ManualClock, ReadRequest, TimeQuery};
+use ottla_storage_memory::conformance;
+use ottla_testing_internal::{FailingDisk, Failure, NOTHING, PowerCut, SimDisk};
+use tokio::time::sleep;
+
+fn seeds(default: u64) -> Range<u64> {
+    0..env::var("OTTLA_COMPACTION_SEEDS").map_or(default, |it| it.parse().unwrap())
+}
+
+/// A log that was not cleaned yet.
+async fn written(seed: u64, batches: usize) -> (SimDisk, Running, Model) {
+    let (disk, mut model) = (SimDisk::recording(Path::new(ROOT)), Model::new(seed));
+    let mut it = Running::open(disk.clone(), &Arc::new(ManualClock::at(1_700_000_000_000)));
+    model.write(&mut it, batches).await;
+    (disk, it, model)
+}
+
+fn files(disk: &SimDisk, extension: &str) -> usize {
+    disk.list(Path::new("/data/logs/1"))
+        .unwrap()
+        .iter()
+        .filter(|it| it.extension().unwrap() == extension)
+        .count()
+}
+
+/// Lets time pass until the tombstones are gone.
+async fn expire(it: &Running, model: &mut Model) {
+    model.committed = values(&model.committed);
+    for _ in 0..3000 {
+        it.clock.advance(HOUR);
+        if it.read().await.0 == model.committed {
+            return;
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
+    panic!("tombstones stay");
+}
+
+/// Gives the cleaner time for a mistake.
+async fn linger() {
+    sleep(Duration::from_millis(200)).await;
+}
+
+#[tokio::test]
+async fn the_last_value_of_each_key_stays() {
+    for seed in seeds(4) {
+        let (disk, mut it, mut model) = written(seed, 40).await;
+        for _ in 0..4 {
+            it.compact(EAGER);
+            model.write(&mut it, 40).await;
+            let start = it.log.bounds().high_watermark.plus(-i64::from(model.below(250)));
+            model.committed =
+                model.committed.split_off(&it.store.store.delete_records(&it.log, start).await.unwrap());
+            it.reach(&model, &last(&model.committed)).await;
+            expire(&it, &mut model).await;
+            it.store.close();
+            it = Running::open(disk.clone(), &it.clock);
+            assert_eq!(it.read().await.0, model.committed, "seed {seed}");
+        }
+        it.store.close();
+    }
+}
+
+#[tokio::test]
+async fn a_power_cut_or_a_kill_at_any_step_loses_no_value_and_revives_none() {
+    for seed in seeds(1) {
+        let (disk, it, mut model) = written(seed, 18).await;
+        let (first, committed) = (disk.record().ops().len(), model.committed.clone());
+        it.compact(EAGER);
+        expire(&it, &mut model).await;
+        it.store.close();
+        model.committed = committed;
+        let record = disk.record();
+        assert!(record.ops().len() > first + 100);
+        for at in first..=record.ops().len() {
+            let cut = |record, at, seed| {
+                SimDisk::from_image(PowerCut::new(record, at, NOTHING).image(Path::new(ROOT), seed))
+            };
+            let check = async |disk: SimDisk| {
+                let after = Running::open(disk.clone(), &it.clock);
+                model.check(&after.read().await.0);
+                assert_eq!(
+                    (after.log.bounds().high_watermark, files(&disk, "new") + files(&disk, "swap")),
+                    (it.log.bounds().high_watermark, 0)
+                );
+                after.store.close();
+            };
+            check(cut(&record, at, at as u64)).await;
+            // The power fails during the start after a kill.
+            let killed = SimDisk::after_kill(&record, at, seed);
+            let before = killed.record().ops().len();
+            check(killed.clone()).await;
+            let again = killed.record();
+            check(cut(&again, again.ops().len().min(before + usize::from(model.below(30))), at as u64)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_disk_that_fails_at_any_step_loses_no_value() {
+    let (disk, it, model) = written(1, 12).await;
+    it.store.close();
+    for at in 0..50 {
+        let disk = SimDisk::from_image(disk.image());
+        let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Broken, u64::MAX)
+            .only_below(Path::new("/data/logs"));
+        let during = Running::open(failing.clone(), &it.clock);
+        failing.fail_after(at);
+        during.compact(EAGER);
+        during.store.wait_until(|| failing.has_failed()).await;
+        let _ = during.store.try_close();
+        let after = Running::open(disk, &it.clock);
+        model.check(&after.read().await.0);
+        after.store.close();
+    }
+}
+
+#[tokio::test]
+async fn a_slow_reader_finishes_on_the_old_segment() {
+    let (disk, it, model) = written(2, 60).await;
+    it.store.wait_until(|| files(&disk, "log") > 2).await;
+    let read = conformance::read(&it.log, ReadRequest::new(Offset(0), 1000)).await.unwrap();
+    it.compact(EAGER);
+    it.reach(&model, &last(&model.committed)).await;
+    assert_eq!(
+        it.log.read_again(read.origin.clone(), 5, 1000).await.unwrap(),
+        conformance::bytes(&read)[5..]
+    );
+    assert!(
+        it.log.read_again(Offset(0).into(), 5, 1000).await.is_err(),
+        "other bytes must not pass for those of the tail"
+    );
+    it.store.close();
+}
+
+#[tokio::test]
+async fn the_lag_the_ratio_and_the_free_space_hold_the_cleaner_back() {
+    let (disk, it, model) = written(3, 60).await;
+    let is_untouched = async || {
+        linger().await;
+        it.read().await.0 == model.committed
+    };
+    let lazy = Compaction { dirty_ratio: 1.0, max_lag: Some(HOUR), ..EAGER };
+    for compaction in [Compaction { min_lag: HOUR, max_lag: None, ..EAGER }, lazy] {
+        it.compact(compaction);
+        assert!(is_untouched().await);
+    }
+    disk.report_free(1000);
+    it.clock.advance(HOUR);
+    assert!(is_untouched().await);
+    disk.report_free(1 << 30);
+    linger().await;
+    it.clock.advance(Duration::from_secs(1));
+    it.reach(&model, &last(&model.committed)).await;
+    it.store.close();
+}
+
+#[tokio::test]
+async fn an_open_transaction_replaces_nothing() {
+    let (disk, mut it, mut model) = written(4, 30).await;
+    for _ in 0..40 {
+        model.append(&mut it, 0).await;
+    }
+    it.compact(EAGER);
+    it.store.wait_until(|| files(&disk, "cleaned") > 0).await;
+    linger().await;
+    model.check(&it.read().await.0);
+    it.store.close();
+}
+
+#[tokio::test]
+async fn markers_go_after_their_records_and_a_cleaned_log_is_found_by_time_and_expires() {
+    let (disk, mut it, mut model) = written(6, 10).await;
+    for _ in 0..80 {
+        model.append(&mut it, 3).await;
+    }
+    it.compact(EAGER);
+    assert!(it.reach(&model, &last(&model.committed)).await > 0);
+    expire(&it, &mut model).await;
+    assert_eq!((it.read().await.1, files(&disk, "txnindex")), (0, 0));
+    it.store.close();
+    let it = Running::open(disk, &it.clock);
+    for time in model.committed.values().map(|entry| entry.time) {
+        let found = it.log.find_by_time(TimeQuery::AtOrAfter(time)).await.unwrap().unwrap();
+        assert_eq!(found.offset, *model.committed.iter().find(|(_, entry)| entry.time >= time).unwrap().0);
+    }
+    it.log.set_settings(LogSettings { retention_age: Some(HOUR), ..model::settings(Some(EAGER)) });
+    it.clock.advance(HOUR);
+    it.store.wait_until(|| it.log.bounds().log_start == it.log.bounds().high_watermark).await;
+    it.store.close();
+}
