@@ -119,7 +119,11 @@ impl<S: Storage> BrokerHandle<S> {
             TimestampType::CreateTime => Stamp::Keep,
         };
         let batch = Produced { bytes: bytes.clone(), header: checked.header, stamp };
-        Ok(self.appender.append(log, batch))
+        let ticket = self.appender.append(log, batch);
+        Ok(match turn {
+            Some(turn) => turn.track(ticket),
+            None => ticket,
+        })
     }
 
     /// Watches logs: [`Watch::advanced`] returns once any of them has advanced since this call. So that no

@@ -82,6 +82,7 @@ pub(crate) fn append(error: &AppendError) -> ErrorCode {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         AppendError::StaleProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
         AppendError::DiskFull | AppendError::Failed(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+        AppendError::InTransaction => ErrorCode::INVALID_TXN_STATE,
         AppendError::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         AppendError::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
     }
@@ -202,7 +203,9 @@ pub(crate) fn transaction(error: &TransactionError) -> ErrorCode {
         TransactionError::Refused(Refusal::UnknownProducer) => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
         TransactionError::Refused(Refusal::Fenced) => ErrorCode::PRODUCER_FENCED,
         TransactionError::Refused(Refusal::InvalidState) => ErrorCode::INVALID_TXN_STATE,
-        TransactionError::Refused(Refusal::NotAdded) => ErrorCode::TRANSACTION_ABORTABLE,
+        TransactionError::Refused(Refusal::NotAdded) | TransactionError::TooLarge(_) => {
+            ErrorCode::TRANSACTION_ABORTABLE
+        }
         TransactionError::Refused(Refusal::Ending) => ErrorCode::CONCURRENT_TRANSACTIONS,
         TransactionError::EmptyId => ErrorCode::INVALID_REQUEST,
         TransactionError::Timeout(_) => ErrorCode::INVALID_TRANSACTION_TIMEOUT,

@@ -33,6 +33,9 @@ pub(crate) enum RequestError {
     /// A batch of an idempotent producer must be sent again, and the batches behind it must not overtake it.
     #[error("too little memory is free to convert a batch, so the client must send it again (memory.budget)")]
     ConversionBusy,
+    /// The same for a transactional batch.
+    #[error("the client must send its batch again, because {0}")]
+    TransactionBusy(String),
 }
 
 /// The newest release of Apache Kafka whose versions are all supported.

@@ -239,6 +239,12 @@ impl Storage for LocalStorage {
     }
 
     fn append_marker(&self, log: &Arc<LocalLog>, marker: Produced) -> Ticket {
+        // On a full disk, retention needs the rest of the WAL. Producers that keep aborting must not use it up.
+        if self.space.is_full()
+            && log.open_transactions().iter().all(|open| open.producer.id != marker.header.producer_id)
+        {
+            return Ticket::nothing_appended();
+        }
         self.logs.append_marker(log, marker)
     }
 

@@ -108,7 +108,11 @@ impl Group {
         };
         let is_over =
             move |row: &&OffsetRow| expiry.is_over(empty_since.unwrap_or(row.committed_at), row.expires_at);
-        self.offsets.values().filter(move |row| may_expire(row.key)).filter(is_over).map(|row| row.key)
+        self.offsets
+            .values()
+            .filter(move |row| may_expire(row.key) && self.pending.iter().all(|(_, it)| it.key != row.key))
+            .filter(is_over)
+            .map(|row| row.key)
     }
 }
 

@@ -148,6 +148,9 @@ pub enum AppendError {
         /// The received epoch.
         got: ProducerEpoch,
     },
+    /// The batch is not transactional, but its producer has an open transaction in this log.
+    #[error("the producer has an open transaction, so its batches must be transactional")]
+    InTransaction,
     /// The disk is full. Writes succeed again as soon as there is free space.
     #[error("the disk of the data directory is full")]
     DiskFull,
@@ -433,6 +436,18 @@ impl Ticket {
         let (sender, receiver) = oneshot::channel();
         (sender, Self(receiver))
     }
+
+    /// A ticket that succeeds at once, without an offset.
+    pub fn nothing_appended() -> Self {
+        let ((sender, ticket), none) = (Self::new(), Offset(-1));
+        let _ = sender.send(Ok(Appended {
+            base_offset: none,
+            log_start: none,
+            append_time: None,
+            duplicate: false,
+        }));
+        ticket
+    }
 }
 
 impl Future for Ticket {
@@ -536,6 +551,7 @@ pub trait Storage: Send + Sync + 'static {
     fn appender(&self) -> (Self::Appender, DeliveryReceiver);
 
     /// Appends the marker of a transaction. It follows every batch that any appender has accepted before this call.
+    /// On a full disk, a log may skip a marker that ends nothing.
     fn append_marker(&self, log: &Arc<Self::Log>, marker: Produced) -> Ticket;
 
     /// Opens the log with this id: a recovered one, or a new empty one. Each id is opened only once.

@@ -183,8 +183,11 @@ impl Producers {
     /// have any sequence number.
     ///
     /// # Errors
-    /// [`AppendError::StaleProducerEpoch`] and [`AppendError::OutOfOrderSequence`].
+    /// [`AppendError::InTransaction`], [`AppendError::StaleProducerEpoch`] and [`AppendError::OutOfOrderSequence`].
     pub fn check(&self, log: LogId, header: &BatchHeader) -> Result<Sequenced, AppendError> {
+        if !header.is_transactional() && self.pinned.contains(&(log, header.producer_id)) {
+            return Err(AppendError::InTransaction);
+        }
         let Some(producer) = self.known.get(&(log, header.producer_id)) else { return Ok(Sequenced::New) };
         let out_of_order = |expected| AppendError::OutOfOrderSequence {
             producer: header.producer_id.0,
@@ -423,6 +426,7 @@ mod tests {
             (Producers::new(1), BatchHeader { attributes: 0x10, ..header(1, 0, 0, 1) });
         let _ = write(&mut producers, &open, 0);
         producers.follow_transaction(LOG, &open);
+        assert_eq!(producers.check(LOG, &header(1, 0, 1, 1)), Err(AppendError::InTransaction));
         let _ = [2, 3].map(|id| write(&mut producers, &header(id, 0, 0, 1), id));
         assert_eq!(producers.forget_excess().producers, 1);
         producers.expire(TimestampMs(1000), 1);

@@ -31,7 +31,7 @@
 //! | previous producer, after | init | add | commit | abort | commit+ | abort+ |
 //! |---|---|---|---|---|---|---|
 //! | init | same | fenced | fenced | fenced | fenced | fenced |
-//! | commit+ | Empty+ | fenced | fenced | fenced | same | invalid |
+//! | commit+ | Empty+ | fenced | same | fenced | same | invalid |
 //! | abort+ | Empty+ | fenced | fenced | fenced | fenced | same |
 //! | time-out | Empty+ | fenced | fenced | fenced | fenced | same |
 //! | another instance | fenced | fenced | fenced | fenced | fenced | fenced |
@@ -47,6 +47,11 @@ use thiserror::Error;
 
 pub use self::record::{Phase, Previous, Record, State};
 use crate::assignor::TopicPartition;
+
+/// After a start, a producer has this long to end its transaction, unless its time-out is shorter.
+const GRACE: Duration = Duration::from_secs(10);
+/// A transaction that has been open for this long is stored, so that a start knows its age.
+const UNSTORED_MAX: Duration = Duration::from_secs(1);
 
 /// The reasons why a request is refused.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
@@ -115,12 +120,15 @@ pub struct Transaction {
     markers: Vec<(TopicPartition, Marker)>,
     /// When the open transaction times out.
     deadline: Option<Duration>,
+    /// Set if the store does not know the open transaction yet.
+    store_at: Option<Duration>,
 }
 
 impl Transaction {
     /// Continues from a stored record and its partitions.
     pub fn restore(record: Record, partitions: Vec<TopicPartition>, now: Now) -> Self {
-        let mut restored = Self { record, partitions: BTreeMap::new(), markers: Vec::new(), deadline: None };
+        let mut restored =
+            Self { record, partitions: BTreeMap::new(), markers: Vec::new(), deadline: None, store_at: None };
         restored.apply(Change { record, partitions, must_store: true }, now);
         restored
     }
@@ -178,6 +186,11 @@ impl Transaction {
     /// Whether the transaction has been open for too long.
     pub fn is_timed_out(&self, now: Now) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now.monotonic)
+    }
+
+    /// The change that stores a transaction which has been open for a while.
+    pub fn overdue_store(&self, now: Now) -> Option<Change> {
+        (self.store_at? <= now.monotonic && self.markers.is_empty()).then(|| Change::to(self.record))
     }
 
     /// Makes `next` the producer. `sender` is `None` for a new instance. If a transaction is open, the change only
@@ -255,7 +268,8 @@ impl Transaction {
         now: Now,
     ) -> Result<Option<Change>, Refusal> {
         let decided = self.record.marker().map(|marker| marker.outcome);
-        if next.is_some() && self.record.may_resume(sender) {
+        // After a restart, Flink repeats its commit in the older protocol.
+        if (next.is_some() || outcome == Outcome::Commit) && self.record.may_resume(sender) {
             return match decided {
                 Some(decided) if decided == outcome => Ok(None),
                 Some(Outcome::Commit) => Err(Refusal::InvalidState),
@@ -287,13 +301,20 @@ impl Transaction {
     /// Makes a change take effect.
     pub fn apply(&mut self, Change { record, partitions, must_store }: Change, now: Now) {
         self.record = record;
+        if must_store {
+            self.store_at = None;
+        } else if self.deadline.is_none() {
+            self.store_at = Some(now.monotonic + UNSTORED_MAX);
+        }
         for partition in partitions {
             *self.partitions.entry(partition).or_default() |= must_store;
         }
         if let Phase::Open { started_at } = record.phase {
             let age =
                 Duration::from_millis(u64::try_from(now.wall.0.saturating_sub(started_at.0)).unwrap_or(0));
-            self.deadline.get_or_insert(now.monotonic + record.timeout.saturating_sub(age));
+            self.deadline.get_or_insert(
+                now.monotonic + record.timeout.saturating_sub(age).max(GRACE.min(record.timeout)),
+            );
         }
         if let Some(marker) = record.marker() {
             self.markers

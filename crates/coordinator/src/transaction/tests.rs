@@ -124,6 +124,18 @@ fn records_of_a_forgotten_epoch_are_aborted() {
 fn the_time_out_survives_a_start_and_ignores_jumps_of_the_clock() {
     let open = after(producers()[0], &["add"]);
     assert!(!open.is_timed_out(Now { wall: at(999).wall, ..at(59) }) && open.is_timed_out(at(60)));
-    let restored = Transaction::restore(open.record, vec![PARTITION], Now { wall: at(50).wall, ..at(0) });
-    assert!(!restored.is_timed_out(at(9)) && restored.is_timed_out(at(10)));
+    for (age, left) in [(40, 20), (999, 10)] {
+        let restored =
+            Transaction::restore(open.record, vec![PARTITION], Now { wall: at(age).wall, ..at(0) });
+        assert!(!restored.is_timed_out(at(left - 1)) && restored.is_timed_out(at(left)));
+    }
+}
+
+#[test]
+fn a_long_transaction_is_stored_once() {
+    let mut it = after(producers()[0], &[]);
+    it.adopt([(PARTITION, producers()[0])], NOW);
+    assert_eq!(it.overdue_store(NOW), None);
+    it.apply(it.overdue_store(at(1)).unwrap(), at(1));
+    assert_eq!((it.overdue_store(at(9)), it.record.started_at()), (None, Some(NOW.wall)));
 }

@@ -10,8 +10,8 @@
 //! | `rows` | records as rows of the store, and back |
 //!
 //! Invariants:
-//! - The requests of one id take turns. A batch is appended during a turn, and storage puts markers after all earlier
-//!   batches. So no batch follows the marker of its transaction.
+//! - The requests of one id take turns. A batch is appended during a turn, and a decision waits until all batches are
+//!   durable. So no batch follows the marker of its transaction.
 //! - A turn runs in a task of its own, so a closed connection does not interrupt it.
 //! - Ids with an unfinished transaction are in memory. Others may exist only as rows.
 
@@ -57,6 +57,9 @@ pub enum TransactionError {
     /// The request can succeed when other transactions have ended.
     #[error("open transactions have reached their memory limit (a sixteenth of memory.budget)")]
     NoMemory,
+    /// The transaction would have more partitions than this.
+    #[error("a transaction may have at most {0} partitions; a larger memory.budget raises the limit")]
+    TooLarge(usize),
     /// The group refuses the offsets.
     #[error(transparent)]
     Group(#[from] GroupError),

@@ -8,14 +8,15 @@ use ottla_coordinator::{
 };
 use ottla_storage::{Budget, Clock, Log, Reservation, StateStoreError, Storage, TransactionStore};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::{TransactionError, now, partition_of, rows::Pages};
 use crate::Topics;
 
 /// The memory for an id, besides its text.
-const ID_BYTES: usize = 768;
+const ID_BYTES: usize = 1024;
 /// The memory for a partition of a transaction, which includes its marker.
-pub(super) const PARTITION_BYTES: usize = 320;
+const PARTITION_BYTES: usize = 320;
 
 /// The lock of a slot is the turn of its id.
 pub(super) type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
@@ -28,7 +29,9 @@ pub(super) struct Slot {
     pub(super) is_unsure: bool,
     pub(super) used_at: Duration,
     /// The memory for the partitions.
-    pub(super) partitions: Vec<Reservation>,
+    pub(super) partitions: Option<Reservation>,
+    /// Has a receiver for each batch that is on its way to the disk.
+    pub(super) appending: watch::Sender<()>,
     _memory: Option<Reservation>,
 }
 
@@ -38,10 +41,17 @@ impl Slot {
         memory: Option<Reservation>,
         partitions: Option<Reservation>,
     ) -> SharedSlot {
-        let partitions = Vec::from_iter(partitions);
+        let appending = watch::Sender::new(());
         Arc::new(
-            Self { transaction, is_unsure: false, used_at: Duration::ZERO, partitions, _memory: memory }
-                .into(),
+            Self {
+                transaction,
+                is_unsure: false,
+                used_at: Duration::ZERO,
+                appending,
+                partitions,
+                _memory: memory,
+            }
+            .into(),
         )
     }
 
@@ -138,8 +148,29 @@ impl Transactions {
             .collect()
     }
 
+    /// Reserves memory for `count` more partitions of a transaction.
+    pub(super) fn reserve_partitions(
+        &self,
+        slot: &Slot,
+        count: usize,
+    ) -> Result<Option<Reservation>, TransactionError> {
+        let (held, more) = (slot.partitions.as_ref().map_or(0, Reservation::bytes), count * PARTITION_BYTES);
+        if more == 0 {
+            return Ok(None);
+        }
+        if held + more > self.memory.total() / 2 {
+            return Err(TransactionError::TooLarge(self.memory.total() / 2 / PARTITION_BYTES));
+        }
+        // New transactions leave a quarter to the open ones, which may need it before they can end.
+        let has_room = || held > 0 || self.memory.free() >= more + self.memory.total() / 4;
+        if !has_room() {
+            self.evict(Duration::MAX);
+        }
+        if has_room() { self.reserve(more).map(Some) } else { Err(TransactionError::NoMemory) }
+    }
+
     /// Reserves memory. Idle ids make room for it.
-    pub(super) fn reserve(&self, bytes: usize) -> Result<Reservation, TransactionError> {
+    fn reserve(&self, bytes: usize) -> Result<Reservation, TransactionError> {
         let after_eviction = || {
             self.evict(Duration::MAX);
             self.memory.try_reserve(bytes)

@@ -10,10 +10,7 @@ use ottla_records::{BatchHeader, Marker, ProducerInstance};
 use ottla_storage::{AppendError, Produced, Stamp, StateStoreError, Storage, Ticket, TransactionStore};
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
-use super::{
-    TransactionError, now, rows,
-    table::{PARTITION_BYTES, Slot},
-};
+use super::{TransactionError, now, rows, table::Slot};
 use crate::Broker;
 
 /// How many markers are appended before other tasks get the thread.
@@ -39,7 +36,10 @@ impl<S: Storage> Broker<S> {
         let (broker, id) = (self.clone(), id.into());
         let task = tokio::spawn(async move { work(Turn::take(broker, id).await?).await });
         task.await.unwrap_or(Err(TransactionError::Stopping)).inspect_err(|error| {
-            if matches!(error, TransactionError::Store(_) | TransactionError::NoMemory) {
+            if matches!(
+                error,
+                TransactionError::Store(_) | TransactionError::NoMemory | TransactionError::TooLarge(_)
+            ) {
                 self.notices().failed("changing a transaction", error);
             }
         })
@@ -77,6 +77,8 @@ impl<S: Storage> Turn<S> {
                 format!("{:?} was open for longer than its transaction.timeout.ms, and is aborted", turn.id);
             turn.broker.notices().failed("a transaction", &why);
         }
+        let change = turn.transaction().ok().and_then(|it| it.overdue_store(now));
+        turn.make(change).await?;
         Ok(turn)
     }
 
@@ -86,6 +88,16 @@ impl<S: Storage> Turn<S> {
     /// See [`Refusal`].
     pub fn admit(&self, sender: ProducerInstance, partition: TopicPartition) -> Result<(), Refusal> {
         self.transaction()?.admit(sender, partition)
+    }
+
+    /// Makes the decision wait for an append, even if the producer does not.
+    pub(crate) fn track(&self, append: Ticket) -> Ticket {
+        let (appending, (answer, ticket)) = (self.slot.appending.subscribe(), Ticket::new());
+        tokio::spawn(async move {
+            let _ = answer.send(append.await);
+            drop(appending);
+        });
+        ticket
     }
 
     pub(super) fn transaction(&self) -> Result<&Transaction, Refusal> {
@@ -127,14 +139,21 @@ impl<S: Storage> Turn<S> {
         change: Change,
         store: impl Future<Output = Result<(), TransactionError>>,
     ) -> Result<(), TransactionError> {
-        let bytes = change.partitions.len() * PARTITION_BYTES;
-        let memory = (bytes > 0).then(|| self.broker.transactions.reserve(bytes)).transpose()?;
+        let memory = self.broker.transactions.reserve_partitions(&self.slot, change.partitions.len())?;
+        if change.record.marker().is_some() {
+            self.slot.appending.closed().await;
+        }
         self.slot.is_unsure = true;
         let stored = store.await;
         self.slot.is_unsure = matches!(stored, Err(TransactionError::Store(StateStoreError::Failed(_))));
         stored?;
         let now = self.now();
-        self.slot.partitions.extend(memory);
+        if let Some(more) = memory {
+            match &mut self.slot.partitions {
+                Some(held) => held.merge(more),
+                none => *none = Some(more),
+            }
+        }
         match &mut self.slot.transaction {
             Some(transaction) => transaction.apply(change, now),
             new => *new = Some(Transaction::restore(change.record, change.partitions, now)),
@@ -172,7 +191,7 @@ impl<S: Storage> Turn<S> {
         }
         transaction.markers_left(left);
         if slot.is_idle() {
-            slot.partitions = Vec::new();
+            slot.partitions = None;
         }
     }
 }

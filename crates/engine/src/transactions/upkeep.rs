@@ -40,7 +40,9 @@ impl<S: Storage> Broker<S> {
 
     async fn end_overdue_transactions(self: &Arc<Self>) {
         let now = now(&**self.clock());
-        let is_overdue = |it: &Transaction| it.is_timed_out(now) || !it.markers().is_empty();
+        let is_overdue = |it: &Transaction| {
+            it.is_timed_out(now) || it.overdue_store(now).is_some() || !it.markers().is_empty()
+        };
         let ids = self
             .transactions
             .ids(|slot| slot.and_then(|slot| slot.transaction.as_ref()).is_some_and(is_overdue));

@@ -24,7 +24,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{
-    BatchError, BatchHeader, Compression, Offset, ProduceLimits, RecordBatch, RecordFault, TopicId,
+    BatchError, BatchHeader, Compression, ProduceLimits, RecordBatch, RecordFault, TopicId,
     convert::ConvertError, invalid_records,
 };
 use ottla_storage::{AppendError, Appended, Storage, Ticket};
@@ -87,8 +87,15 @@ pub(crate) fn handle<S: Storage>(
     let Some(sender) = sender else { return start_all(context, call, request, Ok(None)) };
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
-        let turn = transaction::enter(&context, call, &request, sender).await;
-        start_all(&context, call, request, turn.map(Some))
+        match transaction::enter(&context, call, &request, sender).await {
+            // A log accepts any sequence from a new producer, so the next batch could overtake this one.
+            Err(Refusal {
+                code: ErrorCode::CONCURRENT_TRANSACTIONS | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+                why,
+                ..
+            }) => Err(RequestError::TransactionBusy(why)),
+            turn => start_all(&context, call, request, turn.map(Some)),
+        }
     })))
 }
 
@@ -163,7 +170,7 @@ async fn convert_and_append<S: Storage>(
                 (Records::Bytes(messages), _)
                     if call.version < BATCHES_FROM && messages.is_empty() && !is_denied =>
                 {
-                    Ok(nothing_appended())
+                    Ok(Ticket::nothing_appended())
                 }
                 (_, Some(conversion)) => {
                     producing.convert_and_start(&context, topic, partition, conversion).await?
@@ -176,15 +183,6 @@ async fn convert_and_append<S: Storage>(
         started.push(Started { name: data.name.detached(), topic_id: data.topic_id, outcomes });
     }
     reply(call, producing.acks, started)
-}
-
-fn nothing_appended() -> Ticket {
-    let (sender, ticket) = Ticket::new();
-    let none = Offset(-1);
-    let appended = Appended { base_offset: none, log_start: none, append_time: None, duplicate: false };
-    // The receiver still exists, so this cannot fail.
-    let _ = sender.send(Ok(appended));
-    ticket
 }
 
 /// The values that all partitions of a request share.

@@ -278,7 +278,11 @@ impl Readers {
             self.want_rebuild(log, segment);
         }
         let found = found?;
-        let len = if request.end < end { seek.seek(request.end, len)?.at } else { len };
+        let len = match (request.end < end).then(|| seek.seek(request.end, len)) {
+            None => len,
+            Some(Err(SegmentError::Damaged { at, .. })) if at > found.at => at,
+            Some(stop) => stop?.at,
+        };
         let (pieces, more) = match self.read_from(segment, &file, found, len, request, waiting) {
             // The header of a damaged batch may claim offsets that belong to other batches.
             Err(SegmentError::Damaged { at, what, .. }) if waiting == Waiting::Allowed => {

@@ -77,7 +77,9 @@ fn of_memberless(
     let Some((number, empty_since)): Option<(i64, Option<i64>)> = found else { return Ok(Vec::new()) };
     let mut select = db.prepare_cached(
         "SELECT id, partition_index FROM group_offsets CROSS JOIN offset_topics ON number = topic_number
-         WHERE group_number = ?1 AND coalesce(expires_at <= ?2, coalesce(?4, committed_at) <= ?3) LIMIT ?5",
+         WHERE group_number = ?1 AND coalesce(expires_at <= ?2, coalesce(?4, committed_at) <= ?3)
+         AND (topic_number, partition_index) NOT IN
+         (SELECT topic_number, partition_index FROM pending_offsets WHERE group_number = ?1) LIMIT ?5",
     )?;
     let limit = limit(max.saturating_add(1));
     let keys = select
@@ -100,7 +102,9 @@ fn of_topics(
     let mut select = db.prepare_cached(
         "SELECT partition_index FROM group_offsets WHERE group_number = ?1
          AND topic_number = (SELECT number FROM offset_topics WHERE id = ?2)
-         AND coalesce(expires_at <= ?3, committed_at <= ?4) LIMIT ?5",
+         AND coalesce(expires_at <= ?3, committed_at <= ?4)
+         AND (topic_number, partition_index) NOT IN
+         (SELECT topic_number, partition_index FROM pending_offsets WHERE group_number = ?1) LIMIT ?5",
     )?;
     for topic in topics.iter().collect::<BTreeSet<_>>() {
         let limit = limit((max - expired.len()).saturating_add(1));

@@ -1,7 +1,9 @@
 //! The requirements for a store of transactional ids.
 
 use ottla_records::{Outcome, ProducerInstance, TimestampMs, TopicId};
-use ottla_storage::{OffsetRow, OffsetStore, TransactionChange, TransactionRow, TransactionStore};
+use ottla_storage::{
+    Expirable, Expiry, OffsetRow, OffsetStore, TransactionChange, TransactionRow, TransactionStore,
+};
 
 use super::offsets::{all, row};
 
@@ -63,6 +65,16 @@ pub async fn transactions<S: TransactionStore + OffsetStore>(store: &S) {
     assert_eq!(store.load_transactions("b", 9).await.unwrap(), rows[1..]);
 
     send("a", &[row(1, 0, 6)]).await;
+    store
+        .expire_offsets(
+            "g",
+            Expirable::OfMemberless,
+            Expiry { now: TimestampMs(i64::MAX), retention_ms: 1 },
+            9,
+        )
+        .await
+        .unwrap();
+    assert_eq!(all(store, "g").await, [row(1, 0, 1)], "an abort would return to this offset");
     store.delete_offsets_of_group("g").await.unwrap();
     end("a", Outcome::Commit).await;
     assert_eq!(all(store, "g").await, []);

@@ -71,11 +71,5 @@ pub(super) async fn enter<S: Storage>(
 
 pub(super) fn refusal(call: Call, error: TransactionError) -> Refusal {
     let why = error.to_string();
-    match CODES.of(call, error) {
-        // Every producer retries this code.
-        ErrorCode::CONCURRENT_TRANSACTIONS | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {
-            Refusal::new(ErrorCode::NOT_ENOUGH_REPLICAS, why)
-        }
-        code => Refusal::new(code, why),
-    }
+    Refusal::new(CODES.of(call, error), why)
 }

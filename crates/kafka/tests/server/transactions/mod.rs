@@ -13,6 +13,7 @@ use ottla_protocol::{
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
         list_transactions::ListTransactionsRequest,
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
+        produce::ProduceRequest,
         txn_offset_commit::TxnOffsetCommitRequest,
     },
 };
@@ -270,14 +271,33 @@ fn a_full_disk_delays_a_decision_or_its_markers() {
 }
 
 #[test]
+fn a_decision_waits_for_batches_that_have_no_answer_yet() {
+    let (broker, ref mut client, ref topic, _) =
+        start(MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() }, &[]);
+    let it = Producer::start(client, "a");
+    client.send(12, &ProduceRequest { acks: 0, ..it.sending(12, topic, 0, 0) });
+    let ending = client.send(5, &it.ending(true));
+    until(|| broker.storage().waiting() > 0);
+    let mut other = broker.client();
+    assert!((0..50).all(|_| read(&mut other, topic, 0).0 == 0 && broker.storage().waiting() == 1));
+    until(|| {
+        broker.storage().commit();
+        client.has_answer()
+    });
+    assert_eq!((client.receive(ending).error_code, read(client, topic, 0)), (Code::NONE, (2, vec![])));
+}
+
+#[test]
 fn idle_ids_leave_memory_and_open_transactions_are_limited() {
-    let (_broker, ref mut client, ref topic, _) =
-        start(MemoryOptions::default(), &["memory.budget=67108864"]);
+    let (broker, ref mut client, ref topic, _) = start(MemoryOptions::default(), &["memory.budget=67108864"]);
     let all =
         Vec::from_iter((0..200).map(|number| Producer::start(client, format!("{number:030000}").leak())));
     let open = all.iter().take_while(|it| it.add(client, 3, topic, &[0]) == [Code::NONE]).count();
-    assert_eq!(open, 134);
-    assert_eq!(all[open].send(client, 12, topic, 0, 0), Err(Code::NOT_ENOUGH_REPLICAS));
+    assert_eq!(open, 100);
+    let mut other = broker.client();
+    other.send(12, &all[open].sending(12, topic, 0, 0));
+    other.expect_close();
+    assert_eq!(all[1].add(client, 3, topic, &[1]), [Code::NONE], "open transactions can still grow");
     all[0].end(client, 3, true).unwrap();
     assert_eq!(all[open].send(client, 12, topic, 0, 0), Ok(1));
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ottla_protocol::{
     ErrorCode,
     messages::{
-        add_offsets_to_txn::*, add_partitions_to_txn::*, end_txn::*, init_producer_id::*,
+        add_offsets_to_txn::*, add_partitions_to_txn::*, end_txn::*, init_producer_id::*, produce::*,
         txn_offset_commit::*, write_txn_markers::*,
     },
 };
@@ -89,6 +89,13 @@ impl Producer {
             .unwrap()
     }
 
+    pub fn sending(self, version: i16, topic: &Topic, partition: i32, sequence: i32) -> ProduceRequest {
+        ProduceRequest {
+            transactional_id: Some(self.name.into()),
+            ..produce_request(version, topic, &[(partition, self.batch(sequence))])
+        }
+    }
+
     /// Sends one record, and returns its offset.
     pub fn send(
         self,
@@ -98,8 +105,7 @@ impl Producer {
         partition: i32,
         sequence: i32,
     ) -> Result<i64, ErrorCode> {
-        let mut request = produce_request(version, topic, &[(partition, self.batch(sequence))]);
-        request.transactional_id = Some(self.name.into());
+        let request = self.sending(version, topic, partition, sequence);
         let answer = partitions(client.call(version, &request)).remove(0);
         checked(answer.error_code).map(|()| answer.base_offset)
     }
