@@ -512,6 +512,25 @@ impl Cluster {
         }
     }
 
+    /// Lets the open transaction of a transactional id time out: aborts it, and fences its producer. Returns whether
+    /// there was one.
+    pub fn expire_transaction(&self, id: &str) -> bool {
+        let mut state = self.shared.state.lock();
+        let is_open = state.transactions.get(id).is_some_and(|it| it.is_open());
+        let has_expired = is_open && state.init_transactions(id, None).is_ok();
+        drop(state);
+        self.shared.notify();
+        has_expired
+    }
+
+    /// Those [`records`](Self::records) that a consumer with `read_committed` gets.
+    #[track_caller]
+    pub fn committed_records(&self, topic: &str, partition: i32) -> Vec<Record> {
+        let mut records = self.records(topic, partition);
+        self.change(topic, partition, |it| records.retain(|record| it.log.is_committed(record.offset)));
+        records
+    }
+
     /// Appends a control batch that commits a transaction. It takes one offset, and consumers return no record for it.
     #[track_caller]
     pub fn append_commit_marker(&self, topic: &str, partition: i32) {

@@ -100,7 +100,11 @@
 //! * The two protocols cannot be mixed in a group.
 //! * Offset requests end at version 9, and groups cannot be listed, described or deleted.
 //!
-//! Records are kept in memory. There are no transactions, no authentication and no replication:
+//! Transactions have AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit and EndTxn, as with `transaction.version` 1.
+//! Fencing and `read_committed` work, and [`Cluster::committed_records`] shows the result. A transaction times out only
+//! through [`Cluster::expire_transaction`], and cannot be listed or described.
+//!
+//! Records are kept in memory. There is no authentication and no replication:
 //! every replica immediately has the same records as the leader.
 //!
 //! # Architecture invariants
@@ -123,6 +127,8 @@ mod proxy;
 mod runtime_thread;
 mod settings;
 mod state;
+mod transaction_index;
+mod transactions;
 mod versions;
 
 pub use ottla_protocol::{ApiKey, ErrorCode, Uuid};

@@ -1,8 +1,7 @@
 //! The log of one partition: record batches, leader epochs and idempotent producers.
 //!
 //! It is a pure state machine: data and times are arguments, and it reads no clock. All replicas have the
-//! same records at any time, so the high watermark and the last stable offset are equal to the log end
-//! offset.
+//! same records at any time, so the high watermark is equal to the log end offset.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -12,6 +11,8 @@ use ottla_records::{
     ProducerId, RecordBatch, Sequence, TimestampMs, check_produced,
 };
 use thiserror::Error;
+
+use crate::transaction_index::TransactionIndex;
 
 /// How many batches of a producer are remembered. This is the number that Kafka's client may have in flight.
 const REMEMBERED_BATCHES: usize = 5;
@@ -31,6 +32,7 @@ pub(crate) struct PartitionLog {
     /// The start offset of each leader epoch that has written something, in ascending order.
     epochs: Vec<(i32, i64)>,
     producers: HashMap<ProducerId, Producer>,
+    pub(crate) transactions: TransactionIndex,
 }
 
 #[derive(Debug)]
@@ -95,6 +97,28 @@ impl PartitionLog {
         self.end
     }
 
+    /// The last stable offset: no transaction is open before it.
+    pub(crate) fn stable_end(&self) -> i64 {
+        self.transactions.first_open().unwrap_or(self.end).max(self.start)
+    }
+
+    /// The size of the batches from `offset` up to the last stable offset.
+    pub(crate) fn stable_bytes(&self, offset: i64) -> usize {
+        let end = self.stable_end();
+        self.batches_from(offset)
+            .take_while(|it| it.header().next_offset().0 <= end)
+            .map(|it| it.bytes().len())
+            .sum()
+    }
+
+    /// Whether a consumer with `read_committed` gets the record at this offset.
+    pub(crate) fn is_committed(&self, offset: i64) -> bool {
+        let writer = self.batches_from(offset).next().map(|batch| batch.header().producer_id);
+        let mut aborted = self.transactions.aborted_from(offset);
+        offset < self.stable_end()
+            && !aborted.any(|(producer, first)| Some(producer) == writer && first <= offset)
+    }
+
     /// The number of records that consumers can read.
     pub(crate) fn record_count(&self) -> usize {
         let visible = self.batches.iter().map(RecordBatch::header).filter(|it| !it.is_control());
@@ -156,10 +180,9 @@ impl PartitionLog {
         if !(self.start..=self.end).contains(&offset) {
             return Err(OutOfRange);
         }
-        let first = self.batches.partition_point(|batch| batch.header().next_offset().0 <= offset);
         let mut room = max_bytes;
         let mut read = Vec::new();
-        for batch in self.batches.range(first..) {
+        for batch in self.batches_from(offset) {
             if read.is_empty() && first_whole {
                 room = room.max(batch.bytes().len());
             }
@@ -224,6 +247,7 @@ impl PartitionLog {
             self.end = batch.header().base_offset.0;
         }
         self.start = self.start.min(self.end);
+        self.transactions.truncate(self.end);
         self.epochs.retain(|(_, start)| *start < self.end);
         for producer in self.producers.values_mut() {
             producer.batches.retain(|batch| batch.appended.base_offset < self.end);
@@ -300,6 +324,10 @@ impl PartitionLog {
         }
         let (first, last) = (header.base_sequence, header.last_sequence());
         producer.batches.push_back(ProducerBatch { first, last, appended });
+    }
+
+    fn batches_from(&self, offset: i64) -> impl Iterator<Item = &RecordBatch> {
+        self.batches.range(self.batches.partition_point(|batch| batch.header().next_offset().0 <= offset)..)
     }
 
     /// The batches with records at or after the log start offset.

@@ -16,6 +16,7 @@ use crate::{
     groups::{Group, Timing},
     partition_log::PartitionLog,
     settings::{self, Given},
+    transactions::Transaction,
     versions::KafkaVersion,
 };
 
@@ -42,6 +43,7 @@ pub(crate) struct ClusterState {
     pub(crate) nodes: Vec<Node>,
     pub(crate) topics: BTreeMap<String, Topic>,
     pub(crate) groups: BTreeMap<String, Group>,
+    pub(crate) transactions: BTreeMap<String, Transaction>,
     pub(crate) hooks: Hooks,
     pub(crate) settings: Settings,
     /// Values that were set dynamically for all brokers.
@@ -177,6 +179,7 @@ impl ClusterState {
             topics,
             hooks,
             groups: BTreeMap::new(),
+            transactions: BTreeMap::new(),
             settings,
             default_configs,
             next_topic,

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use ottla_protocol::{
     ErrorCode, Records, RequestFrame, Uuid,
     messages::fetch::{
-        EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse,
-        LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+        AbortedTransaction, EpochEndOffset, FetchPartition, FetchRequest, FetchResponse,
+        FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
     },
 };
 use tokio::time::Instant;
@@ -136,7 +136,7 @@ fn read(state: &mut ClusterState, call: &Call, request: &FetchRequest, fetching:
     let mut room = usize::try_from(request.max_bytes).unwrap_or(0).min(BYTES_MAX);
     let mut first_whole = true;
     let read = |wanted: &Wanted| {
-        let got = read_one(state, call, wanted, room, first_whole);
+        let got = read_one(state, call, wanted, room, first_whole, request.isolation_level > 0);
         room = room.saturating_sub(got.bytes);
         first_whole &= got.bytes == 0;
         got
@@ -144,7 +144,14 @@ fn read(state: &mut ClusterState, call: &Call, request: &FetchRequest, fetching:
     fetching.partitions.iter().map(read).collect()
 }
 
-fn read_one(state: &mut ClusterState, call: &Call, wanted: &Wanted, room: usize, first_whole: bool) -> Got {
+fn read_one(
+    state: &mut ClusterState,
+    call: &Call,
+    wanted: &Wanted,
+    room: usize,
+    first_whole: bool,
+    read_committed: bool,
+) -> Got {
     let from = &wanted.from;
     let Some(name) = name(state, &wanted.topic) else {
         return failed(
@@ -167,7 +174,7 @@ fn read_one(state: &mut ClusterState, call: &Call, wanted: &Wanted, room: usize,
     let mut data = PartitionData {
         partition_index: from.partition,
         high_watermark: end,
-        last_stable_offset: end,
+        last_stable_offset: partition.log.stable_end(),
         log_start_offset: start,
         records: Records::Bytes(Bytes::new()),
         ..PartitionData::default()
@@ -185,9 +192,17 @@ fn read_one(state: &mut ClusterState, call: &Call, wanted: &Wanted, room: usize,
         }
     }
     let max_bytes = usize::try_from(from.partition_max_bytes).unwrap_or(0).min(room);
-    let Ok(records) = partition.log.read(from.fetch_offset, max_bytes, first_whole) else {
+    let Ok(mut records) = partition.log.read(from.fetch_offset, max_bytes, first_whole) else {
         return failed(from, ErrorCode::OFFSET_OUT_OF_RANGE);
     };
+    if read_committed {
+        records.truncate(partition.log.stable_bytes(from.fetch_offset));
+        let aborted =
+            partition.log.transactions.aborted_from(from.fetch_offset).map(|(producer, first_offset)| {
+                AbortedTransaction { producer_id: producer.0, first_offset, ..Default::default() }
+            });
+        data.aborted_transactions = Some(aborted.collect());
+    }
     let bytes = records.len();
     data.records = Records::Bytes(records);
     Got { data, said: Said { records: bytes > 0, ..said }, bytes, leader: None }

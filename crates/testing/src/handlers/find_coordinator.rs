@@ -1,5 +1,5 @@
-//! FindCoordinator (10), versions 0 to 6. Since version 4, a request can name several groups (KIP-699). Other kinds of
-//! coordinators return INVALID_REQUEST.
+//! FindCoordinator (10), versions 0 to 6. Since version 4, a request can name several groups or
+//! transactional ids (KIP-699). Other kinds of coordinators return INVALID_REQUEST.
 
 use ottla_protocol::{
     ErrorCode, Str,
@@ -7,7 +7,7 @@ use ottla_protocol::{
 };
 
 use super::{Call, Done};
-use crate::{groups::require, state::ClusterState};
+use crate::state::ClusterState;
 
 pub(super) fn handle(
     state: &mut ClusterState,
@@ -16,8 +16,12 @@ pub(super) fn handle(
 ) -> Done<FindCoordinatorResponse> {
     let find = |key: Str| {
         let node = call.on_broker(|| {
-            require(request.key_type == 0, ErrorCode::INVALID_REQUEST)?;
-            state.coordinator(&key).and_then(|id| state.node(id)).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            let node = match request.key_type {
+                0 => state.coordinator(&key),
+                1 => state.controller(),
+                _ => return Err(ErrorCode::INVALID_REQUEST),
+            };
+            node.and_then(|id| state.node(id)).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
         });
         match node.map(|node| (node.id, node.endpoint())) {
             Ok((node_id, (host, port))) => Coordinator { key, node_id, host, port, ..Default::default() },

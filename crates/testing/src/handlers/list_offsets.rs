@@ -47,7 +47,7 @@ pub(super) fn handle(
                 partition_index: asked.partition_index,
                 ..ListOffsetsPartitionResponse::default()
             };
-            match look(state, call, &topic.name, asked) {
+            match look(state, call, &topic.name, asked, request.isolation_level > 0) {
                 Ok(Found { timestamp, offset, leader_epoch }) => {
                     // Older versions have no field for the epoch.
                     let leader_epoch = if call.version < EPOCHS_FROM { -1 } else { leader_epoch };
@@ -71,6 +71,7 @@ fn look(
     call: &Call,
     topic: &str,
     asked: &ListOffsetsPartition,
+    read_committed: bool,
 ) -> Result<Found, ErrorCode> {
     if let Some(code) = call.partition_error(topic, asked.partition_index) {
         return Err(code);
@@ -94,12 +95,13 @@ fn look(
     if call.version < since {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
+    let end = if read_committed { log.stable_end() } else { log.end() };
     Ok(match asked.timestamp {
         // The next record will have the current epoch.
-        LATEST => at(log.end(), Some(partition.leader_epoch)),
+        LATEST => at(end, Some(partition.leader_epoch)),
         EARLIEST | EARLIEST_LOCAL => at(log.start(), log.epoch_at(log.start())),
         MAX_TIMESTAMP => log.at_max_timestamp().unwrap_or(NOTHING),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => NOTHING,
-        time => log.at_time(time).unwrap_or(NOTHING),
+        time => log.at_time(time).filter(|found| found.offset < end).unwrap_or(NOTHING),
     })
 }

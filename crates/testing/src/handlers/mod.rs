@@ -24,6 +24,7 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
 mod resources;
+mod transaction;
 
 use bytes::Bytes;
 use ottla_protocol::{
@@ -194,6 +195,12 @@ pub(crate) async fn answer(shared: &SharedCluster, node: i32, frame: Bytes) -> A
         ApiKey::CONSUMER_GROUP_HEARTBEAT => {
             serve(shared, node, frame, nothing, consumer_group_heartbeat::handle).await
         }
+        ApiKey::ADD_PARTITIONS_TO_TXN => {
+            serve(shared, node, frame, nothing, transaction::add_partitions).await
+        }
+        ApiKey::ADD_OFFSETS_TO_TXN => serve(shared, node, frame, nothing, transaction::add_offsets).await,
+        ApiKey::END_TXN => serve(shared, node, frame, nothing, transaction::end).await,
+        ApiKey::TXN_OFFSET_COMMIT => serve(shared, node, frame, nothing, transaction::commit_offsets).await,
         // No simulated version has other APIs.
         _ => Answer::Close,
     }

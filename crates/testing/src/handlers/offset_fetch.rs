@@ -30,10 +30,10 @@ pub(super) fn handle(
         // Repeating a name must not multiply the response.
         let mut seen = BTreeSet::new();
         let groups = request.groups.into_iter().filter(|it| seen.insert(it.group_id.clone()));
-        let groups = groups.map(|group| fetch(state, call, group)).collect();
+        let groups = groups.map(|group| fetch(state, call, group, request.require_stable)).collect();
         return Done::Answer(OffsetFetchResponse { groups, ..Default::default() });
     }
-    let group = fetch(state, call, single_group(&request));
+    let group = fetch(state, call, single_group(&request), request.require_stable);
     let partition = |it: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
         partition_index: it.partition_index,
         committed_offset: it.committed_offset,
@@ -68,6 +68,7 @@ fn fetch(
     state: &mut ClusterState,
     call: &Call,
     request: OffsetFetchRequestGroup,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let group_id = request.group_id;
     let checked = call.on_broker(|| {
@@ -98,6 +99,9 @@ fn fetch(
             partition_indexes.retain(|index| seen.insert((name.clone(), *index)));
             let partitions = partition_indexes.into_iter().map(|partition_index| {
                 let error = checked.err().or(call.partition_error(&name, partition_index));
+                let is_unstable =
+                    require_stable && state.is_offset_pending(&group_id, &name, partition_index);
+                let error = error.or(is_unstable.then_some(ErrorCode::UNSTABLE_OFFSET_COMMIT));
                 let found = stored(&name, partition_index)
                     .filter(|_| error.is_none())
                     .cloned()

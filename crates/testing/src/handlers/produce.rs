@@ -1,5 +1,5 @@
 //! Produce (0), versions 3 to 13. Appends one record batch per partition. With acks=0 there is no response,
-//! and an error closes the connection. Transactions are not supported.
+//! and an error closes the connection.
 //!
 //! Features by version: zstd since 7 (KIP-110), the leader in errors since 10 (KIP-951), and topic ids since
 //! 13.
@@ -13,7 +13,7 @@ use ottla_protocol::{
         PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
     },
 };
-use ottla_records::{BatchError, BatchHeader, Compression, RecordFault};
+use ottla_records::{BatchError, BatchHeader, Compression, ProducerId, RecordFault};
 
 use super::{Call, Done};
 use crate::{
@@ -47,7 +47,7 @@ pub(super) fn handle(
 ) -> Done<ProduceResponse> {
     let mut leaders = BTreeSet::new();
     let mut failed = false;
-    let transactional = request.transactional_id.is_some();
+    let transaction = request.transactional_id.as_deref().unwrap_or("");
     let mut responses = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
         let name = name(state, &data).filter(|name| state.topics.contains_key(name));
@@ -55,11 +55,10 @@ pub(super) fn handle(
         for partition in &data.partition_data {
             let index = partition.index;
             let appended = match &name {
-                _ if transactional => Err(no_transactions().into()),
                 None => Err(unknown(call).into()),
-                Some(name) => {
-                    call.on_partition(name, index, || append(state, call, name, request.acks, partition))
-                }
+                Some(name) => call.on_partition(name, index, || {
+                    append(state, call, name, request.acks, transaction, partition)
+                }),
             };
             failed |= appended.is_err();
             let mut response = appended.unwrap_or_else(|failure| failure.response(index));
@@ -116,10 +115,6 @@ fn unknown(call: &Call) -> Refusal {
     Refusal::new(code, "there is no such topic")
 }
 
-fn no_transactions() -> Refusal {
-    Refusal::new(ErrorCode::INVALID_REQUEST, "test clusters do not support transactions")
-}
-
 /// The reason why a batch was not appended, and the record that caused it.
 struct Failure {
     refusal: Refusal,
@@ -155,12 +150,14 @@ fn append(
     call: &Call,
     topic: &str,
     acks: i16,
+    transaction: &str,
     data: &PartitionProduceData,
 ) -> Result<PartitionProduceResponse, Failure> {
     if !(-1..=1).contains(&acks) {
         let why = format!("acks is {acks}, but must be 0, 1 or -1 (all)");
         return Err(Refusal::new(ErrorCode::INVALID_REQUIRED_ACKS, why).into());
     }
+    let writer = check_transaction(state, transaction, topic, data)?;
     let live: Vec<i32> = state.live_nodes().map(|node| node.id).collect();
     let led = state.led(call.node, topic, data.index, -1);
     let (partition, configs) = led.map_err(|code| {
@@ -180,12 +177,17 @@ fn append(
         return Err(Refusal::new(ErrorCode::INVALID_RECORD, "the partition has no records").into());
     };
     check_offered(call, bytes)?;
+    let end = partition.log.end();
     let appended = partition.log.append(
         bytes,
         partition.leader_epoch,
         &produce_limits(configs),
         append_time(configs),
     )?;
+    // A duplicate opens no transaction.
+    if let Some(writer) = writer.filter(|_| appended.base_offset == end) {
+        partition.log.transactions.write(writer, end);
+    }
     Ok(PartitionProduceResponse {
         index: data.index,
         base_offset: appended.base_offset,
@@ -195,13 +197,31 @@ fn append(
     })
 }
 
-/// Refuses batches that Kafka supports, but not this cluster or this version of the request. Other checks of
+/// Checks that a transactional batch belongs to an open transaction, and returns its producer.
+fn check_transaction(
+    state: &mut ClusterState,
+    id: &str,
+    topic: &str,
+    data: &PartitionProduceData,
+) -> Result<Option<ProducerId>, Refusal> {
+    let Records::Bytes(bytes) = &data.records else { return Ok(None) };
+    let header = BatchHeader::parse(bytes).ok().filter(BatchHeader::is_transactional);
+    let Some((header, partition)) = header.zip(state.partition_id(topic, data.index)) else {
+        return Ok(None);
+    };
+    match state.transaction(id, (header.producer_id.0, header.producer_epoch.0)) {
+        Ok(transaction) if transaction.partitions.contains(&partition) => Ok(Some(header.producer_id)),
+        Ok(_) => {
+            Err(Refusal::new(ErrorCode::INVALID_TXN_STATE, "the partition was not added to the transaction"))
+        }
+        Err(code) => Err(Refusal::new(code, "the producer does not own the transactional id")),
+    }
+}
+
+/// Refuses batches that this version of the request does not support. Other checks of
 /// the batch follow later.
 fn check_offered(call: &Call, bytes: &[u8]) -> Result<(), Refusal> {
     let Ok(header) = BatchHeader::parse(bytes) else { return Ok(()) };
-    if header.is_transactional() {
-        return Err(no_transactions());
-    }
     if call.version < ZSTD_FROM && header.compression() == Ok(Compression::Zstd) {
         let why = format!("zstd requires version {ZSTD_FROM} of the request: update the client");
         return Err(Refusal::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, why));

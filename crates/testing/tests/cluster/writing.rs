@@ -202,7 +202,7 @@ fn producer_ids_are_given_once() {
     assert!(ids.windows(2).all(|pair| pair[0] < pair[1]), "{ids:?}");
     for request in [
         InitProducerIdRequest { producer_id: 1, ..Default::default() },
-        InitProducerIdRequest { transactional_id: Some("t".into()), ..Default::default() },
+        InitProducerIdRequest { transactional_id: Some("".into()), ..Default::default() },
     ] {
         let answer = client.call(4, &request);
         assert_eq!((answer.error_code, answer.producer_id), (ErrorCode::INVALID_REQUEST, -1));
