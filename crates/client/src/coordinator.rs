@@ -1,4 +1,4 @@
-//! The coordinator of a group: finding it, sending requests to it, and the offsets that it stores.
+//! The coordinator of a group or transactional id: finding it, sending requests to it, and the offsets of a group.
 
 use std::{
     collections::BTreeMap,
@@ -26,16 +26,42 @@ use crate::{
     error::{Error, ErrorKind},
     jitter::Jitter,
     kafka::{Kafka, Whom},
-    net::{pool::Purpose, versions::api_name},
+    net::{
+        pool::Purpose,
+        versions::{Wanted, api_name},
+    },
 };
 
 /// Values by topic and partition.
 pub(crate) type ByPartition<T> = BTreeMap<(Arc<str>, i32), T>;
 
-/// The coordinator of one group.
+/// The kinds of coordinators, with their numbers in the protocol.
+#[derive(Clone, Copy)]
+pub(crate) enum KeyType {
+    Group = 0,
+    Transaction = 1,
+}
+
+impl KeyType {
+    /// The name of a group or transactional id in errors.
+    pub(crate) fn name(self, key: &str) -> String {
+        match self {
+            Self::Group => format!("group {key}"),
+            Self::Transaction => format!("transactional id {key}"),
+        }
+    }
+
+    /// The request that finds the coordinator.
+    pub(crate) fn request(self, key: &str) -> FindCoordinatorRequest {
+        FindCoordinatorRequest { key: key.into(), key_type: self as i8, ..Default::default() }
+    }
+}
+
+/// The coordinator of one group or transactional id.
 pub(crate) struct Coordinator {
     kafka: Kafka,
-    group: Str,
+    key_type: KeyType,
+    key: Str,
     purpose: Purpose,
     /// The time limit for one attempt.
     attempt_timeout: Duration,
@@ -65,11 +91,17 @@ impl Coordinator {
         Self::on(kafka, group, Purpose::Calls, kafka.config().request_timeout)
     }
 
+    /// The coordinator of a transactional id.
+    pub(crate) fn of_transactions(kafka: &Kafka, id: &str) -> Self {
+        Self { key_type: KeyType::Transaction, ..Self::new(kafka, id) }
+    }
+
     /// For calls on the connection with this purpose.
     pub(crate) fn on(kafka: &Kafka, group: &str, purpose: Purpose, attempt_timeout: Duration) -> Self {
         Self {
             kafka: kafka.clone(),
-            group: group.into(),
+            key_type: KeyType::Group,
+            key: group.into(),
             purpose,
             attempt_timeout,
             found: Mutex::default(),
@@ -78,12 +110,12 @@ impl Coordinator {
     }
 
     pub(crate) fn group(&self) -> Str {
-        self.group.clone()
+        self.key.clone()
     }
 
     /// The error for a code in the response to `R`.
     pub(crate) fn refusal<R: Request>(&self, code: ErrorCode, reason: Option<&str>) -> Error {
-        Error::refused(code, &format!("{} for group {}", api_name::<R>(), self.group), reason)
+        Error::refused(code, &format!("{} for {}", api_name::<R>(), self.key_type.name(&self.key)), reason)
     }
 
     /// Sends a request once. `code` finds the error code in the response. The caller handles all codes but those that
@@ -93,11 +125,11 @@ impl Coordinator {
     /// The coordinator cannot be found, or does not respond. The next request then searches again.
     pub(crate) async fn ask<R: Request>(
         &self,
-        least: i16,
+        wanted: impl Into<Wanted>,
         request: impl Fn(i16) -> R,
         code: fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
-        self.ask_on(self.purpose, least, request, code).await
+        self.ask_on(self.purpose, wanted, request, code).await
     }
 
     /// Like [`ask`](Self::ask), on another connection.
@@ -107,14 +139,14 @@ impl Coordinator {
     pub(crate) async fn ask_on<R: Request>(
         &self,
         purpose: Purpose,
-        least: i16,
+        wanted: impl Into<Wanted>,
         request: impl Fn(i16) -> R,
         code: fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
         let broker = self.find().await?;
         let wait = if let Purpose::Rebalance(_, wait) = purpose { wait } else { Duration::ZERO };
         let deadline = Instant::now() + wait + self.attempt_timeout;
-        let error = match self.kafka.ask_on(purpose, broker, least, request, deadline).await {
+        let error = match self.kafka.ask_on(purpose, broker, wanted, request, deadline).await {
             Ok(answer) => match code(&answer) {
                 code @ (ErrorCode::NOT_COORDINATOR
                 | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -156,7 +188,8 @@ impl Coordinator {
             done = attempts => return done,
             () = runtime.sleep_until(deadline) => {}
         }
-        let what = format!("the coordinator of group {} did not complete the call in time", self.group);
+        let what =
+            format!("the coordinator of {} did not complete the call in time", self.key_type.name(&self.key));
         Err(match last {
             Some(cause) => Error::because(ErrorKind::Timeout, what, cause),
             None => Error::new(ErrorKind::Timeout, what),
@@ -185,8 +218,9 @@ impl Coordinator {
         let request = |version| OffsetFetchRequest {
             group_id: self.group(),
             topics: partitions.map(|all| by_topic(all.iter().cloned()).map(topic).collect()),
-            // Waits for transactions that are about to commit offsets (KIP-447).
-            require_stable: version >= 7,
+            // A consumer names its partitions, and must wait for transactions that have sent offsets for them (KIP-447).
+            // A listing of all offsets must not wait.
+            require_stable: partitions.is_some() && version >= 7,
             ..Default::default()
         };
         let code = |answer: &OffsetFetchResponse| {
@@ -254,7 +288,7 @@ impl Coordinator {
 
     /// The error for a partition whose commit was refused.
     pub(crate) fn commit_refusal(&self, topic: &str, partition: i32, code: ErrorCode) -> Error {
-        let doing = format!("committing partition {partition} of topic {topic} for group {}", self.group);
+        let doing = format!("committing partition {partition} of topic {topic} for group {}", self.key);
         Error::refused(code, &doing, None).about(&topic.into(), Some(partition))
     }
 
@@ -269,7 +303,7 @@ impl Coordinator {
             // The brokers or their addresses may have changed.
             _ => self.kafka.refresh(deadline()).await?,
         };
-        let request = |_| FindCoordinatorRequest { key: self.group(), ..Default::default() };
+        let request = |_| self.key_type.request(&self.key);
         let answer = self.kafka.ask(Whom::Any.find(&cluster, searches)?, 0, request, deadline()).await?;
         if !answer.error_code.is_none() {
             return Err(
@@ -297,6 +331,7 @@ pub(crate) fn by_topic<T>(
     topics.into_iter().map(|(topic, values)| (Str::from(&*topic), values))
 }
 
-fn first_error(mut codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
+/// The first code that is an error, or `NONE`.
+pub(crate) fn first_error(mut codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
     codes.find(|code| !code.is_none()).unwrap_or(ErrorCode::NONE)
 }

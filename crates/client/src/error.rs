@@ -33,8 +33,7 @@ pub enum ErrorKind {
     UnsupportedVersion,
     /// The broker no longer accepts the producer's id or epoch, or the member of a group.
     Fenced,
-    /// The transaction must be aborted. This kind is not used, because the client does not support
-    /// transactions.
+    /// The transaction cannot commit. The same work may succeed in a new transaction.
     Abortable,
     /// The received data is damaged.
     DataCorruption,
@@ -102,8 +101,8 @@ pub enum Written {
 /// An error. Its text includes the texts of its causes, each once. [`source`](std::error::Error::source)
 /// returns the cause itself.
 ///
-/// `?` converts [`Rejected`](crate::producer::Rejected), [`SendError`](crate::producer::SendError) and
-/// [`RunError`] into this type.
+/// `?` converts [`Rejected`](crate::producer::Rejected), [`SendError`](crate::producer::SendError),
+/// [`CommitError`](crate::producer::CommitError) and [`RunError`] into this type.
 ///
 /// Cloning is cheap, because one failure can affect many records.
 #[derive(Clone)]
@@ -187,6 +186,11 @@ impl Error {
         self.inner.code?.name()
     }
 
+    /// The code with which a broker refused the call.
+    pub(crate) fn code(&self) -> Option<ErrorCode> {
+        self.inner.code
+    }
+
     /// Changes the kind. Everything else stays the same.
     pub(crate) fn with_kind(mut self, kind: ErrorKind) -> Self {
         Arc::make_mut(&mut self.inner).kind = kind;
@@ -206,6 +210,7 @@ impl Error {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
+            | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
             | ErrorCode::SASL_AUTHENTICATION_FAILED => ErrorKind::Auth,
             ErrorCode::FENCED_INSTANCE_ID
             | ErrorCode::FENCED_MEMBER_EPOCH

@@ -23,6 +23,7 @@ use crate::{
         address::Address,
         connector::Connector,
         pool::{Peer, Pool, Purpose},
+        versions::Wanted,
     },
     producer::ProducerBuilder,
     runtime::Runtime,
@@ -242,14 +243,14 @@ impl Kafka {
         &self,
         purpose: Purpose,
         broker: i32,
-        least: i16,
+        wanted: impl Into<Wanted>,
         request: impl Fn(i16) -> R,
         deadline: Instant,
     ) -> Result<R::Response, Error> {
         let Running { pool, runtime, .. } = self.running()?;
         let connection = pool.connection(&Peer::Broker(broker), purpose, Instant::now())?;
         tokio::select! {
-            answer = connection.call(least, request, ANSWER_MAX, deadline) => answer.map_err(|failure| failure.error),
+            answer = connection.call(wanted, request, ANSWER_MAX, deadline) => answer.map_err(|failure| failure.error),
             // The connection may still be being established.
             () = runtime.sleep_until(deadline) => {
                 let what = format!("broker {broker} did not respond in time");

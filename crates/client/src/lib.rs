@@ -9,7 +9,7 @@
 //! | [`admin`] | [`Admin`]: topics, groups, settings, users and permissions |
 //! | [`config`] | every setting and its default |
 //! | [`consumer`] | [`GroupConsumer`] and [`Consumer`]: reading as a member of a group, or by partition |
-//! | [`producer`] | [`Producer`]: sending records, and [choosing their partition](producer::partitioner) |
+//! | [`producer`] | [`Producer`] and [`TransactionalProducer`]: sending records, and [choosing their partition](producer::partitioner) |
 //! | [`blocking`] | the producer and the consumers for synchronous code |
 //! | [`error`] | [`Error`]: what went wrong, and whether the record may have been written |
 //! | [`metrics`] | [`Metrics`]: counters and current state of a client |
@@ -38,7 +38,7 @@
 //!
 //! # Not supported
 //!
-//! Transactions and Kerberos.
+//! Kerberos, share groups, and two-phase commit.
 //!
 //! # Features
 //!
@@ -79,7 +79,7 @@ pub use blocking::block_on;
 pub use consumer::{Consumer, GroupConsumer};
 pub use kafka::{Kafka, KafkaBuilder};
 pub use metrics::Metrics;
-pub use producer::{Producer, Record};
+pub use producer::{Producer, Record, TransactionalProducer};
 
 pub use error::{Error, ErrorKind, Written};
 

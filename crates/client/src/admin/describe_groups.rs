@@ -19,6 +19,7 @@ use super::{
     split_request::{Answers, Partition, SplitRequest, ask_all, flatten},
 };
 use crate::{
+    coordinator::KeyType,
     error::{Error, ErrorKind},
     kafka::Whom,
     metadata::cluster::Cluster,
@@ -109,8 +110,8 @@ impl SplitRequest for DescribeGroups {
         format!("group {key}")
     }
 
-    fn group(key: &String) -> Option<&str> {
-        Some(key)
+    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
+        Some((KeyType::Group, key))
     }
 
     fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {
@@ -162,8 +163,8 @@ impl SplitRequest for ConsumerGroupDescribe {
         format!("group {key}")
     }
 
-    fn group(key: &String) -> Option<&str> {
-        Some(key)
+    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
+        Some((KeyType::Group, key))
     }
 
     fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {

@@ -13,7 +13,12 @@ use super::{
     split_request::{Answers, SplitRequest, ask_all},
     unanswered,
 };
-use crate::{coordinator::Coordinator, error::Error, kafka::Whom, metadata::cluster::Cluster};
+use crate::{
+    coordinator::{Coordinator, KeyType},
+    error::Error,
+    kafka::Whom,
+    metadata::cluster::Cluster,
+};
 
 /// The first version of LeaveGroup that takes several members and instance ids (KIP-345, Kafka 2.4).
 const MEMBERS_FROM: i16 = 3;
@@ -69,22 +74,11 @@ impl Admin {
     /// # Errors
     /// No broker returns its groups. If only some fail, [`GroupList::failures`] names them.
     pub async fn list_groups(&self) -> Result<GroupList, Error> {
-        let cluster = self.kafka.refresh(self.kafka.deadline()).await?;
-        let brokers = cluster.brokers.keys().map(|id| (*id, ())).collect();
-        let (mut groups, mut failures) = (Vec::new(), Vec::new());
-        for (broker, listed) in ask_all::<ListGroups>(&self.kafka, &[], brokers).await? {
-            match listed {
-                Ok(listed) => groups.extend(listed),
-                Err(error) => failures.push((broker, error)),
-            }
-        }
+        let (mut groups, failures) = self.list_of_brokers::<ListGroups, _>().await?;
         groups.sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list a group while it moves.
         groups.dedup_by(|one, other| one.id == other.id);
-        match failures.first() {
-            Some((_, error)) if failures.len() == cluster.brokers.len() => Err(error.clone()),
-            _ => Ok(GroupList { groups, failures }),
-        }
+        Ok(GroupList { groups, failures })
     }
 
     /// Deletes groups and their offsets. Returns the results in the given order.
@@ -192,8 +186,8 @@ impl SplitRequest for DeleteGroups {
         format!("group {key}")
     }
 
-    fn group(key: &String) -> Option<&str> {
-        Some(key)
+    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
+        Some((KeyType::Group, key))
     }
 
     fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {

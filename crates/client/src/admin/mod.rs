@@ -1,5 +1,6 @@
 //! [`Admin`]: reading and changing topics, groups, configurations, permissions and the cluster itself.
 
+mod aborts;
 mod acl;
 mod acls;
 mod alter_configs;
@@ -20,6 +21,7 @@ mod quotas;
 mod reassignments;
 mod split_request;
 mod topics;
+mod transactions;
 mod users;
 
 pub use acl::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType};
@@ -39,10 +41,12 @@ pub use quorum::{QuorumDescription, QuorumReplica};
 pub use quotas::{QuotaChanges, QuotaDescription, QuotaEntity, QuotaName};
 pub use reassignments::Reassignment;
 pub use topics::{NewTopic, TopicListing};
+pub use transactions::{TransactionDescription, TransactionList, TransactionListing};
 pub use users::{ScramCredential, ScramMechanism, UserChange, UserDescription};
 
 use ottla_protocol::ErrorCode;
 
+use self::split_request::{SplitRequest, ask_all};
 use crate::{
     error::{Error, ErrorKind},
     kafka::Kafka,
@@ -145,6 +149,26 @@ pub struct Admin {
 impl Admin {
     pub(crate) fn new(kafka: Kafka) -> Self {
         Self { kafka }
+    }
+
+    /// Joins the lists of all brokers, and names the brokers that have failed. It is an error if all have.
+    async fn list_of_brokers<S, T>(&self) -> Result<(Vec<T>, Vec<(i32, Error)>), Error>
+    where
+        S: SplitRequest<Key = i32, Question = (), Answer = Vec<T>>,
+    {
+        let cluster = self.kafka.refresh(self.kafka.deadline()).await?;
+        let brokers = cluster.brokers.keys().map(|id| (*id, ())).collect();
+        let (mut all, mut failures) = (Vec::new(), Vec::new());
+        for (broker, listed) in ask_all::<S>(&self.kafka, &[], brokers).await? {
+            match listed {
+                Ok(listed) => all.extend(listed),
+                Err(error) => failures.push((broker, error)),
+            }
+        }
+        match failures.first() {
+            Some((_, error)) if failures.len() == cluster.brokers.len() => Err(error.clone()),
+            _ => Ok((all, failures)),
+        }
     }
 }
 

@@ -15,10 +15,12 @@ use super::{
         Answers, Partition, SplitRequest, ask_all, by_topic, flatten, partition_name, spread, topics_of,
     },
 };
-use crate::{error::Error, metadata::cluster::Cluster};
+use crate::{config::IsolationLevel, error::Error, metadata::cluster::Cluster};
 
 /// The first version of ListOffsets that returns a single offset (KIP-79). Older ones return a list.
 const ONE_OFFSET_FROM: i16 = 1;
+/// The first version with isolation levels (KIP-98).
+const ISOLATION_FROM: i16 = 2;
 /// The replica id that clients use.
 const CLIENT: i32 = -1;
 /// The protocol's number for the end of a partition.
@@ -102,7 +104,23 @@ impl Admin {
         &self,
         places: impl IntoIterator<Item = (N, i32, OffsetSpec)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
-        self.ask_leaders::<ListOffsets, N>(places).await
+        self.list_offsets_with(IsolationLevel::ReadUncommitted, places).await
+    }
+
+    /// Like [`list_offsets`](Self::list_offsets), as a consumer with this level sees the partitions. With
+    /// `ReadCommitted`, a partition ends where its oldest open transaction begins.
+    ///
+    /// # Errors
+    /// The same as [`list_offsets`](Self::list_offsets).
+    pub async fn list_offsets_with<N: Into<Arc<str>>>(
+        &self,
+        level: IsolationLevel,
+        places: impl IntoIterator<Item = (N, i32, OffsetSpec)>,
+    ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
+        match level {
+            IsolationLevel::ReadUncommitted => self.ask_leaders::<ListOffsets<false>, N>(places).await,
+            IsolationLevel::ReadCommitted => self.ask_leaders::<ListOffsets<true>, N>(places).await,
+        }
     }
 
     /// Deletes records from the beginning of partitions up to an offset (KIP-107). Returns the results in the
@@ -137,15 +155,15 @@ impl Admin {
     }
 }
 
-struct ListOffsets;
+struct ListOffsets<const READ_COMMITTED: bool>;
 
-impl SplitRequest for ListOffsets {
+impl<const READ_COMMITTED: bool> SplitRequest for ListOffsets<READ_COMMITTED> {
     type Key = Partition;
     type Question = OffsetSpec;
     type Request = ListOffsetsRequest;
     type Answer = ListedOffset;
 
-    const VERSION_MIN: i16 = ONE_OFFSET_FROM;
+    const VERSION_MIN: i16 = if READ_COMMITTED { ISOLATION_FROM } else { ONE_OFFSET_FROM };
 
     fn broker(cluster: &Cluster, (topic, partition): &Partition, _: u32) -> Result<i32, Error> {
         cluster.leader(topic, *partition)
@@ -165,6 +183,7 @@ impl SplitRequest for ListOffsets {
         };
         ListOffsetsRequest {
             replica_id: CLIENT,
+            isolation_level: READ_COMMITTED.into(),
             topics: by_topic(part).into_iter().map(topic).collect(),
             ..ListOffsetsRequest::default()
         }

@@ -26,6 +26,8 @@ pub struct ProducerDescription {
     pub last_timestamp: Option<i64>,
     /// The first offset of its open transaction, if it has one.
     pub transaction_start_offset: Option<i64>,
+    /// The epoch of the coordinator that ended its last transaction in this partition.
+    pub coordinator_epoch: Option<i32>,
 }
 
 impl Admin {
@@ -75,6 +77,7 @@ impl SplitRequest for DescribeProducers {
             last_sequence: known(told.last_sequence),
             last_timestamp: known(told.last_timestamp),
             transaction_start_offset: known(told.current_txn_start_offset),
+            coordinator_epoch: known(told.coordinator_epoch),
         };
         let told = flatten(response.topics.into_iter().map(|it| (it.name, it.partitions)));
         let answers = told.map(|(topic, told)| {

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::{coordinators, unanswered};
 use crate::{
+    coordinator::KeyType,
     error::{Error, ErrorKind},
     kafka::Kafka,
     metadata::cluster::Cluster,
@@ -49,8 +50,8 @@ pub(super) trait SplitRequest {
     /// The name of an object in errors.
     fn name(key: &Self::Key) -> String;
 
-    /// The group whose coordinator must answer, if any. `broker` is then only asked who that is.
-    fn group(_: &Self::Key) -> Option<&str> {
+    /// The group or transactional id whose coordinator must answer, if any. `broker` is then only asked who that is.
+    fn coordinator(_: &Self::Key) -> Option<(KeyType, &str)> {
         None
     }
 
@@ -127,10 +128,10 @@ async fn ask_once<S: SplitRequest>(
     let places = &coordinators::places();
     let brokers = wanted.keys().map(|key| async move {
         let broker = S::broker(cluster, key, failures)?;
-        let Some(group) = S::group(key) else { return Ok(broker) };
+        let Some(key) = S::coordinator(key) else { return Ok(broker) };
         let _place = places.acquire().await;
         // Boxed, so that only the searches in flight take much memory.
-        Box::pin(coordinators::find(kafka, broker, group, deadline)).await
+        Box::pin(coordinators::find(kafka, broker, key, deadline)).await
     });
     let brokers = join_all(brokers).await;
     for ((key, what), broker) in wanted.iter().zip(brokers) {

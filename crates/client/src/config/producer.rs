@@ -65,6 +65,10 @@ pub(crate) struct ProducerConfig {
     pub(crate) drop_grace: Duration,
     /// Chooses the partition of records that do not name one.
     pub(crate) partitioner: Partitioning,
+    /// The name of a transactional producer.
+    pub(crate) transactional_id: Option<String>,
+    /// After this time, the coordinator aborts a transaction.
+    pub(crate) transaction_timeout: Duration,
 }
 
 impl Default for ProducerConfig {
@@ -83,6 +87,8 @@ impl Default for ProducerConfig {
             max_wait: Duration::from_secs(60),
             drop_grace: Duration::from_secs(5),
             partitioner: Partitioning::java(),
+            transactional_id: None,
+            transaction_timeout: Duration::from_secs(60),
         }
     }
 }
@@ -114,6 +120,11 @@ impl ProducerConfig {
                  (enable.idempotence) to false, which allows duplicates after retries",
                 self.acks.word(),
             )));
+        }
+        if self.transactional_id.is_some() && !self.idempotence {
+            let what =
+                "transactional_id (transactional.id) needs acks=all and idempotence (enable.idempotence)";
+            faults.push(Fault(what.into()));
         }
         let first_answer = self.linger.saturating_add(client.request_timeout);
         if first_answer > self.delivery_timeout {

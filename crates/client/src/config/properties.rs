@@ -260,13 +260,13 @@ mod tests {
             &[
                 ("lingr.ms", "5"),
                 ("batch.size", "-1"),
-                ("transactional.id", "writer"),
+                ("ssl.crl.location", "revoked.pem"),
                 ("acks", "2"),
                 ("client.id", "me"),
             ],
             "4 settings are wrong: unknown setting \"lingr.ms\": did you mean linger.ms?; batch.size is \
-             \"-1\": it must be a number of bytes from 0 to 2147483647; transactional.id is not supported: this \
-             version does not support transactions; remove the property; acks is \
+             \"-1\": it must be a number of bytes from 0 to 2147483647; ssl.crl.location is not supported: the \
+             client does not check revocation lists; acks is \
              \"2\": it must be one of all, -1, 1, 0",
         );
     }

@@ -268,6 +268,22 @@ pub(super) static PRODUCER: &[Setting<ProducerConfig>] = &[
         why: "Enough for one more attempt, and short enough for the shutdown of a service.",
     },
     Setting {
+        name: "transactional_id",
+        java: Some("transactional.id"),
+        librdkafka: &[],
+        field: Field::MaybeText { at: |it| &mut it.transactional_id },
+        what: "The name of a transactional producer. A new producer fences earlier ones with the same name.",
+        why: "Only the program knows which instances replace each other.",
+    },
+    Setting {
+        name: "transaction_timeout",
+        java: Some("transaction.timeout.ms"),
+        librdkafka: &[],
+        field: Field::Time { at: |it| &mut it.transaction_timeout, ms: 0..=I32_MAX },
+        what: "After this time, the coordinator aborts a transaction and fences its producer.",
+        why: "Same as Java. After a crash, readers of committed records can wait this long.",
+    },
+    Setting {
         name: "partitioner",
         java: Some("partitioner.class"),
         librdkafka: &["partitioner"],

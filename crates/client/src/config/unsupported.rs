@@ -39,7 +39,6 @@ pub(super) fn find(property: &str) -> Option<Handling> {
 }
 
 const NO_TOKENS: &str = "get tokens and their extensions in the callback of Sasl::oauth_bearer";
-const NO_TRANSACTIONS: &str = "this version does not support transactions; remove the property";
 
 pub(super) static UNSUPPORTED: &[Unsupported] = &[
     Unsupported {
@@ -117,14 +116,9 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
         names: &["coordinator.query.interval.ms"],
         handling: Ignored("the client searches for the coordinator whenever a request to it fails"),
     },
-    Unsupported { names: &["transactional.id"], handling: Refused(NO_TRANSACTIONS) },
     Unsupported {
         names: &["transaction.two.phase.commit.enable"],
-        handling: Only(&["false"], NO_TRANSACTIONS),
-    },
-    Unsupported {
-        names: &["transaction.timeout.ms"],
-        handling: Ignored("this version does not support transactions"),
+        handling: Only(&["false"], "the client does not support two-phase commit"),
     },
     Unsupported {
         names: &["retries", "message.send.max.retries"],

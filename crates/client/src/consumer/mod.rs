@@ -73,7 +73,7 @@ mod tests;
 
 pub use builder::ConsumerBuilder;
 pub use event::{Event, Rebalance};
-pub use group::{GroupConsumer, OnError, Run, RunError};
+pub use group::{GroupConsumer, GroupMetadata, OnError, Run, RunError};
 pub use partition::{StartAt, Watermarks};
 pub use progress::Ack;
 pub use reader::Consumer;

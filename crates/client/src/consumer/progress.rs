@@ -141,6 +141,11 @@ impl Progress {
         self.0.lock().committed
     }
 
+    /// Acknowledges all records before this offset.
+    pub(super) fn ack_before(&self, offset: i64) {
+        self.0.lock().acks.ack(offset.saturating_sub(1));
+    }
+
     pub(super) fn set_committed(&self, offset: i64) {
         let mut offsets = self.0.lock();
         (offsets.committed, offsets.is_uncertain) = (Some(offset), false);

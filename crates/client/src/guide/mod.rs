@@ -5,6 +5,7 @@
 //! | [`producing`] | sending records, one at a time or many, and handling failures |
 //! | [`consuming`] | reading partitions, positions, and memory |
 //! | [`groups`] | sharing topics among members, acknowledgements, rebalances, concurrent handlers |
+//! | [`transactions`] | atomic writes, and processing each record exactly once |
 //! | [`security`] | TLS, passwords and tokens |
 //! | [`admin`] | administering groups, permissions and the cluster |
 //! | [`outages`] | what happens while brokers are unavailable, and what you can rely on |
@@ -20,6 +21,9 @@ pub mod consuming {}
 
 #[doc = include_str!("groups.md")]
 pub mod groups {}
+
+#[doc = concat!(include_str!("transactions.md"), "\n```no_run\n", include_str!("../../examples/exactly_once.rs"), "```")]
+pub mod transactions {}
 
 #[doc = include_str!("security.md")]
 pub mod security {}

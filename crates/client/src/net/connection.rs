@@ -35,7 +35,7 @@ use super::{
     handshake::shake_hands,
     sasl::session::Session,
     stream::Stream,
-    versions::{Versions, api_name},
+    versions::{Versions, Wanted, api_name},
     wire::{LENGTH_BYTES, Wire, announced, read_answer, take_frame},
 };
 use crate::error::{Error, ErrorKind};
@@ -166,20 +166,20 @@ impl Connection {
         }
     }
 
-    /// Sends a request and returns the response. Uses the newest version that both sides support, but at
-    /// least `least`.
+    /// Sends a request and returns the response. Uses the newest version that both sides support, among
+    /// those `wanted`.
     ///
     /// # Errors
     /// See [`Failure`].
     pub(crate) async fn call<R: Request>(
         &self,
-        least: i16,
+        wanted: impl Into<Wanted>,
         request: impl Fn(i16) -> R,
         answer_max: usize,
         deadline: Instant,
     ) -> Result<R::Response, Failure> {
         let calling = async {
-            let version = self.versions().await?.from::<R>(least)?;
+            let version = self.versions().await?.from::<R>(wanted)?;
             let frame = self
                 .send(version, &request(version), &[], Some(answer_max), deadline)?
                 .await

@@ -35,7 +35,8 @@ pub(crate) async fn shake_hands(wire: &mut Wire, broker: &str) -> Result<Version
     understood(broker, &response)
 }
 
-fn request() -> ApiVersionsRequest {
+/// The request for API versions and features.
+pub(crate) fn request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: "ottla-client".into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),

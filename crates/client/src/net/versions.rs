@@ -13,6 +13,19 @@ pub(crate) struct Versions {
     apis: HashMap<ApiKey, (i16, i16)>,
 }
 
+/// The versions that can express a request. A number stands for that version and all later ones.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    pub(crate) least: i16,
+    pub(crate) most: i16,
+}
+
+impl From<i16> for Wanted {
+    fn from(least: i16) -> Self {
+        Self { least, most: i16::MAX }
+    }
+}
+
 impl Versions {
     /// `broker` is the name used in errors.
     pub(crate) fn new(broker: String, told: &[ApiVersion]) -> Self {
@@ -28,12 +41,13 @@ impl Versions {
         self.from::<R>(0)
     }
 
-    /// The same, but at least `least`, the first version that can express the request.
+    /// The same, among the versions that can express the request.
     ///
     /// # Errors
     /// `UnsupportedVersion`. The text names the API and the versions of both sides.
-    pub(crate) fn from<R: Request>(&self, least: i16) -> Result<i16, Error> {
-        let (first, last) = (least.max(oldest(R::API_KEY)), newest::<R>());
+    pub(crate) fn from<R: Request>(&self, wanted: impl Into<Wanted>) -> Result<i16, Error> {
+        let Wanted { least, most } = wanted.into();
+        let (first, last) = (least.max(oldest(R::API_KEY)), most.min(newest::<R>()));
         let unsupported = |has: String| {
             let (api, broker) = (api_name::<R>(), &self.broker);
             let what =

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
-    Producer,
+    Producer, TransactionalProducer,
     accumulator::{Accumulator, Settings},
     delivery::OnFailure,
     driver::Driver,
@@ -15,6 +15,7 @@ use super::{
     partitioner::Partitioning,
     record::Record,
     shared_producer::SharedProducer,
+    transaction::session::Session,
 };
 use crate::{
     config::{Acks, Compression, ProducerConfig},
@@ -115,6 +116,20 @@ impl ProducerBuilder {
         self
     }
 
+    /// The name of a [transactional](Self::build_transactional) producer (`transactional.id`). Each instance of a
+    /// program needs its own, and should keep it across restarts. Default: none.
+    pub fn transactional_id(mut self, id: impl Into<String>) -> Self {
+        self.config.transactional_id = Some(id.into());
+        self
+    }
+
+    /// After this time, the coordinator aborts a transaction and fences its producer (`transaction.timeout.ms`).
+    /// Default: 1 minute.
+    pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
+        self.config.transaction_timeout = timeout;
+        self
+    }
+
     /// A callback for records that fail while no code awaits their [`Delivery`](super::Delivery). It runs on
     /// the client's thread, or on the thread that drops the delivery of a record that has already failed. It
     /// must not block. Without it, such failures are counted, and at most one line a minute is logged.
@@ -128,10 +143,43 @@ impl ProducerBuilder {
     ///
     /// # Errors
     /// - `Config`: settings are out of range or contradict each other, or the feature of the chosen codec is
-    ///   off. The error names all faults.
+    ///   off. The error names all faults. A transactional id is a fault here.
     /// - `Closed`: the runtime that the client should run on has ended.
     /// - `Retriable`: the system refused to start a thread.
     pub fn build(self) -> Result<Producer, Error> {
+        if self.config.transactional_id.is_some() {
+            let what = "a producer with a transactional_id (transactional.id) needs build_transactional";
+            return Err(Error::new(ErrorKind::Config, what));
+        }
+        self.prepare()?.start(None)
+    }
+
+    /// Builds a producer for [transactions](crate::guide::transactions). This fences all earlier producers with the
+    /// same [`transactional_id`](Self::transactional_id), and waits until their last transaction has ended.
+    ///
+    /// # Errors
+    /// Those of [`build`](Self::build), and:
+    ///
+    /// - `Config`: there is no transactional id, or the broker refuses the timeout.
+    /// - `Auth`: the permission Write on the transactional id is missing.
+    /// - `UnsupportedVersion`: the broker is older than Kafka 2.5.
+    /// - `Timeout`: the coordinator did not respond in time.
+    pub async fn build_transactional(mut self) -> Result<TransactionalProducer, Error> {
+        let Some(id) = self.config.transactional_id.clone().filter(|id| !id.is_empty()) else {
+            return Err(Error::new(
+                ErrorKind::Config,
+                "transactions need a transactional_id (transactional.id)",
+            ));
+        };
+        // The commit reports a failure, so it need not be logged.
+        self.on_failure.get_or_insert_with(|| Arc::new(|_, _| ()));
+        let parts = self.prepare()?;
+        let timeout = parts.config.transaction_timeout;
+        let session = Arc::new(Session::start(&parts.kafka, &id, timeout, parts.shared.clone()).await?);
+        Ok(TransactionalProducer::new(parts.start(Some(session.clone()))?, session))
+    }
+
+    fn prepare(self) -> Result<Parts, Error> {
         let Self { kafka, mut config, compression_level, on_failure } = self;
         match (config.compression, compression_level) {
             (Compression::Gzip, Some(level)) => config.gzip_level = level,
@@ -159,9 +207,24 @@ impl ProducerBuilder {
         let accumulator =
             Accumulator::new(settings, kafka.budget().producing(), counters.clone(), Jitter::new());
         let (shared, config) = (Arc::new(SharedProducer::new(accumulator, counters)), Arc::new(config));
+        Ok(Parts { kafka, shared, config, compressor })
+    }
+}
+
+/// A producer whose background work has not started.
+struct Parts {
+    kafka: Kafka,
+    shared: Arc<SharedProducer>,
+    config: Arc<ProducerConfig>,
+    compressor: Option<Compressor>,
+}
+
+impl Parts {
+    fn start(self, session: Option<Arc<Session>>) -> Result<Producer, Error> {
+        let Self { kafka, shared, config, compressor } = self;
         let running = kafka.running()?;
         let runtime = running.runtime.clone();
-        let driver = Driver::new(shared.clone(), kafka.clone(), config.clone(), compressor);
+        let driver = Driver::new(shared.clone(), kafka.clone(), config.clone(), compressor, session);
         running.drivers.add(driver.run())?;
         Ok(Producer::new(shared, config, runtime))
     }

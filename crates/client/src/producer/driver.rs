@@ -22,6 +22,7 @@ use super::{
     request::{Batch, Outgoing, ends, outgoing, refused_all, unanswered},
     sequencer::Identity,
     shared_producer::SharedProducer,
+    transaction::session::Session,
 };
 use crate::{
     config::{Acks, ProducerConfig},
@@ -55,6 +56,9 @@ pub(super) struct Driver {
     /// Limits log messages about missing topics and partitions.
     missing: OncePerMinute,
     is_asking_for_identity: bool,
+    /// `None` if the producer is not transactional.
+    session: Option<Arc<Session>>,
+    is_adding_partitions: bool,
 }
 
 /// A completed asynchronous operation.
@@ -68,6 +72,8 @@ enum Event {
         answer: Result<bytes::Bytes, Failure>,
     },
     Identity(Result<Identity, Error>),
+    /// An attempt to add partitions to the transaction has ended.
+    PartitionsAdded,
     Refreshed(Result<Arc<Cluster>, Error>),
 }
 
@@ -93,6 +99,7 @@ impl Driver {
         kafka: Kafka,
         config: Arc<ProducerConfig>,
         compressor: Option<Compressor>,
+        session: Option<Arc<Session>>,
     ) -> Self {
         Self {
             shared,
@@ -104,6 +111,8 @@ impl Driver {
             refresh: Refresh::default(),
             missing: OncePerMinute::default(),
             is_asking_for_identity: false,
+            session,
+            is_adding_partitions: false,
         }
     }
 
@@ -140,6 +149,7 @@ impl Driver {
             }
         }
         self.see_to_identity(now);
+        self.see_to_transaction(now);
         self.see_to_metadata(now);
         let (is_asking, is_old_at) = (self.refresh.is_under_way, self.metadata_due());
         self.shared.change(|state| {
@@ -201,6 +211,7 @@ impl Driver {
 
     /// Sends one request to a broker. Returns whether there was something to send.
     fn ship(&mut self, broker: i32, connection: &Connection, versions: &Versions, now: Duration) -> bool {
+        let in_flight = self.session.as_deref().map(Session::delay_abort);
         let shipments = self.shared.change(|state| state.accumulator.ship(broker, now));
         if shipments.is_empty() {
             return false;
@@ -209,7 +220,9 @@ impl Driver {
         let timeout = self.kafka.config().request_timeout;
         // A broker that waits for replicas must respond before the request times out.
         let waits = timeout.mul_f64(0.8);
-        let made = outgoing(&shipments, versions, self.config.acks, waits, self.compressor.as_mut());
+        let transactions = self.session.as_ref().map(|session| &session.requests);
+        let made =
+            outgoing(&shipments, versions, self.config.acks, waits, self.compressor.as_mut(), transactions);
         let Outgoing { version, request, records, batches } = match made {
             Ok(made) => made,
             Err(error) => {
@@ -233,6 +246,7 @@ impl Driver {
                 Ok(answered) => answered.await.unwrap_or_else(|_| Err(gone())),
                 Err(error) => Err(Failure { sent: Sent::No, error }),
             };
+            drop(in_flight);
             match answer {
                 Ok(_) => metrics.lock().produce_latency.add(began.elapsed()),
                 Err(_) => metrics.lock().requests_failed += 1,
@@ -260,6 +274,7 @@ impl Driver {
                     Err(_) => {}
                 });
             }
+            Event::PartitionsAdded => self.is_adding_partitions = false,
             Event::Refreshed(refreshed) => {
                 self.refresh.is_under_way = false;
                 if let Err(error) = refreshed {
@@ -337,6 +352,26 @@ impl Driver {
                 self.events.push(Box::pin(async move { Event::Identity(new_identity(&kafka).await) }));
             }
             _ => {}
+        }
+    }
+
+    /// Gives up the records of a failed transaction, or adds the partitions for which records wait.
+    fn see_to_transaction(&mut self, now: Duration) {
+        let Some(session) = self.session.clone() else { return };
+        let in_flight = session.delay_abort();
+        let (slots, partitions) = self.shared.change(|state| {
+            if let Some(failure) = state.accumulator.transaction_failure().cloned() {
+                state.accumulator.fail_transaction(&failure, now);
+            }
+            state.accumulator.partitions_to_add()
+        });
+        if !slots.is_empty() && !self.is_adding_partitions {
+            self.is_adding_partitions = true;
+            self.events.push(Box::pin(async move {
+                session.add_partitions(&slots, &partitions).await;
+                drop(in_flight);
+                Event::PartitionsAdded
+            }));
         }
     }
 

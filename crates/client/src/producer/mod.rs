@@ -53,7 +53,8 @@
 //!
 //! Internal modules: `accumulator` (all pending records, by partition and broker), `partition` (the batches
 //! of one partition), `sequencer` (their sequence numbers and outcomes), `delivery` (reporting outcomes to
-//! callers), `request` (encoding requests, interpreting responses), `driver` (the background work).
+//! callers), `request` (encoding requests, interpreting responses), `driver` (the background work),
+//! `transaction` (see [the guide](crate::guide::transactions)).
 
 pub(crate) mod accumulator;
 mod builder;
@@ -66,6 +67,7 @@ mod request;
 pub(crate) mod sequencer;
 mod shared_producer;
 mod topic_name;
+mod transaction;
 
 use std::{error, fmt, future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
@@ -87,6 +89,7 @@ pub use self::{
     delivery::{Delivery, SendError},
     record::{Header, Record, RecordMetadata},
     topic_name::TopicName,
+    transaction::{CommitError, Transaction, TransactionalProducer, UnknownCommit},
 };
 
 /// Sends records to topics. Create it with [`Kafka::producer`](crate::Kafka::producer).
@@ -200,13 +203,7 @@ impl Producer {
     /// `Timeout`: some outcomes are still pending after `within`. These records are still being sent.
     pub async fn flush(&self, within: Duration) -> Result<(), Error> {
         let Handle { shared, runtime, .. } = &*self.handle;
-        let (sender, flushed) = oneshot::channel();
-        let now = shared.now();
-        shared.change(|state| {
-            let number = state.accumulator.flush(now);
-            state.flushing.push((number, sender));
-        });
-        shared.wake();
+        let flushed = shared.flush();
         tokio::select! {
             biased;
             // An error means that the producer has ended, and then all outcomes are known.

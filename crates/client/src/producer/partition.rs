@@ -98,6 +98,7 @@ pub(crate) struct Partition {
     topic: Arc<str>,
     index: i32,
     on_failure: OnFailure,
+    is_transactional: bool,
     open: Option<Open>,
     /// Oldest first.
     closed: VecDeque<Closed>,
@@ -141,11 +142,12 @@ pub(crate) fn alone(record: &Record, wall: TimestampMs) -> usize {
 }
 
 impl Partition {
-    pub(crate) fn new(topic: Arc<str>, index: i32, on_failure: OnFailure) -> Self {
+    pub(crate) fn new(topic: Arc<str>, index: i32, on_failure: OnFailure, is_transactional: bool) -> Self {
         Self {
             topic,
             index,
             on_failure,
+            is_transactional,
             open: None,
             closed: VecDeque::new(),
             last_number: 0,
@@ -179,7 +181,7 @@ impl Partition {
             self.close();
         }
         let open = self.open.get_or_insert_with(|| Open {
-            builder: BatchBuilder::new(),
+            builder: new_batch(self.is_transactional),
             outcome: Outcome::new(self.topic.clone(), self.index, self.on_failure.clone()),
             since: (arrival.now)(),
             opening: arrival.opening,
@@ -396,13 +398,17 @@ impl Open {
     }
 }
 
+fn new_batch(is_transactional: bool) -> BatchBuilder {
+    if is_transactional { BatchBuilder::new().transactional() } else { BatchBuilder::new() }
+}
+
 /// The two halves of a batch, or `None` if it has only one record.
 fn halves(whole: &RecordBatch) -> Option<[RecordBatch; 2]> {
     let half = whole.header().record_count / 2;
     if half == 0 {
         return None;
     }
-    let mut builders = [BatchBuilder::new(), BatchBuilder::new()];
+    let mut builders = [whole.header().is_transactional(); 2].map(new_batch);
     for (index, record) in (0..).zip(whole.records().ok()?) {
         let record = record.ok()?;
         let of_batch = Record::of_batch(&"".into(), 0, whole.bytes(), &record);
@@ -440,7 +446,7 @@ mod tests {
             let failures = Arc::new(Mutex::new(Vec::new()));
             let noted = failures.clone();
             let on_failure: OnFailure = Arc::new(move |record, error| noted.lock().push((record, error)));
-            Self { partition: Partition::new("orders".into(), 3, on_failure), failures, bytes: 0 }
+            Self { partition: Partition::new("orders".into(), 3, on_failure, false), failures, bytes: 0 }
         }
 
         fn append(&mut self, value: &str, now: Duration) -> Delivery {

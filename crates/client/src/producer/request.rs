@@ -14,6 +14,7 @@ use ottla_records::{Compression, Compressor, batch::HEADER_SIZE};
 use super::{
     accumulator::{Ended, Shipment},
     sequencer::{Attempt, BatchNumber},
+    transaction::requests::{Requests, classify},
 };
 use crate::{
     config::Acks,
@@ -45,6 +46,7 @@ pub(super) struct Batch {
     topic: Str,
     topic_id: Uuid,
     partition: i32,
+    is_transactional: bool,
 }
 
 /// Builds a request from batches, in a version that the broker supports.
@@ -57,9 +59,12 @@ pub(super) fn outgoing(
     acks: Acks,
     timeout: Duration,
     compressor: Option<&mut Compressor>,
+    transactions: Option<&Requests>,
 ) -> Result<Outgoing, Error> {
     let is_zstd = compressor.as_ref().is_some_and(|it| it.level().compression() == Compression::Zstd);
-    let newest = versions.from::<ProduceRequest>(if is_zstd { ZSTD_FROM } else { 0 })?;
+    let least = if is_zstd { ZSTD_FROM } else { 0 };
+    let wanted = transactions.map_or(least.into(), |it| it.protocol.produce_versions(least));
+    let newest = versions.from::<ProduceRequest>(wanted)?;
     let are_ids_known = shipments.iter().all(|shipment| shipment.topic_id != [0; 16]);
     let version = if are_ids_known { newest } else { newest.min(BY_ID_FROM - 1) };
     let mut batches = Vec::with_capacity(shipments.len());
@@ -80,9 +85,17 @@ pub(super) fn outgoing(
             ..PartitionProduceData::default()
         });
         let (slot, number, partition) = (shipment.slot, shipment.batch, shipment.partition);
-        batches.push(Batch { slot, number, topic, topic_id, partition });
+        batches.push(Batch {
+            slot,
+            number,
+            topic,
+            topic_id,
+            partition,
+            is_transactional: transactions.is_some(),
+        });
     }
     let request = ProduceRequest {
+        transactional_id: transactions.map(|it| it.id.clone()),
         acks: match acks {
             Acks::All => -1,
             Acks::Leader => 1,
@@ -155,6 +168,16 @@ fn end(batch: &Batch, told: &PartitionProduceResponse) -> Ended {
         ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
             Ended::Again(Attempt::OutOfOrder, error(ErrorKind::Broker))
         }
+        ErrorCode::UNKNOWN_PRODUCER_ID
+        | ErrorCode::INVALID_PRODUCER_EPOCH
+        | ErrorCode::PRODUCER_FENCED
+        | ErrorCode::INVALID_PRODUCER_ID_MAPPING
+        | ErrorCode::INVALID_TXN_STATE
+        | ErrorCode::TRANSACTION_ABORTABLE
+            if batch.is_transactional =>
+        {
+            Ended::Failed(Written::No, classify(code, error(ErrorKind::Broker)))
+        }
         ErrorCode::UNKNOWN_PRODUCER_ID | ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::PRODUCER_FENCED => {
             Ended::Again(Attempt::Fenced, error(ErrorKind::Fenced))
         }
@@ -167,9 +190,12 @@ fn end(batch: &Batch, told: &PartitionProduceResponse) -> Ended {
         | ErrorCode::INCONSISTENT_TOPIC_ID
         | ErrorCode::LEADER_NOT_AVAILABLE
         | ErrorCode::CORRUPT_MESSAGE
+        | ErrorCode::CONCURRENT_TRANSACTIONS
         | ErrorCode::THROTTLING_QUOTA_EXCEEDED => Ended::Again(Attempt::Refused, error(ErrorKind::Retriable)),
         ErrorCode::UNKNOWN_SERVER_ERROR => Ended::Failed(Written::Maybe, error(ErrorKind::Broker)),
-        ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+        | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
             Ended::Failed(Written::No, error(ErrorKind::Auth))
         }
         ErrorCode::INVALID_RECORD | ErrorCode::INVALID_TIMESTAMP if !told.record_errors.is_empty() => {

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The state that a producer's handles share with its background work.
-pub(super) struct SharedProducer {
+pub(crate) struct SharedProducer {
     began: Instant,
     state: Mutex<ProducerState>,
     wake: Notify,
@@ -85,6 +85,18 @@ impl SharedProducer {
             tell_flushed(flushed);
         }
         changed
+    }
+
+    /// Sends all accepted records at once. The result completes when their outcomes are reported.
+    pub(super) fn flush(&self) -> oneshot::Receiver<()> {
+        let (sender, flushed) = oneshot::channel();
+        let now = self.now();
+        self.change(|state| {
+            let number = state.accumulator.flush(now);
+            state.flushing.push((number, sender));
+        });
+        self.wake();
+        flushed
     }
 
     /// Stops accepting records. The producer ends when all outcomes are known, or after `within`.

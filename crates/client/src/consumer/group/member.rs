@@ -52,6 +52,7 @@ pub(super) type Answer = oneshot::Sender<Result<(), Error>>;
 /// The reader's handle to the background work. Dropping it closes the member.
 pub(super) struct Handle {
     pub(super) mailbox: Arc<Mailbox>,
+    pub(super) identity: Arc<Mutex<Identity>>,
     pub(super) subscription: watch::Sender<Subscription>,
     pub(super) commits: mpsc::Sender<Answer>,
     pub(super) close: oneshot::Sender<Answer>,
@@ -62,7 +63,7 @@ pub(super) struct Member {
     pub(super) kafka: Kafka,
     pub(super) config: GroupConfig,
     pub(super) coordinator: Coordinator,
-    pub(super) identity: Mutex<Identity>,
+    pub(super) identity: Arc<Mutex<Identity>>,
     /// The subscribed topics. `None` until they are known.
     topics: watch::Sender<Option<Vec<Arc<str>>>>,
     number: u64,
@@ -100,6 +101,8 @@ impl Member {
         // A session has time for several attempts, so the member survives a coordinator that freezes.
         let attempt_timeout = kafka.config().request_timeout.min(config.session_timeout / 3);
         let mailbox = Arc::new(Mailbox::default());
+        let instance_id = config.instance_id.as_deref().map(Str::from);
+        let identity = Arc::new(Mutex::new(Identity { instance_id, ..Identity::OUTSIDER }));
         let member = Self {
             coordinator: Coordinator::on(
                 &kafka,
@@ -107,10 +110,7 @@ impl Member {
                 Purpose::Member(number),
                 attempt_timeout,
             ),
-            identity: Mutex::new(Identity {
-                instance_id: config.instance_id.as_deref().map(Str::from),
-                ..Identity::OUTSIDER
-            }),
+            identity: identity.clone(),
             topics: watch::Sender::new(None),
             mailbox: mailbox.clone(),
             owned: Mutex::default(),
@@ -123,7 +123,7 @@ impl Member {
         let (subscription, subscriptions) = watch::channel(subscription);
         let ((commits, commit_calls), (close, closed)) = (mpsc::channel(1), oneshot::channel());
         consumer.kafka.running()?.drivers.add(member.run(subscriptions, commit_calls, closed))?;
-        Ok(Handle { mailbox, subscription, commits, close })
+        Ok(Handle { mailbox, identity, subscription, commits, close })
     }
 
     async fn run(

@@ -14,6 +14,7 @@
 //! | `assignors` | dividing the partitions of a classic group |
 //! | `subscription` | names and patterns of topics |
 //! | `watchdog` | noticing a program that does not receive or acknowledge |
+//! | `metadata` | offsets in transactions |
 //! | `by_hand` | committed offsets of a consumer that is no member |
 
 mod assignors;
@@ -23,10 +24,12 @@ mod classic;
 mod kip848;
 mod mailbox;
 mod member;
+mod metadata;
 mod reader;
 mod run;
 mod subscription;
 mod watchdog;
 
+pub use metadata::GroupMetadata;
 pub use reader::GroupConsumer;
 pub use run::{OnError, Run, RunError};

@@ -54,7 +54,7 @@ type Callback = Box<dyn FnMut(&Rebalance) + Send>;
 pub struct GroupConsumer {
     pub(super) consumer: Consumer,
     pub(super) member: Handle,
-    partitions: BTreeMap<Key, Arc<Progress>>,
+    pub(super) partitions: BTreeMap<Key, Arc<Progress>>,
     /// The partitions that were announced as `Revoking`. The background work waits until the sender is dropped.
     revoking: Option<(Vec<Key>, oneshot::Sender<()>)>,
     on_rebalance: Option<Callback>,

@@ -12,7 +12,7 @@ impl Accumulator {
         now: impl Fn() -> Duration,
         place: Option<&mut QueuePlace>,
     ) -> Result<Taken, Refusal> {
-        if let Some(closed) = &self.closed {
+        if let Some(closed) = self.closed.as_ref().or(self.transaction_failure()) {
             return Err(Refusal::Failed(closed.clone()));
         }
         let topic = self.topic(&record.topic);
@@ -108,7 +108,12 @@ impl Accumulator {
         self.slots.push(Slot {
             topic,
             index,
-            partition: Partition::new(name, index, self.settings.on_failure.clone()),
+            partition: Partition::new(
+                name,
+                index,
+                self.settings.on_failure.clone(),
+                self.transaction.is_some(),
+            ),
             leader,
             lane: leader.map_or(Lane::NoLeader, Lane::Broker),
             bytes: 0,

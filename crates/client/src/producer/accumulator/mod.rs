@@ -7,6 +7,7 @@
 //! | `metadata` | applying new metadata |
 //! | `refresh_schedule` | when to ask for metadata again |
 //! | `topic` | a topic, and the records that wait until it is known |
+//! | `transaction` | the partitions and the first failure of a transaction |
 //! | `broker_queue` | the partitions that have something to send to a broker |
 //!
 //! This module does no I/O and reads no clock. Times are durations since the producer started. Outcomes are
@@ -19,6 +20,7 @@ mod refresh_schedule;
 #[cfg(test)]
 mod tests;
 mod topic;
+mod transaction;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -34,6 +36,7 @@ use self::{
     broker_queue::BrokerQueue,
     refresh_schedule::RefreshSchedule,
     topic::{Pending, Topic},
+    transaction::Writes,
 };
 use super::{
     delivery::{Delivery, News, OnFailure, Outcome},
@@ -87,7 +90,7 @@ pub(crate) struct Accumulator {
     last_topic: usize,
     slots: Vec<Slot>,
     queues: BTreeMap<i32, BrokerQueue>,
-    /// Slots that wait for a new identity.
+    /// Slots that wait for a new identity, or until they are part of the transaction.
     parked: Vec<usize>,
     /// When to look at a slot again. There is at most one entry per slot.
     timers: BTreeSet<(Duration, usize)>,
@@ -97,6 +100,8 @@ pub(crate) struct Accumulator {
     state: u64,
     /// The producer id and epoch that the brokers assigned.
     identity: Option<Identity>,
+    /// `None` if the producer is not transactional.
+    transaction: Option<Writes>,
     /// The number of the last batch that was opened.
     last_opening: u64,
     /// Batches up to this number do not wait for more records.
@@ -235,6 +240,7 @@ impl Accumulator {
             looks_at: Duration::MAX,
             state: 1,
             identity,
+            transaction: None,
             last_opening: 0,
             flushed: 0,
             closed: None,
@@ -363,6 +369,9 @@ impl Accumulator {
     }
 
     fn count_failed(&mut self, error: &Error, records: u32) {
+        if let Some(writes) = &mut self.transaction {
+            writes.fail(error);
+        }
         self.unsettled -= u64::from(records);
         let is_unsent = error.kind() == ErrorKind::Closed && error.written() == Some(Written::No);
         let count = if is_unsent { &mut self.outcomes.unsent } else { &mut self.outcomes.failed };
@@ -437,6 +446,11 @@ impl Accumulator {
 
     /// The next batch of a slot, if it has one to send.
     fn next_of(&mut self, at: usize, identity: Identity, now: Duration) -> Option<Shipment> {
+        // A slot can still be queued after an abort has emptied it.
+        if self.slots[at].bytes > 0 && self.transaction.as_mut().is_some_and(|writes| !writes.admit(at)) {
+            self.parked.push(at);
+            return None;
+        }
         let slot = &mut self.slots[at];
         let was_open = slot.partition.is_open();
         let to_do = slot.partition.next(now, self.flushed, &self.settings.limits, identity);
@@ -454,7 +468,13 @@ impl Accumulator {
             }
             ToDo::AnotherIdentity => {
                 self.parked.push(at);
-                self.wants_identity = true;
+                match &mut self.transaction {
+                    // Only the coordinator may raise the epoch, and only between transactions.
+                    Some(writes) => {
+                        writes.fail(&Error::new(ErrorKind::Abortable, "the sequence numbers cannot continue"))
+                    }
+                    None => self.wants_identity = true,
+                }
                 None
             }
             ToDo::Nothing => {
@@ -536,6 +556,10 @@ impl Accumulator {
     /// Sets a new identity.
     pub(crate) fn set_identity(&mut self, identity: Identity, now: Duration) {
         self.identity = Some(identity);
+        self.unpark(now);
+    }
+
+    fn unpark(&mut self, now: Duration) {
         for at in mem::take(&mut self.parked) {
             self.slots[at].is_queued = false;
             self.touch(at, now);
