@@ -28,6 +28,7 @@ mod table;
 pub mod terminal;
 pub mod text;
 mod topic;
+mod transaction;
 pub mod user;
 
 use std::process::ExitCode;
@@ -49,6 +50,8 @@ pub enum Command {
     Consume(Single<consume::Flags>),
     /// Show consumer groups and their lag, move their offsets, or delete them
     Group(Family<group::Command>),
+    /// List, describe or abort transactions
+    Transaction(Family<transaction::Command>),
     /// Show or change the settings of a topic, a broker or a group
     Config(Family<config::Command>),
     /// Show the brokers, and the APIs that they support
@@ -90,6 +93,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Produce(it) => execute(&it.options, it.flags, produce::run),
         Command::Consume(it) => execute(&it.options, it.flags, consume::run),
         Command::Group(it) => execute(&it.options, it.command, group::run),
+        Command::Transaction(it) => execute(&it.options, it.command, transaction::run),
         Command::Config(it) => execute(&it.options, it.command, config::run),
         Command::Cluster(it) => execute(&it.options, it.command, cluster::run),
         Command::User(it) => execute(&it.options, it.flags.command, user::run),

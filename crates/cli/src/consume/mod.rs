@@ -57,6 +57,9 @@ pub struct Flags {
     /// Read only these partitions. Can be repeated
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
+    /// Skip aborted transactions, and wait for open ones
+    #[arg(long)]
+    read_committed: bool,
     /// How to print a record [default: '%s\n']
     #[arg(long, short, value_name = "TEMPLATE", allow_hyphen_values = true)]
     format: Option<Template>,

@@ -61,7 +61,8 @@ impl Source {
     pub async fn open(flags: &Flags, context: &Context) -> Result<Self> {
         // It can take an empty fetch to find the end of a partition.
         let defaults = Vec::from_iter(flags.until.map(|_| ("fetch.max.wait.ms", "50")));
-        let kafka = context.connect(&defaults, &[]).await?;
+        let level = flags.read_committed.then_some(("isolation.level", "read_committed"));
+        let kafka = context.connect(&defaults, level.as_slice()).await?;
         let mut ranges = range::find(&kafka, flags, context).await?;
         let builder = kafka.consumer().auto_ack(false).report_partition_ends(flags.until.is_some());
         let reader = if let Some(group) = flags.group.clone() {

@@ -24,6 +24,9 @@ pub struct Flags {
     /// Warn if a group is more than this many records behind
     #[arg(long, value_name = "RECORDS", default_value_t = 10_000, value_parser = clap::value_parser!(i64).range(0..))]
     max_lag: i64,
+    /// Warn if a transaction has been open for longer
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = position::duration)]
+    max_transaction_age: Duration,
 }
 
 /// Examines the cluster and prints the report.

@@ -8,14 +8,18 @@ use std::{
     fmt::Display,
     io::IsTerminal,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
-use ottla_client::Kafka;
+use ottla_client::{
+    Kafka,
+    producer::{CommitError, Transaction},
+};
 
 use self::{
     input::{Next, Splitter},
     parser::Parser,
-    sender::Sender,
+    sender::{Failures, Outcomes, Sender, Sink},
 };
 use crate::{
     context::Context,
@@ -76,6 +80,9 @@ pub struct Flags {
     /// How many replicas must confirm a record [default: all]
     #[arg(long, value_parser = ["all", "-1", "1", "0"], allow_negative_numbers = true)]
     acks: Option<String>,
+    /// Write all records or none, in one transaction. Fences other producers with this id
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    transactional_id: Option<String>,
     /// Print no report unless something fails
     #[arg(long, short)]
     quiet: bool,
@@ -103,11 +110,38 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     };
     let parser = Parser::new(&flags, partitions);
     terminal::take_over_progress();
-    let mut sender = Sender::new(kafka)?;
+    let failures = Arc::new(Failures::default());
+    let builder = failures.producer(&kafka);
+    let id = flags.transactional_id.as_deref().or(context.property("transactional.id"));
+    let mut outcomes = if let Some(id) = id.filter(|id| !id.is_empty()) {
+        let mut producer = builder.transactional_id(id).build_transactional().await?;
+        let transaction = producer.begin().await?;
+        let sender = Sender::new(kafka, Sink::Transaction(&transaction), failures)?;
+        let interrupt = sender.interrupt.clone();
+        let sent = send_all(sender, &flags, &parser, context).await;
+        if interrupt.has_arrived() && context.exit() == Exit::Success {
+            context.fail(Failure::new(Exit::Interrupted, "interrupted before the commit"));
+        }
+        end(transaction, sent.written + sent.not_written + sent.maybe_written, context).await
+    } else {
+        let producer = builder.build()?;
+        send_all(Sender::new(kafka, Sink::Producer(&producer), failures)?, &flags, &parser, context).await
+    };
+    if acks(&flags, context) == "0" {
+        outcomes.maybe_written += std::mem::take(&mut outcomes.written);
+    }
+    if flags.quiet && context.exit() == Exit::Success {
+        Ok(())
+    } else {
+        outcomes.print(&flags.topic, context)
+    }
+}
+
+async fn send_all(mut sender: Sender<'_>, flags: &Flags, parser: &Parser<'_>, context: &Context) -> Outcomes {
     let standard = [PathBuf::from(input::STANDARD)];
     for path in if flags.files.is_empty() { &standard[..] } else { &flags.files } {
         if context
-            .check(send_file(path, &flags, &parser, record_bytes_max(context), &mut sender).await)
+            .check(send_file(path, flags, parser, record_bytes_max(context), &mut sender).await)
             .is_none()
         {
             break;
@@ -122,13 +156,25 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
             _ => error.into(),
         });
     }
-    if acks(&flags, context) == "0" {
-        outcomes.maybe_written += std::mem::take(&mut outcomes.written);
+    outcomes
+}
+
+/// Commits unless something has failed. All records have the same outcome.
+async fn end(transaction: Transaction<'_>, records: usize, context: &Context) -> Outcomes {
+    let none = Outcomes { written: 0, not_written: 0, maybe_written: 0, first_error: None };
+    if context.exit() != Exit::Success {
+        // If this fails, the coordinator aborts the transaction at its timeout.
+        let _ = transaction.abort().await;
+        terminal::note(
+            "The transaction is not committed. Only readers without --read-committed can see parts of it.",
+        );
+        return Outcomes { not_written: records, ..none };
     }
-    if flags.quiet && context.exit() == Exit::Success {
-        Ok(())
-    } else {
-        outcomes.print(&flags.topic, context)
+    let Err(failed) = transaction.commit().await else { return Outcomes { written: records, ..none } };
+    context.fail(failed.error().clone().into());
+    match failed {
+        CommitError::Unknown(_) => Outcomes { maybe_written: records, ..none },
+        CommitError::Aborted(_) | CommitError::Fenced(_) => Outcomes { not_written: records, ..none },
     }
 }
 
@@ -137,7 +183,7 @@ async fn send_file(
     flags: &Flags,
     parser: &Parser<'_>,
     record_bytes_max: usize,
-    sender: &mut Sender,
+    sender: &mut Sender<'_>,
 ) -> Result {
     let mut file = input::open(path).map_err(|error| unreadable(path, error))?;
     let is_typed = file.is_terminal();

@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ottla_client::{Error, ErrorKind, Kafka, Producer, Record, Written, producer::Rejected};
+use ottla_client::{
+    Error, ErrorKind, Kafka, Producer, Record, Written,
+    producer::{ProducerBuilder, Rejected, Transaction},
+};
 
 use crate::{
     context::Context,
@@ -23,14 +26,33 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long records may be pending before the user gets a warning, and after a signal.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// Takes the records.
+#[derive(Clone, Copy)]
+pub enum Sink<'a> {
+    /// Each record is written on its own.
+    Producer(&'a Producer),
+    /// The caller commits or aborts all records.
+    Transaction(&'a Transaction<'a>),
+}
+
+/// Calls a method that both kinds of sink have.
+macro_rules! either {
+    ($sink:expr, $($call:tt)*) => {
+        match $sink {
+            Sink::Producer(producer) => producer.$($call)*,
+            Sink::Transaction(transaction) => transaction.$($call)*,
+        }
+    };
+}
+
 /// A producer, and the counts of its records.
-pub struct Sender {
+pub struct Sender<'a> {
     /// Ends the wait for the cluster.
     pub interrupt: Interrupt,
     /// Whether to draw the progress line.
     pub shows_progress: bool,
     kafka: Kafka,
-    producer: Producer,
+    sink: Sink<'a>,
     offered: usize,
     failures: Arc<Failures>,
     shown_at: Instant,
@@ -51,19 +73,19 @@ pub struct Outcomes {
     pub first_error: Option<Error>,
 }
 
+/// Counts the records that fail.
 #[derive(Default)]
-struct Failures {
+pub struct Failures {
     not_written: AtomicUsize,
     maybe_written: AtomicUsize,
     first: OnceLock<Error>,
 }
 
-impl Sender {
-    /// Starts a producer, and listens for signals.
-    pub fn new(kafka: Kafka) -> Result<Self> {
-        let failures = Arc::new(Failures::default());
-        let shared = failures.clone();
-        let producer = kafka.producer().on_failure(move |_, error| {
+impl Failures {
+    /// A builder for a producer that reports here.
+    pub fn producer(self: &Arc<Self>, kafka: &Kafka) -> ProducerBuilder {
+        let shared = self.clone();
+        kafka.producer().on_failure(move |_, error| {
             let count = if error.written() == Some(Written::No) {
                 &shared.not_written
             } else {
@@ -71,11 +93,17 @@ impl Sender {
             };
             count.fetch_add(1, Relaxed);
             shared.first.get_or_init(|| error);
-        });
+        })
+    }
+}
+
+impl<'a> Sender<'a> {
+    /// Listens for signals. The producer of the sink must come from `failures`.
+    pub fn new(kafka: Kafka, sink: Sink<'a>, failures: Arc<Failures>) -> Result<Self> {
         Ok(Self {
             interrupt: Interrupt::listen()?,
             shows_progress: false,
-            producer: producer.build()?,
+            sink,
             kafka,
             offered: 0,
             failures,
@@ -88,7 +116,7 @@ impl Sender {
     /// Queues a record. Waits only if the client's memory is full.
     pub async fn send(&mut self, record: Record) -> Result {
         self.offered += 1;
-        let queued = match self.producer.try_send(record) {
+        let queued = match either!(self.sink, try_send(record)) {
             Ok(_) => Ok(()),
             Err(full) if full.kind() == ErrorKind::Backpressure => {
                 Box::pin(self.wait_and_send(full.into_record())).await
@@ -127,10 +155,12 @@ impl Sender {
 
     /// Waits for the outcomes of the queued records.
     pub async fn finish(mut self) -> Outcomes {
-        while !self.interrupt.has_arrived() && self.producer.flush(PROGRESS_INTERVAL).await.is_err() {
+        while !self.interrupt.has_arrived() && either!(self.sink, flush(PROGRESS_INTERVAL).await).is_err() {
             self.show_progress();
         }
-        self.producer.close(PATIENCE).await;
+        if let Sink::Producer(producer) = self.sink {
+            producer.close(PATIENCE).await;
+        }
         let not_written = self.failures.not_written.load(Relaxed);
         let maybe_written = self.failures.maybe_written.load(Relaxed);
         let written = self.offered - not_written - maybe_written;
@@ -138,8 +168,8 @@ impl Sender {
     }
 
     async fn wait_and_send(&mut self, record: Record) -> Result {
-        let producer = self.producer.clone();
-        let mut queued = pin!(producer.enqueue(record));
+        let sink = self.sink;
+        let mut queued = pin!(async move { either!(sink, enqueue(record).await) });
         loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut queued).await {
                 Ok(queued) => return queued.map(drop).map_err(rejection),

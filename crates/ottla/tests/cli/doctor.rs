@@ -47,7 +47,7 @@ fn each_bootstrap_address_is_tried() {
     check(&shell, &format!("-b {name},{closed},{web},{good}"), &expected);
     shell.check(
         &format!("ottla doctor -b {closed} | tail -1"),
-        "Found 1 problem. Could not complete 7 checks.\n[exit 6]",
+        "Found 1 problem. Could not complete 8 checks.\n[exit 6]",
     );
     check(&shell, &format!("-b {good},{}", other.address(1)), &["different-clusters|[..]|cluster [..]"; 2]);
 }
@@ -114,7 +114,7 @@ fn a_check_without_permission_is_skipped() {
     let broker =
         TestBroker::start(&["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"]);
     let expected = "skipped  controller [..]AUTHORIZATION_FAILED[..]\nskipped  disks [..]\nskipped  leaders [..]\n\
-        skipped  replicas [..]\nskipped  groups [..]\nFound no fault. Could not complete 5 checks.";
+        skipped  replicas [..]\nskipped  groups [..]\nskipped  producers [..]\nFound no fault. Could not complete 6 checks.";
     Shell::new(broker.address()).check("ottla doctor | grep -E '^(skipped|Found|All)'", expected);
 }
 

@@ -21,7 +21,7 @@ macro_rules! transcripts {
     )*};
 }
 
-transcripts! { topic config cluster group access doctor produce consume }
+transcripts! { topic config cluster group access doctor produce consume transaction }
 
 fn replay(name: &str) {
     let path = format!("{ROOT}/tests/cli/transcripts/{name}.txt");

@@ -20,6 +20,7 @@ use crate::{
     context::Context,
     failure::Result,
     group::lag::{self, GroupProgress},
+    transaction::open::{self, OpenTransaction},
 };
 use network::Network;
 use probe::Probe;
@@ -59,6 +60,10 @@ pub struct Cluster {
     pub in_sync_min: Partial<(String, usize)>,
     /// All consumer groups.
     pub groups: Partial<Group>,
+    /// The open transactions of each partition.
+    pub transactions: Partial<OpenTransaction>,
+    /// The time after they were found, in milliseconds since 1970.
+    pub now_ms: i64,
     /// The outcome of `--probe`. `None` if nothing was sent.
     pub probe: Option<Result<Probe>>,
     /// The outcome of `--watch`.
@@ -123,6 +128,8 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         quorum: quorum.ok(),
         settings: Partial::of(settings),
         disks: Partial::of(disks),
+        transactions: transactions(&admin, &topics, &Vec::from_iter(reached.iter().map(|it| it.id))).await,
+        now_ms: jiff::Timestamp::now().as_millisecond(),
         topics,
         in_sync_min,
         groups,
@@ -190,6 +197,29 @@ async fn topics(admin: &Admin) -> (Partial<TopicDescription>, Partial<(String, u
         _ => None,
     };
     (topics, Partial { known: known.into_iter().filter_map(minimum).collect(), gaps })
+}
+
+/// Asks only the leaders that were reached.
+async fn transactions(
+    admin: &Admin,
+    topics: &Partial<TopicDescription>,
+    reached: &[i32],
+) -> Partial<OpenTransaction> {
+    let (mut partitions, mut is_complete) = (Vec::new(), topics.gaps.is_empty());
+    for topic in &topics.known {
+        for it in &topic.partitions {
+            let is_reached = it.leader.is_some_and(|leader| reached.contains(&leader));
+            partitions.extend(is_reached.then(|| (topic.name.as_str().into(), it.partition)));
+            is_complete &= is_reached;
+        }
+    }
+    let gaps = Vec::from_iter(
+        (!is_complete).then(|| "partitions that are hidden or have no reachable leader".into()),
+    );
+    match open::find(admin, &partitions).await {
+        Ok(known) => Partial { known, gaps },
+        Err(error) => Partial::unknown(vec![error.to_string()]),
+    }
 }
 
 /// The groups that use the classic protocol or that of KIP-848.

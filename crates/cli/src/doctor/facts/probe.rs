@@ -40,6 +40,7 @@ pub async fn send(context: &Context, seeds: (&str, &str), topic: &str, limit: Du
         ("delivery.timeout.ms", &limit_ms),
         ("fetch.min.bytes", "1"),
         ("fetch.max.wait.ms", "100"),
+        ("transactional.id", ""),
         // An open transaction of another producer would hide the record.
         ("isolation.level", "read_uncommitted"),
     ];

@@ -4,6 +4,7 @@ mod brokers;
 mod groups;
 mod network;
 mod topics;
+mod transactions;
 
 use super::{
     Flags,
@@ -20,7 +21,8 @@ pub fn all(facts: &Facts, flags: &Flags, cluster_flags: &str) -> Report {
     let mut checks =
         vec![network::bootstrap(&facts.network, ottla), network::advertised(&facts.network, ottla)];
     let Some(cluster) = &facts.cluster else {
-        let names = ["versions", "controller", "disks", "leaders", "replicas", "groups"].into_iter();
+        let names =
+            ["versions", "controller", "disks", "leaders", "replicas", "groups", "producers"].into_iter();
         let names =
             names.chain(flags.probe.as_ref().map(|_| "probe")).chain(flags.watch.map(|_| "rebalances"));
         checks.extend(names.map(|name| Check::skipped(name, NO_CLUSTER)));
@@ -33,6 +35,7 @@ pub fn all(facts: &Facts, flags: &Flags, cluster_flags: &str) -> Report {
         topics::leaders(cluster, ottla),
         topics::replicas(cluster, ottla),
         groups::lag(cluster, flags.max_lag, ottla),
+        transactions::open(cluster, flags.max_transaction_age, ottla),
     ]);
     checks.extend(flags.probe.as_ref().map(|topic| topics::probe(cluster, topic, ottla)));
     checks.extend(cluster.watch.as_ref().map(|watch| groups::rebalances(watch, ottla)));
