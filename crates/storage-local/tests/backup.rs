@@ -14,13 +14,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use fixture::Writer;
+use fixture::{Writer, transactions};
 use ottla_records::{
-    BatchBuilder, Batches, LeaderEpoch, NewRecord, Offset, PartitionIndex, TimestampMs, TopicId,
+    BatchBuilder, Batches, LeaderEpoch, NewRecord, Offset, Outcome, PartitionIndex, ProducerInstance,
+    TimestampMs, TopicId,
 };
 use ottla_storage::{
     Log, LogSettings, OffsetKey, OffsetRow, OffsetStore, Storage, SystemClock, SystemRandom, TopicRow,
-    TopicStore,
+    TopicStore, TransactionStore,
 };
 use ottla_storage_local::{
     BackupError, LocalLog, LocalStorage, LocalStorageError, Options, RealDisk, World, backup, inspect,
@@ -29,6 +30,8 @@ use ottla_storage_memory::conformance;
 
 /// The logs that are written to. The second one loses its old segments.
 const LOGS: usize = 3;
+/// The position of the sequence in the header of a WAL file.
+const SEQUENCE_AT: usize = 16;
 
 fn options() -> Options {
     Options {
@@ -278,7 +281,7 @@ fn a_copy_made_while_a_segment_is_removed_can_be_used() {
     assert!(matches!(refused, BackupError::TooBusy), "{refused}");
 }
 
-/// The database is copied before the log, and the broker gives out producer ids in between.
+/// The broker goes on giving out producer ids after the copy.
 #[test]
 fn a_copy_gives_out_no_producer_id_again() {
     let dir = tempfile::tempdir().unwrap();
@@ -291,4 +294,89 @@ fn a_copy_gives_out_no_producer_id_again() {
     assert!(first.0 >= last.first.0 + i64::from(last.count), "{first} after {last:?}");
     run(restored.close()).unwrap();
     run(store.close()).unwrap();
+}
+
+/// The file after the first one was reused before it was copied, and a later one exists.
+#[test]
+fn a_gap_in_the_write_ahead_log_is_not_its_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    fs::create_dir(&data).unwrap();
+    let store = try_open(&data).unwrap();
+    let topic = run(store.topics().create(conformance::topic(1, 1))).unwrap();
+    run(Writer::new(&store).write(&store.open_log(topic.logs[0], settings(0)), batch(0)));
+    run(store.close()).unwrap();
+    backup(&data, &dir.path().join("whole")).unwrap();
+    let mut header = fixture::contents(&dir.path().join("whole/wal")).pop_last().unwrap().1;
+    header[SEQUENCE_AT] += 2;
+    let crc = crc32c::crc32c(&header[12..56]);
+    header[8..12].copy_from_slice(&crc.to_le_bytes());
+    fs::write(data.join("wal/0000000099.wal"), &header[..4096]).unwrap();
+    let refused = backup(&data, &dir.path().join("copy")).unwrap_err();
+    assert!(matches!(refused, BackupError::TooBusy), "{refused}");
+}
+
+/// Runs transactions as the broker does in the older protocol. Each writes one record, and every third one aborts.
+/// The timeout in the row counts them.
+async fn transact(store: &LocalStorage, log: &Arc<LocalLog>, id: i64, done: &AtomicI64, stop: &AtomicBool) {
+    let (producer, mut writer) = (ProducerInstance::new(id, 0), Writer::new(store));
+    for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+        let change = |outcome| {
+            let mut change = transactions::change(producer, outcome);
+            change.row.timeout_ms = number + 1;
+            store.groups().change_transaction(change)
+        };
+        let outcome = if number % 3 == 0 { Outcome::Abort } else { Outcome::Commit };
+        change(None).await.unwrap();
+        writer.write(log, transactions::batch(producer, number)).await;
+        change(Some(outcome)).await.unwrap();
+        transactions::mark(store, log, producer, outcome).await;
+        done.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Checks that the log of each producer is at a step that fits its row.
+async fn check_transactions(dir: &Path, topic: &TopicRow) {
+    inspect::check(dir, &mut |problem| panic!("{problem}")).unwrap();
+    let store = try_open(dir).unwrap();
+    for row in store.groups().load_transactions("", 100).await.unwrap() {
+        let log = store.open_log(topic.logs[row.producer.id.0 as usize], LogSettings::default());
+        let end = log.bounds().high_watermark.0;
+        let least = i64::from(row.timeout_ms - 1) * 2 + i64::from(row.outcome.is_some());
+        assert!((least..=least + 1).contains(&end), "the log ends at {end}: {row:?}");
+        let committed =
+            Vec::from_iter(transactions::committed(&log).await.iter().map(|it| it.base_offset.0 / 2));
+        assert_eq!(committed, Vec::from_iter((0..end / 2).filter(|number| number % 3 > 0)));
+    }
+    store.close().await.unwrap();
+}
+
+#[test]
+fn decisions_and_markers_in_a_copy_are_of_one_moment() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    fs::create_dir(&data).unwrap();
+    let options = Options { run_bytes: 2000, wal_file_bytes: 1 << 20, ..Options::default() };
+    let store = &fixture::try_open_with(&data, &options).unwrap();
+    let topic = run(store.topics().create(conformance::topic(1, 16))).unwrap();
+    let (done, stop) = (&AtomicI64::new(0), &AtomicBool::new(false));
+    let copies = [1, 2, 3].map(|number| (number * 200, dir.path().join(number.to_string())));
+    thread::scope(|scope| {
+        let _stop = StopOnDrop(stop);
+        for (id, log) in (0..).zip(&topic.logs) {
+            let log = store.open_log(*log, LogSettings { segment_bytes: 8 << 10, ..LogSettings::default() });
+            scope.spawn(move || {
+                let _stop = StopOnDrop(stop);
+                run(transact(store, &log, id, done, stop));
+            });
+        }
+        for (after, copy) in &copies {
+            while done.load(Ordering::Relaxed) < *after && !stop.load(Ordering::Relaxed) {
+                run(async { tokio::time::sleep(Duration::from_millis(5)).await });
+            }
+            backup(&data, copy).unwrap();
+        }
+    });
+    run(store.close()).unwrap();
+    copies.iter().for_each(|(_, copy)| run(check_transactions(copy, &topic)));
 }

@@ -4,10 +4,9 @@
 //! The broker does not take part: it only ever adds to files, or reuses and removes them in known ways.
 //!
 //! 1. Most bytes are in segments. They are copied first, which may take long.
-//! 2. Then the checkpoint, the state database and the write-ahead log are copied, in this order. The end of the
-//!    log that was copied is the moment of the backup. The database is slightly older. So no group has
-//!    committed an offset that the copy does not contain. If the broker reused a file of the log meanwhile, or
-//!    the log names a topic that the database does not have yet, this step begins again.
+//! 2. Then the checkpoint is copied, and the write-ahead log up to an end that fits a snapshot of the state database
+//!    (`wal`). This is the moment of the backup. If the broker reused a file of the log meanwhile, or the log names a
+//!    topic that the snapshot does not have, this step begins again.
 //! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log.
 //! 4. After everything is durable, the state database gets its name. A broker refuses a directory without it,
 //!    so an interrupted backup never passes for a whole one.
@@ -122,16 +121,18 @@ impl Backup<'_> {
     fn copy_moment(&self) -> Result<Option<BackupSummary>, BackupError> {
         let Some(checkpoint) = self.copy_checkpoint()? else { return Ok(None) };
         let state = self.target.join(UNFINISHED_STATE);
-        remove_if_exists(&state)?;
-        ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?.copy_to(&state)?;
-        let known = known(&state)?;
-        if checkpoint.logs.keys().any(|log| known.is_free(*log)) {
+        let db = ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?;
+        let (from, to) = (self.data.join("wal"), self.target.join("wal"));
+        let Some(wal) = wal::copy(&from, &to, checkpoint, || Ok(db.take_snapshot()?))? else {
             return Ok(None);
-        }
-        match self.copy_wal(checkpoint, &known)? {
-            Some(checkpoint) if self.copy_segments(&checkpoint, &known)? => self.finish(&state).map(Some),
-            _ => Ok(None),
-        }
+        };
+        remove_if_exists(&state)?;
+        db.copy_to(&state)?;
+        let known = known(&state)?;
+        let is_whole = wal.logs.iter().all(|log| known.contains(*log))
+            && !wal.checkpoint.logs.keys().any(|log| known.is_free(*log))
+            && self.copy_segments(&wal.checkpoint, &known)?;
+        is_whole.then(|| self.finish(&state)).transpose()
     }
 
     /// Copies the newest checkpoint. `None` if the broker replaced it meanwhile.

@@ -63,7 +63,7 @@ impl Backup<'_> {
         ];
         let (mut is_whole, mut cut_short) = (true, Vec::new());
         for base in bases(from)?.into_iter().filter(|base| *base < active.base) {
-            for part in Part::ALL {
+            for part in Part::ALWAYS {
                 let is_copied = copy_part(&dirs, base, part, None)?;
                 if part == Part::Log && !is_copied {
                     cut_short.push(base);
@@ -73,8 +73,10 @@ impl Backup<'_> {
         for (part, len) in lens {
             is_whole &= copy_part(&dirs, active.base, part, Some(len))?;
         }
-        if let Some(index) = log.transactions.indexes.last().filter(|index| index.base == active.base) {
-            is_whole &= copy_part(&dirs, active.base, Part::TxnIndex, Some(index.len()))?;
+        for index in &log.transactions.indexes {
+            if !copy_part(&dirs, index.base, Part::TxnIndex, Some(index.len()))? {
+                cut_short.push(index.base);
+            }
         }
         // Retention removes old segments at any time, and cuts the files while they are being copied.
         let left = bases(from)?;

@@ -1,93 +1,177 @@
-//! Copies the write-ahead log up to its last complete record.
+//! Copies the write-ahead log up to an end that fits a snapshot of the state database.
+//!
+//! The end is read after the snapshot began, so the log has everything that the database refers to. But the log must
+//! not be ahead in transactions. A later marker would lack its decision and its offsets. The first batch of a later
+//! transaction would get the decision of the previous one, if both have the same epoch. So the snapshot is taken between
+//! two reads of the end, and is taken again until no transaction began or ended in between.
 
-use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    fs::File,
+    io::{self, Write},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
+use ottla_records::{BatchHeader, LogId, ProducerId};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 
-use super::{Backup, BackupError, error::failed, files::remove_all_files, names};
+use super::{BackupError, error::failed, files::remove_all_files, names};
 use crate::{
+    arena::Piece,
     checkpoint::{Checkpoint, LogCheckpoint},
     disk::RealDisk,
-    recovery::KnownLogs,
     wal::{
-        format::{AppendEntry, Entry, FileHeader},
-        replay::{read_blocks, read_header, read_record},
+        format::{AppendEntry, Entry, FileHeader, RecordHeader},
+        replay::{read_header, read_record},
         ring::{number_of, path},
     },
 };
 
-/// A file of the write-ahead log that was copied.
-struct Copied {
-    number: u64,
-    header: FileHeader,
+/// How many snapshots one attempt may discard because of transactions.
+const SNAPSHOTS: u32 = 5000;
+/// The most bytes to read at a time, unless a record is longer.
+const STEP: usize = 4 << 20;
+
+/// What the copied records say.
+pub(super) struct CopiedWal {
+    /// The checkpoint, with the log starts and the lengths of segments that the records set.
+    pub(super) checkpoint: Checkpoint,
+    /// The logs that the records name.
+    pub(super) logs: HashSet<LogId>,
+    /// The producers that have written a transactional batch since their last marker.
+    writing: HashSet<ProducerId>,
+    /// How many batches began or ended a transaction.
+    boundaries: u64,
 }
 
-impl Backup<'_> {
-    /// Copies the files that follow the checkpoint. Returns the checkpoint with the log starts and lengths of segments
-    /// that they set. `None` if the broker reused one of the files meanwhile, or if a record names an unknown log.
-    pub(super) fn copy_wal(
-        &self,
-        mut checkpoint: Checkpoint,
-        known: &KnownLogs,
-    ) -> Result<Option<Checkpoint>, BackupError> {
-        let replay_from = checkpoint.replay_from;
-        let (from, to) = (self.data.join("wal"), self.target.join("wal"));
-        remove_all_files(&to)?;
-        let files = in_use(&from)?;
-        let first = (replay_from > 0 || !files.is_empty()).then_some(replay_from.max(1));
-        // A broker that has never written a record has no file.
-        let Some(mut sequence) = first else { return Ok(Some(checkpoint)) };
-        let mut copied: Vec<Copied> = Vec::new();
-        let mut lsn = None;
-        loop {
-            let files = in_use(&from)?;
-            let Some((number, header)) = files.get(&sequence).copied() else {
-                // Files are reused in any order. If a later one exists, this is a gap and not the end.
-                if files.range(sequence..).next().is_some() {
+/// Copies the files that follow the checkpoint. The copy fits the state database at the last call of `snapshot`.
+/// `None` if the broker reused a file too early, or if no snapshot fitted.
+pub(super) fn copy(
+    from: &Path,
+    to: &Path,
+    checkpoint: Checkpoint,
+    mut snapshot: impl FnMut() -> Result<(), BackupError>,
+) -> Result<Option<CopiedWal>, BackupError> {
+    remove_all_files(to)?;
+    let replay_from = checkpoint.replay_from;
+    let mut wal = CopiedWal { checkpoint, logs: HashSet::new(), writing: HashSet::new(), boundaries: 0 };
+    snapshot()?;
+    let mut files = in_use(from)?;
+    // A broker that has never written a record has no file.
+    if replay_from == 0 && files.is_empty() {
+        return Ok(Some(wal));
+    }
+    let (mut sequence, mut lsn, mut discarded) = (replay_from.max(1), None, 0);
+    // Files are reused in any order. If a later one exists, a missing file is a gap and not the end.
+    while let Some(&(number, header)) = files.get(&sequence)
+        && lsn.is_none_or(|lsn| lsn == header.first_lsn)
+        && let Some(mut file) = FileCopy::begin(path(from, number), path(to, number), header)?
+    {
+        sequence += 1;
+        file.follow(&mut wal)?;
+        if files.range(sequence..).next().is_none() {
+            loop {
+                let before = wal.boundaries;
+                snapshot()?;
+                file.follow(&mut wal)?;
+                if wal.boundaries == before {
+                    break;
+                }
+                discarded += 1;
+                if discarded == SNAPSHOTS {
                     return Ok(None);
                 }
-                break;
-            };
-            let mut next = *lsn.get_or_insert(header.first_lsn);
-            if header.first_lsn > next {
-                // After its end was read, the previous file got more records. Read it again.
-                let Some(previous) = copied.pop() else { return Ok(None) };
-                (sequence, lsn) = (previous.header.sequence, Some(previous.header.first_lsn));
-                continue;
             }
-            let source = path(&from, number);
-            let bytes = open(&source)
-                .and_then(|file| read_blocks(file.as_ref(), header.file_len.min(file.len()?)))
-                .map_err(failed(&source))?;
-            let mut end = BLOCK.min(bytes.len());
-            while let Some(record) = read_record(&bytes[end..], &header, next) {
-                for (entry, _) in &record.entries {
-                    if !known.contains(entry.log()) {
-                        return Ok(None);
-                    }
-                    let log = checkpoint.logs.entry(entry.log()).or_insert_with(LogCheckpoint::empty);
-                    match *entry {
-                        Entry::LogStart { offset, .. } => log.log_start = log.log_start.max(offset),
-                        Entry::Append(AppendEntry { bypassed: Some(end), base_offset, count, .. }) => {
-                            log.extend(end, base_offset.plus(count.into()));
-                        }
-                        Entry::Append(_) => {}
-                    }
-                }
-                end += record.len;
-                next += 1;
+            files = in_use(from)?;
+            if files.range(sequence..).next().is_none() {
+                return Ok(file.is_unchanged()?.then_some(wal));
             }
-            let copy = path(&to, number);
-            fs::write(&copy, &bytes[..end]).map_err(failed(&copy))?;
-            copied.push(Copied { number, header });
-            (sequence, lsn) = (sequence + 1, Some(next));
+            // It may have got more records before the next file began.
+            file.follow(&mut wal)?;
         }
-        // A file that was reused while it was read looks as if it ended early.
-        let files = in_use(&from)?;
-        let is_unchanged =
-            |file: &Copied| files.get(&file.header.sequence) == Some(&(file.number, file.header));
-        let is_whole = !copied.is_empty() && copied.iter().all(is_unchanged);
-        Ok(is_whole.then_some(checkpoint))
+        lsn = Some(file.lsn);
+    }
+    Ok(None)
+}
+
+impl CopiedWal {
+    fn add(&mut self, entry: &Entry, batch: Option<&BatchHeader>) {
+        self.logs.insert(entry.log());
+        let log = self.checkpoint.logs.entry(entry.log()).or_insert_with(LogCheckpoint::empty);
+        match *entry {
+            Entry::LogStart { offset, .. } => log.log_start = log.log_start.max(offset),
+            Entry::Append(AppendEntry { bypassed: Some(end), base_offset, count, .. }) => {
+                log.extend(end, base_offset.plus(count.into()));
+            }
+            Entry::Append(_) => {}
+        }
+        let Some(batch) = batch.filter(|batch| batch.is_transactional()) else { return };
+        if batch.is_control() {
+            self.writing.remove(&batch.producer_id);
+        }
+        self.boundaries += u64::from(batch.is_control() || self.writing.insert(batch.producer_id));
+    }
+}
+
+/// The copy of a file that may still grow.
+struct FileCopy {
+    from: PathBuf,
+    to: PathBuf,
+    source: Arc<dyn DiskFile>,
+    copy: File,
+    header: FileHeader,
+    /// The position of the next record.
+    at: u64,
+    /// The number of the next record.
+    lsn: u64,
+}
+
+impl FileCopy {
+    /// Writes the header. `None` if the broker has removed the file.
+    fn begin(from: PathBuf, to: PathBuf, header: FileHeader) -> Result<Option<Self>, BackupError> {
+        let source = match open(&from) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(failed(&from))?,
+        };
+        // The broker may have reused a file that is already copied.
+        let mut copy = match File::create_new(&to) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
+            created => created.map_err(failed(&to))?,
+        };
+        let mut block = [0; BLOCK];
+        header.encode(&mut block);
+        copy.write_all(&block).map_err(failed(&to))?;
+        Ok(Some(Self { from, to, source, copy, header, at: BLOCK as u64, lsn: header.first_lsn }))
+    }
+
+    /// Copies the new complete records. If there are none, this reads a single block.
+    fn follow(&mut self, wal: &mut CopiedWal) -> Result<(), BackupError> {
+        let mut len = BLOCK;
+        loop {
+            let mut piece = Piece::standalone(len);
+            let bytes = &mut piece.as_mut_slice()[..len];
+            let read = self.source.read_at(bytes, self.at).map_err(failed(&self.from))?;
+            let mut end = 0;
+            while let Some(record) = read_record(&bytes[end..read], &self.header, self.lsn) {
+                record.entries.iter().for_each(|(entry, batch)| wal.add(entry, batch.as_ref()));
+                end += record.len;
+                self.lsn += 1;
+            }
+            self.copy.write_all(&bytes[..end]).map_err(failed(&self.to))?;
+            self.at += end as u64;
+            let next = RecordHeader::peek(&bytes[end..read]).filter(|next| next.lsn == self.lsn);
+            let needed = next.map_or(BLOCK, |next| next.len as usize);
+            if read < len || end + needed <= read {
+                return Ok(());
+            }
+            len = (len * 8).min(STEP).max(needed + BLOCK);
+        }
+    }
+
+    /// Whether the file is still in the same use. One that was reused looks as if it ended early.
+    fn is_unchanged(&self) -> Result<bool, BackupError> {
+        Ok(read_header(self.source.as_ref()).map_err(failed(&self.from))? == Ok(self.header))
     }
 }
 

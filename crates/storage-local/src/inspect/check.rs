@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{Disk, LogSettings, TopicState};
+use ottla_storage::{Access, Disk, FileKind, LogSettings, TopicState};
 
 use super::{
     data_dir::{self, DIRS, is_data_dir, sorted},
@@ -27,7 +27,10 @@ use crate::{
     options::Options,
     recovery::{KnownLogs, RecoveringLog, RecoveryError, replay},
     repair::swap,
-    segment::files::{Part, parse_dir_name, parse_name},
+    segment::{
+        files::{Part, file_name, parse_dir_name, parse_name},
+        txn_index::TxnIndex,
+    },
     state::{ReadOnlyStateDb, StateError},
     wal::{replay::WalError, ring},
 };
@@ -305,12 +308,33 @@ impl Check<'_> {
             let interval = if self.unindexed.contains(&(id, base)) { u64::MAX } else { interval };
             self.segment(dir, base, end, &bases[&base], view, interval)?;
         }
+        let indexes = view.iter().flat_map(|view| &view.transactions.indexes);
+        for index in indexes.filter(|index| bases.contains_key(&index.base)) {
+            self.txn_index(dir, index)?;
+        }
         if let Some(active) = view.and_then(|view| view.active.filter(|_| view.log_start < view.flushed_end))
             && !bases.contains_key(&active.base)
         {
             let path = dir.join(format!("{:020}.log", active.base.0));
             self.refuses(&path, None, format!("it is missing; {RESTORE}"));
         }
+        Ok(())
+    }
+
+    /// Compares a `.txnindex` with the checkpoint. A start cuts off any later bytes.
+    fn txn_index(&mut self, dir: &Path, index: &TxnIndex) -> Result<(), InspectError> {
+        let path = dir.join(file_name(index.base, Part::TxnIndex));
+        let file = self.disk.open(&path, Access::Read, FileKind::Cached);
+        let what = match file.and_then(|file| index.check(file.as_ref())) {
+            Err(error) if error.kind() == ErrorKind::NotFound => "it is missing".to_owned(),
+            Err(error) if error.kind() == ErrorKind::InvalidData => error.to_string(),
+            checked => return checked.map_err(unreadable(&path)),
+        };
+        let what = format!(
+            "{what}; consumers of committed records need it for offsets {} to {}",
+            index.first, index.last
+        );
+        self.problem(&Problem::new(&path, None, what, Impact::Unreadable));
         Ok(())
     }
 

@@ -6,8 +6,8 @@ use std::{
     path::Path,
 };
 
-use ottla_records::Offset;
-use ottla_storage::{Aborted, Access, BLOCK, Disk, FileKind};
+use ottla_records::{Offset, Outcome};
+use ottla_storage::{Access, BLOCK, Disk, FileKind};
 
 use super::{
     data_dir::{self, DIRS, is_data_dir, sorted},
@@ -22,13 +22,13 @@ use crate::{
     segment::{
         files::{Part, parse_name},
         index::{OFFSET_ENTRY, TIME_ENTRY, read_offset_entry, read_time_entry},
-        txn_index::{self, TXN_ENTRY},
+        txn_index::{self, MARKER_MAX, TXN_ENTRY},
         walk::{Found, Walk},
     },
     space::RESERVE_FILE,
     state::{GroupPart, ReadOnlyStateDb},
     wal::{
-        format::{FileHeader, FileHeaderError, RecordHeader},
+        format::{Entry, FileHeader, FileHeaderError, RecordHeader},
         replay::{LONGEST_FILE, find_later, read_blocks, read_record},
     },
 };
@@ -183,13 +183,11 @@ impl Dump<'_> {
         self.line(format_args!("{}: aborted transactions, {len} bytes", path.display()))?;
         let mut entries = Entries::<TXN_ENTRY>::new(file.as_ref(), len);
         while let Some(entry) = entries.next().map_err(unreadable(path))? {
-            for Aborted { producer_id, first, last, last_stable } in txn_index::entries(&entry) {
-                self.line(format_args!(
-                    "  aborted producer={producer_id} first={first} last={last} last_stable={last_stable}"
-                ))?;
+            for aborted in txn_index::entries(&entry) {
+                self.line(format_args!("  {}", show::aborted(&aborted)))?;
             }
         }
-        Ok(())
+        self.rest(entries.rest())
     }
 
     fn reserve(&mut self, path: &Path) -> Result<(), InspectError> {
@@ -204,11 +202,18 @@ impl Dump<'_> {
         let mut walk = Walk::new(file.as_ref(), len, base(path));
         while let Some(found) = walk.next().map_err(unreadable(path))? {
             match found {
-                Found::Batch { at, header, fault } => self.line(format_args!(
-                    "  batch position={at} {} {}",
-                    show::Batch(&header),
-                    show::BatchFault(fault)
-                ))?,
+                Found::Batch { at, header, fault } => {
+                    let mut marker = [0; MARKER_MAX];
+                    if header.is_control() {
+                        file.read_at(&mut marker, at).map_err(unreadable(path))?;
+                    }
+                    let (batch, outcome) =
+                        (show::Batch(&header), show::outcome(Outcome::of(&header, &marker)));
+                    self.line(format_args!(
+                        "  batch position={at} {batch}{outcome} {}",
+                        show::BatchFault(fault)
+                    ))?;
+                }
                 Found::Gap { at, until, what } => {
                     self.line(format_args!("  damaged position={at} size={}: {what}", until - at))?;
                 }
@@ -276,7 +281,17 @@ impl Dump<'_> {
                 record.len
             ))?;
             for (entry, batch) in &record.entries {
-                self.line(format_args!("    {}", show::WalEntry(entry, batch.as_ref())))?;
+                let outcome = match (entry, batch) {
+                    (Entry::Append(append), Some(batch)) => {
+                        Outcome::of(batch, &bytes[at + append.position as usize..])
+                    }
+                    _ => None,
+                };
+                self.line(format_args!(
+                    "    {}{}",
+                    show::WalEntry(entry, batch.as_ref()),
+                    show::outcome(outcome)
+                ))?;
             }
             at += record.len;
             lsn = lsn.saturating_add(1);
@@ -326,6 +341,9 @@ impl Dump<'_> {
         ))?;
         for (id, log) in &frame.changed {
             self.line(format_args!("    log={id} {}", show::Checkpointed(log)))?;
+            for line in show::log_transactions(&log.transactions) {
+                self.line(format_args!("      {line}"))?;
+            }
             for producer in &log.producers {
                 self.line(format_args!("      {}", show::Producer(producer)))?;
             }
@@ -347,7 +365,8 @@ impl Dump<'_> {
             GroupPart::Group(id, row) => self.line(format_args!("  {}", show::Group(id, row))),
             GroupPart::Member(member) => self.line(format_args!("    {}", show::Member(member))),
             GroupPart::Offset(offset) => self.line(format_args!("    {}", show::CommittedOffset(offset))),
-        })
+        })?;
+        db.transactions(|part| self.line(format_args!("  {}", show::Transaction(part))))
     }
 }
 

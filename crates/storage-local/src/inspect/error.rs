@@ -38,7 +38,7 @@ pub enum InspectError {
     },
     /// The file is of unknown kind.
     #[error(
-        "the kind of {} is unknown: give a .log, .index, .timeindex, .wal or .checkpoint file, a state \
+        "the kind of {} is unknown: give a .log, .index, .timeindex, .txnindex, .wal or .checkpoint file, a state \
          database, or a directory",
         path.display()
     )]

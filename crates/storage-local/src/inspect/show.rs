@@ -2,12 +2,16 @@
 
 use std::fmt::{self, Display};
 
-use ottla_records::{BatchHeader, LeaderEpoch, TimestampMs, TimestampType};
-use ottla_storage::{GroupRow, MemberRow, OffsetKey, OffsetRow, ProducerEntry, TopicRow, TopicState};
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome, TimestampMs, TimestampType};
+use ottla_storage::{
+    Aborted, GroupRow, MemberRow, OffsetKey, OffsetRow, ProducerEntry, TopicRow, TopicState,
+};
 
 use crate::{
     checkpoint::LogCheckpoint,
-    segment::walk::Fault,
+    log::transactions::LogTransactions,
+    segment::{txn_index::TxnIndex, walk::Fault},
+    state::TransactionPart,
     wal::format::{AppendEntry, Entry},
 };
 
@@ -181,6 +185,66 @@ impl Display for CommittedOffset<'_> {
         write!(f, " committed_at={} expires_at=", row.committed_at)?;
         or_none(f, row.expires_at)?;
         write!(f, " metadata={:?}", row.metadata)
+    }
+}
+
+/// A transactional id in the state database, or an indented part of its transaction.
+pub(super) struct Transaction<'a>(pub(super) TransactionPart<'a>);
+
+impl Display for Transaction<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            TransactionPart::Id(row) => {
+                write!(
+                    f,
+                    "transaction id={:?} producer={} epoch={}",
+                    row.id, row.producer.id, row.producer.epoch
+                )?;
+                if let Some(previous) = row.previous {
+                    write!(
+                        f,
+                        " previous={} previous_epoch={} fenced={}",
+                        previous.id, previous.epoch, row.is_previous_fenced
+                    )?;
+                }
+                write!(f, " timeout_ms={} started_at=", row.timeout_ms)?;
+                or_none(f, row.started_at)?;
+                write!(f, " updated_at={}{}", row.updated_at, outcome(row.outcome))
+            }
+            TransactionPart::Partition(OffsetKey { topic, partition }) => {
+                write!(f, "  added topic_id={topic} partition={partition}")
+            }
+            TransactionPart::Offset(group, OffsetKey { topic, partition }, offset) => {
+                write!(f, "  pending group={group:?} topic_id={topic} partition={partition} offset={offset}")
+            }
+        }
+    }
+}
+
+/// The lines for the transactions of a log in a checkpoint.
+pub(super) fn log_transactions(all: &LogTransactions) -> impl Iterator<Item = String> {
+    let end = (all.end > Offset::ZERO).then(|| format!("transactions end={}", all.end));
+    let open = all
+        .open
+        .iter()
+        .map(|it| format!("open producer={} epoch={} first={}", it.producer.id, it.producer.epoch, it.first));
+    let indexes = all.indexes.iter().map(|TxnIndex { base, entries, crc, first, last, .. }| {
+        format!("txnindex segment={base} entries={entries} crc={crc:08x} first={first} last={last}")
+    });
+    end.into_iter().chain(open).chain(indexes).chain(all.unindexed.iter().map(aborted))
+}
+
+/// An aborted transaction in a log.
+pub(super) fn aborted(Aborted { producer_id, first, last, last_stable }: &Aborted) -> String {
+    format!("aborted producer={producer_id} first={first} last={last} last_stable={last_stable}")
+}
+
+/// The field for an outcome, with a space before it. Empty if there is none.
+pub(super) fn outcome(outcome: Option<Outcome>) -> &'static str {
+    match outcome {
+        Some(Outcome::Commit) => " outcome=commit",
+        Some(Outcome::Abort) => " outcome=abort",
+        None => "",
     }
 }
 

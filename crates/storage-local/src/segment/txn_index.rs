@@ -17,6 +17,8 @@ use ottla_storage::{Aborted, AbortedSearch, DiskFile};
 
 /// Bytes of an entry.
 pub(crate) const TXN_ENTRY: usize = 34;
+/// No marker has more bytes than this.
+pub(crate) const MARKER_MAX: usize = 128;
 /// How many entries to read at a time.
 const PAGE: u32 = 512;
 

@@ -31,7 +31,13 @@ impl fmt::Display for StateProblem {
 pub(super) fn problems(db: &Connection, version: usize) -> Vec<StateProblem> {
     let mut checks: Vec<Check> = vec![integrity, foreign_keys, invariants];
     if version >= 2 {
-        checks.extend([members as Check, offsets, leftovers]);
+        checks.extend([members as Check, offsets]);
+    }
+    match version {
+        ..2 => {}
+        2..6 => checks.push(|db| leftovers(db, "")),
+        _ => checks
+            .extend([transactions as Check, |db| leftovers(db, "SELECT group_number FROM pending_offsets")]),
     }
     let mut found = Vec::new();
     for check in checks {
@@ -178,12 +184,31 @@ fn has_partition(topic: &TopicRow, partition: i64) -> bool {
     usize::try_from(partition).is_ok_and(|partition| partition < topic.logs.len())
 }
 
-/// Finds groups without a kind and without offsets.
-fn leftovers(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
-    let mut select = db.prepare(
-        "SELECT id FROM groups WHERE kind IS NULL
+/// Finds partitions and offsets of transactions that refer to missing rows.
+fn transactions(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
+    const NOT_OPEN: &str = "transaction_number NOT IN
+        (SELECT number FROM transactions WHERE started_at IS NOT NULL AND is_committed IS NULL)";
+    let rules = [
+        ("transaction_partitions", NOT_OPEN, "of no open transaction"),
+        ("pending_offsets", NOT_OPEN, "of no open transaction"),
+        ("pending_offsets", "group_number NOT IN (SELECT number FROM groups)", "of a missing group"),
+        ("pending_offsets", "topic_number NOT IN (SELECT number FROM offset_topics)", "of a missing topic"),
+    ];
+    let mut problems = Vec::new();
+    for (table, condition, what) in rules {
+        let select = format!("SELECT count(*) FROM {table} WHERE {condition}");
+        let count: i64 = db.query_row(&select, [], |row| row.get(0))?;
+        problems.extend((count > 0).then(|| harmful(format!("table {table} has {count} rows {what}"))));
+    }
+    Ok(problems)
+}
+
+/// Finds groups without a kind and without offsets. The query `pending` selects those with pending offsets.
+fn leftovers(db: &Connection, pending: &str) -> Result<Vec<StateProblem>, RequestError> {
+    let mut select = db.prepare(&format!(
+        "SELECT id FROM groups WHERE kind IS NULL AND number NOT IN ({pending})
          AND NOT EXISTS (SELECT 1 FROM group_offsets WHERE group_number = number)",
-    )?;
+    ))?;
     let problem = |row: &rusqlite::Row<'_>| {
         let id: String = row.get(0)?;
         Ok(unused(format!("group {id:?} has neither a kind nor offsets")))

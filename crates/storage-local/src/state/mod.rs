@@ -43,7 +43,7 @@ use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-pub(crate) use self::read_only::{GroupPart, ReadOnlyStateDb};
+pub(crate) use self::read_only::{GroupPart, ReadOnlyStateDb, TransactionPart};
 pub use self::{check::StateProblem, error::StateError};
 
 use self::{

@@ -15,10 +15,11 @@ use std::{
     },
 };
 
-use ottla_storage::{GroupRow, MemberRow, OffsetRow, TopicRow};
+use ottla_records::{Offset, PartitionIndex, TopicId};
+use ottla_storage::{GroupRow, MemberRow, OffsetKey, OffsetRow, TopicRow, TransactionRow};
 use rusqlite::{
     Connection, OpenFlags, OptionalExtension,
-    types::{ToSqlOutput, ValueRef},
+    backup::{Backup, StepResult},
 };
 
 use super::{
@@ -26,7 +27,7 @@ use super::{
     error::{RequestError, StateError},
     groups, offsets,
     schema::{self, beside},
-    topics,
+    topics, transactions,
 };
 
 /// The content of a state database, except for groups.
@@ -52,6 +53,16 @@ pub(crate) enum GroupPart<'a> {
     Member(&'a MemberRow),
     /// An offset of this group.
     Offset(&'a OffsetRow),
+}
+
+/// The parts of the transactions, in this order: each id, then its partitions, then its pending offsets.
+pub(crate) enum TransactionPart<'a> {
+    /// The next transactional id.
+    Id(&'a TransactionRow),
+    /// A partition of its open transaction.
+    Partition(OffsetKey),
+    /// An offset that its open transaction has sent for a group.
+    Offset(&'a str, OffsetKey, Offset),
 }
 
 /// How many producer ids a copy leaves to the broker that it was copied from.
@@ -97,14 +108,28 @@ impl ReadOnlyStateDb {
         }
     }
 
-    /// Writes a copy of the database at one moment into a new file.
-    pub(crate) fn copy_to(&self, path: &Path) -> Result<(), StateError> {
-        schema::hide(path).map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
-        // Paths need not be valid UTF-8.
-        let name = ToSqlOutput::Borrowed(ValueRef::Text(path.as_os_str().as_bytes()));
-        self.db.execute("VACUUM INTO ?1", [name]).map_err(|error| StateError::of(path, &error))?;
+    /// Fixes the present moment for [`copy_to`](Self::copy_to), in place of an earlier one. A broker can go on writing.
+    pub(crate) fn take_snapshot(&self) -> Result<(), StateError> {
+        let begin = if self.db.is_autocommit() { "BEGIN" } else { "ROLLBACK; BEGIN" };
+        // The snapshot begins with the first read.
+        let read = |()| self.db.query_row("SELECT count(*) FROM meta", [], |_| Ok(()));
+        self.db.execute_batch(begin).and_then(read).map_err(|error| StateError::of(&self.path, &error))
+    }
+
+    /// Writes the snapshot into a new file.
+    pub(crate) fn copy_to(self, path: &Path) -> Result<(), StateError> {
+        let io = |error| StateError::Io { path: path.to_path_buf(), error };
+        schema::hide(path).map_err(io)?;
+        let mut copy = schema::connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        let copied = Backup::new(&self.db, &mut copy).and_then(|backup| backup.step(-1));
+        if copied.map_err(|error| StateError::of(path, &error))? != StepResult::Done {
+            return Err(io(ErrorKind::ResourceBusy.into()));
+        }
+        drop((self, copy));
         // The broker goes on giving out producer ids, and producers keep theirs when they move to the copy.
         let copy = schema::connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        // With this journal, the copy is a single file after each commit.
+        copy.pragma_update(None, "journal_mode", "DELETE").map_err(|error| StateError::of(path, &error))?;
         let later = "UPDATE meta SET value = value + ?1 WHERE key = 'next_producer_id'";
         copy.execute(later, [LATER_PRODUCERS]).map_err(|error| StateError::of(path, &error))?;
         Ok(())
@@ -149,6 +174,33 @@ impl ReadOnlyStateDb {
         }
     }
 
+    /// Calls `show` with all transactional ids and their parts, until it fails.
+    pub(crate) fn transactions<E: From<StateError>>(
+        &self,
+        mut show: impl FnMut(TransactionPart<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if self.version < 6 {
+            return Ok(());
+        }
+        let failed = |failure| self.failed(failure);
+        let db = self.db.unchecked_transaction().map_err(|error| failed(error.into()))?;
+        let mut first = String::new();
+        loop {
+            let page = transactions::load(&db, &first, PAGE + 1).map_err(failed)?;
+            for row in page.iter().take(PAGE) {
+                show(TransactionPart::Id(row))?;
+                for key in transactions::partitions(&db, &row.id).map_err(failed)? {
+                    show(TransactionPart::Partition(key))?;
+                }
+                for (group, key, offset) in pending_offsets(&db, &row.id).map_err(failed)? {
+                    show(TransactionPart::Offset(&group, key, offset))?;
+                }
+            }
+            let Some(next) = page.get(PAGE).filter(|next| *next.id > *first) else { return Ok(()) };
+            first = next.id.to_string();
+        }
+    }
+
     /// Counts the groups. This reads all of them.
     pub(crate) fn count_groups(&self) -> Result<u64, StateError> {
         let mut count = 0;
@@ -190,14 +242,29 @@ impl ReadOnlyStateDb {
     /// Finds the problems of the database.
     pub(crate) fn problems(&self) -> Vec<StateProblem> {
         let mut problems = check::problems(&self.db, self.version);
-        // Reading all groups finds rows with invalid values.
-        if let Err(StateError::Damaged { what, .. }) = self.count_groups()
+        // Reading all groups and transactions finds rows with invalid values.
+        if let Err(StateError::Damaged { what, .. }) =
+            self.count_groups().and_then(|_| self.transactions(|_| Ok(())))
             && problems.iter().all(|problem| problem.is_unused)
         {
             problems.push(StateProblem { what, is_unused: false });
         }
         problems
     }
+}
+
+/// The offsets that the open transaction of an id has sent, each with its group.
+fn pending_offsets(db: &Connection, id: &str) -> Result<Vec<(String, OffsetKey, Offset)>, RequestError> {
+    let mut select = db.prepare_cached(
+        "SELECT groups.id, offset_topics.id, partition_index, offset FROM transactions
+         JOIN pending_offsets ON transaction_number = transactions.number JOIN groups ON groups.number = group_number
+         JOIN offset_topics ON offset_topics.number = topic_number WHERE transactions.id = ?1 ORDER BY arrival",
+    )?;
+    let rows = select.query_map([id], |row| {
+        let key = OffsetKey { topic: TopicId(row.get(1)?), partition: PartitionIndex(row.get(2)?) };
+        Ok((row.get(0)?, key, Offset(row.get(3)?)))
+    })?;
+    Ok(rows.collect::<Result<_, _>>()?)
 }
 
 fn stored_cluster_id(db: &Connection) -> Result<Option<String>, RequestError> {
