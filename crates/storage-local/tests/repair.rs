@@ -752,9 +752,9 @@ async fn some_directories_are_refused() {
     let store = open(dir.path());
     assert!(matches!(refused(dir.path()), RepairError::Inspect(InspectError::InUse { .. })));
     store.close().await.unwrap();
-    change(&checkpoint(dir.path()), |bytes| bytes[8] = 2);
+    change(&checkpoint(dir.path()), |bytes| bytes[8] = 9);
     assert!(refused(dir.path()).to_string().contains("written by a newer version"));
-    change(&checkpoint(dir.path()), |bytes| bytes[8] = 1);
+    change(&checkpoint(dir.path()), |bytes| bytes[8] = 2);
     change(&dir.path().join("state.db"), |bytes| bytes[5000..].fill(7));
     let error = refused(dir.path());
     assert!(

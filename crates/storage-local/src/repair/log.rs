@@ -4,20 +4,17 @@
 //! Kafka. Clients skip it, and every other record keeps its offset. The end of the log never moves back:
 //! otherwise new records would get offsets that consumers have already passed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range, slice};
 
 use ottla_records::{LogId, Offset};
 
 use super::{
     error::RepairError,
     segments::{FoundSegment, Run},
+    transactions::TransactionPlan,
     wal::{LogRecords, WalBatch},
 };
-use crate::{
-    checkpoint::LogCheckpoint,
-    log::{epochs::Epochs, transactions::LogTransactions},
-    segment::ActiveSegment,
-};
+use crate::{checkpoint::LogCheckpoint, log::epochs::Epochs, segment::ActiveSegment};
 
 /// The most offsets in one empty batch.
 pub(super) const EMPTY_MAX: i64 = i32::MAX as i64;
@@ -90,6 +87,8 @@ pub(super) struct LogPlan {
     /// The first offsets, if their segments are missing. Retention may have deleted them.
     pub(super) missing_start: Option<LostRange>,
     pub(super) new_segments: Vec<NewSegment>,
+    /// The segments that stay, by base offset.
+    kept: Vec<(Offset, Source)>,
     /// Segments that stay, but that the checkpoint does not record as durable.
     pub(super) unsynced: Vec<Offset>,
     pub(super) active: NewActive,
@@ -98,7 +97,7 @@ pub(super) struct LogPlan {
     /// The offset of the next record.
     pub(super) end: Offset,
     pub(super) epochs: Epochs,
-    pub(super) transactions: LogTransactions,
+    pub(super) transactions: TransactionPlan,
     /// The lost ranges from the log start on.
     pub(super) lost: Vec<LostRange>,
     /// The producers in the checkpoint account for all batches before this offset.
@@ -106,7 +105,7 @@ pub(super) struct LogPlan {
     /// Producers that last wrote before this offset may have written lost batches.
     pub(super) producers_from: Offset,
     /// Whether the last batches may be missing without a trace.
-    may_lack_end: bool,
+    pub(super) may_lack_end: bool,
     /// Whether the log continues the state in the checkpoint.
     is_recorded: bool,
     /// The offset after the last record that anything but the list of producers knows.
@@ -128,11 +127,16 @@ impl LogPlan {
         if !is_recorded {
             known_end = known_end.max(found_end);
         }
-        let end = known_end.max(saved.state_end);
+        let end = known_end.max(saved.state_end).max(saved.transactions.end);
 
-        let mut active = NewActive::None;
+        let (mut active, mut kept_active) = (NewActive::None, None);
         if is_recorded {
             let recorded = saved.active.filter(|_| !is_expired);
+            kept_active = recorded.map(|ActiveSegment { base, len, .. }| {
+                let run =
+                    Run { at: 0, end: len, from: base, next: saved.flushed_end, epoch: epochs.latest() };
+                (base, Source::Segment(base, run))
+            });
             segments.retain(|segment| recorded.is_some_and(|active| segment.base < active.base));
             active = recorded.map_or(NewActive::None, NewActive::Recorded);
         }
@@ -165,12 +169,13 @@ impl LogPlan {
             log_start,
             missing_start,
             new_segments: Vec::new(),
+            kept: Vec::from_iter(kept_active),
             unsynced: Vec::new(),
             active,
             flushed_end,
             end,
             epochs,
-            transactions: saved.transactions,
+            transactions: TransactionPlan { saved: saved.transactions, ..TransactionPlan::default() },
             lost: Vec::new(),
             state_end: saved.state_end,
             producers_from: Offset::ZERO,
@@ -227,6 +232,7 @@ impl LogPlan {
             if limit.is_none() {
                 self.active = NewActive::Old(base, whole.end);
             }
+            self.kept.push((base, Source::Segment(base, *whole)));
             if !is_recorded {
                 self.unsynced.push(base);
             }
@@ -248,6 +254,22 @@ impl LogPlan {
         }
     }
 
+    /// The pieces of all segments after the repair, by base offset.
+    pub(super) fn segments(&self) -> BTreeMap<Offset, &[Source]> {
+        let kept = self.kept.iter().map(|(base, source)| (*base, slice::from_ref(source)));
+        kept.chain(self.new_segments.iter().map(|it| (it.base, it.sources.as_slice()))).collect()
+    }
+
+    /// The lost offsets in a range.
+    pub(super) fn lost_in(&self, Range { start, end }: Range<Offset>) -> impl Iterator<Item = Offset> {
+        let later = &self.lost[self.lost.partition_point(|it| it.next <= start)..];
+        later
+            .iter()
+            .flat_map(move |it| it.from.max(start).0..it.next.0)
+            .map(Offset)
+            .take_while(move |it| *it < end)
+    }
+
     /// The batches that the new write-ahead log must hold.
     pub(super) fn tail(&self) -> Vec<Source> {
         self.fill(self.flushed_end, self.end)
@@ -255,7 +277,10 @@ impl LogPlan {
 
     /// Whether a start would leave the log as it is.
     pub(super) fn is_intact(&self) -> bool {
-        self.is_recorded && self.new_segments.is_empty() && self.lost.is_empty()
+        self.is_recorded
+            && self.new_segments.is_empty()
+            && self.lost.is_empty()
+            && self.transactions.damaged.is_empty()
     }
 
     /// Covers a range with batches of the write-ahead log, and with empty ones where there are none.

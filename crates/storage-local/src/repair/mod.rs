@@ -19,6 +19,7 @@ mod stage;
 pub(crate) mod swap;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod wal;
 
 use std::{
@@ -30,7 +31,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_records::{BatchHeader, LogId, Offset, TimestampMs, TimestampType, TopicId};
+use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
 use ottla_storage::{
     Clock, Disk, LogSettings, ProducerEntry, Producers, Random, SystemClock, SystemRandom, TopicRow,
 };
@@ -41,6 +42,7 @@ use self::{
     log::{FoundLog, LogPlan},
     segments::RecordedEnd,
     swap::Failure,
+    transactions::TransactionEpochs,
     wal::LogRecords,
 };
 use crate::{
@@ -57,7 +59,7 @@ use crate::{
     options::Options,
     recovery::{KnownLogs, replay, unknown_logs},
     segment::files::SegmentFiles,
-    state::{GroupPart, ReadOnlyStateDb, StateError},
+    state::{GroupPart, ReadOnlyStateDb, StateError, TransactionPart},
 };
 
 /// A repair of a data directory. No broker can use the directory while this exists.
@@ -186,6 +188,7 @@ fn find_work(dir: &Path, state_path: &Path) -> Result<Work, RepairError> {
         known: known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned())),
         logs: contents.topics.iter().flat_map(partitions).collect(),
         committed: committed_offsets(&state, &contents.topics)?,
+        committed_transactions: committed_transactions(&state)?,
     };
     let now = SystemClock::new().wall();
     let Some(plan) = StorePlan::find(&disk, dir, &topics, now)? else { return Ok(Work::Nothing) };
@@ -201,6 +204,7 @@ struct Topics {
     logs: BTreeMap<LogId, Partition>,
     /// The committed offsets of each log.
     committed: HashMap<LogId, Vec<Offset>>,
+    committed_transactions: TransactionEpochs,
 }
 
 /// The partition that a log belongs to.
@@ -230,6 +234,20 @@ fn committed_offsets(
             && let Some(log) = topic.logs.get(index)
         {
             committed.entry(*log).or_default().push(row.offset);
+        }
+        Ok(())
+    })?;
+    Ok(committed)
+}
+
+/// The latest transactions of all ids, if their commit has raised the epoch.
+fn committed_transactions(state: &ReadOnlyStateDb) -> Result<TransactionEpochs, StateError> {
+    let mut committed = TransactionEpochs::new();
+    state.transactions(|part| -> Result<(), StateError> {
+        if let TransactionPart::Id(row) = part
+            && row.outcome == Some(Outcome::Commit)
+        {
+            committed.extend(row.previous.map(|it| (it.id, it.epoch)));
         }
         Ok(())
     })?;
@@ -284,7 +302,9 @@ impl StorePlan {
             let mut recent = RecentFiles::new(disk.as_ref(), now, options.producer_expiration);
             let state_end = saved.state_end;
             let mut epochs = Epochs::from_entries(saved.epochs.iter().copied());
+            let mut has_transactions = false;
             let each = |path: &Path, header: &BatchHeader| {
+                has_transactions |= header.is_transactional();
                 // The CRC does not cover the epoch.
                 if epoch_max.is_none_or(|max| header.leader_epoch.0 <= max) {
                     epochs.note(header.leader_epoch, header.base_offset);
@@ -300,7 +320,7 @@ impl StorePlan {
             };
             let segments = segments::read(&files, *id, recorded_end(&saved), each)?;
             plan.epoch = plan.epoch.max(epochs.latest().0);
-            plan.logs.push(LogPlan::new(FoundLog {
+            let mut log = LogPlan::new(FoundLog {
                 id: *id,
                 name: partition.name.clone(),
                 index_interval: partition.index_interval,
@@ -309,7 +329,10 @@ impl StorePlan {
                 records,
                 is_extended,
                 epochs,
-            })?);
+            })?;
+            log.transactions.is_in_segments = has_transactions;
+            transactions::check_indexes(&files, &mut log)?;
+            plan.logs.push(log);
         }
         if plan.logs.iter().all(LogPlan::is_intact) && can_start(disk, root, known, &options, now) {
             return Ok(None);
@@ -327,6 +350,7 @@ impl StorePlan {
             let may_lack_end = is_before(log, gap);
             log.continue_after(committed, may_lack_end)?;
         }
+        transactions::restore_markers(&files, &mut plan.logs, topics.committed_transactions.clone())?;
         plan.has_gap = gap.is_some();
         plan.producers = wal.producers;
         let is_unknown = |id: &LogId| unknown.contains(id);

@@ -2,7 +2,12 @@
 
 use std::{fmt, path::Path};
 
-use super::{StorePlan, log::LostRange};
+use super::{
+    StorePlan,
+    log::{LogPlan, LostRange},
+    transactions::{Doubt, Guess},
+};
+use crate::segment::files::{Part, file_name};
 
 /// The changes of a repair, one in each line.
 pub(super) struct Changes<'a> {
@@ -30,6 +35,7 @@ impl fmt::Display for Changes<'_> {
                 let verb = if range.next.0 - range.from.0 == 1 { "is" } else { "are" };
                 writeln!(f, "{name}: {} {verb} lost ({})", Offsets(*range), range.next.0 - range.from.0)?;
             }
+            transactions(f, log)?;
             match plan.forgotten_producers(log) {
                 0 => {}
                 1 => writeln!(
@@ -66,6 +72,33 @@ impl fmt::Display for Changes<'_> {
         }
         write!(f, "The old files will be kept in {}.", kept.display())
     }
+}
+
+/// Lists what happens to the transactions of a log.
+fn transactions(f: &mut fmt::Formatter<'_>, log: &LogPlan) -> fmt::Result {
+    let LogPlan { name, transactions, .. } = log;
+    for base in &transactions.damaged {
+        writeln!(
+            f,
+            "{name}: {} is missing or damaged, and will be rebuilt",
+            file_name(*base, Part::TxnIndex)
+        )?;
+    }
+    if !transactions.markers.is_empty() {
+        writeln!(
+            f,
+            "{name}: lost markers of transactions will be written again ({})",
+            transactions.markers.len()
+        )?;
+    }
+    for Doubt { producer, last, guess } in &transactions.doubts {
+        write!(f, "{name}: the transaction of producer {} with offset {last} ", producer.id)?;
+        f.write_str(match guess {
+            Guess::Aborted => "has lost its marker; it will count as aborted, but may have been committed\n",
+            Guess::Continued => "may have lost its marker; the producer's next one counts, and may differ\n",
+        })?;
+    }
+    Ok(())
 }
 
 /// Names the offsets of a range.

@@ -14,16 +14,19 @@ use super::{
     StorePlan,
     empty_batch::empty_batches,
     error::{RepairError, failed},
-    log::{LogPlan, NewActive, NewSegment, Source},
+    log::{LogPlan, LostRange, NewActive, NewSegment, Source},
     new_wal::NewWal,
     segments::runs,
+    transactions,
 };
 use crate::{
     checkpoint::{Checkpoints, Increment, LogCheckpoint},
+    log::transactions::LogTransactions,
     segment::{
         ActiveSegment,
         files::{Part, SegmentFiles},
         rebuild::{read_entries, rebuild, write_entries},
+        txn_index::TxnIndex,
     },
 };
 
@@ -61,7 +64,7 @@ pub(super) fn write(
             epochs: log.epochs.entries().to_vec(),
             state_end: log.end,
             producers: plan.producers_of(log),
-            transactions: log.transactions.clone(),
+            transactions: stage.write_txn_indexes()?,
         };
         changed.push((log.id, saved));
     }
@@ -126,6 +129,31 @@ impl LogStage<'_> {
         }
     }
 
+    /// Writes every `.txnindex` again. Returns the transactions for the checkpoint.
+    fn write_txn_indexes(&self) -> Result<LogTransactions, RepairError> {
+        let mut rebuilt = transactions::rebuild(self.old, self.log)?;
+        let (id, disk, segments) = (self.log.id, self.new.disk(), self.log.segments());
+        let (dir, mut rest) = (self.new.dir(id), rebuilt.unindexed.as_slice());
+        for (base, end) in segments.keys().zip(segments.keys().skip(1).chain([&self.log.flushed_end])) {
+            let aborted;
+            (aborted, rest) = rest.split_at(rest.partition_point(|it| it.last < *end));
+            if aborted.is_empty() {
+                continue;
+            }
+            disk.create_dir(&dir).map_err(failed(&dir))?;
+            let path = self.new.path(id, *base, Part::TxnIndex);
+            let file = self.new.get_or_create(id, *base, Part::TxnIndex).map_err(failed(&path))?;
+            rebuilt
+                .indexes
+                .push(TxnIndex::empty(*base).append(file.as_ref(), aborted).map_err(failed(&path))?);
+            file.sync().map_err(failed(&path))?;
+        }
+        if !rebuilt.indexes.is_empty() {
+            disk.sync_dir(&dir).map_err(failed(&dir))?;
+        }
+        Ok(LogTransactions { unindexed: rest.to_vec(), ..rebuilt })
+    }
+
     /// Writes a `.log` file and reads it again. Returns its length in bytes.
     fn write_segment(&self, segment: &NewSegment) -> Result<u64, RepairError> {
         let (id, base) = (self.log.id, segment.base);
@@ -181,13 +209,26 @@ impl LogStage<'_> {
                     write(&bytes).map_err(failed(dir))?;
                 }
                 Source::Lost(range) => {
-                    for batch in empty_batches(*range, self.epoch_at(sources, index)) {
-                        write(&batch).map_err(failed(dir))?;
-                    }
+                    self.fill(*range, self.epoch_at(sources, index), &mut write).map_err(failed(dir))?;
                 }
             }
         }
         Ok(())
+    }
+
+    /// Covers lost offsets with the restored markers, and with empty batches between them.
+    fn fill(
+        &self,
+        LostRange { mut from, next }: LostRange,
+        epoch: LeaderEpoch,
+        mut write: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        for (&at, marker) in self.log.transactions.markers.range(from..next) {
+            empty_batches(LostRange { from, next: at }, epoch).try_for_each(|batch| write(&batch))?;
+            write(&marker.to_batch(at, epoch))?;
+            from = at.plus(1);
+        }
+        empty_batches(LostRange { from, next }, epoch).try_for_each(|batch| write(&batch))
     }
 
     /// The leader epoch for an empty batch: that of the batch before it, or of the next one. Epochs never

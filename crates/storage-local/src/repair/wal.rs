@@ -29,6 +29,7 @@ use crate::{
 pub(super) struct WalBatch {
     pub(super) next: Offset,
     pub(super) epoch: LeaderEpoch,
+    pub(super) is_transactional: bool,
     file: Arc<dyn DiskFile>,
     at: u64,
     len: u32,
@@ -168,7 +169,11 @@ impl SavedWal {
             .logs
             .iter()
             .flat_map(|(id, log)| log.producers.iter().map(|entry| (*id, entry.clone())));
-        let producers = Producers::from_entries(entries, [], max_producers);
+        let pinned = checkpoint
+            .logs
+            .iter()
+            .flat_map(|(id, log)| log.transactions.open.iter().map(|open| (*id, open.producer.id)));
+        let producers = Producers::from_entries(entries, pinned, max_producers);
         Self { logs: BTreeMap::new(), torn: BTreeMap::new(), producers, gap, epoch: 0 }
     }
 
@@ -212,6 +217,7 @@ impl SavedWal {
         let batch = WalBatch {
             next,
             epoch: append.epoch,
+            is_transactional: header.is_transactional(),
             file: record.file.file.clone(),
             at: record.at + u64::from(append.position),
             len: append.len,
