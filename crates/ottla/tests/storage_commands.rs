@@ -104,9 +104,9 @@ fn newer_versions_and_damage_are_refused() {
     let damages: [(&str, Damage, i32, &str); 5] = [
         (
             "checkpoint/0000000001.checkpoint",
-            |bytes| bytes[8] = 2,
+            |bytes| bytes[8] = 9,
             4,
-            "written by a newer version of ottla (format 2",
+            "written by a newer version of ottla (format 9",
         ),
         // The `user_version` in the header of an SQLite file.
         ("state.db", |bytes| bytes[63] = 9, 4, "written by a newer version of ottla (format 9"),

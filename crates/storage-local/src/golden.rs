@@ -1,4 +1,4 @@
-//! Compares the persisted formats with files that version 1 wrote. Each file is decoded and encoded again,
+//! Compares the persisted formats with files that earlier versions wrote. Each file is decoded and encoded again,
 //! and every byte must match.
 
 use std::{
@@ -86,7 +86,13 @@ fn a_newer_write_ahead_log_is_refused() {
 
 #[test]
 fn the_checkpoint() {
-    let paths = files("checkpoint");
+    // The header of version 1 differs in its first 12 bytes.
+    check_checkpoint("checkpoint", 12);
+    check_checkpoint("../v4/checkpoint", 0);
+}
+
+fn check_checkpoint(dir: &str, from: usize) {
+    let paths = files(dir);
     assert_eq!(paths.len(), 1);
     let bytes = fs::read(&paths[0]).unwrap();
     let mut again = BytesMut::new();
@@ -98,8 +104,7 @@ fn the_checkpoint() {
     });
     assert_eq!(end.unwrap(), bytes.len());
     assert!(number > 1, "{number} frames");
-    // The header has a newer version.
-    assert_eq!(again[12..], bytes[12..]);
+    assert_eq!(again[from..], bytes[from..]);
 }
 
 #[test]
@@ -147,6 +152,9 @@ fn the_state_database() {
     fs::copy(golden("state.db"), &first).unwrap();
     fs::copy(golden("../v2/state.db"), &second).unwrap();
     open(&new);
+    let current = dir.path().join("v4.db");
+    fs::copy(golden("../v4/state.db"), &current).unwrap();
+    assert_eq!(schema(&current), schema(&new));
     for path in [&first, &second] {
         assert_ne!(schema(path), schema(&new));
         open(path);

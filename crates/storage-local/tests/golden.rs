@@ -6,9 +6,10 @@
 //! | `v1` | version 1 of each format |
 //! | `v2` | version 2 of the state database, with groups and committed offsets |
 //! | `v3` | version 2 of the write-ahead log, with batches that have bypassed it |
+//! | `v4` | version 2 of the checkpoint and 6 of the state database, with transactions in a third partition |
 //!
 //! A change of a format needs another directory, which this command writes:
-//! `OTTLA_GOLDEN=tests/golden/v4 cargo test -p ottla-storage-local --test golden -- --ignored`
+//! `OTTLA_GOLDEN=tests/golden/v5 cargo test -p ottla-storage-local --test golden -- --ignored`
 
 mod fixture;
 
@@ -20,14 +21,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use fixture::{Writer, copy, read, try_open_with};
+use fixture::{Writer, copy, read, transactions, try_open_with};
 use ottla_records::{
-    BatchBuilder, LeaderEpoch, LogId, NewRecord, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
-    TimestampMs, TopicId,
+    BatchBuilder, LeaderEpoch, LogId, NewRecord, Offset, Outcome, PartitionIndex, ProducerEpoch, ProducerId,
+    ProducerInstance, Sequence, TimestampMs, TopicId,
 };
 use ottla_storage::{
     GroupChange, GroupKind, GroupRow, GroupStore, Log, LogSettings, MemberRow, NewTopic, OffsetKey,
-    OffsetRow, OffsetStore, Storage, StoredGroup, TopicState, TopicStore,
+    OffsetRow, OffsetStore, Storage, StoredGroup, TopicState, TopicStore, TransactionChange,
+    TransactionStore,
 };
 use ottla_storage_local::{LocalStorage, Options, inspect};
 
@@ -91,7 +93,7 @@ fn push(builder: &mut BatchBuilder, log: LogId, number: i64) {
     }
 }
 
-const VERSIONS: [&str; 3] = ["v1", "v2", "v3"];
+const VERSIONS: [&str; 4] = ["v1", "v2", "v3", "v4"];
 
 #[tokio::test]
 async fn what_earlier_versions_have_written_is_read() {
@@ -111,7 +113,7 @@ async fn check_logs(dir: &Path) {
     let topics = store.topics().load().await.unwrap();
     let [topic] = topics.as_slice() else { panic!("{topics:?}") };
     assert_eq!((topic.name.as_str(), topic.id, topic.state), ("orders", TopicId([7; 16]), TopicState::Live));
-    assert_eq!(topic.logs, [LogId(1), LogId(2)]);
+    assert_eq!(topic.logs[..2], [LogId(1), LogId(2)]);
     // Since version 3 of the state database, topics from before keep their records by this setting.
     let expected = [("retention.ms", "-1"), ("segment.bytes", "8192")];
     let expected = BTreeMap::from(expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -146,7 +148,11 @@ async fn check_groups(dir: &Path, version: &str) {
     if version == "v1" {
         assert_eq!(listed, []);
     } else {
-        let ids: Vec<_> = listed.iter().map(|listing| (&*listing.id, listing.kind)).collect();
+        let ids: Vec<_> = listed
+            .iter()
+            .filter(|listing| &*listing.id != "pending")
+            .map(|listing| (&*listing.id, listing.kind))
+            .collect();
         assert_eq!(ids, [("simple", None), ("workers", Some(GroupKind::Classic))]);
         let group = groups.load_group("workers").await.unwrap().unwrap();
         assert_eq!(group, StoredGroup { row: group_row(), members: vec![member_row()] });
@@ -158,6 +164,48 @@ async fn check_groups(dir: &Path, version: &str) {
     groups.commit_offsets("another", vec![offset_row(0, 1)]).await.unwrap();
     assert_eq!(groups.list_groups(None, 10).await.unwrap().len(), listed.len() + 1);
     store.close().await.unwrap();
+}
+
+/// An aborted, a committed and an open transaction.
+fn transaction_changes() -> [TransactionChange; 3] {
+    let mut changes = [(11, Some(Outcome::Abort)), (12, Some(Outcome::Commit)), (13, None)]
+        .map(|(id, outcome)| transactions::change(ProducerInstance::new(id, 0), outcome));
+    changes[2].partitions = vec![offset_row(2, 0).key];
+    changes[2].offsets = Some(("pending".into(), vec![offset_row(0, 9)]));
+    changes
+}
+
+#[tokio::test]
+async fn transactions_are_read() {
+    let dir = tempfile::tempdir().unwrap();
+    copy(&golden().join("v4"), dir.path());
+    let store = open(dir.path());
+    let (groups, log) = (store.groups(), store.open_log(LogId(3), settings(LogId(3))));
+    assert_eq!(groups.load_transactions("", 9).await.unwrap(), transaction_changes().map(|it| it.row));
+    assert_eq!(groups.transaction_partitions("13").await.unwrap(), [offset_row(2, 0).key]);
+    assert_eq!(groups.pending_offsets("pending").await.unwrap(), [offset_row(0, 9).key]);
+    assert_eq!(log.bounds().last_stable, Offset(4));
+    transactions::mark(&store, &log, ProducerInstance::new(13, 0), Outcome::Commit).await;
+    assert_eq!(Vec::from_iter(transactions::committed(&log).await.iter().map(|it| it.base_offset.0)), [2, 4]);
+    store.close().await.unwrap();
+}
+
+#[test]
+fn damaged_rows_of_transactions_are_reported() {
+    for (damage, expected) in [
+        ("DELETE FROM transactions", "transaction_partitions has 1 rows of no open transaction"),
+        ("UPDATE transactions SET is_committed = 1", "pending_offsets has 1 rows of no open transaction"),
+        ("UPDATE pending_offsets SET group_number = 99", "of a missing group"),
+        ("UPDATE pending_offsets SET topic_number = 99", "of a missing topic"),
+        ("DELETE FROM pending_offsets", "has neither a kind nor offsets"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        copy(&golden().join("v4"), dir.path());
+        rusqlite::Connection::open(dir.path().join("state.db")).unwrap().execute(damage, []).unwrap();
+        let mut problems = String::new();
+        inspect::check(dir.path(), &mut |problem| problems += &problem.what).unwrap();
+        assert!(problems.contains(expected), "{damage}: {problems}");
+    }
 }
 
 fn group_row() -> GroupRow {
@@ -214,7 +262,7 @@ async fn write_another() {
     let topic = NewTopic {
         id: TopicId([7; 16]),
         name: "orders".into(),
-        partitions: 2,
+        partitions: 3,
         settings: BTreeMap::from([
             ("retention.ms".into(), "-1".into()),
             ("segment.bytes".into(), "8192".into()),
@@ -229,6 +277,15 @@ async fn write_another() {
     store.groups().commit_offsets("simple", vec![offset_row(1, 7)]).await.unwrap();
     let logs = [LogId(1), LogId(2)].map(|id| store.open_log(id, settings(id)));
     let mut writer = Writer::new(&store);
+    let third = store.open_log(LogId(3), settings(LogId(3)));
+    for change in transaction_changes() {
+        let (producer, outcome) = (change.row.producer, change.row.outcome);
+        writer.write(&third, transactions::batch(producer, 0)).await;
+        store.groups().change_transaction(change).await.unwrap();
+        if let Some(outcome) = outcome {
+            transactions::mark(&store, &third, producer, outcome).await;
+        }
+    }
     for number in 0..BATCHES {
         // Wait until the log start has moved, so that the write-ahead log keeps an entry for it.
         while number == BATCHES - 2 && logs[1].bounds().log_start == Offset(0) {
@@ -238,7 +295,11 @@ async fn write_another() {
             assert_eq!(writer.write(log, batch(log.id(), number)).await, Offset(number * 2));
         }
     }
+    // This marker stays in the write-ahead log.
+    writer.write(&third, transactions::batch(ProducerInstance::new(11, 0), 1)).await;
+    transactions::mark(&store, &third, ProducerInstance::new(11, 0), Outcome::Abort).await;
     store.close().await.unwrap();
+    fs::write(dir.join("state.db-reserve"), []).unwrap();
     let mut shown = Vec::new();
     inspect::dump(&dir, &mut shown).unwrap();
     let parent = dir.canonicalize().unwrap().parent().unwrap().to_path_buf();
