@@ -63,7 +63,7 @@ impl Backup<'_> {
         ];
         let (mut is_whole, mut cut_short) = (true, Vec::new());
         for base in bases(from)?.into_iter().filter(|base| *base < active.base) {
-            for part in Part::ALWAYS {
+            for part in Part::ALWAYS.into_iter().chain([Part::Cleaned]) {
                 let is_copied = copy_part(&dirs, base, part, None)?;
                 if part == Part::Log && !is_copied {
                     cut_short.push(base);
@@ -74,7 +74,9 @@ impl Backup<'_> {
             is_whole &= copy_part(&dirs, active.base, part, Some(len))?;
         }
         for index in &log.transactions.indexes {
-            if !copy_part(&dirs, index.base, Part::TxnIndex, Some(index.len()))? {
+            // Compaction removes an index before the checkpoint forgets it.
+            let is_cleaned = to.join(file_name(index.base, Part::Cleaned)).exists();
+            if !is_cleaned && !copy_part(&dirs, index.base, Part::TxnIndex, Some(index.len()))? {
                 cut_short.push(index.base);
             }
         }

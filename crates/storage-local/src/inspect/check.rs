@@ -309,7 +309,9 @@ impl Check<'_> {
             self.segment(dir, base, end, &bases[&base], view, interval)?;
         }
         let indexes = view.iter().flat_map(|view| &view.transactions.indexes);
-        for index in indexes.filter(|index| bases.contains_key(&index.base)) {
+        for index in indexes
+            .filter(|index| bases.get(&index.base).is_some_and(|parts| !parts.contains(&Part::Cleaned)))
+        {
             self.txn_index(dir, index)?;
         }
         if let Some(active) = view.and_then(|view| view.active.filter(|_| view.log_start < view.flushed_end))

@@ -26,13 +26,8 @@ pub(super) fn for_each(
     // Takes the first bytes of a batch, and returns its length.
     let mut visit = |bytes: &[u8]| -> io::Result<u64> {
         let header = BatchHeader::parse(bytes).map_err(io::Error::other)?;
-        if header.is_transactional() && header.next_offset() > log.log_start {
-            match (header.record_count, header.is_control()) {
-                // Compaction empties a marker only after it has removed the aborted records.
-                (0, true) => each(&header, Some(Outcome::Commit)),
-                (0, false) => {}
-                _ => each(&header, Outcome::of(&header, bytes)),
-            }
+        if header.is_transactional() && header.record_count > 0 && header.next_offset() > log.log_start {
+            each(&header, Outcome::of(&header, bytes));
         }
         Ok(header.length as u64)
     };

@@ -88,7 +88,6 @@ pub(super) fn find_commits(
     batches::for_each(files, log, &BTreeMap::new(), |header, outcome| {
         if let Some(last) = open.remove(&header.producer_id)
             && outcome == Some(Outcome::Commit)
-            && header.record_count > 0
             && epochs_between(&last, header) == 1
             && log.lost_in(last.base_offset..header.base_offset).next().is_none()
         {

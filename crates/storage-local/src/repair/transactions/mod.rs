@@ -16,7 +16,10 @@ use super::{
     error::RepairError,
     log::{LogPlan, Source},
 };
-use crate::{log::transactions::LogTransactions, segment::files::SegmentFiles};
+use crate::{
+    log::transactions::LogTransactions,
+    segment::files::{Part, SegmentFiles},
+};
 
 /// Transactions that have an epoch of their own, as with `transaction.version` 2. It identifies them in all partitions.
 pub(super) type TransactionEpochs = HashSet<(ProducerId, ProducerEpoch)>;
@@ -39,7 +42,9 @@ pub(super) struct TransactionPlan {
 pub(super) fn check_indexes(files: &SegmentFiles, log: &mut LogPlan) -> Result<(), RepairError> {
     let (segments, mut damaged) = (log.segments(), Vec::new());
     for index in log.transactions.saved.indexes.iter().filter(|it| segments.contains_key(&it.base)) {
-        if !recorded::is_intact(files, log.id, index)? {
+        // Compaction removes an index before the checkpoint forgets it.
+        let is_cleaned = files.disk().file_len(&files.path(log.id, index.base, Part::Cleaned)).is_ok();
+        if !is_cleaned && !recorded::is_intact(files, log.id, index)? {
             damaged.push(index.base);
         }
     }
