@@ -62,7 +62,7 @@ impl TestClient {
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> Sent<R> {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id += 1;
-        self.write(&encode(correlation_id, version, request));
+        self.write(&request_frame(correlation_id, version, request));
         Sent { correlation_id, version, request: PhantomData }
     }
 
@@ -129,7 +129,7 @@ impl TestClient {
 }
 
 /// The frame of a request, preceded by its length.
-fn encode<R: Request>(correlation_id: i32, version: i16, request: &R) -> Vec<u8> {
+pub fn request_frame<R: Request>(correlation_id: i32, version: i16, request: &R) -> Vec<u8> {
     let mut out = Encoder::new();
     encode_request(&mut out, correlation_id, Some(&Str::from("test")), version, request)
         .unwrap_or_else(|error| panic!("{} version {version}: {error}", R::NAME));

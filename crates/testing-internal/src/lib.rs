@@ -6,6 +6,7 @@
 //! - [`TlsClient`] is one with TLS, and an [`Authority`] signs the certificates.
 //! - [`SimDisk`] is a disk in memory that records all operations.
 //! - [`PowerCut`] uses such a record to compute what a disk may contain after a power failure.
+//! - [`SimMachine`] does the same for a whole broker, including its state database.
 //! - [`FailingDisk`] fails at a chosen operation.
 
 mod broker;
@@ -14,12 +15,14 @@ mod failing_disk;
 mod power_cut;
 mod security;
 mod sim_disk;
+mod sim_machine;
 mod tls;
 
 pub use broker::{Setup, TestBroker};
-pub use client::{Sent, TestClient};
+pub use client::{Sent, TestClient, request_frame};
 pub use failing_disk::{FailingDisk, Failure};
 pub use power_cut::{Forgets, NOTHING, PowerCut, Recording};
 pub use security::{SecuredBroker, Security};
 pub use sim_disk::{Data, Image, Op, SimDisk};
+pub use sim_machine::{MachineImage, MachineRecording, SimMachine};
 pub use tls::{Authority, TlsClient};

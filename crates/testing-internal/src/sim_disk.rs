@@ -3,10 +3,14 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fmt,
+    fs::File,
     io::{self, IoSlice},
-    os::fd::BorrowedFd,
+    os::{
+        fd::{AsFd, BorrowedFd},
+        unix::fs::FileExt,
+    },
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -107,7 +111,6 @@ pub struct Image {
 /// The size of a disk in bytes.
 const SIZE: u64 = 1 << 40;
 
-#[derive(Debug)]
 struct State {
     image: Image,
     next_inode: Inode,
@@ -126,6 +129,12 @@ struct State {
     free: u64,
     /// The time of the last change that every file reports.
     modified: TimestampMs,
+    /// Writes to files whose names begin like this are discarded.
+    discarded: Option<&'static str>,
+    /// The real directory for copies of `.log` files.
+    copies: Option<PathBuf>,
+    /// Returns the marks to set before the next operation.
+    probe: Option<Box<dyn FnMut() -> Vec<u64> + Send>>,
 }
 
 #[derive(Debug)]
@@ -185,6 +194,9 @@ impl SimDisk {
             waiting: 0,
             free: SIZE,
             modified: TimestampMs(i64::MAX),
+            discarded: None,
+            copies: None,
+            probe: None,
         };
         Self { state: Arc::new(Mutex::new(state)), released: Arc::default() }
     }
@@ -192,6 +204,23 @@ impl SimDisk {
     /// Adds a mark to the record.
     pub fn mark(&self, what: u64) {
         self.state.lock().note(Op::Mark(what));
+    }
+
+    /// Calls `probe` before each operation and mark, and records the marks that it returns. This puts changes
+    /// outside this disk in order with those on it.
+    pub(crate) fn mark_with(&self, probe: impl FnMut() -> Vec<u64> + Send + 'static) {
+        self.state.lock().probe = Some(Box::new(probe));
+    }
+
+    /// Gives `.log` files a descriptor, which a server needs to send them. It belongs to a copy in the real
+    /// directory `dir`.
+    pub(crate) fn copy_segments_to(&self, dir: &Path) {
+        self.state.lock().copies = Some(dir.to_path_buf());
+    }
+
+    /// Discards writes to files that are opened from now on, if their names begin with `prefix`.
+    pub(crate) fn discard_writes(&self, prefix: &'static str) {
+        self.state.lock().discarded = Some(prefix);
     }
 
     /// Sets the time of the last change that every file reports. Without this call, it lies in the far future.
@@ -290,6 +319,9 @@ impl State {
 
     fn note(&mut self, op: Op) {
         if let Some(record) = &mut self.record {
+            if let Some(probe) = &mut self.probe {
+                record.ops.extend(probe().into_iter().map(Op::Mark));
+            }
             record.ops.push(op);
         }
     }
@@ -326,7 +358,8 @@ impl Image {
         let at = usize::try_from(at).expect("a test's file fits memory");
         let end = at + data.len();
         if content.len() < end {
-            content.resize(end, 0);
+            // Without optimization, `resize` writes byte by byte.
+            content.append(&mut vec![0; end - content.len()]);
         }
         match data {
             Data::Zeros(_) => content[at..end].fill(0),
@@ -393,7 +426,10 @@ impl Disk for SimDisk {
             }
             (None, _) => return Err(not_found()),
         };
-        Ok(Arc::new(SimFile { disk: self.clone(), inode, kind }))
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let discards = state.discarded.is_some_and(|prefix| name.starts_with(prefix));
+        let copy = state.copies.clone().filter(|_| name.ends_with(".log")).map(|dir| (dir, OnceLock::new()));
+        Ok(Arc::new(SimFile { disk: self.clone(), inode, kind, discards, copy }))
     }
 
     fn writes_direct(&self) -> bool {
@@ -499,6 +535,9 @@ struct SimFile {
     disk: SimDisk,
     inode: Inode,
     kind: FileKind,
+    discards: bool,
+    /// The directory for a real copy, and the copy once it is needed.
+    copy: Option<(PathBuf, OnceLock<File>)>,
 }
 
 impl DiskFile for SimFile {
@@ -516,6 +555,9 @@ impl DiskFile for SimFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
+        if self.discards {
+            return Ok(());
+        }
         let durable = self.kind == FileKind::Durable;
         if self.kind != FileKind::Cached {
             let aligned = |buf: &IoSlice<'_>| {
@@ -526,8 +568,8 @@ impl DiskFile for SimFile {
                 "a durable or direct write is aligned"
             );
         }
-        let bytes: Vec<u8> = bufs.iter().flat_map(|buf| buf.iter().copied()).collect();
-        let zeros = bytes.len() > BLOCK && bytes.iter().all(|byte| *byte == 0);
+        let bytes = bufs.iter().map(|buf| &**buf).collect::<Vec<_>>().concat();
+        let zeros = bytes.len() > BLOCK && bytes.chunks(BLOCK).all(|block| [0; BLOCK].starts_with(block));
         let data = if zeros { Data::Zeros(bytes.len()) } else { Data::Bytes(bytes.into()) };
         let len = data.len();
         let op = Op::Write { inode: self.inode, at, data, durable };
@@ -576,6 +618,10 @@ impl DiskFile for SimFile {
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        None
+        let (dir, copy) = self.copy.as_ref()?;
+        let copy = copy.get_or_init(|| tempfile::tempfile_in(dir).expect("the directory is writable"));
+        let state = self.disk.state.lock();
+        copy.write_all_at(state.image.contents.get(&self.inode)?, 0).expect("the copy is writable");
+        Some(copy.as_fd())
     }
 }
