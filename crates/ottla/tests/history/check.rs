@@ -1,0 +1,215 @@
+//! The rules. This is a pure function of a history, and knows neither the protocol nor the broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::history::{Batch, Event, Isolation, Partition, Poll, RecordId, TxnId};
+
+/// `docs/internals/history-checker.md` defines each rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rule {
+    LostWrite,
+    Duplicate,
+    AbortedRead,
+    OpenRead,
+    NonMonotonicPoll,
+    SkippedOffset,
+    TornTransaction,
+    UncommittedOffset,
+    LostOffset,
+    HangingTransaction,
+    WrongAnswer,
+}
+
+/// The violations of each rule that was violated.
+pub type Anomalies = BTreeMap<Rule, Vec<String>>;
+
+/// Checks a history that ends with a final read.
+pub fn check(events: &[Event]) -> Anomalies {
+    let mut checker = Checker::default();
+    for (at, event) in events.iter().enumerate() {
+        checker.apply(at, event);
+    }
+    checker.check_skips();
+    checker.check_final_read();
+    checker.check_early_reads();
+    checker.anomalies
+}
+
+#[derive(Default)]
+struct Checker<'a> {
+    sent: BTreeMap<RecordId, &'a Batch>,
+    txns: BTreeMap<TxnId, Txn>,
+    /// The highest offset of a DeleteRecords request.
+    deleted: BTreeMap<Partition, i64>,
+    logs: Logs<'a>,
+    /// Records that were read as committed before anybody asked to commit them.
+    early_reads: BTreeSet<(TxnId, Place)>,
+    final_read: Option<BTreeSet<(Isolation, RecordId)>>,
+    anomalies: Anomalies,
+}
+
+type Place = (Partition, i64);
+
+/// The contents of the logs, as acknowledgements and polls have shown them.
+#[derive(Default)]
+struct Logs<'a> {
+    records: BTreeMap<Place, RecordId>,
+    places: BTreeMap<RecordId, Place>,
+    polls: Vec<&'a Poll>,
+}
+
+#[derive(Default)]
+struct Txn {
+    may_commit: bool,
+    has_offsets: bool,
+    /// The first event that proves the commit: its acknowledgement, or a visible part.
+    committed_at: Option<usize>,
+    /// Whether one of its records or offsets was read as committed.
+    is_visible: bool,
+}
+
+impl<'a> Checker<'a> {
+    fn apply(&mut self, at: usize, event: &'a Event) {
+        match event {
+            Event::Sending(batch) => self.sent.extend(batch.records.iter().map(|record| (*record, batch))),
+            Event::Written { batch, offset } => {
+                for (record, offset) in batch.records.iter().zip(*offset..) {
+                    self.place(*record, (batch.partition, offset));
+                }
+            }
+            Event::OffsetsAdded(txn) => self.txn(*txn).has_offsets = true,
+            Event::Committing(txn) => self.txn(*txn).may_commit = true,
+            Event::Committed(txn) => _ = self.txn(*txn).committed_at.get_or_insert(at),
+            Event::Aborted(txn) => self.txn(*txn).may_commit = false,
+            Event::Polled(poll) => self.check_poll(at, poll),
+            Event::OffsetFetched { offset, stable_since } => self.check_offset(at, *offset, *stable_since),
+            Event::Deleting { partition, before } => {
+                let deleted = self.deleted.entry(*partition).or_default();
+                *deleted = (*deleted).max(*before);
+            }
+            Event::WrongAnswer(what) => self.report(Rule::WrongAnswer, what.clone()),
+            Event::StillOpen(what) => self.report(Rule::HangingTransaction, what.clone()),
+            Event::Crashed { may_lose: true } => {
+                // Other records can get the offsets of lost ones. Later polls show which ones are left.
+                self.check_skips();
+                self.logs.records.retain(|_, record| self.sent[record].txn.is_some());
+                self.logs.places.retain(|record, _| self.sent[record].txn.is_some());
+            }
+            Event::FinalRead => self.final_read = Some(BTreeSet::new()),
+            Event::Crashed { may_lose: false } | Event::Refused | Event::Saved(_) => {}
+        }
+    }
+
+    /// Notes where a record is. It has one place, and keeps it.
+    fn place(&mut self, record: RecordId, place: Place) {
+        if let Some(other) = self.logs.places.insert(record, place).filter(|other| *other != place) {
+            self.report(Rule::Duplicate, format!("{record:?} is at {other:?} and at {place:?}"));
+        }
+        if let Some(other) = self.logs.records.insert(place, record).filter(|other| *other != record) {
+            self.report(Rule::LostWrite, format!("{record:?} has replaced {other:?} at {place:?}"));
+        }
+    }
+
+    fn check_poll(&mut self, at: usize, poll: &'a Poll) {
+        self.logs.polls.push(poll);
+        let mut position = poll.passed.start;
+        for &(offset, record) in &poll.records {
+            let place = (poll.partition, offset);
+            if offset < position {
+                self.report(Rule::NonMonotonicPoll, format!("a consumer at {position} got {place:?}"));
+            }
+            position = offset + 1;
+            let Some(&batch) = self.sent.get(&record).filter(|batch| batch.partition == poll.partition)
+            else {
+                self.report(Rule::WrongAnswer, format!("nobody sent {record:?} to {place:?}"));
+                continue;
+            };
+            self.place(record, place);
+            if let Some(read) = &mut self.final_read {
+                read.insert((poll.isolation, record));
+            }
+            if let (Some(txn), Isolation::Committed) = (batch.txn, poll.isolation)
+                && !self.observe_commit(at, txn)
+            {
+                self.early_reads.insert((txn, place));
+            }
+        }
+    }
+
+    fn check_offset(&mut self, at: usize, offset: TxnId, stable_since: Option<usize>) {
+        if offset.number > 0 && !(self.txn(offset).has_offsets && self.observe_commit(at, offset)) {
+            self.report(Rule::UncommittedOffset, format!("event {at} shows the offset of {offset:?}"));
+        }
+        let Some(asked_at) = stable_since else { return };
+        let later = TxnId { number: offset.number + 1, ..offset }..TxnId { number: u32::MAX, ..offset };
+        let is_due = |txn: &Txn| txn.has_offsets && txn.committed_at.is_some_and(|at| at < asked_at);
+        if let Some((&due, _)) = self.txns.range(later).find(|(_, txn)| is_due(txn)) {
+            self.report(Rule::LostOffset, format!("event {at} shows {} after {due:?}", offset.number));
+        }
+    }
+
+    /// Notes that a part of a transaction is visible. Returns whether it may be.
+    fn observe_commit(&mut self, at: usize, txn: TxnId) -> bool {
+        let txn = self.txn(txn);
+        if txn.may_commit {
+            txn.is_visible = true;
+            txn.committed_at.get_or_insert(at);
+        }
+        txn.may_commit
+    }
+
+    fn check_early_reads(&mut self) {
+        for (txn, place) in std::mem::take(&mut self.early_reads) {
+            let rule = if self.txn(txn).may_commit { Rule::OpenRead } else { Rule::AbortedRead };
+            self.report(rule, format!("{place:?} of {txn:?} was read as committed"));
+        }
+    }
+
+    fn check_skips(&mut self) {
+        for poll in std::mem::take(&mut self.logs.polls) {
+            let Poll { partition, isolation, passed, records } = poll;
+            let got: BTreeSet<_> = records.iter().map(|(offset, _)| *offset).collect();
+            let mut known = self.logs.records.range((*partition, passed.start)..(*partition, passed.end));
+            let skipped =
+                known.find(|(place, record)| !got.contains(&place.1) && self.is_due(**record, *isolation));
+            if let Some(skipped) = skipped {
+                self.report(
+                    Rule::SkippedOffset,
+                    format!("{isolation:?} poll of {passed:?} lacks {skipped:?}"),
+                );
+            }
+        }
+    }
+
+    fn check_final_read(&mut self) {
+        let read = self.final_read.take().expect("the history ends with a final read");
+        for (record, place) in self.logs.places.clone() {
+            let is_deleted = self.deleted.get(&place.0).is_some_and(|before| place.1 < *before);
+            for isolation in [Isolation::Uncommitted, Isolation::Committed] {
+                if is_deleted || read.contains(&(isolation, record)) || !self.is_due(record, isolation) {
+                    continue;
+                }
+                let txn = self.sent[&record].txn;
+                let is_torn =
+                    isolation == Isolation::Committed && txn.is_some_and(|txn| self.txn(txn).is_visible);
+                let rule = if is_torn { Rule::TornTransaction } else { Rule::LostWrite };
+                self.report(rule, format!("the final {isolation:?} read lacks {place:?} of {txn:?}"));
+            }
+        }
+    }
+
+    /// Whether a consumer that passes the offset of a record must get it. All rules about missing records ask
+    /// here.
+    fn is_due(&self, record: RecordId, isolation: Isolation) -> bool {
+        let is_committed = |txn| self.txns.get(&txn).is_some_and(|txn| txn.committed_at.is_some());
+        isolation == Isolation::Uncommitted || self.sent[&record].txn.is_none_or(is_committed)
+    }
+
+    fn txn(&mut self, id: TxnId) -> &mut Txn {
+        self.txns.entry(id).or_default()
+    }
+
+    fn report(&mut self, rule: Rule, what: String) {
+        self.anomalies.entry(rule).or_default().push(what);
+    }
+}

@@ -1,0 +1,20 @@
+//! Records what producers and consumers see while the broker crashes, and checks these histories.
+//!
+//! `docs/internals/history-checker.md` has the rules, and the variables that make a run longer.
+
+mod check;
+mod connection;
+mod consumer;
+mod each_step;
+mod history;
+mod machine;
+mod plan;
+mod planted;
+#[expect(dead_code, reason = "these tests never stop the broker cleanly")]
+#[path = "../kill/process.rs"]
+mod process;
+mod producer;
+mod requests;
+mod run;
+mod under_load;
+mod workload;

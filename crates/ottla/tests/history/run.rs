@@ -1,0 +1,105 @@
+//! The seeds of a test, and its report.
+
+use std::{env, fmt::Write, fs, ops::Range, path::Path, thread};
+
+use ottla_storage::{Random, SeededRandom};
+
+use crate::{check::check, history::Event};
+
+/// Seeded choices.
+pub struct Dice(SeededRandom);
+
+impl Dice {
+    pub fn new(seed: u64) -> Self {
+        Self(SeededRandom::new(seed))
+    }
+
+    pub fn seed(&self) -> u64 {
+        self.0.next_u64()
+    }
+
+    pub fn below(&self, limit: usize) -> usize {
+        (self.0.next_u64() % limit as u64) as usize
+    }
+
+    pub fn one_in(&self, cases: usize) -> bool {
+        self.below(cases) == 0
+    }
+
+    pub fn pick<T: Copy>(&self, choices: &[T]) -> T {
+        choices[self.below(choices.len())]
+    }
+}
+
+/// The counts of a test. It prints them when it is dropped, so that a failed test shows its seed too.
+#[derive(Default)]
+pub struct Run {
+    seeds: Range<u64>,
+    histories: usize,
+    operations: usize,
+    commits: usize,
+    refusals: usize,
+    crashes: usize,
+    anomalies: usize,
+}
+
+impl Run {
+    /// Calls `test` with each of `OTTLA_HISTORY_SEEDS` seeds, from `OTTLA_HISTORY_SEED` on.
+    pub fn each_seed(test: impl Fn(&mut Self, &Dice)) {
+        let variable = |name| env::var(name).map_or(1, |value| value.parse::<u64>().expect(name));
+        let first = variable("OTTLA_HISTORY_SEED");
+        let mut run = Self::default();
+        for seed in first..first + variable("OTTLA_HISTORY_SEEDS") {
+            run.seeds = first..seed + 1;
+            test(&mut run, &Dice::new(seed));
+        }
+    }
+
+    pub fn is_long() -> bool {
+        env::var_os("OTTLA_HISTORY_SEEDS").is_some()
+    }
+
+    /// Checks a history. If it has anomalies, this writes it to a file and panics.
+    pub fn check(&mut self, case: &str, events: &[Event]) {
+        self.histories += 1;
+        for event in events {
+            match event {
+                // A producer saves itself once for each step.
+                Event::Saved(producer) => self.operations += usize::from(!producer.planner.steps.is_empty()),
+                Event::Polled(_) | Event::Deleting { .. } => self.operations += 1,
+                Event::Committed(_) => self.commits += 1,
+                Event::Refused => self.refusals += 1,
+                Event::Crashed { .. } => self.crashes += 1,
+                _ => {}
+            }
+        }
+        let mut anomalies = check(events);
+        if anomalies.is_empty() {
+            return;
+        }
+        self.anomalies = anomalies.values().map(Vec::len).sum();
+        anomalies.values_mut().for_each(|cases| cases.truncate(3));
+        let mut text = String::new();
+        events.iter().enumerate().for_each(|(at, event)| writeln!(text, "{at} {event:?}").unwrap());
+        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(test_name().replace("::", "-") + ".history");
+        fs::write(&path, text).unwrap();
+        panic!("seed {}, {case}: {anomalies:#?}\nthe history is in {}", self.seeds.end - 1, path.display());
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        let Self { seeds, histories, operations, commits, refusals, crashes, anomalies } = self;
+        println!(
+            "{}: seeds {} to {}, {histories} histories, {operations} operations, {commits} commits, \
+             {refusals} refusals, {crashes} crashes, {anomalies} anomalies",
+            test_name(),
+            seeds.start,
+            seeds.end.saturating_sub(1),
+        );
+    }
+}
+
+fn test_name() -> String {
+    thread::current().name().unwrap_or("test").to_owned()
+}

@@ -1,0 +1,65 @@
+//! Crashes at random moments while all clients run.
+
+use std::time::Duration;
+
+use ottla_testing_internal::NOTHING;
+
+use crate::{
+    connection::Target,
+    history::{Event, History},
+    machine::{Durability, Machine},
+    process::Broker,
+    run::{Dice, Run},
+    workload::{conclude, load, prepare},
+};
+
+/// The crashes under load in one history. Crashes during recovery are extra.
+const CRASHES: usize = 4;
+
+#[test]
+fn power_cuts() {
+    Run::each_seed(|run, dice| run.check("fsync", &cut_at_random(Durability::Fsync, dice)));
+}
+
+#[test]
+fn power_cuts_with_durability_os() {
+    Run::each_seed(|run, dice| run.check("os", &cut_at_random(Durability::Os, dice)));
+}
+
+#[test]
+fn kills() {
+    Run::each_seed(|run, dice| {
+        let (data, history) = (tempfile::tempdir().unwrap(), History::default());
+        let mut broker = Broker::start(data.path());
+        prepare(Target::new(broker.address), &history);
+        for _ in 0..CRASHES {
+            load(Target::new(broker.address), &history, dice, 50 + dice.below(1500), || broker.kill());
+            history.record(Event::Crashed { may_lose: false });
+            if dice.one_in(3) {
+                Broker::start_and_kill(data.path(), Duration::from_millis(dice.seed() % 80));
+                history.record(Event::Crashed { may_lose: false });
+            }
+            broker = Broker::start(data.path());
+        }
+        conclude(&mut Target::new(broker.address).connect(), &history);
+        run.check("SIGKILL", &history.into_events());
+    });
+}
+
+fn cut_at_random(durability: Durability, dice: &Dice) -> Vec<Event> {
+    let prepared = Machine::new(durability).run(prepare);
+    let mut machine = prepared.cut(prepared.steps_from(prepared.events.len())[0], dice.seed(), NOTHING);
+    for _ in 0..CRASHES {
+        // Recovery finds transactions in segments, in checkpoints or only in the write-ahead log.
+        machine.options.run_bytes = dice.pick(&[2 << 10, 16 << 10, 1 << 20]);
+        machine.options.checkpoint_interval = Duration::from_millis(dice.pick(&[0, 20, 1000]));
+        let uptime = machine.run(|target, history| load(target, history, dice, 50 + dice.below(1500), || {}));
+        let steps = uptime.steps_from(0);
+        machine = uptime.cut(dice.pick(&steps[steps.len() / 2..]), dice.seed(), NOTHING);
+        if dice.one_in(3) {
+            let recovery = machine.run(|_, _| {});
+            machine = recovery.cut(dice.pick(&recovery.steps_from(0)), dice.seed(), NOTHING);
+        }
+    }
+    machine.run(|target, history| conclude(&mut target.connect(), history)).events
+}
