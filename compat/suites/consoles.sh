@@ -16,7 +16,7 @@ checks() {  # LABEL COMMAND…: passes on the lines of a program whose checks ar
 java_client() {  # CONSOLE RELEASE: the release of kafka-clients that the console uses
   local jars=$CACHE/old-java/kafka-clients-$2 label="$1 (kafka-clients $2)" why
   if [ ! -d "$jars" ]; then
-    why=$(timeout 600 mvn -q -B -f "$here/old-java/pom.xml" dependency:copy-dependencies -Dartifact=kafka-clients -Drelease="$2" -DoutputDirectory="$jars.part" 2>&1) ||
+    why=$(timeout 600 mvn -q -B -f "$here/../kafka/artifact.xml" dependency:copy-dependencies -Dartifact=kafka-clients -Drelease="$2" -DoutputDirectory="$jars.part" 2>&1) ||
       { result SKIP 0 "consoles: $label: its jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"; return; }
     mv "$jars.part" "$jars"
   fi

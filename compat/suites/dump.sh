@@ -1,5 +1,5 @@
 # Kafka's DumpLogSegments over the segments that the broker wrote: it has to find no fault, and the records, in order.
-# Needs Java 17 and Kafka's jars, and the broker's data directory in BROKER_DATA.
+# Needs JDK 17 and Kafka's jars, and the broker's data directory in BROKER_DATA.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${BROKER_DATA:-}" ] || skip_suite "dump: BROKER_DATA does not name the broker's data directory"
 kafka_libs dump; own_directory; quiet_log4j log4j2.properties
@@ -22,10 +22,12 @@ dump() {  # OPTION…: DumpLogSegments over $segments, failing if it names a fau
   # With --deep-iteration it takes the first record of a segment for a gap: "-1 is followed by 4556".
   ! grep -v '^| offset' dumped | grep -m3 -iE 'isvalid: false|mismatch|exception|error|not found|out of order|^ *[0-9]+ is followed by|corrupt|truncat|invalid'
 }
-produce() {  # TOPIC CODEC: the values into one partition with segments of 4 MiB; waits until the flusher has nothing to do
+plainly() { tool $T.ConsoleProducer --bootstrap-server "$addr" --topic "$1" --compression-codec "$2"; }  # TOPIC CODEC
+in_transactions() { cut -c-450 | tool "$here/Transact.java" "$addr" "$1" 250 > sent || { tail -3 sent; return 1; }; }  # TOPIC
+produce() {  # TOPIC HOW [CODEC]: the values into one partition with segments of 4 MiB; waits until the flusher has nothing to do
   : > "$1"
   tool $T.TopicCommand --bootstrap-server "$addr" --create --topic "$1" --partitions 1 --config segment.bytes=4194304 >/dev/null &&
-  tool $T.ConsoleProducer --bootstrap-server "$addr" --topic "$1" --compression-codec "$2" < values || return
+  "$2" "$1" "${@:3}" < values || return
   local before=-1 now i
   for i in $(seq 60); do
     directory=$(logs_of "$1" | tail -1)
@@ -51,12 +53,28 @@ payloads() {
 offset_indexes() { each "$1" index && dump --index-sanity-check && dump --verify-index-only && dump && grep -q 'offset: [1-9]' dumped; }
 time_indexes() { each "$1" timeindex && dump && grep -q 'timestamp: [1-9]' dumped; }
 
+closed_segments() { several_segments "$1" && unset 'segments[-1]'; }
+markers() {  # each transaction has 250 records and then one marker; half of the producers abort
+  closed_segments "$1" && dump --deep-iteration --print-data-log || return
+  awk -v size=250 -f "$here/dump/aborted.awk" dumped > aborted || { tail -3 aborted; return 1; }
+  [ "$(wc -l < aborted)" -ge 12 ] && [ "$(grep -c 'endTxnMarker: COMMIT' dumped)" -ge 12 ]
+}
+transaction_indexes() {
+  markers "$1" || return
+  segments=("${segments[@]/%.log/.txnindex}")
+  dump && grep -o 'producerId: .*' dumped | diff aborted -
+}
+
 for codec in none zstd; do
-  check "$codec: produce 11 MB" produce "$t-$codec" $codec
+  check "$codec: produce 11 MB" produce "$t-$codec" plainly $codec
   check "$codec: several segments" several_segments "$t-$codec"
   check "$codec: batches are whole and in order" batches "$t-$codec"
   check "$codec: records are those produced" payloads "$t-$codec"
   check "$codec: offset indexes" offset_indexes "$t-$codec"
   check "$codec: time indexes" time_indexes "$t-$codec"
 done
+check "transactions: produce 11 MB" produce "$t-txn" in_transactions
+check "transactions: batches are whole and in order" batches "$t-txn"
+check "transactions: a control batch ends each" markers "$t-txn"
+check "transactions: .txnindex lists those that were aborted" transaction_indexes "$t-txn"
 exit 0

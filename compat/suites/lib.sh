@@ -31,6 +31,15 @@ kafka_libs() {  # NAME of the suite
   rm -rf "$libs"; mv "$libs.part" "$libs"
 }
 
+# Fetches one of Kafka's artifacts and its dependencies, once. Prints the reason if it fails.
+release_jars() {  # ARTIFACT RELEASE DIRECTORY
+  local why
+  [ -d "$3" ] && return
+  if why=$(timeout 600 mvn -q -B -f "$here/../kafka/artifact.xml" dependency:copy-dependencies -Dartifact="$1" -Drelease="$2" -DoutputDirectory="$3.part" 2>&1)
+  then mv "$3.part" "$3"
+  else echo "its jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"; return 1; fi
+}
+
 quiet_log4j() {  # FILE: a configuration that shows errors only
   printf '%s\n' rootLogger.level=ERROR rootLogger.appenderRef.c.ref=c appender.c.type=Console appender.c.name=c \
     appender.c.target=SYSTEM_ERR appender.c.layout.type=PatternLayout > "$1"

@@ -14,17 +14,11 @@ check() {  # NAME COMMAND…
 }
 
 # Releases and their programs
-fetch() {  # ARTIFACT RELEASE: its jars, in $jars/ARTIFACT-RELEASE
-  local to=$jars/$1-$2 why
-  [ -d "$to" ] && return
-  if why=$(timeout 600 mvn -q -B -f "$here/old-java/pom.xml" dependency:copy-dependencies -Dartifact="$1" -Drelease="$2" -DoutputDirectory="$to.part" 2>&1)
-  then mv "$to.part" "$to"
-  else echo "its jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')" > unfetched; return 1; fi
-}
+fetch() { release_jars "$1" "$2" "$jars/$1-$2" >> unfetched; }  # ARTIFACT RELEASE
 client() {  # RELEASE CLASS ARGUMENT…: Produce or Consume, over the clients of a release or of today
   local release=$1 path="$libs/*" classes=$jars/programs-$1 sources=(Produce Consume Later); shift
   [ "$release" = today ] || { fetch kafka-clients "$release" || return; path="$jars/kafka-clients-$release/*"; }
-  if [ ! -d "$classes" ] || [ "$here/old-java" -nt "$classes" ]; then
+  if [ ! -d "$classes" ] || [ -n "$(find "$here/old-java" -newer "$classes")" ]; then
     [ "$release" != 0.8.2.2 ] || sources=(Produce Later)
     rm -rf "$classes"; javac -nowarn -d "$classes" -cp "$path" $(printf "$here/old-java/%s.java " "${sources[@]}") || return
   fi
@@ -45,10 +39,10 @@ same() {  # SENT PRODUCER READ CONSUMER: whether two files have the same records
   local n=$(( $(fields "$2") < $(fields "$4") ? $(fields "$2") : $(fields "$4") ))
   diff <(cut -d' ' -f1-$n "$1" | sort) <(grep -E '^[0-9]+ [0-9]+ key-of-' "$3" | cut -d' ' -f1-$n | sort) | head -5; return "${PIPESTATUS[0]}"
 }
-consume() {  # RELEASE TOPIC PRODUCER [GROUP SENT]: reads what was sent to the topic
+consume() {  # RELEASE TOPIC PRODUCER [GROUP SENT FETCH-BYTES]: reads what was sent to the topic
   local sent=${5:-$2}
   [ -s "$sent" ] || { echo "nothing was sent"; return 1; }
-  client "$1" Consume "$addr" "$2" "${4:-$2-$1}" "$(wc -l < "$sent")" > read || { tail -5 read; return 1; }
+  client "$1" Consume "$addr" "$2" "${4:-$2-$1}" "$(wc -l < "$sent")" "${@:6}" > read || { tail -5 read; return 1; }
   same "$sent" "$3" read "$1"
 }
 
@@ -64,6 +58,15 @@ check "today's producer, each codec" todays
 for release in "${consumers[@]}"; do check "today's producer, $release: consumer" consume "$release" "$t-today" today; done
 check "today's producer, zstd" produce today "$t-zstd" zstd
 for release in "${consumers[@]}"; do check "today's producer, zstd, $release: consumer" consume "$release" "$t-zstd" today; done
+
+# Formats 0 and 1 have no control batches. Their consumers get aborted records too, like others with read_uncommitted.
+transact() { seq 24 | tool "$here/Transact.java" "$addr" "$t-txn" 1 > "$t-txn" || { tail -5 "$t-txn"; return 1; }; }
+check "transactions: today's producers" transact
+for release in 0.9.0.1 0.10.0.1 0.10.2.2; do
+  check "transactions: $release: consumer passes control batches" consume "$release" "$t-txn" today
+  check "transactions: $release: consumer passes more control batches than fit into a fetch" \
+    consume "$release" "$t-txn" today "$t-small-$release" "$t-txn" 300
+done
 
 # One group
 in_turn() {  # each member finds the new records alone, which one of the other generation has sent

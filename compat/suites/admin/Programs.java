@@ -26,6 +26,7 @@ public class Programs {
     private static byte[] output;
     private static int code;
     private static final Map<String, List<Member>> members = new HashMap<>();
+    private static final Map<String, Producer<String, String>> transactions = new HashMap<>();
 
     public static void main(String[] args) throws Exception {
         broker = args[0];
@@ -74,6 +75,12 @@ public class Programs {
             case "join" -> join(words[0], words[1], words[2], words.length > 3 ? words[3] : null);
             case "leave" -> { for (Member member : members.remove(words[0])) member.close(); }
             case "remove-members" -> removeMembers(words[0], Arrays.asList(words).subList(1, words.length));
+            case "begin" -> begin(words[0], words[1], Integer.parseInt(words[2]));
+            case "commit" -> finish(words[0], Producer::commitTransaction);
+            case "abort" -> finish(words[0], Producer::abortTransaction);
+            case "read-committed" -> readCommitted(new TopicPartition(words[0], Integer.parseInt(words[1])));
+            case "list-by-state" -> listByState(TransactionState.parse(words[0]));
+            case "list-by-producer-of" -> listByProducerOf(words[0]);
             default -> throw new IllegalArgumentException(command);
         }
     }
@@ -107,6 +114,55 @@ public class Programs {
                 sent.add(producer.send(new ProducerRecord<>(topic, partition, firstTime + i * 1000L, null, "record " + i)));
             }
             for (var it : sent) it.get();
+        }
+    }
+
+    /** Begins a transaction with two records, whose value is the transactional id. */
+    private static void begin(String id, String topic, int partition) throws Exception {
+        var settings = Map.<String, Object>of("bootstrap.servers", broker, "transactional.id", id, "transaction.timeout.ms", 600_000);
+        var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
+        transactions.put(id, producer);
+        producer.initTransactions();
+        producer.beginTransaction();
+        for (int i = 0; i < 2; i++) producer.send(new ProducerRecord<>(topic, partition, null, id)).get();
+    }
+
+    /** Ends a transaction, and closes its producer. */
+    private static void finish(String id, java.util.function.Consumer<Producer<String, String>> how) {
+        try (var producer = transactions.remove(id)) { how.accept(producer); }
+    }
+
+    /** Prints the last stable offset of a partition, and the committed records before it. */
+    private static void readCommitted(TopicPartition partition) throws Exception {
+        var settings = Map.<String, Object>of("bootstrap.servers", broker, "isolation.level", "read_committed",
+            "auto.offset.reset", "earliest", "fetch.max.wait.ms", 10);
+        try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            consumer.assign(List.of(partition));
+            long stable = consumer.endOffsets(List.of(partition)).get(partition);
+            System.out.println("last stable offset " + stable);
+            for (int polls = 0; consumer.position(partition) < stable; polls++) {
+                if (polls == 300) throw new TimeoutException("the consumer stalled");
+                for (var it : consumer.poll(java.time.Duration.ofMillis(100))) System.out.println(it.offset() + " " + it.value());
+            }
+        }
+    }
+
+    /** Lists the transactions in a state. No program does this. */
+    private static void listByState(TransactionState state) throws Exception {
+        list(new ListTransactionsOptions().filterStates(List.of(state)));
+    }
+
+    /** Looks up the producer id of a transactional id, and lists the transactions with this producer id. */
+    private static void listByProducerOf(String id) throws Exception {
+        try (var admin = Admin.create(Map.of("bootstrap.servers", broker))) {
+            long producer = admin.describeTransactions(List.of(id)).description(id).get().producerId();
+            list(new ListTransactionsOptions().filterProducerIds(List.of(producer)));
+        }
+    }
+
+    private static void list(ListTransactionsOptions filters) throws Exception {
+        try (var admin = Admin.create(Map.of("bootstrap.servers", broker))) {
+            for (var it : admin.listTransactions(filters).all().get()) System.out.println(it.transactionalId() + " " + it.state());
         }
     }
 

@@ -175,7 +175,7 @@ def main():
                 seconds = time.time() - start
                 same = len(lines) == len(wanted) and all(map(matches, wanted, lines))
                 # Apache Kafka applies changes asynchronously.
-                if same or seconds > 2 or not re.search("--(list|describe)", part[0]):
+                if same or seconds > 2 or not re.search("--(list|describe)|^kafka-transactions (list|describe)|^read-committed", part[0]):
                     break
                 time.sleep(0.2)
             if not same and os.environ.get("RECORD"):

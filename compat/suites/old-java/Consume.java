@@ -10,8 +10,8 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.common.TopicPartition;
 
 /**
- * Consume ADDR TOPIC GROUP COUNT: reads COUNT records as a member of a group, and what comes within half a second after them, and
- * commits. Prints each record as Produce does.
+ * Consume ADDR TOPIC GROUP COUNT [FETCH-BYTES]: reads COUNT records as a member of a group, and what comes within half a second after
+ * them, and commits. Prints each record as Produce does.
  */
 final class Consume {
     public static void main(String[] args) throws Exception {
@@ -21,6 +21,9 @@ final class Consume {
         config.put("auto.offset.reset", "earliest");
         config.put("key.deserializer", "org.apache.kafka.common.serialization.StringDeserializer");
         config.put("value.deserializer", "org.apache.kafka.common.serialization.StringDeserializer");
+        if (args.length > 4) {
+            config.put("max.partition.fetch.bytes", args[4]);
+        }
         KafkaConsumer<String, String> consumer = new KafkaConsumer<>(config);
         consumer.subscribe(Collections.singletonList(args[1]), new ConsumerRebalanceListener() {
             public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}

@@ -1,7 +1,6 @@
 """For pytest: prints a line 'PASS|FAIL|SKIP SECONDS NAME' per test, and leaves out those that are not to run."""
 import os
 
-import pytest
 from checks import wanted
 
 protocol = os.environ["TEST_CONSUMER_GROUP_PROTOCOL"]

@@ -1,9 +1,9 @@
-<!-- One old release of Kafka's clients (artifact kafka-clients) or of Kafka with its tools (kafka_2.12), with all it needs:
+<!-- One release of one of Kafka's artifacts, such as kafka-clients, kafka-streams or kafka_2.12, with all it needs:
      mvn dependency:copy-dependencies -Dartifact=… -Drelease=…. Nothing is built. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla.compat</groupId>
-  <artifactId>old-java</artifactId>
+  <artifactId>artifact</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
   <properties>

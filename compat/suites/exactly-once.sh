@@ -1,0 +1,22 @@
+# Kafka's TransactionalMessageCopier and a Kafka Streams word count, while they and the broker are killed (exactly-once/check.py).
+# It starts brokers itself: the binary that OTTLA names, or the Apache Kafka of KAFKA_VERSION. Needs a JDK of at least 17, Maven, and
+# Python 3.9 with venv.
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+[ -n "${OTTLA:-}${KAFKA_VERSION:-}" ] || skip_suite "exactly-once: it starts brokers itself; use --kafka instead of --broker"
+command -v javac >/dev/null || skip_suite "exactly-once: javac is not installed"
+python_clients exactly-once; own_directory; mkdir -p "$CACHE/kafka" "$CACHE/logs"
+
+check() {  # NAME PROGRAM ARTIFACT RELEASE
+  local name="exactly-once: $1 $4" jars=$CACHE/kafka/$3-$4 start=$EPOCHREALTIME out code log
+  wanted "$name" || return
+  out=$(release_jars "$3" "$4" "$jars") || { result SKIP 0 "$name: $out"; return; }
+  mkdir "$dir/$2-$4"; cd "$dir/$2-$4" || exit 1
+  out=$("$venv/bin/python" "$here/exactly-once/check.py" "$2" "$jars" 2>&1); code=$?
+  report "$name" "$start" $code "$out"
+  [ $code != 0 ] || echo "$out"
+  for log in broker program; do mv $log.log "$CACHE/logs/exactly-once-$2-$4.$log"; done
+}
+check TransactionalMessageCopier copier kafka-tools 3.9.1
+check TransactionalMessageCopier copier kafka-tools 4.3.1
+check "word count with Kafka Streams" word-count kafka-streams 4.3.1
+exit 0

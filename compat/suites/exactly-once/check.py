@@ -1,0 +1,190 @@
+"""check.py copier|word-count JARS: runs a Java program that transforms the topic "input" into the topic "output".
+
+While a transaction is open, SIGKILL hits the program, then the broker, then both. Afterwards, librdkafka reads the output with
+read_committed. It must find exactly the expected values for each key, in order. Data and logs go to the working directory.
+"""
+import os
+import random
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections import Counter
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Callable
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+
+HERE = Path(__file__).parent
+PARTITIONS = 4
+RECORDS = 12_000
+PATIENCE_SECONDS = 180
+Values = dict[str, list[str]]  # by key
+
+
+class Process:
+    """A process that can be killed and started again."""
+
+    def __init__(self, name: str, command: list[str]) -> None:
+        self.command, self.log, self.starts = command, Path(f"{name}.log"), 0
+        self.start()
+
+    def start(self) -> None:
+        with self.log.open("a") as log:
+            self.child = subprocess.Popen(self.command, stdout=log, stderr=log)
+        self.starts += 1
+
+    def kill(self) -> None:
+        self.child.kill()
+        self.child.wait()
+
+    def ended(self) -> bool:
+        return self.child.poll() is not None
+
+
+class Topics:
+    """Writes the input, and watches the program's offsets and output."""
+
+    def __init__(self, address: str) -> None:
+        self.settings = {"bootstrap.servers": address, "log_level": 0, "reconnect.backoff.max.ms": 200}
+        # With read_committed, librdkafka would wait for the offsets of open transactions.
+        self.watcher = self.consumer("read_uncommitted")
+        self.stable_watcher = self.consumer("read_committed")
+
+    def consumer(self, isolation: str) -> Consumer:
+        return Consumer({**self.settings, "group.id": "program", "enable.auto.commit": False, "isolation.level": isolation,
+                         "enable.partition.eof": True, "check.crcs": True})
+
+    def fill(self, lines: Values) -> None:
+        producer = Producer({**self.settings, "enable.idempotence": True, "batch.num.messages": 100})
+        producer.list_topics("output", PATIENCE_SECONDS)  # creates the topic
+        for key, values in lines.items():
+            for value in values:
+                producer.produce("input", value, key, partition=int(key))
+        assert producer.flush(PATIENCE_SECONDS) == 0, "the input was not acknowledged"
+
+    def processed(self) -> int:
+        """The sum of the program's committed offsets. Waits for a broker that is starting."""
+        partitions = [TopicPartition("input", number) for number in range(PARTITIONS)]
+        for _ in range(PATIENCE_SECONDS):
+            with suppress(KafkaException):
+                offsets = self.watcher.committed(partitions, 1)
+                if not any(it.error for it in offsets):
+                    return sum(max(it.offset, 0) for it in offsets)
+            time.sleep(0.2)
+        raise AssertionError("the broker returns no committed offsets")
+
+    def output(self, isolation: str) -> Values:
+        consumer = self.consumer(isolation)
+        consumer.assign([TopicPartition("output", number, OFFSET_BEGINNING) for number in range(PARTITIONS)])
+        found: Values = {}
+        unfinished = set(range(PARTITIONS))
+        while unfinished:
+            record = consumer.poll(PATIENCE_SECONDS)
+            assert record is not None, "the reader stalled"
+            if error := record.error():
+                assert error.code() == KafkaError._PARTITION_EOF, error
+                unfinished.discard(record.partition())
+            else:
+                found.setdefault(record.key().decode(), []).append(record.value().decode())
+        consumer.close()
+        return found
+
+    def stable(self) -> bool:
+        """Whether the output has no open transaction."""
+        for number in range(PARTITIONS):
+            (_, end), (_, stable) = (it.get_watermark_offsets(TopicPartition("output", number), PATIENCE_SECONDS)
+                                     for it in (self.watcher, self.stable_watcher))
+            if stable < end:
+                return False
+        return True
+
+
+def copier(address: str, lines: Values) -> tuple[list[str], Values]:
+    """Java's arguments, and the expected output."""
+    return f"""org.apache.kafka.tools.TransactionalMessageCopier --broker-list {address} --input-topic input --input-partition 0
+        --output-topic output --consumer-group program --transactional-id copier --transaction-size 50 --enable-random-aborts
+        --group-mode --use-group-metadata""".split(), lines
+
+
+def word_count(address: str, lines: Values) -> tuple[list[str], Values]:
+    """Java's arguments, and the expected output: the counts 1, 2, 3 and so on for each word."""
+    totals = Counter(word for values in lines.values() for line in values for word in line.split())
+    return [str(HERE / "WordCount.java"), address], {word: [str(n + 1) for n in range(total)] for word, total in totals.items()}
+
+
+def free_port() -> int:
+    """A port below those of outgoing connections. The next one is free too, for Apache Kafka's controller."""
+    for port in random.sample(range(20_000, 30_000), 100):
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)), socket.create_server(("127.0.0.1", port + 1)):
+            return port
+    raise AssertionError("no free port")
+
+
+def broker_command(port: int) -> list[str]:
+    partitions = f"num.partitions={PARTITIONS}"
+    if ottla := os.environ.get("OTTLA"):
+        return [ottla, "serve", "--data", "data", "--listen", f"127.0.0.1:{port}", "--set", partitions]
+    libs = f"LIBS={os.environ['CACHE']}/kafka/libs-{os.environ['KAFKA_VERSION']}"
+    return ["env", "STAY=1", libs, str(HERE / "../../kafka/start.sh"), "data", str(port), partitions]
+
+
+def size(values: Values) -> int:
+    return sum(map(len, values.values()))
+
+
+def disturb(broker: Process, program: Process, topics: Topics, outputs: int) -> None:
+    """Kills the processes while the program works, and waits until it has finished."""
+
+    def until(what: str, reached: Callable[[], bool]) -> None:
+        end = time.monotonic() + PATIENCE_SECONDS
+        while not reached():
+            assert not broker.ended(), "the broker ended"
+            assert not program.ended() or program.child.returncode == 0, f"the program failed: {program.log.read_text()[-300:]}"
+            assert time.monotonic() < end, f"timed out waiting for {what}"
+            time.sleep(0.05)
+
+    done = 0
+    for victims in ([program], [broker], [program, broker]):
+        until("progress", lambda: topics.processed() >= done + RECORDS // 12)
+        time.sleep(0.1)  # The transaction that made this progress may still lack its markers.
+        until("an open transaction", lambda: not topics.stable())
+        for victim in victims:
+            victim.kill()
+        for victim in victims:
+            victim.start()
+        done = topics.processed()
+        assert done < RECORDS, "the program finished before it was killed"
+    until("the last offsets", lambda: topics.processed() == RECORDS)
+    until("the last output", lambda: size(topics.output("read_committed")) >= outputs)
+    until("the end of all transactions", topics.stable)
+
+
+def main(name: str, jars: str) -> None:
+    port = free_port()
+    address = f"127.0.0.1:{port}"
+    # All lines differ, because the two moduli are coprime and their product exceeds RECORDS.
+    lines = {str(key): [f"a{n % 101} b{n % 127}" for n in range(key, RECORDS, PARTITIONS)] for key in range(PARTITIONS)}
+    arguments, expected = {"copier": copier, "word-count": word_count}[name](address, lines)
+    java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Djava.io.tmpdir={Path.cwd()}", "-cp", f"{jars}/*"]
+    with ExitStack() as cleanup:
+        broker = Process("broker", broker_command(port))
+        cleanup.callback(broker.kill)
+        topics = Topics(address)
+        topics.fill(lines)
+        program = Process("program", java + arguments)
+        cleanup.callback(program.kill)
+        disturb(broker, program, topics, size(expected))
+        found = topics.output("read_committed")
+        aborted = size(topics.output("read_uncommitted")) - size(found)
+    wrong = sorted(key for key in {*found, *expected} if found.get(key) != expected.get(key))
+    assert not wrong, f"{size(found)} records for {size(expected)} expected; {len(wrong)} keys differ, such as {wrong[0]}"
+    assert aborted, "no kill interrupted a transaction"
+    assert "panicked at" not in broker.log.read_text(), "the broker panicked"
+    print(f"{size(found)} records committed, {aborted} aborted; {program.starts - 1} kills of the program, {broker.starts - 1} of the broker")
+
+
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+main(*sys.argv[1:])
