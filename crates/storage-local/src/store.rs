@@ -284,6 +284,7 @@ impl LogStore {
             removals: removals.clone(),
             retention: retention_queue.clone(),
             arena: arena.clone(),
+            closed_at: HashMap::new(),
             map_bytes: options.cleaner_bytes,
             pacer: pacer.clone(),
             clock: clock.clone(),

@@ -65,7 +65,8 @@ pub fn recompress_produced(
     Ok(trim(records, &memory))
 }
 
-/// Checks a batch from a producer, like [`check_produced`], including its compressed records.
+/// Checks a batch from a producer, like [`check_produced`], including its compressed records. Returns the batch, with the
+/// max timestamp of its records.
 ///
 /// # Errors
 ///
@@ -74,17 +75,23 @@ pub fn check_all_records(
     batch: &Bytes,
     limits: &ProduceLimits,
     memory_max: usize,
-) -> Result<(), ConvertError> {
-    let compression = check_produced(batch, limits)?.header.compression()?;
-    check_each(
+) -> Result<Bytes, ConvertError> {
+    let (header, memory) = (check_produced(batch, limits)?.header, Memory::new(memory_max));
+    let max_timestamp = check_each(
         &RecordBatch::parse(batch.clone())?,
-        compression,
+        header.compression()?,
         limits,
         DECOMPRESSED_MAX,
-        &Memory::new(memory_max),
+        &memory,
         |_| Ok(()),
-    )
-    .map(drop)
+    )?;
+    if max_timestamp == header.max_timestamp {
+        return Ok(batch.clone());
+    }
+    memory.take(batch.len())?;
+    let mut corrected = batch.to_vec();
+    seal(BatchHeader { max_timestamp, ..header }, &mut corrected);
+    Ok(corrected.into())
 }
 
 /// The `memory_max` of [`recompress_produced`] that usually suffices for a batch of `size` bytes, and lets the

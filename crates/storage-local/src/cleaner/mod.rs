@@ -59,6 +59,8 @@ pub(crate) struct Cleaner {
     pub(crate) arena: Arena,
     /// The most memory for keys.
     pub(crate) map_bytes: usize,
+    /// When `max.compaction.lag.ms` last closed a segment of each log.
+    pub(crate) closed_at: HashMap<LogId, Duration>,
     pub(crate) pacer: Arc<Pacer>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
@@ -82,6 +84,7 @@ impl Cleaner {
                     .filter(|log| log.is_compacted() && !failed.contains_key(&log.id()))
                     .cloned(),
             );
+            self.closed_at = logs.iter().filter_map(|log| self.closed_at.remove_entry(&log.id())).collect();
             for log in logs {
                 if self.pacer.is_stopped() || self.faults.first().is_some() {
                     return;

@@ -3,10 +3,11 @@
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use ottla_records::{Offset, TimestampMs};
-use ottla_storage::{Compaction, LogSettings};
+use ottla_storage::{Compaction, Log, LogSettings};
 
 use super::{Cleaner, millis};
 use crate::{
+    full_disk::is_full,
     log::LocalLog,
     segment::{Segment, files::Part, headers::Headers},
 };
@@ -49,7 +50,11 @@ impl Cleaner {
         let Some(compaction) = settings.compaction else { return Ok(Need::Nothing) };
         let before = |lag: Duration| Some(TimestampMs(now?.0.saturating_sub(millis(lag))));
         let overdue = compaction.max_lag.and_then(before);
-        self.close_segments(log, &settings, overdue)?;
+        self.close_segments(log, &settings, overdue).inspect_err(|error| {
+            if !is_full(error) {
+                self.faults.report(&format!("writing a segment failed: {error}"));
+            }
+        })?;
 
         let (mut segments, checkpointed) = log.with(|view| {
             let closed =
@@ -70,10 +75,10 @@ impl Cleaner {
             return Ok(Need::Nothing);
         };
         let start = first_dirty.map_or(last.end, Closed::clean_end);
-        let is_overdue = match first_dirty.zip(overdue) {
-            Some((first, overdue)) => self.first_time(log, &first.segment)? <= overdue,
-            None => false,
-        };
+        let mut is_overdue = false;
+        for dirty in segments[clean..].iter().take_while(|_| overdue.is_some()) {
+            is_overdue = is_overdue || Some(self.first_time(log, &dirty.segment)?) <= overdue;
+        }
         // A round that ran out of memory has left its last segment partly clean.
         let is_begun = first_dirty.is_some_and(|it| it.segment.has_gaps());
         let bytes = |segments: &[Closed]| segments.iter().map(|it| it.segment.len()).sum::<u64>() as f64;
@@ -115,11 +120,17 @@ impl Cleaner {
         let Some(first) = first else { return Ok(()) };
         let is_old =
             newest.is_some_and(|newest| newest.0.saturating_sub(first.0) > millis(settings.segment_age));
-        let is_overdue = Some(first) <= overdue;
+        // Records can arrive with old timestamps, or without any. They must not close a segment in each pass.
+        let (now, lag) = (self.clock.monotonic(), settings.compaction.and_then(|it| it.max_lag));
+        let is_overdue =
+            Some(first) <= overdue && self.closed_at.get(&log.id()).is_none_or(|at| Some(now - *at) >= lag);
         if is_overdue || is_old || bytes > settings.segment_bytes.into() {
             self.writer.flush_log(log, 0)?;
         }
-        if is_overdue { self.writer.close_segment(log) } else { Ok(()) }
+        if is_overdue && self.writer.close_segment(log)? {
+            self.closed_at.insert(log.id(), now);
+        }
+        Ok(())
     }
 
     /// The time of a segment's first batch.

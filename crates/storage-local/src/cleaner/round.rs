@@ -6,7 +6,6 @@
 use std::{
     collections::VecDeque,
     io::{self, ErrorKind},
-    ops::Range,
     sync::Arc,
 };
 
@@ -16,6 +15,7 @@ use ottla_storage::{Log, LogSettings};
 use super::{
     Cleaner,
     key_map::KeyMap,
+    millis,
     output::Output,
     plan::{Closed, Plan},
     rules::{Kept, Rules},
@@ -28,6 +28,8 @@ use crate::{
 
 /// The most segments that become one. Their files are open during the swap.
 const MERGED_MAX: usize = 8;
+/// Merging delays retention by at most one of this many parts of `retention.ms`.
+const RETENTION_PERIODS: i64 = 16;
 /// The usual memory for buffers and codecs.
 const BUFFER_BYTES: usize = 4 << 20;
 
@@ -52,10 +54,23 @@ impl Cleaner {
     ) -> io::Result<bool> {
         let began = self.clock.monotonic();
         let mut keys = KeyMap::new(&plan.dirty, self.map_bytes, &self.random.next_16());
-        let _loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
+        let loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
         // A producer's batch was checked within the same limit.
         let mut filter = BatchFilter::new(self.map_bytes + 2 * BUFFER_BYTES);
-        self.map_keys(log, &plan, &mut keys, &mut filter)?;
+        let start = plan.dirty.start;
+        for closed in plan.segments.iter().filter(|it| start < it.end) {
+            let base = closed.segment.base();
+            if base < keys.end()
+                && let Err(error) = self.map_keys(log, closed, start, &mut keys, &mut filter)
+            {
+                // The segments before an unreadable one can still be cleaned.
+                drop((keys, loan));
+                if start < base && error.kind() == ErrorKind::InvalidData {
+                    self.clean(log, Plan { dirty: start..base, ..plan }, now)?;
+                }
+                return Err(error);
+            }
+        }
 
         let Plan { settings, compaction, mut segments, dirty } = plan;
         let mapped_end = keys.end();
@@ -78,30 +93,26 @@ impl Cleaner {
         Ok(mapped_end < dirty.end)
     }
 
+    /// Maps the keys of a segment, from the offset `start` on.
     fn map_keys(
         &self,
         log: &LocalLog,
-        plan: &Plan,
+        closed: &Closed,
+        start: Offset,
         keys: &mut KeyMap,
         filter: &mut BatchFilter,
     ) -> io::Result<()> {
-        let Range { start, end } = plan.dirty;
-        for closed in plan.segments.iter().filter(|it| start < it.end && it.end <= end) {
-            let mut source = Source::open(self, log, closed)?;
-            while let Some(batch) = source.next()? {
-                if batch.header().base_offset >= keys.end() {
-                    return Ok(());
-                }
-                if batch.header().is_control() || batch.header().next_offset() <= start {
-                    continue;
-                }
-                let mapped = filter.for_each(&batch, &mut |record| {
-                    if let Some(key) = record.key.filter(|_| record.offset >= start) {
-                        keys.insert(key, record.offset);
-                    }
-                });
-                mapped.map_err(|error| unreadable(&batch, &error))?;
+        let mut source = Source::open(self, log, closed)?;
+        while let Some(batch) = source.next()?.filter(|batch| batch.header().base_offset < keys.end()) {
+            if batch.header().is_control() || batch.header().next_offset() <= start {
+                continue;
             }
+            let mapped = filter.for_each(&batch, &mut |record| {
+                if let Some(key) = record.key.filter(|_| record.offset >= start) {
+                    keys.insert(key, record.offset);
+                }
+            });
+            mapped.map_err(|error| unreadable(&batch, &error))?;
         }
         Ok(())
     }
@@ -130,16 +141,20 @@ impl Rewrite<'_> {
         let settings = &self.settings;
         let mut output = Output::create(self.cleaner, self.log.id(), base, settings)?;
         let (mut old, mut cleaned, mut epoch) = (Vec::new(), Cleaned::unknown(base, base), LeaderEpoch(0));
-        // Retention goes by the newest record of a segment, so merged ones would never expire.
-        let most = if settings.retention_age.is_some() { 1 } else { MERGED_MAX };
+        // Retention goes by the newest record of a segment. So only segments of the same period are merged.
+        let period = |it: &Closed| {
+            let length = (millis(settings.retention_age?) / RETENTION_PERIODS).max(1);
+            Some(self.cleaner.readers.segment_time(self.log, &it.segment).ok()?.0 / length)
+        };
+        let first_period = self.segments.front().and_then(period);
         let fits = |len, next: &Closed| {
             len + next.segment.len() <= u64::from(settings.segment_bytes)
                 && next.end.0 - base.0 <= i32::MAX.into()
         };
-        while let Some(closed) = self
-            .segments
-            .pop_front_if(|next| old.is_empty() || (old.len() < most && fits(output.len(), next)))
-        {
+        while let Some(closed) = self.segments.pop_front_if(|next| {
+            old.is_empty()
+                || (old.len() < MERGED_MAX && period(next) == first_period && fits(output.len(), next))
+        }) {
             let mut source = Source::open(self.cleaner, self.log, &closed)?;
             while let Some(batch) = source.next()? {
                 if let Some(Kept { batch, horizon }) =
@@ -200,8 +215,8 @@ impl Rewrite<'_> {
 
 fn unreadable(batch: &RecordBatch, error: &ConvertError) -> io::Error {
     let advice = if *error == ConvertError::Memory { "; raise memory.budget" } else { "" };
-    io::Error::other(format!(
-        "the batch at offset {} cannot be read: {error}{advice}",
-        batch.header().base_offset
-    ))
+    io::Error::new(
+        ErrorKind::InvalidData,
+        format!("the batch at offset {} cannot be read: {error}{advice}", batch.header().base_offset),
+    )
 }

@@ -116,6 +116,9 @@ impl<'a> Source<'a> {
     fn fill(&mut self, len: usize) -> io::Result<()> {
         let have = self.buffer.len();
         if have < len {
+            if self.log.is_deleted() {
+                return Err(ErrorKind::Interrupted.into());
+            }
             self.buffer.resize(len.max(WINDOW.min((self.closed.segment.len() - self.at) as usize)), 0);
             self.cleaner.pacer.allow(self.buffer.len() - have)?;
             if have + self.file.read_at(&mut self.buffer[have..], self.at + have as u64)? < self.buffer.len()

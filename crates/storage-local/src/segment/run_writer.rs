@@ -96,15 +96,15 @@ impl RunWriter {
         Ok(Some((count, reached)))
     }
 
-    /// Closes the active segment, so that its records can be compacted.
-    pub(crate) fn close_segment(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
+    /// Closes the active segment, so that its records can be compacted. Returns `false` if it is empty or busy.
+    pub(crate) fn close_segment(&mut self, log: &Arc<LocalLog>) -> io::Result<bool> {
         let mut progress = log.lock_files();
         let (active, end) = log.with(|view| (view.active, view.flushed_end));
         if active.is_some_and(|active| active.len > 0) && !log.is_bypassing() && !log.is_deleted() {
             progress.written = 0;
-            self.roll(log, active, end)?;
+            return self.roll(log, active, end).map(|_| true);
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Drops the deleted records of a log that are in no segment yet. If all others are deleted too, the next
@@ -249,7 +249,10 @@ impl RunWriter {
             }
             self.flush_queue.mark_written(log.id(), closing.base);
         }
-        self.files.create(log.id(), base)?;
+        if let Err(error) = self.files.create(log.id(), base) {
+            // The next segment may begin at a later offset. A start would then look for the records in between here.
+            return self.files.remove(log.id(), base, &mut drop).and(Err(error));
+        }
         self.flush_queue.mark_created(log.id(), base, active.is_none());
         let fresh = ActiveSegment::empty(base);
         log.with(|view| {

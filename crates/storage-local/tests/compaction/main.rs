@@ -200,3 +200,37 @@ async fn markers_go_after_their_records_and_a_cleaned_log_is_found_by_time_and_e
     it.store.wait_until(|| it.log.bounds().log_start == it.log.bounds().high_watermark).await;
     it.store.close();
 }
+
+#[tokio::test]
+async fn a_segment_that_could_not_be_begun_hides_no_records() {
+    for at in 0..12 {
+        let (disk, it, mut model) = written(7, 2).await;
+        it.store.close();
+        let full = FailingDisk::new(Arc::new(disk.clone()), Failure::Full(1), u64::MAX)
+            .only_below(Path::new("/data/logs"));
+        let mut during = Running::open(full.clone(), &it.clock);
+        full.fail_after(at);
+        during.compact(EAGER);
+        during.store.wait_until(|| full.has_failed()).await;
+        during.log.set_settings(model::settings(None));
+        model.write(&mut during, 30).await;
+        during.store.close();
+        let after = Running::open(disk, &it.clock);
+        model.check(&after.read().await.0);
+        after.store.close();
+    }
+}
+
+#[tokio::test]
+async fn segments_are_merged_under_retention_too() {
+    let (disk, it, model) = written(8, 60).await;
+    it.store.wait_until(|| files(&disk, "log") > 6).await;
+    it.log.set_settings(LogSettings {
+        retention_age: Some(HOUR),
+        segment_bytes: 1 << 20,
+        ..model::settings(Some(EAGER))
+    });
+    it.reach(&model, &last(&model.committed)).await;
+    it.store.wait_until(|| files(&disk, "log") == 2).await;
+    it.store.close();
+}

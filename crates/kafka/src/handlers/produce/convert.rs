@@ -26,7 +26,7 @@ pub(super) enum Conversion {
     Upgrade(Option<Level>),
     /// A batch gets the codec of the topic.
     Recompress(Level),
-    /// A compressed batch stays as it is, if all its records are valid.
+    /// A compressed batch keeps its codec, if all its records are valid.
     Check,
 }
 
@@ -92,7 +92,7 @@ impl Conversion {
         let codec = match self {
             Self::Recompress(level) => return recompress_produced(records, level, limits, room),
             Self::Upgrade(codec) => codec,
-            Self::Check => return check_all_records(records, limits, room).map(|()| records.clone()),
+            Self::Check => return check_all_records(records, limits, room),
         };
         let batch = upgrade(records, room)?;
 

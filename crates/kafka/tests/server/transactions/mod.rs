@@ -275,7 +275,7 @@ fn a_decision_waits_for_batches_that_have_no_answer_yet() {
     let (broker, ref mut client, ref topic, _) =
         start(MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() }, &[]);
     let it = Producer::start(client, "a");
-    client.send(12, &ProduceRequest { acks: 0, ..it.sending(12, topic, 0, 0) });
+    let _ = client.send(12, &ProduceRequest { acks: 0, ..it.sending(12, topic, 0, 0) });
     let ending = client.send(5, &it.ending(true));
     until(|| broker.storage().waiting() > 0);
     let mut other = broker.client();
@@ -295,7 +295,7 @@ fn idle_ids_leave_memory_and_open_transactions_are_limited() {
     let open = all.iter().take_while(|it| it.add(client, 3, topic, &[0]) == [Code::NONE]).count();
     assert_eq!(open, 100);
     let mut other = broker.client();
-    other.send(12, &all[open].sending(12, topic, 0, 0));
+    let _ = other.send(12, &all[open].sending(12, topic, 0, 0));
     other.expect_close();
     assert_eq!(all[1].add(client, 3, topic, &[1]), [Code::NONE], "open transactions can still grow");
     all[0].end(client, 3, true).unwrap();

@@ -85,7 +85,7 @@ fn format_1_is_brought_up_to_date() {
     }
     let db = Connection::open(fixture.path()).unwrap();
     let version: i64 = db.pragma_query_value(None, "user_version", |row| row.get(0)).unwrap();
-    assert_eq!(version, 5);
+    assert_eq!(version, 6);
 }
 
 #[test]

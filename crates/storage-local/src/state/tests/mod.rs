@@ -198,7 +198,8 @@ fn topics_from_before_version_3_keep_their_records() {
     });
     db.close();
     fixture.shell(
-        "PRAGMA user_version = 2; DROP TABLE settings; DROP TABLE users; DROP TABLE acls; DROP TABLE quotas",
+        "PRAGMA user_version = 2; DROP TABLE settings; DROP TABLE users; DROP TABLE acls; DROP TABLE quotas;
+         DROP TABLE transactions; DROP TABLE transaction_partitions; DROP TABLE pending_offsets",
     );
     let db = fixture.open();
     run(db.create(numbered(3, 1))).unwrap();
@@ -216,7 +217,7 @@ fn a_newer_format_is_refused() {
     fixture.open().close();
     fixture.shell("PRAGMA user_version = 99");
     let refused = fixture.refusal();
-    assert!(refused.contains("format 99; this version supports up to 5"), "{refused}");
+    assert!(refused.contains("format 99; this version supports up to 6"), "{refused}");
     assert!(refused.contains("start that version again"), "{refused}");
 }
 
