@@ -66,21 +66,31 @@ pub struct Topic {
     pub partitions: i32,
     /// `retention.bytes` for all partitions together. `None` keeps everything.
     pub retention_bytes: Option<i64>,
+    /// `segment.bytes`.
+    pub segment_bytes: u64,
     /// `max.message.bytes`. `None` keeps the default.
     pub batch_bytes_max: Option<usize>,
 }
 
 impl Topic {
-    /// A topic with the default retention of the benchmark: 4 GiB for all partitions together.
+    /// A topic with segments of 64 MiB, and a retention of 4 GiB for all partitions together.
     pub fn new(name: &str, partitions: i32) -> Topic {
-        Topic { name: name.to_owned(), partitions, retention_bytes: Some(4 << 30), batch_bytes_max: None }
+        Topic {
+            name: name.to_owned(),
+            partitions,
+            retention_bytes: Some(4 << 30),
+            segment_bytes: 64 << 20,
+            batch_bytes_max: None,
+        }
     }
 
-    /// The CreateTopics frame, with segments of 64 MiB and the retention of this topic.
+    /// The CreateTopics frame, with the settings of this topic.
     pub fn create_frame(&self) -> Vec<u8> {
         let retention = self.retention_bytes.map_or(-1, |bytes| bytes / i64::from(self.partitions));
-        let mut settings =
-            vec![("segment.bytes", (64 << 20).to_string()), ("retention.bytes", retention.to_string())];
+        let mut settings = vec![
+            ("segment.bytes", self.segment_bytes.to_string()),
+            ("retention.bytes", retention.to_string()),
+        ];
         settings.extend(self.batch_bytes_max.map(|bytes| ("max.message.bytes", bytes.to_string())));
         frames::create_topics(&[&self.name], self.partitions, &settings)
     }

@@ -8,6 +8,7 @@
 //! `frames/groups.rs` has the frames of consumer groups, `frames/transactions.rs` those of transactions, and
 //! `frames/messages.rs` those of clients from before Kafka 0.11.
 
+pub mod compaction;
 pub mod groups;
 pub mod messages;
 pub mod transactions;

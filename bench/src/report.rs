@@ -307,8 +307,12 @@ fn lines(speed: DiskSpeed) -> Vec<Line> {
     lines.extend(growth());
     lines.extend(transactions("t", "new protocol"));
     lines.extend(transactions("u", "old protocol"));
-    for row in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o", "p", "q", "r", "t", "u"]
-    {
+    lines.extend(compaction("100 B", "100b."));
+    lines.extend(compaction("1 KiB", "1k."));
+    for row in [
+        "a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o", "p", "q", "r", "t", "u", "v",
+        "w",
+    ] {
         lines.push(line(row, "peak resident memory", "resident_peak_mib", "MiB", Budget(64.0)));
         lines.push(line(row, "peak anonymous memory", "anonymous_peak_mib", "MiB", Nothing));
     }
@@ -392,6 +396,23 @@ fn transactions(row: &'static str, what: &str) -> [Line; 7] {
         ("transactions per device flush", "acks_per_flush", "", Nothing),
     ]
     .map(|(name, figure, unit, required)| line(row, format!("{what}: {name}"), figure, unit, required))
+}
+
+/// Rows v and w.
+fn compaction(values: &str, prefix: &str) -> [Line; 7] {
+    use Required::{AtLeast, Limit, Nothing};
+    [
+        ("v", "cleaning", "mb_per_s", "MB/s", AtLeast(2.0)),
+        ("v", "share that stays", "surviving_share", "", Nothing),
+        ("v", "broker CPU per GB", "broker_cpu_ms_per_gb", "ms", Nothing),
+        ("w", "produce p99 without cleaning", "idle.p99_ms", "ms", Nothing),
+        ("w", "produce p99 during cleaning", "cleaning.p99_ms", "ms", Nothing),
+        ("w", "p99 during / without", "p99_ratio", "", Limit(1.2)),
+        ("w", "requests during cleaning", "cleaning.requests", "", Nothing),
+    ]
+    .map(|(row, name, figure, unit, required)| {
+        line(row, format!("values of {values}: {name}"), format!("{prefix}{figure}"), unit, required)
+    })
 }
 
 /// Row l.

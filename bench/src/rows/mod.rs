@@ -6,6 +6,7 @@
 //! leave its writes to the next round.
 
 pub mod commit;
+pub mod compaction;
 pub mod encrypted;
 pub mod fetch;
 pub mod groups;
@@ -49,7 +50,7 @@ pub struct Row {
 }
 
 /// All rows, in the order of the table.
-pub const ALL: [Row; 21] = [
+pub const ALL: [Row; 23] = [
     Row { id: "a", title: "16 KiB batches, 16 connections x 5 in flight, 16 partitions", run: produce::a },
     Row { id: "b", title: "1 MB batches, 4 x 5, 4 partitions", run: produce::b },
     Row { id: "c", title: "one 100 B record a request, 64 x 1, 16 partitions", run: produce::c },
@@ -75,6 +76,12 @@ pub const ALL: [Row; 21] = [
     Row { id: "s", title: "ten times the topics, groups, connections and record size", run: growth::run },
     Row { id: "t", title: "transactions, 16 producers x 3 partitions", run: transactions::new_protocol },
     Row { id: "u", title: "the same with the protocol before Kafka 4.0", run: transactions::old_protocol },
+    Row { id: "v", title: "compaction of 256 MiB, of which a quarter stays", run: compaction::speed },
+    Row {
+        id: "w",
+        title: "1,000 batches of 16 KiB a second during compaction",
+        run: compaction::disturbance,
+    },
 ];
 /// The row that needs an older version of Apache Kafka.
 pub const OLD_CLIENTS: &str = "o";

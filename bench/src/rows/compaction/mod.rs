@@ -1,0 +1,201 @@
+//! Rows v and w: the speed of compaction, and its effect on producers.
+//!
+//! Each round fills a new topic, and only then turns compaction on. So both brokers clean the same segments.
+
+mod logged;
+mod paced;
+
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+use crate::{
+    broker::{Broker, Kind, Prepared},
+    client::{Client, Topic, create_topic},
+    failure::{Doing, Result},
+    frames::{
+        self, Template,
+        compaction::{self, Keyed},
+        groups::expect_none,
+    },
+    generator::{Until, Work, latencies},
+    rows::{Context, Figures, blame, load},
+};
+
+/// The length of the closed segments that a round cleans.
+const BYTES: u64 = 256 << 20;
+/// How often a key occurs in them on average.
+const VERSIONS: u64 = 4;
+/// The prefix of the figures, and the length of a value.
+const CASES: [(&str, usize); 2] = [("100b.", 100), ("1k.", 1 << 10)];
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Row v.
+pub fn speed(context: &Context, kind: Kind) -> Result<Figures> {
+    with_cleaner(context, kind, |broker, figures| {
+        for number in 0..context.options.rounds {
+            for (prefix, value_len) in CASES {
+                let topic = prepare(context, broker, number, value_len)?;
+                let cpu_before = broker.cpu()?;
+                let round = clean_all(context, broker, &topic)?;
+                let (cpu, megabytes) = (broker.cpu()? - cpu_before, round.bytes_before / 1e6);
+                let mut set = |name: &str, value| figures.set(format!("{prefix}{name}"), value);
+                set(&format!("round_{number}.mb_per_s"), megabytes / round.seconds);
+                set("mb_per_s", megabytes / round.seconds);
+                set("surviving_share", round.bytes_after / round.bytes_before);
+                set("broker_cpu_ms_per_gb", cpu.as_secs_f64() * 1e6 / megabytes);
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Row w.
+pub fn disturbance(context: &Context, kind: Kind) -> Result<Figures> {
+    with_cleaner(context, kind, |broker, figures| {
+        let paced = Topic::new("paced", 8);
+        create_topic(context, broker, &paced)?;
+        turn(context, broker, &paced, 0, CASES[0].1)?;
+        for (prefix, value_len) in CASES {
+            let mut totals = [latencies(), latencies()];
+            let end = Instant::now() + context.round();
+            for number in (1..).take_while(|_| Instant::now() < end) {
+                for (total, times) in totals.iter_mut().zip(turn(context, broker, &paced, number, value_len)?)
+                {
+                    times.iter().for_each(|time| total.saturating_record(time.as_nanos() as u64));
+                }
+            }
+            for (phase, total) in ["idle", "cleaning"].into_iter().zip(&totals) {
+                figures.set(format!("{prefix}{phase}.requests"), total.len() as f64);
+                for (name, quantile) in [("p50_ms", 0.5), ("p90_ms", 0.9), ("p99_ms", 0.99), ("max_ms", 1.0)]
+                {
+                    figures.set(
+                        format!("{prefix}{phase}.{name}"),
+                        total.value_at_quantile(quantile) as f64 / 1e6,
+                    );
+                }
+            }
+            let [idle, cleaning] = totals.map(|total| total.value_at_quantile(0.99) as f64);
+            figures.set(format!("{prefix}p99_ratio"), cleaning / idle);
+        }
+        Ok(())
+    })
+}
+
+/// The latencies of producers during a second without cleaning, and then during one round.
+fn turn(
+    context: &Context,
+    broker: &mut Broker,
+    paced: &Topic,
+    number: u32,
+    value_len: usize,
+) -> Result<[Vec<Duration>; 2]> {
+    let topic = prepare(context, broker, number, value_len)?;
+    let (phases, samples) = paced::during(context, broker.addr(), paced, || {
+        context.pause(Duration::from_millis(300))?;
+        let start = Instant::now();
+        context.pause(Duration::from_secs(1))?;
+        let idle = start..Instant::now();
+        let round = clean_all(context, broker, &topic)?;
+        let end = Instant::now();
+        // Requests that the end of the round has delayed must still be sent.
+        context.pause(Duration::from_millis(100))?;
+        Ok([idle, end - Duration::from_secs_f64(round.seconds)..end])
+    })?;
+    Ok(phases.map(|phase| samples.iter().filter(|it| phase.contains(&it.0)).map(|it| it.1).collect()))
+}
+
+/// Runs `work` with a new broker whose cleaner looks for work often.
+fn with_cleaner(
+    context: &Context,
+    kind: Kind,
+    work: impl FnOnce(&mut Broker, &mut Figures) -> Result<()>,
+) -> Result<Figures> {
+    let option = if kind == Kind::Kafka { "--override" } else { "--set" };
+    let prepared = Prepared::new(&context.installed, kind, &context.options.dir)?;
+    let mut broker = prepared.with_args(&[option, "log.cleaner.backoff.ms=100"]).start()?;
+    let mut figures = Figures::default();
+    work(&mut broker, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
+    figures.set_memory(&broker)?;
+    Ok(figures)
+}
+
+/// Creates a topic with [`BYTES`] in closed segments, which are on the disk and in the page cache.
+fn prepare(context: &Context, broker: &mut Broker, number: u32, value_len: usize) -> Result<Topic> {
+    let topic = Topic::new(&format!("table-{number:04}-{value_len:04}"), 1);
+    fill(context, broker, &topic, value_len, BYTES)?;
+    // Ottla cleans only up to its last checkpoint. It has to write a new one for this small topic.
+    let small = Topic { segment_bytes: 1 << 20, ..Topic::new(&topic.name.replace("table", "small"), 1) };
+    fill(context, broker, &small, value_len, 1 << 20)?;
+    clean(context, broker, &small)?;
+    context.settle()?;
+    Ok(topic)
+}
+
+/// Writes `bytes`, and a little more to close the last segment.
+fn fill(context: &Context, broker: &mut Broker, topic: &Topic, value_len: usize, bytes: u64) -> Result<()> {
+    create_topic(context, broker, topic)?;
+    let mut batches = Keyed::new(value_len, bytes / VERSIONS, context.now_ms());
+    let mut template = frames::produce(&topic.name, &batches.batch());
+    // Each request has another batch, so they can share nothing.
+    let batch_at = template.head.len();
+    template.head.extend_from_slice(&std::mem::take(&mut template.tail));
+    let requests = (bytes + bytes / 16) / template.batch_bytes as u64;
+    load(context, broker, 1, 8, KeyedWrites { template, batch_at, batches, requests }, Until::Done)?;
+    Ok(())
+}
+
+/// Cleans a topic of [`prepare`], which must take one round.
+fn clean_all(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<logged::Round> {
+    let round = clean(context, broker, topic)?;
+    let surviving = round.bytes_after * VERSIONS as f64;
+    if [round.bytes_before, surviving].iter().any(|bytes| (bytes / BYTES as f64 - 1.0).abs() > 0.05) {
+        return Err(
+            format!("{}: expected {BYTES} bytes, of which 1/{VERSIONS} stay: {round:?}", topic.name).into()
+        );
+    }
+    Ok(round)
+}
+
+/// Turns compaction on, and waits for the end of the first round.
+fn clean(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<logged::Round> {
+    let mut client = Client::connect(broker.addr(), TIMEOUT).doing("connect")?;
+    let response = client.call(&compaction::compact(&topic.name)).doing("set cleanup.policy")?;
+    expect_none(&topic.name, compaction::read_altered(&response).doing("set cleanup.policy")?)?;
+    let deadline = Instant::now() + TIMEOUT;
+    while Instant::now() < deadline {
+        let log = fs::read_to_string(broker.dir().join("log")).doing("read the broker's log")?;
+        if let Some(round) = logged::round(broker.kind(), &log, &topic.name) {
+            return Ok(round);
+        }
+        broker.check_alive()?;
+        context.pause(Duration::from_millis(10))?;
+    }
+    Err(format!("the broker has logged no cleaning of {}", topic.name).into())
+}
+
+/// Produce requests of one connection to partition 0.
+struct KeyedWrites {
+    template: Template,
+    batch_at: usize,
+    batches: Keyed,
+    requests: u64,
+}
+
+impl Work for KeyedWrites {
+    fn template(&self, _connection: usize) -> &Template {
+        &self.template
+    }
+
+    fn prepare(&mut self, _connection: usize, sequence: u64, head: &mut [u8]) -> bool {
+        self.template.patch(head, sequence as i32, 0);
+        head[self.batch_at..][..self.template.batch_bytes].copy_from_slice(&self.batches.batch().bytes);
+        sequence < self.requests
+    }
+
+    fn check(&mut self, _connection: usize, _sequence: u64, seen: &[u8]) -> std::result::Result<u64, String> {
+        expect_none("produce", frames::read_produced(seen).map_err(|error| error.to_string())?.1)?;
+        Ok(self.template.batch_bytes as u64)
+    }
+}
