@@ -10,9 +10,9 @@ use ottla_records::{LeaderEpoch, ProducerId};
 use ottla_storage::{
     Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, TopicStore,
 };
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     client_settings::ClientSettings,
@@ -60,6 +60,8 @@ pub struct Broker<S: Storage> {
     /// The reserved producer ids: the next one, and how many are left.
     producer_ids: tokio::sync::Mutex<(i64, u32)>,
     notices: Notices,
+    /// Reaches each thread that has a handle.
+    pub(crate) threads: Mutex<Vec<mpsc::Sender<oneshot::Sender<()>>>>,
     log_levels: OnceLock<Arc<dyn LogLevels>>,
 }
 
@@ -105,6 +107,7 @@ impl<S: Storage> Broker<S> {
             producer_ids: tokio::sync::Mutex::new((0, 0)),
             notices,
             log_levels: OnceLock::new(),
+            threads: Mutex::default(),
         })
     }
 
@@ -151,6 +154,18 @@ impl<S: Storage> Broker<S> {
     /// The leader epoch. It rises after an unclean stop.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.storage.leader_epoch()
+    }
+
+    /// Waits until each thread with a handle has answered. Returns `false` if one has ended.
+    pub async fn ping_threads(&self) -> bool {
+        let threads = self.threads.lock().clone();
+        for thread in threads {
+            let (ping, answer) = oneshot::channel();
+            if thread.send(ping).await.is_err() || answer.await.is_err() {
+                return false;
+            }
+        }
+        true
     }
 
     /// The current topics.

@@ -13,7 +13,7 @@ use ottla_records::{
 };
 use ottla_storage::{Appender, DeliveryReceiver, Log, Produced, Stamp, Storage, Ticket};
 use thiserror::Error;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
     broker::Broker,
@@ -59,7 +59,9 @@ impl<S: Storage> BrokerHandle<S> {
     pub fn open(broker: Arc<Broker<S>>) -> (Self, Advances) {
         let (appender, deliveries) = broker.storage().appender();
         let waiters = Waiters::default();
-        let advances = Advances { deliveries, waiters: waiters.clone() };
+        let (pinger, pings) = mpsc::channel(1);
+        broker.threads.lock().push(pinger);
+        let advances = Advances { deliveries, pings, waiters: waiters.clone() };
         (Self { broker, appender, waiters }, advances)
     }
 
@@ -189,12 +191,18 @@ impl<S: Storage> Drop for Watch<S> {
 /// Receives the results of commits for one thread.
 pub struct Advances {
     deliveries: DeliveryReceiver,
+    pings: mpsc::Receiver<oneshot::Sender<()>>,
     waiters: Waiters,
 }
 
 impl Advances {
     /// Completes tickets and wakes waiting tasks until the storage is closed.
     pub async fn run(mut self) {
+        tokio::spawn(async move {
+            while let Some(ping) = self.pings.recv().await {
+                let _ = ping.send(());
+            }
+        });
         while let Some(delivery) = self.deliveries.recv().await {
             for (ticket, answer) in delivery.answers {
                 // The receiver is gone if the connection was closed.

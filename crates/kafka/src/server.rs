@@ -45,14 +45,14 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 
 /// The maximum number of network threads. A storage supports no more appenders, and would not wake fetches on
 /// further threads.
-const THREADS_MAX: usize = 63;
+const THREADS_MAX: usize = 62;
 
 /// The configuration of a server.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     /// How the broker identifies itself to clients.
     pub identity: Identity,
-    /// The number of network threads. Values outside 1 to 63 are set to the nearest limit.
+    /// The number of network threads. Values outside 1 to 62 are set to the nearest limit.
     pub threads: usize,
     /// How many file descriptors connections may use. Storage fails if it gets none.
     pub sockets_max: usize,

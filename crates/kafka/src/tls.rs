@@ -40,13 +40,18 @@ impl Tls {
         *self.config.write() = config;
     }
 
+    /// The current configuration.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        self.config.read().clone()
+    }
+
     /// Does the handshake. Returns the stream, and the user if the client has a certificate.
     pub(crate) async fn accept(
         &self,
         stream: TcpStream,
         probation: Arc<Probation>,
     ) -> io::Result<(Box<TlsStream<TlsSocket>>, Option<String>)> {
-        let acceptor = TlsAcceptor::from(self.config.read().clone());
+        let acceptor = TlsAcceptor::from(self.config());
         let stream =
             Box::new(acceptor.accept(TlsSocket { stream, probation, ahead: BytesMut::new() }).await?);
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();

@@ -7,6 +7,7 @@ mod config;
 mod declared_topics;
 mod glibc;
 mod health;
+mod http;
 mod listen;
 mod listener_security;
 mod log;

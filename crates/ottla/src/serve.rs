@@ -14,6 +14,7 @@ use ottla_engine::{
     Broker, LogLevels, SecurityError, StartError,
     groups::{GroupError, GroupSettings, Owner},
 };
+use ottla_http::HttpServer;
 use ottla_kafka::{
     EMBEDDED_PROTOCOL, Identity, Listener, Patience, Server, ServerConfig, subscription_topics,
 };
@@ -30,7 +31,7 @@ use crate::{
     admin,
     config::{self, Config, ConfigError},
     declared_topics::{self, NotCreated},
-    listen,
+    http, listen,
     listener_security::{self, Secured},
     log, start_output,
 };
@@ -154,6 +155,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     };
     let settings = &config.settings;
     let files = raise_file_limit();
+    let http = http::start(&config, &secured, files)?;
     let options = options(&config, files);
     let storage = LocalStorage::open(world, &config.data, &options)?;
     let replayed = storage.logs().replayed();
@@ -188,8 +190,9 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
             advertise: advertised.map(|it| (it.address.host.clone(), it.address.port)),
         },
         threads,
-        sockets_max: files
-            .saturating_sub(options.max_open_files.get() + OTHER_FILES + THREAD_FILES * threads.min(64)),
+        sockets_max: files.saturating_sub(
+            options.max_open_files.get() + OTHER_FILES + http.files + THREAD_FILES * threads.min(64),
+        ),
         fetch_sessions_max: settings.fetch_sessions_max as usize,
         request_bytes_max: settings.socket_request_max_bytes as usize,
         connections_max_idle: settings.connections_max_idle,
@@ -198,7 +201,8 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     // Register the signal handlers before the broker prints its addresses: a signal may follow at once.
     let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::System)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(ServeError::System)?;
-    start_output::print(&config, &addresses, direct, &broker, replayed);
+    http.server.iter().for_each(|http| http.ready(&broker, &groups));
+    start_output::print(&config, &addresses, http.description.as_deref(), direct, &broker, replayed);
     let listener = |(index, socket): (usize, TcpListener)| {
         let Secured { security, tls, .. } = &secured[index];
         Listener { socket, security: security.clone(), tls: tls.clone() }
@@ -219,8 +223,13 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     } else {
         tracing::info!("stopping");
     }
+    http.server.iter().for_each(HttpServer::stopping);
     // Pending requests may wait for a group. So the owner of the groups runs until the server has shut down.
-    let ended = tokio::task::spawn_blocking(move || server.shutdown()).await;
+    let ended = tokio::task::spawn_blocking(move || {
+        server.shutdown();
+        http.server.into_iter().for_each(HttpServer::shutdown);
+    })
+    .await;
     drop(groups);
     for ended in [ended, owner.await] {
         if let Err(error) = ended {

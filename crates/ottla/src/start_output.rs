@@ -19,6 +19,7 @@ use crate::{config::Config, listener_security::Secured};
 pub fn print<S: Storage>(
     config: &Config,
     listeners: &[(SocketAddr, &Secured)],
+    console: Option<&str>,
     direct: bool,
     broker: &Broker<S>,
     replayed: u64,
@@ -50,6 +51,9 @@ pub fn print<S: Storage>(
             println!("               ports, set --advertise HOST:PORT for clients outside");
         }
         [] => {}
+    }
+    if let Some(console) = console {
+        println!("  console      {console}");
     }
     println!("  data         {}", config.data.display());
     println!("  durability   {} ({way})", config.settings.durability);

@@ -367,6 +367,12 @@ impl<S: Storage> Groups<S> {
         Ok(groups.into_values().collect())
     }
 
+    /// Waits until the owner has answered. Returns `false` if it has ended.
+    pub async fn ping(&self) -> bool {
+        let (ping, answer) = oneshot::channel();
+        self.send(Job::Ping(ping)).is_ok() && answer.await.is_ok()
+    }
+
     /// The groups in memory, which include all groups with members.
     pub(super) async fn in_memory(&self) -> Result<Vec<GroupOverview>, GroupError> {
         let (answer, answered) = oneshot::channel();

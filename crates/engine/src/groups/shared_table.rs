@@ -19,6 +19,8 @@ use crate::broker::Broker;
 
 /// A request to the owner.
 pub(super) enum Job<S: Storage> {
+    /// Only shows that the owner runs.
+    Ping(oneshot::Sender<()>),
     /// Work on one group.
     One(Arc<str>, Work<S>),
     /// A list of all groups in memory.
@@ -67,6 +69,7 @@ impl<S: Storage> SharedTable<S> {
         match job {
             Job::One(group, work) => table.take(&group, work),
             // The receiver may be gone.
+            Job::Ping(answer) => _ = answer.send(()),
             Job::All(answer) => drop(answer.send(table.overview())),
         }
         self.queued.fetch_sub(1, Ordering::AcqRel);

@@ -9,6 +9,7 @@ use ottla_coordinator::assignor::Assignor;
 use ottla_storage::CleanerPace;
 
 use super::{
+    HttpSettings,
     change::{Given, SettingChange, SettingChanges, to_stored},
     describe::Source,
     error::{Scope, SettingError},
@@ -108,6 +109,8 @@ pub struct BrokerSettings {
     pub offsets_retention_check_interval: Duration,
     /// `log.cleaner.backoff.ms` and `log.cleaner.io.max.bytes.per.second`.
     pub cleaner_pace: CleanerPace,
+    /// The settings that begin with `http.`.
+    pub http: HttpSettings,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration: Duration,
     /// `quota.window.num` and `quota.window.size.seconds`.
@@ -417,6 +420,7 @@ impl BrokerSettings {
                 backoff: millis("log.cleaner.backoff.ms"),
                 bytes_per_second: values.double("log.cleaner.io.max.bytes.per.second"),
             },
+            http: HttpSettings::of(&values),
             producer_id_expiration: millis("producer.id.expiration.ms"),
             quota_windows: QuotaWindows {
                 count: values.number("quota.window.num"),

@@ -15,6 +15,7 @@ mod client_metrics;
 mod describe;
 mod error;
 mod group;
+mod http;
 mod memory_shares;
 #[cfg(test)]
 mod page;
@@ -31,6 +32,7 @@ pub use describe::{
 };
 pub use error::{Scope, SettingError, nearest};
 pub use group::OwnGroupSettings;
+pub use http::HttpSettings;
 pub use memory_shares::MemoryShares;
 pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC};
 pub use topic::{EffectiveTopicSettings, TopicSettings};

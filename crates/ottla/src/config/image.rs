@@ -71,7 +71,7 @@ impl Image {
     pub(super) fn layer(&self, world: &impl World) -> Result<Layer, ConfigError> {
         let mut layer = Layer::default();
         let data = if self.replaces_kafka { "/var/lib/kafka/data" } else { "/var/lib/ottla" };
-        for (name, value) in [("data", data), ("listen", "PLAINTEXT://:9092")] {
+        for (name, value) in [("data", data), ("listen", "PLAINTEXT://:9092"), ("http.listen", ":9080")] {
             layer.give(name, value.into(), Place::Variable(IMAGE.into()))?;
         }
         if let Some(list) = variable(world, CREATE_TOPICS).filter(|_| self.replaces_kafka) {

@@ -465,9 +465,25 @@ pub static BROKER: &[Setting] = &[
         "When a record is acknowledged. `fsync`: when it is on disk, so that it survives a power failure. `os`: \
          when it is in the page cache, as in Kafka. It then survives a crash of the broker, but not one of the machine.",
     ),
+    broker("http.hosts", Kind::List, "").doc(
+        "More host names under which [HTTP](http.md) answers. IP addresses, `localhost` and the advertised names \
+         always work.",
+    ),
+    broker("http.listen", Kind::String, "127.0.0.1:9080").doc(
+        "The IP address and port of the console, the metrics and the health checks, or `off`. If the port is taken, \
+         the broker says so and runs without them.",
+    ),
+    broker("http.security", Kind::String, "tls").valid(Valid::OneOf(&["tls", "password", "none"])).doc(
+        "What HTTP clients on other machines need. `tls`: a user and TLS. `password`: a user. `none`: a user only if a \
+         listener asks for authentication.",
+    ),
     broker("memory.budget", Kind::Size, "268435456").valid(Valid::AtLeast(32 * MIB)).doc(
         "The maximum memory for requests, responses, buffers and the state that clients create in the \
          broker. When it is used up, the broker stops reading from its connections.",
+    ),
+    Setting::new("schema.registry.url", Kind::Password, None).doc(
+        "The schema registry through which the console decodes Avro, Protobuf and JSON Schema. The URL may contain \
+         `user:password@`, so it is treated as a secret.",
     ),
     Setting::new("ssl.key.location", Kind::String, None)
         .doc("The file with the broker's private key in PEM, if `ssl.keystore.location` has only the certificates."),

@@ -1,0 +1,25 @@
+//! The settings of the HTTP server.
+
+use super::value::Values;
+
+/// The settings that begin with `http.`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct HttpSettings {
+    /// `http.listen`.
+    pub listen: String,
+    /// `http.hosts`.
+    pub hosts: Vec<String>,
+    /// `http.security`.
+    pub security: String,
+}
+
+impl HttpSettings {
+    pub(super) fn of(values: &impl Values) -> Self {
+        let text = |name| values.value(name).map(|value| value.to_string()).unwrap_or_default();
+        Self {
+            listen: text("http.listen"),
+            hosts: text("http.hosts").split_terminator(',').map(Into::into).collect(),
+            security: text("http.security"),
+        }
+    }
+}

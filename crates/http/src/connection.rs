@@ -1,0 +1,117 @@
+//! Accepts connections, and speaks HTTP/1.1 on them. One port serves clients with TLS and without.
+
+use std::{cell::Cell, convert::Infallible, io, net::SocketAddr, pin::Pin, rc::Rc, time::Duration};
+
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    task::{JoinHandle, spawn_local},
+    time::{Instant, sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+
+use crate::{
+    reply::{Answer, Reply},
+    server::CertificateSource,
+};
+
+/// How long a connection may wait before a request or within its head.
+const IDLE: Duration = Duration::from_secs(30);
+/// The longest head of a request, in bytes.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// The first byte of a TLS handshake.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// The pause after an error, which most likely is a lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Answers a request.
+pub(crate) type Answering =
+    Rc<dyn Fn(hyper::Request<Incoming>, Rc<Peer>) -> Pin<Box<dyn Future<Output = Answer>>>>;
+
+/// The client of a connection.
+pub(crate) struct Peer {
+    pub(crate) address: SocketAddr,
+    pub(crate) has_tls: Cell<bool>,
+    /// Whether one of its requests has passed authentication.
+    pub(crate) is_admitted: Cell<bool>,
+    last_request: Cell<Instant>,
+}
+
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
+
+/// Serves a listener. A connection beyond the limit replaces an old one, so that idle clients cannot lock out a probe.
+pub(crate) async fn accept(
+    listener: TcpListener,
+    most: usize,
+    tls: Option<CertificateSource>,
+    answering: Answering,
+) {
+    let mut open: Vec<(Rc<Peer>, JoinHandle<()>)> = Vec::new();
+    loop {
+        let Ok((stream, address)) = listener.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        open.retain(|(_, task)| !task.is_finished());
+        // Strangers go first, unless they are so few that they may just have arrived.
+        let is_flooded = open.iter().filter(|(peer, _)| !peer.is_admitted.get()).count() > most / 4;
+        if open.len() >= most
+            && let Some(at) = (0..open.len()).min_by_key(|at| {
+                (is_flooded && open[*at].0.is_admitted.get(), open[*at].0.last_request.get())
+            })
+        {
+            let (_, task) = open.swap_remove(at);
+            task.abort();
+            let _ = task.await;
+        }
+        let peer = Rc::new(Peer {
+            address,
+            has_tls: false.into(),
+            is_admitted: false.into(),
+            last_request: Instant::now().into(),
+        });
+        let serving = serve(stream, peer.clone(), tls.clone(), answering.clone());
+        open.push((
+            peer,
+            spawn_local(async move {
+                if let Err(error) = serving.await {
+                    tracing::debug!(peer = %address, "HTTP connection ended: {error}");
+                }
+            }),
+        ));
+    }
+}
+
+async fn serve(
+    stream: TcpStream,
+    peer: Rc<Peer>,
+    tls: Option<CertificateSource>,
+    answering: Answering,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let stream = timeout(IDLE, handshake(stream, &peer, tls)).await??;
+    let service = service_fn(|request| {
+        peer.last_request.set(Instant::now());
+        let answer = answering(request, peer.clone());
+        async { Ok::<_, Infallible>(answer.await.unwrap_or_else(Reply::from).into_response()) }
+    });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE).max_buf_size(HEAD_BYTES_MAX);
+    http.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+}
+
+async fn handshake(
+    stream: TcpStream,
+    peer: &Peer,
+    tls: Option<CertificateSource>,
+) -> io::Result<Box<dyn Stream>> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    let Some(certificates) = tls.filter(|_| first == [TLS_HANDSHAKE]) else { return Ok(Box::new(stream)) };
+    peer.has_tls.set(true);
+    Ok(Box::new(TlsAcceptor::from(certificates()).accept(stream).await?))
+}

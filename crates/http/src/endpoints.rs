@@ -1,0 +1,91 @@
+//! The table of endpoints. `UPDATE_DOCS=1 cargo test -p ottla-http` writes it into `docs/http.md`.
+
+use std::pin::Pin;
+
+use hyper::StatusCode;
+use ottla_storage::Storage;
+use percent_encoding::percent_decode_str;
+
+use crate::{
+    reply::{Answer, Error},
+    request::Request,
+    status,
+};
+
+type Handler<S> = fn(Request<S>) -> Pin<Box<dyn Future<Output = Answer>>>;
+
+/// A row of the table.
+pub(crate) struct Endpoint<S: Storage> {
+    method: &'static str,
+    /// A part in braces stands for any name.
+    path: &'static str,
+    #[cfg_attr(not(test), expect(dead_code, reason = "for the documentation"))]
+    doc: &'static str,
+    pub(crate) handler: Handler<S>,
+}
+
+macro_rules! endpoints {
+    ($($method:ident $path:literal => $handler:path, $doc:literal;)*) => {
+        &[$(Self { method: stringify!($method), path: $path, doc: $doc, handler: |it| Box::pin($handler(it)) }),*]
+    };
+}
+
+impl<S: Storage> Endpoint<S> {
+    const TABLE: &'static [Self] = endpoints! {
+        GET "/api/v1/broker" => status::broker, "the version, the cluster id and your user";
+    };
+
+    /// The endpoint of a request, with the names in its path. `None` if no endpoint has the path.
+    pub(crate) fn find(method: &str, path: &str) -> Result<Option<(&'static Self, Vec<String>)>, Error> {
+        let mut methods = Vec::new();
+        for (endpoint, names) in Self::TABLE.iter().filter_map(|it| Some((it, names(it.path, path)?))) {
+            if endpoint.method == method {
+                return Ok(Some((endpoint, names)));
+            }
+            methods.push(endpoint.method);
+        }
+        if methods.is_empty() {
+            return Ok(None);
+        }
+        Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, format!("this path takes {}", methods.join(", "))))
+    }
+}
+
+/// The names in a path, if it fits the pattern.
+fn names(pattern: &str, path: &str) -> Option<Vec<String>> {
+    let (mut names, mut parts) = (Vec::new(), path.split('/'));
+    for wanted in pattern.split('/') {
+        let part = parts.next()?;
+        if wanted.starts_with('{') {
+            names.push(percent_decode_str(part).decode_utf8().ok()?.into());
+        } else if wanted != part {
+            return None;
+        }
+    }
+    parts.next().is_none().then_some(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{env, fs};
+
+    use super::*;
+
+    #[test]
+    fn the_page_has_the_table() {
+        const HEAD: &str = "| request | what it does |\n|---|---|\n";
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http.md");
+        let page = fs::read_to_string(path).unwrap();
+        let (before, rest) = page.split_once(HEAD).unwrap();
+        let rows = Endpoint::<ottla_storage_memory::MemoryStorage>::TABLE
+            .iter()
+            .map(|it| format!("| `{} {}` | {} |\n", it.method, it.path, it.doc));
+        let expected =
+            format!("{before}{HEAD}{}\n{}", String::from_iter(rows), rest.split_once("\n\n").unwrap().1);
+        if env::var_os("UPDATE_DOCS").is_some() {
+            fs::write(path, expected).unwrap();
+        } else {
+            assert_eq!(page, expected);
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The broker's HTTP server: health, metrics, a JSON API, and the console on top of that API.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `server`, `connection` | the thread, its listener and its connections |
+//! | `service` | the way of a request: health, admission, endpoint or file |
+//! | `guard`, `passwords` | who may ask |
+//! | `endpoints` | the table of endpoints |
+//! | `request`, `reply` | what a handler gets and returns |
+//! | `console` | the files of the console |
+//!
+//! Architecture invariants: everything runs on one thread of its own, so no request holds up a network thread. This crate calls
+//! the engine, and knows no Kafka requests.
+
+mod connection;
+mod console;
+mod endpoints;
+mod guard;
+mod passwords;
+mod reply;
+mod request;
+mod server;
+mod service;
+mod services;
+mod status;
+
+pub use guard::{Access, RemoteAccess};
+pub use server::{CertificateSource, HttpConfig, HttpServer};

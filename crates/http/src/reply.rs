@@ -1,0 +1,176 @@
+//! What a handler returns: a whole response, a stream of JSON lines, or an error.
+
+use std::{
+    convert::Infallible,
+    fmt::Display,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use hyper::{
+    Response, StatusCode,
+    body::{Frame, SizeHint},
+    header,
+};
+use ottla_storage::Reservation;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+/// The console loads only its own files, and no other page may frame it.
+const CONTENT_POLICY: &str = "default-src 'self'; img-src 'self' data:; object-src 'none'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+
+/// The result of a handler.
+pub(crate) type Answer = Result<Reply, Error>;
+
+/// A response.
+pub(crate) struct Reply {
+    pub(crate) status: StatusCode,
+    content_type: &'static str,
+    body: Body,
+}
+
+impl Reply {
+    pub(crate) fn text(content_type: &'static str, bytes: impl Into<Bytes>) -> Self {
+        Self { status: StatusCode::OK, content_type, body: Body::Whole(Some(bytes.into())) }
+    }
+
+    pub(crate) fn json(value: &Value) -> Self {
+        Self::text("application/json", format!("{value}\n"))
+    }
+
+    /// JSON lines that `write` sends. It runs only while the client reads, and is dropped when the client leaves.
+    pub(crate) fn lines<F: Future<Output = ()> + 'static>(write: impl FnOnce(Lines) -> F) -> Self {
+        let (sender, lines) = mpsc::channel(1);
+        Self {
+            status: StatusCode::OK,
+            content_type: "application/jsonl",
+            body: Body::Lines(Some(Box::pin(write(Lines(sender)))), lines),
+        }
+    }
+
+    pub(crate) fn with_status(self, status: StatusCode) -> Self {
+        Self { status, ..self }
+    }
+
+    /// The length of a whole response in bytes; 0 for a stream.
+    pub(crate) fn len(&self) -> usize {
+        if let Body::Whole(Some(bytes)) = &self.body { bytes.len() } else { 0 }
+    }
+
+    /// Keeps `memory` until the response is written.
+    pub(crate) fn holding(mut self, memory: Reservation) -> Self {
+        if let Body::Whole(whole) = &mut self.body {
+            *whole = whole.take().map(|bytes| Bytes::from_owner(Counted { bytes, _memory: memory }));
+        }
+        self
+    }
+
+    pub(crate) fn into_response(self) -> Response<Body> {
+        let mut response = Response::new(self.body);
+        *response.status_mut() = self.status;
+        let always = [
+            (header::CONTENT_TYPE, self.content_type),
+            (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+            (header::CACHE_CONTROL, "no-store"),
+        ];
+        let challenge = (self.status == StatusCode::UNAUTHORIZED)
+            .then_some((header::WWW_AUTHENTICATE, r#"Basic realm="Ottla", charset="UTF-8""#));
+        for (name, value) in always.into_iter().chain(challenge) {
+            response.headers_mut().insert(name, header::HeaderValue::from_static(value));
+        }
+        response
+    }
+}
+
+struct Counted {
+    bytes: Bytes,
+    _memory: Reservation,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Sends the lines of [`Reply::lines`].
+pub(crate) struct Lines(mpsc::Sender<Bytes>);
+
+impl Lines {
+    /// Waits until the client can take the line.
+    pub(crate) async fn send(&self, value: &Value) {
+        // The receiver is dropped only together with the caller.
+        let _ = self.0.send(format!("{value}\n").into()).await;
+    }
+}
+
+/// Why a request failed, in words for people.
+#[derive(Debug)]
+pub(crate) struct Error {
+    pub(crate) status: StatusCode,
+    pub(crate) message: String,
+}
+
+impl Error {
+    pub(crate) fn new(status: StatusCode, message: impl Display) -> Self {
+        Self { status, message: message.to_string() }
+    }
+
+    pub(crate) fn invalid(message: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub(crate) fn forbidden(message: impl Display) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
+    }
+
+    pub(crate) fn not_found(message: impl Display) -> Self {
+        Self::new(StatusCode::NOT_FOUND, message)
+    }
+
+    /// The same request can succeed later.
+    pub(crate) fn unavailable(message: impl Display) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+}
+
+impl From<Error> for Reply {
+    fn from(error: Error) -> Self {
+        Self::json(&json!({ "error": error.message })).with_status(error.status)
+    }
+}
+
+/// The body of a response.
+pub(crate) enum Body {
+    Whole(Option<Bytes>),
+    /// The writer until it has finished, and its lines.
+    Lines(Option<Pin<Box<dyn Future<Output = ()>>>>, mpsc::Receiver<Bytes>),
+}
+
+impl hyper::body::Body for Body {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let next = match self.get_mut() {
+            Self::Whole(bytes) => Poll::Ready(bytes.take()),
+            Self::Lines(writer, lines) => {
+                writer.take_if(|writer| writer.as_mut().poll(context).is_ready());
+                lines.poll_recv(context)
+            }
+        };
+        next.map(|bytes| bytes.map(|bytes| Ok(Frame::data(bytes))))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
+            Self::Lines(..) => SizeHint::new(),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! What a handler gets: the parts of the request, its user's permissions, and the broker.
+
+use std::{fmt::Debug, net::SocketAddr, rc::Rc, str::FromStr, sync::Arc};
+
+use bytes::Bytes;
+use ottla_engine::{
+    Broker,
+    rules::{ANONYMOUS, Client, Operation, ResourceKind},
+};
+use ottla_storage::Storage;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::{
+    reply::{Answer, Error, Reply},
+    services::Services,
+};
+
+/// The name of the cluster in permissions.
+pub(crate) const CLUSTER: &str = "kafka-cluster";
+/// The target of the audit log.
+pub(crate) const AUDIT: &str = "ottla_audit";
+/// The usual and the greatest number of items in a page of a list.
+const PAGE: (usize, usize) = (50, 1000);
+
+/// Who sends a request.
+pub(crate) struct Caller {
+    /// `None` if the request needed no user.
+    pub(crate) user: Option<String>,
+    peer: SocketAddr,
+    principal: String,
+    host: String,
+}
+
+impl Caller {
+    pub(crate) fn new(user: Option<String>, peer: SocketAddr) -> Self {
+        let principal = format!("User:{}", user.as_deref().unwrap_or(ANONYMOUS));
+        Self { user, peer, principal, host: peer.ip().to_canonical().to_string() }
+    }
+}
+
+/// A request to an endpoint.
+pub(crate) struct Request<S: Storage> {
+    pub(crate) services: Rc<Services<S>>,
+    pub(crate) caller: Caller,
+    /// The variable parts of the path, decoded.
+    pub(crate) names: Vec<String>,
+    pub(crate) query: Query,
+    /// The media type of the body in lower case, without parameters.
+    pub(crate) content_type: String,
+    pub(crate) body: Bytes,
+}
+
+impl<S: Storage> Request<S> {
+    pub(crate) fn broker(&self) -> &Arc<Broker<S>> {
+        self.services.broker()
+    }
+
+    /// The body as JSON.
+    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        if self.body.iter().take(4).any(|byte| *byte == 0) {
+            return Err(Error::invalid("the body is not UTF-8; it may be UTF-16"));
+        }
+        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
+        serde_json::from_slice(body)
+            .map_err(|error| Error::invalid(format!("the body is not the expected JSON in UTF-8: {error}")))
+    }
+
+    /// Whether the user may do this. For lists, which leave out the rest.
+    pub(crate) fn allows(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
+        let client = Client { principal: &self.caller.principal, host: &self.caller.host };
+        !self.broker().checks_permissions() || self.broker().allows(client, operation, kind, name)
+    }
+
+    /// Checks that the user may do this. Call it before looking anything up.
+    pub(crate) fn check(&self, operation: Operation, kind: ResourceKind, name: &str) -> Result<(), Error> {
+        if self.allows(operation, kind, name) {
+            return Ok(());
+        }
+        let (Caller { principal: user, peer, .. }, operation, resource) =
+            (&self.caller, operation.name(), kind.name());
+        tracing::info!(target: AUDIT, ?user, %peer, operation, resource, ?name, "denied");
+        Err(Error::forbidden(format!("{user} lacks the permission {operation} on {resource} {name:?}")))
+    }
+
+    /// Records a change in the audit log, such as "created a topic".
+    pub(crate) fn audit(&self, change: &'static str, name: &dyn Debug) {
+        tracing::info!(target: AUDIT, user = ?self.caller.principal, peer = %self.caller.peer, ?name, "{change}");
+    }
+}
+
+/// The parameters in a URL. An empty one counts as missing.
+pub(crate) struct Query(Vec<(String, String)>);
+
+impl Query {
+    pub(crate) fn parse(text: &str) -> Self {
+        Self(
+            form_urlencoded::parse(text.as_bytes())
+                .into_owned()
+                .filter(|(_, value)| !value.is_empty())
+                .collect(),
+        )
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(other, _)| other == name).map(|(_, value)| &**value)
+    }
+
+    /// A number or a boolean.
+    pub(crate) fn value<T: FromStr>(&self, name: &str) -> Result<Option<T>, Error> {
+        self.text(name)
+            .map(|text| {
+                text.parse()
+                    .map_err(|_| Error::invalid(format!("{text:?} is not valid for the parameter {name}")))
+            })
+            .transpose()
+    }
+
+    /// One of some words. The first is the default.
+    pub(crate) fn choice(&self, name: &str, words: &[&'static str]) -> Result<&'static str, Error> {
+        let found = words.iter().find(|word| self.text(name).is_none_or(|text| text == **word));
+        found.copied().ok_or_else(|| {
+            Error::invalid(format!("the parameter {name} must be one of: {}", words.join(", ")))
+        })
+    }
+
+    /// Whether a name contains the parameter `search`, in any case.
+    pub(crate) fn finds(&self, name: &str) -> bool {
+        self.text("search").is_none_or(|search| name.to_lowercase().contains(&search.to_lowercase()))
+    }
+
+    /// The part of an ascending list that `order`, `offset` and `limit` select.
+    pub(crate) fn page<'a, T>(&self, sorted: &'a mut [T]) -> Result<&'a [T], Error> {
+        if self.choice("order", &["asc", "desc"])? == "desc" {
+            sorted.reverse();
+        }
+        let limit = self.value("limit")?.unwrap_or(PAGE.0);
+        if limit > PAGE.1 {
+            return Err(Error::invalid(format!("the parameter limit may be at most {}", PAGE.1)));
+        }
+        let rest = sorted.get(self.value("offset")?.unwrap_or(0)..).unwrap_or_default();
+        Ok(&rest[..limit.min(rest.len())])
+    }
+
+    /// Answers with that page, and the length of the list.
+    pub(crate) fn list<T>(&self, sorted: &mut [T], item: impl FnMut(&T) -> Value) -> Answer {
+        let (total, items) = (sorted.len(), Value::from_iter(self.page(sorted)?.iter().map(item)));
+        Ok(Reply::json(&json!({ "total": total, "items": items })))
+    }
+}

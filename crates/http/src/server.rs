@@ -1,0 +1,113 @@
+//! The HTTP thread. It starts before the broker and ends after it, so that probes get an answer all the time.
+
+use std::{
+    cell::RefCell,
+    io,
+    net::TcpListener,
+    rc::Rc,
+    sync::Arc,
+    thread::{self, JoinHandle},
+};
+
+use ottla_engine::{Broker, groups::Groups};
+use ottla_storage::Storage;
+use tokio::{runtime::Builder, sync::mpsc, task::LocalSet};
+
+use crate::{
+    connection::{self, Answering},
+    guard::Access,
+    passwords::Passwords,
+    service::Service,
+    services::Services,
+};
+
+/// Returns the current configuration of TLS.
+pub type CertificateSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
+
+/// The configuration of the server.
+pub struct HttpConfig {
+    /// Who may use it.
+    pub access: Access,
+    /// `None` if the broker has no certificate.
+    pub tls: Option<CertificateSource>,
+    /// The most connections at a time.
+    pub connections_max: usize,
+}
+
+enum Phase<S: Storage> {
+    Ready(Arc<Broker<S>>, Groups<S>),
+    Stopping,
+}
+
+/// A running server.
+pub struct HttpServer<S: Storage> {
+    phases: mpsc::UnboundedSender<Phase<S>>,
+    thread: JoinHandle<()>,
+}
+
+impl<S: Storage> HttpServer<S> {
+    /// Serves a bound listener. Until [`ready`](Self::ready), only `/healthz` succeeds.
+    ///
+    /// # Errors
+    /// If the thread cannot be started.
+    pub fn start(listener: TcpListener, config: HttpConfig) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().thread_name("http-worker").build()?;
+        listener.set_nonblocking(true)?;
+        let listener = {
+            let _inside = runtime.enter();
+            tokio::net::TcpListener::from_std(listener)?
+        };
+        let (phases, changes) = mpsc::unbounded_channel();
+        let thread = thread::Builder::new().name("http".into()).spawn(move || {
+            LocalSet::new().block_on(&runtime, run(listener, config, changes));
+            // A slow schema registry must not delay the stop.
+            runtime.shutdown_background();
+        })?;
+        Ok(Self { phases, thread })
+    }
+
+    /// Reports that the broker serves clients.
+    pub fn ready(&self, broker: &Arc<Broker<S>>, groups: &Groups<S>) {
+        let _ = self.phases.send(Phase::Ready(broker.clone(), groups.clone()));
+    }
+
+    /// Reports that the broker stops. Requests that have begun go on.
+    pub fn stopping(&self) {
+        let _ = self.phases.send(Phase::Stopping);
+    }
+
+    /// Closes all connections, and waits until the thread has released the groups.
+    pub fn shutdown(self) {
+        drop(self.phases);
+        // A thread that panicked has already reported that.
+        let _ = self.thread.join();
+    }
+}
+
+async fn run<S: Storage>(
+    listener: tokio::net::TcpListener,
+    config: HttpConfig,
+    mut phases: mpsc::UnboundedReceiver<Phase<S>>,
+) {
+    let services = RefCell::new(Err("the broker is starting: it reads its data directory"));
+    let service = Rc::new(Service { access: config.access, passwords: Passwords::default(), services });
+    let shared = service.clone();
+    let answering: Answering = Rc::new(move |request, peer| {
+        let service = shared.clone();
+        Box::pin(async move { service.answer(request, &peer).await })
+    });
+    tokio::task::spawn_local(connection::accept(listener, config.connections_max, config.tls, answering));
+    while let Some(phase) = phases.recv().await {
+        match phase {
+            Phase::Ready(broker, groups) => {
+                *service.services.borrow_mut() = Ok(Services::start(broker, groups))
+            }
+            // Changes of topics that requests have begun run on this thread.
+            Phase::Stopping => {
+                if let Ok(services) = service.services.replace(Err("the broker is stopping")) {
+                    services.broker().finish_topic_changes().await;
+                }
+            }
+        }
+    }
+}

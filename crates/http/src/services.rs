@@ -1,0 +1,26 @@
+//! What all requests share while the broker runs.
+
+use std::{rc::Rc, sync::Arc};
+
+use ottla_engine::{Broker, BrokerHandle, groups::Groups};
+use ottla_storage::Storage;
+use tokio::task::spawn_local;
+
+/// The broker, and the state of the HTTP thread.
+pub(crate) struct Services<S: Storage> {
+    pub(crate) handle: BrokerHandle<S>,
+    pub(crate) groups: Groups<S>,
+}
+
+impl<S: Storage> Services<S> {
+    /// Starts the tasks of the thread.
+    pub(crate) fn start(broker: Arc<Broker<S>>, groups: Groups<S>) -> Rc<Self> {
+        let (handle, advances) = BrokerHandle::open(broker);
+        spawn_local(advances.run());
+        Rc::new(Self { handle, groups })
+    }
+
+    pub(crate) fn broker(&self) -> &Arc<Broker<S>> {
+        self.handle.broker()
+    }
+}

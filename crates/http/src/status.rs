@@ -1,0 +1,43 @@
+//! The broker as a whole: whether it is alive, and what it is.
+
+use std::time::Duration;
+
+use ottla_storage::Storage;
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::{
+    reply::{Answer, Error, Reply},
+    request::Request,
+    services::Services,
+};
+
+/// How long a healthy thread may take to answer.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Checks that the network threads and the owner of the groups answer. The disk plays no part.
+pub(crate) async fn check_threads<S: Storage>(services: &Services<S>) -> Result<(), Error> {
+    let answered =
+        timeout(PATIENCE, async { services.broker().ping_threads().await && services.groups.ping().await })
+            .await;
+    if answered == Ok(true) {
+        Ok(())
+    } else {
+        Err(Error::unavailable(format!("a thread of the broker has not answered within {PATIENCE:?}")))
+    }
+}
+
+pub(crate) async fn broker<S: Storage>(request: Request<S>) -> Answer {
+    let (broker, settings, topics) =
+        (request.broker(), request.broker().settings(), request.broker().topics());
+    Ok(Reply::json(&json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "cluster_id": broker.cluster_id(),
+        "node_id": settings.node_id,
+        "user": request.caller.user,
+        "topics": topics.all().count(),
+        "partitions": topics.partitions(),
+        "durability": settings.durability.to_string(),
+        "schema_registry": settings.given("schema.registry.url").is_some(),
+    })))
+}

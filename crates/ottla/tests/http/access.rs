@@ -1,0 +1,125 @@
+//! The server itself: its port, its health, its limits, and who may use it.
+
+use std::{
+    fs,
+    io::{Read, Write},
+    net::{TcpListener, TcpStream},
+    process::{Command, Stdio},
+};
+
+use rustix::process::Signal;
+use serde_json::Value;
+use ureq::{
+    Agent,
+    tls::{Certificate, RootCerts, TlsConfig},
+};
+
+use crate::{
+    process::{Ottla, command, dir},
+    web::Web,
+};
+
+const BROKER: &str = "/api/v1/broker";
+
+#[test]
+fn it_serves_health_and_the_console_and_stops_with_open_connections() {
+    let web = Web::start(&[]);
+    assert_eq!(
+        ["/healthz", "/readyz", "/", "/nothing", "/../Cargo.toml", "//etc/x.js"].map(|path| web.status(path)),
+        [200, 200, 200, 404, 404, 404]
+    );
+    assert_eq!(web.call("DELETE", BROKER, &Value::Null).0, 405);
+    assert!(
+        web.request("HEAD", "/", &[], &[]).headers()["content-security-policy"]
+            .to_str()
+            .unwrap()
+            .starts_with("default-src 'self'")
+    );
+    let connect = || TcpStream::connect(&web.url["http://".len()..]).unwrap();
+    let mut idle = Vec::from_iter((0..140).map(|_| connect()));
+    assert_eq!((idle[0].read(&mut [0]).unwrap(), web.status("/healthz")), (0, 200));
+    let (mut large, mut status) = (connect(), [0; 12]);
+    write!(large, "GET {BROKER} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 99999999999\r\n\r\n").unwrap();
+    large.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 413");
+    web.broker.stop(Signal::TERM);
+}
+
+#[test]
+fn a_taken_port_does_not_stop_the_broker_but_a_wrong_address_does() {
+    let (dir, taken) = (dir(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let start = |address: &str| Ottla::start(dir.path(), &["--set", &format!("http.listen={address}")]);
+    assert!(
+        start(&taken.local_addr().unwrap().to_string())
+            .line("console")
+            .unwrap()
+            .starts_with("none: cannot listen")
+    );
+    assert_eq!(start("off").line("console"), None);
+    let refused = command(dir.path(), &["--listen", "127.0.0.1:0", "--set", "http.listen=9080"])
+        .stderr(Stdio::piped())
+        .output()
+        .unwrap();
+    let why = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(2) && why.contains("write an IP address and a port"), "{why}");
+}
+
+#[test]
+fn other_names_and_origins_are_refused() {
+    let web = Web::start(&["--set", "http.hosts=a.test,b.test"]);
+    for (header, expected) in [
+        (("host", "B.test:80"), [200, 200, 200]),
+        (("host", "localhost.evil.test"), [200, 421, 421]),
+        (("sec-fetch-site", "same-origin"), [200, 200, 200]),
+        (("sec-fetch-site", "same-site"), [200, 200, 403]),
+        (("origin", &web.url), [200, 200, 200]),
+        (("origin", "http://127.0.0.1:1"), [200, 200, 403]),
+        (("origin", "null"), [200, 200, 403]),
+    ] {
+        assert_eq!(
+            ["/readyz", "/", BROKER].map(|path| web.request("GET", path, &[header], &[]).status().as_u16()),
+            expected,
+            "{header:?}"
+        );
+    }
+}
+
+#[test]
+fn with_authentication_everything_but_health_needs_a_user() {
+    let (dir, signed) = (dir(), rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap());
+    fs::write(dir.path().join("broker.pem"), signed.cert.pem() + &signed.signing_key.serialize_pem())
+        .unwrap();
+    let args = "--listen PLAINTEXT://127.0.0.1:0 --listen SASL_SSL://127.0.0.1:0 --set ssl.keystore.location=broker.pem \
+                --set admin.password=se:crét --set super.users=User:ANONYMOUS --set http.security=none";
+    let mut web = Web::start_in(dir, &Vec::from_iter(args.split(' ')));
+    assert_eq!(
+        ["/healthz", "/readyz", "/", "/metrics", BROKER].map(|path| web.status(path)),
+        [200, 200, 401, 401, 401]
+    );
+    for (user, password, status) in [
+        ("admin", "se:crét", 200),
+        ("admin", "se", 401),
+        ("other", "se:crét", 401),
+        ("admin", "se:crét", 200),
+    ] {
+        web.log_in(user, password);
+        assert_eq!(web.status(BROKER), status);
+    }
+
+    let roots = RootCerts::new_with_certs(&[Certificate::from_der(signed.cert.der()).to_owned()]);
+    let tls = TlsConfig::builder()
+        .root_certs(roots)
+        .unversioned_rustls_crypto_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+        .build();
+    web.agent =
+        Agent::config_builder().http_status_as_error(false).proxy(None).tls_config(tls).build().into();
+    web.url = web.url.replace("http", "https");
+    assert_eq!(web.get(BROKER)["user"], "admin");
+
+    let deleted = Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .current_dir(&web.dir)
+        .args(["user", "remove", "admin", "--yes", "-b", &web.broker.addresses[0].to_string()])
+        .output()
+        .unwrap();
+    assert_eq!(web.status(BROKER), 401, "{deleted:?}");
+}

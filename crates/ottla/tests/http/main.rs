@@ -1,0 +1,7 @@
+//! Tests HTTP against `ottla serve` as a process.
+
+mod access;
+#[allow(dead_code, reason = "the tests of `serve` use the rest")]
+#[path = "../serve/process.rs"]
+mod process;
+mod web;
