@@ -6,6 +6,7 @@ services:
     ports:
       # The broker asks for no password, so only this machine may reach it.
       - "127.0.0.1:9092:9092"
+      - "127.0.0.1:9080:9080"
     volumes:
       - data:/var/lib/ottla
     configs:
@@ -15,6 +16,9 @@ services:
 configs:
   ottla:
     content: |
+      # The console at http://localhost:9080 is as open as the broker.
+      "http.security" = "none"
+
       [topics.orders]
       partitions = 6
 

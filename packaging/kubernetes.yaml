@@ -64,22 +64,23 @@ spec:
               value: 256MiB
           ports:
             - { name: kafka, containerPort: 9092 }
+            - { name: http, containerPort: 9080 }
           # The limit also counts the page cache, so keep it well above OTTLA_SET_MEMORY.
           resources:
             requests: { cpu: 100m, memory: 512Mi }
             limits: { memory: 512Mi }
           # Allows ten minutes to replay the write-ahead log after a crash.
           startupProbe:
-            exec: { command: [/usr/bin/ottla, health] }
+            httpGet: { path: /readyz, port: http }
             periodSeconds: 2
             timeoutSeconds: 10
             failureThreshold: 300
           readinessProbe:
-            exec: { command: [/usr/bin/ottla, health] }
+            httpGet: { path: /readyz, port: http }
             periodSeconds: 10
             timeoutSeconds: 10
           livenessProbe:
-            exec: { command: [/usr/bin/ottla, health] }
+            httpGet: { path: /healthz, port: http }
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6

@@ -31,7 +31,7 @@ COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
 COPY LICENSE target/dist/linux-$TARGETARCH/third-party-notices /usr/share/doc/ottla/
 ENV PATH=/usr/bin:/bin:/opt/kafka/bin OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
 USER 1000:1000
-EXPOSE 9092
+EXPOSE 9092 9080
 VOLUME ["/var/lib/kafka/data"]
 # No HEALTHCHECK, as in apache/kafka: containers that only run tools use this image too.
 CMD ["/etc/kafka/docker/run"]
