@@ -31,7 +31,7 @@ COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
 COPY LICENSE target/dist/linux-$TARGETARCH/third-party-notices /usr/share/doc/ottla/
 ENV PATH=/usr/bin:/bin:/opt/kafka/bin OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
 USER 1000:1000
-EXPOSE 9092 9080
+EXPOSE 9092
 VOLUME ["/var/lib/kafka/data"]
 # No HEALTHCHECK, as in apache/kafka: containers that only run tools use this image too.
 CMD ["/etc/kafka/docker/run"]
@@ -43,7 +43,7 @@ COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
 COPY LICENSE target/dist/linux-$TARGETARCH/third-party-notices /usr/share/doc/ottla/
 ENV PATH=/usr/bin OTTLA_IMAGE=inside-ottla
 USER 65532:65532
-EXPOSE 9092
+EXPOSE 9092 9080
 VOLUME ["/var/lib/ottla"]
 HEALTHCHECK --interval=5s --timeout=10s --start-period=60s CMD ["/usr/bin/ottla", "health"]
 ENTRYPOINT ["/usr/bin/ottla"]
