@@ -28,6 +28,7 @@ use crate::{
     recovery::{KnownLogs, RecoveringLog, RecoveryError, replay},
     repair::swap,
     segment::{
+        cleaned::Cleaned,
         files::{Part, file_name, parse_dir_name, parse_name},
         txn_index::TxnIndex,
     },
@@ -52,7 +53,7 @@ pub fn check(dir: &Path, report: &mut dyn FnMut(&Problem)) -> Result<Summary, In
         return Err(InspectError::NoDataDirectory { dir: dir.to_path_buf() });
     }
     let _lock = data_dir::lock(dir)?;
-    let disk = Arc::new(ReadOnlyDisk::new());
+    let disk = Arc::new(ReadOnlyDisk::after_swaps(dir)?);
     data_dir::check_no_repair(disk.as_ref(), dir)?;
     let mut check = Check { disk, dir, report, summary: Summary::default(), unindexed: HashSet::new() };
     let parts = DataDirParts::find(dir).map_err(|(path, error)| unreadable(&path)(error))?;
@@ -270,8 +271,8 @@ impl Check<'_> {
         views: Option<&BTreeMap<LogId, LogView>>,
     ) -> Result<(), InspectError> {
         let mut bases: BTreeMap<Offset, HashSet<Part>> = BTreeMap::new();
-        for path in sorted(dir)? {
-            match path.file_name().and_then(|name| parse_name(Path::new(name))) {
+        for name in self.disk.list(dir).map_err(unreadable(dir))? {
+            match parse_name(&name) {
                 Some((base, part)) => {
                     bases.entry(base).or_default().insert(part);
                 }
@@ -304,7 +305,14 @@ impl Check<'_> {
         let interval = interval.unwrap_or(u64::from(LogSettings::default().index_interval_bytes));
         let ends = bases.keys().skip(1).copied().map(Some).chain([view.map(|view| view.flushed_end)]);
         let segments: Vec<(Offset, Option<Offset>)> = bases.keys().copied().zip(ends).collect();
+        // Cleaned segments come first in their log.
+        let last_cleaned =
+            bases.iter().rfind(|(_, parts)| parts.contains(&Part::Cleaned)).map(|(base, _)| *base);
         for (base, end) in segments {
+            if Some(base) <= last_cleaned {
+                self.cleaned(&dir.join(file_name(base, Part::Cleaned)))?;
+                bases.entry(base).or_default().insert(Part::Cleaned);
+            }
             let interval = if self.unindexed.contains(&(id, base)) { u64::MAX } else { interval };
             self.segment(dir, base, end, &bases[&base], view, interval)?;
         }
@@ -319,6 +327,16 @@ impl Check<'_> {
         {
             let path = dir.join(format!("{:020}.log", active.base.0));
             self.refuses(&path, None, format!("it is missing; {RESTORE}"));
+        }
+        Ok(())
+    }
+
+    fn cleaned(&mut self, path: &Path) -> Result<(), InspectError> {
+        match Cleaned::read(self.disk.as_ref(), path) {
+            Ok(Some(_)) => {}
+            Ok(None) => self.problem(&Problem::new(path, None, "it is damaged", Impact::Rebuilt)),
+            Err(error) if error.kind() == ErrorKind::NotFound => self.problem(&segments::lost_cleaned(path)),
+            Err(error) => return Err(unreadable(path)(error)),
         }
         Ok(())
     }
@@ -379,6 +397,7 @@ impl Check<'_> {
         let missing_index = !parts.contains(&Part::Index) || counts.is_some_and(|counts| lens[1] < counts[1]);
         let segment = SegmentToCheck {
             base,
+            is_cleaned: parts.contains(&Part::Cleaned),
             paths: readable,
             lens,
             end: end.filter(|_| counts.is_none_or(|counts| lens[0] == counts[0])),

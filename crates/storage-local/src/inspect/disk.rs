@@ -1,6 +1,7 @@
 //! A read-only `Disk`.
 
 use std::{
+    collections::HashMap,
     io::{self, ErrorKind, IoSlice},
     os::fd::BorrowedFd,
     path::{Path, PathBuf},
@@ -10,16 +11,57 @@ use std::{
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError};
 
-use crate::disk::RealDisk;
+use super::error::{InspectError, unreadable};
+use crate::{
+    disk::RealDisk,
+    segment::{
+        files::{file_name, parse_dir_name, parse_name},
+        swap,
+    },
+};
 
 /// The real disk without write access. With it, the broker's own readers can inspect the files of a running
 /// broker.
 #[derive(Debug)]
-pub(crate) struct ReadOnlyDisk(RealDisk);
+pub(crate) struct ReadOnlyDisk {
+    real: RealDisk,
+    /// For each directory with an interrupted swap: its names after a start, and where these files are now.
+    swapped: HashMap<PathBuf, HashMap<PathBuf, PathBuf>>,
+}
 
 impl ReadOnlyDisk {
     pub(crate) fn new() -> Self {
-        Self(RealDisk::new(false))
+        Self { real: RealDisk::new(false), swapped: HashMap::new() }
+    }
+
+    /// Shows a data directory as if a start had finished or discarded the interrupted swaps of compaction.
+    pub(crate) fn after_swaps(root: &Path) -> Result<Self, InspectError> {
+        let (mut disk, logs) = (Self::new(), root.join("logs"));
+        let ids = if logs.is_dir() { disk.list(&logs).map_err(unreadable(&logs))? } else { Vec::new() };
+        let dirs = ids.iter().filter(|id| parse_dir_name(id).is_some()).map(|id| logs.join(id));
+        for dir in dirs.filter(|dir| dir.is_dir()) {
+            let mut names = disk.list(&dir).map_err(unreadable(&dir))?;
+            if !names.iter().any(|name| swap::is_temporary(name)) {
+                continue;
+            }
+            let mut shown = HashMap::new();
+            for (base, parts) in swap::paths_after(&disk, &dir, &names).map_err(unreadable(&dir))? {
+                shown.extend(
+                    parts.into_iter().map(|(part, path)| (PathBuf::from(file_name(base, part)), path)),
+                );
+            }
+            names.retain(|name| parse_name(name).is_none() && !swap::is_temporary(name));
+            shown.extend(names.iter().map(|name| (name.clone(), dir.join(name))));
+            disk.swapped.insert(dir, shown);
+        }
+        Ok(disk)
+    }
+
+    fn real_path<'a>(&'a self, path: &'a Path) -> io::Result<&'a Path> {
+        match path.parent().and_then(|dir| self.swapped.get(dir)).zip(path.file_name()) {
+            Some((shown, name)) => Ok(shown.get(Path::new(name)).ok_or(ErrorKind::NotFound)?.as_path()),
+            None => Ok(path),
+        }
     }
 }
 
@@ -36,7 +78,7 @@ impl Disk for ReadOnlyDisk {
         if access == Access::CreateNew {
             return refuse();
         }
-        Ok(Arc::new(ReadOnlyFile(self.0.open(path, Access::Read, kind)?)))
+        Ok(Arc::new(ReadOnlyFile(self.real.open(self.real_path(path)?, Access::Read, kind)?)))
     }
 
     fn writes_direct(&self) -> bool {
@@ -60,15 +102,17 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
-        self.0.list(path)
+        self.swapped
+            .get(path)
+            .map_or_else(|| self.real.list(path), |shown| Ok(shown.keys().cloned().collect()))
     }
 
     fn file_len(&self, path: &Path) -> io::Result<u64> {
-        self.0.file_len(path)
+        self.real.file_len(self.real_path(path)?)
     }
 
     fn modified(&self, path: &Path) -> io::Result<TimestampMs> {
-        self.0.modified(path)
+        self.real.modified(self.real_path(path)?)
     }
 
     fn sync_dir(&self, _: &Path) -> Result<(), SyncError> {
@@ -80,7 +124,7 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
-        self.0.space(path)
+        self.real.space(path)
     }
 }
 

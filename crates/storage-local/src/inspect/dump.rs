@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read, Write},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use ottla_records::{Offset, Outcome};
@@ -20,8 +20,10 @@ use crate::{
     checkpoint::{self, decode_frames},
     local::{LOCK_FILE, STATE_FILE},
     segment::{
+        cleaned::Cleaned,
         files::{Part, parse_name},
         index::{OFFSET_ENTRY, TIME_ENTRY, read_offset_entry, read_time_entry},
+        swap,
         txn_index::{self, MARKER_MAX, TXN_ENTRY},
         walk::{Found, Walk},
     },
@@ -62,7 +64,8 @@ enum Kind {
 }
 
 fn kind(path: &Path) -> io::Result<Option<Kind>> {
-    let extension = path.extension().and_then(|extension| extension.to_str());
+    let name = final_name(path);
+    let extension = name.extension().and_then(|extension| extension.to_str());
     if let Some(part) = Part::ALL.into_iter().find(|part| Some(part.suffix()) == extension) {
         return Ok(Some(Kind::Segment(part)));
     }
@@ -165,16 +168,27 @@ impl Dump<'_> {
             Kind::Segment(Part::Index) => self.index(path),
             Kind::Segment(Part::TimeIndex) => self.time_index(path),
             Kind::Segment(Part::TxnIndex) => self.txn_index(path),
-            Kind::Segment(Part::Cleaned) => {
-                let cleaned =
-                    crate::segment::cleaned::Cleaned::read(&self.disk, path).map_err(unreadable(path))?;
-                self.line(format_args!("{}: {cleaned:?}", path.display()))
-            }
+            Kind::Segment(Part::Cleaned) => self.cleaned(path),
             Kind::Wal => self.wal(path),
             Kind::Checkpoint => self.checkpoint(path),
             Kind::State => self.state(path),
             Kind::Reserve => self.reserve(path),
         }
+    }
+
+    fn cleaned(&mut self, path: &Path) -> Result<(), InspectError> {
+        let is_swap = path.extension().is_some_and(|it| it == "swap");
+        let what =
+            if is_swap { "unfinished swap of a cleaned segment" } else { "state of a cleaned segment" };
+        self.line(format_args!("{}: {what}", path.display()))?;
+        let Some(cleaned) = Cleaned::read(&self.disk, path).map_err(unreadable(path))? else {
+            return self.line(format_args!("  damaged: it does not match its CRC"));
+        };
+        let Cleaned { end, records_end, clean_end, time, horizon } = cleaned;
+        let horizon = horizon.map_or("none".into(), |it| it.to_string());
+        self.line(format_args!(
+            "  end={end} records_end={records_end} clean_end={clean_end} time={time} horizon={horizon}"
+        ))
     }
 
     fn txn_index(&mut self, path: &Path) -> Result<(), InspectError> {
@@ -199,7 +213,9 @@ impl Dump<'_> {
         let file = self.disk.open(path, Access::Read, FileKind::Cached).map_err(unreadable(path))?;
         let len = file.len().map_err(unreadable(path))?;
         self.line(format_args!("{}: segment, {len} bytes", path.display()))?;
-        let mut walk = Walk::new(file.as_ref(), len, base(path));
+        let is_cleaned = path.extension().is_some_and(|it| it == "new")
+            || ["swap", Part::Cleaned.suffix()].iter().any(|it| path.with_extension(it).exists());
+        let mut walk = Walk::new(file.as_ref(), len, base(path)).with_gaps(is_cleaned);
         while let Some(found) = walk.next().map_err(unreadable(path))? {
             match found {
                 Found::Batch { at, header, fault } => {
@@ -372,5 +388,15 @@ impl Dump<'_> {
 
 /// The base offset in a file's name.
 fn base(path: &Path) -> Option<Offset> {
-    parse_name(Path::new(path.file_name()?)).map(|(base, _)| base)
+    parse_name(&final_name(path)).map(|(base, _)| base)
+}
+
+/// The name of a file. For a file of a swap, the name that it will get.
+fn final_name(path: &Path) -> PathBuf {
+    let name = Path::new(path.file_name().unwrap_or_default());
+    match swap::committed_base(name) {
+        Some(_) => name.with_extension(Part::Cleaned.suffix()),
+        None if swap::is_temporary(name) => name.with_extension(""),
+        None => name.to_path_buf(),
+    }
 }

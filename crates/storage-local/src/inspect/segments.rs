@@ -13,6 +13,8 @@ use super::{
     problem::{Impact, Problem},
 };
 use crate::segment::{
+    cleaned::has_gap,
+    files::Part,
     index::{OFFSET_ENTRY, TIME_ENTRY, read_offset_entry, read_time_entry},
     walk::{Fault, Found, Walk},
 };
@@ -62,6 +64,8 @@ impl<'a, const N: usize> Entries<'a, N> {
 pub(super) struct SegmentToCheck {
     /// The base offset.
     pub(super) base: Offset,
+    /// Whether it is known that compaction has written it.
+    pub(super) is_cleaned: bool,
     /// The paths of `.log`, `.index` and `.timeindex`.
     pub(super) paths: [PathBuf; 3],
     /// How many bytes of each file are valid.
@@ -91,10 +95,23 @@ pub(super) fn check(
     let (log_file, index_file, times_file) = (open(log)?, open(index)?, open(times)?);
     let mut offsets = IndexChecker::<OFFSET_ENTRY>::new(index_file.as_ref(), index_len, index);
     let mut stamps = IndexChecker::<TIME_ENTRY>::new(times_file.as_ref(), times_len, times);
-    let mut walk = Walk::new(log_file.as_ref(), log_len, Some(segment.base));
+    let mut walk = Walk::new(log_file.as_ref(), log_len, Some(segment.base)).with_gaps(segment.is_cleaned);
+    let mut uncleaned_end = segment.end.filter(|_| !segment.is_cleaned);
     let mut count = Count { batches: 0, bytes: log_len };
     let (mut next, mut ends_whole) = (segment.base, true);
     while let Some(found) = walk.next().map_err(unreadable(log))? {
+        // The first wrong offset may be a gap.
+        if matches!(found, Found::Batch { fault: Some(Fault::Offset { .. }), .. })
+            && let Some(end) = uncleaned_end.take()
+            && has_gap(log_file.as_ref(), segment.base, end).map_err(unreadable(log))?
+        {
+            report(lost_cleaned(&log.with_extension(Part::Cleaned.suffix())));
+            return check(
+                disk,
+                &SegmentToCheck { is_cleaned: true, paths: segment.paths.clone(), ..*segment },
+                report,
+            );
+        }
         match found {
             Found::Gap { at, until, what } => {
                 let what = format!("{what}; {} bytes after offset {} are lost", until - at, next.0 - 1);
@@ -122,6 +139,11 @@ pub(super) fn check(
     offsets.finish(segment.interval)?.into_iter().for_each(&mut *report);
     stamps.finish(u64::MAX)?.into_iter().for_each(report);
     Ok(count)
+}
+
+/// The problem of a missing `.cleaned` file.
+pub(super) fn lost_cleaned(path: &Path) -> Problem {
+    Problem::new(path, None, "it is missing, so the gaps in its segment look like damage", Impact::Unreadable)
 }
 
 fn describe(header: &BatchHeader, fault: Option<Fault>) -> Option<String> {

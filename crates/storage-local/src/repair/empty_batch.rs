@@ -1,9 +1,6 @@
 //! Batches without records, which take the place of lost ones.
 
-use ottla_records::{
-    BatchHeader, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
-    batch::{ATTRIBUTES_AT, HEADER_SIZE, MAGIC},
-};
+use ottla_records::{BatchHeader, LeaderEpoch, batch::HEADER_SIZE};
 
 use super::log::{EMPTY_MAX, LostRange};
 
@@ -13,34 +10,16 @@ pub(super) fn empty_batches(range: LostRange, epoch: LeaderEpoch) -> impl Iterat
     let mut at = range.from;
     std::iter::from_fn(move || {
         let offsets = (range.next.0 - at.0).min(EMPTY_MAX);
-        let batch = (offsets > 0).then(|| empty_batch(at, offsets, epoch));
+        let batch = (offsets > 0).then(|| BatchHeader::empty(at, offsets as i32, epoch).to_bytes());
         at = at.plus(offsets);
         batch
     })
 }
 
-fn empty_batch(base_offset: Offset, offsets: i64, leader_epoch: LeaderEpoch) -> [u8; HEADER_SIZE] {
-    let header = BatchHeader {
-        base_offset,
-        length: HEADER_SIZE,
-        leader_epoch,
-        magic: MAGIC,
-        crc: 0,
-        attributes: 0,
-        last_offset_delta: i32::try_from(offsets - 1).unwrap_or(i32::MAX - 1),
-        base_timestamp: TimestampMs::NONE,
-        max_timestamp: TimestampMs::NONE,
-        producer_id: ProducerId::NONE,
-        producer_epoch: ProducerEpoch::NONE,
-        base_sequence: Sequence::NONE,
-        record_count: 0,
-    };
-    let crc = crc32c::crc32c(&header.to_bytes()[ATTRIBUTES_AT..]);
-    BatchHeader { crc, ..header }.to_bytes()
-}
-
 #[cfg(test)]
 mod tests {
+    use ottla_records::Offset;
+
     use super::*;
 
     #[test]

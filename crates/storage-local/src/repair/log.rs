@@ -1,6 +1,6 @@
 //! Decides how to repair one log.
 //!
-//! The offsets of a log have no gaps. So an empty batch takes the place of lost records, as after compaction in
+//! Only cleaned segments have gaps. So an empty batch takes the place of lost records, as after compaction in
 //! Kafka. Clients skip it, and every other record keeps its offset. The end of the log never moves back:
 //! otherwise new records would get offsets that consumers have already passed.
 
@@ -14,7 +14,11 @@ use super::{
     transactions::TransactionPlan,
     wal::{LogRecords, WalBatch},
 };
-use crate::{checkpoint::LogCheckpoint, log::epochs::Epochs, segment::ActiveSegment};
+use crate::{
+    checkpoint::LogCheckpoint,
+    log::epochs::Epochs,
+    segment::{ActiveSegment, cleaned::Cleaned},
+};
 
 /// The most offsets in one empty batch.
 pub(super) const EMPTY_MAX: i64 = i32::MAX as i64;
@@ -87,6 +91,10 @@ pub(super) struct LogPlan {
     /// The first offsets, if their segments are missing. Retention may have deleted them.
     pub(super) missing_start: Option<LostRange>,
     pub(super) new_segments: Vec<NewSegment>,
+    /// The segments before this offset are cleaned.
+    pub(super) cleaned_end: Offset,
+    /// The `.cleaned` files to write, by base offset.
+    pub(super) new_cleaned: BTreeMap<Offset, Cleaned>,
     /// The segments that stay, by base offset.
     kept: Vec<(Offset, Source)>,
     /// Segments that stay, but that the checkpoint does not record as durable.
@@ -118,11 +126,17 @@ pub(super) struct LogPlan {
 
 impl LogPlan {
     pub(super) fn new(found: FoundLog) -> Result<Self, RepairError> {
-        let FoundLog { id, name, index_interval, saved, is_extended, mut segments, records, epochs } = found;
+        let FoundLog { id, name, index_interval, saved, is_extended, mut segments, mut records, epochs } =
+            found;
+        let cleaned_end =
+            segments.windows(2).rfind(|pair| pair[0].is_cleaned).map_or(Offset::ZERO, |pair| pair[1].base);
+        // These would bring back aborted records, and values whose tombstones are gone.
+        records.batches = records.batches.split_off(&cleaned_end);
         let mut log_start = saved.log_start.max(records.log_start);
         let found_end = segments.iter().map(FoundSegment::next).max().unwrap_or(Offset::ZERO);
         let is_expired = log_start >= saved.flushed_end;
-        let is_recorded = matches_checkpoint(&saved, &segments, &records, found_end, is_expired);
+        let is_recorded = cleaned_end <= saved.flushed_end
+            && matches_checkpoint(&saved, &segments, &records, found_end, is_expired);
         let mut known_end = saved.flushed_end.max(records.end).max(log_start);
         if !is_recorded {
             known_end = known_end.max(found_end);
@@ -169,6 +183,8 @@ impl LogPlan {
             log_start,
             missing_start,
             new_segments: Vec::new(),
+            cleaned_end,
+            new_cleaned: BTreeMap::new(),
             kept: Vec::from_iter(kept_active),
             unsynced: Vec::new(),
             active,
@@ -228,7 +244,12 @@ impl LogPlan {
     /// Keeps an intact segment, and plans a new file for any other. The last segment of a log has no limit.
     fn add_segment(&mut self, segment: FoundSegment, limit: Option<Offset>, is_recorded: bool) {
         let base = segment.base;
-        if let Some(whole) = segment.whole().filter(|whole| limit.is_none_or(|limit| limit == whole.next)) {
+        let whole = segment.whole().filter(|whole| limit.is_none_or(|limit| limit == whole.next));
+        if let Some(end) = limit.filter(|_| segment.is_cleaned && (whole.is_none() || !segment.has_state)) {
+            let unknown = Cleaned::unknown(base, end);
+            self.new_cleaned.insert(base, Cleaned { time: segment.state.unwrap_or(unknown).time, ..unknown });
+        }
+        if let Some(whole) = whole {
             if limit.is_none() {
                 self.active = NewActive::Old(base, whole.end);
             }
@@ -279,6 +300,7 @@ impl LogPlan {
     pub(super) fn is_intact(&self) -> bool {
         self.is_recorded
             && self.new_segments.is_empty()
+            && self.new_cleaned.is_empty()
             && self.lost.is_empty()
             && self.transactions.damaged.is_empty()
     }
@@ -323,6 +345,10 @@ impl LogPlan {
             Some(range) => range.from,
             None => Offset::ZERO,
         };
+        if !self.is_recorded && self.state_end < self.cleaned_end {
+            // Compaction may have removed the last batch of a producer.
+            self.producers_from = self.producers_from.max(self.cleaned_end);
+        }
         lost.retain_mut(|range| {
             range.from = range.from.max(self.log_start);
             range.from < range.next

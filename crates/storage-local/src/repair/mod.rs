@@ -2,7 +2,7 @@
 //!
 //! [`Repair::plan`] only reads, and says what will be lost. [`Repair::apply`] writes a new checkpoint, a new
 //! write-ahead log, and new files for damaged segments, and then replaces the old ones (`swap`). It deletes
-//! no old file.
+//! no old file, except those of an interrupted swap that a start would delete too.
 //!
 //! A log is put together from everything that is intact (`log`): the segments, the batches in the write-ahead
 //! log, and the frames of the checkpoint. The CRCs decide what is intact.
@@ -170,7 +170,7 @@ fn unusable((path, error): Failure) -> RepairError {
 }
 
 fn find_work(dir: &Path, state_path: &Path) -> Result<Work, RepairError> {
-    let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new());
+    let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::after_swaps(dir)?);
     if swap::is_unfinished(disk.as_ref(), dir).map_err(unusable)? {
         return Ok(Work::Finish);
     }

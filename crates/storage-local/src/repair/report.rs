@@ -35,6 +35,9 @@ impl fmt::Display for Changes<'_> {
                 let verb = if range.next.0 - range.from.0 == 1 { "is" } else { "are" };
                 writeln!(f, "{name}: {} {verb} lost ({})", Offsets(*range), range.next.0 - range.from.0)?;
             }
+            for base in log.new_cleaned.keys() {
+                writeln!(f, "{name}: {} will be written again", file_name(*base, Part::Cleaned))?;
+            }
             transactions(f, log)?;
             match plan.forgotten_producers(log) {
                 0 => {}

@@ -1,4 +1,4 @@
-//! Writes the new files of a repair into a directory of their own. Nothing that a start reads changes here.
+//! Writes the new files of a repair into a directory of their own. The outcome of a start does not change here.
 
 use std::{
     io::{self, ErrorKind, IoSlice},
@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{BatchHeader, LeaderEpoch};
+use ottla_records::{BatchHeader, LeaderEpoch, LogId};
 use ottla_storage::{Disk, LogSettings, Random};
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
     error::{RepairError, failed},
     log::{LogPlan, LostRange, NewActive, NewSegment, Source},
     new_wal::NewWal,
-    segments::runs,
+    segments::{cleaned_runs, runs},
     transactions,
 };
 use crate::{
@@ -26,6 +26,7 @@ use crate::{
         ActiveSegment,
         files::{Part, SegmentFiles},
         rebuild::{read_entries, rebuild, write_entries},
+        swap,
         txn_index::TxnIndex,
     },
 };
@@ -51,7 +52,10 @@ pub(super) fn write(
     let mut wal = NewWal::new(disk.clone(), wal_dir.clone(), plan.wal_file_bytes, random);
     let mut changed = Vec::with_capacity(plan.logs.len() + plan.unknown.len());
     for log in &plan.logs {
+        recover_swap(&old, log.id).map_err(failed(&old.dir(log.id)))?;
         let stage = LogStage { old: &old, new: &files, log };
+        // The indexes are built with gaps only beside a `.cleaned` file.
+        stage.write_cleaned()?;
         let active = stage.write_segments()?;
         stage.copy(&log.tail(), |batch| {
             let header = BatchHeader::parse(batch).map_err(io::Error::other)?;
@@ -79,6 +83,12 @@ pub(super) fn write(
     Ok(())
 }
 
+/// Finishes or discards an interrupted swap of compaction, as a start does. The plan has assumed that.
+fn recover_swap(files: &SegmentFiles, log: LogId) -> io::Result<()> {
+    let names = swap::names(files.disk().as_ref(), &files.dir(log))?;
+    if names.iter().any(|name| swap::is_temporary(name)) { swap::recover(files, log, &names) } else { Ok(()) }
+}
+
 /// Writes the new segments of a log.
 struct LogStage<'a> {
     old: &'a SegmentFiles,
@@ -87,6 +97,19 @@ struct LogStage<'a> {
 }
 
 impl LogStage<'_> {
+    fn write_cleaned(&self) -> Result<(), RepairError> {
+        let (id, disk, dir) = (self.log.id, self.new.disk(), self.new.dir(self.log.id));
+        for (base, cleaned) in &self.log.new_cleaned {
+            disk.create_dir(&dir).map_err(failed(&dir))?;
+            let path = self.new.path(id, *base, Part::Cleaned);
+            let file = self.new.get_or_create(id, *base, Part::Cleaned).map_err(failed(&path))?;
+            file.write_all_at(&[IoSlice::new(&cleaned.encode())], 0).map_err(failed(&path))?;
+            file.sync().map_err(failed(&path))?;
+            disk.sync_dir(&dir).map_err(failed(&dir))?;
+        }
+        Ok(())
+    }
+
     /// Returns the active segment for the checkpoint.
     fn write_segments(&self) -> Result<Option<ActiveSegment>, RepairError> {
         let (id, disk) = (self.log.id, self.new.disk());
@@ -167,7 +190,12 @@ impl LogStage<'_> {
             Ok(())
         })?;
         file.sync().map_err(failed(&path))?;
-        let (found, _) = runs(file.as_ref(), len, base, None, |_| {}).map_err(failed(&path))?;
+        let found = match self.log.new_cleaned.get(&base) {
+            Some(cleaned) => {
+                cleaned_runs(file.as_ref(), len, base..cleaned.end, |_| {}).map_err(failed(&path))?
+            }
+            None => runs(file.as_ref(), len, base, None, |_| {}).map_err(failed(&path))?.0,
+        };
         let is_intact = match &found[..] {
             [] => len == 0,
             [run] => run.at == 0 && run.from == base && run.end == len,

@@ -6,7 +6,9 @@ use std::{io, path::Path};
 
 use bytes::{Buf, BufMut};
 use ottla_records::{Offset, TimestampMs};
-use ottla_storage::{Access, Disk, FileKind};
+use ottla_storage::{Access, Disk, DiskFile, FileKind};
+
+use super::walk::{Found, Walk};
 
 const VERSION: u32 = 1;
 /// Length of the file in bytes.
@@ -64,4 +66,24 @@ impl Cleaned {
         };
         Ok((cleaned.encode() == bytes).then_some(cleaned))
     }
+}
+
+/// Whether a `.log` file has a gap that only compaction explains. This recognises a segment that has lost its `.cleaned`.
+///
+/// A damaged base offset looks like a gap too. But then the batch overlaps the next one, or passes the segment's `end`.
+pub(crate) fn has_gap(file: &dyn DiskFile, base: Offset, end: Offset) -> io::Result<bool> {
+    let mut walk = Walk::new(file, file.len()?, Some(base)).with_gaps(true);
+    let (mut next, mut follows_gap) = (Some(base), false);
+    while let Some(found) = walk.next()? {
+        (next, follows_gap) = match found {
+            Found::Batch { header, fault: None, .. } if header.next_offset() <= end => {
+                if follows_gap {
+                    return Ok(true);
+                }
+                (Some(header.next_offset()), next.is_some_and(|next| next < header.base_offset))
+            }
+            _ => (None, false),
+        };
+    }
+    Ok(follows_gap && next == Some(end))
 }

@@ -8,16 +8,22 @@
 //! A start removes new files without a `.swap`. Otherwise it repeats steps 3 and 4.
 
 use std::{
+    collections::{BTreeMap, HashMap},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
 
 use ottla_records::{LogId, Offset};
+use ottla_storage::{Access, Disk, FileKind};
 
 use super::{
     cleaned::Cleaned,
-    files::{Part, SegmentFiles, parse_name},
+    files::{Part, SegmentFiles, file_name, parse_name},
+    walk::{Found, Walk},
 };
+
+/// The files of a log's segments, by base offset.
+pub(crate) type SegmentPaths = BTreeMap<Offset, HashMap<Part, PathBuf>>;
 
 /// The path of a file before it gets its name.
 pub(crate) fn new_path(files: &SegmentFiles, log: LogId, base: Offset, part: Part) -> PathBuf {
@@ -75,9 +81,7 @@ pub(crate) fn recover(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io
     // A killed broker may have left its last step unsynced.
     files.disk().sync_dir(&files.dir(log))?;
     for base in names.iter().filter_map(|name| committed_base(name)) {
-        let path = swap_path(files, log, base);
-        let damaged = || io::Error::new(ErrorKind::InvalidData, format!("{} is damaged", path.display()));
-        let Cleaned { end, .. } = Cleaned::read(files.disk().as_ref(), &path)?.ok_or_else(damaged)?;
+        let end = committed_end(files.disk().as_ref(), &files.dir(log), base, names)?;
         move_in(files, log, base)?;
         let others = names
             .iter()
@@ -89,6 +93,61 @@ pub(crate) fn recover(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io
         .iter()
         .filter(|name| is_temporary(name))
         .try_for_each(|name| unless_missing(files.disk().remove_file(&files.dir(log).join(name))))
+}
+
+/// The names in a log's directory; none if it is missing.
+pub(crate) fn names(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    match disk.list(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        names => names,
+    }
+}
+
+/// The segments that [`recover`] would leave, with the present paths of their files. Changes nothing.
+pub(crate) fn paths_after(disk: &dyn Disk, dir: &Path, names: &[PathBuf]) -> io::Result<SegmentPaths> {
+    let mut paths = SegmentPaths::new();
+    for (name, (base, part)) in names.iter().filter_map(|name| Some((name, parse_name(name)?))) {
+        paths.entry(base).or_default().insert(part, dir.join(name));
+    }
+    for (name, base) in names.iter().filter_map(|name| Some((name, committed_base(name)?))) {
+        let end = committed_end(disk, dir, base, names)?;
+        paths.retain(|other, _| !(base..end).contains(other));
+        let parts = Part::ALWAYS
+            .into_iter()
+            .filter_map(|part| Some((part, dir.join(newest_name(names, base, part)?))));
+        paths.insert(base, parts.chain([(Part::Cleaned, dir.join(name))]).collect());
+    }
+    Ok(paths)
+}
+
+/// The offset after the segments that a swap replaces. If the `.swap` is damaged, the last new batch tells it.
+fn committed_end(disk: &dyn Disk, dir: &Path, base: Offset, names: &[PathBuf]) -> io::Result<Offset> {
+    let path = dir.join(file_name(base, Part::Cleaned)).with_extension("swap");
+    if let Some(cleaned) = Cleaned::read(disk, &path)? {
+        return Ok(cleaned.end);
+    }
+    let mut end = None;
+    if let Some(name) = newest_name(names, base, Part::Log) {
+        let file = disk.open(&dir.join(name), Access::Read, FileKind::Cached)?;
+        let mut walk = Walk::new(file.as_ref(), file.len()?, Some(base)).with_gaps(true);
+        while let Some(found) = walk.next()? {
+            end = if let Found::Batch { header, fault: None, .. } = found {
+                Some(header.next_offset())
+            } else {
+                None
+            };
+        }
+    }
+    end.filter(|end| newest_name(names, *end, Part::Log).is_some()).ok_or_else(|| {
+        let what = format!("{} and the end of its segment are damaged; restore a backup", path.display());
+        io::Error::new(ErrorKind::InvalidData, what)
+    })
+}
+
+/// The name that a new file has, before or after [`move_in`].
+fn newest_name(names: &[PathBuf], base: Offset, part: Part) -> Option<PathBuf> {
+    let name = PathBuf::from(file_name(base, part));
+    [name.with_added_extension("new"), name].into_iter().find(|name| names.contains(name))
 }
 
 fn swap_path(files: &SegmentFiles, log: LogId, base: Offset) -> PathBuf {

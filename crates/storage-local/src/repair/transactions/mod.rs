@@ -16,10 +16,7 @@ use super::{
     error::RepairError,
     log::{LogPlan, Source},
 };
-use crate::{
-    log::transactions::LogTransactions,
-    segment::files::{Part, SegmentFiles},
-};
+use crate::{log::transactions::LogTransactions, segment::files::SegmentFiles};
 
 /// Transactions that have an epoch of their own, as with `transaction.version` 2. It identifies them in all partitions.
 pub(super) type TransactionEpochs = HashSet<(ProducerId, ProducerEpoch)>;
@@ -43,8 +40,7 @@ pub(super) fn check_indexes(files: &SegmentFiles, log: &mut LogPlan) -> Result<(
     let (segments, mut damaged) = (log.segments(), Vec::new());
     for index in log.transactions.saved.indexes.iter().filter(|it| segments.contains_key(&it.base)) {
         // Compaction removes an index before the checkpoint forgets it.
-        let is_cleaned = files.disk().file_len(&files.path(log.id, index.base, Part::Cleaned)).is_ok();
-        if !is_cleaned && !recorded::is_intact(files, log.id, index)? {
+        if index.base >= log.cleaned_end && !recorded::is_intact(files, log.id, index)? {
             damaged.push(index.base);
         }
     }
