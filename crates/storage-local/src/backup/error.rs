@@ -38,7 +38,7 @@ pub enum BackupError {
     Inspect(#[from] InspectError),
     /// The broker reuses its files faster than they can be copied.
     #[error(
-        "the broker writes faster than its write-ahead log can be copied: try again when there is less load, or \
+        "the broker writes or compacts faster than its files can be copied: try again when there is less load, or \
          raise wal.max; delete the incomplete copy first"
     )]
     TooBusy,

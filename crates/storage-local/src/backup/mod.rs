@@ -1,22 +1,25 @@
 //! Copies a data directory while a broker uses it. A broker can start from the copy, which has the state of one
 //! moment.
 //!
-//! The broker does not take part: it only ever adds to files, or reuses and removes them in known ways.
+//! The broker does not take part: it only ever adds to files, or reuses, replaces and removes them in known ways.
 //!
 //! 1. Most bytes are in segments. They are copied first, which may take long.
 //! 2. Then the checkpoint is copied, and the write-ahead log up to an end that fits a snapshot of the state database
 //!    (`wal`). This is the moment of the backup. If the broker reused a file of the log meanwhile, or the log names a
-//!    topic that the snapshot does not have, this step begins again.
+//!    topic that the snapshot does not have, this step begins again. The files of compacted logs are opened before the
+//!    write-ahead log is read (`pinned`), so they were cleaned only against records that the copy has.
 //! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log.
 //! 4. After everything is durable, the state database gets its name. A broker refuses a directory without it,
 //!    so an interrupted backup never passes for a whole one.
 
 mod error;
 mod files;
+mod pinned;
 mod segments;
 mod wal;
 
 use std::{
+    collections::HashMap,
     fmt,
     fs::{self, File},
     io::{self, ErrorKind},
@@ -26,10 +29,11 @@ use std::{
     time::Duration,
 };
 
+use ottla_records::{LogId, Offset};
 use ottla_storage::{Disk, TopicState};
 
 pub use self::error::BackupError;
-use self::{error::failed, files::remove_all_files};
+use self::{error::failed, files::remove_all_files, pinned::Version};
 use crate::{
     checkpoint::{Checkpoint, Checkpoints},
     inspect::{ReadOnlyDisk, data_dir::check_no_repair},
@@ -70,6 +74,7 @@ impl fmt::Display for BackupSummary {
 }
 
 /// Copies the data directory `data` to `target`, which must be missing or empty. A broker may be using `data`.
+/// Raises the process's limit of open files.
 ///
 /// # Errors
 /// See [`BackupError`]. A broker refuses to start from a copy that is not complete.
@@ -86,12 +91,13 @@ pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> 
     }
     check_no_repair(&ReadOnlyDisk::new(), data)?;
     create_target(target)?;
-    let backup = Backup { disk: Arc::new(ReadOnlyDisk::new()), data, target };
+    pinned::raise_file_limit();
+    let mut backup = Backup { disk: Arc::new(ReadOnlyDisk::new()), data, target, cleaned: HashMap::new() };
     let checkpoint = backup.copy_checkpoint()?;
     if let Some(checkpoint) = checkpoint {
         // Segments that are incomplete or missing after this are copied again below.
         let known = known(&data.join(STATE_FILE))?;
-        backup.copy_segments(&checkpoint, &known)?;
+        backup.copy_ahead(&checkpoint, &known)?;
     }
     for attempt in 0..ATTEMPTS {
         if attempt > 0 {
@@ -113,25 +119,29 @@ struct Backup<'a> {
     disk: Arc<dyn Disk>,
     data: &'a Path,
     target: &'a Path,
+    /// The logs that are known to be compacted, and the versions of their cleaned segments in the copy.
+    cleaned: HashMap<LogId, HashMap<Offset, Version>>,
 }
 
 impl Backup<'_> {
     /// Copies the state of the present moment. `None` if the broker changed something meanwhile, so that the
     /// parts do not fit together.
-    fn copy_moment(&self) -> Result<Option<BackupSummary>, BackupError> {
+    fn copy_moment(&mut self) -> Result<Option<BackupSummary>, BackupError> {
         let Some(checkpoint) = self.copy_checkpoint()? else { return Ok(None) };
+        let mut pinned = self.pin_compacted(&checkpoint)?;
         let state = self.target.join(UNFINISHED_STATE);
         let db = ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?;
         let (from, to) = (self.data.join("wal"), self.target.join("wal"));
         let Some(wal) = wal::copy(&from, &to, checkpoint, || Ok(db.take_snapshot()?))? else {
             return Ok(None);
         };
+        self.pin_later(&wal.checkpoint, &mut pinned)?;
         remove_if_exists(&state)?;
         db.copy_to(&state)?;
         let known = known(&state)?;
         let is_whole = wal.logs.iter().all(|log| known.contains(*log))
             && !wal.checkpoint.logs.keys().any(|log| known.is_free(*log))
-            && self.copy_segments(&wal.checkpoint, &known)?;
+            && self.copy_segments(&wal.checkpoint, &known, pinned)?;
         is_whole.then(|| self.finish(&state)).transpose()
     }
 
@@ -167,7 +177,7 @@ impl Backup<'_> {
 /// The logs that a state database lists.
 fn known(state: &Path) -> Result<KnownLogs, BackupError> {
     let contents = ReadOnlyStateDb::open(state)?.contents()?;
-    Ok(known_logs(&contents.topics, ottla_records::LogId(contents.next_log_id.cast_unsigned())))
+    Ok(known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned())))
 }
 
 /// Whether `path`, which may not exist yet, lies in the directory `dir`.
