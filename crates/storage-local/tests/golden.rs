@@ -7,6 +7,7 @@
 //! | `v2` | version 2 of the state database, with groups and committed offsets |
 //! | `v3` | version 2 of the write-ahead log, with batches that have bypassed it |
 //! | `v4` | version 2 of the checkpoint and 6 of the state database, with transactions in a third partition |
+//! | `cleaned` | a compacted log; `compaction/tools.rs` writes and tests it |
 //!
 //! A change of a format needs another directory, which this command writes:
 //! `OTTLA_GOLDEN=tests/golden/v5 cargo test -p ottla-storage-local --test golden -- --ignored`

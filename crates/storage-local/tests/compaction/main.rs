@@ -4,6 +4,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 mod model;
+mod tools;
 
 use std::{env, ops::Range, path::Path, sync::Arc, time::Duration};
 

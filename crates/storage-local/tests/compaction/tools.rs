@@ -1,0 +1,302 @@
+//! Check, dump, repair and backup on compacted logs.
+
+#[path = "../fixture/mod.rs"]
+mod fixture;
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use fixture::{FIRST, files_of};
+use ottla_records::{BatchHeader, Batches, Offset};
+use ottla_storage::{Access, CleanerPace, Compaction, Disk, FileKind, Log, ManualClock, Storage, TopicStore};
+use ottla_storage_local::{
+    KnownLogs, Options, RealDisk, backup,
+    inspect::{self, Impact},
+    repair::Repair,
+};
+use ottla_storage_memory::conformance;
+use ottla_testing_internal::SimDisk;
+use tempfile::TempDir;
+
+use crate::{
+    harness::Store,
+    model::{EAGER, Entries, Model, ROOT, Running, last, settings, values},
+    seeds, written,
+};
+
+#[tokio::test]
+async fn an_intact_log_is_left_alone_and_shown_as_it_was() {
+    let dir = copy_of(&golden());
+    assert_eq!((impacts(dir.path()), repair(dir.path())), (vec![], false));
+    assert_eq!(dump(dir.path()), fs::read_to_string(golden().with_extension("txt")).unwrap());
+    let (_, it, model) = written(5, 40).await;
+    it.store.close();
+    assert_eq!(read(dir.path()).await, last(&model.committed));
+}
+
+#[tokio::test]
+async fn a_damaged_batch_costs_only_its_records() {
+    let all = read_batches(copy_of(&golden()).path()).await;
+    for (segment, state) in files_of(&golden(), FIRST, "cleaned").iter().enumerate().step_by(3) {
+        let mut at = 0;
+        for (number, header) in headers(&state.with_extension("log")).iter().enumerate() {
+            let dir = copy_of(&golden());
+            // The base offset, the length, or a byte under the CRC.
+            flip(&files_of(dir.path(), FIRST, "log")[segment], at + [5, 9, 40][number % 3]);
+            at += header.length;
+            assert!(impacts(dir.path()).contains(&Impact::Unreadable) && repair(dir.path()));
+            let mut left = all.clone();
+            left.retain(|it| it != header);
+            assert_eq!(read_batches(dir.path()).await, left, "{header:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lost_or_damaged_state_costs_nothing() {
+    let all = read(copy_of(&golden()).path()).await;
+    let count = files_of(&golden(), FIRST, "cleaned").len();
+    for range in [0..1, count - 1..count, 0..count] {
+        let dir = copy_of(&golden());
+        let states = &files_of(dir.path(), FIRST, "cleaned")[range];
+        states.iter().for_each(|path| flip(path, 5));
+        assert_eq!(impacts(dir.path()), vec![Impact::Rebuilt; states.len()]);
+        assert!(dump(dir.path()).contains("damaged") && !repair(dir.path()));
+        assert_eq!(read(dir.path()).await, all);
+        states.iter().for_each(|path| fs::remove_file(path).unwrap());
+        assert_eq!(impacts(dir.path()), vec![Impact::Unreadable; states.len()]);
+        assert!(repair(dir.path()));
+        assert_eq!(read(dir.path()).await, all);
+    }
+}
+
+#[tokio::test]
+async fn producers_and_the_cleaner_continue_when_only_cleaned_segments_are_left() {
+    for seed in seeds(1) {
+        let (disk, it, mut model) = written(seed, 40).await;
+        it.compact(EAGER);
+        it.reach(&model, &last(&model.committed)).await;
+        it.store.wait_until(|| crate::files(&disk, "cleaned") + 1 == crate::files(&disk, "log")).await;
+        it.store.close();
+        let dir = export(&disk);
+        for part in ["checkpoint", "wal"] {
+            fs::remove_dir_all(dir.path().join(part)).unwrap();
+        }
+        for part in ["log", "index", "timeindex"] {
+            fs::remove_file(files_of(dir.path(), FIRST, part).pop().unwrap()).unwrap();
+        }
+        assert!(repair(dir.path()));
+        let mut it = open(dir.path());
+        model.check(&it.read().await.0);
+        model.write(&mut it, 20).await;
+        it.compact(EAGER);
+        it.reach(&model, &last(&model.committed)).await;
+        it.store.close();
+    }
+}
+
+#[tokio::test]
+async fn a_swap_may_be_interrupted_at_any_step() {
+    let (disk, it, model) = written(0, 14).await;
+    it.compact(EAGER);
+    it.reach(&model, &last(&model.committed)).await;
+    it.store.close();
+    let (record, mut seen) = (disk.record(), Vec::new());
+    for at in 0..record.ops().len() {
+        let killed = SimDisk::after_kill(&record, at, 0);
+        let mut names = killed.list(Path::new("/data/logs/1")).unwrap_or_default();
+        names.sort();
+        let is_swapping = names
+            .iter()
+            .filter_map(|name| name.to_str())
+            .any(|name| name.ends_with("swap") || name.ends_with("cleaned.new"));
+        if !is_swapping || seen.contains(&names) {
+            continue;
+        }
+        seen.push(names);
+        let (dir, copy) = (export(&killed), tempfile::tempdir().unwrap());
+        assert_eq!((impacts(dir.path()), repair(dir.path())), (vec![], false));
+        let shown = dump(dir.path());
+        assert!(!shown.contains("unknown") && !shown.contains("expected"), "{shown}");
+        backup(dir.path(), copy.path()).unwrap();
+        model.check(&read(copy.path()).await);
+
+        files_of(dir.path(), FIRST, "swap").iter().for_each(|path| flip(path, 5));
+        model.check(&read(copy_of(dir.path()).path()).await);
+        fs::remove_dir_all(dir.path().join("checkpoint")).unwrap();
+        assert!(repair(dir.path()));
+        model.check(&read(dir.path()).await);
+    }
+    assert!(seen.len() > 8, "{seen:?}");
+}
+
+#[tokio::test]
+async fn a_backup_has_the_values_of_one_moment_while_the_cleaner_works() {
+    back_up_while_cleaning(None).await;
+}
+
+#[tokio::test]
+async fn a_backup_follows_batches_that_bypass_the_wal_while_the_cleaner_works() {
+    back_up_while_cleaning(Some(1)).await;
+}
+
+async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
+    // Smaller files would be reused before they are copied.
+    let options = &Options { bypass_bytes, wal_file_bytes: 1 << 20, wal_max: Some(8 << 20), ..options() };
+    let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(9));
+    fs::copy(golden().join("state.db"), dir.path().join("state.db")).unwrap();
+    let mut it = open_with(dir.path(), options);
+    model.write(&mut it, 40).await;
+    it.compact(Compaction { delete_retention: Duration::ZERO, ..EAGER });
+    it.store.wait_until(|| dir.path().join(format!("logs/1/{:020}.cleaned", 0)).exists()).await;
+    for _ in seeds(5) {
+        model.write(&mut it, 5).await;
+        let (copy, before) = (tempfile::tempdir().unwrap(), it.log.bounds().high_watermark);
+        let (from, to) = (dir.path().to_owned(), copy.path().to_owned());
+        let copying = thread::spawn(move || backup(&from, &to));
+        while !copying.is_finished() {
+            model.write(&mut it, 3).await;
+        }
+        copying.join().unwrap().unwrap();
+        assert_eq!(impacts(copy.path()), []);
+        let restored = open_with(copy.path(), options);
+        let (mut expected, end) = (model.committed.clone(), restored.log.bounds().last_stable);
+        expected.retain(|offset, _| *offset < end);
+        assert!(end >= before);
+        assert_eq!(values(&restored.read().await.0), values(&expected));
+        restored.store.close();
+    }
+    it.store.close();
+}
+
+#[tokio::test]
+#[ignore = "writes a new directory"]
+async fn write_golden() {
+    let dir =
+        PathBuf::from(env::var("OTTLA_GOLDEN").expect("OTTLA_GOLDEN names a directory that is not there"));
+    fs::create_dir(&dir).unwrap();
+    let store = fixture::try_open_with(&dir, &options()).unwrap();
+    store.topics().create(conformance::topic(1, 1)).await.unwrap();
+    store.close().await.unwrap();
+    drop(store);
+    let (mut it, mut model) = (open(&dir), Model::new(5));
+    model.write(&mut it, 40).await;
+    it.compact(EAGER);
+    it.reach(&model, &last(&model.committed)).await;
+    it.store.close();
+    fs::write(dir.join("state.db-reserve"), []).unwrap();
+    fs::write(dir.with_extension("txt"), dump(&dir)).unwrap();
+}
+
+fn golden() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/cleaned")
+}
+
+fn copy_of(dir: &Path) -> TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    fixture::copy(dir, copy.path());
+    copy
+}
+
+/// A data directory with the files of a simulated disk.
+fn export(disk: &SimDisk) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    fs::copy(golden().join("state.db"), dir.path().join("state.db")).unwrap();
+    for part in ["wal", "checkpoint", "logs/1"] {
+        let (from, to) = (Path::new(ROOT).join(part), dir.path().join(part));
+        fs::create_dir_all(&to).unwrap();
+        for name in disk.list(&from).unwrap_or_default() {
+            let file = disk.open(&from.join(&name), Access::Read, FileKind::Cached).unwrap();
+            let mut bytes = vec![0; file.len().unwrap() as usize];
+            file.read_at(&mut bytes, 0).unwrap();
+            fs::write(to.join(name), bytes).unwrap();
+        }
+    }
+    dir
+}
+
+fn options() -> Options {
+    Options {
+        arena_bytes: 4 << 20,
+        wal_file_bytes: 32 << 10,
+        wal_max: Some(96 << 10),
+        run_bytes: 500,
+        readers: 1,
+        checkpoint_interval: Duration::ZERO,
+        ..Options::default()
+    }
+}
+
+fn open(dir: &Path) -> Running {
+    open_with(dir, &options())
+}
+
+fn open_with(dir: &Path, options: &Options) -> Running {
+    let known = KnownLogs { live: [FIRST].into(), ..KnownLogs::default() };
+    let (disk, clock) = (Arc::new(RealDisk::new(false)), Arc::new(ManualClock::at(1_700_000_000_000)));
+    let store = Store::beside(disk, clock.clone(), dir, &known, options, Box::new(|_| {})).unwrap();
+    store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
+    Running { log: store.store.open_log(FIRST, settings(None)), store, clock }
+}
+
+/// The committed records after a start.
+async fn read(dir: &Path) -> Entries {
+    let it = open(dir);
+    let found = it.read().await.0;
+    it.store.close();
+    found
+}
+
+/// The batches with records after a start. No transaction may be open.
+async fn read_batches(dir: &Path) -> Vec<BatchHeader> {
+    let (it, mut at, mut found) = (open(dir), Offset::ZERO, Vec::new());
+    let end = it.log.bounds().high_watermark;
+    assert_eq!(it.log.bounds().last_stable, end);
+    while at < end {
+        let header = BatchHeader::parse(&fixture::read_bytes(&it.log, at.0, 1).await.unwrap()).unwrap();
+        found.extend((header.record_count > 0).then_some(header));
+        at = header.next_offset();
+    }
+    it.store.close();
+    found
+}
+
+fn impacts(dir: &Path) -> Vec<Impact> {
+    let mut impacts = Vec::new();
+    let summary = inspect::check(dir, &mut |problem| {
+        println!("{problem}");
+        impacts.push(problem.impact);
+    });
+    assert_eq!(summary.unwrap().unknown_files, 0);
+    impacts
+}
+
+/// Returns whether there was anything to repair.
+fn repair(dir: &Path) -> bool {
+    let before = impacts(dir);
+    let was_needed = Repair::plan(dir).unwrap().apply().unwrap().is_some();
+    assert!(impacts(dir).iter().all(|it| *it == Impact::Rebuilt && before.contains(it)));
+    assert!(!Repair::plan(dir).unwrap().is_needed());
+    was_needed
+}
+
+fn dump(dir: &Path) -> String {
+    let mut shown = Vec::new();
+    inspect::dump(&dir.join("logs"), &mut shown).unwrap();
+    String::from_utf8(shown).unwrap().replace(dir.to_str().unwrap(), "")
+}
+
+fn headers(path: &Path) -> Vec<BatchHeader> {
+    Batches::new(fs::read(path).unwrap().into()).map(|batch| *batch.unwrap().header()).collect()
+}
+
+fn flip(path: &Path, at: usize) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes[at] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
