@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Batch, Event, Isolation, Partition, Poll, RecordId, TxnId};
+use crate::history::{Batch, COMPACTED, Event, Isolation, Partition, Poll, RecordId, TxnId};
 
 /// `docs/internals/history-checker.md` defines each rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +18,7 @@ pub enum Rule {
     LostOffset,
     HangingTransaction,
     WrongAnswer,
+    RevivedValue,
 }
 
 /// The violations of each rule that was violated.
@@ -38,6 +39,10 @@ pub fn check(events: &[Event]) -> Anomalies {
 #[derive(Default)]
 struct Checker<'a> {
     sent: BTreeMap<RecordId, &'a Batch>,
+    /// The first event that sends each record.
+    sent_at: BTreeMap<RecordId, usize>,
+    /// For each key, the last committed tombstone that a consumer has passed without getting it.
+    expired: BTreeMap<(Isolation, [u8; 1]), i64>,
     txns: BTreeMap<TxnId, Txn>,
     /// The highest offset of a DeleteRecords request.
     deleted: BTreeMap<Partition, i64>,
@@ -55,7 +60,8 @@ type Place = (Partition, i64);
 struct Logs<'a> {
     records: BTreeMap<Place, RecordId>,
     places: BTreeMap<RecordId, Place>,
-    polls: Vec<&'a Poll>,
+    /// The polls, each with the number of its event.
+    polls: Vec<(usize, &'a Poll)>,
 }
 
 #[derive(Default)]
@@ -71,7 +77,12 @@ struct Txn {
 impl<'a> Checker<'a> {
     fn apply(&mut self, at: usize, event: &'a Event) {
         match event {
-            Event::Sending(batch) => self.sent.extend(batch.records.iter().map(|record| (*record, batch))),
+            Event::Sending(batch) => {
+                for record in &batch.records {
+                    self.sent.insert(*record, batch);
+                    self.sent_at.entry(*record).or_insert(at);
+                }
+            }
             Event::Written { batch, offset } => {
                 for (record, offset) in batch.records.iter().zip(*offset..) {
                     self.place(*record, (batch.partition, offset));
@@ -96,7 +107,7 @@ impl<'a> Checker<'a> {
                 self.logs.places.retain(|record, _| self.sent[record].txn.is_some());
             }
             Event::FinalRead => self.final_read = Some(BTreeSet::new()),
-            Event::Crashed { may_lose: false } | Event::Refused | Event::Saved(_) => {}
+            Event::Crashed { may_lose: false } | Event::Gap | Event::Refused | Event::Saved(_) => {}
         }
     }
 
@@ -111,7 +122,10 @@ impl<'a> Checker<'a> {
     }
 
     fn check_poll(&mut self, at: usize, poll: &'a Poll) {
-        self.logs.polls.push(poll);
+        self.logs.polls.push((at, poll));
+        if poll.partition == COMPACTED {
+            self.check_tombstones(poll);
+        }
         let mut position = poll.passed.start;
         for &(offset, record) in &poll.records {
             let place = (poll.partition, offset);
@@ -132,6 +146,29 @@ impl<'a> Checker<'a> {
                 && !self.observe_commit(at, txn)
             {
                 self.early_reads.insert((txn, place));
+            }
+        }
+    }
+
+    /// A tombstone goes only after the earlier records of its key. The polls of one isolation never overlap in time.
+    fn check_tombstones(&mut self, Poll { isolation, passed, records, .. }: &Poll) {
+        for (offset, record) in records {
+            if let Some(&gone) = self.expired.get(&(*isolation, record.key())).filter(|gone| offset < *gone) {
+                self.report(
+                    Rule::RevivedValue,
+                    format!("offset {offset} has outlived its tombstone at {gone}"),
+                );
+            }
+        }
+        for (&(_, offset), &record) in
+            self.logs.records.range((COMPACTED, passed.start)..(COMPACTED, passed.end))
+        {
+            if self.sent[&record].is_tombstone(record)
+                && self.is_committed(record)
+                && !records.contains(&(offset, record))
+            {
+                let gone = self.expired.entry((*isolation, record.key())).or_default();
+                *gone = offset.max(*gone);
             }
         }
     }
@@ -166,12 +203,13 @@ impl<'a> Checker<'a> {
     }
 
     fn check_skips(&mut self) {
-        for poll in std::mem::take(&mut self.logs.polls) {
+        for (at, poll) in std::mem::take(&mut self.logs.polls) {
             let Poll { partition, isolation, passed, records } = poll;
             let got: BTreeSet<_> = records.iter().map(|(offset, _)| *offset).collect();
             let mut known = self.logs.records.range((*partition, passed.start)..(*partition, passed.end));
-            let skipped =
-                known.find(|(place, record)| !got.contains(&place.1) && self.is_due(**record, *isolation));
+            let skipped = known.find(|(place, record)| {
+                !got.contains(&place.1) && self.is_due(**record, *isolation, Some(at))
+            });
             if let Some(skipped) = skipped {
                 self.report(
                     Rule::SkippedOffset,
@@ -186,7 +224,8 @@ impl<'a> Checker<'a> {
         for (record, place) in self.logs.places.clone() {
             let is_deleted = self.deleted.get(&place.0).is_some_and(|before| place.1 < *before);
             for isolation in [Isolation::Uncommitted, Isolation::Committed] {
-                if is_deleted || read.contains(&(isolation, record)) || !self.is_due(record, isolation) {
+                if is_deleted || read.contains(&(isolation, record)) || !self.is_due(record, isolation, None)
+                {
                     continue;
                 }
                 let txn = self.sent[&record].txn;
@@ -199,10 +238,41 @@ impl<'a> Checker<'a> {
     }
 
     /// Whether a consumer that passes the offset of a record must get it. All rules about missing records ask
-    /// here.
-    fn is_due(&self, record: RecordId, isolation: Isolation) -> bool {
-        let is_committed = |txn| self.txns.get(&txn).is_some_and(|txn| txn.committed_at.is_some());
-        isolation == Isolation::Uncommitted || self.sent[&record].txn.is_none_or(is_committed)
+    /// here. `polled_at` is the event of the poll, or `None` for the final read as a whole.
+    fn is_due(&self, record: RecordId, isolation: Isolation, polled_at: Option<usize>) -> bool {
+        let batch = self.sent[&record];
+        if batch.partition == COMPACTED {
+            self.is_committed(record)
+                && !batch.is_tombstone(record)
+                && !self.may_be_replaced(record, polled_at)
+        } else {
+            isolation == Isolation::Uncommitted || self.is_committed(record)
+        }
+    }
+
+    fn is_committed(&self, record: RecordId) -> bool {
+        self.sent[&record]
+            .txn
+            .is_none_or(|txn| self.txns.get(&txn).is_some_and(|txn| txn.committed_at.is_some()))
+    }
+
+    /// Whether a later record with the same key was sent in time, and may be committed.
+    fn may_be_replaced(&self, record: RecordId, polled_at: Option<usize>) -> bool {
+        let replaces = |other: &RecordId| {
+            other.key() == record.key()
+                && polled_at.is_none_or(|at| self.sent_at[other] < at)
+                && self.sent[other]
+                    .txn
+                    .is_none_or(|txn| self.txns.get(&txn).is_some_and(|txn| txn.may_commit))
+        };
+        // After a crash that may lose records, the offsets of those outside transactions are unknown.
+        let is_unplaced = |other, batch: &Batch| {
+            batch.partition == COMPACTED && batch.txn.is_none() && !self.logs.places.contains_key(other)
+        };
+        let later = (COMPACTED, self.logs.places[&record].1 + 1)..(COMPACTED, i64::MAX);
+        self.logs.records.range(later).any(|(_, other)| replaces(other))
+            || (polled_at.is_some()
+                && self.sent.iter().any(|(other, batch)| is_unplaced(other, batch) && replaces(other)))
     }
 
     fn txn(&mut self, id: TxnId) -> &mut Txn {

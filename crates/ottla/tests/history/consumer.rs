@@ -30,7 +30,13 @@ impl Consumer {
                 }
             }
             data => {
-                let records = self.deliver(&data?);
+                let data = data?;
+                let records = self.deliver(&data);
+                let stored: i32 =
+                    batches(&data.records).iter().map(|batch| batch.header().record_count).sum();
+                if i64::from(stored) < self.position - position {
+                    history.record(Event::Gap);
+                }
                 let passed = position..self.position;
                 if !passed.is_empty() || !records.is_empty() {
                     history.record(Event::Polled(Poll { partition, isolation, passed, records }));
@@ -75,7 +81,7 @@ impl Consumer {
                         aborting.remove(&producer);
                     }
                 } else if !is_dropped && !is_before {
-                    let id = RecordId::from_value(record.value.unwrap());
+                    let id = RecordId::from_header(record.headers.clone().next().unwrap().value.unwrap());
                     assert_eq!(record.key, Some(&id.key()[..]));
                     delivered.push((record.offset.0, id));
                 }

@@ -13,6 +13,9 @@ use crate::{producer::Producer, requests::Protocol};
 /// The name of a topic, and an index.
 pub type Partition = (&'static str, i32);
 
+/// The partition with `cleanup.policy=compact`.
+pub const COMPACTED: Partition = ("compacted", 0);
+
 /// A transaction. Its number is also the offset that it commits for the group of its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TxnId {
@@ -30,14 +33,15 @@ pub struct RecordId {
 impl RecordId {
     /// All producers share a few keys.
     pub fn key(self) -> [u8; 1] {
-        [b'a' + (self.number % 23) as u8]
+        [b'a' + (self.number % 7) as u8]
     }
 
-    pub fn to_value(self, padding: usize) -> Vec<u8> {
-        [&self.producer.to_be_bytes()[..], &self.number.to_be_bytes(), &vec![b'.'; padding]].concat()
+    /// The id travels in a header, because a tombstone has no value.
+    pub fn to_header(self) -> Vec<u8> {
+        [self.producer.to_be_bytes(), self.number.to_be_bytes()].concat()
     }
 
-    pub fn from_value(value: &[u8]) -> Self {
+    pub fn from_header(value: &[u8]) -> Self {
         let field = |at: usize| u32::from_be_bytes(value[at..at + 4].try_into().unwrap());
         Self { producer: field(0), number: field(4) }
     }
@@ -48,8 +52,15 @@ pub struct Batch {
     pub partition: Partition,
     pub txn: Option<TxnId>,
     pub records: Vec<RecordId>,
-    /// The bytes after the id in each value.
+    /// The length of each value.
     pub padding: usize,
+}
+
+impl Batch {
+    /// Only transactions delete keys. No crash loses their records, so the checker knows the offset of an expired tombstone.
+    pub fn is_tombstone(&self, record: RecordId) -> bool {
+        self.partition == COMPACTED && self.txn.is_some() && record.number.is_multiple_of(3)
+    }
 }
 
 /// The values are those of the protocol.
@@ -83,6 +94,8 @@ pub enum Event {
     Committed(TxnId),
     Aborted(TxnId),
     Polled(Poll),
+    /// A fetch has returned fewer records than offsets, so the cleaner has worked.
+    Gap,
     /// The committed offset of a producer's group, or 0. If the request required stable offsets, `stable_since`
     /// is the length of the history before it.
     OffsetFetched {
@@ -131,6 +144,10 @@ impl History {
 
     pub fn len(&self) -> usize {
         self.events.lock().len()
+    }
+
+    pub fn has_gap(&self) -> bool {
+        self.events.lock().iter().any(|event| matches!(event, Event::Gap))
     }
 
     /// The last state of each producer.

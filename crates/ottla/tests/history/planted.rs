@@ -27,9 +27,9 @@ use crate::{
     check::{Rule, check},
     connection::{Delivery, Target},
     consumer::batches,
-    history::{Event, History},
+    history::{Batch, COMPACTED, Event, History, RecordId},
     machine::{Durability, Machine},
-    plan::Ending,
+    plan::{Ending, Step},
     producer::Producer,
     requests::Protocol,
     workload::{PARTITIONS, conclude, create_topics, read_everything},
@@ -158,6 +158,21 @@ fn acknowledges_the_commit_of_a_zombie() {
     expect(&[Rule::WrongAnswer], on(|response: &mut EndTxnResponse| response.error_code = ErrorCode::NONE));
 }
 
+#[test]
+fn compacts_correctly() {
+    expect_after_removing(&[], &[0, 1, 2, 5]);
+}
+
+#[test]
+fn lets_an_aborted_record_replace_the_last_value() {
+    expect_after_removing(&[Rule::LostWrite, Rule::SkippedOffset], &[0, 1, 2, 3]);
+}
+
+#[test]
+fn removes_a_tombstone_before_its_value() {
+    expect_after_removing(&[Rule::RevivedValue], &[1]);
+}
+
 /// Tests the power cuts themselves.
 #[test]
 fn never_syncs_its_batches() {
@@ -190,6 +205,41 @@ fn expect(rules: &[Rule], layer: impl Fn(&mut dyn Any) + Sync) {
             target.patience
         };
         conclude(&mut Target { patience, ..target }.connect(), history);
+    });
+    let anomalies = check(&uptime.events);
+    assert!(anomalies.keys().eq(rules), "expected {rules:?}, found {anomalies:#?}");
+}
+
+/// Hides these offsets of a compacted log. One key has a value at 0 and a tombstone at 1. Another one has values at 2 and 3,
+/// and an aborted one at 5.
+#[track_caller]
+fn expect_after_removing(rules: &[Rule], offsets: &[i64]) {
+    let layer = on_fetched(|data| {
+        let kept = batches(&data.records)
+            .into_iter()
+            .filter(|batch| !offsets.contains(&batch.header().base_offset.0));
+        data.records = kept.flat_map(RecordBatch::into_bytes).collect::<Bytes>().into();
+    });
+    let uptime = Machine::new(Durability::Fsync).run(|target, history| {
+        let connection = &mut Target { layer: &layer, ..target }.connect();
+        create_topics(connection);
+        let mut producer = Producer::new(0, Protocol::V2);
+        for (numbers, ending) in [(&[2, 9, 1, 8][..], Ending::Commit), (&[22], Ending::Abort)] {
+            let txn = producer.planner.begin(&[], false);
+            for &number in numbers {
+                let records = vec![RecordId { producer: 0, number }];
+                producer.planner.steps.push_back(Step::Send(Batch {
+                    partition: COMPACTED,
+                    txn: Some(txn),
+                    records,
+                    padding: 1,
+                }));
+            }
+            producer.planner.end(txn, ending, COMPACTED);
+        }
+        producer.save(history);
+        conclude(connection, history);
+        read_everything(connection, history);
     });
     let anomalies = check(&uptime.events);
     assert!(anomalies.keys().eq(rules), "expected {rules:?}, found {anomalies:#?}");

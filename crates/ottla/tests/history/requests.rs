@@ -12,6 +12,7 @@ use ottla_protocol::{
         describe_transactions::DescribeTransactionsRequest,
         end_txn::EndTxnRequest,
         fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
+        incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
         init_producer_id::InitProducerIdRequest,
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
@@ -21,7 +22,7 @@ use ottla_protocol::{
         },
     },
 };
-use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence};
+use ottla_records::{BatchBuilder, NewHeader, NewRecord, ProducerEpoch, ProducerId, Sequence};
 use ottla_storage::{Clock, SystemClock};
 
 use crate::{
@@ -95,6 +96,16 @@ impl Connection<'_> {
         self.call(7, request, |response| (response.topics[0].error_code, ()))
     }
 
+    /// Changes a setting of the broker. It survives restarts.
+    pub fn set(&mut self, name: &str, value: &str) -> Outcome {
+        const BROKER: i8 = 4;
+        let configs =
+            vec![AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() }];
+        let resources = vec![AlterConfigsResource { resource_type: BROKER, configs, ..Default::default() }];
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        self.call(1, request, |response| (response.responses[0].error_code, ()))
+    }
+
     /// Starts a new instance of a producer.
     pub fn init(&mut self, who: &Identity, transaction_timeout_ms: i32) -> Outcome<Identity> {
         let transactional_id = who.transactional_id();
@@ -130,10 +141,10 @@ impl Connection<'_> {
         }
         let timestamp = SystemClock::new().wall();
         for record in &batch.records {
-            let (key, value) = (record.key(), record.to_value(batch.padding));
-            builder
-                .push(&NewRecord { timestamp, key: Some(&key), value: Some(&value), headers: &[] })
-                .unwrap();
+            let (key, id, value) = (record.key(), record.to_header(), vec![b'.'; batch.padding]);
+            let value = (!batch.is_tombstone(*record)).then_some(&value[..]);
+            let headers = &[NewHeader { key: "id", value: Some(&id) }];
+            builder.push(&NewRecord { timestamp, key: Some(&key), value, headers }).unwrap();
         }
         let ((topic, index), records) = (batch.partition, builder.build().unwrap().into());
         let partition_data = vec![PartitionProduceData { index, records, ..Default::default() }];

@@ -39,6 +39,7 @@ pub struct Run {
     operations: usize,
     commits: usize,
     refusals: usize,
+    gaps: usize,
     crashes: usize,
     anomalies: usize,
 }
@@ -68,6 +69,7 @@ impl Run {
                 Event::Saved(producer) => self.operations += usize::from(!producer.planner.steps.is_empty()),
                 Event::Polled(_) | Event::Deleting { .. } => self.operations += 1,
                 Event::Committed(_) => self.commits += 1,
+                Event::Gap => self.gaps += 1,
                 Event::Refused => self.refusals += 1,
                 Event::Crashed { .. } => self.crashes += 1,
                 _ => {}
@@ -89,10 +91,10 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let Self { seeds, histories, operations, commits, refusals, crashes, anomalies } = self;
+        let Self { seeds, histories, operations, commits, refusals, gaps, crashes, anomalies } = self;
         println!(
             "{}: seeds {} to {}, {histories} histories, {operations} operations, {commits} commits, \
-             {refusals} refusals, {crashes} crashes, {anomalies} anomalies",
+             {refusals} refusals, {gaps} polls with gaps, {crashes} crashes, {anomalies} anomalies",
             test_name(),
             seeds.start,
             seeds.end.saturating_sub(1),

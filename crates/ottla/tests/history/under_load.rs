@@ -10,7 +10,7 @@ use crate::{
     machine::{Durability, Machine},
     process::Broker,
     run::{Dice, Run},
-    workload::{conclude, load, prepare},
+    workload::{conclude_cleaned, load, prepare},
 };
 
 /// The crashes under load in one history. Crashes during recovery are extra.
@@ -41,7 +41,7 @@ fn kills() {
             }
             broker = Broker::start(data.path());
         }
-        conclude(&mut Target::new(broker.address).connect(), &history);
+        conclude_cleaned(&mut Target::new(broker.address).connect(), &history);
         run.check("SIGKILL", &history.into_events());
     });
 }
@@ -61,5 +61,5 @@ fn cut_at_random(durability: Durability, dice: &Dice) -> Vec<Event> {
             machine = recovery.cut(dice.pick(&recovery.steps_from(0)), dice.seed(), NOTHING);
         }
     }
-    machine.run(|target, history| conclude(&mut target.connect(), history)).events
+    machine.run(|target, history| conclude_cleaned(&mut target.connect(), history)).events
 }

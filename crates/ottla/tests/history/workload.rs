@@ -9,17 +9,23 @@ use std::{
 use crate::{
     connection::{Connection, Failure, Outcome, Target},
     consumer::{Consumer, fetch_offset},
-    history::{Event, History, Isolation, Partition},
+    history::{COMPACTED, Event, History, Isolation, Partition},
     producer::Producer,
     requests::{LATEST, Protocol},
     run::Dice,
 };
 
 /// `segment.bytes` is at least 1 MiB, so only `segment.ms` can put a few batches into each segment.
-const TOPICS: [(&str, &[(&str, &str)]); 2] =
-    [("plain", &[("segment.bytes", "1048576")]), ("small-segments", &[("segment.ms", "10")])];
-pub const PARTITIONS: [Partition; 4] =
-    [("plain", 0), ("small-segments", 0), ("plain", 1), ("small-segments", 1)];
+const TOPICS: [(&str, &[(&str, &str)]); 3] = [
+    ("plain", &[("segment.bytes", "1048576")]),
+    ("small-segments", &[("segment.ms", "10")]),
+    (
+        COMPACTED.0,
+        &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "10"), ("delete.retention.ms", "0")],
+    ),
+];
+pub const PARTITIONS: [Partition; 5] =
+    [("plain", 0), ("small-segments", 0), ("plain", 1), ("small-segments", 1), COMPACTED];
 /// DeleteRecords removes evidence, so it spares the other partitions.
 const TRIMMED: [Partition; 2] = [PARTITIONS[2], PARTITIONS[3]];
 const PRODUCERS: [Protocol; 5] =
@@ -37,7 +43,9 @@ pub fn create_topics(connection: &mut Connection<'_>) {
 
 /// Creates the topics and producers for [`load`].
 pub fn prepare(target: Target<'_>, history: &History) {
-    create_topics(&mut target.connect());
+    let connection = &mut target.connect();
+    connection.set("log.cleaner.backoff.ms", "5").unwrap();
+    create_topics(connection);
     for (protocol, number) in PRODUCERS.into_iter().zip(0..) {
         Producer::new(number, protocol).save(history);
     }
@@ -84,6 +92,20 @@ pub fn conclude(connection: &mut Connection<'_>, history: &History) {
         producer.finish(connection, history);
     }
     await_stable(connection, history);
+    history.record(Event::FinalRead);
+    read_everything(connection, history);
+}
+
+/// Like [`conclude`], and makes sure that the cleaner has worked.
+pub fn conclude_cleaned(connection: &mut Connection<'_>, history: &History) {
+    // The cleaner waits for open transactions.
+    conclude(connection, history);
+    let is_cleaned = connection.wait_until(|connection| {
+        Consumer { partition: COMPACTED, isolation: Isolation::Committed, position: 0 }
+            .drain(connection, history)?;
+        Ok(history.has_gap())
+    });
+    assert!(is_cleaned.unwrap(), "the cleaner has removed nothing");
     history.record(Event::FinalRead);
     read_everything(connection, history);
 }
