@@ -159,7 +159,8 @@ async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
         let (copy, before) = (tempfile::tempdir().unwrap(), it.log.bounds().high_watermark);
         let (from, to) = (dir.path().to_owned(), copy.path().to_owned());
         let copying = thread::spawn(move || backup(&from, &to));
-        while !copying.is_finished() {
+        // Without a limit, each backup would make the next one slower.
+        for _ in (0..15).take_while(|_| !copying.is_finished()) {
             model.write(&mut it, 3).await;
         }
         copying.join().unwrap().unwrap();
