@@ -18,6 +18,7 @@ use crate::{
     client_settings::ClientSettings,
     internal,
     log_levels::LogLevels,
+    metrics::Metrics,
     notices::Notices,
     security::Security,
     settings::{BrokerSettings, SettingError, TopicSettings},
@@ -60,6 +61,7 @@ pub struct Broker<S: Storage> {
     /// The reserved producer ids: the next one, and how many are left.
     producer_ids: tokio::sync::Mutex<(i64, u32)>,
     notices: Notices,
+    metrics: Metrics,
     /// Reaches each thread that has a handle.
     pub(crate) threads: Mutex<Vec<mpsc::Sender<oneshot::Sender<()>>>>,
     log_levels: OnceLock<Arc<dyn LogLevels>>,
@@ -106,6 +108,7 @@ impl<S: Storage> Broker<S> {
             changing: Arc::default(),
             producer_ids: tokio::sync::Mutex::new((0, 0)),
             notices,
+            metrics: Metrics::default(),
             log_levels: OnceLock::new(),
             threads: Mutex::default(),
         })
@@ -134,6 +137,11 @@ impl<S: Storage> Broker<S> {
     /// Rate-limited log lines for events that clients could repeat endlessly.
     pub fn notices(&self) -> &Notices {
         &self.notices
+    }
+
+    /// The counters of requests and connections.
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
     }
 
     /// The levels of the log, if they can change.

@@ -121,6 +121,7 @@ impl<S: Storage> BrokerHandle<S> {
             TimestampType::CreateTime => Stamp::Keep,
         };
         let batch = Produced { bytes: bytes.clone(), header: checked.header, stamp };
+        self.broker.metrics().note_activity();
         let ticket = self.appender.append(log, batch);
         Ok(match turn {
             Some(turn) => turn.track(ticket),

@@ -13,6 +13,7 @@ mod create_topics;
 pub mod groups;
 mod internal;
 mod log_levels;
+pub mod metrics;
 mod names;
 mod notices;
 mod security;

@@ -74,11 +74,13 @@ impl<S: Storage> ConnectionLimits<S> {
         let connection = match self.open(ip) {
             Ok(connection) => connection,
             Err(why) => {
+                self.broker.metrics().refused_connections.add(1);
                 self.broker.notices().failed("accepting one more connection", &why);
                 return None;
             }
         };
         if let Err(wait) = self.broker.use_connection_quota(ip) {
+            self.broker.metrics().refused_connections.add(1);
             self.broker.notices().failed(
                 "accepting one more connection",
                 &format!("{ip} opens more connections per second than its quota allows"),

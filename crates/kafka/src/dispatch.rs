@@ -95,8 +95,8 @@ impl<S: Storage> Api<S> {
         Self::new(ApiKey::SASL_HANDSHAKE, 0, 1, |context, call, frame| {
             sasl_handshake::handle(context, call, &frame.request()?)
         }),
-        Self::new(ApiKey::API_VERSIONS, 0, 4, |_: &Context<S>, call, frame| {
-            api_versions::handle::<S>(call, &frame.request()?)
+        Self::new(ApiKey::API_VERSIONS, 0, 4, |context, call, frame| {
+            api_versions::handle(context, call, &frame.request()?)
         }),
         Self::new(ApiKey::CREATE_TOPICS, 0, 7, |context, call, frame| {
             Ok(create_topics::handle(context, call, frame.request()?))

@@ -109,6 +109,12 @@ impl FetchSessions {
         Self { sessions: Mutex::default(), random, sessions_max, partitions_max }
     }
 
+    /// About how much memory the sessions take, in bytes. Their maps are about half full.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let partitions: usize = self.sessions.lock().values().map(|session| session.turns.len()).sum();
+        2 * partitions * size_of::<(u64, Cached, TopicKey, i32, u64)>()
+    }
+
     /// Returns the partitions to fetch: those in the request, or those of its session.
     ///
     /// # Errors

@@ -17,6 +17,7 @@ mod errors;
 mod fetch_session;
 mod handlers;
 mod memory;
+mod metrics;
 #[cfg(test)]
 mod page;
 mod permissions;

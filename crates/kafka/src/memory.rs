@@ -37,6 +37,7 @@ impl Memory {
             frame_bytes_max,
             turn: Arc::new(Semaphore::new(1)),
             waiting: Arc::default(),
+            reserve_used: Arc::default(),
         };
         Self { frames, responses, elements_max: shares.request_arrays }
     }
@@ -50,6 +51,8 @@ pub(crate) struct FrameMemory {
     /// Held by the frame that may use the reserve.
     turn: Arc<Semaphore>,
     waiting: Arc<AtomicUsize>,
+    /// How much of the reserve the latest holder of the turn took.
+    reserve_used: Arc<AtomicUsize>,
 }
 
 /// The memory that a frame, or a buffer with several frames, holds.
@@ -89,6 +92,12 @@ impl FrameMemory {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
+    /// The memory of all frames, in bytes.
+    pub(crate) fn used(&self) -> usize {
+        let is_reserve_used = self.turn.available_permits() == 0;
+        self.pool.used() + if is_reserve_used { self.reserve_used.load(Ordering::Relaxed) } else { 0 }
+    }
+
     /// The maximum size of a frame, in bytes.
     pub(crate) fn frame_bytes_max(&self) -> usize {
         self.frame_bytes_max
@@ -101,6 +110,7 @@ impl FrameMemory {
             return true;
         }
         if held.has_turn() {
+            self.reserve_used.fetch_add(more, Ordering::Relaxed);
             held.bytes = bytes;
             return true;
         }
@@ -123,6 +133,7 @@ impl FrameMemory {
             // The semaphore is never closed.
             Ok(turn) = self.turn.clone().acquire_owned() => {
                 held.turn = Some(turn);
+                self.reserve_used.store(more, Ordering::Relaxed);
                 held.bytes = bytes;
             }
             else => {}

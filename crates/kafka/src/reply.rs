@@ -4,12 +4,12 @@
 use std::{fmt, future::Future, ops::RangeInclusive, pin::Pin, rc::Rc, sync::Arc};
 
 use bytes::{Buf, Bytes};
-use ottla_protocol::{DecodeError, EncodeError, Encoder, Piece, Response, encode_response};
+use ottla_protocol::{ApiKey, DecodeError, EncodeError, Encoder, Piece, Response, encode_response};
 
 use ottla_storage::{FileRange, Log, ReadError, ReadOrigin, Reservation};
 use thiserror::Error;
 
-use crate::conversion::Room;
+use crate::{conversion::Room, metrics};
 
 /// An error that closes the connection.
 #[derive(Debug, Error)]
@@ -213,10 +213,16 @@ pub(crate) fn frame_with<R: Response>(
     correlation_id: i32,
     version: i16,
     response: &R,
-    mut externals: Vec<Vec<Part>>,
+    externals: Vec<Vec<Part>>,
 ) -> Result<Frame, EncodeError> {
     let mut encoder = Encoder::new();
     encode_response(&mut encoder, correlation_id, version, response)?;
+    Ok(finish(R::API_KEY, encoder, externals))
+}
+
+/// Counts the errors of an encoded response, and puts its records in their places.
+fn finish(api: ApiKey, mut encoder: Encoder, mut externals: Vec<Vec<Part>>) -> Frame {
+    metrics::errors(api, encoder.errors());
     let mut parts = Vec::new();
     for piece in encoder.finish() {
         match piece {
@@ -226,5 +232,5 @@ pub(crate) fn frame_with<R: Response>(
             }
         }
     }
-    Ok(parts)
+    parts
 }

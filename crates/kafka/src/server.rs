@@ -6,13 +6,18 @@
 use std::{
     io,
     net::{SocketAddr, TcpListener as StdListener},
+    pin::pin,
     rc::Rc,
     sync::Arc,
     thread::{self, JoinHandle},
     time::Duration,
 };
 
-use ottla_engine::{Broker, BrokerHandle, groups::Groups};
+use ottla_engine::{
+    Broker, BrokerHandle,
+    groups::Groups,
+    metrics::{AdapterMemory, Listed},
+};
 use ottla_storage::Storage;
 use rustix::net::sockopt;
 use tokio::{
@@ -30,6 +35,7 @@ use crate::{
     conversion::Conversions,
     fetch_session::FetchSessions,
     memory::Memory,
+    metrics,
     probation::Probations,
     sasl::Checks,
     session::{ListenerSecurity, Session},
@@ -120,6 +126,10 @@ impl Server {
             config.fetch_sessions_max,
             shares.session_partitions,
         ));
+        let (frames, measured) = (memory.frames.clone(), sessions.clone());
+        let measure =
+            move || AdapterMemory { requests: frames.used(), fetch_sessions: measured.memory_bytes() };
+        let _ = broker.metrics().adapter_memory.set(Box::new(measure));
         let (senders, receivers): (Vec<_>, Vec<_>) =
             (0..config.threads.clamp(1, THREADS_MAX)).map(|_| mpsc::unbounded_channel::<Accepted>()).unzip();
         let listeners: Vec<Listener> = listeners.into_iter().map(Into::into).collect();
@@ -191,6 +201,7 @@ impl<S: Storage> NetworkThread<S> {
         listeners: Vec<Listener>,
         senders: Vec<mpsc::UnboundedSender<Accepted>>,
     ) {
+        metrics::attach(self.broker.metrics());
         let (broker_handle, advances) = BrokerHandle::open(self.broker.clone());
         let broker_handle = Rc::new(broker_handle);
         tokio::task::spawn_local(advances.run());
@@ -201,12 +212,12 @@ impl<S: Storage> NetworkThread<S> {
         }
         drop(senders);
         let (identity, groups) = (Arc::new(self.config.identity.clone()), Rc::new(self.groups.clone()));
-        let limits = Limits {
+        let limits = Rc::new(Limits {
             idle: self.config.connections_max_idle,
             memory: self.memory.clone(),
             conversions: self.conversions.clone(),
             patience: self.config.patience,
-        };
+        });
         let mut stopping = self.stopping.clone();
         // Each connection holds a sender: the channel closes when the last connection has ended.
         let (alive, mut ended) = mpsc::channel::<()>(1);
@@ -219,15 +230,15 @@ impl<S: Storage> NetworkThread<S> {
             let tls = accepted.tls.clone();
             let served = self.connection(accepted, &broker_handle, &groups, &identity);
             match served {
-                Ok((stream, context, open)) => {
+                Ok((stream, context, open, listed)) => {
                     let (alive, limits) = (alive.clone(), limits.clone());
                     let mut stopping = self.stopping.clone();
                     tokio::task::spawn_local(async move {
-                        let stopped = async {
+                        let stopped = pin!(async {
                             let _ = stopping.wait_for(|stop| *stop).await;
-                        };
-                        serve(stream, tls.as_deref(), context, limits, stopped).await;
-                        drop((open, alive));
+                        });
+                        serve(stream, tls.as_deref(), &context, &limits, stopped).await;
+                        drop((context, open, listed, alive));
                     });
                 }
                 Err(error) => tracing::debug!("a new connection cannot be served: {error}"),
@@ -248,7 +259,7 @@ impl<S: Storage> NetworkThread<S> {
         broker_handle: &Rc<BrokerHandle<S>>,
         groups: &Rc<Groups<S>>,
         identity: &Arc<Identity>,
-    ) -> io::Result<(TcpStream, Context<S>, OpenConnection)> {
+    ) -> io::Result<(TcpStream, Context<S>, OpenConnection, Listed)> {
         let stream = TcpStream::from_std(accepted.stream)?;
         stream.set_nodelay(true)?;
         // Keepalive detects clients that vanished without closing the connection, even while a response waits
@@ -258,11 +269,20 @@ impl<S: Storage> NetworkThread<S> {
         let (local, peer): (SocketAddr, SocketAddr) = (stream.local_addr()?, stream.peer_addr()?);
         let has_handshake = accepted.tls.is_some() || !accepted.security.mechanisms.is_empty();
         let probation = has_handshake.then(|| self.probations.begin(peer.ip()));
+        let protocol = match (accepted.tls.is_some(), accepted.security.mechanisms.is_empty()) {
+            (false, true) => "PLAINTEXT",
+            (true, true) => "SSL",
+            (false, false) => "SASL_PLAINTEXT",
+            (true, false) => "SASL_SSL",
+        };
+        let listener = if accepted.security.name.is_empty() { protocol } else { &accepted.security.name };
+        let listed =
+            self.broker.metrics().connections.add(peer, protocol, listener, self.broker.clock().wall());
         let context = Context {
             broker_handle: broker_handle.clone(),
             groups: groups.clone(),
             identity: identity.clone(),
-            session: Rc::new(Session::new(accepted.security, peer, probation)),
+            session: Rc::new(Session::new(accepted.security, listed.clone(), probation)),
             authentication: self.authentication.clone(),
             sessions: self.sessions.clone(),
             memory: self.memory.clone(),
@@ -272,7 +292,7 @@ impl<S: Storage> NetworkThread<S> {
             local,
             peer,
         };
-        Ok((stream, context, accepted.open))
+        Ok((stream, context, accepted.open, listed))
     }
 }
 

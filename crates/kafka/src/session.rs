@@ -7,7 +7,7 @@
 use std::{
     cell::{Cell, RefCell},
     future::pending,
-    net::{IpAddr, SocketAddr},
+    net::IpAddr,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -15,6 +15,7 @@ use std::{
 
 use ottla_engine::{
     Broker,
+    metrics::{ClientNames, Connection},
     rules::{ANONYMOUS, Client},
 };
 use ottla_protocol::{ApiKey, ErrorCode};
@@ -80,6 +81,8 @@ enum State {
 /// The session of a connection.
 #[derive(Debug)]
 pub(crate) struct Session {
+    /// Its entry in the list of connections.
+    pub(crate) connection: Arc<Connection>,
     listener: Arc<ListenerSecurity>,
     client: RefCell<Rc<Known>>,
     state: RefCell<State>,
@@ -111,6 +114,7 @@ impl<S: Storage> Context<S> {
             let why = "the client did not authenticate: its user, password or token is wrong";
             self.broker().notices().closed("a failed authentication", self.peer, &why);
             self.audit_failed_authentication();
+            self.broker().metrics().failed_logins.add(1);
             sleep(session.listener.failure_delay).await;
         }
         received
@@ -121,12 +125,13 @@ impl Session {
     /// The session of a new connection. It has a probation if the listener has TLS or SASL.
     pub(crate) fn new(
         listener: Arc<ListenerSecurity>,
-        peer: SocketAddr,
+        connection: Arc<Connection>,
         probation: Option<Probation>,
     ) -> Self {
         let principal = format!("User:{ANONYMOUS}");
-        let host = peer.ip().to_canonical().to_string();
+        let host = connection.peer.ip().to_string();
         Self {
+            connection,
             listener,
             client: RefCell::new(Rc::new(Known { principal, host })),
             state: RefCell::new(State::Idle),
@@ -295,6 +300,7 @@ impl Session {
         if self.mechanism.get().is_some() {
             return before.principal == principal;
         }
+        self.connection.names.lock().user = ClientNames::cut(user).filter(|_| user != ANONYMOUS);
         *self.client.borrow_mut() = Rc::new(Known { principal, host: before.host.clone() });
         true
     }

@@ -7,7 +7,7 @@ use std::vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::EncodeError;
+use crate::{EncodeError, ErrorCode};
 
 /// Bytes with at least this length are referenced. For shorter ones, a copy costs less than an additional
 /// piece to write.
@@ -25,6 +25,7 @@ pub struct Encoder {
     buffer: BytesMut,
     splices: Vec<Splice>,
     spliced_bytes: usize,
+    errors: Vec<(ErrorCode, u64)>,
 }
 
 /// A piece that is inserted into the output after `at` bytes of the buffer.
@@ -84,6 +85,11 @@ impl Encoder {
         self.len() == 0
     }
 
+    /// The error codes other than `NONE` that were encoded since the last [`Encoder::finish`], and how often.
+    pub fn errors(&self) -> &[(ErrorCode, u64)] {
+        &self.errors
+    }
+
     /// Takes everything that was written, in order. Keeps the buffer for the next messages unless it is very
     /// large.
     pub fn finish(&mut self) -> Pieces {
@@ -93,6 +99,7 @@ impl Encoder {
             self.buffer = BytesMut::new();
         }
         self.spliced_bytes = 0;
+        self.errors.clear();
         Pieces { written, taken: 0, splices: std::mem::take(&mut self.splices).into_iter(), next: None }
     }
 
@@ -209,6 +216,21 @@ impl Encoder {
     pub(crate) fn put_external(&mut self, id: u32, len: u32) {
         if len > 0 {
             self.splice(Piece::External { id, len });
+        }
+    }
+
+    #[inline]
+    pub(crate) fn note_error(&mut self, code: ErrorCode) {
+        if !code.is_none() {
+            self.count_error(code);
+        }
+    }
+
+    #[cold]
+    fn count_error(&mut self, code: ErrorCode) {
+        match self.errors.iter_mut().find(|(known, _)| *known == code) {
+            Some((_, count)) => *count += 1,
+            None => self.errors.push((code, 1)),
         }
     }
 

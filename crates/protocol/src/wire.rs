@@ -198,7 +198,7 @@ numbers! {
 }
 
 macro_rules! wrapped_numbers {
-    ($($ty:ident($number:ty);)*) => {$(
+    ($($ty:ident($number:ty) $(=> $note:ident)?;)*) => {$(
         impl Wire for $ty {
             #[inline]
             fn min_size(version: Version) -> usize {
@@ -212,6 +212,7 @@ macro_rules! wrapped_numbers {
 
             #[inline]
             fn write(&self, out: &mut Encoder, version: Version) -> Result<(), EncodeError> {
+                $(out.$note(*self);)?
                 self.0.write(out, version)
             }
 
@@ -225,7 +226,7 @@ macro_rules! wrapped_numbers {
 
 wrapped_numbers! {
     ApiKey(i16);
-    ErrorCode(i16);
+    ErrorCode(i16) => note_error;
 }
 
 /// Every byte except zero means true.

@@ -28,7 +28,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_storage::BLOCK;
+use ottla_storage::{BLOCK, StorageMemory};
 use parking_lot::Mutex;
 use tokio::sync::{self, Notify};
 
@@ -94,6 +94,16 @@ impl Arena {
     /// waiting request needs, so that the flusher makes room for it.
     pub(crate) fn held(&self) -> usize {
         self.pool.held.load(Ordering::Relaxed) + self.pool.wanted.load(Ordering::Relaxed)
+    }
+
+    /// The memory of the blocks, and the memory that is lent.
+    pub(crate) fn memory(&self) -> StorageMemory {
+        StorageMemory {
+            records: self.pool.held.load(Ordering::Relaxed),
+            spare: self.pool.free.lock().iter().map(Memory::len).sum(),
+            producers: self.pool.lent.load(Ordering::Relaxed),
+            compaction: self.pool.loans.load(Ordering::Relaxed),
+        }
     }
 
     /// Registers an appender, which keeps one block open from now on.

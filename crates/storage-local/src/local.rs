@@ -26,7 +26,7 @@ use std::{
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, CleanerPace, DataDir, DeliveryReceiver, Log, LogSettings, Produced, ProducerEntry, Storage,
-    StorageError, Ticket, TopicRow, TopicState,
+    StorageError, StorageMetrics, Ticket, TopicRow, TopicState,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -227,6 +227,10 @@ impl Storage for LocalStorage {
 
     fn leader_epoch(&self) -> LeaderEpoch {
         self.logs.epoch()
+    }
+
+    fn metrics(&self) -> StorageMetrics {
+        StorageMetrics { is_disk_full: self.space.is_full(), ..self.logs.metrics() }
     }
 
     fn data_dir(&self) -> io::Result<DataDir> {

@@ -18,7 +18,7 @@ use std::{
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BLOCK, CleanerPace, Clock, DeliveryReceiver, Disk, Log, LogSettings, Produced,
-    ProducerEntry, Random, StorageError, Ticket,
+    ProducerEntry, Random, StorageError, StorageMetrics, Ticket,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -95,6 +95,8 @@ pub struct LogStore {
     /// How long idle producers are remembered.
     producer_max_age_ms: Arc<AtomicI64>,
     replayed: u64,
+    /// The WAL thread and the cleaner count here.
+    metrics: Arc<Mutex<StorageMetrics>>,
 }
 
 #[derive(Default)]
@@ -230,7 +232,9 @@ impl LogStore {
                 LocalAppender::new(number, arena.clone(), inbox.doorbell.clone(), usize::MAX);
             (intake.clone(), (appender, intake))
         });
+        let metrics = Arc::<Mutex<StorageMetrics>>::default();
         let wal_thread = WalThread {
+            metrics: metrics.clone(),
             markers: marker_intake,
             inbox: inbox.clone(),
             ring: ring.clone(),
@@ -277,6 +281,7 @@ impl LogStore {
         let wall_clock = WallClock::new(clock.clone(), "retention by time");
         let pacer = Arc::new(Pacer::new(clock.clone()));
         let cleaner = Cleaner {
+            metrics: metrics.clone(),
             logs: logs.clone(),
             files: files.clone(),
             readers: readers.clone(),
@@ -375,6 +380,7 @@ impl LogStore {
             threads: Mutex::new(threads),
             producer_max_age_ms,
             replayed,
+            metrics,
         })
     }
 
@@ -386,6 +392,17 @@ impl LogStore {
     /// How many entries of the write-ahead log the start replayed.
     pub fn replayed(&self) -> u64 {
         self.replayed
+    }
+
+    /// The state and the counters of the logs.
+    pub(crate) fn metrics(&self) -> StorageMetrics {
+        let (memory, wal) = (self.arena.memory(), self.ring.pressure());
+        StorageMetrics {
+            memory,
+            wal_bytes: wal.live_bytes,
+            wal_bytes_max: wal.max_bytes,
+            ..self.metrics.lock().clone()
+        }
     }
 
     /// Creates an appender, and the receiver of its responses.

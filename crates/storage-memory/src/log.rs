@@ -13,9 +13,9 @@ use ottla_records::{
     BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, Outcome, RecordBatch, TimestampMs, find_by_time,
 };
 use ottla_storage::{
-    Aborted, AbortedSearch, AppendError, Appended, EpochEnd, FoundRecord, Log, LogBounds, LogSettings,
-    OpenTransaction, OpenTransactions, Produced, ProducerEntry, Producers, Read, ReadError, ReadOrigin,
-    ReadPiece, ReadRequest, Sequenced, TimeQuery,
+    Aborted, AbortedSearch, AppendError, Appended, EpochEnd, FoundRecord, Log, LogBounds, LogMemory,
+    LogSettings, LogTraffic, OpenTransaction, OpenTransactions, Produced, ProducerEntry, Producers, Read,
+    ReadError, ReadOrigin, ReadPiece, ReadRequest, Sequenced, TimeQuery,
 };
 use parking_lot::Mutex;
 
@@ -26,6 +26,7 @@ pub struct MemoryLog {
     settings: Mutex<LogSettings>,
     /// One bit for each appender that watches the log.
     watchers: AtomicU64,
+    traffic: LogTraffic,
 }
 
 /// The data that survives a restart.
@@ -56,7 +57,13 @@ struct Batch {
 
 impl MemoryLog {
     pub(crate) fn new(id: LogId, content: Content, settings: LogSettings) -> Self {
-        Self { id, content: Mutex::new(content), settings: Mutex::new(settings), watchers: AtomicU64::new(0) }
+        Self {
+            id,
+            content: Mutex::new(content),
+            settings: Mutex::new(settings),
+            watchers: AtomicU64::new(0),
+            traffic: LogTraffic::default(),
+        }
     }
 
     /// The latest settings. A log in memory stores them but does not use them.
@@ -118,7 +125,11 @@ impl MemoryLog {
         if content.deleted {
             return Err(AppendError::Deleted);
         }
-        content.append(self.id, batch, epoch, now)
+        let appended = content.append(self.id, batch, epoch, now)?;
+        if !appended.duplicate {
+            self.traffic.appended(&batch.header);
+        }
+        Ok(appended)
     }
 
     fn read_at(&self, request: ReadRequest, waiting: bool) -> Result<Option<Read>, ReadError> {
@@ -294,6 +305,14 @@ fn placed(batch: &Produced, base: Offset, epoch: LeaderEpoch) -> Result<Bytes, A
 impl Log for MemoryLog {
     fn id(&self) -> LogId {
         self.id
+    }
+
+    fn traffic(&self) -> &LogTraffic {
+        &self.traffic
+    }
+
+    fn memory(&self) -> LogMemory {
+        LogMemory { state: size_of::<Self>(), records: self.size() as usize }
     }
 
     fn bounds(&self) -> LogBounds {

@@ -14,7 +14,7 @@ use std::{
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Appender, CleanerPace, DataDir, Delivery, DeliveryReceiver, Log, LogSettings, Produced,
-    ProducerEntry, Storage, StorageError, Ticket, TicketSender,
+    ProducerEntry, Storage, StorageError, StorageMetrics, Ticket, TicketSender,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -225,6 +225,10 @@ impl Storage for MemoryStorage {
 
     fn leader_epoch(&self) -> LeaderEpoch {
         self.shared.options.leader_epoch
+    }
+
+    fn metrics(&self) -> StorageMetrics {
+        StorageMetrics::default()
     }
 
     fn data_dir(&self) -> io::Result<DataDir> {

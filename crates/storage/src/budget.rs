@@ -34,6 +34,11 @@ impl Budget {
         self.units.available_permits() * UNIT
     }
 
+    /// The number of reserved bytes.
+    pub fn used(&self) -> usize {
+        self.total - self.free()
+    }
+
     /// Reserves `bytes` if they are free now and no other task waits for them. Fails if they exceed the whole
     /// budget.
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {

@@ -15,6 +15,7 @@ mod disk;
 mod groups;
 mod log;
 mod log_transactions;
+mod metrics;
 mod offsets;
 mod producers;
 mod random;
@@ -35,6 +36,7 @@ pub use log::{
     Storage, StorageError, Ticket, TicketSender, TimeQuery,
 };
 pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
+pub use metrics::{Counter, Histogram, LogMemory, LogTraffic, StorageMemory, StorageMetrics};
 pub use offsets::{
     Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,
     OffsetTopic,

@@ -26,8 +26,9 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    AbortedSearch, CleanerPace, Compaction, DiskFile, GroupStore, OffsetStore, OpenTransaction,
-    ProducerEntry, SecurityStore, SettingStore, TopicStore, TransactionStore,
+    AbortedSearch, CleanerPace, Compaction, DiskFile, GroupStore, LogMemory, LogTraffic, OffsetStore,
+    OpenTransaction, ProducerEntry, SecurityStore, SettingStore, StorageMetrics, TopicStore,
+    TransactionStore,
 };
 
 /// The settings of a topic that its logs use.
@@ -345,6 +346,12 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
     /// The length of its records in bytes.
     fn size(&self) -> u64;
 
+    /// Its counters.
+    fn traffic(&self) -> &LogTraffic;
+
+    /// Its memory.
+    fn memory(&self) -> LogMemory;
+
     /// Reads data that is in memory, without waiting. Returns `None` if the disk is needed.
     ///
     /// # Errors
@@ -546,6 +553,9 @@ pub trait Storage: Send + Sync + 'static {
     /// # Errors
     /// If the file system does not tell its size.
     fn data_dir(&self) -> io::Result<DataDir>;
+
+    /// Its state and its counters. This does not wait for the disk.
+    fn metrics(&self) -> StorageMetrics;
 
     /// Creates an appender for the calling thread, with the receiver of its results. There can be at most 63.
     fn appender(&self) -> (Self::Appender, DeliveryReceiver);

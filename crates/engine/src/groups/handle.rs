@@ -373,6 +373,11 @@ impl<S: Storage> Groups<S> {
         self.send(Job::Ping(ping)).is_ok() && answer.await.is_ok()
     }
 
+    /// How much of [`Broker::memory`] the groups have reserved, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.shared.lock().memory_bytes()
+    }
+
     /// The groups in memory, which include all groups with members.
     pub(super) async fn in_memory(&self) -> Result<Vec<GroupOverview>, GroupError> {
         let (answer, answered) = oneshot::channel();

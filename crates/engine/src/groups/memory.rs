@@ -100,7 +100,8 @@ impl Share {
         (self.held + more + PIECE).min(self.max).saturating_sub(self.granted_bytes())
     }
 
-    fn granted_bytes(&self) -> usize {
+    /// How much of the pool the groups have reserved.
+    pub(super) fn granted_bytes(&self) -> usize {
         self.granted.as_ref().map_or(0, Reservation::bytes)
     }
 }

@@ -173,6 +173,11 @@ impl<S: Storage> Table<S> {
         self.run_waiting(id);
     }
 
+    /// The reserved memory, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.context.share.granted_bytes()
+    }
+
     /// The groups in memory.
     pub(super) fn overview(&self) -> Vec<GroupOverview> {
         let groups = self.groups.values().filter_map(|entry| entry.group.as_ref());

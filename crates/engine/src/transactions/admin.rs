@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
-use ottla_records::{Marker, Outcome, ProducerId};
+use ottla_records::{Marker, Outcome, ProducerId, TimestampMs};
 use ottla_storage::{Log, Storage};
 use tokio::task::spawn_blocking;
 
@@ -25,7 +25,23 @@ pub struct TransactionOverview {
     pub state: State,
 }
 
+/// A summary of the transactional ids in memory.
+#[derive(Clone, Debug, Default)]
+pub struct TransactionMetrics {
+    /// Their memory.
+    pub memory_bytes: usize,
+    /// How many have an unfinished transaction, or a request in progress.
+    pub open: usize,
+    /// The start and the id of the oldest unfinished transaction, among the ids without a request in progress.
+    pub oldest: Option<(TimestampMs, Arc<str>)>,
+}
+
 impl<S: Storage> Broker<S> {
+    /// Sums up the transactions, without waiting for any.
+    pub fn transaction_metrics(&self) -> TransactionMetrics {
+        self.transactions.metrics()
+    }
+
     /// The state of an id, if it is known.
     ///
     /// # Errors

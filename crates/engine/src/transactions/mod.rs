@@ -33,7 +33,11 @@ use ottla_storage::{AppendError, Clock, StateStoreError, Storage};
 use thiserror::Error;
 
 pub(crate) use self::table::Transactions;
-pub use self::{admin::TransactionOverview, requests::TransactionalOffsets, turn::Turn};
+pub use self::{
+    admin::{TransactionMetrics, TransactionOverview},
+    requests::TransactionalOffsets,
+    turn::Turn,
+};
 use crate::{Topic, groups::GroupError, internal::OFFSETS_TOPIC};
 
 /// Stands for the offsets of all groups among the partitions of a transaction. It gets no markers.

@@ -10,7 +10,7 @@ use ottla_storage::{Budget, Clock, Log, Reservation, StateStoreError, Storage, T
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{TransactionError, now, partition_of, rows::Pages};
+use super::{TransactionError, TransactionMetrics, now, partition_of, rows::Pages};
 use crate::Topics;
 
 /// The memory for an id, besides its text.
@@ -146,6 +146,16 @@ impl Transactions {
             .filter(|(_, slot)| wanted(slot.try_lock().ok().as_deref()))
             .map(|(id, _)| id.clone())
             .collect()
+    }
+
+    pub(super) fn metrics(&self) -> TransactionMetrics {
+        let open = self.ids(|slot| !slot.is_some_and(Slot::is_idle));
+        let start = |id: &str| self.get(id)?.try_lock().ok()?.transaction.as_ref()?.record().started_at();
+        TransactionMetrics {
+            memory_bytes: self.memory.used(),
+            open: open.len(),
+            oldest: open.into_iter().filter_map(|id| Some((start(&id)?, id))).min(),
+        }
     }
 
     /// Reserves memory for `count` more partitions of a transaction.

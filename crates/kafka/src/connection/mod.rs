@@ -6,16 +6,21 @@
 //! when a client does not read its responses, the broker stops reading its requests. Appends start as soon as
 //! they are read; other requests start when their turn comes.
 
+mod queue;
 mod read;
 mod stream;
 mod write;
 
 use std::{future::Future, io, pin::pin, rc::Rc, time::Duration};
 
+use ottla_protocol::ApiKey;
 use ottla_storage::Storage;
-use tokio::{net::TcpStream, sync::mpsc, time::timeout};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
 
-use self::{read::Requests, stream::Stream, write::Answers};
+use self::{queue::Queue, read::Requests, stream::Stream, write::Answers};
 use crate::{
     context::Context,
     conversion::Conversions,
@@ -24,8 +29,6 @@ use crate::{
     tls::Tls,
 };
 
-/// The maximum number of requests of a connection that await their responses.
-const PENDING_MAX: usize = 64;
 /// How long the remaining responses may take after the connection has stopped reading.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
 
@@ -62,6 +65,8 @@ pub(crate) struct Limits {
 /// A request that was started.
 struct Pending {
     answer: Answer,
+    /// The API of the request, and when it was complete. `None` for a bare message of SASL.
+    arrived: Option<(ApiKey, Instant)>,
     /// The memory of the frame and of its decoded elements, if the response still needs them.
     _request: Option<(Rc<Held>, Held)>,
 }
@@ -70,13 +75,12 @@ struct Pending {
 pub(crate) async fn serve<S: Storage>(
     socket: TcpStream,
     tls: Option<&Tls>,
-    context: Context<S>,
-    limits: Limits,
-    stopping: impl Future<Output = ()>,
+    context: &Context<S>,
+    limits: &Limits,
+    mut stopping: impl Future<Output = ()> + Unpin,
 ) {
-    let (peer, broker, session) = (context.peer, context.broker().clone(), context.session.clone());
+    let (peer, broker, session) = (context.peer, context.broker(), &context.session);
     tracing::debug!(%peer, "connection opened");
-    let mut stopping = pin!(stopping);
     let serving = async {
         let stream = match tls.zip(session.probation()) {
             None => Stream::Plain(socket),
@@ -90,11 +94,12 @@ pub(crate) async fn serve<S: Storage>(
                 Stream::Tls(stream)
             }
         };
-        exchange(stream, context, &limits, stopping).await
+        exchange(stream, context, limits, stopping).await
     };
     let ended = tokio::select! {
         biased;
         why = session.failed_probation() => Err(Ended::misbehaved(why, why)),
+        () = session.connection.close.notified() => Ok(()),
         ended = serving => ended,
     };
     match ended {
@@ -108,18 +113,20 @@ pub(crate) async fn serve<S: Storage>(
 /// Reads requests and writes responses.
 async fn exchange<S: Storage>(
     stream: Stream,
-    context: Context<S>,
+    context: &Context<S>,
     limits: &Limits,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), Ended> {
     let (reader, writer) = stream.split();
-    let (answers, pending) = mpsc::channel(PENDING_MAX);
-    let mut writing = pin!(Answers::new(writer, limits).write(pending));
+    let queue = Queue::default();
+    let mut answers = Answers::new(writer, limits, &context.session.connection.usage);
+    let mut writing = pin!(answers.write(&queue));
     let read = tokio::select! {
-        ended = Requests::new(reader, context, limits).read(answers) => ended,
+        ended = Requests::new(reader, context, limits).read(&queue) => ended,
         ended = &mut writing => return ended,
         () = stopping => Ok(()),
     };
+    queue.close();
     match read {
         // Requests that were read before are still answered.
         Ok(()) | Err(Ended::Misbehaved(_)) => {

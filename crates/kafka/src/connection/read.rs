@@ -3,22 +3,22 @@
 //! An idle connection holds no buffer. A buffer grows with the bytes that have arrived, not with the
 //! announced length. While memory is short, a connection whose frame makes no progress is closed.
 
-use std::{io, rc::Rc, time::Duration};
+use std::{io, rc::Rc, sync::atomic::Ordering, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_protocol::{ApiKey, ELEMENT_BYTES_MIN, RequestFrame, RequestHeader};
 use ottla_storage::Storage;
 use tokio::{
-    sync::mpsc,
     task::yield_now,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{Ended, Limits, Pending, stream::Reader};
+use super::{Ended, Limits, Pending, queue::Queue, stream::Reader};
 use crate::{
     context::Context,
     dispatch::dispatch,
     memory::{Held, ReadSize},
+    metrics,
     reply::{Part, Reply, RequestError},
 };
 
@@ -44,7 +44,7 @@ const CLIENT_ID_SHOWN: usize = 100;
 /// The requests of a connection.
 pub(super) struct Requests<'a, S: Storage> {
     stream: Reader,
-    context: Context<S>,
+    context: &'a Context<S>,
     limits: &'a Limits,
     buffer: BytesMut,
     /// The memory of `buffer`'s allocation. Frames that were split off the buffer share it.
@@ -67,7 +67,7 @@ impl Progress {
 }
 
 impl<'a, S: Storage> Requests<'a, S> {
-    pub(super) fn new(stream: Reader, context: Context<S>, limits: &'a Limits) -> Self {
+    pub(super) fn new(stream: Reader, context: &'a Context<S>, limits: &'a Limits) -> Self {
         Self {
             stream,
             context,
@@ -80,7 +80,8 @@ impl<'a, S: Storage> Requests<'a, S> {
     }
 
     /// Reads and starts requests until the client closes its side of the connection.
-    pub(super) async fn read(mut self, answers: mpsc::Sender<Pending>) -> Result<(), Ended> {
+    pub(super) async fn read(mut self, queue: &Queue) -> Result<(), Ended> {
+        let usage = &self.context.session.connection.usage;
         let mut turn = 0;
         loop {
             self.pause().await?;
@@ -89,10 +90,8 @@ impl<'a, S: Storage> Requests<'a, S> {
                 turn += frame.len().max(TURN_BYTES / TURN_FRAMES);
                 let pending = self.start(&frame).await?;
                 drop(frame);
-                if let Some(pending) = pending
-                    && answers.send(pending).await.is_err()
-                {
-                    return Ok(());
+                if let Some(pending) = pending {
+                    queue.push(pending).await;
                 }
                 if self.context.session.has_failed() {
                     return Ok(());
@@ -106,9 +105,11 @@ impl<'a, S: Storage> Requests<'a, S> {
             if self.buffer.is_empty() {
                 self.buffer = BytesMut::new();
                 self.held = Rc::default();
+                usage.request_bytes.store(0, Ordering::Relaxed);
             }
             self.wait().await?;
             self.make_room().await;
+            usage.request_bytes.store(self.buffer.capacity(), Ordering::Relaxed);
             let room = self.buffer.capacity() - self.buffer.len();
             // A socket can seem readable and have nothing. Only `wait` may wait, because it has the time limits.
             let Some(read) = self.stream.read_now(&mut self.buffer).await? else {
@@ -116,6 +117,7 @@ impl<'a, S: Storage> Requests<'a, S> {
                 continue;
             };
             self.read_size.note(read, room);
+            usage.bytes_in.add(read as u64);
             if let Some(progress) = &mut self.progress {
                 progress.bytes += read;
             }
@@ -184,7 +186,7 @@ impl<'a, S: Storage> Requests<'a, S> {
     /// Starts the request in a frame. Returns `None` if it gets no response.
     async fn start(&self, frame: &Bytes) -> Result<Option<Pending>, Ended> {
         if self.context.session.expects_bare_message() {
-            return self.authenticate(frame).await;
+            return Box::pin(self.authenticate(frame)).await;
         }
         let (memory, session) = (&self.limits.memory, &self.context.session);
         let request = RequestFrame::decode(frame)
@@ -197,6 +199,9 @@ impl<'a, S: Storage> Requests<'a, S> {
             let api = request.header.api_key.name().unwrap_or("an unknown API");
             return Err(Ended::misbehaved(why, format!("the client sent {api}, but {why}")));
         }
+        let arrived = Some((request.header.api_key, Instant::now()));
+        metrics::request(&session.connection, &request.header);
+        self.context.broker().metrics().note_activity();
         let mut elements = Held::default();
         if request.header.api_key == ApiKey::PRODUCE {
             // Only produce requests need room for records. Other requests proceed without it.
@@ -206,7 +211,7 @@ impl<'a, S: Storage> Requests<'a, S> {
             // do not: appends start at once. A frame that holds the reserve must not wait, because others wait for it.
             memory.frames.grow(&mut elements, request.element_bytes_max()).await;
         }
-        let mut reply = dispatch(&self.context, &request);
+        let mut reply = dispatch(self.context, &request);
         while let Ok(Reply::First(first)) = reply {
             reply = first.await;
         }
@@ -216,10 +221,10 @@ impl<'a, S: Storage> Requests<'a, S> {
         Ok(match reply {
             Reply::Nothing | Reply::First(_) => None,
             Reply::Now(frame) => {
-                Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), _request: None })
+                Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), arrived, _request: None })
             }
-            Reply::Detached(answer) => Some(Pending { answer, _request: None }),
-            Reply::Later(answer) => Some(Pending { answer, _request: holds() }),
+            Reply::Detached(answer) => Some(Pending { answer, arrived, _request: None }),
+            Reply::Later(answer) => Some(Pending { answer, arrived, _request: holds() }),
         })
     }
 
@@ -231,7 +236,7 @@ impl<'a, S: Storage> Requests<'a, S> {
         answer.put_u32(u32::try_from(authenticated.answer.len()).unwrap_or_default());
         answer.extend_from_slice(&authenticated.answer);
         let frame = vec![Part::Bytes(answer.freeze())];
-        Ok(Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), _request: None }))
+        Ok(Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), arrived: None, _request: None }))
     }
 
     /// Waits until there is something to read.

@@ -6,16 +6,21 @@
 use std::{
     future::poll_fn,
     io::{self, IoSlice},
+    sync::atomic::Ordering,
     task::Poll,
     time::Duration,
 };
 
 use bytes::{Buf, Bytes};
+use ottla_engine::metrics::ConnectionUsage;
 use ottla_storage::{FileRange, Reservation};
-use tokio::{sync::mpsc, time::timeout};
+use tokio::time::timeout;
 
-use super::{Ended, Limits, Pending, stream::Writer};
-use crate::reply::{Frame, Part};
+use super::{Ended, Limits, queue::Queue, stream::Writer};
+use crate::{
+    metrics,
+    reply::{Frame, Part},
+};
 
 /// Responses are combined up to this size before they are written.
 const GATHER_BYTES: usize = 256 << 10;
@@ -25,29 +30,33 @@ const SLICES_MAX: usize = 256;
 const REREAD_BYTES: usize = 256 << 10;
 /// A response whose bytes, apart from records, exceed this size counts against the memory for responses.
 const SMALL_ANSWER: usize = 16 << 10;
+/// A connection without requests keeps room for this many parts.
+const KEPT_PARTS: usize = 4;
 
 /// The responses of a connection.
 pub(super) struct Answers<'a> {
     stream: Writer,
     limits: &'a Limits,
+    usage: &'a ConnectionUsage,
     /// The parts to write next.
     ready: Frame,
     bytes: usize,
 }
 
 impl<'a> Answers<'a> {
-    pub(super) fn new(stream: Writer, limits: &'a Limits) -> Self {
-        Self { stream, limits, ready: Vec::new(), bytes: 0 }
+    pub(super) fn new(stream: Writer, limits: &'a Limits, usage: &'a ConnectionUsage) -> Self {
+        Self { stream, limits, usage, ready: Vec::new(), bytes: 0 }
     }
 
     /// Writes the responses to all requests from the queue.
-    pub(super) async fn write(mut self, mut requests: mpsc::Receiver<Pending>) -> Result<(), Ended> {
+    pub(super) async fn write(&mut self, requests: &Queue) -> Result<(), Ended> {
         loop {
-            let next = match requests.try_recv() {
-                Ok(next) => Some(next),
-                Err(_) => {
+            let next = match requests.try_pop() {
+                Some(next) => Some(next),
+                None => {
                     self.flush().await?;
-                    requests.recv().await
+                    self.ready.shrink_to(KEPT_PARTS);
+                    requests.pop().await
                 }
             };
             let Some(mut next) = next else {
@@ -69,6 +78,9 @@ impl<'a> Answers<'a> {
             let frame = answer.map_err(|error| {
                 Ended::misbehaved("a response", format!("a response cannot be encoded: {error}"))
             })?;
+            if let Some((api, arrived)) = next.arrived {
+                metrics::response(api, arrived.elapsed());
+            }
             self.add(frame).await?;
         }
     }
@@ -99,7 +111,8 @@ impl<'a> Answers<'a> {
 
     /// Writes everything that is ready.
     async fn flush(&mut self) -> Result<(), Ended> {
-        self.bytes = 0;
+        self.usage.bytes_out.add(std::mem::take(&mut self.bytes) as u64);
+        self.report_memory(&self.ready);
         let mut parts = std::mem::take(&mut self.ready);
         let mut next = 0;
         while next < parts.len() {
@@ -126,9 +139,15 @@ impl<'a> Answers<'a> {
             self.writable().await?;
         }
         parts.clear();
+        self.report_memory(&parts);
         // The list keeps its allocation for the next responses.
         self.ready = parts;
         Ok(())
+    }
+
+    fn report_memory(&self, parts: &[Part]) {
+        let bytes = parts.iter().filter_map(Part::in_memory).map(Bytes::len).sum();
+        self.usage.response_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Writes parts that are in memory, and returns how many. Parts that are not written in time are dropped
@@ -152,6 +171,7 @@ impl<'a> Answers<'a> {
                 timeout(self.limits.patience.records, self.stream.write_vectored(&slices)).await
             else {
                 parts.iter_mut().for_each(Part::forget);
+                self.report_memory(parts);
                 stalled += self.limits.patience.records;
                 self.check_stall(stalled, parts[done..].iter().any(Part::is_converted))?;
                 continue;

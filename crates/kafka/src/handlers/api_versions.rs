@@ -6,6 +6,7 @@
 //! Clients before version 4 cannot parse a supported feature whose minimum level is 0 (KAFKA-17492). So they
 //! only see that the feature is in use.
 
+use ottla_engine::metrics::ClientNames;
 use ottla_protocol::{
     ApiKey, ErrorCode,
     messages::api_versions::{
@@ -16,7 +17,7 @@ use ottla_storage::Storage;
 
 use super::features::{FEATURES, Feature};
 use crate::{
-    context::Call,
+    context::{Call, Context},
     dispatch::Api,
     reply::{Reply, RequestError, frame},
 };
@@ -24,7 +25,11 @@ use crate::{
 /// The first version in which the minimum level of a supported feature may be 0.
 const LEVEL_0_FROM: i16 = 4;
 
-pub(crate) fn handle<S: Storage>(call: Call, request: &ApiVersionsRequest) -> Result<Reply, RequestError> {
+pub(crate) fn handle<S: Storage>(
+    context: &Context<S>,
+    call: Call,
+    request: &ApiVersionsRequest,
+) -> Result<Reply, RequestError> {
     let mut response = ApiVersionsResponse::default();
     let names = [&request.client_software_name, &request.client_software_version];
     if call.version >= 3 && !names.into_iter().all(|name| is_software_name(name)) {
@@ -32,6 +37,8 @@ pub(crate) fn handle<S: Storage>(call: Call, request: &ApiVersionsRequest) -> Re
     } else {
         response.api_keys = Api::<S>::TABLE.iter().map(entry).collect();
         add_features(call, &mut response);
+        let client = &mut *context.session.connection.names.lock();
+        [client.software, client.version] = names.map(|name| ClientNames::cut(name));
     }
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }

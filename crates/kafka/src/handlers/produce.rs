@@ -17,7 +17,7 @@ use ottla_engine::{
     transactions::Turn,
 };
 use ottla_protocol::{
-    EncodeError, ErrorCode, Records, Str, Uuid,
+    ApiKey, EncodeError, ErrorCode, Records, Str, Uuid,
     messages::produce::{
         BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
         ProduceResponse, TopicProduceData, TopicProduceResponse,
@@ -34,7 +34,7 @@ use super::storage_error_known_from;
 use crate::{
     context::{Call, Context},
     conversion::Unconverted,
-    errors,
+    errors, metrics,
     permissions::DENIED,
     reply::{Frame, Reply, RequestError, frame},
 };
@@ -344,6 +344,7 @@ fn unanswered(started: &[Started]) -> Result<Reply, RequestError> {
         outcomes.filter_map(|(index, outcome)| outcome.as_ref().err().map(|refusal| (index, refusal)));
     match refused.next() {
         Some((index, Refusal { code, why, .. })) => {
+            metrics::errors(ApiKey::PRODUCE, &[(*code, 1)]);
             Err(RequestError::Unanswered(format!("partition {index}: {code}: {why}")))
         }
         None => Ok(Reply::Nothing),

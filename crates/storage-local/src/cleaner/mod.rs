@@ -28,7 +28,8 @@ use std::{
 };
 
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{Clock, Log, Random};
+use ottla_storage::{Clock, Log, Random, StorageMetrics};
+use parking_lot::Mutex;
 
 pub(crate) use self::pacer::Pacer;
 use self::plan::Need;
@@ -65,6 +66,13 @@ pub(crate) struct Cleaner {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) faults: Faults,
+    pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
+}
+
+/// The error of the latest visit to a log.
+struct Failure {
+    at: Duration,
+    why: Arc<str>,
 }
 
 impl Cleaner {
@@ -72,24 +80,23 @@ impl Cleaner {
     pub(crate) fn run(mut self) {
         system().lower_priority();
         let mut wall_clock = WallClock::new(self.clock.clone(), "compaction by time");
-        let (mut pause, mut failed) = (Duration::MAX, HashMap::<LogId, Duration>::new());
+        let (mut pause, mut failed) = (Duration::MAX, HashMap::<LogId, Failure>::new());
         while let Some(backoff) = self.pacer.pause(pause) {
             pause = Duration::MAX;
-            failed
-                .retain(|_, at| self.clock.monotonic() - *at < backoff.saturating_mul(BACKOFFS_AFTER_ERROR));
-            let logs = Vec::from_iter(
-                self.logs
-                    .lock()
-                    .values()
-                    .filter(|log| log.is_compacted() && !failed.contains_key(&log.id()))
-                    .cloned(),
-            );
+            let mut logs =
+                Vec::from_iter(self.logs.lock().values().filter(|log| log.is_compacted()).cloned());
+            failed = logs.iter().filter_map(|log| failed.remove_entry(&log.id())).collect();
+            let wait = backoff.saturating_mul(BACKOFFS_AFTER_ERROR);
+            logs.retain(|log| {
+                failed.get(&log.id()).is_none_or(|failure| self.clock.monotonic() - failure.at >= wait)
+            });
             self.closed_at = logs.iter().filter_map(|log| self.closed_at.remove_entry(&log.id())).collect();
             for log in logs {
                 if self.pacer.is_stopped() || self.faults.first().is_some() {
                     return;
                 }
                 let log_start = log.bounds().log_start;
+                failed.remove(&log.id());
                 match self.visit(&log, wall_clock.now()) {
                     Ok(until_next) => pause = pause.min(until_next),
                     Err(error) if error.kind() == ErrorKind::Interrupted || log.is_deleted() => {}
@@ -98,10 +105,14 @@ impl Cleaner {
                         if error.kind() == ErrorKind::NotFound && log.bounds().log_start > log_start => {}
                     Err(error) => {
                         tracing::warn!("{}: compaction failed, and will be tried again: {error}", log.name());
-                        failed.insert(log.id(), self.clock.monotonic());
+                        let why = format!("{}: {error}", log.name()).into();
+                        failed.insert(log.id(), Failure { at: self.clock.monotonic(), why });
                     }
                 }
             }
+            let latest = failed.values().max_by_key(|failure| failure.at).map(|failure| failure.why.clone());
+            let mut metrics = self.metrics.lock();
+            (metrics.compaction_failing, metrics.compaction_failure) = (failed.len(), latest);
         }
     }
 

@@ -23,17 +23,22 @@ use std::{
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
-    AbortedSearch, EpochEnd, FoundRecord, Log, LogBounds, LogSettings, OpenTransaction, Read, ReadError,
-    ReadOrigin, ReadRequest, TimeQuery,
+    AbortedSearch, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
+    OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
 };
 use parking_lot::{Mutex, MutexGuard};
 
-use self::view::LogView;
+use self::view::{LogView, TAIL_ENTRY_COST};
 pub(crate) use self::{read::Readers, tail::read_batch};
 use crate::segment::writer::WriteProgress;
 
 /// After a read of its segments, a log counts as recently read until it was flushed this many times.
 const RECENT_RUNS: u32 = 64;
+
+/// About how much memory the name of a log and its entries in the tables of the store take.
+const LISTED_BYTES: usize = 160;
+/// About how much memory a segment takes, with its part of the checkpoint.
+const SEGMENT_BYTES: usize = 512;
 
 /// A log on local disk.
 pub struct LocalLog {
@@ -53,6 +58,7 @@ pub struct LocalLog {
     /// Held while a thread writes segments, and while a deletion removes them.
     files: Mutex<WriteProgress>,
     readers: Arc<Readers>,
+    traffic: LogTraffic,
 }
 
 impl LocalLog {
@@ -68,6 +74,7 @@ impl LocalLog {
             is_bypassing: AtomicBool::new(false),
             recent_reads: AtomicU32::new(0),
             files: Mutex::default(),
+            traffic: LogTraffic::default(),
             readers,
         }
     }
@@ -166,6 +173,16 @@ impl Log for LocalLog {
 
     fn size(&self) -> u64 {
         self.with(|view| view.size())
+    }
+
+    fn traffic(&self) -> &LogTraffic {
+        &self.traffic
+    }
+
+    fn memory(&self) -> LogMemory {
+        let view = self.view.lock();
+        let lists = view.tail.capacity() * TAIL_ENTRY_COST + view.segments.len() * SEGMENT_BYTES;
+        LogMemory { state: size_of::<Self>() + LISTED_BYTES + lists, records: view.tail_bytes }
     }
 
     fn read_now(&self, request: ReadRequest) -> Result<Option<Read>, ReadError> {

@@ -13,7 +13,8 @@ use std::{
 };
 
 use ottla_records::{Offset, Outcome, batch::HEADER_SIZE};
-use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, PRODUCER_BYTES};
+use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, PRODUCER_BYTES, StorageMetrics};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
@@ -61,6 +62,7 @@ pub(crate) struct WalThread {
     /// room for another file.
     pub(crate) active: Option<ActiveFile>,
     pub(crate) bypass: Bypass,
+    pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
 }
 
 /// A log start that must be made durable.
@@ -231,11 +233,13 @@ impl WalThread {
             !log_starts.is_empty() || placements.iter().any(|it| it.append.header.is_transactional());
         match self.write(header_len, &entries, &parcels, must_sync) {
             Ok((wal, record_at)) => {
+                self.metrics.lock().wal_commits.record(self.clock.monotonic() - start);
                 self.bypass.committed(placements.iter().map(|it| it.append.header.length).sum(), start);
                 let forgotten = self
                     .sequencer
                     .committed(placements.iter().map(|it| (it.append.log.id(), &it.append.header)));
                 if forgotten.producers > 0 {
+                    self.metrics.lock().forgotten_producers += forgotten.producers as u64;
                     self.inbox.note_forgotten(forgotten);
                 }
                 self.count_producers();
@@ -412,6 +416,7 @@ impl WalThread {
         }
         for Placement { parcel, append, placed, position, bypassed } in placements {
             let header = &append.header;
+            append.log.traffic().appended(header);
             let entry = bypassed.is_none().then(|| TailEntry {
                 base: placed.base,
                 next: Offset(placed.base.0 + i64::from(header.last_offset_delta) + 1),

@@ -102,6 +102,11 @@ async fn answer<S: Storage>(
         convert::convert(&context, readable, &fetching, &mut slots).await;
         read(&context, &request, readable, &fetching, &mut slots).await;
     }
+    for slot in slots.iter().filter(|slot| slot.result.bytes > 0) {
+        if let Ok(log) = &slot.log {
+            log.traffic().bytes_out.add(slot.result.bytes as u64);
+        }
+    }
     let summaries: Vec<PartitionSummary> = slots.iter().map(|slot| slot.result.summary()).collect();
     let (session_id, new) = context.sessions.finish(&fetching, &summaries, clock.monotonic());
     let new = fetching.partitions.iter().zip(slots).zip(new).filter_map(|(slot, new)| new.then_some(slot));

@@ -1,0 +1,154 @@
+//! The list of open connections.
+
+use std::{
+    collections::HashMap,
+    net::SocketAddr,
+    ops::Deref,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+};
+
+use ottla_records::TimestampMs;
+use ottla_storage::Counter;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// How many bytes of a name are kept.
+const NAME_BYTES_MAX: usize = 200;
+
+type Open = Arc<Mutex<HashMap<u64, Arc<Connection>>>>;
+
+/// The open connections.
+#[derive(Debug, Default)]
+pub struct Connections {
+    open: Open,
+    opened: AtomicU64,
+}
+
+impl Connections {
+    /// Lists a new connection.
+    pub fn add(
+        &self,
+        peer: SocketAddr,
+        protocol: &'static str,
+        listener: &str,
+        opened: TimestampMs,
+    ) -> Listed {
+        let id = self.opened.fetch_add(1, Ordering::Relaxed) + 1;
+        let (usage, names, close) = Default::default();
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        let connection = Arc::new(Connection {
+            id,
+            peer,
+            protocol,
+            listener: listener.into(),
+            opened,
+            usage,
+            names,
+            close,
+        });
+        self.open.lock().insert(id, connection.clone());
+        Listed { connection, open: self.open.clone() }
+    }
+
+    /// The open connections, in no order.
+    pub fn all(&self) -> Vec<Arc<Connection>> {
+        self.open.lock().values().cloned().collect()
+    }
+
+    /// The connection with this id, if it is open.
+    pub fn get(&self, id: u64) -> Option<Arc<Connection>> {
+        self.open.lock().get(&id).cloned()
+    }
+
+    /// How many were opened since the broker started.
+    pub fn opened(&self) -> u64 {
+        self.opened.load(Ordering::Relaxed)
+    }
+}
+
+/// A client's connection.
+#[derive(Debug)]
+pub struct Connection {
+    /// Unique until the broker stops.
+    pub id: u64,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// Its security protocol, such as `SASL_SSL`.
+    pub protocol: &'static str,
+    /// The name of its listener.
+    pub listener: Box<str>,
+    /// When it was accepted.
+    pub opened: TimestampMs,
+    /// Its traffic and its memory.
+    pub usage: ConnectionUsage,
+    /// Who the client is.
+    pub names: Mutex<ClientNames>,
+    /// Tells its task to close it.
+    pub close: Notify,
+}
+
+/// The traffic and the memory of a connection.
+#[derive(Debug, Default)]
+pub struct ConnectionUsage {
+    /// The number of its requests.
+    pub requests: Counter,
+    /// Their length.
+    pub bytes_in: Counter,
+    /// The length of the responses.
+    pub bytes_out: Counter,
+    /// The size of its buffer for requests.
+    pub request_bytes: AtomicUsize,
+    /// The memory of the responses that it is writing.
+    pub response_bytes: AtomicUsize,
+}
+
+impl ConnectionUsage {
+    /// The memory for requests and responses, in bytes.
+    pub fn held(&self) -> usize {
+        self.request_bytes.load(Ordering::Relaxed) + self.response_bytes.load(Ordering::Relaxed)
+    }
+}
+
+/// The names of a client, as far as they are known.
+#[derive(Clone, Debug, Default)]
+pub struct ClientNames {
+    /// The authenticated user.
+    pub user: Option<Box<str>>,
+    /// The client id of its first request.
+    pub client_id: Option<Box<str>>,
+    /// Its library.
+    pub software: Option<Box<str>>,
+    /// The version of that library.
+    pub version: Option<Box<str>>,
+}
+
+impl ClientNames {
+    /// The part of a name that is kept. `None` if it is empty.
+    pub fn cut(name: &str) -> Option<Box<str>> {
+        (!name.is_empty()).then(|| name[..name.floor_char_boundary(NAME_BYTES_MAX)].into())
+    }
+}
+
+/// Keeps a connection in the list until it is dropped.
+#[derive(Debug)]
+pub struct Listed {
+    connection: Arc<Connection>,
+    open: Open,
+}
+
+impl Deref for Listed {
+    type Target = Arc<Connection>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.connection
+    }
+}
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        self.open.lock().remove(&self.id);
+    }
+}

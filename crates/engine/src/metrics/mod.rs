@@ -1,0 +1,77 @@
+//! What protocol adapters count, for the HTTP server to show. The adapters name their APIs and errors.
+//!
+//! Invariant: a request writes only to the counters of its thread and its connection. So threads never wait for each other here.
+
+mod connections;
+mod requests;
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
+
+use ottla_storage::Counter;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+pub use self::{
+    connections::{ClientNames, Connection, ConnectionUsage, Connections, Listed},
+    requests::{ApiCounts, RequestCounts},
+};
+
+/// The counters of a broker.
+#[derive(Default)]
+pub struct Metrics {
+    /// The open connections.
+    pub connections: Connections,
+    /// The connections that exceeded a limit.
+    pub refused_connections: Counter,
+    /// The wrong passwords and tokens.
+    pub failed_logins: Counter,
+    /// Measures the memory of the protocol adapter.
+    pub adapter_memory: OnceLock<Box<dyn Fn() -> AdapterMemory + Send + Sync>>,
+    threads: Mutex<Vec<Arc<Mutex<RequestCounts>>>>,
+    is_activity_awaited: AtomicBool,
+    activity: Notify,
+}
+
+/// The memory of a protocol adapter, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AdapterMemory {
+    /// For requests.
+    pub requests: usize,
+    /// An estimate for fetch sessions.
+    pub fetch_sessions: usize,
+}
+
+impl Metrics {
+    /// New counters for one thread.
+    pub fn add_thread(&self) -> Arc<Mutex<RequestCounts>> {
+        let counts = Arc::<Mutex<RequestCounts>>::default();
+        self.threads.lock().push(counts.clone());
+        counts
+    }
+
+    /// The sum over all threads.
+    pub fn requests(&self) -> RequestCounts {
+        let mut sum = RequestCounts::default();
+        self.threads.lock().iter().for_each(|thread| sum.merge(&thread.lock()));
+        sum
+    }
+
+    /// Ends the wait of [`activity`](Self::activity).
+    #[inline]
+    pub fn note_activity(&self) {
+        if self.is_activity_awaited.load(Ordering::Relaxed)
+            && self.is_activity_awaited.swap(false, Ordering::Relaxed)
+        {
+            self.activity.notify_one();
+        }
+    }
+
+    /// Waits for the next request or append. Only one task may call this.
+    pub async fn activity(&self) {
+        self.is_activity_awaited.store(true, Ordering::Relaxed);
+        self.activity.notified().await;
+    }
+}

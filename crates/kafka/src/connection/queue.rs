@@ -1,0 +1,67 @@
+//! The queue between the two sides of a connection. A channel of tokio would keep several KiB for each idle connection.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    future::poll_fn,
+    task::{Poll, Waker},
+};
+
+use super::Pending;
+
+/// The maximum number of requests of a connection that await their responses.
+const PENDING_MAX: usize = 64;
+/// An empty queue keeps room for this many, which is what idempotent producers have in flight.
+const KEPT: usize = 5;
+
+/// The started requests of a connection, oldest first.
+#[derive(Default)]
+pub(super) struct Queue {
+    pending: RefCell<VecDeque<Pending>>,
+    is_closed: Cell<bool>,
+    /// The reader waits only at a full queue, and the writer only at an empty one.
+    waiting: Cell<Option<Waker>>,
+}
+
+impl Queue {
+    /// Adds a request, and then waits until there is room for another.
+    pub(super) fn push(&self, pending: Pending) -> impl Future<Output = ()> {
+        self.pending.borrow_mut().push_back(pending);
+        self.wake();
+        self.until(|queue| queue.pending.borrow().len() <= PENDING_MAX)
+    }
+
+    /// Takes the oldest request, if there is one.
+    pub(super) fn try_pop(&self) -> Option<Pending> {
+        self.pending.borrow_mut().pop_front().inspect(|_| self.wake())
+    }
+
+    /// Waits for a request. `None` if the queue is closed and empty.
+    pub(super) async fn pop(&self) -> Option<Pending> {
+        self.pending.borrow_mut().shrink_to(KEPT);
+        self.until(|queue| queue.is_closed.get() || !queue.pending.borrow().is_empty()).await;
+        self.try_pop()
+    }
+
+    /// Tells the writer that no request follows.
+    pub(super) fn close(&self) {
+        self.is_closed.set(true);
+        self.wake();
+    }
+
+    fn until(&self, is_ready: impl Fn(&Self) -> bool) -> impl Future<Output = ()> {
+        poll_fn(move |context| {
+            if is_ready(self) {
+                return Poll::Ready(());
+            }
+            self.waiting.set(Some(context.waker().clone()));
+            Poll::Pending
+        })
+    }
+
+    fn wake(&self) {
+        if let Some(waker) = self.waiting.take() {
+            waker.wake();
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! What a storage measures, and the counters and histograms that the whole broker uses.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_records::BatchHeader;
+
+/// A number that only grows.
+#[derive(Debug, Default)]
+pub struct Counter(AtomicU64);
+
+impl Counter {
+    /// Adds to it.
+    #[inline]
+    pub fn add(&self, more: u64) {
+        self.0.fetch_add(more, Ordering::Relaxed);
+    }
+
+    /// The sum so far.
+    #[inline]
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Counts durations by their length.
+#[derive(Clone, Debug, Default)]
+pub struct Histogram {
+    /// The count for each bound, without those of the lower bounds. The last one has no bound.
+    pub counts: [u64; Self::BOUNDS_MICROS.len() + 1],
+    /// The sum of all durations.
+    pub sum: Duration,
+}
+
+impl Histogram {
+    /// The longest duration of each bucket.
+    pub const BOUNDS_MICROS: [u32; 16] = [
+        100, 250, 500, 1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
+        2_500_000, 10_000_000, 30_000_000,
+    ];
+
+    /// Counts a duration.
+    pub fn record(&mut self, time: Duration) {
+        let micros = time.as_micros();
+        self.counts[Self::BOUNDS_MICROS.partition_point(|bound| u128::from(*bound) < micros)] += 1;
+        self.sum += time;
+    }
+
+    /// Adds the durations of another histogram.
+    pub fn merge(&mut self, other: &Self) {
+        self.counts.iter_mut().zip(other.counts).for_each(|(count, more)| *count += more);
+        self.sum += other.sum;
+    }
+
+    /// The durations that were counted after an earlier copy was made.
+    pub fn since(&self, earlier: &Self) -> Self {
+        Self {
+            counts: std::array::from_fn(|at| self.counts[at] - earlier.counts[at]),
+            sum: self.sum - earlier.sum,
+        }
+    }
+
+    /// Estimates the duration that this fraction does not exceed, up to the last bound. `None` without durations.
+    pub fn quantile_ms(&self, fraction: f64) -> Option<f64> {
+        let (mut rank, mut lower) = (self.counts.iter().sum::<u64>() as f64 * fraction, 0.0);
+        for (bound, count) in Self::BOUNDS_MICROS.into_iter().zip(self.counts) {
+            let (upper, count) = (f64::from(bound) / 1e3, count as f64);
+            if rank <= count {
+                return (count > 0.0).then(|| lower + (upper - lower) * rank / count);
+            }
+            (rank, lower) = (rank - count, upper);
+        }
+        Some(lower)
+    }
+}
+
+/// The traffic of a log since the broker started.
+#[derive(Debug, Default)]
+pub struct LogTraffic {
+    /// The length of the appended batches.
+    pub bytes_in: Counter,
+    /// Their records.
+    pub records_in: Counter,
+    /// The bytes for consumers. The protocol adapter counts them, because it may read the same bytes several times.
+    pub bytes_out: Counter,
+}
+
+impl LogTraffic {
+    /// Counts a batch that has become readable, unless it is the marker of a transaction.
+    pub fn appended(&self, header: &BatchHeader) {
+        if !header.is_control() {
+            self.bytes_in.add(header.length as u64);
+            self.records_in.add(u64::try_from(header.record_count).unwrap_or(0));
+        }
+    }
+}
+
+/// The memory of a log, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogMemory {
+    /// An estimate for its lists of segments and batches.
+    pub state: usize,
+    /// Its batches that are not in a segment yet. The storage may have dropped some of them from memory.
+    pub records: usize,
+}
+
+/// The memory that a storage takes from the budget, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StorageMemory {
+    /// For batches.
+    pub records: usize,
+    /// Kept for later batches.
+    pub spare: usize,
+    /// For idempotent producers.
+    pub producers: usize,
+    /// For the current round of compaction.
+    pub compaction: usize,
+}
+
+/// The state of a storage, and its work since the broker started.
+#[derive(Clone, Debug, Default)]
+pub struct StorageMetrics {
+    /// Its memory.
+    pub memory: StorageMemory,
+    /// Whether it refuses writes for lack of space.
+    pub is_disk_full: bool,
+    /// How long the writes to the write-ahead log took.
+    pub wal_commits: Histogram,
+    /// The length of the files of the write-ahead log that are in use.
+    pub wal_bytes: u64,
+    /// At this length, appends wait for a checkpoint.
+    pub wal_bytes_max: u64,
+    /// How many idempotent producers it forgot for lack of memory.
+    pub forgotten_producers: u64,
+    /// The length of the segments that compaction has worked on.
+    pub compacted_bytes: u64,
+    /// How much of that it removed.
+    pub compaction_removed_bytes: u64,
+    /// How many logs failed in their latest compaction.
+    pub compaction_failing: usize,
+    /// One of these logs, with its error.
+    pub compaction_failure: Option<Arc<str>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantiles_interpolate_within_a_bucket() {
+        let mut times = Histogram::default();
+        assert_eq!(times.quantile_ms(0.5), None);
+        times.record(Duration::from_secs(99));
+        let earlier = times.clone();
+        times.record(Duration::from_millis(10));
+        assert_eq!(times.quantile_ms(0.99), Some(30_000.0));
+        assert_eq!(times.since(&earlier).quantile_ms(0.5), Some(7.5));
+    }
+}
