@@ -50,13 +50,15 @@ pub struct GroupOverview {
     pub protocol_type: String,
     /// Its state, as Kafka names it.
     pub state: &'static str,
+    /// The number of its members, including clients that are joining.
+    pub members: usize,
 }
 
 impl GroupOverview {
     /// A group that is not in memory. It has no members.
     pub(super) fn of(listing: GroupListing) -> Self {
         let GroupListing { id, kind, protocol_type, .. } = listing;
-        Self { id, kind: kind.unwrap_or(GroupKind::Classic), protocol_type, state: "Empty" }
+        Self { id, kind: kind.unwrap_or(GroupKind::Classic), protocol_type, state: "Empty", members: 0 }
     }
 }
 
@@ -334,7 +336,13 @@ impl Group {
             }
             Protocol::Consumer(group) => (GroupKind::Consumer, group.state().name(), CONSUMER),
         };
-        GroupOverview { id: self.id.clone(), kind, protocol_type: protocol_type.into(), state }
+        GroupOverview {
+            id: self.id.clone(),
+            kind,
+            protocol_type: protocol_type.into(),
+            state,
+            members: self.member_count(),
+        }
     }
 
     /// Whether it was deleted.
