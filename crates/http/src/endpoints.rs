@@ -7,6 +7,7 @@ use ottla_storage::Storage;
 use percent_encoding::percent_decode_str;
 
 use crate::{
+    observe,
     reply::{Answer, Error},
     request::Request,
     status,
@@ -32,6 +33,12 @@ macro_rules! endpoints {
 
 impl<S: Storage> Endpoint<S> {
     const TABLE: &'static [Self] = endpoints! {
+        GET "/metrics" => observe::metrics, "the [metrics](metrics.md), for Prometheus";
+        GET "/api/v1/memory" => observe::memory, "the [memory report](metrics.md#memory)";
+        GET "/api/v1/history" => observe::history, "traffic, latency, lag and memory over the `range` `10m` or `24h`";
+        GET "/api/v1/findings" => observe::findings, "what needs attention, with commands that help";
+        GET "/api/v1/connections" => observe::connections, "lists the Kafka connections";
+        DELETE "/api/v1/connections/{id}" => observe::close_connection, "closes a connection; its client may connect again";
         GET "/api/v1/broker" => status::broker, "the version, the cluster id and your user";
     };
 

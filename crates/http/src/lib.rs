@@ -7,6 +7,7 @@
 //! | `guard`, `passwords` | who may ask |
 //! | `endpoints` | the table of endpoints |
 //! | `request`, `reply` | what a handler gets and returns |
+//! | `observe` | metrics, memory, history, findings and connections |
 //! | `console` | the files of the console |
 //!
 //! Architecture invariants: everything runs on one thread of its own, so no request holds up a network thread. This crate calls
@@ -16,6 +17,8 @@ mod connection;
 mod console;
 mod endpoints;
 mod guard;
+mod lag;
+mod observe;
 mod passwords;
 mod reply;
 mod request;

@@ -6,10 +6,18 @@ use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_storage::Storage;
 use tokio::task::spawn_local;
 
+use crate::{
+    lag::Lag,
+    observe::{self, Observed, Rates},
+};
+
 /// The broker, and the state of the HTTP thread.
 pub(crate) struct Services<S: Storage> {
     pub(crate) handle: BrokerHandle<S>,
     pub(crate) groups: Groups<S>,
+    pub(crate) lag: Lag,
+    pub(crate) rates: Rates,
+    pub(crate) observed: Observed,
 }
 
 impl<S: Storage> Services<S> {
@@ -17,7 +25,15 @@ impl<S: Storage> Services<S> {
     pub(crate) fn start(broker: Arc<Broker<S>>, groups: Groups<S>) -> Rc<Self> {
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
-        Rc::new(Self { handle, groups })
+        let services = Rc::new(Self {
+            handle,
+            groups,
+            lag: Lag::default(),
+            rates: Rates::default(),
+            observed: Observed::default(),
+        });
+        spawn_local(observe::sample(Rc::downgrade(&services)));
+        services
     }
 
     pub(crate) fn broker(&self) -> &Arc<Broker<S>> {

@@ -28,6 +28,9 @@ pub enum Command {
     /// Inspect, check, back up or repair a data directory.
     #[command(subcommand)]
     Storage(StorageCommand),
+    /// Look inside a running broker.
+    #[command(subcommand)]
+    Debug(DebugCommand),
     /// Print the completions for a shell.
     Completions {
         /// The shell
@@ -85,6 +88,33 @@ impl From<HealthArgs> for ServeArgs {
     fn from(HealthArgs { config, listen, set }: HealthArgs) -> Self {
         Self { config, listen, set, ..Self::default() }
     }
+}
+
+/// The subcommands of `ottla debug`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum DebugCommand {
+    /// Show what the broker uses its memory for.
+    Memory(MemoryArgs),
+}
+
+/// The flags of `ottla debug memory`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct MemoryArgs {
+    /// Address of the broker's console [default: http.listen, from the variables and the file]
+    #[arg(long, conflicts_with_all = ["config", "set"])]
+    pub url: Option<String>,
+    /// The broker's configuration file
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Broker setting, as for serve
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub set: Vec<String>,
+    /// A file of client properties, of which sasl.username, sasl.password and ssl.ca.location count
+    #[arg(long, short = 'F', value_name = "FILE")]
+    pub properties: Option<PathBuf>,
+    /// One of these properties. Can be repeated
+    #[arg(short = 'X', value_name = "NAME=VALUE")]
+    pub property: Vec<String>,
 }
 
 /// The subcommands of `ottla storage`. Only `repair` changes a data directory.

@@ -4,6 +4,7 @@ mod admin;
 mod args;
 mod certificates;
 mod config;
+mod debug;
 mod declared_topics;
 mod glibc;
 mod health;
@@ -27,7 +28,7 @@ use std::{
 
 use clap::Parser;
 
-use args::{Args, Command, ServeArgs};
+use args::{Args, Command, DebugCommand, ServeArgs};
 use config::{Config, Machine};
 
 fn main() -> ExitCode {
@@ -35,6 +36,7 @@ fn main() -> ExitCode {
     match Args::try_parse().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit()).command {
         Command::Serve(args) => serve(&args),
         Command::Health(args) => health::run(&args.into()),
+        Command::Debug(DebugCommand::Memory(args)) => debug::memory(args),
         Command::Storage(command) => storage::run(&command),
         Command::Client(ottla_cli::Command::User(ref it)) if let Some(data) = &it.flags.data => {
             user::run(&it.flags.command, data, it.options.output)

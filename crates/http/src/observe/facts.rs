@@ -1,0 +1,109 @@
+//! The state of the broker at one moment, in types that do not depend on its storage.
+
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use ottla_engine::{
+    Topic,
+    metrics::{AdapterMemory, Connection, Metrics},
+    settings::BrokerSettings,
+    transactions::TransactionMetrics,
+};
+use ottla_records::TimestampMs;
+use ottla_storage::{DataDir, Log, LogMemory, Storage, StorageMetrics};
+use tokio::time::timeout;
+
+use crate::{lag::LagSnapshot, services::Services};
+
+/// About how much memory the name of a topic and its entries in the broker's tables take.
+const LISTED_BYTES: usize = 400;
+/// How long a report waits for the lag, which needs the disk.
+const LAG_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The facts that take no look at each partition.
+pub(super) struct Gauges<'a> {
+    pub(super) counters: &'a Metrics,
+    pub(super) connections: Vec<Arc<Connection>>,
+    pub(super) storage: StorageMetrics,
+    pub(super) adapter: AdapterMemory,
+    /// The memory of responses, conversions and groups.
+    pub(super) shared_bytes: usize,
+}
+
+impl<'a> Gauges<'a> {
+    pub(super) fn of<S: Storage>(services: &'a Services<S>) -> Self {
+        let (broker, counters) = (services.broker(), services.broker().metrics());
+        Self {
+            counters,
+            connections: counters.connections.all(),
+            storage: broker.storage().metrics(),
+            adapter: counters.adapter_memory.get().map(|measure| measure()).unwrap_or_default(),
+            shared_bytes: broker.memory().used(),
+        }
+    }
+}
+
+/// All facts.
+pub(super) struct Facts<'a> {
+    pub(super) gauges: Gauges<'a>,
+    pub(super) now: TimestampMs,
+    pub(super) uptime: Duration,
+    pub(super) settings: Arc<BrokerSettings>,
+    pub(super) disk: Option<DataDir>,
+    pub(super) transactions: TransactionMetrics,
+    pub(super) group_bytes: usize,
+    pub(super) topics: Vec<TopicFacts>,
+    pub(super) partitions: usize,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn of<S: Storage>(services: &'a Services<S>) -> Self {
+        let (broker, topics) = (services.broker(), services.broker().topics());
+        Self {
+            topics: topics.all().map(|topic| TopicFacts::of(topic)).collect(),
+            partitions: topics.partitions(),
+            now: broker.clock().wall(),
+            uptime: broker.clock().monotonic(),
+            settings: broker.settings(),
+            disk: broker.storage().data_dir().ok(),
+            transactions: broker.transaction_metrics(),
+            group_bytes: services.groups.memory_bytes(),
+            gauges: Gauges::of(services),
+        }
+    }
+
+    /// The age of the oldest open transaction, or 0.
+    pub(super) fn transaction_seconds(&self) -> f64 {
+        self.transactions.oldest.as_ref().map_or(0, |(start, _)| self.now.0.saturating_sub(start.0).max(0))
+            as f64
+            / 1e3
+    }
+}
+
+/// Sums over the partitions of a topic.
+pub(super) struct TopicFacts {
+    pub(super) name: Arc<str>,
+    pub(super) size: u64,
+    pub(super) memory: LogMemory,
+    /// The offsets after the last stable ones.
+    pub(super) unstable: i64,
+}
+
+impl TopicFacts {
+    fn of<S: Storage>(topic: &Topic<S>) -> Self {
+        let memory = LogMemory { state: size_of_val(topic) + LISTED_BYTES, records: 0 };
+        let mut sum = Self { name: topic.name.clone(), size: 0, memory, unstable: 0 };
+        for log in &topic.partitions {
+            let (memory, bounds) = (log.memory(), log.bounds());
+            sum.size += log.size();
+            sum.memory.state += memory.state;
+            sum.memory.records += memory.records;
+            sum.unstable += bounds.high_watermark.0 - bounds.last_stable.0;
+        }
+        sum
+    }
+}
+
+/// The lag of all groups. `None` while the disk hangs or fails, because the other facts matter most then.
+pub(super) async fn lag<S: Storage>(services: &Services<S>) -> Option<Rc<LagSnapshot>> {
+    timeout(LAG_PATIENCE, services.lag.snapshot(services)).await.ok().filter(|lag| lag.error.is_none())
+}

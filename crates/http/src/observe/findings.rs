@@ -1,0 +1,189 @@
+//! What needs an operator's attention, each with a command that mends it or narrows it down. The limits are those of `ottla doctor`.
+
+use std::collections::{BinaryHeap, HashMap};
+
+use ottla_engine::{rules::ResourceKind, settings::Durability};
+use serde_json::{Value, json};
+
+use super::{Visible, facts::Facts, history::History, memory, process};
+use crate::{lag::LagSnapshot, reply::Reply};
+
+const LAG_MAX: i64 = 10_000;
+const TRANSACTION_SECONDS_MAX: f64 = 300.0;
+/// How many groups get a finding.
+const GROUPS_MAX: usize = 5;
+
+/// The findings, the most severe first.
+pub(super) fn report(
+    facts: &Facts<'_>,
+    history: &History,
+    lag: Option<&LagSnapshot>,
+    visible: Visible<'_>,
+) -> Reply {
+    let mut findings = Findings { items: Vec::new(), visible };
+    findings.disk(facts);
+    findings.limits(facts, history);
+    findings.transactions(facts);
+    if let Some(lag) = lag {
+        findings.groups(lag);
+    }
+    findings.notes(facts, history);
+    Reply::json(&json!({ "items": findings.items }))
+}
+
+struct Findings<'a> {
+    items: Vec<Value>,
+    visible: Visible<'a>,
+}
+
+impl Findings<'_> {
+    fn add(&mut self, severity: &str, title: &str, detail: &str, command: Option<String>) {
+        self.items
+            .push(json!({ "severity": severity, "title": title, "detail": detail, "command": command }));
+    }
+
+    fn disk(&mut self, facts: &Facts<'_>) {
+        let storage = &facts.gauges.storage;
+        let topics =
+            facts.topics.iter().filter(|it| it.size > 0 && (self.visible)(ResourceKind::Topic, &it.name));
+        let command = topics
+            .max_by_key(|it| it.size)
+            .map(|it| format!("ottla config set --topic={} retention.ms=MILLISECONDS", it.name));
+        let advice = "Enlarge the disk, or shorten the retention of the largest topic, which deletes its older records.";
+        if storage.is_disk_full {
+            self.add("error", "The disk is full", &format!("Producers get errors. {advice}"), command);
+        } else if let Some(disk) = facts.disk.as_ref().filter(|it| it.free_bytes < it.total_bytes / 10) {
+            let detail =
+                format!("{} of {} MiB are free. {advice}", disk.free_bytes >> 20, disk.total_bytes >> 20);
+            self.add("warning", "The disk is almost full", &detail, command);
+        }
+        if let Some(failure) = &storage.compaction_failure {
+            let detail = format!(
+                "Partitions that keep growing: {}. The latest error: {failure}. To look for damage, stop the broker first.",
+                storage.compaction_failing
+            );
+            let command = facts.disk.as_ref().and_then(|disk| about("storage check", disk.path.to_str()?));
+            self.add("warning", "Compaction fails", &detail, command);
+        }
+    }
+
+    fn limits(&mut self, facts: &Facts<'_>, history: &History) {
+        let more_memory =
+            || Some(format!("ottla serve --memory {}MiB", 2 * (facts.settings.memory_budget >> 20)));
+        if memory::uses(facts)
+            .iter()
+            .any(|it| it.name == "groups" && it.limit.is_some_and(|limit| it.bytes > limit / 10 * 9))
+        {
+            self.add(
+                "warning",
+                "Groups have almost used up their memory",
+                "At the limit, new members cannot join. Restart the broker with a larger budget.",
+                more_memory(),
+            );
+        }
+        if let count @ 1.. = history.recent("forgotten_producers") {
+            let detail = format!(
+                "The broker forgot {count} in the last ten minutes, so their retries can be written twice. Reuse producers, or restart the broker with a larger budget."
+            );
+            self.add("warning", "There are too many idempotent producers", &detail, more_memory());
+        }
+        if let count @ 1.. = history.recent("refused_connections") {
+            let detail = format!(
+                "The broker refused {count} in the last ten minutes. Its log names the limit: max.connections, max.connections.per.ip, a quota, or the limit of open files."
+            );
+            let command =
+                format!("ottla config set --broker {} max.connections=NUMBER", facts.settings.node_id);
+            self.add("warning", "Connections are refused", &detail, Some(command));
+        }
+        if let Some((open, most)) = process::open_files().zip(process::files_max())
+            && open > most / 10 * 9
+        {
+            let detail = format!(
+                "{open} of {most} are open. Raise the hard limit (ulimit -Hn, or LimitNOFILE), and restart the broker."
+            );
+            self.add("warning", "The broker is running out of files", &detail, None);
+        }
+    }
+
+    fn transactions(&mut self, facts: &Facts<'_>) {
+        let seconds = facts.transaction_seconds();
+        if let Some((_, id)) = &facts.transactions.oldest
+            && seconds > TRANSACTION_SECONDS_MAX
+            && (self.visible)(ResourceKind::TransactionalId, id)
+        {
+            let title = format!("Transaction {id:?} has been open for {} minutes", seconds as u64 / 60);
+            self.add(
+                "warning",
+                &title,
+                "Consumers of committed records wait for it. An abort discards its records.",
+                about("transaction abort", id),
+            );
+        }
+    }
+
+    fn groups(&mut self, lag: &LagSnapshot) {
+        let mut sums = HashMap::<&str, i64>::new();
+        for (group, _, more) in lag.pairs().filter(|(_, topic, _)| (self.visible)(ResourceKind::Topic, topic))
+        {
+            let sum = sums.entry(group).or_default();
+            *sum = sum.saturating_add(more);
+        }
+        let behind = sums
+            .into_iter()
+            .filter(|(group, sum)| *sum > LAG_MAX && (self.visible)(ResourceKind::Group, group));
+        let mut behind = BinaryHeap::from_iter(behind.map(|(group, sum)| (sum, group)));
+        for (sum, group) in (0..GROUPS_MAX).map_while(|_| behind.pop()) {
+            let (detail, words) = match lag.has_members(group) {
+                true => ("If the lag keeps growing, add consumers or make them faster.", "group describe"),
+                false => (
+                    "It has no members. Start its consumers, or delete it with its offsets if nobody needs it.",
+                    "group delete",
+                ),
+            };
+            self.add(
+                "warning",
+                &format!("Group {group:?} is {sum} records behind"),
+                detail,
+                about(words, group),
+            );
+        }
+    }
+
+    fn notes(&mut self, facts: &Facts<'_>, history: &History) {
+        if let count @ 1.. = history.recent("failed_logins") {
+            let detail = format!("{count} failed in the last ten minutes. The broker's log has addresses.");
+            self.add("note", "Logins fail", &detail, Some("ottla user list".into()));
+        }
+        if facts.settings.durability == Durability::Os {
+            self.add(
+                "note",
+                "A power failure can lose acknowledged records",
+                "The broker answers producers before their records are on the disk.",
+                Some("ottla serve --set durability=fsync".into()),
+            );
+        }
+    }
+}
+
+/// A command for a POSIX shell. Clients choose names, so there is none if a name is not safe to paste into a terminal.
+fn about(words: &str, name: &str) -> Option<String> {
+    let is_plain =
+        !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-:,/@+".contains(it));
+    let word = if is_plain { name.into() } else { format!("'{}'", name.replace('\'', r"'\''")) };
+    let dashes = if name.starts_with('-') { "-- " } else { "" };
+    // In fish, a backslash can end the quotes.
+    (!name.contains(|it: char| it.is_control() || it == '\\'))
+        .then(|| format!("ottla {words} {dashes}{word}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_word() {
+        assert_eq!(about("x", "a.b").unwrap(), "ottla x a.b");
+        assert_eq!(about("x", "-it's $a").unwrap(), r"ottla x -- '-it'\''s $a'");
+        assert_eq!(about("x", "a\nb"), None);
+    }
+}

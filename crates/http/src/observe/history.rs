@@ -1,0 +1,189 @@
+//! The last ten minutes in seconds, and the last day in minutes. Together they take less than 400 KiB.
+//!
+//! Steps follow the monotonic clock, and get their dates in the report. So setting the clock tears no gap.
+
+use std::collections::VecDeque;
+
+use ottla_storage::{Clock, Histogram};
+use serde_json::{Map, Value, json};
+
+use super::{facts::Gauges, memory, process, rates::Traffic};
+use crate::{
+    lag::LagSnapshot,
+    reply::{Answer, Reply},
+    request::Query,
+};
+
+/// The series that show the growth of a counter per second.
+const RATES: [&str; 8] = [
+    "bytes_in",
+    "bytes_out",
+    "records_in",
+    "requests",
+    "errors",
+    "refused_connections",
+    "failed_logins",
+    "forgotten_producers",
+];
+/// The series that show the greatest value in a step.
+const LEVELS: [&str; 4] = ["lag", "connections", "resident", "memory_used"];
+/// The series of the time for a produce request.
+const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
+
+/// The values of these series, in this order. NaN means unknown.
+type Point = [f64; RATES.len() + LEVELS.len() + QUANTILES.len()];
+
+/// The counters and levels at one moment.
+#[derive(Clone, Default)]
+pub(super) struct Sample {
+    counters: [u64; RATES.len()],
+    levels: [Option<u64>; LEVELS.len()],
+    produce: Histogram,
+}
+
+impl Sample {
+    pub(super) fn of(
+        gauges: &Gauges<'_>,
+        [bytes_in, bytes_out, records_in]: Traffic,
+        lag: Option<&LagSnapshot>,
+    ) -> Self {
+        let mut apis = gauges.counters.requests();
+        Self {
+            counters: [
+                bytes_in,
+                bytes_out,
+                records_in,
+                apis.0.values().map(|api| api.requests).sum(),
+                apis.0.values().flat_map(|api| api.errors.values()).sum(),
+                gauges.counters.refused_connections.get(),
+                gauges.counters.failed_logins.get(),
+                gauges.storage.forgotten_producers,
+            ],
+            levels: [
+                lag.map(|lag| lag.pairs().fold(0, |sum: u64, (.., lag)| sum.saturating_add_signed(lag))),
+                Some(gauges.connections.len() as u64),
+                process::resident().map(|resident| resident.total as u64),
+                Some(memory::of_budget(gauges) as u64),
+            ],
+            produce: apis.of("Produce").times.clone(),
+        }
+    }
+}
+
+/// Both ranges.
+#[derive(Default)]
+pub(super) struct History {
+    seconds: Steps,
+    minutes: Steps,
+    /// While the sampler sleeps, its last sample stays true.
+    idle: Option<Sample>,
+}
+
+impl History {
+    /// Adds the sample of a second.
+    pub(super) fn record(&mut self, second: u64, sample: Sample, is_idle: bool) {
+        self.seconds.record(second, &sample, 1, 600);
+        self.minutes.record(second, &sample, 60, 24 * 60);
+        self.idle = is_idle.then_some(sample);
+    }
+
+    /// Fills the time for which the sampler has slept.
+    pub(super) fn wake(&mut self, second: u64) {
+        if let Some(sample) = self.idle.take() {
+            self.record(second, sample, false);
+        }
+    }
+
+    /// How much the counter of a series has grown in the last ten minutes.
+    pub(super) fn recent(&self, series: &str) -> u64 {
+        let sum = |at: usize| self.seconds.points.iter().map(|point| point[at]).sum::<f64>().round() as u64;
+        RATES.iter().position(|name| *name == series).map_or(0, sum)
+    }
+
+    pub(super) fn report(&mut self, query: &Query, clock: &dyn Clock) -> Answer {
+        let now = clock.monotonic();
+        self.wake(now.as_secs());
+        let (steps, step_ms) = match query.choice("range", &["10m", "24h"])? {
+            "10m" => (&self.seconds, 1000),
+            _ => (&self.minutes, 60_000),
+        };
+        let end = clock.wall().0 - now.as_millis() as i64 + steps.end as i64 * step_ms;
+        let time = Value::from_iter((0..steps.points.len() as i64).rev().map(|back| end - back * step_ms));
+        let values =
+            |at: usize| Value::from_iter(steps.points.iter().map(|point| (point[at] * 1e3).round() / 1e3));
+        let names = RATES.into_iter().chain(LEVELS).chain(QUANTILES.map(|(name, _)| name));
+        let mut report = json!({ "step_ms": step_ms, "time": time });
+        let mut series = Map::new();
+        for (at, name) in names.enumerate() {
+            series.insert(name.into(), values(at));
+        }
+        report["series"] = series.into();
+        Ok(Reply::json(&report))
+    }
+}
+
+/// Points at equal distances.
+#[derive(Default)]
+struct Steps {
+    points: VecDeque<Point>,
+    /// The number of the last step.
+    end: u64,
+    /// The sample that ended it.
+    last: Sample,
+    /// The greatest levels since then.
+    peaks: [Option<u64>; LEVELS.len()],
+}
+
+impl Steps {
+    fn record(&mut self, second: u64, sample: &Sample, step_seconds: u64, kept: usize) {
+        self.peaks = std::array::from_fn(|at| self.peaks[at].max(sample.levels[at]));
+        let steps = (second / step_seconds).saturating_sub(self.end);
+        if steps == 0 {
+            return;
+        }
+        let (seconds, produce) = ((steps * step_seconds) as f64, sample.produce.since(&self.last.produce));
+        let rates = sample
+            .counters
+            .into_iter()
+            .zip(self.last.counters)
+            .map(|(now, before)| Some((now - before) as f64 / seconds));
+        let levels = std::mem::take(&mut self.peaks).map(|peak| peak.map(|peak| peak as f64));
+        let mut values =
+            rates.chain(levels).chain(QUANTILES.map(|(_, fraction)| produce.quantile_ms(fraction)));
+        let point = std::array::from_fn(|_| values.next().flatten().unwrap_or(f64::NAN));
+        for _ in (0..steps).take(kept) {
+            if self.points.len() == kept {
+                self.points.pop_front();
+            }
+            self.points.push_back(point);
+        }
+        (self.end, self.last) = (self.end + steps, sample.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(count: u64, level: u64) -> Sample {
+        Sample { counters: [count; RATES.len()], levels: [Some(level); LEVELS.len()], ..Sample::default() }
+    }
+
+    #[test]
+    fn minutes_have_averages_and_peaks_and_sleep_is_filled() {
+        let mut history = History::default();
+        history.record(1, sample(120, 9), false);
+        history.record(2, sample(120, 1), true);
+        history.wake(70);
+        history.record(71, sample(125, 1), true);
+        let seconds = &history.seconds.points;
+        assert_eq!((seconds.len(), seconds[0][0], seconds[69][0], seconds[70][0]), (71, 120.0, 0.0, 5.0));
+        let minute = history.minutes.points[0];
+        assert_eq!((minute[0], minute[RATES.len()], history.recent("errors")), (2.0, 9.0, 125));
+
+        history.wake(40 * 24 * 3600);
+        let (seconds, minutes) = (&history.seconds.points, &history.minutes.points);
+        assert_eq!((seconds.len(), minutes.len(), history.recent("errors")), (600, 1440, 0));
+        assert!((seconds.capacity() + minutes.capacity()) * size_of::<Point>() < 400 << 10);
+    }
+}

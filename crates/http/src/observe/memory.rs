@@ -1,0 +1,115 @@
+//! The memory report: what the resident memory is used for, and who holds most of it.
+
+use std::collections::BinaryHeap;
+
+use ottla_engine::{metrics::Connection, rules::ResourceKind};
+use ottla_storage::StorageMemory;
+use serde_json::{Value, json};
+
+use super::{
+    Visible,
+    facts::{Facts, Gauges},
+    process,
+};
+use crate::reply::Reply;
+
+/// How many connections and topics the report lists.
+const TOP: usize = 10;
+/// The measured memory of an idle connection.
+const CONNECTION_BYTES: usize = 6 << 10;
+/// What TLS adds to that.
+const TLS_BYTES: usize = 8 << 10;
+
+/// One use of memory.
+pub(super) struct Use {
+    pub(super) name: &'static str,
+    pub(super) bytes: usize,
+    pub(super) limit: Option<usize>,
+    doc: &'static str,
+    in_budget: bool,
+}
+
+/// The sum of the uses that the budget covers.
+pub(super) fn of_budget(gauges: &Gauges<'_>) -> usize {
+    let StorageMemory { records, spare, producers, compaction } = gauges.storage.memory;
+    records + spare + producers + compaction + gauges.adapter.requests + gauges.shared_bytes
+}
+
+/// The uses that the broker counts itself.
+pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
+    let Facts { gauges, group_bytes, transactions, .. } = facts;
+    let (shares, storage, adapter) = (facts.settings.memory_shares(), gauges.storage.memory, gauges.adapter);
+    let inside = |name, bytes, limit, doc| Use { name, bytes, limit, doc, in_budget: true };
+    let responses = gauges.shared_bytes.saturating_sub(*group_bytes);
+    let topics = facts.topics.iter().map(|topic| topic.memory.state).sum();
+    let connections = gauges.connections.iter().map(|it| idle_bytes(it)).sum();
+    vec![
+        inside("records", storage.records, Some(shares.arena), "records that are not in a segment yet"),
+        inside("spare", storage.spare, None, "kept for new records, and released after an idle minute"),
+        inside("producers", storage.producers, Some(shares.producers), "the state of idempotent producers"),
+        inside("compaction", storage.compaction, None, "the keys and buffers of a running compaction"),
+        inside(
+            "requests",
+            adapter.requests,
+            Some(shares.frames + shares.largest_request),
+            "requests that arrive or wait",
+        ),
+        inside("responses", responses, Some(shares.responses), "unsent responses, and conversions"),
+        inside("groups", *group_bytes, Some(shares.groups), "the members of groups, and their assignments"),
+        Use {
+            limit: Some(shares.stored),
+            ..outside("transactions", transactions.memory_bytes, "transactional ids and their partitions")
+        },
+        outside("fetch_sessions", adapter.fetch_sessions, "the partitions that consumers follow (estimated)"),
+        outside("topics", topics, "topics, partitions and lists of segments (estimated)"),
+        outside("connections", connections, "connections without their buffers (estimated)"),
+    ]
+}
+
+pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Reply {
+    let (mut uses, resident) = (uses(&facts), process::resident());
+    uses.extend(
+        resident.map(|it| outside("program", it.files, "the code that has run; the system can drop it")),
+    );
+    uses.extend(
+        resident
+            .and_then(process::freed)
+            .map(|it| outside("allocator", it, "freed, and kept for reuse (estimated)")),
+    );
+    let accounted: usize = uses.iter().map(|it| it.bytes).sum();
+    let uses = uses.iter().map(|Use { name, bytes, limit, doc, in_budget }| {
+        json!({ "name": name, "doc": doc, "bytes": bytes, "limit": limit, "in_budget": in_budget })
+    });
+    let (open, mut topics) = (facts.gauges.connections, facts.topics);
+    topics.retain(|topic| visible(ResourceKind::Topic, &topic.name));
+    let connections = top(&mut open.iter().map(|it| idle_bytes(it) + it.usage.held()), &|bytes, at| {
+        let Connection { id, peer, names, .. } = &*open[at];
+        json!({ "id": id, "peer": peer.to_string(), "client_id": names.lock().client_id, "bytes": bytes })
+    });
+    let topics = top(
+        &mut topics.iter().map(|it| it.memory.state + it.memory.records),
+        &|bytes, at| json!({ "name": *topics[at].name, "bytes": bytes }),
+    );
+    Reply::json(&json!({
+        "budget": facts.settings.memory_budget,
+        "resident": resident.map(|it| it.total),
+        "unaccounted": resident.map(|it| it.total.saturating_sub(accounted)),
+        "uses": Value::from_iter(uses),
+        "connections": connections,
+        "topics": topics,
+    }))
+}
+
+fn outside(name: &'static str, bytes: usize, doc: &'static str) -> Use {
+    Use { name, bytes, limit: None, doc, in_budget: false }
+}
+
+fn idle_bytes(connection: &Connection) -> usize {
+    CONNECTION_BYTES + if connection.protocol.ends_with("SSL") { TLS_BYTES } else { 0 }
+}
+
+/// The items for the greatest sizes. `item` gets a size and its position.
+fn top(sizes: &mut dyn Iterator<Item = usize>, item: &dyn Fn(usize, usize) -> Value) -> Value {
+    let mut sizes = BinaryHeap::from_iter(sizes.zip(0..));
+    (0..TOP).map_while(|_| sizes.pop()).map(|(bytes, at)| item(bytes, at)).collect()
+}

@@ -1,0 +1,207 @@
+//! The list of metrics. `UPDATE_DOCS=1 cargo test -p ottla --test http` writes it into `docs/metrics.md`.
+
+use std::{collections::HashSet, hash::BuildHasher};
+
+use super::{
+    Observed,
+    exposition::Exposition,
+    facts::Facts,
+    memory, process,
+    rates::{OTHER, Rates},
+};
+use crate::lag::LagSnapshot;
+
+/// How many pairs of a group and a topic have series of their own.
+const LAG_SERIES_MAX: usize = 500;
+/// A group with a longer id has none.
+const GROUP_BYTES_MAX: usize = 255;
+
+/// The text of a scrape.
+pub(super) fn write(
+    facts: &Facts<'_>,
+    rates: &Rates,
+    observed: &Observed,
+    lag: Option<&LagSnapshot>,
+) -> String {
+    let mut out = Exposition::default();
+    clients(&mut out, facts);
+    topics(&mut out, facts, rates);
+    out.gauge(
+        "ottla_group_lag_records",
+        "The offsets between the commits of a group and the end of a topic.",
+    );
+    if let Some(lag) = lag {
+        observed.lag_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.pairs()));
+    }
+    storage(&mut out, facts);
+    resources(&mut out, facts);
+    out.text
+}
+
+fn clients(out: &mut Exposition, facts: &Facts<'_>) {
+    let (counters, apis) = (facts.gauges.counters, facts.gauges.counters.requests().0);
+    out.counter("ottla_requests_total", "Kafka requests that have arrived.");
+    for (api, counts) in &apis {
+        out.sample(&[("api", api)], &counts.requests);
+    }
+    out.histogram(
+        "ottla_request_seconds",
+        "The time from a complete request until its response is next to be written.",
+    );
+    for (api, counts) in &apis {
+        out.buckets(&[("api", api)], &counts.times);
+    }
+    out.counter(
+        "ottla_errors_total",
+        "Error codes in responses. A response can have one for each partition.",
+    );
+    for (api, counts) in &apis {
+        for (code, count) in &counts.errors {
+            out.sample(&[("api", api), ("code", code)], count);
+        }
+    }
+    out.gauge("ottla_connections", "Open Kafka connections.");
+    for protocol in ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"] {
+        let open = facts.gauges.connections.iter().filter(|it| it.protocol == protocol);
+        out.sample(&[("protocol", protocol)], &open.count());
+    }
+    out.counter("ottla_connections_opened_total", "Kafka connections that were accepted.")
+        .value(&counters.connections.opened());
+    out.counter("ottla_connections_refused_total", "Kafka connections that exceeded a limit or a quota.")
+        .value(&counters.refused_connections.get());
+    out.counter("ottla_failed_logins_total", "Wrong passwords and tokens on Kafka listeners.")
+        .value(&counters.failed_logins.get());
+}
+
+fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {
+    out.gauge("ottla_topics", "The number of topics.").value(&facts.topics.len());
+    out.gauge("ottla_partitions", "The number of partitions.").value(&facts.partitions);
+    let series = rates.series();
+    out.counter(
+        "ottla_topic_bytes_total",
+        "Bytes of batches that were appended (in), or fetched by Kafka clients (out).",
+    );
+    for (topic, [bytes_in, bytes_out, _]) in &series {
+        out.sample(&[("topic", topic), ("direction", "in")], bytes_in);
+        out.sample(&[("topic", topic), ("direction", "out")], bytes_out);
+    }
+    out.counter(
+        "ottla_topic_records_total",
+        "Appended records, without duplicates and markers of transactions.",
+    );
+    for (topic, [.., records]) in &series {
+        out.sample(&[("topic", topic)], records);
+    }
+    out.gauge("ottla_topic_size_bytes", "The length of the stored batches.");
+    let mut other: u64 = facts.topics.iter().map(|topic| topic.size).sum();
+    for (topic, _) in series.iter().filter(|(topic, _)| &**topic != OTHER) {
+        let size =
+            facts.topics.binary_search_by(|it| it.name.cmp(topic)).map_or(0, |at| facts.topics[at].size);
+        out.sample(&[("topic", topic)], &size);
+        other -= size;
+    }
+    out.sample(&[("topic", OTHER)], &other);
+    out.gauge("ottla_transactions_open", "Unfinished transactions.").value(&facts.transactions.open);
+    out.gauge("ottla_transaction_oldest_seconds", "The age of the oldest unfinished transaction, or 0.")
+        .value(&facts.transaction_seconds());
+    out.gauge(
+        "ottla_unstable_records",
+        "The offsets that open transactions hide from consumers of committed records.",
+    )
+    .value(&facts.topics.iter().map(|topic| topic.unstable).sum::<i64>());
+}
+
+fn storage(out: &mut Exposition, facts: &Facts<'_>) {
+    let (storage, disk) = (&facts.gauges.storage, facts.disk.as_ref());
+    out.gauge("ottla_disk_size_bytes", "The size of the data directory's file system.")
+        .known(disk.map(|it| it.total_bytes));
+    out.gauge("ottla_disk_free_bytes", "The free space of the data directory's file system.")
+        .known(disk.map(|it| it.free_bytes));
+    out.gauge("ottla_disk_full", "1 from a write that found no space until there is space again, else 0.")
+        .value(&u8::from(storage.is_disk_full));
+    out.histogram("ottla_wal_commit_seconds", "The time of one write to the write-ahead log.")
+        .buckets(&[], &storage.wal_commits);
+    out.gauge("ottla_wal_bytes", "The files of the write-ahead log that are in use.")
+        .value(&storage.wal_bytes);
+    out.gauge("ottla_wal_limit_bytes", "The size of the write-ahead log at which producers wait.")
+        .value(&storage.wal_bytes_max);
+    out.counter("ottla_compaction_bytes_total", "The segments that finished compactions have worked on.")
+        .value(&storage.compacted_bytes);
+    out.counter("ottla_compaction_removed_bytes_total", "The bytes that finished compactions have removed.")
+        .value(&storage.compaction_removed_bytes);
+    out.gauge("ottla_compaction_failing_partitions", "Partitions whose latest compaction failed.")
+        .value(&storage.compaction_failing);
+    out.counter(
+        "ottla_producers_forgotten_total",
+        "Idempotent producers that were forgotten for lack of memory.",
+    )
+    .value(&storage.forgotten_producers);
+}
+
+fn resources(out: &mut Exposition, facts: &Facts<'_>) {
+    let (resident, uses) = (process::resident(), memory::uses(facts));
+    out.gauge("ottla_memory_budget_bytes", "The setting memory.budget.").value(&facts.settings.memory_budget);
+    out.gauge("ottla_memory_bytes", "Memory by use, as in the memory report.");
+    for it in &uses {
+        out.sample(&[("use", it.name)], &it.bytes);
+    }
+    out.gauge("ottla_memory_limit_bytes", "The limits of the uses that have one.");
+    for (name, limit) in uses.iter().filter_map(|it| Some((it.name, it.limit?))) {
+        out.sample(&[("use", name)], &limit);
+    }
+    out.gauge("ottla_build_info", "Always 1.").sample(&[("version", env!("CARGO_PKG_VERSION"))], &1);
+    out.gauge("ottla_uptime_seconds", "The time since the broker started.").value(&facts.uptime.as_secs());
+    out.counter("process_cpu_seconds_total", "The processor time of all threads.")
+        .value(&process::cpu_seconds());
+    out.gauge("process_resident_memory_bytes", "Resident memory. Only on Linux.")
+        .known(resident.map(|it| it.total as u64));
+    out.gauge("process_open_fds", "Open files and sockets. Only on Linux.").known(process::open_files());
+    out.gauge("process_max_fds", "The limit of open files and sockets.").known(process::files_max());
+}
+
+/// The hashes of the pairs that have a series. A pair keeps it for as long as it exists.
+#[derive(Default)]
+pub(super) struct LagSeries(HashSet<u64>);
+
+impl LagSeries {
+    fn write(&mut self, out: &mut Exposition, pairs: &[(&str, &str, i64)]) {
+        let hashes =
+            Vec::from_iter(pairs.iter().map(|(group, topic, _)| self.0.hasher().hash_one((group, topic))));
+        let kept = Vec::from_iter(hashes.iter().copied().filter(|hash| self.0.contains(hash)));
+        self.0.clear();
+        self.0.extend(kept);
+        let mut other = 0_i64;
+        for (&(group, topic, lag), hash) in pairs.iter().zip(hashes) {
+            // Prometheus takes an empty label for a missing one, and its parsers disagree about control characters.
+            let is_fit = || {
+                (1..=GROUP_BYTES_MAX).contains(&group.len())
+                    && !group.contains(char::is_control)
+                    && (group, topic) != (OTHER, OTHER)
+            };
+            if self.0.contains(&hash) || (self.0.len() < LAG_SERIES_MAX && is_fit() && self.0.insert(hash)) {
+                out.sample(&[("group", group), ("topic", topic)], &lag);
+            } else {
+                other = other.saturating_add(lag);
+            }
+        }
+        out.sample(&[("group", OTHER), ("topic", OTHER)], &other);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_keeps_its_series_until_it_is_gone() {
+        let (mut series, groups) = (LagSeries::default(), Vec::from_iter((0..503).map(|it| it.to_string())));
+        let pairs = Vec::from_iter(groups.iter().map(|group| (&**group, "t", 2)));
+        for (pairs, first, other) in [(&pairs[3..], 3, 0), (&pairs[..], 3, 6), (&pairs[..502], 0, 4)] {
+            let mut out = Exposition::default();
+            series.write(&mut out, pairs);
+            let lines = Vec::from_iter(out.text.lines());
+            assert_eq!(lines[0], format!(r#"{{group="{first}",topic="t"}} 2"#));
+            assert_eq!(lines[500..], [format!(r#"{{group="other",topic="other"}} {other}"#)]);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The task that reads the counters each second. While no client does anything, it does so once a minute.
+
+use std::{
+    rc::{Rc, Weak},
+    time::Duration,
+};
+
+use ottla_storage::{Log, Storage};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    facts::{self, Gauges},
+    history::Sample,
+};
+use crate::services::Services;
+
+/// The time between two samples of an idle broker.
+const IDLE_STEP: Duration = Duration::from_secs(60);
+
+/// Takes samples until the services are dropped.
+pub(crate) async fn sample<S: Storage>(services: Weak<Services<S>>) {
+    let Some(broker) = services.upgrade().map(|services| services.broker().clone()) else { return };
+    let clock = broker.clock();
+    let mut last = clock.monotonic();
+    loop {
+        // Each sample is taken just after a whole second, so that none is skipped.
+        sleep(Duration::from_millis((1005 - clock.monotonic().subsec_millis()).into())).await;
+        let Some(running) = services.upgrade() else { return };
+        if !take(running, &mut last).await {
+            let _ = timeout(IDLE_STEP, broker.metrics().activity()).await;
+            last = Duration::from_secs(clock.monotonic().as_secs());
+            if let Some(running) = services.upgrade() {
+                running.observed.history.borrow_mut().wake(last.as_secs());
+            }
+        }
+    }
+}
+
+/// Takes a sample and notes its time. Returns whether the broker is busy.
+async fn take<S: Storage>(services: Rc<Services<S>>, last: &mut Duration) -> bool {
+    let lag = facts::lag(&services).await;
+    count_topics(&services);
+    let (gauges, now) = (Gauges::of(&services), services.broker().clock().monotonic());
+    let is_busy = services.rates.advance((now - *last).as_secs_f64(), &gauges.connections);
+    *last = now;
+    let sample = Sample::of(&gauges, services.rates.total(), lag.as_deref());
+    services.observed.history.borrow_mut().record(now.as_secs(), sample, !is_busy);
+    is_busy
+}
+
+/// Brings the series of the topics up to date.
+pub(super) fn count_topics<S: Storage>(services: &Services<S>) {
+    let topics = services.broker().topics();
+    services.rates.count(&Vec::from_iter(topics.all().map(|topic| {
+        let traffic = topic.partitions.iter().map(|log| log.traffic()).fold([0; 3], |sum, log| {
+            [sum[0] + log.bytes_in.get(), sum[1] + log.bytes_out.get(), sum[2] + log.records_in.get()]
+        });
+        (topic.id, &topic.name, traffic)
+    })));
+}

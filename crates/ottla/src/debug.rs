@@ -1,0 +1,153 @@
+//! `ottla debug memory`: prints the memory report of a running broker, which it gets over HTTP.
+
+use std::{
+    collections::HashMap,
+    error::Error,
+    fs,
+    io::{self, Write},
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use ottla_cli::{
+    properties, terminal,
+    text::{self, Fallback},
+};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use serde_json::Value;
+use ureq::{
+    Agent,
+    tls::{Certificate, RootCerts, TlsConfig},
+};
+
+use crate::{
+    args::{MemoryArgs, ServeArgs},
+    config::{self, Machine},
+    http,
+    start_output::dialled,
+};
+
+/// The longest wait for the report.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// Runs the command.
+pub fn memory(args: MemoryArgs) -> ExitCode {
+    let printed = request(args).and_then(|report| match io::stdout().write_all(render(&report).as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
+        _ => Ok(()),
+    });
+    let Err(error) = printed else { return ExitCode::SUCCESS };
+    terminal::note(&format!("ottla: {error}"));
+    ExitCode::FAILURE
+}
+
+fn request(args: MemoryArgs) -> Result<Value> {
+    let (given, url) = (client_properties(&args)?, url(args)?);
+    let mut request = agent(&url, given.get("ssl.ca.location"))?
+        .get(format!("{}/api/v1/memory", url.trim_end_matches('/')));
+    if let Some((user, password)) = given.get("sasl.username").zip(given.get("sasl.password")) {
+        request = request
+            .header("authorization", format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
+    }
+    let mut response =
+        request.call().map_err(|error| format!("cannot reach the broker at {url}: {error}"))?;
+    let body: Value = serde_json::from_slice(&response.body_mut().read_to_vec()?).unwrap_or_default();
+    match (response.status().as_u16(), body["error"].as_str()) {
+        (200, _) if body["uses"].is_array() => Ok(body),
+        (401, Some(why)) => Err(format!("{why}: give sasl.username and sasl.password with -X or -F").into()),
+        (_, Some(why)) => Err(why.into()),
+        (status, None) => {
+            Err(format!("{url} answers with status {status} and no report. Is it Ottla?").into())
+        }
+    }
+}
+
+fn url(MemoryArgs { url, config, set, .. }: MemoryArgs) -> Result<String> {
+    if let Some(url) = url {
+        return Ok(if url.contains("://") { url } else { format!("http://{url}") });
+    }
+    let config = config::load(&ServeArgs { config, set, ..ServeArgs::default() }, &Machine)?;
+    match http::addresses(&config)?.pop() {
+        None => Err("the report needs HTTP, but http.listen is off".into()),
+        Some(address) if address.port() == 0 => {
+            Err("the broker selects its port when it starts: give its address with --url".into())
+        }
+        Some(address) => Ok(format!("http://{}", dialled(address))),
+    }
+}
+
+fn client_properties(args: &MemoryArgs) -> Result<HashMap<String, String>> {
+    let mut given = HashMap::new();
+    if let Some(path) = &args.properties {
+        let unreadable = |why: String| format!("cannot read {}: {why}", path.display());
+        let bytes = fs::read(path).map_err(|error| unreadable(error.to_string()))?;
+        let text = text::decode(bytes, Fallback::Latin1).map_err(|error| unreadable(error.to_string()))?;
+        let parsed = properties::parse(&text)
+            .map_err(|it| unreadable(format!("line {} has an invalid escape", it.line)))?;
+        given.extend(parsed.into_iter().map(|it| (it.name, it.value)));
+    }
+    for property in &args.property {
+        let (name, value) = property.split_once('=').ok_or("-X needs NAME=VALUE")?;
+        given.insert(name.into(), value.into());
+    }
+    Ok(given)
+}
+
+/// A client that trusts the certificates in a file, or else those of the system.
+fn agent(url: &str, trusted: Option<&String>) -> Result<Agent> {
+    let roots = match trusted {
+        _ if url.starts_with("http:") => Vec::new(),
+        Some(path) => CertificateDer::pem_file_iter(path)
+            .and_then(Iterator::collect)
+            .map_err(|error| format!("cannot read {path}: {error}"))?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .root_certs(RootCerts::from(roots.iter().map(|it| Certificate::from_der(it).to_owned())));
+    let config = Agent::config_builder().tls_config(tls.build()).proxy(None).max_redirects(0);
+    Ok(config.http_status_as_error(false).timeout_global(Some(TIMEOUT)).build().new_agent())
+}
+
+fn render(report: &Value) -> String {
+    let list = |name: &str| report[name].as_array().map_or(&[][..], Vec::as_slice);
+    let text = |value: &Value| terminal::escaped(value.as_str().unwrap_or("-")).into_owned();
+    let [resident, unaccounted, budget] =
+        ["resident", "unaccounted", "budget"].map(|name| size(&report[name]));
+    let mut out =
+        format!("Resident     {resident:>15}\nUnaccounted  {unaccounted:>15}\nBudget       {budget:>15}\n");
+    for (title, in_budget) in [("In the budget", true), ("Outside it", false)] {
+        out += &format!("\n{title:<16}{:>12}{:>12}\n", "size", "limit");
+        for it in list("uses").iter().filter(|it| it["in_budget"] == in_budget) {
+            out += &format!(
+                "  {:<14}{:>12}{:>12}  {}\n",
+                text(&it["name"]),
+                size(&it["bytes"]),
+                size(&it["limit"]),
+                text(&it["doc"])
+            );
+        }
+    }
+    for (kind, fields) in [("connections", &["peer", "client_id"][..]), ("topics", &["name"])] {
+        if !list(kind).is_empty() {
+            out += &format!("\nThe {kind} that hold most\n");
+        }
+        for it in list(kind) {
+            let names = Vec::from_iter(fields.iter().map(|field| text(&it[field])));
+            out += &format!("{:>12}  {}\n", size(&it["bytes"]), names.join("  "));
+        }
+    }
+    out
+}
+
+fn size(bytes: &Value) -> String {
+    match bytes.as_u64() {
+        None => "-".into(),
+        Some(bytes) if bytes < 1 << 20 => format!("{} KiB", bytes.div_ceil(1024)),
+        Some(bytes) => format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20)),
+    }
+}

@@ -1,0 +1,83 @@
+//! The memory report, and the memory of idle connections.
+
+#![cfg(target_os = "linux")]
+
+use std::process::Command;
+
+use ottla_protocol::messages::{api_versions::ApiVersionsRequest, heartbeat::HeartbeatRequest};
+use ottla_records::BatchBuilder;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::{
+    traffic::{create, produce, until},
+    web::Web,
+};
+
+/// Checks that the uses add up to about the resident memory.
+#[track_caller]
+fn check_accounted(web: &Web) {
+    let report = web.get("/api/v1/memory");
+    let sum: u64 = report["uses"].as_array().unwrap().iter().map(|it| it["bytes"].as_u64().unwrap()).sum();
+    assert!(report["resident"].as_u64().unwrap().abs_diff(sum) < 16 << 20, "{report:#}");
+}
+
+#[test]
+fn an_idle_connection_takes_at_most_8_kib() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let count = maximum.map_or(8000, |files| (files as usize / 2).min(8000));
+    let web = Web::start(&[]);
+    let connect = || {
+        let mut client = web.broker.client();
+        let versions = client.send(0, &ApiVersionsRequest::default());
+        // Several requests at once make the connection's queues grow.
+        let more = [(); 5].map(|()| client.send(0, &HeartbeatRequest::default()));
+        (client, versions, more)
+    };
+    let (before, mut clients) = (web.broker.anonymous_bytes(), Vec::new());
+    while clients.len() < count {
+        for (mut client, versions, more) in [(); 50].map(|()| connect()) {
+            client.receive(versions);
+            more.into_iter().for_each(|sent| _ = client.receive(sent));
+            clients.push(client);
+        }
+    }
+    let each = (web.broker.anonymous_bytes() - before) / clients.len();
+    println!("each of {} connections takes {each} bytes", clients.len());
+    assert!(each <= 8 << 10);
+    check_accounted(&web);
+    drop(clients);
+    until(|| web.get("/api/v1/connections")["total"] == 0);
+    check_accounted(&web);
+}
+
+#[test]
+fn the_report_accounts_for_partitions_records_and_requests() {
+    let web = Web::start(&[]);
+    let (mut client, mut slow) = (web.broker.client(), web.broker.client());
+    for name in ["wide", "b", "c"] {
+        create(&mut client, name, 10_000);
+    }
+    let (request, _) = produce("wide", BatchBuilder::new(), 1, &vec![7; 900_000]);
+    for sent in [(); 40].map(|()| client.send(9, &request)) {
+        client.receive(sent);
+    }
+    slow.write(&[&(40_i32 << 20).to_be_bytes()[..], &vec![0; 39 << 20]].concat());
+    until(|| {
+        web.get("/api/v1/connections?sort=bytes_held&order=desc")["items"][0]["bytes_held"].as_u64()
+            >= Some(40 << 20)
+    });
+    check_accounted(&web);
+
+    let address = web.url.replace("http://", "http.listen=");
+    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .args(["debug", "memory", "--set", &address])
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    for expected in
+        ["requests          40.0 MiB    96.0 MiB", &format!("MiB  {}", slow.local_address()), "MiB  wide"]
+    {
+        assert!(text.contains(expected), "{expected}: {output:?}");
+    }
+}

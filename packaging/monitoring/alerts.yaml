@@ -1,0 +1,101 @@
+# Alarms for Prometheus; see docs/metrics.md. Only OttlaDown depends on the name of the job.
+groups:
+  - name: ottla
+    rules:
+      - alert: OttlaDown
+        expr: up{job="ottla"} == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The broker does not answer scrapes.
+          description: Check the process, its log, and the scraper's password.
+      - alert: OttlaDiskFull
+        expr: ottla_disk_full == 1
+        labels: { severity: critical }
+        annotations:
+          summary: The disk is full, and producers get errors.
+          description: Enlarge the disk, or delete records.
+      - alert: OttlaDiskAlmostFull
+        expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Less than 10 % of the disk is free.
+          description: Enlarge the disk, or shorten retention.
+      - alert: OttlaDiskSlow
+        expr: histogram_quantile(0.99, rate(ottla_wal_commit_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: More than 1 % of the writes take over 0.5 s.
+          description: Look for other users of the disk, or for a limit of the volume.
+      - alert: OttlaWalFull
+        expr: ottla_wal_bytes / ottla_wal_limit_bytes > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Producers write faster than segments reach the disk.
+          description: Use a faster disk, or set quotas.
+      # The series of an error appears with its first count, which `increase` does not see.
+      - alert: OttlaErrors
+        expr: >-
+          increase(ottla_errors_total{code=~"KAFKA_STORAGE_ERROR|UNKNOWN_SERVER_ERROR|CORRUPT_MESSAGE"}[10m]) > 0
+          or (ottla_errors_total{code=~"KAFKA_STORAGE_ERROR|UNKNOWN_SERVER_ERROR|CORRUPT_MESSAGE"}
+          unless last_over_time(ottla_errors_total[1h] offset 10m))
+        labels: { severity: warning }
+        annotations:
+          summary: Clients get errors of storage, of damaged records, or without a known cause.
+          description: Read the broker's log.
+      - alert: OttlaCompactionFails
+        expr: ottla_compaction_failing_partitions > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: Compacted partitions keep growing.
+          description: Read the error in the console or the log.
+      - alert: OttlaTransactionLong
+        expr: ottla_transaction_oldest_seconds > 300
+        labels: { severity: warning }
+        annotations:
+          summary: A transaction has been open for over 5 minutes.
+          description: Run `ottla doctor`.
+      - alert: OttlaTransactionHangs
+        expr: ottla_unstable_records > 0 and ottla_transactions_open == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A transaction without a transactional id holds back consumers.
+          description: Run `ottla doctor`.
+      - alert: OttlaLagGrows
+        expr: ottla_group_lag_records > 10000 and deriv(ottla_group_lag_records[10m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: A group is over 10,000 records behind, and loses ground.
+          description: Start or add consumers.
+      - alert: OttlaMemoryShort
+        expr: ottla_memory_bytes{use!="records"} / ottla_memory_limit_bytes > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A use of memory stays above 90 % of its limit.
+          description: Run `ottla debug memory`, and raise `memory.budget`.
+      - alert: OttlaConnectionsRefused
+        expr: increase(ottla_connections_refused_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Connections exceed a limit.
+          description: Raise the limit that the log names, or find a client that leaks them.
+      - alert: OttlaFilesShort
+        expr: process_open_fds / process_max_fds > 0.9 and ottla_topics
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Over 90 % of the allowed files are open.
+          description: Raise `ulimit -Hn`.
+      - alert: OttlaLoginsFail
+        expr: increase(ottla_failed_logins_total[10m]) > 20
+        labels: { severity: warning }
+        annotations:
+          summary: More than 20 logins failed in 10 minutes.
+          description: Find the addresses in the log.
