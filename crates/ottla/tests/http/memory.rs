@@ -9,7 +9,7 @@ use ottla_records::BatchBuilder;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{
-    traffic::{create, produce, until},
+    traffic::{create, produce, scrape, until},
     web::Web,
 };
 
@@ -63,10 +63,7 @@ fn the_report_accounts_for_partitions_records_and_requests() {
         client.receive(sent);
     }
     slow.write(&[&(40_i32 << 20).to_be_bytes()[..], &vec![0; 39 << 20]].concat());
-    until(|| {
-        web.get("/api/v1/connections?sort=bytes_held&order=desc")["items"][0]["bytes_held"].as_u64()
-            >= Some(40 << 20)
-    });
+    until(|| scrape(&web)[r#"ottla_memory_bytes{use="requests"}"#] >= f64::from(40 << 20));
     check_accounted(&web);
 
     let address = web.url.replace("http://", "http.listen=");
