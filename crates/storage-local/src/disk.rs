@@ -23,7 +23,9 @@ use ottla_records::TimestampMs;
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 use parking_lot::Mutex;
 
-use crate::{arena::Piece, full_disk::is_full, space::RESERVE_FILE, system::system};
+use crate::{
+    arena::Piece, descriptors::with_descriptor, full_disk::is_full, space::RESERVE_FILE, system::system,
+};
 
 /// The host's file systems.
 #[derive(Debug)]
@@ -78,7 +80,7 @@ impl RealDisk {
         match synced.as_ref() {
             Some((known, file)) if known == path => Ok(file.clone()),
             _ => {
-                let file = Arc::new(File::open(path)?);
+                let file = Arc::new(with_descriptor(|| File::open(path))?);
                 *synced = Some((path.to_path_buf(), file.clone()));
                 Ok(file)
             }
@@ -118,7 +120,7 @@ impl Disk for RealDisk {
             (FileKind::Direct, Some(flag)) => options.custom_flags(flag),
             _ => &mut options,
         };
-        let file = options.open(path)?;
+        let file = with_descriptor(|| options.open(path))?;
         Ok(Arc::new(RealFile { file, sync_each: durable && direct.is_none() }))
     }
 
@@ -146,7 +148,7 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
-        fs::read_dir(path)?.map(|entry| Ok(PathBuf::from(entry?.file_name()))).collect()
+        with_descriptor(|| fs::read_dir(path))?.map(|entry| Ok(PathBuf::from(entry?.file_name()))).collect()
     }
 
     fn file_len(&self, path: &Path) -> io::Result<u64> {
@@ -159,7 +161,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> Result<(), SyncError> {
-        File::open(path).and_then(|dir| dir.sync_all()).map_err(SyncError::new)
+        with_descriptor(|| File::open(path)).and_then(|dir| dir.sync_all()).map_err(SyncError::new)
     }
 
     fn sync_fs(&self, path: &Path) -> Result<bool, SyncError> {

@@ -17,6 +17,7 @@ mod cleaner;
 #[cfg(test)]
 mod closing_file;
 mod data_dir_parts;
+mod descriptors;
 mod disk;
 mod faults;
 mod flusher;
