@@ -76,7 +76,8 @@ impl Cleaner {
         let mapped_end = keys.end();
         segments.retain(|it| it.segment.base() < mapped_end);
         let (bytes_before, mut bytes_after) = (segments.iter().map(|it| it.segment.len()).sum::<u64>(), 0);
-        let rules = Rules::new(keys, filter, now, compaction.delete_retention);
+        let rules =
+            Rules::new(keys, filter, now, compaction.delete_retention, log.bounds().high_watermark.plus(-1));
         let mut rewrite =
             Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {

@@ -3,6 +3,7 @@
 //! - A record goes if a later one has the same key. Records without a key stay.
 //! - A tombstone gets a delete horizon once the earlier values of its key are gone, and goes after that time (KIP-534).
 //! - A marker gets one once all records of its transaction are gone.
+//! - The last record or marker of the log stays, as in Kafka. Some clients fail if the log ends with an empty batch.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -27,6 +28,8 @@ pub(super) struct Rules {
     /// `None` while the clock cannot be trusted. Tombstones and markers then stay.
     now: Option<TimestampMs>,
     delete_retention: Duration,
+    /// The last offset of the log.
+    last: Offset,
     /// The producers whose current transaction keeps records.
     with_records: HashSet<ProducerId>,
     /// For each record of the current batch, whether it stays.
@@ -39,8 +42,9 @@ impl Rules {
         filter: BatchFilter,
         now: Option<TimestampMs>,
         delete_retention: Duration,
+        last: Offset,
     ) -> Self {
-        Self { keys, filter, now, delete_retention, with_records: HashSet::new(), kept: Vec::new() }
+        Self { keys, filter, now, delete_retention, last, with_records: HashSet::new(), kept: Vec::new() }
     }
 
     /// What stays of a batch that is not aborted.
@@ -51,7 +55,7 @@ impl Rules {
         self.kept.clear();
         let retention = if header.is_control() {
             let is_needed = self.with_records.remove(&header.producer_id);
-            self.kept.push(is_needed || !is_expired);
+            self.kept.push(is_needed || !is_expired || header.base_offset == self.last);
             (!is_needed).then_some(self.delete_retention.max(MARKER_RETENTION))
         } else {
             self.choose_records(batch, is_expired)?.then_some(self.delete_retention)
@@ -72,7 +76,7 @@ impl Rules {
         } else {
             batch.clone()
         };
-        Ok(Some(Kept { batch, horizon: retention.and(horizon.or(new_horizon)) }))
+        Ok(Some(Kept { batch, horizon: retention.and(horizon.or(new_horizon)).filter(|_| !is_expired) }))
     }
 
     /// Fills `kept`. Returns whether a tombstone stays.
@@ -86,7 +90,7 @@ impl Rules {
         }
         self.filter.for_each(batch, &mut |record| {
             let is_tombstone = record.key.is_some() && record.value.is_none();
-            let goes = (is_tombstone && is_expired)
+            let goes = (is_tombstone && is_expired && record.offset != self.last)
                 || record.key.is_some_and(|key| self.keys.is_replaced(key, record.offset));
             has_tombstone |= is_tombstone && !goes;
             self.kept.push(!goes);

@@ -235,3 +235,28 @@ async fn segments_are_merged_under_retention_too() {
     it.store.wait_until(|| files(&disk, "log") == 2).await;
     it.store.close();
 }
+
+#[tokio::test]
+async fn the_end_of_the_log_stays_without_keeping_the_cleaner_busy() {
+    let (disk, it, mut model) = written(9, 0).await;
+    it.compact(EAGER);
+    while it.read().await.1 > 1 {
+        expire(&it, &mut model).await;
+        linger().await;
+    }
+    it.store.wait_until(|| files(&disk, "swap") == 0).await;
+    let renames = || {
+        disk.record()
+            .ops()
+            .iter()
+            .filter(
+                |op| matches!(op, ottla_testing_internal::Op::Rename(_, to) if to.starts_with("/data/logs")),
+            )
+            .count()
+    };
+    let before = renames();
+    it.clock.advance(HOUR);
+    linger().await;
+    assert_eq!((it.read().await.1, renames()), (1, before));
+    it.store.close();
+}
