@@ -1,7 +1,8 @@
 //! Remembers schemas and unusable ids. The least recently used entry leaves first.
 
 use std::{
-    collections::{HashMap, hash_map},
+    collections::HashMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -17,7 +18,7 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(30);
 pub(crate) struct Cache(HashMap<u32, Entry>);
 
 struct Entry {
-    schema: Result<Schema, Error>,
+    schema: Result<Arc<Schema>, Error>,
     bytes: usize,
     loaded: Instant,
     used: Instant,
@@ -30,24 +31,27 @@ impl Cache {
         id: u32,
         now: Instant,
         load: impl FnOnce() -> Result<(Schema, usize), Error>,
-    ) -> Result<&Schema, Error> {
-        if self.0.get(&id).is_none_or(|it| it.schema.is_err() && now - it.loaded >= FAILURE_LIFETIME) {
-            self.0.remove(&id);
-            self.make_room();
+    ) -> Result<Arc<Schema>, Error> {
+        if let Some(known) = self.known(id, now) {
+            return known;
         }
-        let entry = match self.0.entry(id) {
-            hash_map::Entry::Occupied(entry) => entry.into_mut(),
-            hash_map::Entry::Vacant(place) => {
-                let (schema, bytes) = match load() {
-                    Ok((schema, bytes)) => (Ok(schema), bytes),
-                    Err(error) if error.is_about_record() => (Err(error), 0),
-                    Err(error) => return Err(error),
-                };
-                place.insert(Entry { schema, bytes, loaded: now, used: now })
-            }
+        let (schema, bytes) = match load() {
+            Ok((schema, bytes)) => (Ok(Arc::new(schema)), bytes),
+            Err(error) if error.is_about_record() => (Err(error), 0),
+            Err(error) => return Err(error),
         };
+        self.0.remove(&id);
+        self.make_room();
+        self.0.insert(id, Entry { schema: schema.clone(), bytes, loaded: now, used: now });
+        schema
+    }
+
+    /// `None` if the schema must be loaded.
+    pub fn known(&mut self, id: u32, now: Instant) -> Option<Result<Arc<Schema>, Error>> {
+        let entry =
+            self.0.get_mut(&id).filter(|it| it.schema.is_ok() || now - it.loaded < FAILURE_LIFETIME)?;
         entry.used = now;
-        entry.schema.as_ref().map_err(Error::clone)
+        Some(entry.schema.clone())
     }
 
     fn make_room(&mut self) {

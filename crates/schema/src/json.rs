@@ -16,8 +16,8 @@ pub(crate) struct Json {
 
 impl Json {
     /// The limit grows with the payload, so that a tiny record cannot cause much work.
-    pub fn for_payload(payload: &[u8]) -> Self {
-        let bytes_max = payload.len().saturating_mul(1024).clamp(1 << 20, BYTES_MAX);
+    pub fn for_payload(payload: &[u8], bytes_max: usize) -> Self {
+        let bytes_max = payload.len().saturating_mul(1024).clamp(1 << 20, BYTES_MAX).min(bytes_max);
         Self { text: String::new(), bytes_max }
     }
 

@@ -25,11 +25,13 @@ mod input;
 mod json;
 mod protobuf;
 mod readable;
+mod shared;
 mod sources;
 
 use std::{fmt, path::PathBuf, time::Instant};
 
 pub use error::Error;
+pub use shared::{Decoded, SharedRegistry};
 
 use crate::{cache::Cache, error::Invalid, http::Http, json::Json, sources::Sources};
 
@@ -64,19 +66,8 @@ impl Registry {
     /// # Errors
     /// See [`Error::is_about_record`]. The registry stays usable after any error.
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Option<String>, Error> {
-        // Ids are Java integers and never negative.
-        let &[0, a @ 0..=127, b, c, d, ref payload @ ..] = bytes else { return Ok(None) };
-        let id = u32::from_be_bytes([a, b, c, d]);
-        let schema = self.cache.get(id, now(), || {
-            let sources = Sources::fetch(&self.http, id)?;
-            let schema = Schema::parse(&sources).map_err(|why| Error::schema(id, why))?;
-            Ok((schema, sources.bytes))
-        })?;
-        schema.decode(payload).map(Some).map_err(|why| {
-            Error::record(format!(
-                "cannot decode the record with schema {id}: {why}; check that its producer uses this registry"
-            ))
-        })
+        let Some((id, payload)) = split(bytes) else { return Ok(None) };
+        self.cache.get(id, now(), || Schema::fetch(&self.http, id))?.decode(id, payload, usize::MAX).map(Some)
     }
 }
 
@@ -111,15 +102,40 @@ impl Schema {
         }
     }
 
-    fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
-        let mut json = Json::for_payload(payload);
-        match self {
-            Self::Avro(schema) => avro::decode(schema, payload, &mut json)?,
-            Self::Protobuf(schema) => protobuf::decode(schema, payload, &mut json)?,
-            Self::Json => json.document(payload)?,
-        }
-        Ok(json.finish())
+    /// Also returns the size of the schema's text.
+    fn fetch(http: &Http, id: u32) -> Result<(Self, usize), Error> {
+        let sources = Sources::fetch(http, id)?;
+        Ok((Self::parse(&sources).map_err(|why| Error::schema(id, why))?, sources.bytes))
     }
+
+    fn format(&self) -> &'static str {
+        match self {
+            Self::Avro(_) => "AVRO",
+            Self::Protobuf(_) => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+
+    fn decode(&self, id: u32, payload: &[u8], bytes_max: usize) -> Result<String, Error> {
+        let mut json = Json::for_payload(payload, bytes_max);
+        let decoded = match self {
+            Self::Avro(schema) => avro::decode(schema, payload, &mut json),
+            Self::Protobuf(schema) => protobuf::decode(schema, payload, &mut json),
+            Self::Json => json.document(payload),
+        };
+        decoded.map(|()| json.finish()).map_err(|why| {
+            Error::record(format!(
+                "cannot decode the record with schema {id}: {why}; check that its producer uses this registry"
+            ))
+        })
+    }
+}
+
+/// The schema id and the payload, if the bytes are in the wire format.
+fn split(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    // Ids are Java integers and never negative.
+    let &[0, a @ 0..=127, b, c, d, ref payload @ ..] = bytes else { return None };
+    Some((u32::from_be_bytes([a, b, c, d]), payload))
 }
 
 /// Joins a namespace, which may be empty, and a name.

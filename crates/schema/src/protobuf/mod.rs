@@ -104,7 +104,7 @@ impl<'a> Decoder<'a> {
             let text = if key_type == Type::String {
                 utf8(entries.bytes(key.number)?)?.to_owned()
             } else {
-                let mut json = Json::for_payload(&[]);
+                let mut json = Json::for_payload(&[], usize::MAX);
                 scalar(key_type, entries.get(key.number), &mut json)?;
                 json.finish().replace('"', "")
             };

@@ -1,0 +1,111 @@
+//! A client for a server: threads share it, and none of them waits long for the registry.
+
+use std::{
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    thread,
+    time::{Duration, Instant},
+};
+
+use crate::{Error, Options, Schema, cache::Cache, http::Http, now, split};
+
+/// Nobody waits for a request that is older than this.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The pause after a failure of the registry.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Like [`Registry`](crate::Registry), but it fetches schemas in the background, one at a time. Known schemas stay usable
+/// while the registry is down.
+pub struct SharedRegistry {
+    http: Http,
+    schemas: Mutex<Schemas>,
+    fetched: Condvar,
+}
+
+/// A decoded key or value.
+#[derive(Debug)]
+pub struct Decoded {
+    /// The id of its schema.
+    pub id: u32,
+    /// `AVRO`, `PROTOBUF` or `JSON`.
+    pub format: &'static str,
+    /// One line of JSON.
+    pub json: String,
+}
+
+#[derive(Default)]
+struct Schemas {
+    cache: Cache,
+    fetching_since: Option<Instant>,
+    /// Why and when the last request failed.
+    failure: Option<(Error, Instant)>,
+}
+
+impl SharedRegistry {
+    /// See [`Registry::new`](crate::Registry::new).
+    ///
+    /// # Errors
+    /// The URL or an option cannot be used.
+    pub fn new(url: &str, options: Options) -> Result<Arc<Self>, Error> {
+        Ok(Arc::new(Self {
+            http: Http::new(url, options)?,
+            schemas: Mutex::default(),
+            fetched: Condvar::new(),
+        }))
+    }
+
+    /// Decodes a key or value to at most `bytes_max` of JSON. Returns `None` if the bytes are not in the wire format.
+    /// Blocks for at most `patience`, and subtracts the time that it has waited.
+    ///
+    /// # Errors
+    /// See [`Error::is_about_record`].
+    pub fn decode(
+        self: &Arc<Self>,
+        bytes: &[u8],
+        bytes_max: usize,
+        patience: &mut Duration,
+    ) -> Result<Option<Decoded>, Error> {
+        let Some((id, payload)) = split(bytes) else { return Ok(None) };
+        let schema = self.schema(id, patience)?;
+        Ok(Some(Decoded { id, format: schema.format(), json: schema.decode(id, payload, bytes_max)? }))
+    }
+
+    fn schema(self: &Arc<Self>, id: u32, patience: &mut Duration) -> Result<Arc<Schema>, Error> {
+        let mut schemas = self.lock();
+        loop {
+            let start = now();
+            if let Some(known) = schemas.cache.known(id, start) {
+                return known;
+            }
+            let is_paused = schemas.failure.as_ref().is_some_and(|(_, at)| start - *at < RETRY_PAUSE);
+            if schemas.fetching_since.is_none() && !is_paused {
+                let registry = self.clone();
+                let spawned = thread::Builder::new().name("schema".into()).spawn(move || registry.fetch(id));
+                spawned.map_err(|error| self.http.error(&format!("cannot be asked: {error}")))?;
+                schemas.fetching_since = Some(start);
+            }
+            let wait = schemas
+                .fetching_since
+                .map_or(Duration::ZERO, |since| since + WAIT_MAX - start)
+                .min(*patience);
+            if wait.is_zero() {
+                let failure = schemas.failure.as_ref().map(|(error, _)| error.clone());
+                return Err(failure.unwrap_or_else(|| self.http.error("has not answered yet; try again")));
+            }
+            schemas = self.fetched.wait_timeout(schemas, wait).unwrap_or_else(PoisonError::into_inner).0;
+            *patience = patience.saturating_sub(now() - start);
+        }
+    }
+
+    fn fetch(&self, id: u32) {
+        let fetched = Schema::fetch(&self.http, id);
+        let mut schemas = self.lock();
+        let error = schemas.cache.get(id, now(), || fetched).err();
+        schemas.failure = error.filter(|it| !it.is_about_record()).map(|it| (it, now()));
+        schemas.fetching_since = None;
+        self.fetched.notify_all();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Schemas> {
+        self.schemas.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
