@@ -7,6 +7,7 @@ use ottla_storage::Storage;
 use percent_encoding::percent_decode_str;
 
 use crate::{
+    api::{groups, offsets, produce, records, settings, topics},
     observe,
     reply::{Answer, Error},
     request::Request,
@@ -40,6 +41,22 @@ impl<S: Storage> Endpoint<S> {
         GET "/api/v1/connections" => observe::connections, "lists the Kafka connections";
         DELETE "/api/v1/connections/{id}" => observe::close_connection, "closes a connection; its client may connect again";
         GET "/api/v1/broker" => status::broker, "the version, the cluster id and your user";
+        GET "/api/v1/topics" => topics::list, "lists topics with their size, rates and lag";
+        POST "/api/v1/topics" => topics::create, "creates a topic";
+        GET "/api/v1/topics/{topic}" => topics::get, "a topic with its settings";
+        PATCH "/api/v1/topics/{topic}" => topics::change, "changes settings, or adds partitions";
+        DELETE "/api/v1/topics/{topic}" => topics::delete, "deletes a topic";
+        GET "/api/v1/topics/{topic}/partitions" => topics::partitions, "lists partitions with their offsets";
+        GET "/api/v1/topics/{topic}/records" => records::read, "reads, searches or follows records";
+        POST "/api/v1/topics/{topic}/records" => produce::native, "appends records";
+        POST "/topics/{topic}" => produce::confluent, "appends records in the format of Confluent's REST Proxy";
+        GET "/api/v1/groups" => groups::list, "lists groups with their lag";
+        GET "/api/v1/groups/{group}" => groups::get, "a group with its members";
+        DELETE "/api/v1/groups/{group}" => groups::delete, "deletes a group without members";
+        GET "/api/v1/groups/{group}/offsets" => offsets::list, "lists committed offsets with their lag";
+        POST "/api/v1/groups/{group}/offsets" => offsets::reset, "resets offsets";
+        GET "/api/v1/settings" => settings::list, "the broker's settings";
+        PATCH "/api/v1/settings" => settings::change, "changes the broker's settings";
     };
 
     /// The endpoint of a request, with the names in its path. `None` if no endpoint has the path.

@@ -8,11 +8,13 @@
 //! | `endpoints` | the table of endpoints |
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `observe` | metrics, memory, history, findings and connections |
+//! | `api`, `lag` | topics, records, groups and settings; the lag of all groups |
 //! | `console` | the files of the console |
 //!
 //! Architecture invariants: everything runs on one thread of its own, so no request holds up a network thread. This crate calls
 //! the engine, and knows no Kafka requests.
 
+mod api;
 mod connection;
 mod console;
 mod endpoints;

@@ -101,8 +101,13 @@ pub(crate) struct Lines(mpsc::Sender<Bytes>);
 impl Lines {
     /// Waits until the client can take the line.
     pub(crate) async fn send(&self, value: &Value) {
+        self.send_bytes(format!("{value}\n").into()).await;
+    }
+
+    /// The same for a finished line.
+    pub(crate) async fn send_bytes(&self, line: Bytes) {
         // The receiver is dropped only together with the caller.
-        let _ = self.0.send(format!("{value}\n").into()).await;
+        let _ = self.0.send(line).await;
     }
 }
 

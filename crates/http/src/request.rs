@@ -8,7 +8,7 @@ use ottla_engine::{
     rules::{ANONYMOUS, Client, Operation, ResourceKind},
 };
 use ottla_storage::Storage;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
@@ -56,14 +56,9 @@ impl<S: Storage> Request<S> {
         self.services.broker()
     }
 
-    /// The body as JSON.
-    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        if self.body.iter().take(4).any(|byte| *byte == 0) {
-            return Err(Error::invalid("the body is not UTF-8; it may be UTF-16"));
-        }
-        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
-        serde_json::from_slice(body)
-            .map_err(|error| Error::invalid(format!("the body is not the expected JSON in UTF-8: {error}")))
+    /// Whether the user may describe this.
+    pub(crate) fn sees(&self, kind: ResourceKind, name: &str) -> bool {
+        self.allows(Operation::Describe, kind, name)
     }
 
     /// Whether the user may do this. For lists, which leave out the rest.
@@ -87,6 +82,16 @@ impl<S: Storage> Request<S> {
     pub(crate) fn audit(&self, change: &'static str, name: &dyn Debug) {
         tracing::info!(target: AUDIT, user = ?self.caller.principal, peer = %self.caller.peer, ?name, "{change}");
     }
+}
+
+/// Reads a body, or a part of it. Callers that are not generic keep the binary small.
+pub(crate) fn parse_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
+    if body.iter().take(4).any(|byte| *byte == 0) {
+        return Err(Error::invalid("the body is not UTF-8; it may be UTF-16"));
+    }
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    serde_json::from_slice(body)
+        .map_err(|error| Error::invalid(format!("the body is not the expected JSON in UTF-8: {error}")))
 }
 
 /// The parameters in a URL. An empty one counts as missing.

@@ -7,6 +7,7 @@ use ottla_storage::Storage;
 use tokio::task::spawn_local;
 
 use crate::{
+    api::records::Searches,
     lag::Lag,
     observe::{self, Observed, Rates},
 };
@@ -18,17 +19,20 @@ pub(crate) struct Services<S: Storage> {
     pub(crate) lag: Lag,
     pub(crate) rates: Rates,
     pub(crate) observed: Observed,
+    pub(crate) searches: Searches,
 }
 
 impl<S: Storage> Services<S> {
     /// Starts the tasks of the thread.
     pub(crate) fn start(broker: Arc<Broker<S>>, groups: Groups<S>) -> Rc<Self> {
+        let searches = Searches::new(&broker.settings(), broker.memory());
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
         let services = Rc::new(Self {
             handle,
             groups,
             lag: Lag::default(),
+            searches,
             rates: Rates::default(),
             observed: Observed::default(),
         });

@@ -350,6 +350,11 @@ impl<S: Storage> Groups<S> {
         Ok(has_offsets.then(GroupDescription::of_offsets_alone))
     }
 
+    /// The functions that read the assignments of classic consumers.
+    pub fn embedded_protocol(&self) -> consumer::EmbeddedProtocol {
+        self.shared.lock().embedded_protocol()
+    }
+
     /// All groups, sorted by name (ListGroups).
     ///
     /// # Errors

@@ -178,6 +178,11 @@ impl<S: Storage> Table<S> {
         self.context.share.granted_bytes()
     }
 
+    /// The functions that read the assignments of classic consumers.
+    pub(super) fn embedded_protocol(&self) -> ottla_coordinator::consumer::EmbeddedProtocol {
+        self.context.settings.embedded
+    }
+
     /// The groups in memory.
     pub(super) fn overview(&self) -> Vec<GroupOverview> {
         let groups = self.groups.values().filter_map(|entry| entry.group.as_ref());

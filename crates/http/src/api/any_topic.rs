@@ -1,0 +1,99 @@
+//! A topic without the type of its storage.
+
+use std::{ops::Range, pin::Pin};
+
+use bytes::Bytes;
+use ottla_engine::Topic;
+use ottla_records::{TimestampMs, TopicId};
+use ottla_storage::{
+    AbortedSearch, FoundRecord, Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest, Storage, TimeQuery,
+};
+
+use crate::reply::Error;
+
+type Reading<T> = Pin<Box<dyn Future<Output = Result<T, ReadError>>>>;
+
+/// A [`Topic`] and the methods of its [`Log`]s. These take the index of a partition that exists.
+pub(super) trait AnyTopic: Send + Sync {
+    fn id(&self) -> TopicId;
+    fn name(&self) -> &str;
+    fn is_compacted(&self) -> bool;
+    fn partitions(&self) -> Range<usize>;
+    fn bounds(&self, partition: usize) -> LogBounds;
+    fn size(&self, partition: usize) -> u64;
+    fn read(&self, partition: usize, request: ReadRequest) -> Reading<Read>;
+    fn find_aborted(&self, partition: usize, search: AbortedSearch) -> Reading<AbortedSearch>;
+    fn find_from(&self, partition: usize, time: TimestampMs) -> Reading<Option<FoundRecord>>;
+}
+
+impl dyn AnyTopic {
+    /// One partition, or else all of them.
+    pub(super) fn select(&self, partition: Option<usize>) -> Result<Range<usize>, Error> {
+        match partition {
+            None => Ok(self.partitions()),
+            Some(index) if self.partitions().contains(&index) => Ok(index..index + 1),
+            Some(index) => Err(Error::not_found(format!("the topic has no partition {index}"))),
+        }
+    }
+}
+
+impl<S: Storage> AnyTopic for Topic<S> {
+    fn id(&self) -> TopicId {
+        self.id
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn is_compacted(&self) -> bool {
+        self.settings.compaction.is_some()
+    }
+
+    fn partitions(&self) -> Range<usize> {
+        0..self.partitions.len()
+    }
+
+    fn bounds(&self, partition: usize) -> LogBounds {
+        self.partitions[partition].bounds()
+    }
+
+    fn size(&self, partition: usize) -> u64 {
+        self.partitions[partition].size()
+    }
+
+    fn read(&self, partition: usize, request: ReadRequest) -> Reading<Read> {
+        let log = &self.partitions[partition];
+        match log.read_now(request).transpose() {
+            Some(read) => Box::pin(std::future::ready(read)),
+            None => Box::pin(log.read(request)),
+        }
+    }
+
+    fn find_aborted(&self, partition: usize, search: AbortedSearch) -> Reading<AbortedSearch> {
+        Box::pin(self.partitions[partition].find_aborted(search))
+    }
+
+    fn find_from(&self, partition: usize, time: TimestampMs) -> Reading<Option<FoundRecord>> {
+        Box::pin(self.partitions[partition].find_by_time(TimeQuery::AtOrAfter(time)))
+    }
+}
+
+/// Copies the first `most` bytes of a read.
+pub(super) fn load(read: Read, most: usize) -> Result<Bytes, ReadError> {
+    let (mut bytes, mut filled) = (vec![0; read.bytes().min(most)], 0);
+    for piece in read.pieces {
+        let len = piece.len().min(bytes.len() - filled);
+        let part = &mut bytes[filled..filled + len];
+        match piece {
+            ReadPiece::Memory(piece) => part.copy_from_slice(&piece[..len]),
+            ReadPiece::File(range) => match range.file.read_at(part, range.at) {
+                Ok(read) if read == len => {}
+                Ok(_) => return Err(ReadError::Failed("a segment ends too early".into())),
+                Err(error) => return Err(ReadError::Failed(error.to_string().into())),
+            },
+        }
+        filled += len;
+    }
+    Ok(bytes.into())
+}

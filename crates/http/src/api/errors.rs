@@ -1,0 +1,64 @@
+//! The HTTP status of each error of the engine.
+
+use hyper::StatusCode;
+use ottla_engine::{
+    AddPartitionsError, AlterError, CreateError, DeleteError, coordinator::classic::Refusal,
+    groups::GroupError,
+};
+use ottla_storage::{AppendError, ReadError};
+use tokio::task::JoinError;
+
+use crate::reply::Error;
+
+macro_rules! statuses {
+    ($($error:ty { $($pattern:pat => $status:ident,)* })*) => {$(
+        impl From<$error> for Error {
+            fn from(error: $error) -> Self {
+                Self::new(match error { $($pattern => StatusCode::$status,)* }, error)
+            }
+        }
+    )*};
+}
+
+statuses! {
+    CreateError {
+        CreateError::Exists(_) | CreateError::Collision(..) => CONFLICT,
+        CreateError::Store(_) => SERVICE_UNAVAILABLE,
+        _ => BAD_REQUEST,
+    }
+    DeleteError {
+        DeleteError::Unknown => NOT_FOUND,
+        DeleteError::Store(_) => SERVICE_UNAVAILABLE,
+        _ => BAD_REQUEST,
+    }
+    AlterError {
+        AlterError::Unknown => NOT_FOUND,
+        AlterError::Store(_) => SERVICE_UNAVAILABLE,
+        _ => BAD_REQUEST,
+    }
+    AddPartitionsError {
+        AddPartitionsError::Unknown => NOT_FOUND,
+        AddPartitionsError::Store(_) => SERVICE_UNAVAILABLE,
+        _ => BAD_REQUEST,
+    }
+    GroupError {
+        GroupError::NotFound | GroupError::Classic(Refusal::GroupNotFound) => NOT_FOUND,
+        GroupError::Classic(_) | GroupError::Consumer(_) | GroupError::Offset(_) => CONFLICT,
+        GroupError::Unreadable(_) => INTERNAL_SERVER_ERROR,
+        _ => SERVICE_UNAVAILABLE,
+    }
+    ReadError {
+        ReadError::Deleted => NOT_FOUND,
+        _ => INTERNAL_SERVER_ERROR,
+    }
+    AppendError {
+        AppendError::DiskFull | AppendError::Failed(_) => SERVICE_UNAVAILABLE,
+        _ => BAD_REQUEST,
+    }
+}
+
+impl From<JoinError> for Error {
+    fn from(error: JoinError) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, error)
+    }
+}

@@ -1,0 +1,156 @@
+//! Lists, describes and deletes groups.
+
+use std::sync::Arc;
+
+use ottla_engine::{
+    coordinator::{
+        InstanceId, MemberId,
+        consumer::{EmbeddedProtocol, NamedPartitions},
+    },
+    groups::{GroupDescription, GroupError},
+    rules::{Operation, ResourceKind},
+};
+use ottla_storage::{GroupKind, Storage};
+use serde_json::{Value, json};
+
+use super::{Sees, complete, done, ranked_list};
+use crate::{
+    lag::{GroupLag, LagSnapshot, Position, by_topic, positions},
+    reply::{Answer, Error, Reply},
+    request::{CLUSTER, Query, Request},
+};
+
+pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
+    let lag = request.services.lag.snapshot(&request.services).await;
+    list_groups(&lag, &|kind, name| request.sees(kind, name), &request.query)
+}
+
+pub(crate) async fn get<S: Storage>(request: Request<S>) -> Answer {
+    let (group, positions) = find(&request).await?;
+    let (group, protocol) = (group.ok_or(GroupError::NotFound)?, request.services.groups.embedded_protocol());
+    Ok(describe(&request.names[0], &group, &positions, protocol, &|kind, name| request.sees(kind, name)))
+}
+
+pub(crate) async fn delete<S: Storage>(request: Request<S>) -> Answer {
+    complete(Box::pin(async move {
+        let (services, id) = (&request.services, &request.names[0]);
+        request.check(Operation::Delete, ResourceKind::Group, id)?;
+        services.groups.delete(id).await?;
+        request.audit("deleted a group", id);
+        services.lag.renew(services).await;
+        done()
+    }))
+    .await?
+}
+
+/// The group in the path if it exists, and its offsets in the topics that the user sees.
+pub(super) async fn find<S: Storage>(
+    request: &Request<S>,
+) -> Result<(Option<GroupDescription>, Vec<Position>), Error> {
+    let (groups, id) = (&request.services.groups, &request.names[0]);
+    request.check(Operation::Describe, ResourceKind::Group, id)?;
+    let mut positions = positions(request.broker(), groups, id).await?;
+    positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
+    Ok((groups.describe(id).await?, positions))
+}
+
+fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Answer {
+    if let Some(error) = &snapshot.error {
+        return Err(error.clone().into());
+    }
+    let sort = query.choice("sort", &["id", "state", "members", "lag"])?;
+    // A user who may describe the cluster sees the name and the state of every group, but no more.
+    let sees_all = sees(ResourceKind::Cluster, CLUSTER);
+    let is_visible = |group: &GroupLag| sees(ResourceKind::Group, &group.overview.id);
+    let counts = |group: &GroupLag| match is_visible(group) {
+        true => Counts::of(group.overview.members, &group.topics, sees),
+        false => Counts::default(),
+    };
+    let found = snapshot
+        .groups
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| query.finds(&it.overview.id) && (sees_all || is_visible(it)));
+    let ranks = found.map(|(at, group)| match sort {
+        "state" => (0, group.overview.state, at),
+        "members" => (counts(group).members as i64, "", at),
+        "lag" => (counts(group).lag, "", at),
+        _ => (0, "", at),
+    });
+    ranked_list(query, ranks.collect(), &|at| {
+        let group @ GroupLag { overview, .. } = &snapshot.groups[at];
+        item(&overview.id, overview.kind, overview.state, &counts(group))
+    })
+}
+
+fn describe(
+    id: &str,
+    group: &GroupDescription,
+    positions: &[Position],
+    protocol: EmbeddedProtocol,
+    sees: Sees<'_>,
+) -> Reply {
+    let member = |id: &MemberId,
+                  instance: &Option<InstanceId>,
+                  client: &str,
+                  host: &str,
+                  assigned: NamedPartitions| {
+        let visible = assigned.iter().filter(|(topic, _)| sees(ResourceKind::Topic, topic));
+        let partitions = visible.map(|(topic, partitions)| {
+            json!({ "topic": topic, "partitions": Value::from_iter(partitions.iter().map(|it| it.0)) })
+        });
+        json!({
+            "id": id.as_str(),
+            "instance_id": instance.as_ref().map(InstanceId::as_str),
+            "client_id": client,
+            "host": host.trim_start_matches('/'),
+            "partitions": Value::from_iter(partitions),
+        })
+    };
+    let (kind, state, members): (_, _, Vec<_>) = match group {
+        GroupDescription::Classic(group) => {
+            let is_of_consumers = group.protocol_type.as_deref() == Some("consumer");
+            let members = group.members.iter().map(|it| {
+                let assigned = is_of_consumers.then(|| (protocol.read_assignment)(&it.assignment)).flatten();
+                member(
+                    &it.member_id,
+                    &it.instance_id,
+                    &it.client_id,
+                    &it.client_host,
+                    assigned.unwrap_or_default(),
+                )
+            });
+            (GroupKind::Classic, group.state.as_str(), members.collect())
+        }
+        GroupDescription::Consumer(group) => {
+            let members = group.members.iter().map(|it| {
+                let assigned =
+                    it.assignment.iter().map(|it| (it.name.clone(), it.partitions.clone())).collect();
+                member(&it.member_id, &it.instance_id, &it.client_id, &it.client_host, assigned)
+            });
+            (GroupKind::Consumer, group.state.name(), members.collect())
+        }
+    };
+    let mut item = item(id, kind, state, &Counts::of(members.len(), &by_topic(positions), sees));
+    item["member_list"] = members.into();
+    Reply::json(&item)
+}
+
+#[derive(Default)]
+struct Counts {
+    members: usize,
+    topics: usize,
+    lag: i64,
+}
+
+impl Counts {
+    fn of(members: usize, topics: &[(Arc<str>, i64)], sees: Sees<'_>) -> Self {
+        let visible = topics.iter().filter(|(topic, _)| sees(ResourceKind::Topic, topic));
+        let (topics, lag) = visible.fold((0, 0), |(count, sum), (_, lag)| (count + 1, sum + lag));
+        Self { members, topics, lag }
+    }
+}
+
+fn item(id: &str, kind: GroupKind, state: &str, Counts { members, topics, lag }: &Counts) -> Value {
+    json!({ "id": id, "type": kind.name(), "state": state, "members": members, "topics": topics, "lag": lag })
+}

@@ -1,0 +1,62 @@
+//! The JSON API of topics, records, groups and settings. Each handler asks for the same permissions, and writes the same
+//! audit lines, as the matching Kafka request.
+//!
+//! Code that is generic over the storage is compiled for speed, and the rest for size. So handlers are thin, and leave
+//! parsing, sorting and JSON to functions that see a topic as an [`AnyTopic`](any_topic::AnyTopic).
+
+mod any_topic;
+mod errors;
+pub(crate) mod groups;
+pub(crate) mod offsets;
+pub(crate) mod produce;
+pub(crate) mod records;
+pub(crate) mod settings;
+pub(crate) mod topics;
+
+use std::{pin::Pin, time::Duration};
+
+use ottla_engine::rules::ResourceKind;
+use ottla_storage::{Budget, Reservation};
+use serde_json::json;
+use tokio::{
+    runtime::Handle,
+    task::{JoinHandle, spawn_local},
+    time::timeout,
+};
+
+use crate::{
+    reply::{Answer, Error, Reply},
+    request::Query,
+};
+
+/// How long a request waits for memory. Kafka clients may be queued behind it.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Whether the user may describe a topic or a group.
+type Sees<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
+
+/// Runs a change as a task, so that it is completed and audited even if the client leaves.
+fn complete(change: Pin<Box<dyn Future<Output = Answer>>>) -> JoinHandle<Answer> {
+    spawn_local(change)
+}
+
+/// The answer to a change that has no result.
+fn done() -> Answer {
+    Ok(Reply::json(&json!({})))
+}
+
+/// The place of an item in a list: a number and a text to sort by, and its index. One type keeps the binary small.
+type Rank<'a> = (i64, &'a str, usize);
+
+/// Sorts a list, and answers with a page of it. `item` gets the index.
+fn ranked_list(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> serde_json::Value) -> Answer {
+    ranks.sort_unstable();
+    query.list(&mut ranks, |rank| item(rank.2))
+}
+
+/// Takes memory from the budget. This blocks while memory is short, so the HTTP thread must not call it.
+fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
+    let wait = || Handle::current().block_on(timeout(MEMORY_PATIENCE, memory.reserve(bytes))).ok().flatten();
+    let short = || Error::unavailable("the broker is short of memory; try again, or raise memory.budget");
+    memory.try_reserve(bytes).or_else(wait).ok_or_else(short)
+}

@@ -1,0 +1,231 @@
+//! The committed offsets of a group: their lag, and their reset.
+
+use std::{pin::Pin, sync::Arc, time::Duration};
+
+use hyper::StatusCode;
+use ottla_engine::{
+    coordinator::consumer::CommitVia,
+    groups::{CommitClaim, GroupDescription, GroupError},
+    rules::{Operation, ResourceKind},
+};
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, PartitionIndex, TimestampMs, batch::HEADER_SIZE};
+use ottla_storage::{OffsetKey, OffsetRow, ReadRequest, Storage};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::{
+    Rank,
+    any_topic::{AnyTopic, load},
+    complete, groups, topics,
+};
+use crate::{
+    lag::Position,
+    reply::{Answer, Error, Reply},
+    request::{Query, Request, parse_json},
+};
+
+/// After this time, a page stops reading the times of unread records, and leaves `lag_ms` empty.
+const TIMES_PATIENCE: Duration = Duration::from_millis(150);
+/// The longest id that every version of Kafka's protocol can list.
+const ID_BYTES_MAX: usize = i16::MAX as usize;
+
+/// Finds a topic, and checks the permission.
+type FindTopic<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn AnyTopic>, Error>;
+type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + 'a>>;
+
+pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
+    let (group, positions) = groups::find(&request).await?;
+    group.ok_or(GroupError::NotFound)?;
+    let find: FindTopic<'_> = &|name| Ok(topics::find(&request, Operation::Describe, name)?);
+    page(&positions, &request.query, find, request.broker().clock().wall()).await
+}
+
+pub(crate) async fn reset<S: Storage>(request: Request<S>) -> Answer {
+    complete(Box::pin(async move {
+        let (services, id, reset) = (&request.services, &request.names[0], Reset::parse(&request.body)?);
+        let operation = if reset.dry_run { Operation::Describe } else { Operation::Read };
+        request.check(operation, ResourceKind::Group, id)?;
+        let (group, positions) = groups::find(&request).await?;
+        reset.check(id, group.as_ref())?;
+        let find: FindTopic<'_> = &|name| Ok(topics::find(&request, operation, name)?);
+        let (rows, reply) = reset.plan(&positions, find, request.broker().clock().wall()).await?;
+        if !reset.dry_run {
+            // The group refuses this claim if a member has joined in the meantime.
+            let claim =
+                CommitClaim { member_id: "".into(), instance_id: None, epoch: -1, via: CommitVia::Commit };
+            services.groups.commit(id, claim, rows).await?;
+            request.audit("reset the offsets of a group", id);
+            services.lag.renew(services).await;
+        }
+        Ok(reply)
+    }))
+    .await?
+}
+
+fn page<'a>(
+    positions: &'a [Position],
+    query: &'a Query,
+    find: FindTopic<'a>,
+    now: TimestampMs,
+) -> Pending<'a, Reply> {
+    Box::pin(async move {
+        let by_lag = query.choice("sort", &["topic", "lag"])? == "lag";
+        let found = positions.iter().enumerate().filter(|(_, it)| query.finds(&it.topic));
+        let mut ranks: Vec<Rank<'_>> =
+            found.map(|(at, it)| (if by_lag { it.lag() } else { 0 }, &*it.topic, at)).collect();
+        ranks.sort_unstable();
+        let (mut items, deadline) = (Vec::new(), Instant::now() + TIMES_PATIENCE);
+        for position in query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]) {
+            let time = match position.lag() {
+                0 => Some(now),
+                _ if Instant::now() < deadline => first_unread_time(position, find).await,
+                _ => None,
+            };
+            items.push(json!({
+                "topic": position.topic,
+                "partition": position.partition,
+                "offset": position.offset.0,
+                "end": position.end.0,
+                "lag": position.lag(),
+                "lag_ms": time.map(|time| now.0.saturating_sub(time.0).max(0)),
+            }));
+        }
+        Ok(Reply::json(&json!({ "total": ranks.len(), "items": items })))
+    })
+}
+
+/// The time of the next batch, from its header. A marker at the end is nothing that the group could read.
+async fn first_unread_time(position: &Position, find: FindTopic<'_>) -> Option<TimestampMs> {
+    let topic = find(&position.topic).ok().filter(|it| it.partitions().contains(&position.partition))?;
+    let mut offset = position.offset.max(topic.bounds(position.partition).log_start);
+    // Consumers of transactions usually commit the offset of a marker.
+    for _ in 0..2 {
+        let read = topic.read(position.partition, ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
+        let header = BatchHeader::parse(&load(read, HEADER_SIZE).ok()?).ok()?;
+        if !header.is_control() && header.max_timestamp.0 >= 0 {
+            return Some(header.max_timestamp);
+        }
+        offset = header.next_offset();
+    }
+    None
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reset {
+    to: Target,
+    topic: Option<String>,
+    partition: Option<usize>,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Target {
+    Earliest,
+    Latest,
+    Time(i64),
+    Offset(i64),
+    Shift(i64),
+}
+
+impl Reset {
+    fn parse(body: &[u8]) -> Result<Self, Error> {
+        parse_json(body)
+    }
+
+    fn check(&self, id: &str, group: Option<&GroupDescription>) -> Result<(), Error> {
+        let members = match group {
+            Some(GroupDescription::Classic(group)) => group.members.len(),
+            Some(GroupDescription::Consumer(group)) => group.members.len(),
+            None if self.topic.is_none() => return Err(GroupError::NotFound.into()),
+            None if (1..=ID_BYTES_MAX).contains(&id.len()) => 0,
+            None => return Err(Error::invalid(format!("the id of a group has 1 to {ID_BYTES_MAX} bytes"))),
+        };
+        if members > 0 {
+            return Err(Error::new(StatusCode::CONFLICT, "the group has members; stop its consumers first"));
+        }
+        Ok(())
+    }
+
+    /// The new offsets, and the answer that lists them.
+    fn plan<'a>(
+        &'a self,
+        positions: &'a [Position],
+        find: FindTopic<'a>,
+        now: TimestampMs,
+    ) -> Pending<'a, (Vec<OffsetRow>, Reply)> {
+        Box::pin(async move {
+            // The list can be long, so it is text from the start.
+            let (mut rows, mut changes) = (Vec::new(), Vec::new());
+            for (name, partition, old) in self.partitions(positions, find)? {
+                let topic = find(name)?;
+                topic.select(Some(partition))?;
+                let new = self.to.resolve(&*topic, partition, old).await?;
+                let old = Value::from(old.map(Offset::get));
+                changes.push(
+                    json!({ "topic": name, "partition": partition, "old": old, "new": new.0 }).to_string(),
+                );
+                rows.push(OffsetRow {
+                    key: OffsetKey { topic: topic.id(), partition: PartitionIndex(partition as i32) },
+                    topic_name: name.into(),
+                    offset: new,
+                    leader_epoch: LeaderEpoch::NONE,
+                    metadata: String::new(),
+                    committed_at: now,
+                    expires_at: None,
+                });
+            }
+            Ok((rows, Reply::text("application/json", format!("{{\"changes\":[{}]}}\n", changes.join(",")))))
+        })
+    }
+
+    /// The partitions to reset, with their offsets.
+    fn partitions<'a>(
+        &'a self,
+        positions: &'a [Position],
+        find: FindTopic<'_>,
+    ) -> Result<Vec<(&'a str, usize, Option<Offset>)>, Error> {
+        match self.topic.as_deref() {
+            Some(name) => {
+                let known = Vec::from_iter(positions.iter().filter(|it| *it.topic == *name));
+                let old = |index| {
+                    known.binary_search_by_key(&index, |it| it.partition).ok().map(|at| known[at].offset)
+                };
+                Ok(find(name)?.select(self.partition)?.map(|index| (name, index, old(index))).collect())
+            }
+            None if self.partition.is_some() => Err(Error::invalid("a partition needs a topic")),
+            None if positions.is_empty() => Err(Error::invalid("the group has no offsets; name a topic")),
+            None => Ok(positions.iter().map(|it| (&*it.topic, it.partition, Some(it.offset))).collect()),
+        }
+    }
+}
+
+impl Target {
+    async fn resolve(
+        self,
+        topic: &dyn AnyTopic,
+        partition: usize,
+        old: Option<Offset>,
+    ) -> Result<Offset, Error> {
+        let bounds = topic.bounds(partition);
+        let wanted = match (self, old) {
+            (Self::Earliest, _) => bounds.log_start,
+            (Self::Latest, _) => bounds.high_watermark,
+            (Self::Time(time), _) => topic
+                .find_from(partition, TimestampMs(time))
+                .await?
+                .map_or(bounds.high_watermark, |it| it.offset),
+            (Self::Offset(offset), _) => Offset(offset),
+            (Self::Shift(by), Some(old)) => Offset(old.0.saturating_add(by)),
+            (Self::Shift(_), None) => {
+                return Err(Error::invalid(format!(
+                    "the group has no offset to shift in partition {partition}"
+                )));
+            }
+        };
+        Ok(wanted.max(bounds.log_start).min(bounds.high_watermark))
+    }
+}

@@ -1,0 +1,139 @@
+//! Does the work of a Kafka producer: chooses partitions, and builds batches that the topic accepts.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use ottla_records::{
+    BatchBuilder, Compression, Level, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs,
+    convert::usual_recompression_memory, recompress_produced,
+};
+use ottla_storage::Budget;
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use super::{
+    Outcome,
+    input::{self, Input, Parser},
+};
+use crate::{api::reserve, reply::Error};
+
+/// What the batches of a request depend on.
+pub(super) struct Rules {
+    pub(super) partitions: usize,
+    /// Records without a key go to the partitions in turn. This one had the last turn.
+    pub(super) keyless: usize,
+    pub(super) limits: ProduceLimits,
+    pub(super) codec: Option<Level>,
+    pub(super) now: TimestampMs,
+    pub(super) memory: Budget,
+}
+
+/// A batch to append.
+pub(super) struct Batch {
+    pub(super) partition: usize,
+    pub(super) bytes: Bytes,
+    /// The places of its records in the request.
+    pub(super) places: Vec<usize>,
+}
+
+/// The batches, and an outcome for each record. [`Batch::report`] completes those that are no error.
+type Prepared = (Vec<Batch>, Vec<Outcome>);
+
+impl Batch {
+    /// Sets the outcomes of its records, from the offset of the first.
+    pub(super) fn report(&self, base: &Result<Offset, Error>, outcomes: &mut [Outcome]) {
+        for (index, place) in (0..).zip(&self.places) {
+            outcomes[*place] = match base {
+                Ok(base) => Ok((self.partition, base.plus(index))),
+                Err(error) => Err(Error::new(error.status, &error.message)),
+            };
+        }
+    }
+}
+
+impl Rules {
+    /// Turns a body into batches, on another thread.
+    pub(super) fn prepare(mut self, body: Bytes, parser: Parser) -> JoinHandle<Result<Prepared, Error>> {
+        spawn_blocking(move || self.build(&body, parser))
+    }
+
+    fn build(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
+        let (mut outcomes, mut by_partition) = (Vec::new(), HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new());
+        for (place, json) in input::records(body)?.into_iter().enumerate() {
+            let input =
+                parser(json).map_err(|it| Error::invalid(format!("records[{place}]: {}", it.message)))?;
+            let headers = Vec::from_iter(
+                input.headers.iter().map(|(key, value)| NewHeader { key, value: value.as_deref() }),
+            );
+            let (key, value) = (input.key.as_deref(), input.value.as_deref());
+            let record = NewRecord { timestamp: self.now, key, value, headers: &headers };
+            outcomes.push(self.check(&record).and_then(|()| self.partition(&input)).and_then(|partition| {
+                let batches = by_partition.entry(partition).or_default();
+                let last =
+                    batches.pop_if(|(builder, _)| builder.would_be_size(&record) <= self.batch_bytes());
+                let (builder, places) = batches.push_mut(last.unwrap_or_default());
+                builder.push(&record).map_err(Error::invalid)?;
+                places.push(place);
+                Ok((partition, Offset(-1)))
+            }));
+        }
+        let mut batches = Vec::new();
+        for (partition, builders) in by_partition {
+            for (builder, places) in builders {
+                batches.push(Batch { partition, bytes: self.finish(builder)?, places });
+            }
+        }
+        Ok((batches, outcomes))
+    }
+
+    /// The size up to which records share a batch. Compression can make a batch a little larger.
+    fn batch_bytes(&self) -> usize {
+        (self.limits.size_max / 2).min(256 << 10)
+    }
+
+    /// Refuses a record that would make its whole batch fail.
+    fn check(&self, record: &NewRecord<'_>) -> Result<(), Error> {
+        let (size, most) = (BatchBuilder::new().would_be_size(record), self.limits.size_max);
+        if size > most {
+            return Err(Error::invalid(format!(
+                "the record takes {size} bytes, but max.message.bytes allows {most}"
+            )));
+        }
+        if self.limits.key_required && record.key.is_none() {
+            return Err(Error::invalid("the record has no key, which a compacted topic requires"));
+        }
+        Ok(())
+    }
+
+    fn partition(&mut self, input: &Input) -> Result<usize, Error> {
+        match (input.partition, &input.key) {
+            (Some(index), _) if index < self.partitions => Ok(index),
+            (Some(index), _) => Err(Error::not_found(format!("the topic has no partition {index}"))),
+            (None, Some(key)) => Ok(java_hash(key) as usize % self.partitions),
+            (None, None) => {
+                self.keyless = (self.keyless + 1) % self.partitions;
+                Ok(self.keyless)
+            }
+        }
+    }
+
+    fn finish(&self, builder: BatchBuilder) -> Result<Bytes, Error> {
+        let batch = builder.build().map_err(Error::invalid)?;
+        let Some(level) = self.codec.filter(|it| it.compression() != Compression::None) else {
+            return Ok(batch);
+        };
+        let room = usual_recompression_memory(level, batch.len()).min(self.memory.total() / 2);
+        let _held = reserve(&self.memory, room)?;
+        recompress_produced(&batch, level, &self.limits, room).map_err(Error::invalid)
+    }
+}
+
+/// The hash by which Kafka's Java client chooses a partition: Austin Appleby's MurmurHash2, without the sign bit.
+fn java_hash(key: &[u8]) -> u32 {
+    let mix = |number: u32| number.wrapping_mul(0x5bd1_e995);
+    let hash = key.chunks(4).fold(0x9747_b28c ^ key.len() as u32, |hash, bytes| {
+        let word = bytes.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte));
+        if bytes.len() == 4 { mix(hash) ^ mix(mix(word) ^ (mix(word) >> 24)) } else { mix(hash ^ word) }
+    });
+    let hash = mix(hash ^ (hash >> 13));
+    (hash ^ (hash >> 15)) & 0x7fff_ffff
+}

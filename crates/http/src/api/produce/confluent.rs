@@ -1,0 +1,77 @@
+//! The format of Confluent's REST Proxy, version 2, with the embedded formats `binary` and `json`.
+
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::{json, value::RawValue};
+
+use super::{
+    Outcome,
+    input::{Input, Parser, from_base64},
+};
+use crate::{
+    reply::{Error, Reply},
+    request::parse_json,
+};
+
+const ANSWER: &str = "application/vnd.kafka.v2+json";
+const JSON: &str = "application/vnd.kafka.json.v2+json";
+const BINARY: &str = "application/vnd.kafka.binary.v2+json";
+/// The error codes of a record.
+const FINAL: u8 = 1;
+const RETRIABLE: u8 = 2;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Record<'a> {
+    partition: Option<usize>,
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    value: Option<&'a RawValue>,
+}
+
+/// A content type without an embedded format means `binary`.
+pub(super) fn parser(content_type: &str) -> Result<Parser, Error> {
+    match content_type {
+        JSON => Ok(|record| parse(record, |json| Ok(json.into()))),
+        BINARY | ANSWER | "application/vnd.kafka+json" | "application/json" | "application/octet-stream" => {
+            Ok(|record| parse(record, |json| from_base64(&parse_json::<String>(json)?)))
+        }
+        _ => Err(Error::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            format!("the content type must be {JSON} or {BINARY}"),
+        )),
+    }
+}
+
+pub(super) fn answer(outcomes: &[Outcome]) -> Reply {
+    let offsets = Vec::from_iter(outcomes.iter().map(|outcome| match outcome {
+        Ok((partition, offset)) => {
+            format!(r#"{{"partition":{partition},"offset":{offset},"error_code":null,"error":null}}"#)
+        }
+        Err(Error { status, message }) => {
+            let code = if status.is_server_error() { RETRIABLE } else { FINAL };
+            json!({ "partition": null, "offset": null, "error_code": code, "error": message }).to_string()
+        }
+    }));
+    Reply::text(
+        ANSWER,
+        format!(r#"{{"offsets":[{}],"key_schema_id":null,"value_schema_id":null}}"#, offsets.join(",")),
+    )
+}
+
+pub(super) fn refusal(Error { status, message }: Error) -> Reply {
+    let (status, code) = match status {
+        StatusCode::BAD_REQUEST => (StatusCode::UNPROCESSABLE_ENTITY, 422),
+        StatusCode::FORBIDDEN => (status, 40301),
+        StatusCode::NOT_FOUND => (status, 40401),
+        StatusCode::SERVICE_UNAVAILABLE => (StatusCode::INTERNAL_SERVER_ERROR, 50003),
+        _ => (status, status.as_u16()),
+    };
+    Reply::text(ANSWER, json!({ "error_code": code, "message": message }).to_string()).with_status(status)
+}
+
+fn parse(json: &RawValue, decode: fn(&[u8]) -> Result<Vec<u8>, Error>) -> Result<Input, Error> {
+    let Record { partition, key, value } = parse_json(json.get().as_bytes())?;
+    let bytes = |json: Option<&RawValue>| json.map(|it| decode(it.get().as_bytes())).transpose();
+    Ok(Input { partition, key: bytes(key)?, value: bytes(value)?, headers: Vec::new() })
+}

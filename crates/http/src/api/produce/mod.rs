@@ -1,0 +1,83 @@
+//! Appends the records of a request, and answers when they are durable.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `native`, `confluent` | the two formats of requests and answers |
+//! | `input` | a record of either format |
+//! | `batches` | the partition of each record, the topic's rules, and the batches |
+
+mod batches;
+mod confluent;
+mod input;
+mod native;
+
+use ottla_engine::{
+    Topic,
+    rules::{Operation, ResourceKind},
+};
+use ottla_records::Offset;
+use ottla_storage::Storage;
+
+use self::{
+    batches::{Batch, Rules},
+    input::Parser,
+};
+use super::{complete, topics};
+use crate::{
+    reply::{Answer, Error},
+    request::Request,
+};
+
+/// The partition and the offset of a record, or why it was not appended.
+type Outcome = Result<(usize, Offset), Error>;
+
+pub(crate) async fn native<S: Storage>(request: Request<S>) -> Answer {
+    let topic = topics::find(&request, Operation::Write, &request.names[0])?;
+    Ok(native::answer(&append(&request, &topic, native::parse).await?))
+}
+
+pub(crate) async fn confluent<S: Storage>(request: Request<S>) -> Answer {
+    let answer = complete(Box::pin(async move {
+        let (broker, name) = (request.broker(), &request.names[0]);
+        request.check(Operation::Write, ResourceKind::Topic, name)?;
+        let parser = confluent::parser(&request.content_type)?;
+        // Confluent's proxy is a Kafka producer, so it creates topics like one.
+        if broker.settings().auto_create_topics && broker.topics().named(name).is_none() {
+            topics::check_create(&request, name)?;
+            broker.get_or_create(name).await.map_err(|error| topics::not_created(&request, error))?;
+            request.audit("created a topic by asking for it", name);
+        }
+        let topic = topics::find(&request, Operation::Write, name)?;
+        Ok(confluent::answer(&append(&request, &topic, parser).await?))
+    }));
+    Ok(answer.await?.unwrap_or_else(confluent::refusal))
+}
+
+async fn append<S: Storage>(
+    request: &Request<S>,
+    topic: &Topic<S>,
+    parser: Parser,
+) -> Result<Vec<Outcome>, Error> {
+    let (handle, broker) = (&request.services.handle, request.broker());
+    let now = broker.clock().wall();
+    let limits = handle.limits(topic);
+    let rules = Rules {
+        partitions: topic.partitions.len(),
+        keyless: broker.random().next_u64() as usize % topic.partitions.len(),
+        limits,
+        codec: topic.settings.compression,
+        now: now.max(limits.earliest),
+        memory: broker.memory().clone(),
+    };
+    let (batches, mut outcomes) = rules.prepare(request.body.clone(), parser).await??;
+    handle.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
+    let start = |batch: &Batch| handle.append(topic, batch.partition as i32, &batch.bytes, &limits, None);
+    for (ticket, batch) in Vec::from_iter(batches.iter().map(start)).into_iter().zip(batches) {
+        let base = match ticket {
+            Ok(ticket) => ticket.await.map(|it| it.base_offset).map_err(Error::from),
+            Err(error) => Err(Error::invalid(error)),
+        };
+        batch.report(&base, &mut outcomes);
+    }
+    Ok(outcomes)
+}

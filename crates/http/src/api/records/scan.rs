@@ -1,0 +1,169 @@
+//! Finds the next matches in one partition.
+//!
+//! A log can only be read forwards. So a scan reads windows of offsets, and for the newest records first, each window ends
+//! where the previous one began. Windows start small and grow, which also gets them quickly through the gaps of compaction.
+
+use std::{collections::VecDeque, ops::Range};
+
+use ottla_records::Record;
+
+use super::{decoder::Decoder, line, options::Options, reader::Reader};
+use crate::reply::Error;
+
+/// Windows grow until they have this many bytes.
+const WINDOW_BYTES: usize = 2 << 20;
+/// A window that turns out larger is given up for a smaller one.
+const WINDOW_BYTES_MAX: usize = 8 * WINDOW_BYTES;
+
+/// A record that matches.
+#[derive(Clone, Copy)]
+pub(super) struct Hit {
+    pub(super) offset: i64,
+    time: i64,
+    /// About the length of its line.
+    pub(super) len: usize,
+}
+
+/// The state of a search in one partition.
+#[derive(Default)]
+pub(super) struct Scan {
+    pub(super) partition: usize,
+    /// The offsets that are not searched yet.
+    pub(super) rest: Range<i64>,
+    /// The matches that are not sent yet, in the order of the search.
+    pub(super) hits: VecDeque<Hit>,
+    /// How many records and stored bytes are searched.
+    pub(super) searched: (u64, u64),
+    /// The time of the last record that was searched.
+    time: Option<i64>,
+    /// The number of offsets in the next window.
+    span: i64,
+}
+
+/// The result of reading a window.
+#[derive(Default)]
+struct Window {
+    offsets: Range<i64>,
+    /// By offset.
+    hits: VecDeque<Hit>,
+    /// Whether there were more matches than `hits` may have.
+    overflows: bool,
+    /// The times of the first and the last record.
+    times: Option<(i64, i64)>,
+    records: u64,
+    bytes: usize,
+}
+
+impl Scan {
+    pub(super) fn new(partition: usize, rest: Range<i64>) -> Self {
+        Self { partition, rest, span: 1, ..Self::default() }
+    }
+
+    /// The offsets that another search must cover to continue this one.
+    pub(super) fn unsent(&self, newest_first: bool) -> Range<i64> {
+        match self.hits.front() {
+            Some(hit) if newest_first => self.rest.start..hit.offset + 1,
+            Some(hit) => hit.offset..self.rest.end,
+            None => self.rest.clone(),
+        }
+    }
+
+    /// The partition with the greatest priority is next. `None` at the end.
+    pub(super) fn priority(&self, newest_first: bool) -> Option<(i64, bool)> {
+        let (time, has_hit) = (self.hits.front().map(|it| it.time).or(self.time), !self.hits.is_empty());
+        let urgency = time.map_or(i64::MAX, |time| if newest_first { time } else { time.saturating_neg() });
+        (has_hit || !self.rest.is_empty()).then_some((urgency, has_hit))
+    }
+
+    /// Searches the next window for at most `hits_max` matches. There must be none left. An error changes nothing.
+    pub(super) fn advance(
+        &mut self,
+        reader: &mut Reader<'_>,
+        options: &Options,
+        decoder: &mut Decoder,
+        hits_max: usize,
+    ) -> Result<(), Error> {
+        let mut window = self.read(reader, options, decoder, hits_max)?;
+        let (before, len) = (self.rest.end - self.rest.start, window.offsets.end - window.offsets.start);
+        if options.newest_first {
+            if window.offsets.end < self.rest.end {
+                self.span = (window.records as i64 / 8).min(self.span / 2).max(1);
+                return Ok(());
+            }
+            window.hits.make_contiguous().reverse();
+        }
+        // The next window finds the matches again that had no room.
+        let last = window.hits.back().filter(|_| window.overflows);
+        let time = if options.newest_first {
+            self.rest.end = last.map_or(window.offsets.start, |it| it.offset);
+            window.times.map(|it| it.0)
+        } else {
+            self.rest.start = last.map_or(window.offsets.end, |it| it.offset + 1);
+            window.times.map(|it| it.1)
+        };
+        self.time = last.map(|it| it.time).or(time).or(self.time);
+        let done = before - (self.rest.end - self.rest.start);
+        let share = |count: u64| (count as f64 * done as f64 / len as f64).round() as u64;
+        self.searched =
+            (self.searched.0 + share(window.records), self.searched.1 + share(window.bytes as u64));
+        self.span = match window.bytes {
+            _ if window.overflows => done,
+            ..WINDOW_BYTES => done.saturating_mul(4),
+            _ => done,
+        };
+        self.hits = window.hits;
+        Ok(())
+    }
+
+    fn read(
+        &self,
+        reader: &mut Reader<'_>,
+        options: &Options,
+        decoder: &mut Decoder,
+        hits_max: usize,
+    ) -> Result<Window, Error> {
+        let (Range { start, end }, span) =
+            (self.rest.clone(), self.span.min(self.rest.end - self.rest.start));
+        let wanted = if options.newest_first { end - span..end } else { start..start + span };
+        let (mut window, mut next) =
+            (Window { offsets: wanted.start..wanted.start, ..Window::default() }, start);
+        loop {
+            let covered = reader.read(self.partition, window.offsets.end..wanted.end, &mut |record| {
+                if record.offset.0 >= next && record.offset.0 < end {
+                    next = record.offset.0 + 1;
+                    window.add(record, options, decoder, hits_max);
+                }
+            })?;
+            // The window grows to whole batches, so that none is decompressed twice.
+            window.offsets =
+                window.offsets.start.min(covered.offsets.start).max(start)..covered.offsets.end.max(next);
+            window.bytes += covered.bytes;
+            if !options.newest_first || window.offsets.end >= wanted.end || window.bytes > WINDOW_BYTES_MAX {
+                return Ok(window);
+            }
+        }
+    }
+}
+
+impl Window {
+    fn add(&mut self, record: &Record<'_>, options: &Options, decoder: &mut Decoder, hits_max: usize) {
+        let time = record.timestamp.0;
+        self.records += 1;
+        self.times = Some((self.times.map_or(time, |it| it.0), time));
+        if !options.filter.matches(record, decoder) {
+            return;
+        }
+        if self.hits.len() == hits_max {
+            self.overflows = true;
+            if !options.newest_first {
+                return;
+            }
+            self.hits.pop_front();
+        }
+        self.hits.push_back(Hit {
+            offset: record.offset.0,
+            time,
+            len: line::expected_len(record, options.full),
+        });
+    }
+}

@@ -1,0 +1,100 @@
+//! The settings of the broker, and the JSON of all settings. The engine's descriptions never contain a secret.
+
+use std::collections::BTreeMap;
+
+use ottla_engine::{
+    rules::{Operation, ResourceKind},
+    settings::{
+        BROKER, BrokerSettings, Brokers, Described, Setting, SettingChange, SettingChanges, Source,
+        describe_broker,
+    },
+};
+use ottla_storage::Storage;
+use serde::Deserialize;
+use serde_json::{Value, json, value::RawValue};
+
+use super::{complete, done};
+use crate::{
+    reply::{Answer, Error, Reply},
+    request::{CLUSTER, Request, parse_json},
+};
+
+/// Settings in a request. A value is text, a number, a boolean, or `null` for the default.
+#[derive(Default, Deserialize)]
+pub(super) struct NewSettings(BTreeMap<String, Option<Box<RawValue>>>);
+
+impl NewSettings {
+    pub(super) fn texts(&self) -> Vec<(String, Option<String>)> {
+        let text = |raw: &RawValue| parse_json(raw.get().as_bytes()).unwrap_or_else(|_| raw.get().to_owned());
+        self.0.iter().map(|(name, value)| (name.clone(), value.as_deref().map(text))).collect()
+    }
+
+    pub(super) fn changes(&self) -> SettingChanges {
+        let change =
+            |(name, text): (_, Option<_>)| (name, text.map_or(SettingChange::Reset, SettingChange::Set));
+        SettingChanges::Some(self.texts().into_iter().map(change).collect())
+    }
+
+    pub(super) fn names(&self) -> Vec<&String> {
+        self.0.keys().collect()
+    }
+
+    fn only_resets(mut self) -> Option<SettingChanges> {
+        self.0.retain(|_, value| value.is_none());
+        (!self.0.is_empty()).then(|| self.changes())
+    }
+}
+
+pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
+    request.check(Operation::DescribeConfigs, ResourceKind::Cluster, CLUSTER)?;
+    Ok(of_broker(&request.broker().settings()))
+}
+
+pub(crate) async fn change<S: Storage>(request: Request<S>) -> Answer {
+    request.check(Operation::AlterConfigs, ResourceKind::Cluster, CLUSTER)?;
+    let settings = parse(&request.body)?;
+    complete(Box::pin(async move {
+        request.broker().alter_broker(Brokers::This, settings.changes(), false).await?;
+        request.audit("changed settings", &(format_args!("Broker(This)"), settings.names()));
+        // Otherwise a value for all brokers would stay in effect.
+        if let Some(resets) = settings.only_resets() {
+            request.broker().alter_broker(Brokers::All, resets, false).await?;
+        }
+        done()
+    }))
+    .await?
+}
+
+/// A setting of this table as JSON.
+pub(super) fn item(table: &'static [Setting], setting: &Described) -> Value {
+    let source = match setting.source {
+        Source::DefaultConfig => "default",
+        Source::StaticBrokerConfig => "start",
+        Source::DynamicBrokerConfig | Source::DynamicDefaultBrokerConfig => "broker",
+        Source::DynamicTopicConfig => "topic",
+        Source::GroupConfig => "group",
+        Source::ClientMetricsConfig => "subscription",
+    };
+    json!({
+        "name": setting.name,
+        "value": setting.value,
+        "default": Setting::find(table, setting.name).and_then(|it| it.default),
+        "source": source,
+        "doc": setting.documentation,
+        "dynamic": !setting.read_only,
+        "secret": setting.sensitive,
+    })
+}
+
+fn of_broker(settings: &BrokerSettings) -> Reply {
+    Reply::json(&json!({ "items": Value::from_iter(describe_broker(settings).map(|it| item(BROKER, &it))) }))
+}
+
+fn parse(body: &[u8]) -> Result<NewSettings, Error> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Change {
+        settings: NewSettings,
+    }
+    parse_json(body).map(|it: Change| it.settings)
+}

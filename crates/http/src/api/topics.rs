@@ -1,0 +1,267 @@
+//! Lists, describes, creates, changes and deletes topics.
+
+use std::{collections::HashMap, sync::Arc};
+
+use hyper::StatusCode;
+use ottla_engine::{
+    CreateError, Topic, TopicRequest,
+    rules::{Operation, ResourceKind},
+    settings::{BrokerSettings, TOPIC, TopicSettings, describe_topic},
+};
+use ottla_records::TopicId;
+use ottla_storage::Storage;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    Rank, Sees,
+    any_topic::AnyTopic,
+    complete, done, ranked_list,
+    settings::{self, NewSettings},
+};
+use crate::{
+    lag::LagSnapshot,
+    reply::{Answer, Error, Reply},
+    request::{CLUSTER, Query, Request, parse_json},
+};
+
+/// The most partitions that one request may create, as in Kafka.
+const NEW_PARTITIONS_MAX: i64 = 10_000;
+/// How many of its groups a topic names.
+const GROUPS_SHOWN: usize = 5;
+
+pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
+    let lag = request.services.lag.snapshot(&request.services).await;
+    let topics = request.broker().topics();
+    let all = Vec::from_iter(topics.all().map(|it| &**it as &dyn AnyTopic));
+    let sees = |kind, name: &str| request.sees(kind, name);
+    Usage::new(&lag, &sees, &|id| request.services.rates.of_topic(id)).list(&all, &sees, &request.query)
+}
+
+pub(crate) async fn get<S: Storage>(request: Request<S>) -> Answer {
+    let topic = find(&request, Operation::Describe, &request.names[0])?;
+    Ok(describe(&request, &topic, &*request.services.lag.snapshot(&request.services).await))
+}
+
+pub(crate) async fn partitions<S: Storage>(request: Request<S>) -> Answer {
+    list_partitions(&*find(&request, Operation::Describe, &request.names[0])?, &request.query)
+}
+
+pub(crate) async fn create<S: Storage>(request: Request<S>) -> Answer {
+    let TopicBody { name, partitions, settings } = TopicBody::parse(&request.body)?;
+    let name = name.ok_or_else(|| Error::invalid("the topic needs a name"))?;
+    check_create(&request, &name)?;
+    check_growth(0, partitions.unwrap_or(0))?;
+    let new = TopicRequest { name, partitions, replication_factor: None, settings: settings.texts() };
+    complete(Box::pin(async move {
+        let topic = request.broker().create(new).await.map_err(|error| not_created(&request, error))?;
+        request.audit("created a topic", &topic.name);
+        Ok(describe(&request, &topic, &LagSnapshot::default()).with_status(StatusCode::CREATED))
+    }))
+    .await?
+}
+
+pub(crate) async fn change<S: Storage>(request: Request<S>) -> Answer {
+    let TopicBody { name: None, partitions, settings } = TopicBody::parse(&request.body)? else {
+        return Err(Error::invalid("the name of a topic cannot change"));
+    };
+    complete(Box::pin(async move {
+        let (broker, name, names) = (request.broker(), &request.names[0], settings.names());
+        // An invalid number of partitions must leave the settings unchanged too.
+        if let Some(count) = partitions {
+            check_growth(find(&request, Operation::Alter, name)?.partitions.len(), count)?;
+            broker.add_partitions(name, count, true).await?;
+        }
+        if partitions.is_none() || !names.is_empty() {
+            request.check(Operation::AlterConfigs, ResourceKind::Topic, name)?;
+            broker.alter_topic(name, settings.changes(), false).await?;
+            request.audit("changed settings", &(format_args!("Topic({name:?})"), names));
+        }
+        if let Some(count) = partitions {
+            broker.add_partitions(name, count, false).await?;
+            request.audit("added partitions to a topic", name);
+        }
+        done()
+    }))
+    .await?
+}
+
+pub(crate) async fn delete<S: Storage>(request: Request<S>) -> Answer {
+    complete(Box::pin(async move {
+        let name = &request.names[0];
+        if !request.allows(Operation::Delete, ResourceKind::Cluster, CLUSTER) {
+            request.check(Operation::Describe, ResourceKind::Topic, name)?;
+            request.check(Operation::Delete, ResourceKind::Topic, name)?;
+        }
+        let id = request.broker().topics().named(name).ok_or_else(|| unknown(name))?.id;
+        request.broker().delete(id).await?;
+        request.audit("deleted a topic", name);
+        done()
+    }))
+    .await?
+}
+
+/// A topic on which the user has this permission.
+pub(super) fn find<S: Storage>(
+    request: &Request<S>,
+    operation: Operation,
+    name: &str,
+) -> Result<Arc<Topic<S>>, Error> {
+    request.check(operation, ResourceKind::Topic, name)?;
+    request.broker().topics().named(name).cloned().ok_or_else(|| unknown(name))
+}
+
+/// Checks that the user may create this topic.
+pub(super) fn check_create<S: Storage>(request: &Request<S>, name: &str) -> Result<(), Error> {
+    if request.allows(Operation::Create, ResourceKind::Cluster, CLUSTER) {
+        return Ok(());
+    }
+    request.check(Operation::Create, ResourceKind::Topic, name)
+}
+
+/// The error, without the name of a topic that the user may not see.
+pub(super) fn not_created<S: Storage>(request: &Request<S>, error: CreateError) -> Error {
+    match &error {
+        CreateError::Collision(_, other) if !request.sees(ResourceKind::Topic, other) => Error::new(
+            StatusCode::CONFLICT,
+            "the name collides with another topic's: '.' and '_' are treated as equal",
+        ),
+        _ => error.into(),
+    }
+}
+
+fn describe<S: Storage>(request: &Request<S>, topic: &Topic<S>, lag: &LagSnapshot) -> Reply {
+    let given =
+        request.allows(Operation::DescribeConfigs, ResourceKind::Topic, &topic.name).then_some(&topic.given);
+    Usage::new(lag, &|kind, name| request.sees(kind, name), &|id| request.services.rates.of_topic(id))
+        .describe(topic, given, &request.broker().settings())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TopicBody {
+    name: Option<String>,
+    partitions: Option<i32>,
+    #[serde(default)]
+    settings: NewSettings,
+}
+
+impl TopicBody {
+    fn parse(body: &[u8]) -> Result<Self, Error> {
+        parse_json(body)
+    }
+}
+
+/// How clients use the topics.
+struct Usage<'a> {
+    /// The lag and the id of each group that the user sees, by topic.
+    groups: HashMap<&'a str, Vec<(i64, &'a str)>>,
+    rates: &'a dyn Fn(TopicId) -> (f64, f64),
+}
+
+impl<'a> Usage<'a> {
+    fn new(lag: &'a LagSnapshot, sees: Sees<'_>, rates: &'a dyn Fn(TopicId) -> (f64, f64)) -> Self {
+        let mut groups = HashMap::<_, Vec<_>>::new();
+        for group in lag.groups.iter().filter(|it| sees(ResourceKind::Group, &it.overview.id)) {
+            for (topic, lag) in &group.topics {
+                groups.entry(&**topic).or_default().push((*lag, &*group.overview.id));
+            }
+        }
+        Self { groups, rates }
+    }
+
+    fn list(&self, all: &[&dyn AnyTopic], sees: Sees<'_>, query: &Query) -> Answer {
+        let fields = ["name", "partitions", "records", "bytes", "bytes_in_rate", "bytes_out_rate", "lag"];
+        let sort = query.choice("sort", &fields)?;
+        let number = |topic: &dyn AnyTopic| match sort {
+            "partitions" => topic.partitions().len() as i64,
+            "records" => records(topic),
+            "bytes" => bytes(topic) as i64,
+            "bytes_in_rate" => (self.rates)(topic.id()).0.ceil() as i64,
+            "bytes_out_rate" => (self.rates)(topic.id()).1.ceil() as i64,
+            "lag" => self.lag(topic),
+            _ => 0,
+        };
+        let found = all
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| query.finds(it.name()) && sees(ResourceKind::Topic, it.name()));
+        ranked_list(query, found.map(|(at, topic)| (number(*topic), "", at)).collect(), &|at| {
+            self.item(all[at])
+        })
+    }
+
+    fn describe(
+        &self,
+        topic: &dyn AnyTopic,
+        given: Option<&TopicSettings>,
+        broker: &BrokerSettings,
+    ) -> Reply {
+        let mut item = self.item(topic);
+        let described = given.into_iter().flat_map(|given| describe_topic(given, broker));
+        item["settings"] = described.map(|it| settings::item(TOPIC, &it)).collect();
+        Reply::json(&item)
+    }
+
+    fn item(&self, topic: &dyn AnyTopic) -> Value {
+        let mut groups: Vec<Rank<'_>> = self.groups(topic).iter().map(|(lag, id)| (-lag, *id, 0)).collect();
+        groups.sort_unstable();
+        let shown = groups.iter().take(GROUPS_SHOWN).map(|(lag, id, _)| json!({ "id": id, "lag": -lag }));
+        let (bytes_in, bytes_out) = (self.rates)(topic.id());
+        json!({
+            "name": topic.name(),
+            "id": topic.id().to_string(),
+            "partitions": topic.partitions().len(),
+            "records": records(topic),
+            "bytes": bytes(topic),
+            "bytes_in_rate": bytes_in,
+            "bytes_out_rate": bytes_out,
+            "compacted": topic.is_compacted(),
+            "lag": self.lag(topic),
+            "groups": Value::from_iter(shown),
+            "group_count": groups.len(),
+        })
+    }
+
+    fn groups(&self, topic: &dyn AnyTopic) -> &[(i64, &'a str)] {
+        self.groups.get(topic.name()).map_or(&[], Vec::as_slice)
+    }
+
+    fn lag(&self, topic: &dyn AnyTopic) -> i64 {
+        self.groups(topic).iter().map(|(lag, _)| lag).sum()
+    }
+}
+
+fn records(topic: &dyn AnyTopic) -> i64 {
+    topic.partitions().map(|it| topic.bounds(it)).map(|it| it.high_watermark.0 - it.log_start.0).sum()
+}
+
+fn bytes(topic: &dyn AnyTopic) -> u64 {
+    topic.partitions().map(|it| topic.size(it)).sum()
+}
+
+fn list_partitions(topic: &dyn AnyTopic, query: &Query) -> Answer {
+    let by_size = query.choice("sort", &["partition", "bytes"])? == "bytes";
+    let ranks = topic.partitions().map(|at| (if by_size { topic.size(at) as i64 } else { 0 }, "", at));
+    ranked_list(query, ranks.collect(), &|partition| {
+        let bounds = topic.bounds(partition);
+        json!({
+            "partition": partition,
+            "start": bounds.log_start.0,
+            "end": bounds.high_watermark.0,
+            "stable": bounds.last_stable.0,
+            "bytes": topic.size(partition),
+        })
+    })
+}
+
+fn check_growth(present: usize, wanted: i32) -> Result<(), Error> {
+    if i64::from(wanted) - present as i64 > NEW_PARTITIONS_MAX {
+        return Err(Error::invalid(format!("a request can create at most {NEW_PARTITIONS_MAX} partitions")));
+    }
+    Ok(())
+}
+
+fn unknown(name: &str) -> Error {
+    Error::not_found(format!("there is no topic {name:?}"))
+}

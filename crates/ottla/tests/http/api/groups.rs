@@ -1,0 +1,91 @@
+//! Groups, their lag, and resets.
+
+use ottla_protocol::messages::{
+    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
+    join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
+    sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
+};
+
+use super::*;
+
+#[test]
+fn resets_show_in_the_lag_at_once() {
+    let (web, path) = (Web::start(&[]), "/api/v1/groups/a%2Fb/offsets");
+    create(&web, "t", 2, json!({}));
+    send(&web, "t", json!(vec![json!({"value": "v"}); 10]));
+    assert_eq!(web.call("POST", path, &json!({"to": "latest"})).0, 404);
+    for (reset, old, new, lag) in [
+        (json!({"to": {"offset": 2}, "topic": "t", "partition": 1}), json!([null]), json!([2]), 3),
+        (json!({"to": "earliest", "topic": "t"}), json!([null, 2]), json!([0, 0]), 10),
+        (json!({"to": "latest", "dry_run": true}), json!([0, 0]), json!([5, 5]), 10),
+        (json!({"to": {"shift": i64::MAX}}), json!([0, 0]), json!([5, 5]), 0),
+        (json!({"to": {"time": 1}, "topic": "t", "partition": 0}), json!([5]), json!([0]), 5),
+    ] {
+        let changes = &web.call("POST", path, &reset).1["changes"];
+        assert_eq!((column(changes, "/old"), column(changes, "/new")), (old, new));
+        assert_eq!(web.get(TOPICS)["items"][0]["groups"], json!([{"id": "a/b", "lag": lag}]));
+    }
+    let group =
+        json!({"id": "a/b", "type": "classic", "state": "Empty", "members": 0, "topics": 1, "lag": 5});
+    assert_eq!(web.get("/api/v1/groups")["items"], json!([group]));
+    let offsets = &web.get(&format!("{path}?sort=lag"))["items"];
+    assert_eq!(
+        offsets[0],
+        json!({"topic": "t", "partition": 1, "offset": 5, "end": 5, "lag": 0, "lag_ms": 0})
+    );
+    eventually(|| web.get(path)["items"][0]["lag_ms"].as_i64().is_some_and(|ms| (1..600_000).contains(&ms)));
+    assert_eq!(web.call("DELETE", "/api/v1/groups/a%2Fb", &Value::Null).0, 200);
+    assert_eq!((web.status(path), &web.get("/api/v1/groups")["total"]), (404, &json!(0)));
+}
+
+#[test]
+fn members_of_both_protocols_show_and_prevent_changes() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({}));
+    let mut client = web.broker.client();
+    client.call(
+        1,
+        &ConsumerGroupHeartbeatRequest {
+            group_id: "new".into(),
+            member_id: "m".into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec!["t".into()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        },
+    );
+    let protocols = vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }];
+    let joined = client.call(
+        0,
+        &JoinGroupRequest {
+            group_id: "old".into(),
+            session_timeout_ms: 60_000,
+            protocol_type: "consumer".into(),
+            protocols,
+            ..Default::default()
+        },
+    );
+    let (member_id, assignment) =
+        (joined.member_id, b"\0\0\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0\0\0\0\0"[..].into());
+    let assignments =
+        vec![SyncGroupRequestAssignment { member_id: member_id.clone(), assignment, ..Default::default() }];
+    client.call(
+        0,
+        &SyncGroupRequest {
+            group_id: "old".into(),
+            generation_id: joined.generation_id,
+            member_id,
+            assignments,
+            ..Default::default()
+        },
+    );
+    for path in ["/api/v1/groups/new", "/api/v1/groups/old"] {
+        assert_eq!(web.get(path)["member_list"][0]["partitions"], json!([{"topic": "t", "partitions": [0]}]));
+        assert_eq!(
+            web.call("POST", &format!("{path}/offsets"), &json!({"to": "latest", "topic": "t"})).0,
+            409
+        );
+        assert_eq!(web.call("DELETE", path, &Value::Null).0, 409);
+    }
+    eventually(|| column(&web.get("/api/v1/groups")["items"], "/members") == json!([1, 1]));
+}

@@ -1,0 +1,61 @@
+//! The JSON API of topics, records, groups and settings.
+
+mod groups;
+mod permissions;
+mod produce;
+mod records;
+mod schemas;
+mod topics;
+
+use std::{
+    io::{BufRead, BufReader},
+    thread,
+    time::Duration,
+};
+
+use serde_json::{Value, json};
+
+use crate::web::Web;
+
+const TOPICS: &str = "/api/v1/topics";
+
+fn create(web: &Web, name: &str, partitions: usize, settings: Value) {
+    let (status, topic) =
+        web.call("POST", TOPICS, &json!({"name": name, "partitions": partitions, "settings": settings}));
+    assert_eq!((status, &topic["name"]), (201, &json!(name)), "{topic}");
+}
+
+/// Returns the outcomes.
+fn send(web: &Web, topic: &str, records: Value) -> Value {
+    let (status, mut answer) =
+        web.call("POST", &format!("{TOPICS}/{topic}/records"), &json!({"records": records}));
+    assert_eq!(status, 200, "{answer}");
+    answer["offsets"].take()
+}
+
+fn lines(web: &Web, topic: &str, query: &str) -> impl Iterator<Item = Value> + use<> {
+    let response = web.request("GET", &format!("{TOPICS}/{topic}/records?{query}"), &[], &[]);
+    assert_eq!(response.status(), 200);
+    BufReader::new(response.into_body().into_reader()).lines().map(|line| line.unwrap().parse().unwrap())
+}
+
+/// The records, and the last line.
+fn read(web: &Web, topic: &str, query: &str) -> (Value, Value) {
+    let mut lines = Vec::from_iter(lines(web, topic, query).filter(|it| it["type"] != "progress"));
+    let end = lines.pop().unwrap();
+    assert!(end["type"] == "end" && end["error"].is_null(), "{end}");
+    (lines.into(), end)
+}
+
+/// One field of each element.
+fn column(list: &Value, pointer: &str) -> Value {
+    list.as_array().unwrap().iter().map(|it| it.pointer(pointer).cloned()).collect()
+}
+
+#[track_caller]
+fn eventually(mut is_done: impl FnMut() -> bool) {
+    assert!((0..1500).any(|_| {
+        thread::park_timeout(Duration::from_millis(20));
+        is_done()
+    }));
+}

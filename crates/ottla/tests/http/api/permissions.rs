@@ -1,0 +1,93 @@
+//! Users have the permissions of Kafka's requests.
+
+use std::{
+    fs::{self, File},
+    process::Command,
+};
+
+use super::*;
+use crate::process::dir;
+
+/// Runs a command as a super user.
+fn run(web: &Web, line: &str) {
+    let password = web.dir.path().join("password");
+    fs::write(&password, "secret\n").unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .current_dir(&web.dir)
+        .args(line.split(' '))
+        .args(["-b", &web.broker.addresses[0].to_string()])
+        .stdin(File::open(password).unwrap())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn each_endpoint_needs_its_permission() {
+    let args = "--listen PLAINTEXT://127.0.0.1:0 --listen SASL_PLAINTEXT://127.0.0.1:0 --set admin.password=secret \
+                --set super.users=User:ANONYMOUS;User:admin";
+    let mut web = Web::start_in(dir(), &Vec::from_iter(args.split(' ')));
+    web.log_in("admin", "secret");
+    for topic in ["t", "hidden"] {
+        create(&web, topic, 1, json!({}));
+        send(&web, topic, json!([{"value": "v"}]));
+        for group in ["g", "hidden"] {
+            let reset = json!({"to": "earliest", "topic": topic});
+            assert_eq!(web.call("POST", &format!("/api/v1/groups/{group}/offsets"), &reset).0, 200);
+        }
+    }
+    run(&web, "user add u");
+    run(&web, "acl add --user u --operation describe --topic t --group g");
+    web.log_in("u", "secret");
+    for path in ["topics", "topics/t", "groups", "groups/g", "groups/g/offsets"] {
+        let text = web.get(&format!("/api/v1/{path}")).to_string();
+        assert!(
+            text.contains(r#""lag":1"#)
+                && !["hidden", "retention", r#""lag":2"#].iter().any(|it| text.contains(it)),
+            "{text}"
+        );
+    }
+    for path in ["topics/hidden", "topics/none/partitions", "groups/hidden", "groups/none/offsets"] {
+        assert_eq!(web.status(&format!("/api/v1/{path}")), 403);
+    }
+    let records = json!({"records": [{"value": "aGk="}]});
+    assert_eq!(web.call("POST", "/topics/t", &records).1["error_code"], 40301);
+
+    run(&web, "acl add --user u --operation read --topic t");
+    let mut tail = lines(&web, "t", "follow=true");
+    run(&web, "acl remove --user u --operation read --yes");
+    assert_eq!(tail.find(|it| it["type"] == "end").unwrap()["reason"], "error");
+
+    for (method, path, body, permission) in [
+        ("GET", "topics/t/records", Value::Null, "read --topic t"),
+        ("POST", "topics/t/records", records, "write --topic t"),
+        ("POST", "groups/g/offsets", json!({"to": "latest"}), "read --group g"),
+        ("POST", "groups/g/offsets", json!({"to": "latest", "topic": "hidden"}), "read --topic hidden"),
+        ("POST", "topics", json!({"name": "new"}), "create --topic new"),
+        ("PATCH", "topics/t", json!({"partitions": 2}), "alter --topic t"),
+        (
+            "PATCH",
+            "topics/t",
+            json!({"partitions": 3, "settings": {"retention.ms": -1}}),
+            "alter-configs --topic t",
+        ),
+        ("DELETE", "groups/g", Value::Null, "delete --group g"),
+        ("DELETE", "topics/t", Value::Null, "delete --topic t"),
+        ("GET", "settings", Value::Null, "describe-configs --cluster"),
+        ("PATCH", "settings", json!({"settings": {}}), "alter-configs --cluster"),
+    ] {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let status = || {
+            web.request(
+                method,
+                &format!("/api/v1/{path}"),
+                &[("content-type", "application/json")],
+                body.as_bytes(),
+            )
+            .status()
+        };
+        assert_eq!(status(), 403, "{permission}");
+        run(&web, &format!("acl add --user u --operation {permission}"));
+        assert!(status().is_success(), "{permission}");
+    }
+}

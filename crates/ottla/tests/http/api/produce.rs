@@ -1,0 +1,81 @@
+//! Both formats of producing, and the rules of topics.
+
+use ottla_client::producer::partitioner::KeyHash;
+
+use super::*;
+
+#[test]
+fn keys_choose_partitions_as_in_java_and_bad_records_fail_alone() {
+    let web = Web::start(&[]);
+    create(&web, "t", 7, json!({"cleanup.policy": "compact", "max.message.bytes": 200}));
+    let keys = Vec::from_iter((0..40).map(|len| "é".repeat(len % 2) + &"k".repeat(len / 2)));
+    let sent = send(&web, "t", keys.iter().map(|key| json!({"key": key, "value": "v".repeat(50)})).collect());
+    assert_eq!(
+        column(&sent, "/partition"),
+        Value::from_iter(keys.iter().map(|it| KeyHash::Murmur2.of(it.as_bytes()) % 7))
+    );
+
+    let sent = send(
+        &web,
+        "t",
+        json!([
+            {"value": "no key"},
+            {"key": "k", "value": "v".repeat(200)},
+            {"key": "k", "value": "v", "partition": 7},
+            {"key": {"base64": "/w"}, "value": null, "partition": 3, "headers": [{"name": "h", "value": {"text": "\""}}]},
+        ]),
+    );
+    for (at, word) in ["compacted", "max.message.bytes", "no partition 7"].iter().enumerate() {
+        assert!(sent[at]["error"].as_str().unwrap().contains(word), "{sent}");
+    }
+    let it = &read(&web, "t", "header=h").0[0];
+    assert_eq!(
+        json!([it["offset"], it["key"], it["value"]]),
+        json!([sent[3]["offset"], {"size": 1, "base64": "/w=="}, null])
+    );
+    assert_eq!(it["headers"], json!([{"name": "h", "value": {"size": 1, "text": "\""}}]));
+    let good = json!({"key": "k", "value": "v"});
+    for records in [json!([]), json!([good, {"key": "k"}]), json!([{"value": 1}]), json!(vec![good; 10_001])]
+    {
+        assert_eq!(web.call("POST", "/api/v1/topics/t/records", &json!({"records": records})).0, 400);
+    }
+    assert_eq!(web.get("/api/v1/topics/t")["records"], 41);
+}
+
+#[test]
+fn every_codec_is_written_and_searched() {
+    let (web, long) = (Web::start(&[]), "€".repeat(400_000) + "needle");
+    for codec in ["gzip", "snappy", "lz4", "zstd"] {
+        create(&web, codec, 1, json!({"compression.type": codec, "max.message.bytes": 2_000_000}));
+        send(&web, codec, json!([{"value": "hay"}, {"value": long}, {"value": "hay"}]));
+        assert!(web.get(&format!("{TOPICS}/{codec}"))["bytes"].as_u64().unwrap() < 200_000);
+        let cut = json!([{"size": long.len(), "text": long[..16_383], "cut": true}]);
+        assert!(column(&read(&web, codec, "value=needle").0, "/value") == cut);
+    }
+    assert!(read(&web, "lz4", "offset=1&limit=1&full=true").0[0]["value"]["text"] == long);
+}
+
+#[test]
+fn confluents_format() {
+    let web = Web::start(&[]);
+    let post = |format: &str, records: &str| {
+        let (media, body) =
+            (format!("application/vnd.kafka.{format}.v2+json"), format!(r#"{{"records":{records}}}"#));
+        let mut response = web.request("POST", "/topics/t", &[("content-type", &media)], body.as_bytes());
+        response.body_mut().read_to_string().unwrap().parse::<Value>().unwrap()
+    };
+    let offsets = json!([{"partition": 0, "offset": 0, "error_code": null, "error": null}]);
+    assert_eq!(
+        post("json", r#"[{"key":"k","value":{"b":1.10,"a":2}}]"#),
+        json!({"offsets": offsets, "key_schema_id": null, "value_schema_id": null})
+    );
+    assert_eq!(
+        column(&post("binary", r#"[{"value":"aGk="},{"partition":5}]"#)["offsets"], "/error_code"),
+        json!([null, 1])
+    );
+    assert_eq!(post("binary", r#"[{"value":"?"}]"#)["error_code"], 422);
+    assert_eq!(post("avro", "[{}]")["error_code"], 415);
+    let records = read(&web, "t", "").0;
+    assert_eq!(column(&records, "/value/text"), json!(["hi", r#"{"b":1.10,"a":2}"#]));
+    assert_eq!(column(&records, "/key/text"), json!([null, "\"k\""]));
+}

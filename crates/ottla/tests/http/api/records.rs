@@ -1,0 +1,177 @@
+//! Reading, searching and following.
+
+use ottla_protocol::{
+    ErrorCode, Records,
+    messages::{
+        end_txn::EndTxnRequest,
+        init_producer_id::InitProducerIdRequest,
+        produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
+    },
+};
+use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+
+use super::*;
+
+/// Appends a batch to the topic `t`. The value of each record is its time.
+fn append(web: &Web, index: i32, mut batch: BatchBuilder, transaction: Option<&str>, times: &[i64]) {
+    for time in times {
+        let value = time.to_string();
+        batch
+            .push(&NewRecord {
+                timestamp: TimestampMs(*time),
+                value: Some(value.as_bytes()),
+                ..Default::default()
+            })
+            .unwrap();
+    }
+    let partition_data = vec![PartitionProduceData {
+        index,
+        records: Records::Bytes(batch.build().unwrap()),
+        ..Default::default()
+    }];
+    let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest {
+        acks: -1,
+        transactional_id: transaction.map(Into::into),
+        topic_data,
+        ..Default::default()
+    };
+    assert_eq!(
+        web.broker.client().call(12, &request).responses[0].partition_responses[0].error_code,
+        ErrorCode::NONE
+    );
+}
+
+/// One field of all records of the topic `t`, page by page.
+fn paged(web: &Web, query: &str, field: &str) -> Vec<i64> {
+    let (mut all, mut cursor) = (Vec::new(), String::new());
+    loop {
+        let (records, end) = read(web, "t", &format!("{query}&cursor={cursor}"));
+        all.extend(records.as_array().unwrap().iter().map(|it| it[field].as_i64().unwrap()));
+        if end["reason"] == "complete" {
+            return all;
+        }
+        cursor = end["cursor"].as_str().unwrap().into();
+    }
+}
+
+/// Expects these values in both orders, with small and large pages.
+#[track_caller]
+fn check(web: &Web, query: &str, field: &str, expected: impl IntoIterator<Item = i64>) {
+    let mut expected = Vec::from_iter(expected);
+    for order in ["oldest", "newest"] {
+        for limit in [expected.len() / 7 + 1, 100_000] {
+            assert_eq!(paged(web, &format!("{query}&order={order}&limit={limit}"), field), expected);
+        }
+        expected.reverse();
+    }
+}
+
+#[test]
+fn partitions_are_merged_by_time_and_cursors_miss_nothing() {
+    let web = Web::start(&[]);
+    // With so many partitions, each has room for fewer matches than a batch has.
+    create(&web, "t", 200, json!({"retention.ms": -1}));
+    for (partition, batch) in [(0, 17), (1, 60), (2, 200)] {
+        for times in Vec::from_iter((partition..600).step_by(3)).chunks(batch) {
+            append(&web, partition as i32, BatchBuilder::new(), None, times);
+        }
+    }
+    check(&web, "", "time", 0..600);
+    check(
+        &web,
+        "value=7&any=3",
+        "time",
+        (0..600).filter(|it| ['7', '3'].iter().all(|digit| it.to_string().contains(*digit))),
+    );
+    assert_eq!(paged(&web, "time=3&limit=3", "time"), [3, 2, 1, 0]);
+    assert_eq!(paged(&web, "time=598&order=oldest", "time"), [598, 599]);
+    assert_eq!(paged(&web, "partition=1&offset=2&limit=1", "time"), [7, 4, 1]);
+    let (none, end) = read(&web, "t", "key=7");
+    assert_eq!(
+        json!([none, end["records"], end["bytes"], end["fraction"]]),
+        json!([[], 600, web.get("/api/v1/topics/t")["bytes"], 1.0])
+    );
+    let end = read(&web, "t", "limit=150").1;
+    assert_eq!(end["fraction"], 0.25);
+    let reversed = format!("order=oldest&cursor={}", end["cursor"].as_str().unwrap());
+    assert_eq!(
+        [&reversed, "offset=1", "partition=200"].map(|it| web.status(&format!("{TOPICS}/t/records?{it}"))),
+        [400, 400, 404]
+    );
+}
+
+#[test]
+fn only_committed_records_show() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({"retention.ms": -1}));
+    let (mut client, transactional_id) = (web.broker.client(), Some("x".into()));
+    let init = client.call(
+        1,
+        &InitProducerIdRequest { transactional_id, transaction_timeout_ms: 600_000, ..Default::default() },
+    );
+    let (producer_id, mut producer_epoch) = (init.producer_id, init.producer_epoch);
+    for (time, outcome) in [(10, Some(false)), (20, Some(true)), (30, Some(false)), (40, None)] {
+        let batch = BatchBuilder::new().transactional().producer(
+            ProducerId(producer_id),
+            ProducerEpoch(producer_epoch),
+            Sequence(0),
+        );
+        append(&web, 0, batch, Some("x"), &[time, time + 1]);
+        append(&web, 0, BatchBuilder::new(), None, &[time + 2]);
+        if let Some(committed) = outcome {
+            let end = EndTxnRequest {
+                transactional_id: "x".into(),
+                producer_id,
+                producer_epoch,
+                committed,
+                ..Default::default()
+            };
+            producer_epoch = client.call(5, &end).producer_epoch;
+        }
+    }
+    check(&web, "", "time", [12, 20, 21, 22, 32]);
+    check(&web, "uncommitted=true", "time", (10..43).filter(|it| it % 10 < 3));
+}
+
+#[test]
+fn gaps_of_compaction_are_crossed() {
+    let web = Web::start(&["--set", "log.cleaner.backoff.ms=20"]);
+    create(
+        &web,
+        "t",
+        1,
+        json!({"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0}),
+    );
+    for first in ["a", "same", "same", "b"] {
+        send(
+            &web,
+            "t",
+            (0..500).map(|at| json!({"key": if at == 7 { first } else { "same" }, "value": "old"})).collect(),
+        );
+    }
+    eventually(|| {
+        send(&web, "t", json!([{"key": "same", "value": "new".repeat(30_000)}]));
+        read(&web, "t", "value=old&limit=3").0[2].is_null()
+    });
+    check(&web, "value=old", "offset", [7, 1507]);
+}
+
+#[test]
+fn followers_get_new_records_and_free_their_place() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({}));
+    send(&web, "t", json!([{"value": "x old"}]));
+    let mut tail = lines(&web, "t", "follow=true&value=x").filter(|it| it["type"] != "progress");
+    web.call("PATCH", "/api/v1/topics/t", &json!({"partitions": 2}));
+    for partition in [0, 1] {
+        send(&web, "t", json!([{"value": "y"}, {"value": "x new", "partition": partition}]));
+        assert_eq!(tail.next().unwrap()["value"]["text"], "x new");
+    }
+    let others = Vec::from_iter((0..15).map(|_| lines(&web, "t", "follow=true")));
+    assert_eq!(web.status("/api/v1/topics/t/records"), 429);
+    drop(others);
+    eventually(|| web.status("/api/v1/topics/t/records") == 200);
+    web.call("DELETE", "/api/v1/topics/t", &Value::Null);
+    assert_eq!(tail.next().unwrap()["reason"], "error");
+}
