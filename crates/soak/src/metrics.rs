@@ -1,0 +1,105 @@
+//! Compares the broker's metrics with what the clients did and with what the kernel reports.
+
+use std::{ops::RangeInclusive, rc::Rc};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::{
+    lane::{Kind, Lane},
+    resources::Sample,
+};
+
+/// A scrape while the load is drained.
+pub struct Scrape {
+    /// The body of `/metrics`.
+    pub text: String,
+    /// The acknowledged records of each lane.
+    pub acknowledged: Vec<u64>,
+    /// The kernel's figures.
+    pub sample: Sample,
+}
+
+impl Scrape {
+    /// Checks the gauges, and the growth of the counters since an earlier scrape of the same process.
+    pub fn check(&self, earlier: &Self, lanes: &[Rc<Lane>]) -> Result<()> {
+        let gauge = |series: &str, expected| within(series, self.value(series)?, expected);
+        let counter = |series: &str, expected| {
+            let growth = self.value(series)? - earlier.value(series).unwrap_or(0.0);
+            within(&format!("the growth of {series}"), growth, expected)
+        };
+        let topics = lanes.len() as u64;
+        gauge("ottla_topics", topics..=topics)?;
+        gauge("ottla_partitions", topics..=topics)?;
+        gauge("ottla_disk_full", 0..=0)?;
+        // Connections come and go between the scrape and the sample.
+        let Sample { resident, descriptors, .. } = self.sample;
+        gauge("process_open_fds", descriptors.saturating_sub(10)..=descriptors + 10)?;
+        gauge("process_resident_memory_bytes", resident * 4 / 5..=resident * 6 / 5)?;
+        gauge(r#"ottla_connections{protocol="PLAINTEXT"}"#, topics..=descriptors)?;
+        for (index, lane) in lanes.iter().enumerate() {
+            let (topic, size) = (lane.topic, lane.size as u64);
+            let least = self.acknowledged[index] - earlier.acknowledged[index];
+            // Aborted records count too.
+            let most = if lane.kind == Kind::Transactional { 2 * least + 1000 } else { least };
+            counter(&format!(r#"ottla_topic_records_total{{topic="{topic}"}}"#), least..=most)?;
+            let bytes = least * size / 2..=most * (size + 100);
+            counter(&format!(r#"ottla_topic_bytes_total{{topic="{topic}",direction="in"}}"#), bytes)?;
+            if matches!(lane.kind, Kind::Group(_)) {
+                gauge(&format!(r#"ottla_group_lag_records{{group="{topic}",topic="{topic}"}}"#), 0..=0)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn value(&self, series: &str) -> Result<f64> {
+        let value = self.text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        Ok(value.with_context(|| format!("{series} is missing"))?.parse()?)
+    }
+}
+
+fn within(name: &str, value: f64, expected: RangeInclusive<u64>) -> Result<()> {
+    let (least, most) = expected.into_inner();
+    ensure!(
+        (least as f64..=most as f64).contains(&value),
+        "{name} is {value}, but must be {least} to {most}"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each series with a right and a wrong value.
+    const SERIES: [(&str, u64, u64); 9] = [
+        ("ottla_topics", 1, 2),
+        ("ottla_partitions", 1, 0),
+        ("ottla_disk_full", 0, 1),
+        ("process_open_fds", 52, 70),
+        ("process_resident_memory_bytes", 1000, 1),
+        (r#"ottla_connections{protocol="PLAINTEXT"}"#, 20, 600),
+        (r#"ottla_topic_records_total{topic="classic"}"#, 13, 14),
+        (r#"ottla_topic_bytes_total{topic="classic",direction="in"}"#, 6000, 12_000),
+        (r#"ottla_group_lag_records{group="classic",topic="classic"}"#, 0, 1),
+    ];
+
+    fn check(text: &str) -> Result<()> {
+        let sample = Sample { resident: 1000, anonymous: 0, descriptors: 50 };
+        let scrape = |text: &str, count| Scrape { text: text.to_owned(), acknowledged: vec![count], sample };
+        let mut lanes = Lane::all();
+        lanes.retain(|lane| lane.topic == "classic");
+        scrape(text, 110).check(&scrape(r#"ottla_topic_records_total{topic="classic"} 3"#, 100), &lanes)
+    }
+
+    #[test]
+    fn finds_each_wrong_or_missing_series() {
+        let text = SERIES.map(|(series, right, _)| format!("{series} {right}\n")).concat();
+        check(&text).unwrap();
+        for (series, right, wrong) in SERIES {
+            for planted in [format!("{series} {wrong}"), String::new()] {
+                let error = check(&text.replace(&format!("{series} {right}"), &planted)).unwrap_err();
+                assert!(error.to_string().contains(series), "{error}");
+            }
+        }
+    }
+}

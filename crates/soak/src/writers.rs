@@ -1,0 +1,98 @@
+//! The producers of the lanes.
+
+use std::{ops::Range, rc::Rc};
+
+use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
+use ottla_client::{ErrorKind, TransactionalProducer, producer::CommitError};
+use tokio::time::sleep;
+
+use crate::{
+    lane::{Kind, Lane},
+    load::{Load, PATIENCE},
+};
+
+/// Writes to a lane with an idempotent producer. It retries for longer than any fault, so no record may fail.
+pub async fn write(load: Rc<Load>, lane: Rc<Lane>, mut random: Rng) -> Result<()> {
+    let producer =
+        load.client()?.producer().compression(lane.compression).delivery_timeout(5 * PATIENCE).build()?;
+    loop {
+        let mut deliveries = Vec::new();
+        for number in next_burst(&load, &[&lane], &mut random).await {
+            deliveries.push((number, producer.enqueue(lane.record(number)).await?));
+        }
+        for (number, delivery) in deliveries {
+            let record = || format!("record {number} of topic {}", lane.topic);
+            let offset = delivery.await.with_context(record)?.offset;
+            ensure!(offset.is_none_or(|it| it == number as i64), "{} got offset {offset:?}", record());
+            lane.acknowledged.set(number + 1);
+        }
+    }
+}
+
+/// Writes the same numbers to all transactional lanes, and aborts one transaction in five.
+pub async fn write_transactions(load: Rc<Load>, mut random: Rng) -> Result<()> {
+    let lanes: Vec<&Lane> =
+        load.lanes.iter().map(Rc::as_ref).filter(|it| it.kind == Kind::Transactional).collect();
+    let client = load.client()?;
+    loop {
+        let build = async { Ok(client.producer().transactional_id("soak").build_transactional().await?) };
+        let Some(mut producer) = load.attempt("transactional producers", build).await else { continue };
+        loop {
+            let numbers = next_burst(&load, &lanes, &mut random).await;
+            let commits = random.u8(..5) > 0;
+            let name = if commits { "transactions committed" } else { "transactions aborted" };
+            let outcome = load.attempt(name, transact(&mut producer, &lanes, numbers.clone(), commits)).await;
+            let end = if commits && outcome.is_some() { numbers.end } else { numbers.start };
+            for lane in &lanes {
+                lane.sent.set(end);
+                lane.acknowledged.set(end);
+            }
+            if outcome.is_none() {
+                break;
+            }
+        }
+    }
+}
+
+/// Runs one transaction. After an error, its records must never become visible.
+async fn transact(
+    producer: &mut TransactionalProducer,
+    lanes: &[&Lane],
+    numbers: Range<u64>,
+    commits: bool,
+) -> Result<()> {
+    let transaction = producer.begin().await?;
+    for number in numbers {
+        for lane in lanes {
+            drop(transaction.enqueue(lane.record(number)).await?);
+        }
+    }
+    if !commits {
+        transaction.flush(PATIENCE).await?;
+        return Ok(transaction.abort().await?);
+    }
+    let mut outcome = transaction.commit().await;
+    loop {
+        match outcome {
+            Err(CommitError::Unknown(it)) if it.error().kind() == ErrorKind::Timeout => {
+                outcome = it.commit().await
+            }
+            other => return Ok(other?),
+        }
+    }
+}
+
+/// Waits until the writer of these lanes may send. Returns the numbers, and marks them as sent.
+async fn next_burst(load: &Load, lanes: &[&Lane], random: &mut Rng) -> Range<u64> {
+    sleep(load.interval.get().mul_f64(2.0 * random.f64())).await;
+    while load.is_paused.get() || lanes.iter().any(|lane| lane.is_reader_behind()) {
+        sleep(load.interval.get()).await;
+    }
+    let start = lanes[0].acknowledged.get();
+    let end = start + random.u64(1..=lanes[0].burst_max());
+    for lane in lanes {
+        lane.sent.set(end);
+    }
+    start..end
+}
