@@ -3,7 +3,7 @@
 //! A key is stored as its SipHash of 128 bits. The hash has a new random key in each round. So nobody can choose a key that
 //! collides with another one, and so removes its value.
 
-use std::ops::Range;
+use std::{hint::black_box, ops::Range};
 
 use ottla_records::Offset;
 use siphasher::sip128::SipHasher13;
@@ -13,11 +13,15 @@ type Slot = [u32; 5];
 
 /// The share of the slots that may be used, in percent.
 const LOAD: usize = 85;
+/// How many keys go into their slots together.
+const QUEUE: usize = 64;
 
 /// The keys of the records from an offset on.
 pub(super) struct KeyMap {
     hasher: SipHasher13,
     slots: Vec<Slot>,
+    /// Keys that are not yet in their slots.
+    queue: Vec<Slot>,
     /// How many more keys fit.
     room: usize,
     /// One bit for each number: whether a later record has the same key. It saves hashing these keys again.
@@ -37,6 +41,7 @@ impl KeyMap {
         Self {
             hasher: SipHasher13::new_with_key(secret),
             slots: vec![[0; 5]; slots],
+            queue: Vec::with_capacity(QUEUE),
             room: slots * LOAD / 100,
             replaced,
             first: None,
@@ -54,25 +59,38 @@ impl KeyMap {
         self.end
     }
 
-    /// Adds the next record.
+    /// Adds the next record. It counts after [`flush`](Self::flush).
     pub(super) fn insert(&mut self, key: &[u8], offset: Offset) {
         let number = (offset.0 - self.first.get_or_insert(offset).0 + 1) as usize;
         if offset >= self.end || self.room == 0 || number / 8 >= self.replaced.len() {
             self.end = self.end.min(offset);
             return;
         }
-        let (at, [a, b, c, d]) = self.find(key);
-        match self.slots[at][4] as usize {
-            0 => self.room -= 1,
-            earlier => self.replaced[earlier / 8] |= 1 << (earlier % 8),
+        self.queue.push(self.slot(key, number as u32));
+        if self.queue.len() == QUEUE.min(self.room) {
+            self.flush();
         }
-        self.slots[at] = [a, b, c, d, number as u32];
+    }
+
+    /// Puts the queued keys into their slots.
+    pub(super) fn flush(&mut self) {
+        // These reads do not depend on each other, so their cache misses overlap.
+        black_box(self.queue.iter().fold(0, |all, new| all ^ self.slots[self.home(new)][4]));
+        for new in &self.queue {
+            let at = self.find(new);
+            match self.slots[at][4] as usize {
+                0 => self.room -= 1,
+                earlier => self.replaced[earlier / 8] |= 1 << (earlier % 8),
+            }
+            self.slots[at] = *new;
+        }
+        self.queue.clear();
     }
 
     /// Whether a later mapped record has the same key.
     pub(super) fn is_replaced(&self, key: &[u8], offset: Offset) -> bool {
         match self.first {
-            Some(first) if offset < first => self.slots[self.find(key).0][4] != 0,
+            Some(first) if offset < first => self.slots[self.find(&self.slot(key, 0))][4] != 0,
             _ => self.is_known_replaced(offset),
         }
     }
@@ -83,14 +101,22 @@ impl KeyMap {
         self.replaced.get(number / 8).is_some_and(|bits| bits & 1 << (number % 8) != 0)
     }
 
-    /// The slot that has the key or is free for it, and the hash of the key.
-    fn find(&self, key: &[u8]) -> (usize, [u32; 4]) {
+    fn slot(&self, key: &[u8], number: u32) -> Slot {
         let (high, low) = self.hasher.hash(key).as_u64();
-        let hash = [high, high >> 32, low, low >> 32].map(|part| part as u32);
-        let mut at = ((u128::from(high) * self.slots.len() as u128) >> 64) as usize;
-        while self.slots[at][4] != 0 && self.slots[at][..4] != hash {
+        [high, high >> 32, low, low >> 32, number.into()].map(|part| part as u32)
+    }
+
+    /// Where the search for a hash begins.
+    fn home(&self, wanted: &Slot) -> usize {
+        ((u128::from(wanted[0]) * self.slots.len() as u128) >> 32) as usize
+    }
+
+    /// The slot that has this hash, or is free for it.
+    fn find(&self, wanted: &Slot) -> usize {
+        let mut at = self.home(wanted);
+        while self.slots[at][4] != 0 && self.slots[at][..4] != wanted[..4] {
             at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
         }
-        (at, hash)
+        at
     }
 }

@@ -101,6 +101,8 @@ impl<'a> Output<'a> {
         };
         let mut files = [self.batches, self.offsets, self.times, state];
         files.iter_mut().try_for_each(NewFile::write)?;
+        // The first sync then commits the blocks of all four files.
+        files.iter().try_for_each(|new| new.file.start_writeback(0, new.written))?;
         files.iter().try_for_each(|new| new.file.sync())?;
         Ok(Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned)))
     }

@@ -115,6 +115,7 @@ impl Cleaner {
             });
             mapped.map_err(|error| unreadable(&batch, &error))?;
         }
+        keys.flush();
         Ok(())
     }
 }
