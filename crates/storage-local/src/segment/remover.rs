@@ -24,6 +24,9 @@ use crate::{
 
 /// How long the remover leaves the disk to others after each freed piece.
 const FREEING_PAUSE: Duration = Duration::from_millis(3);
+/// The same for each freed MiB, while less than [`SMALL_BACKLOG`] bytes wait.
+const RELAXED_PAUSE: Duration = Duration::from_millis(10);
+const SMALL_BACKLOG: u64 = 256 << 20;
 /// How long the remover waits before it checks files in use again, or a disk that was full.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How many deleted logs share one sync.
@@ -113,7 +116,11 @@ impl Remover {
     /// Runs until it is told to stop, or until the disk fails.
     pub(crate) fn run(mut self) {
         while self.faults.first().is_none() {
+            let backlog = self.freeing.bytes();
             let pause = match (self.freeing.step(), self.freeing.is_empty()) {
+                (true, _) if backlog < SMALL_BACKLOG => {
+                    Some(FREEING_PAUSE.max(RELAXED_PAUSE * ((backlog - self.freeing.bytes()) >> 20) as u32))
+                }
                 (true, _) => Some(FREEING_PAUSE),
                 (false, false) => Some(RETRY_PAUSE),
                 (false, true) => None,
