@@ -113,7 +113,7 @@ impl Transactions {
                 partition = partition.partition.0,
                 producer = producer.id.0,
                 "an open transaction belongs to no transactional id, and holds back consumers of committed records; \
-                 `ottla transaction abort` ends it"
+                 `ottla transaction abort --topic TOPIC` ends it"
             );
         }
         Ok(Self { slots: Mutex::new(slots), memory, listing: tokio::sync::Mutex::default() })
