@@ -83,6 +83,11 @@ impl Cleaner {
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
             bytes_after += rewrite.replace_next(base)?;
         }
+        {
+            let mut metrics = self.metrics.lock();
+            metrics.compacted_bytes += bytes_before;
+            metrics.compaction_removed_bytes += bytes_before.saturating_sub(bytes_after);
+        }
         let ms = (self.clock.monotonic() - began).as_millis();
         tracing::info!(
             bytes_before,
