@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{lag::LagSnapshot, services::Services};
 
 /// About how much memory the name of a topic and its entries in the broker's tables take.
-const LISTED_BYTES: usize = 400;
+const LISTED_BYTES: usize = 464;
 /// How long a report waits for the lag, which needs the disk.
 const LAG_PATIENCE: Duration = Duration::from_secs(2);
 

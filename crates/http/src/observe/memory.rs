@@ -17,7 +17,7 @@ use crate::reply::Reply;
 const TOP: usize = 10;
 /// The measured memory of an idle connection.
 const CONNECTION_BYTES: usize = 6 << 10;
-/// What TLS adds to that.
+/// An estimate of what TLS adds to that.
 const TLS_BYTES: usize = 8 << 10;
 
 /// One use of memory.

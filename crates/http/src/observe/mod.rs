@@ -56,7 +56,6 @@ pub(crate) async fn memory<S: Storage>(request: Request<S>) -> Answer {
 
 pub(crate) async fn history<S: Storage>(request: Request<S>) -> Answer {
     let (services, clock) = (admit(&request, Operation::Describe)?, request.broker().clock());
-    services.broker().metrics().note_activity();
     services.observed.history.borrow_mut().report(&request.query, &**clock)
 }
 
@@ -82,6 +81,9 @@ pub(crate) async fn close_connection<S: Storage>(request: Request<S>) -> Answer 
 /// Tells whether the user may describe a resource.
 type Visible<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
 
+/// Checks the permission, and wakes the sampler, so that the next report is current.
 fn admit<S: Storage>(request: &Request<S>, operation: Operation) -> Result<&Services<S>, Error> {
-    request.check(operation, ResourceKind::Cluster, CLUSTER).map(|()| &*request.services)
+    request.check(operation, ResourceKind::Cluster, CLUSTER)?;
+    request.broker().metrics().note_activity();
+    Ok(&request.services)
 }

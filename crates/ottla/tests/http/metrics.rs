@@ -1,6 +1,6 @@
 //! Metrics, history, findings and connections.
 
-use std::{env, fs, path::Path, process::Command};
+use std::{env, fs, os::unix::fs::FileExt, path::Path, process::Command};
 
 use ottla_protocol::messages::{
     api_versions::ApiVersionsRequest,
@@ -196,7 +196,7 @@ fn connections_are_listed_refused_and_closed() {
         );
         client
     });
-    let _more = [(); 9].map(|()| web.broker.client());
+    let more = [(); 9].map(|()| web.broker.client());
     let refused = finding(&web, "Connections are refused");
     check(&web, &[("connections_refused_total", 1.0), (r#"connections{protocol="PLAINTEXT"}"#, 10.0)]);
     assert_eq!(web.get("/api/v1/connections?search=ZEB")["total"], 1);
@@ -211,6 +211,9 @@ fn connections_are_listed_refused_and_closed() {
     assert_eq!(close(), 200);
     clients[1].expect_close();
     until(|| close() == 404);
+    drop(more);
+    until(|| web.get("/api/v1/connections")["total"] == 1);
+    run(&web, &refused["command"].as_str().unwrap().replace("NUMBER", "20"));
     clients[0].call(0, &ApiVersionsRequest::default());
 }
 
@@ -238,4 +241,25 @@ fn the_reports_need_permissions_on_the_cluster() {
     });
     check(&web, &[("failed_logins_total", 1.0)]);
     assert_eq!(web.get("/api/v1/connections?search=eve")["items"][0]["protocol"], "SASL_PLAINTEXT");
+}
+
+#[test]
+fn compaction_counts_its_bytes_and_its_failures() {
+    let web = Web::start(&["--set", "log.cleaner.backoff.ms=50"]);
+    let mut client = web.broker.client();
+    let (request, length) = produce("a", BatchBuilder::new(), 1, &vec![7; 900_000]);
+    create(&mut client, "a", 1);
+    run(&web, "ottla config set --topic=a segment.bytes=1048576 retention.ms=-1");
+    for _ in 0..12 {
+        client.call(9, &request);
+    }
+    // The segments before a damaged one are still compacted.
+    let segment = web.dir.path().join("ottla-data/logs/1/00000000000000000003.log");
+    until(|| segment.with_file_name("00000000000000000004.log").exists());
+    fs::File::options().write(true).open(segment).unwrap().write_all_at(b"damage", 1000).unwrap();
+    run(&web, "ottla config set --topic=a cleanup.policy=compact");
+    finding(&web, "Compaction fails");
+    check(&web, &[("compaction_failing_partitions", 1.0), ("compaction_removed_bytes_total", 2.0 * length)]);
+    run(&web, "ottla topic delete a --yes");
+    until(|| scrape(&web)["ottla_compaction_failing_partitions"] == 0.0);
 }

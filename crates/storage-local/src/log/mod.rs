@@ -36,7 +36,7 @@ use crate::segment::writer::WriteProgress;
 const RECENT_RUNS: u32 = 64;
 
 /// About how much memory the name of a log and its entries in the tables of the store take.
-const LISTED_BYTES: usize = 160;
+const LISTED_BYTES: usize = 96;
 /// About how much memory a segment takes, with its part of the checkpoint.
 const SEGMENT_BYTES: usize = 512;
 
