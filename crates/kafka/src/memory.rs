@@ -64,6 +64,11 @@ pub(crate) struct Held {
 }
 
 impl Held {
+    /// Its size.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Whether it uses the reserve.
     pub(crate) fn has_turn(&self) -> bool {
         self.turn.is_some()

@@ -109,7 +109,7 @@ impl<'a, S: Storage> Requests<'a, S> {
             }
             self.wait().await?;
             self.make_room().await;
-            usage.request_bytes.store(self.buffer.capacity(), Ordering::Relaxed);
+            usage.request_bytes.store(self.held.bytes(), Ordering::Relaxed);
             let room = self.buffer.capacity() - self.buffer.len();
             // A socket can seem readable and have nothing. Only `wait` may wait, because it has the time limits.
             let Some(read) = self.stream.read_now(&mut self.buffer).await? else {
@@ -282,7 +282,8 @@ impl<'a, S: Storage> Requests<'a, S> {
         let have = self.buffer.len();
         let whole = self.announced().ok().flatten().unwrap_or(0);
         let wanted = whole.min(have * 4).max(have + 1).max(self.read_size.get());
-        let room = self.buffer.capacity();
+        // `reserve` may have allocated more than is counted.
+        let room = self.buffer.capacity().min(self.held.bytes());
         if room > have && room >= wanted.min(whole.max(have + self.read_size.get() / 4)) {
             return;
         }
