@@ -92,6 +92,9 @@ fn traffic_errors_and_lag_are_counted() {
             .round()
             == 10_005.0
     });
+    web.call("POST", "/api/v1/topics/a/records", &json!({ "records": [{ "value": "v" }] }));
+    check(&web, &[(r#"topic_records_total{topic="a"}"#, 10_006.0)]);
+    until(|| web.get("/api/v1/topics/a")["bytes_in_rate"].as_f64() > Some(0.0));
     check_documents(&scrape_text(&web));
 
     run(&web, &format!("{} --yes", late["command"].as_str().unwrap()));
