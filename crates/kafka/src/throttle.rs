@@ -220,7 +220,10 @@ fn announce(frame: &mut Frame, key: ApiKey, version: i16, wait: Duration) {
 /// Where an encoded response has its throttle time.
 fn throttle_time_at(response: &Bytes, key: ApiKey, version: i16) -> Option<usize> {
     let first_version = match key {
-        ApiKey::SASL_HANDSHAKE | ApiKey::SASL_AUTHENTICATE | ApiKey::DESCRIBE_QUORUM => return None,
+        ApiKey::SASL_HANDSHAKE
+        | ApiKey::SASL_AUTHENTICATE
+        | ApiKey::DESCRIBE_QUORUM
+        | ApiKey::WRITE_TXN_MARKERS => return None,
         ApiKey::METADATA | ApiKey::OFFSET_COMMIT | ApiKey::OFFSET_FETCH => 3,
         ApiKey::LIST_OFFSETS
         | ApiKey::JOIN_GROUP
@@ -290,7 +293,12 @@ mod tests {
 
     #[test]
     fn the_throttle_time_is_written_into_every_response() {
-        let mut tested = vec![ApiKey::SASL_HANDSHAKE, ApiKey::SASL_AUTHENTICATE, ApiKey::DESCRIBE_QUORUM];
+        let mut tested = vec![
+            ApiKey::SASL_HANDSHAKE,
+            ApiKey::SASL_AUTHENTICATE,
+            ApiKey::DESCRIBE_QUORUM,
+            ApiKey::WRITE_TXN_MARKERS,
+        ];
         macro_rules! check {
             ($($module:ident $response:ident),* $(,)?) => {$(
                 let response = messages::$module::$response { throttle_time_ms: 5, ..Default::default() };
@@ -298,6 +306,8 @@ mod tests {
             )*};
         }
         check!(
+            add_offsets_to_txn AddOffsetsToTxnResponse,
+            add_partitions_to_txn AddPartitionsToTxnResponse,
             alter_client_quotas AlterClientQuotasResponse,
             alter_configs AlterConfigsResponse,
             alter_partition_reassignments AlterPartitionReassignmentsResponse,
@@ -320,8 +330,10 @@ mod tests {
             describe_log_dirs DescribeLogDirsResponse,
             describe_producers DescribeProducersResponse,
             describe_topic_partitions DescribeTopicPartitionsResponse,
+            describe_transactions DescribeTransactionsResponse,
             describe_user_scram_credentials DescribeUserScramCredentialsResponse,
             elect_leaders ElectLeadersResponse,
+            end_txn EndTxnResponse,
             fetch FetchResponse,
             find_coordinator FindCoordinatorResponse,
             get_telemetry_subscriptions GetTelemetrySubscriptionsResponse,
@@ -334,6 +346,7 @@ mod tests {
             list_groups ListGroupsResponse,
             list_offsets ListOffsetsResponse,
             list_partition_reassignments ListPartitionReassignmentsResponse,
+            list_transactions ListTransactionsResponse,
             metadata MetadataResponse,
             offset_commit OffsetCommitResponse,
             offset_delete OffsetDeleteResponse,
@@ -342,6 +355,7 @@ mod tests {
             produce ProduceResponse,
             push_telemetry PushTelemetryResponse,
             sync_group SyncGroupResponse,
+            txn_offset_commit TxnOffsetCommitResponse,
             update_features UpdateFeaturesResponse,
         );
         let versions = messages::api_versions::ApiVersionsResponse {
