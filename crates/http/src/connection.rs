@@ -15,6 +15,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::{
     reply::{Answer, Reply},
     server::CertificateSource,
+    socket::Socket,
 };
 
 /// How long a connection may wait before a request or within its head.
@@ -36,7 +37,14 @@ pub(crate) struct Peer {
     pub(crate) has_tls: Cell<bool>,
     /// Whether one of its requests has passed authentication.
     pub(crate) is_admitted: Cell<bool>,
-    last_request: Cell<Instant>,
+    last_active: Cell<Instant>,
+}
+
+impl Peer {
+    /// Notes a request, or a part of a response.
+    pub(crate) fn mark_active(&self) {
+        self.last_active.set(Instant::now());
+    }
 }
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
@@ -57,12 +65,11 @@ pub(crate) async fn accept(
             continue;
         };
         open.retain(|(_, task)| !task.is_finished());
-        // Strangers go first, unless they are so few that they may just have arrived.
+        // Close clients that were not admitted first, unless they are so few that they may just have arrived.
         let is_flooded = open.iter().filter(|(peer, _)| !peer.is_admitted.get()).count() > most / 4;
         if open.len() >= most
-            && let Some(at) = (0..open.len()).min_by_key(|at| {
-                (is_flooded && open[*at].0.is_admitted.get(), open[*at].0.last_request.get())
-            })
+            && let Some(at) = (0..open.len())
+                .min_by_key(|at| (is_flooded && open[*at].0.is_admitted.get(), open[*at].0.last_active.get()))
         {
             let (_, task) = open.swap_remove(at);
             task.abort();
@@ -72,7 +79,7 @@ pub(crate) async fn accept(
             address,
             has_tls: false.into(),
             is_admitted: false.into(),
-            last_request: Instant::now().into(),
+            last_active: Instant::now().into(),
         });
         let serving = serve(stream, peer.clone(), tls.clone(), answering.clone());
         open.push((
@@ -95,7 +102,7 @@ async fn serve(
     stream.set_nodelay(true)?;
     let stream = timeout(IDLE, handshake(stream, &peer, tls)).await??;
     let service = service_fn(|request| {
-        peer.last_request.set(Instant::now());
+        peer.mark_active();
         let answer = answering(request, peer.clone());
         async { Ok::<_, Infallible>(answer.await.unwrap_or_else(Reply::from).into_response()) }
     });
@@ -106,11 +113,12 @@ async fn serve(
 
 async fn handshake(
     stream: TcpStream,
-    peer: &Peer,
+    peer: &Rc<Peer>,
     tls: Option<CertificateSource>,
 ) -> io::Result<Box<dyn Stream>> {
     let mut first = [0];
     stream.peek(&mut first).await?;
+    let stream = Socket::new(stream, peer.clone());
     let Some(certificates) = tls.filter(|_| first == [TLS_HANDSHAKE]) else { return Ok(Box::new(stream)) };
     peer.has_tls.set(true);
     Ok(Box::new(TlsAcceptor::from(certificates()).accept(stream).await?))

@@ -59,6 +59,11 @@ impl<S: Storage> Endpoint<S> {
         PATCH "/api/v1/settings" => settings::change, "changes the broker's settings";
     };
 
+    /// Whether its body contains records.
+    pub(crate) fn takes_records(&self) -> bool {
+        self.method == "POST" && self.path.contains("{topic}")
+    }
+
     /// The endpoint of a request, with the names in its path. `None` if no endpoint has the path.
     pub(crate) fn find(method: &str, path: &str) -> Result<Option<(&'static Self, Vec<String>)>, Error> {
         let mut methods = Vec::new();

@@ -42,7 +42,7 @@ impl Access {
             return Err(Error::new(
                 StatusCode::MISDIRECTED_REQUEST,
                 format!(
-                    "{host:?} is no known name of this broker: use its IP address, or add the name to http.hosts"
+                    "{host:?} is not a known name of this broker: use its IP address, or add the name to http.hosts"
                 ),
             ));
         }

@@ -27,6 +27,7 @@ mod request;
 mod server;
 mod service;
 mod services;
+mod socket;
 mod status;
 
 pub use guard::{Access, RemoteAccess};

@@ -33,7 +33,7 @@ impl Passwords {
     /// The user in an `Authorization` header.
     pub(crate) async fn user<S: Storage>(
         &self,
-        broker: &Broker<S>,
+        broker: &Arc<Broker<S>>,
         header: Option<&str>,
         peer: SocketAddr,
     ) -> Result<String, Error> {
@@ -48,6 +48,7 @@ impl Passwords {
         }
         let (turn, delay) =
             (self.turn.clone().lock_owned().await, broker.settings().failed_authentication_delay);
+        let broker = broker.clone();
         let check = tokio::spawn(async move {
             let matched = spawn_blocking(move || credential.has_password(&password).then_some(credential))
                 .await
@@ -55,6 +56,7 @@ impl Passwords {
                 .flatten();
             if matched.is_none() {
                 tracing::info!(target: AUDIT, %peer, "authentication failed");
+                broker.metrics().failed_logins.add(1);
                 sleep(delay).await;
             }
             drop(turn);

@@ -61,7 +61,7 @@ impl Reply {
     /// Keeps `memory` until the response is written.
     pub(crate) fn holding(mut self, memory: Reservation) -> Self {
         if let Body::Whole(whole) = &mut self.body {
-            *whole = whole.take().map(|bytes| Bytes::from_owner(Counted { bytes, _memory: memory }));
+            *whole = whole.take().map(|bytes| holding(bytes, memory));
         }
         self
     }
@@ -82,6 +82,11 @@ impl Reply {
         }
         response
     }
+}
+
+/// The same bytes, which keep `memory` until they are dropped.
+pub(crate) fn holding(bytes: Bytes, memory: Reservation) -> Bytes {
+    Bytes::from_owner(Counted { bytes, _memory: memory })
 }
 
 struct Counted {

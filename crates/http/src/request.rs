@@ -95,20 +95,24 @@ pub(crate) fn parse_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Er
 }
 
 /// The parameters in a URL. An empty one counts as missing.
-pub(crate) struct Query(Vec<(String, String)>);
+pub(crate) struct Query {
+    pairs: Vec<(String, String)>,
+    /// The parameter `search` in lower case.
+    search: Option<String>,
+}
 
 impl Query {
     pub(crate) fn parse(text: &str) -> Self {
-        Self(
-            form_urlencoded::parse(text.as_bytes())
-                .into_owned()
-                .filter(|(_, value)| !value.is_empty())
-                .collect(),
-        )
+        let pairs = form_urlencoded::parse(text.as_bytes())
+            .into_owned()
+            .filter(|(_, value)| !value.is_empty())
+            .collect();
+        let query = Self { pairs, search: None };
+        Self { search: query.text("search").map(str::to_lowercase), ..query }
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(other, _)| other == name).map(|(_, value)| &**value)
+        self.pairs.iter().find(|(other, _)| other == name).map(|(_, value)| &**value)
     }
 
     /// A number or a boolean.
@@ -131,7 +135,7 @@ impl Query {
 
     /// Whether a name contains the parameter `search`, in any case.
     pub(crate) fn finds(&self, name: &str) -> bool {
-        self.text("search").is_none_or(|search| name.to_lowercase().contains(&search.to_lowercase()))
+        self.search.as_deref().is_none_or(|search| name.to_lowercase().contains(search))
     }
 
     /// The part of an ascending list that `order`, `offset` and `limit` select.

@@ -1,4 +1,4 @@
-//! The way of a request: the two health paths, admission, authentication, and then an endpoint or a file of the console.
+//! Routes a request: the two health paths, admission, authentication, and then an endpoint or a file of the console.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -17,13 +17,15 @@ use crate::{
     endpoints::Endpoint,
     guard::{Access, header},
     passwords::Passwords,
-    reply::{Answer, Error, Reply},
+    reply::{Answer, Error, Reply, holding},
     request::{Caller, Query, Request},
     services::Services,
     status,
 };
 
-/// A body may take this part of the memory for responses: 4 MiB by default.
+/// The longest body without records, in bytes. The HTTP thread parses such a body itself.
+const SMALL_BODY_BYTES: usize = 64 << 10;
+/// A body with records may take this part of the memory for responses: 4 MiB by default.
 const BODY_SHARE: usize = 16;
 /// A body counts this many times, for its parsed form and the records made of it.
 const BODY_COPIES: usize = 3;
@@ -72,14 +74,19 @@ impl<S: Storage> Service<S> {
                 .ok_or_else(|| Error::not_found("there is no such path"));
         };
 
+        // An ignored `?dry_run=true` would do harm.
+        if method != "GET" && head.uri.query().is_some_and(|query| !query.is_empty()) {
+            return Err(Error::invalid(format!("{method} takes no parameters in the URL")));
+        }
         let memory = services.broker().memory().clone();
+        let most = if endpoint.takes_records() { memory.total() / BODY_SHARE } else { SMALL_BODY_BYTES };
         let too_slow = |_| {
             Error::new(
                 StatusCode::REQUEST_TIMEOUT,
                 format!("the body did not arrive within {BODY_TIMEOUT:?}"),
             )
         };
-        let (body, _held) = timeout(BODY_TIMEOUT, read(body, &memory)).await.map_err(too_slow)??;
+        let body = timeout(BODY_TIMEOUT, read(body, most, &memory)).await.map_err(too_slow)??;
         let content_type = header(&head.headers, "content-type")
             .and_then(|it| it.split(';').next())
             .unwrap_or_default()
@@ -95,17 +102,19 @@ impl<S: Storage> Service<S> {
     }
 }
 
-/// Reads a body. It takes memory as its bytes arrive.
-async fn read(mut body: Incoming, memory: &Budget) -> Result<(Bytes, Reservation), Error> {
-    let (mut bytes, mut held, most) = (Vec::new(), reserve(memory, 0)?, memory.total() / BODY_SHARE);
+/// Reads a body. It takes memory as its bytes arrive, and holds it until it is dropped.
+async fn read(mut body: Incoming, most: usize, memory: &Budget) -> Result<Bytes, Error> {
+    let (mut bytes, mut held) = (Vec::new(), reserve(memory, 0)?);
     loop {
         if body.size_hint().lower().saturating_add(bytes.len() as u64) > most as u64 {
             return Err(Error::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                format!("a body may have {most} bytes; a larger memory.budget raises the limit"),
+                format!(
+                    "the body may have at most {most} bytes; for records, a larger memory.budget raises the limit"
+                ),
             ));
         }
-        let Some(frame) = body.frame().await else { return Ok((bytes.into(), held)) };
+        let Some(frame) = body.frame().await else { return Ok(holding(bytes.into(), held)) };
         bytes.extend_from_slice(&frame.map_err(Error::invalid)?.into_data().unwrap_or_default());
         held.merge(reserve(
             memory,

@@ -21,7 +21,7 @@ use serde_json::json;
 use tokio::{
     runtime::Handle,
     task::{JoinHandle, spawn_local},
-    time::timeout,
+    time::sleep,
 };
 
 use crate::{
@@ -29,8 +29,9 @@ use crate::{
     request::Query,
 };
 
-/// How long a request waits for memory. Kafka clients may be queued behind it.
-const MEMORY_PATIENCE: Duration = Duration::from_secs(1);
+/// How often a request asks for memory, and the pause in between.
+const MEMORY_ATTEMPTS: usize = 100;
+const MEMORY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Whether the user may describe a topic or a group.
 type Sees<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
@@ -54,9 +55,16 @@ fn ranked_list(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> 
     query.list(&mut ranks, |rank| item(rank.2))
 }
 
-/// Takes memory from the budget. This blocks while memory is short, so the HTTP thread must not call it.
+/// Takes memory from the budget, but leaves a quarter to Kafka clients. This blocks while memory is short, so the HTTP thread
+/// must not call it.
 fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
-    let wait = || Handle::current().block_on(timeout(MEMORY_PATIENCE, memory.reserve(bytes))).ok().flatten();
-    let short = || Error::unavailable("the broker is short of memory; try again, or raise memory.budget");
-    memory.try_reserve(bytes).or_else(wait).ok_or_else(short)
+    for _ in 0..MEMORY_ATTEMPTS {
+        if memory.free().saturating_sub(bytes) >= memory.total() / 4
+            && let Some(held) = memory.try_reserve(bytes)
+        {
+            return Ok(held);
+        }
+        Handle::current().block_on(sleep(MEMORY_PAUSE));
+    }
+    Err(Error::unavailable("the broker is short of memory; try again, or raise memory.budget"))
 }

@@ -214,6 +214,7 @@ impl Target {
         let wanted = match (self, old) {
             (Self::Earliest, _) => bounds.log_start,
             (Self::Latest, _) => bounds.high_watermark,
+            (Self::Time(..0), _) => return Err(Error::invalid("a time cannot be negative")),
             (Self::Time(time), _) => topic
                 .find_from(partition, TimestampMs(time))
                 .await?

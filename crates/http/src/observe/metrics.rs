@@ -69,7 +69,7 @@ fn clients(out: &mut Exposition, facts: &Facts<'_>) {
         .value(&counters.connections.opened());
     out.counter("ottla_connections_refused_total", "Kafka connections that exceeded a limit or a quota.")
         .value(&counters.refused_connections.get());
-    out.counter("ottla_failed_logins_total", "Wrong passwords and tokens on Kafka listeners.")
+    out.counter("ottla_failed_logins_total", "Wrong passwords and tokens.")
         .value(&counters.failed_logins.get());
 }
 

@@ -48,6 +48,11 @@ pub(super) fn parse(json: &RawValue) -> Result<Input, Error> {
 }
 
 pub(super) fn answer(outcomes: &[Outcome]) -> Reply {
+    if let Some(Err(first)) = outcomes.first()
+        && outcomes.iter().all(Result::is_err)
+    {
+        return Error::new(first.status, &first.message).into();
+    }
     let offsets = Vec::from_iter(outcomes.iter().map(|outcome| match outcome {
         Ok((partition, offset)) => format!(r#"{{"partition":{partition},"offset":{offset}}}"#),
         Err(error) => json!({ "error": error.message }).to_string(),

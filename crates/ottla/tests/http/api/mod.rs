@@ -1,6 +1,7 @@
 //! The JSON API of topics, records, groups and settings.
 
 mod groups;
+mod limits;
 mod permissions;
 mod produce;
 mod records;

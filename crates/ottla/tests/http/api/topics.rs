@@ -48,7 +48,7 @@ fn topics_are_created_listed_changed_and_deleted() {
 #[test]
 fn settings_change_and_secrets_stay_inside() {
     let (web, path) =
-        (Web::start(&["--set", "schema.registry.url=http://127.0.0.1:0/hunter2"]), "/api/v1/settings");
+        (Web::start(&["--set", "schema.registry.url=http://user:hunter2@127.0.0.1:0"]), "/api/v1/settings");
     let change = |settings| web.call("PATCH", path, &json!({"settings": settings})).0;
     assert_eq!(
         [json!({"log.cleaner.backoff.ms": 900}), json!({"http.listen": "off"})].map(change),
