@@ -82,6 +82,10 @@ fn filled(batches: u64, checkpoint_interval: Duration) -> Image {
             std::thread::yield_now();
         }
     }
+    // The stop does not wait for the flusher to begin a second segment.
+    while disk.list(&Path::new(ROOT).join("logs/1")).unwrap_or_default().len() <= 4 {
+        std::thread::yield_now();
+    }
     store.close();
     disk.image()
 }
