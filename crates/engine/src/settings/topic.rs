@@ -267,7 +267,7 @@ mod tests {
             ("segment.bytes", "2000000"),
         ];
         let names: Vec<&str> = topic(&given).without_effect().map(|(setting, _)| setting.name).collect();
-        assert_eq!(names, ["cleanup.policy", "flush.messages"]);
+        assert_eq!(names, ["flush.messages"]);
         let given = [("cleanup.policy", "delete"), ("compression.type", "zstd")];
         assert_eq!(topic(&given).without_effect().count(), 0);
     }
