@@ -55,7 +55,7 @@ impl Slot {
         )
     }
 
-    /// Whether the store knows all of it.
+    /// Whether all its state is stored.
     pub(super) fn is_idle(&self) -> bool {
         !self.is_unsure && self.transaction.as_ref().is_none_or(Transaction::is_idle)
     }

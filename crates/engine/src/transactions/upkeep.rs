@@ -1,4 +1,4 @@
-//! The work that no request asks for: time-outs, missing markers, and expired ids.
+//! Background work: time-outs, missing markers, and expired ids.
 
 use std::{sync::Arc, time::Duration};
 

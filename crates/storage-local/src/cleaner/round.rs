@@ -28,7 +28,7 @@ use crate::{
 
 /// The most segments that become one. Their files are open during the swap.
 const MERGED_MAX: usize = 8;
-/// Merging delays retention by at most one of this many parts of `retention.ms`.
+/// Merging delays retention by at most `retention.ms` divided by this.
 const RETENTION_PERIODS: i64 = 16;
 /// The usual memory for buffers and codecs.
 const BUFFER_BYTES: usize = 4 << 20;

@@ -2,7 +2,7 @@
 //!
 //! - A record goes if a later one has the same key. Records without a key stay.
 //! - A tombstone gets a delete horizon once the earlier values of its key are gone, and goes after that time (KIP-534).
-//! - A marker gets one once all records of its transaction are gone.
+//! - A marker gets a delete horizon when all records of its transaction are gone.
 //! - The last record or marker of the log stays, as in Kafka. Some clients fail if the log ends with an empty batch.
 
 use std::{collections::HashSet, time::Duration};
@@ -17,7 +17,7 @@ const MARKER_RETENTION: Duration = Duration::from_secs(60);
 /// A batch that stays.
 pub(super) struct Kept {
     pub(super) batch: RecordBatch,
-    /// When more of it may go.
+    /// Its delete horizon.
     pub(super) horizon: Option<TimestampMs>,
 }
 

@@ -29,7 +29,7 @@ const LARGE_BATCH: usize = 2 << 20;
 /// How many aborted transactions to look up at a time.
 const ABORTED_AT_ONCE: usize = 4096;
 
-/// The batches of a segment that count.
+/// The batches of a segment that are neither aborted nor deleted.
 pub(super) struct Source<'a> {
     cleaner: &'a Cleaner,
     log: &'a LocalLog,

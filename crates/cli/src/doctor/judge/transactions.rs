@@ -14,7 +14,7 @@ use crate::{
 const LONG: Fault = Fault {
     code: "transaction-long",
     severity: Status::Warning,
-    what: "Transactions have been open for long.",
+    what: "Transactions have been open for a long time.",
     why: "Consumers with read_committed get no later record of their partitions, from any producer.",
     fix: "Restart the producer, or wait for the timeout. To discard the records and fence the producer:",
 };

@@ -235,6 +235,6 @@ pub(crate) fn classify(code: ErrorCode, refusal: Error) -> Error {
 
 fn fenced(refusal: Error) -> Error {
     let what = "the producer is fenced, because another one has its transactional id, or the transaction or \
-                the id has timed out";
+                the id has timed out, or an operator has aborted the transaction";
     Error::because(ErrorKind::Fenced, what, refusal)
 }
