@@ -1,0 +1,109 @@
+// Requests to the broker. A failure is an Error with a sentence for people.
+
+/** @typedef {Record<string, string | number | boolean | null | undefined>} Query */
+
+export const UNREACHABLE = "The broker does not answer.";
+
+/**
+ * A template tag that percent-encodes the interpolated names.
+ * @param {TemplateStringsArray} text
+ * @param {(string | number)[]} names
+ */
+export const path = (text, ...names) => String.raw(text, ...names.map(encodeURIComponent));
+
+/**
+ * Appends the parameters that have a value.
+ * @param {string} base
+ * @param {Query} query
+ */
+export function withQuery(base, query) {
+  const given = Object.entries(query).filter(([, value]) => value || value === 0);
+  const pairs = given.map(([name, value]) => path`${name}=${String(value)}`);
+  return pairs.length ? `${base}?${pairs.join("&")}` : base;
+}
+
+/**
+ * The text to show for a caught value.
+ * @param {unknown} error
+ */
+export const explain = (error) => (error instanceof Error ? error.message : String(error));
+
+/**
+ * Sends and receives JSON.
+ * @template T
+ * @param {string} method
+ * @param {string} url
+ * @param {unknown} [body]
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<T>}
+ */
+export async function call(method, url, body, signal) {
+  const headers = { "Content-Type": "application/json" };
+  const response = await send(url, { method, headers, body: JSON.stringify(body), signal });
+  return JSON.parse((await response.text().catch(unreachable)) || "null");
+}
+
+/**
+ * Yields the lines of a search, as many at a time as have arrived.
+ * @param {string} topic
+ * @param {Query} query
+ * @param {AbortSignal} [signal]
+ * @returns {AsyncGenerator<SearchLine[]>}
+ */
+export async function* search(topic, query, signal) {
+  const response = await send(withQuery(path`topics/${topic}/records`, query), { signal });
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+  let unfinished = "";
+  while (reader) {
+    const { done, value } = await reader.read().catch(unreachable);
+    if (done) return;
+    const lines = (unfinished + value).split("\n");
+    unfinished = lines.pop() ?? "";
+    yield lines.filter(Boolean).map((line) => JSON.parse(line));
+  }
+}
+
+/**
+ * Reads one message in full.
+ * @param {string} topic
+ * @param {number} partition
+ * @param {number} offset
+ */
+export async function readMessage(topic, partition, offset) {
+  const query = { partition, offset, order: "oldest", limit: 1, full: true, uncommitted: true };
+  for await (const lines of search(topic, query)) {
+    for (const line of lines) {
+      if (line.type === "record" && line.offset === offset) return line;
+      if (line.type === "end" && line.error) throw new Error(sentence(line.error));
+    }
+  }
+  throw new Error(`Partition ${partition} has no message at offset ${offset}.`);
+}
+
+/**
+ * Starts a text of the broker with a capital, unless it starts with a setting's name.
+ * @param {string} text
+ */
+export const sentence = (text) => text.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase());
+
+/**
+ * @param {string} url
+ * @param {RequestInit} options
+ */
+async function send(url, options) {
+  // Browsers resolve these names even if they are encoded, so the request would reach another endpoint.
+  if (/\/\.{0,2}(\/|\?|$)/.test(url)) {
+    throw new Error("A browser cannot put this name into a URL. Use the command line.");
+  }
+  // The page's own URL may contain a password, which fetch refuses.
+  const address = new URL(`api/v1/${url}`, location.origin + location.pathname);
+  const response = await fetch(address, options).catch(unreachable);
+  if (response.ok) return response;
+  const answer = await response.json().catch(() => null);
+  throw new Error(sentence(answer?.error ?? `the request failed with status ${response.status}`));
+}
+
+/** @returns {never} */
+function unreachable() {
+  throw new Error(UNREACHABLE);
+}

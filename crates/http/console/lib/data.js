@@ -1,0 +1,74 @@
+// Keys and values as text, indented JSON and hex.
+
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[[{]\s*[\]}]|[[\]{},:]|\s+/g;
+/** Without a limit, the output would grow with the square of the nesting. */
+const INDENT_MAX = 20;
+
+/**
+ * The text, unless it has control characters: binary data is often valid UTF-8.
+ * @param {Data} data
+ */
+export const readable = ({ text }) => (/[^\P{Cc}\t\r\n]/u.test(text ?? "") ? undefined : text);
+
+/** @param {Data} data */
+export function bytesOf({ text, base64 }) {
+  if (base64 == null) return new TextEncoder().encode(text);
+  return Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0));
+}
+
+/**
+ * "00 ff"
+ * @param {Uint8Array} bytes
+ */
+export const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
+
+/**
+ * Lines of position, hex and ASCII.
+ * @param {Uint8Array} bytes
+ */
+export function hexDump(bytes) {
+  const lines = [];
+  for (let at = 0; at < bytes.length; at += 16) {
+    const row = bytes.subarray(at, at + 16);
+    const ascii = String.fromCharCode(...row).replace(/[^ -~]/g, ".");
+    lines.push(`${at.toString(16).padStart(6, "0")}  ${hex(row).padEnd(47)}  ${ascii}`);
+  }
+  return lines.join("\n");
+}
+
+/**
+ * Throws unless the text is pairs of hex digits, with any spaces.
+ * @param {string} text
+ */
+export function hexToBase64(text) {
+  const digits = text.replace(/\s/g, "");
+  if (digits.length % 2 || /[^\da-f]/i.test(digits)) {
+    throw new Error("Hex needs two digits for each byte, such as 00 ff 7a.");
+  }
+  return btoa(digits.replace(/../g, (pair) => String.fromCharCode(Number.parseInt(pair, 16))));
+}
+
+/**
+ * Returns undefined unless the text is JSON. Only white space changes: printing the parsed value would
+ * round large numbers, and reorder or drop keys.
+ * @param {string} text
+ */
+export function indentJson(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+  let depth = 0;
+  const newLine = (step = 0) => {
+    depth += step;
+    return `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`;
+  };
+  return text.replace(JSON_TOKEN, (token) => {
+    if (token === "{" || token === "[") return token + newLine(1);
+    if (token === "}" || token === "]") return newLine(-1) + token;
+    if (token === ",") return token + newLine();
+    if (token === ":") return ": ";
+    return token.startsWith('"') ? token : token.replace(/\s/g, "");
+  });
+}

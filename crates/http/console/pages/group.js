@@ -1,0 +1,79 @@
+// One consumer group: its offsets, lag and members.
+
+import { call, path } from "../lib/api.js";
+import { count, duration } from "../lib/format.js";
+import { usePoll } from "../lib/poll.js";
+import { h, html } from "../lib/preact.js";
+import { go } from "../lib/route.js";
+import { DialogForm, useDialog } from "../widgets/dialog.js";
+import { figures, Heading, loaded } from "../widgets/page.js";
+import { PagedTable, Table } from "../widgets/table.js";
+import { ResetOffsets } from "./reset.js";
+import { topicLink } from "./topics.js";
+
+/** @typedef {Group & {member_list: Member[]}} GroupDetail */
+
+/** @type {import("../widgets/table.js").Layout<GroupOffset>} */
+const OFFSETS = {
+  label: "Offsets",
+  key: (it) => `${it.topic}/${it.partition}`,
+  columns: [
+    { title: "Topic", sort: "topic", kind: "name", cell: (it) => topicLink(it.topic) },
+    { title: "Partition", kind: "number", cell: (it) => it.partition },
+    { title: "Offset", kind: "number", cell: (it) => (it.lag > 0 ? unreadLink(it) : it.offset) },
+    { title: "End offset", kind: "number", cell: (it) => it.end },
+    { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.lag) },
+    { title: "Lag in time", kind: "number", cell: (it) => duration(it.lag ? it.lag_ms : null) },
+  ],
+};
+
+/** @type {import("../widgets/table.js").Layout<Member>} */
+const MEMBERS = {
+  label: "Members",
+  key: (it) => it.id,
+  columns: [
+    { title: "Client", kind: "name", cell: (it) => html`${it.client_id}<small>${it.id}</small>` },
+    { title: "Host", cell: (it) => it.host },
+    { title: "Instance", kind: "name", cell: (it) => it.instance_id ?? "–" },
+    {
+      title: "Partitions",
+      kind: "name",
+      cell: (member) => member.partitions.map((it) => html`<div>${it.topic}: ${it.partitions.join(", ")}</div>`),
+    },
+  ],
+};
+
+/** @param {{id: string}} props */
+export function GroupPage({ id }) {
+  const url = path`groups/${id}`;
+  /** @type {import("../lib/poll.js").Polled<GroupDetail>} */
+  const polled = usePoll(url);
+  const dialog = useDialog();
+  const locked = polled.data?.members !== 0;
+  const reset = () => dialog.open("Reset offsets", h(ResetOffsets, { group: id }));
+  const confirmation = html`
+    <${DialogForm} submit="Delete" danger action=${() => call("DELETE", url).then(() => go("#/groups"))}>
+      <p>The broker forgets how far this group has read. The messages stay.</p>
+    <//>`;
+  /** @param {GroupDetail} group */
+  const view = ({ lag, state, members, type, member_list }) => html`
+    ${figures({ Lag: count(lag), State: state, Members: count(members), Type: type })}
+    ${locked && html`<p class="notice">To reset or delete this group, stop its consumers first.</p>`}
+    <h2>Offsets</h2>
+    <${PagedTable} url="${url}/offsets" layout=${OFFSETS} searchLabel="Search topics">
+      <p class="card empty">The group has not committed an offset yet.</p>
+    <//>
+    ${locked && html`<h2>Members</h2><${Table} layout=${MEMBERS} rows=${member_list} />`}`;
+  return html`
+    <${Heading} title=${id}>
+      <button class="primary" disabled=${locked} onClick=${reset}>Reset offsets</button>
+      <button disabled=${locked} onClick=${() => dialog.open(`Delete ${id}?`, confirmation)}>Delete group</button>
+    <//>
+    ${loaded(polled, view)}
+    ${dialog.view}`;
+}
+
+/** @param {GroupOffset} it */
+const unreadLink = ({ topic, partition, offset }) => html`
+  <a href=${path`#/topics/${topic}/messages?partition=${partition}&order=oldest&offset=${offset}`}
+    title="Show the unread messages">${offset}</a>`;

@@ -1,0 +1,69 @@
+// The list of consumer groups, and the dialog that creates one.
+
+import { call, path } from "../lib/api.js";
+import { count } from "../lib/format.js";
+import { h, html } from "../lib/preact.js";
+import { go } from "../lib/route.js";
+import { DialogForm, useDialog } from "../widgets/dialog.js";
+import { select, useFields } from "../widgets/form.js";
+import { Empty, Heading } from "../widgets/page.js";
+import { PagedTable } from "../widgets/table.js";
+import { ENDS, TopicField } from "./reset.js";
+
+/** @type {import("../widgets/table.js").Layout<Group>} */
+const GROUPS = {
+  label: "Groups",
+  key: (it) => it.id,
+  columns: [
+    {
+      title: "Name",
+      sort: "id",
+      kind: "name",
+      cell: ({ id }) => html`<a href=${path`#/groups/${id}`}>${id || html`<em>no name</em>`}</a>`,
+    },
+    {
+      title: "State",
+      sort: "state",
+      cell: (it) => html`<span class="badge ${it.state === "Stable" ? "good" : ""}">${it.state}</span>`,
+    },
+    { title: "Type", cell: (it) => it.type },
+    { title: "Members", sort: "members", kind: "number", cell: (it) => count(it.members) },
+    { title: "Topics", kind: "number", cell: (it) => count(it.topics) },
+    { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.lag) },
+  ],
+};
+
+export function GroupsPage() {
+  const dialog = useDialog();
+  const create = () => dialog.open("New group", h(CreateGroup, {}));
+  return html`
+    <${Heading} title="Groups"><button onClick=${create}>Create group</button><//>
+    <${PagedTable} url="groups" layout=${GROUPS} searchLabel="Search groups">
+      <${Empty} title="No groups yet">
+        <p>A group remembers how far its consumers have read. It appears when a consumer joins it.
+          You can also create one now, and choose where it starts.</p>
+        <button class="primary" onClick=${create}>Create group</button>
+      <//>
+    <//>
+    ${dialog.view}`;
+}
+
+function CreateGroup() {
+  const { values, bind } = useFields({ group: "", topic: "", to: "earliest" });
+  async function create() {
+    const { group, ...start } = values;
+    const url = path`groups/${group}/offsets`;
+    // The same request resets an existing group, which must not happen without a preview.
+    /** @type {{changes: OffsetChange[]}} */
+    const { changes } = await call("POST", url, { ...start, dry_run: true });
+    if (changes.some((it) => it.old !== null)) throw new Error("This group already reads this topic.");
+    await call("POST", url, start);
+    go(path`#/groups/${group}`);
+  }
+  return html`
+    <${DialogForm} submit="Create" action=${create}>
+      <label>Name<input required ...${bind("group")} /></label>
+      <${TopicField} required ...${bind("topic")} />
+      ${select("Start at", bind("to"), ENDS)}
+    <//>`;
+}

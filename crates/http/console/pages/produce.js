@@ -1,0 +1,132 @@
+// Sends a message. With a partition and an offset in the URL, the form starts as a copy of that message.
+
+import { call, path, readMessage, sentence } from "../lib/api.js";
+import { bytesOf, hex, hexToBase64, readable } from "../lib/data.js";
+import { refresh } from "../lib/poll.js";
+import { html, useLayoutEffect, useState } from "../lib/preact.js";
+import { select, useAction, useFields } from "../widgets/form.js";
+import { problem } from "../widgets/page.js";
+
+/** @typedef {{format: string, text: string}} Draft A key or value in the form. */
+/** @typedef {Draft & {name: string}} HeaderDraft */
+/** @typedef {{partition: number, offset: number}} Place */
+
+const BLANK = { format: "text", text: "" };
+const FORMATS = { text: "Text", hex: "Hex" };
+
+/** @param {{topic: Topic, query: import("../lib/route.js").RouteQuery}} props */
+export function ProduceTab({ topic, query }) {
+  const { values, bind } = useFields({ partition: query.partition ?? "" });
+  const [key, setKey] = useState(BLANK);
+  const [value, setValue] = useState(BLANK);
+  const [headers, setHeaders] = useState(/** @type {HeaderDraft[]} */ ([]));
+  const [sent, setSent] = useState(/** @type {Place | null} */ (null));
+
+  const copy = useAction(async () => {
+    const message = await readMessage(topic.name, Number(query.partition), Number(query.offset));
+    setKey(message.key ? draftOf(message.key) : BLANK);
+    setValue(draftOf(message.value, true));
+    setHeaders(message.headers.map((it) => ({ name: it.name, ...draftOf(it.value) })));
+  });
+  useLayoutEffect(() => {
+    if (query.offset) copy.run();
+  }, []);
+
+  const send = useAction(async () => {
+    setSent(null);
+    const record = {
+      partition: values.partition ? Number(values.partition) : undefined,
+      key: key.format === "text" && !key.text ? null : encode(key),
+      value: encode(value),
+      headers: headers.map((it) => ({ name: it.name, value: encode(it) })),
+    };
+    /** @type {{offsets: [Place | {error: string}]}} */
+    const { offsets } = await call("POST", path`topics/${topic.name}/records`, { records: [record] });
+    if ("error" in offsets[0]) throw new Error(sentence(offsets[0].error));
+    setSent(offsets[0]);
+    refresh();
+  });
+
+  /**
+   * @param {HeaderDraft} header
+   * @param {number} i
+   */
+  function headerRow(header, i) {
+    const bound = binder(header, (next) => setHeaders(headers.with(i, next)));
+    return html`
+      <div class="row fields" role="group" aria-label="Header ${i + 1}">
+        <label>Header name<input ...${bound("name")} /></label>
+        <label class="grow">Header value<input ...${bound("text")} /></label>
+        ${select("Header as", bound("format"), { ...FORMATS, null: "Null" })}
+        <button type="button" onClick=${() => setHeaders(headers.toSpliced(i, 1))}>Remove</button>
+      </div>`;
+  }
+
+  if (copy.busy) return html`<p class="loading">Loading…</p>`;
+  const [bindKey, bindValue] = [binder(key, setKey), binder(value, setValue)];
+  return html`
+    <form class="card stack produce" onSubmit=${send.run}>
+      ${problem(copy.error)}
+      <div class="row fields">
+        <label class="grow">
+          Key<input placeholder=${topic.compacted ? "Required" : "Optional"} ...${bindKey("text")} />
+        </label>
+        ${select("Key as", bindKey("format"), FORMATS)}
+        ${select("Value as", bindValue("format"), { ...FORMATS, null: "Tombstone" })}
+        <label>
+          Partition
+          <input type="number" min="0" max=${topic.partitions - 1} placeholder="Auto" ...${bind("partition")} />
+        </label>
+      </div>
+      <label>Value<textarea rows="8" ...${bindValue("text")} /></label>
+      ${value.format === "null" && html`<small>A tombstone has no value. Compaction then removes its key.</small>`}
+      ${headers.map(headerRow)}
+      <div class="row">
+        <button class="primary" aria-disabled=${send.busy}>Send</button>
+        <button type="button" onClick=${() => setHeaders([...headers, { name: "", ...BLANK }])}>Add header</button>
+        <div role="status">${sent && receipt(topic, sent)}</div>
+      </div>
+      ${problem(send.error)}
+    </form>`;
+}
+
+/**
+ * @param {Topic} topic
+ * @param {Place} place
+ */
+const receipt = ({ name }, { partition, offset }) => html`
+  ${`Sent to partition ${partition} at offset ${offset}. `}
+  <a href=${path`#/topics/${name}/messages?partition=${partition}&offset=${offset}`}>Show the message</a>`;
+
+/**
+ * Gives the properties for the controls of a draft.
+ * @template {Draft} T
+ * @param {T} draft
+ * @param {(draft: T) => void} set
+ */
+const binder = (draft, set) => (/** @type {keyof T} */ field) => ({
+  value: draft[field],
+  disabled: field === "text" && draft.format === "null",
+  spellcheck: false,
+  /** @param {import("../widgets/form.js").Edit} event */
+  onInput: (event) => set({ ...draft, [field]: event.currentTarget.value }),
+});
+
+/**
+ * Uses hex where text would change the data: controls rewrite line ends, and a blank key means no key.
+ * @param {Data | null} data
+ * @returns {Draft}
+ */
+function draftOf(data, multiline = false) {
+  if (!data) return { format: "null", text: "" };
+  if (data.cut) throw new Error("This message is too long to copy here. Use the command line.");
+  const text = readable(data);
+  if (text && !(multiline ? /\r/ : /[\r\n]/).test(text)) return { format: "text", text };
+  return { format: "hex", text: hex(bytesOf(data)) };
+}
+
+/** @param {Draft} draft */
+function encode({ format, text }) {
+  if (format === "null") return null;
+  return format === "hex" ? { base64: hexToBase64(text) } : { text };
+}

@@ -1,0 +1,99 @@
+// The list of topics, and the dialog that creates one.
+
+import { call, path } from "../lib/api.js";
+import { count, rate, size } from "../lib/format.js";
+import { refresh } from "../lib/poll.js";
+import { h, html } from "../lib/preact.js";
+import { go } from "../lib/route.js";
+import { DialogForm, useDialog } from "../widgets/dialog.js";
+import { select, useFields } from "../widgets/form.js";
+import { Empty, Heading } from "../widgets/page.js";
+import { PagedTable } from "../widgets/table.js";
+
+/** @type {import("../widgets/table.js").Layout<Topic>} */
+const TOPICS = {
+  label: "Topics",
+  key: (it) => it.name,
+  columns: [
+    {
+      title: "Name",
+      sort: "name",
+      kind: "name",
+      cell: (it) => html`${topicLink(it.name)} ${it.compacted && html`<span class="badge">compacted</span>`}`,
+    },
+    { title: "Partitions", sort: "partitions", kind: "number", cell: (it) => count(it.partitions) },
+    { title: "Messages", sort: "records", kind: "number", cell: (it) => count(it.records) },
+    { title: "Size", sort: "bytes", kind: "number", cell: (it) => size(it.bytes) },
+    { title: "In", sort: "bytes_in_rate", kind: "number", cell: (it) => rate(it.bytes_in_rate) },
+    { title: "Out", sort: "bytes_out_rate", kind: "number", cell: (it) => rate(it.bytes_out_rate) },
+    { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.group_count ? it.lag : null) },
+    { title: "Groups (lag)", kind: "name", cell: groupLinks },
+  ],
+};
+
+/** The values are settings. */
+const RETENTIONS = {
+  "": "As the broker does by default",
+  "retention.ms=3600000": "For an hour",
+  "retention.ms=86400000": "For a day",
+  "retention.ms=604800000": "For a week",
+  "retention.ms=2592000000": "For 30 days",
+  "retention.ms=-1": "Forever",
+  "cleanup.policy=compact": "The last one of each key (compacted)",
+};
+
+export function TopicsPage() {
+  const dialog = useDialog();
+  return html`
+    <${Heading} title="Topics">${createButton(dialog)}<//>
+    <${PagedTable} url="topics" layout=${TOPICS} searchLabel="Search topics">${noTopics(dialog)}<//>
+    ${dialog.view}`;
+}
+
+/**
+ * Leads to the first topic.
+ * @param {ReturnType<typeof useDialog>} dialog
+ */
+export const noTopics = (dialog) => html`
+  <${Empty} title="No topics yet">
+    <p>A topic stores messages. Create one, then send it a message.</p>
+    ${createButton(dialog)}
+  <//>`;
+
+/** @param {string} name */
+export const topicLink = (name) => html`<a href=${path`#/topics/${name}`}>${name}</a>`;
+
+/**
+ * The groups of a topic that lag most.
+ * @param {Topic} topic
+ */
+export function groupLinks({ groups, group_count }) {
+  const links = groups.map(
+    ({ id, lag }) => html`<span><a href=${path`#/groups/${id}`}>${id}</a> (${count(lag)})</span>`,
+  );
+  const more = group_count - groups.length;
+  return html`<span class="links">${group_count ? links : "–"}${more > 0 && `and ${count(more)} more`}</span>`;
+}
+
+/** @param {ReturnType<typeof useDialog>} dialog */
+const createButton = (dialog) => html`
+  <button class="primary" onClick=${() => dialog.open("New topic", h(CreateTopic, {}))}>Create topic</button>`;
+
+function CreateTopic() {
+  const { values, bind } = useFields({ name: "", partitions: "", retention: "" });
+  async function create() {
+    const name = values.name.trim();
+    const settings = Object.fromEntries(values.retention ? [values.retention.split("=")] : []);
+    await call("POST", "topics", { name, partitions: Number(values.partitions) || undefined, settings });
+    refresh();
+    go(path`#/topics/${name}`);
+  }
+  return html`
+    <${DialogForm} submit="Create" action=${create}>
+      <label>Name<input required ...${bind("name")} /></label>
+      <small>Letters, digits, dots, hyphens and underscores.</small>
+      <label>Partitions<input type="number" min="1" placeholder="Default" ...${bind("partitions")} /></label>
+      <small>More partitions let more consumers share the work. You can add some later.</small>
+      ${select("Keep messages", bind("retention"), RETENTIONS)}
+    <//>`;
+}

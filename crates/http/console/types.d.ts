@@ -1,0 +1,114 @@
+// The answers of the API, as far as the console uses them. Only the type checker reads this file.
+
+type Children = import("preact").ComponentChildren;
+type List<T> = { total: number; items: T[] };
+
+type Broker = {
+  version: string;
+  cluster_id: string;
+  user: string | null;
+  topics: number;
+  partitions: number;
+  durability: string;
+};
+type Setting = {
+  name: string;
+  value: string | null;
+  default: string | null;
+  source: string;
+  doc: string;
+  dynamic: boolean;
+  secret: boolean;
+};
+
+type Topic = {
+  name: string;
+  partitions: number;
+  records: number;
+  bytes: number;
+  bytes_in_rate: number;
+  bytes_out_rate: number;
+  compacted: boolean;
+  lag: number;
+  groups: { id: string; lag: number }[];
+  group_count: number;
+};
+type TopicDetail = Topic & { settings: Setting[] };
+type Partition = { partition: number; start: number; end: number; stable: number; bytes: number };
+
+/** A key, a value, or the value of a header. */
+type Data = {
+  size: number;
+  text?: string;
+  base64?: string;
+  cut?: true;
+  decoded?: string;
+  schema?: { id: number; format: string };
+  decode_error?: string;
+};
+type Message = {
+  type: "record";
+  partition: number;
+  offset: number;
+  time: number;
+  key: Data | null;
+  value: Data | null;
+  headers: { name: string; value: Data | null }[];
+};
+type Progress = { records: number; bytes: number; fraction: number; cursor: string | null; warning?: string };
+type SearchLine =
+  | Message
+  | (Progress & { type: "progress" })
+  | (Progress & { type: "end"; reason: "limit" | "complete" | "error"; error?: string });
+
+type Group = { id: string; type: string; state: string; members: number; topics: number; lag: number };
+type Member = {
+  id: string;
+  client_id: string;
+  host: string;
+  instance_id: string | null;
+  partitions: { topic: string; partitions: number[] }[];
+};
+type GroupOffset = {
+  topic: string;
+  partition: number;
+  offset: number;
+  end: number;
+  lag: number;
+  lag_ms: number | null;
+};
+type OffsetChange = { topic: string; partition: number; old: number | null; new: number };
+
+type MemoryUse = { name: string; doc: string; bytes: number; limit: number | null; in_budget: boolean };
+type MemoryReport = {
+  budget: number;
+  resident: number | null;
+  unaccounted: number | null;
+  uses: MemoryUse[];
+  connections: { id: number; peer: string; client_id: string | null; bytes: number }[];
+  topics: { name: string; bytes: number }[];
+};
+type MetricHistory = { step_ms: number; time: number[]; series: Record<string, (number | null)[]> };
+type Finding = { severity: "error" | "warning" | "note"; title: string; detail: string; command: string | null };
+type Connection = {
+  id: number;
+  peer: string;
+  protocol: string;
+  listener: string;
+  user: string | null;
+  client_id: string | null;
+  software: string | null;
+  version: string | null;
+  opened: number;
+  requests: number;
+  bytes_in_rate: number;
+  bytes_out_rate: number;
+  bytes_held: number;
+};
+
+/** The scripts in `vendor/` define these. */
+interface Window {
+  preact: typeof import("preact");
+  preactHooks: typeof import("preact/hooks");
+  htm: typeof import("htm").default;
+}

@@ -1,0 +1,87 @@
+// The small parts that most pages have.
+
+import { UNREACHABLE } from "../lib/api.js";
+import { html, useEffect, useState } from "../lib/preact.js";
+
+/**
+ * The page's heading, with its buttons as children.
+ * @param {{title: string, children?: Children}} props
+ */
+export function Heading({ title, children }) {
+  useEffect(() => {
+    document.title = `${title} · Ottla`;
+  }, [title]);
+  return html`<div class="heading"><h1>${title}</h1>${children}</div>`;
+}
+
+/**
+ * An error, if there is one.
+ * @param {string | undefined} text
+ */
+export const problem = (text) => (text ? html`<p class="notice error" role="alert">${text}</p>` : null);
+
+/**
+ * Shows polled data and its error. The frame of the page reports an unreachable broker for all polls.
+ * @template T
+ * @param {import("../lib/poll.js").Polled<T>} polled
+ * @param {(data: T) => Children} view
+ */
+export function loaded({ data, error }, view) {
+  return html`
+    ${problem(data && error === UNREACHABLE ? undefined : error)}
+    ${data ? view(data) : !error && html`<p class="loading">Loading…</p>`}`;
+}
+
+/**
+ * Stands in for an empty list. The children offer the next step.
+ * @param {{title: string, children: Children}} props
+ */
+export const Empty = ({ title, children }) => html`<div class="card empty"><h2>${title}</h2>${children}</div>`;
+
+/**
+ * A row of figures, by their labels.
+ * @param {Record<string, Children>} values
+ */
+export function figures(values) {
+  const items = Object.entries(values).map(([label, it]) => html`<div><dt>${label}</dt><dd>${it}</dd></div>`);
+  return html`<dl class="figures">${items}</dl>`;
+}
+
+/**
+ * Copies a text. Browsers have no clipboard on plain HTTP beyond localhost.
+ * @param {{text: string}} props
+ */
+export function Copy({ text }) {
+  const [label, setLabel] = useState("Copy");
+  async function copy() {
+    setLabel(
+      await navigator.clipboard.writeText(text).then(
+        () => "Copied",
+        () => "Not allowed",
+      ),
+    );
+    setTimeout(() => setLabel("Copy"), 1500);
+  }
+  return navigator.clipboard && html`<button type="button" class="small" onClick=${copy}>${label}</button>`;
+}
+
+/**
+ * A command for a terminal.
+ * @param {string} text
+ */
+export const command = (text) => html`<div class="command"><code>${text}</code><${Copy} text=${text} /></div>`;
+
+/**
+ * Buttons of which one is pressed.
+ * @param {string} label
+ * @param {string[]} choices
+ * @param {string} chosen
+ * @param {(it: string) => void} choose
+ */
+export function switcher(label, choices, chosen, choose) {
+  const buttons = choices.map(
+    (it) => html`
+      <button type="button" aria-pressed=${it === chosen} onClick=${() => choose(it)}>${it}</button>`,
+  );
+  return html`<div class="switcher" role="group" aria-label=${label}>${buttons}</div>`;
+}

@@ -1,0 +1,92 @@
+// Plots of the broker's history.
+
+import { dateTime } from "../lib/format.js";
+import { usePoll } from "../lib/poll.js";
+import { html, useState } from "../lib/preact.js";
+import { loaded, switcher } from "./page.js";
+
+/**
+ * `lines` maps at most two series to their labels. `binary` ends the axis at a power of two.
+ * @typedef {{title: string, lines: Record<string, string>, format: (value?: number | null) => string,
+ *   binary?: boolean}} PlotLayout
+ */
+
+/** @type {Record<string, string>} */
+const RANGES = { "10 minutes": "10m", "24 hours": "24h" };
+
+/**
+ * Plots with one choice of range.
+ * @param {{plots: PlotLayout[]}} props
+ */
+export function Plots({ plots }) {
+  const [range, setRange] = useState("10 minutes");
+  /** @type {import("../lib/poll.js").Polled<MetricHistory>} */
+  const history = usePoll(`history?range=${RANGES[range]}`, range === "24 hours" ? 30_000 : 2000);
+  return html`
+    <div class="heading"><h2>History</h2>${switcher("Range", Object.keys(RANGES), range, setRange)}</div>
+    <div class="columns">
+      ${loaded(history, (data) => plots.map((plot) => html`<${Plot} ...${plot} history=${data} />`))}
+    </div>`;
+}
+
+/**
+ * The legend has the newest values, or those under the pointer.
+ * @param {PlotLayout & {history: MetricHistory}} props
+ */
+function Plot({ title, lines, format, binary, history: { time, series, step_ms } }) {
+  const [pointer, setPointer] = useState(/** @type {number | null} */ (null));
+  const shown = Object.entries(lines).map(([name, label]) => ({ label, values: series[name] ?? [] }));
+  const peak = Math.max(0, ...shown.flatMap(({ values }) => values.map(Number)));
+  const top = axisEnd(Math.max(peak, 2), binary);
+  const last = time.length - 1;
+  const at = Math.round((pointer ?? 1) * last);
+  /** @param {number} index */
+  const clock = (index) => dateTime(time[index] ?? -1).slice(...(step_ms < 60_000 ? [11, 19] : [0, 16]));
+  /** @param {PointerEvent & {currentTarget: Element}} event */
+  const point = (event) => setPointer(event.offsetX / event.currentTarget.clientWidth);
+  const legend = shown.map(
+    ({ label, values }, i) => html`
+      <span><i class="key line-${i}" />${label} <b>${format(values[at])}</b></span>`,
+  );
+  return html`
+    <figure class="card plot">
+      <figcaption><h3>${title}</h3>${legend}</figcaption>
+      <div class="axis y">${[top, top / 2, 0].map((value) => html`<span>${format(value)}</span>`)}</div>
+      <svg viewBox="0 0 100 100" preserveAspectRatio="none" role="img"
+        aria-label="${title}: at most ${format(peak)}"
+        onPointerMove=${point} onPointerLeave=${() => setPointer(null)}>
+        <path class="grid" d="M0 0H100M0 50H100M0 100H100${pointer ? `M${pointer * 100} 0V100` : ""}" />
+        ${shown.map(({ values }, i) => html`<path class="line-${i}" d=${outline(values, top)} />`)}
+      </svg>
+      <div class="axis x">
+        <span>${last < 0 ? "No measurements yet" : clock(0)}</span>
+        <b>${pointer !== null && clock(at)}</b>
+        <span>${clock(last)}</span>
+      </div>
+    </figure>`;
+}
+
+/**
+ * A round number that is at least `peak`.
+ * @param {number} peak
+ * @param {boolean} [binary]
+ */
+function axisEnd(peak, binary) {
+  if (binary) return 2 ** Math.ceil(Math.log2(peak));
+  const step = 2 * 10 ** Math.floor(Math.log10(peak));
+  return Math.ceil(peak / step) * step;
+}
+
+/**
+ * An SVG path with gaps for unknown values. A lone value is a dot.
+ * @param {(number | null)[]} values
+ * @param {number} top
+ */
+function outline(values, top) {
+  const steps = values.map((value, i) => {
+    if (value === null) return "";
+    const point = `${((100 * i) / (values.length - 1 || 1)).toFixed(2)} ${(100 - (100 * value) / top).toFixed(1)}`;
+    return values[i - 1] == null ? `M${point}h.1` : `L${point}`;
+  });
+  return steps.join("");
+}

@@ -1,0 +1,91 @@
+// The settings of the broker or of a topic, and the dialog that changes one.
+
+import { call } from "../lib/api.js";
+import { duration, size } from "../lib/format.js";
+import { refresh } from "../lib/poll.js";
+import { h, html, useState } from "../lib/preact.js";
+import { DialogForm, useDialog } from "./dialog.js";
+import { useFields } from "./form.js";
+import { switcher } from "./page.js";
+import { searchBox, Table } from "./table.js";
+
+/** @type {Record<string, (setting: Setting) => boolean>} */
+const FILTERS = { All: () => true, Changed: (it) => it.source !== "default", Editable: (it) => it.dynamic };
+
+/**
+ * `url` takes the changes.
+ * @param {{settings: Setting[], url: string}} props
+ */
+export function SettingsTable({ settings, url }) {
+  const [search, setSearch] = useState("");
+  const [filter, setFilter] = useState("All");
+  const dialog = useDialog();
+  /** @param {Setting} setting */
+  const edit = (setting) => html`
+    <button class="small" aria-label="Edit ${setting.name}"
+      onClick=${() => dialog.open(setting.name, h(EditSetting, { setting, url }))}>Edit</button>`;
+  /** @type {import("./table.js").Layout<Setting>} */
+  const layout = {
+    label: "Settings",
+    key: (it) => it.name,
+    columns: [
+      { title: "Setting", kind: "prose", cell: (it) => html`<b>${it.name}</b><small>${meaning(it)}</small>` },
+      {
+        title: "Value",
+        kind: "name",
+        cell: (it) => (it.secret && it.source !== "default" ? html`<em>not shown</em>` : show(it, it.value)),
+      },
+      { title: "Default", kind: "name muted", cell: (it) => show(it, it.default) },
+      { title: "Source", cell: (it) => it.source },
+      { title: "Change", kind: "number", cell: (it) => (it.dynamic ? edit(it) : html`<em>at start</em>`) },
+    ],
+  };
+  const wanted = search.trim().toLowerCase();
+  const rows = settings.filter((it) => FILTERS[filter]?.(it) && `${it.name} ${it.doc}`.toLowerCase().includes(wanted));
+  return html`
+    <div class="row">
+      ${searchBox("Search settings", search, setSearch)}
+      ${switcher("Show", Object.keys(FILTERS), filter, setFilter)}
+    </div>
+    ${rows.length ? html`<${Table} layout=${layout} rows=${rows} />` : html`<p class="card empty">Nothing matches.</p>`}
+    ${dialog.view}`;
+}
+
+/** @param {{setting: Setting, url: string}} props */
+function EditSetting({ setting, url }) {
+  const { values, bind } = useFields({ value: setting.value ?? "" });
+  const [remove, setRemove] = useState(false);
+  const settings = { [setting.name]: remove ? null : values.value };
+  return html`
+    <${DialogForm} submit="Save" action=${() => call("PATCH", url, { settings }).then(refresh)}>
+      <p class="muted">${meaning(setting)}</p>
+      <label>Value<input type=${setting.secret ? "password" : "text"} disabled=${remove} ...${bind("value")} /></label>
+      <small>${inUnits(setting, values.value)}</small>
+      <label class="check">
+        <input type="checkbox" checked=${remove} onChange=${() => setRemove(!remove)} />
+        Use the broker's configuration or the default
+      </label>
+    <//>`;
+}
+
+/** @param {Setting} setting */
+const meaning = ({ doc }) => doc.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
+
+/**
+ * @param {Setting} setting
+ * @param {string | null} value
+ */
+function show(setting, value) {
+  if (!value) return html`<em>${value === null ? "none" : "empty"}</em>`;
+  return html`<code>${value}</code><small>${inUnits(setting, value)}</small>`;
+}
+
+/**
+ * A long number of milliseconds or bytes in a larger unit.
+ * @param {Setting} setting
+ * @param {string} value
+ */
+function inUnits({ name }, value) {
+  if (!/^\d{4,15}$/.test(value)) return null;
+  return name.endsWith(".ms") ? duration(Number(value)) : name.endsWith(".bytes") && size(Number(value));
+}
