@@ -1,0 +1,158 @@
+// Searches, and data that is hard to show.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { after } from "node:test";
+import { orders } from "./support/shop.js";
+import { setUp } from "./support/user.js";
+
+const SCHEMA = {
+  type: "record",
+  name: "Order",
+  fields: [
+    { name: "id", type: "long" },
+    { name: "item", type: "string" },
+  ],
+};
+/** The mock registry holds this schema back until the event "release", which keeps a search running. */
+const SLOW_ID = 2;
+
+const registry = createServer(async (request, response) => {
+  if (request.url?.endsWith(`/${SLOW_ID}`)) await released;
+  response.end(JSON.stringify({ schema: JSON.stringify(SCHEMA) }));
+});
+const released = once(registry, "release");
+await once(registry.listen(0, "127.0.0.1"), "listening");
+after(() => registry.close().closeAllConnections());
+const { port } = /** @type {import("node:net").AddressInfo} */ (registry.address());
+const { broker, scenario } = setUp(`schema.registry.url=http://127.0.0.1:${port}`);
+
+/**
+ * The largest long and "tea", after Confluent's prefix.
+ * @param {number} id One digit.
+ */
+const avro = (id) => ({
+  value: { base64: Buffer.from(`000000000${id}feffffffffffffffff0106746561`, "hex").toString("base64") },
+});
+
+scenario("messages are paged, filtered and followed", async (user) => {
+  await broker.topic("orders", orders(70), 3);
+  await user.opens("topics/orders");
+  await user.sees("The page is full. Found 50");
+  await user.inspects("messages");
+  await user.clicks("Load more");
+  await user.sees("Reached the end. Found 70");
+  assert.equal(new Set(await user.texts("td.rest")).size, 70);
+  await user.fills({ Find: "Osaka", In: "key" });
+  await user.clicks("Search");
+  await user.sees("No message matches");
+  await user.fills({ In: "value" });
+  await user.clicks("Search");
+  await user.page.reload();
+  await user.sees("Found 14 in 70 messages");
+  await Promise.all([user.page.waitForResponse((it) => it.url().includes("follow")), user.clicks("Follow live")]);
+  await broker.api("topics/orders/records", { records: [{ value: "to Oslo" }, { value: "to Osaka" }] });
+  await user.sees("to Osaka");
+  await user.clicks("Stop");
+  await user.sees("Stopped. Found 1 in");
+});
+
+scenario("a search starts at an offset or a time", async (user) => {
+  await broker.topic("starts", orders(5));
+  await user.opens("topics/starts");
+  await user.fills({ Order: "oldest", "Start at": "offset", Offset: "3" });
+  await user.clicks("Search");
+  await user.sees("Reached the end. Found 2 messages");
+  assert.deepEqual(await user.texts("td:nth-child(3)"), ["3", "4"]);
+  await user.fills({ "Start at": "time", Time: "2200-01-01T00:00" });
+  await user.clicks("Search", "Show all messages");
+  await user.sees("Found 5 messages");
+});
+
+scenario("a search is stopped and continued", async (user) => {
+  await broker.topic("slow", [...orders(10), avro(SLOW_ID), ...orders(10)]);
+  await Promise.all([
+    once(registry, "request", { signal: AbortSignal.timeout(15_000) }),
+    user.opens("topics/slow/messages?text=tea"),
+  ]);
+  await user.sees("Searching…");
+  await user.clicks("Stop");
+  await user.sees("Stopped.");
+  registry.emit("release");
+  await user.clicks("Continue");
+  await user.sees("Reached the end.");
+  assert.deepEqual(await user.texts("td:nth-child(3)"), ["20", "17", "13", "10", "9", "6", "2"]);
+});
+
+scenario("a record with a schema is found by its decoded text", async (user) => {
+  await broker.topic("encoded", [avro(1)]);
+  await user.opens("topics/encoded/messages?text=775807");
+  await user.clicks("Partition 0, offset 0");
+  await user.sees('{ "id": 9223372036854775807, "item": "tea" }');
+  await user.sees("schema 1");
+  await user.clicks("Hex");
+  await user.sees("00 00 00 00 01 fe ff");
+});
+
+scenario("JSON keeps its digits, escapes and order", async (user) => {
+  await broker.topic("json", [{ value: '{"2":12345678901234567890123, "1":[1.10,1e999,{ }],"2":"a\\", {\\\\"}' }]);
+  await user.opens("topics/json");
+  await user.clicks("Partition 0, offset 0");
+  assert.deepEqual(await user.texts("pre"), [
+    '{\n  "2": 12345678901234567890123,\n  "1": [\n    1.10,\n    1e999,\n    {}\n  ],\n  "2": "a\\", {\\\\"\n}',
+  ]);
+});
+
+scenario("sending again keeps every byte", async (user) => {
+  const headers = [
+    { name: "a", value: null },
+    { name: "a", value: { base64: "/wA=" } },
+  ];
+  const records = [
+    { key: "", value: "a\r\nb", headers },
+    { key: "two\nlines", value: null },
+    { value: `${"long ".repeat(20_000)}finish` },
+  ];
+  await broker.topic("copies", records);
+  for (const offset of records.keys()) {
+    await user.opens("topics/copies");
+    await user.clicks(`Partition 0, offset ${offset}`, "Send again…", "Send");
+    await user.sees(`at offset ${offset + 3}.`);
+  }
+  const stored = (await broker.messages("copies")).map((it) => [it.key, it.value, it.headers]);
+  assert.deepEqual(stored.slice(3), stored.slice(0, 3));
+  await user.clicks("Show the message", "Partition 0, offset 5", "Load all");
+  await user.sees("long finish");
+});
+
+scenario("markup in records, group names and client ids stays text", async (user) => {
+  const text = `"><img src=x onerror=console.error(1)></td><script>x()</script>/?#%&amp;${"W".repeat(90)}`;
+  const staysText = async () => {
+    await user.sees(text);
+    assert.deepEqual(await user.texts("main img, main script"), []);
+  };
+  await broker.topic("markup", [{ key: text, value: text, headers: [{ name: text, value: text }] }]);
+  broker.client("consume", "markup", "--group", text, "-X", `client.id=${text}`);
+  await user.opens("topics/markup");
+  await user.fills({ Find: text });
+  await user.clicks("Search");
+  await user.sees("Found 1 in");
+  await user.clicks("Partition 0, offset 0");
+  assert.deepEqual(await user.texts("dialog :is(pre, dt, dd)"), [text, text, text, text]);
+  await staysText();
+  await user.inspects("markup");
+  await user.clicks("Close", "Groups");
+  await user.sees("Create group");
+  await user.clicks(text);
+  await user.sees("markup: 0");
+  await staysText();
+  await user.inspects("markup-group");
+  await user.clicks("Connections");
+  await user.sees("Opened");
+  await staysText();
+  await user.opens("groups/..");
+  await user.sees("A browser cannot put this name into a URL.");
+  await user.opens("%zz");
+  await user.sees("No such page");
+});
