@@ -164,6 +164,10 @@ impl Run<'_> {
         // The groups commit in the background, and the broker caches their lag.
         sleep(Duration::from_secs(8)).await;
         let text = http::get(address, "/metrics").await?;
+        // If memory grows, these lines show where.
+        for line in text.lines().filter(|line| line.starts_with("ottla_memory_bytes")) {
+            self.load.report.event(line);
+        }
         let acknowledged = self.load.lanes.iter().map(|lane| lane.acknowledged.get()).collect();
         Ok(Some(Scrape { text, acknowledged, sample: self.sample()? }))
     }
