@@ -28,11 +28,13 @@ const PATIENCE: Duration = Duration::from_millis(100);
 /// How many offsets are read from the store at a time.
 const PAGE: usize = 1000;
 
+/// A snapshot, and the time at which it expires.
+type Expiring = (Rc<LagSnapshot>, Instant);
+
 /// The latest snapshot.
 #[derive(Default)]
 pub(crate) struct Lag {
-    /// With the time at which it expires.
-    latest: Rc<RefCell<Option<(Rc<LagSnapshot>, Instant)>>>,
+    latest: Rc<RefCell<Option<Expiring>>>,
     /// Held while a snapshot is taken.
     turn: Arc<Mutex<()>>,
 }

@@ -1,8 +1,6 @@
 //! Transactions. The tests in `broker` run against the fake cluster, which has `transaction.version` 1, and against our
 //! broker, which has version 2. With `OTTLA_BROKER`, that cluster replaces ours.
 
-#![expect(clippy::disallowed_methods, reason = "brokers follow the time of the machine")]
-
 mod broker;
 #[expect(dead_code, reason = "the tests do not call main")]
 #[path = "../../examples/exactly_once.rs"]

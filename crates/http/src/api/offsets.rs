@@ -32,6 +32,8 @@ const ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Finds a topic, and checks the permission.
 type FindTopic<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn AnyTopic>, Error>;
+/// A topic, a partition, and its committed offset.
+type Current<'a> = (&'a str, usize, Option<Offset>);
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + 'a>>;
 
 pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
@@ -187,7 +189,7 @@ impl Reset {
         &'a self,
         positions: &'a [Position],
         find: FindTopic<'_>,
-    ) -> Result<Vec<(&'a str, usize, Option<Offset>)>, Error> {
+    ) -> Result<Vec<Current<'a>>, Error> {
         match self.topic.as_deref() {
             Some(name) => {
                 let known = Vec::from_iter(positions.iter().filter(|it| *it.topic == *name));

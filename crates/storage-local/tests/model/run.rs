@@ -54,6 +54,7 @@ pub fn settings(log: usize) -> LogSettings {
         retention_bytes: RETENTION[log],
         retention_age: RETENTION_AGE[log],
         is_expendable: false,
+        compaction: None,
     }
 }
 
