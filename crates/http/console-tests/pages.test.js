@@ -30,7 +30,7 @@ scenario("a newcomer follows the empty pages from a topic to a reset", async (us
   await user.clicks("Preview");
   await user.sees("greetings 0 0 1 skips 1");
   assert.equal((await broker.api("groups/readers/offsets")).items[0].offset, 0);
-  await user.clicks("Reset");
+  await user.clicks("Reset", "Close");
   await user.sees("Lag 0 State Empty");
   await user.clicks("Delete group", "Delete");
   await user.sees("No groups yet");
@@ -57,8 +57,45 @@ scenario("the keyboard alone finds a message and resets a group", async (user) =
   await user.sees("payments 0 12 7 reads 5 again");
   await user.inspects("reset");
   await user.tabsTo("Reset");
+  await user.tabsTo("Close");
   await user.sees("Lag 13");
   assert.equal((await broker.api("groups/billing/offsets")).items[0].offset, 7);
+});
+
+scenario("a repeated Preview moves nothing, and Reset shows the broker's answer", async (user) => {
+  await broker.topic("refunds", orders(3));
+  await broker.api("groups/audit/offsets", { topic: "refunds", to: "earliest" });
+  await user.opens("groups/audit");
+  await user.clicks("Reset offsets");
+  await user.fills({ "Move to": "latest" });
+  await user.clicks("Preview");
+  await user.sees("refunds 0 0 3 skips 3");
+  await user.page.keyboard.press("Enter");
+  await user.page.mouse.down();
+  await user.page.mouse.up();
+  await user.tabsTo("Partition");
+  await user.page.waitForNetworkIdle({ idleTime: 100 });
+  assert.equal((await broker.api("groups/audit/offsets")).items[0].offset, 0);
+
+  await broker.api("topics/refunds/records", { records: orders(2) });
+  await user.clicks("Reset");
+  await user.sees("The broker has reset the offsets of 1 partition.");
+  await user.sees("refunds 0 0 5 skips 5");
+  await user.inspects("reset-result");
+  assert.equal((await broker.api("groups/audit/offsets")).items[0].offset, 5);
+});
+
+scenario("a reset that fails needs a new preview", async (user) => {
+  await broker.topic("returns", orders(3));
+  await broker.api("groups/late/offsets", { topic: "returns", to: "latest" });
+  await user.opens("groups/late");
+  await user.clicks("Reset offsets", "Preview");
+  await user.sees("reads 3 again");
+  await fetch(`${broker.url}/api/v1/groups/late`, { method: "DELETE" });
+  await user.clicks("Reset");
+  await user.page.waitForSelector("dialog [role=alert]");
+  assert.deepEqual(await user.texts("dialog :is(table, :disabled)"), ["Reset"]);
+  user.expectedErrors(/404/);
 });
 
 scenario("a topic is created, changed and deleted", async (user) => {

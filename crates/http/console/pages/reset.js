@@ -3,15 +3,16 @@
 import { call, path, withQuery } from "../lib/api.js";
 import { count, plural } from "../lib/format.js";
 import { refresh, usePoll } from "../lib/poll.js";
-import { html, useId, useState } from "../lib/preact.js";
-import { DialogForm } from "../widgets/dialog.js";
-import { select, timeField, useFields } from "../widgets/form.js";
+import { h, html, useId, useLayoutEffect, useRef, useState } from "../lib/preact.js";
+import { closeButton } from "../widgets/dialog.js";
+import { select, timeField, useAction, useFields } from "../widgets/form.js";
+import { problem } from "../widgets/page.js";
 import { Table } from "../widgets/table.js";
 
 /** The targets that need no further input. */
 export const ENDS = { earliest: "The beginning: read all messages", latest: "The end: read only new messages" };
 const TARGETS = { ...ENDS, time: "A time", offset: "An offset", shift: "Some messages forward or back" };
-const PREVIEW_ROWS_MAX = 500;
+const ROWS_MAX = 500;
 
 /** @type {import("../widgets/table.js").Layout<OffsetChange>} */
 const CHANGES = {
@@ -30,42 +31,58 @@ const CHANGES = {
 export function ResetOffsets({ group }) {
   const { values, bind } = useFields({ to: "earliest", time: "", offset: "", shift: "", topic: "", partition: "" });
   const [preview, setPreview] = useState(/** @type {{of: object, changes: OffsetChange[]} | null} */ (null));
+  const [result, setResult] = useState(/** @type {OffsetChange[] | null} */ (null));
   const changes = preview?.of === values ? preview.changes : null;
   const { to, topic, partition } = values;
-  async function submit() {
+  /** @param {{dry_run: boolean}} mode */
+  async function request(mode) {
     const amount = { time: Date.parse(values.time), offset: Number(values.offset), shift: Number(values.shift) }[to];
     /** @type {{changes: OffsetChange[]}} */
     const answer = await call("POST", path`groups/${group}/offsets`, {
       to: amount === undefined ? to : { [to]: amount },
       topic: topic || undefined,
       partition: partition ? Number(partition) : undefined,
-      dry_run: !changes,
+      ...mode,
     });
-    if (changes) return refresh();
-    if (!answer.changes.length) throw new Error("The group has no offsets to move. Name a topic.");
-    setPreview({ of: values, changes: answer.changes });
-    return "stay";
+    return answer.changes;
   }
+  const reset = useAction(async () => {
+    // A request without an answer may have moved the offsets, so another attempt needs a new preview.
+    setResult(await request({ dry_run: false }).finally(() => setPreview(null)));
+    refresh();
+  });
+  const dryRun = useAction(async () => setPreview({ of: values, changes: await request({ dry_run: true }) }));
+  if (result) return h(ResetResult, { changes: result });
+
   const inputs = {
     time: timeField(bind("time")),
     offset: html`<label>Offset<input type="number" min="0" required ...${bind("offset")} /></label>`,
     shift: html`<label>Messages (negative goes back)<input type="number" required ...${bind("shift")} /></label>`,
   };
+  // Enter only ever previews. The table pushes Reset down, away from the second click of a double click.
   return html`
-    <${DialogForm} submit=${changes ? "Reset" : "Preview"} action=${submit}>
+    <form class="stack" onSubmit=${dryRun.run}>
       ${select("Move to", bind("to"), TARGETS)}
       ${new Map(Object.entries(inputs)).get(to)}
       <div class="row fields">
-        <${TopicField} placeholder="All of the group" required=${partition !== ""} ...${bind("topic")} />
+        <${TopicField} placeholder="All topics of the group" required=${partition !== ""} ...${bind("topic")} />
         <label>Partition<input type="number" min="0" placeholder="All" ...${bind("partition")} /></label>
       </div>
-      <p class="muted" role="status">
-        ${changes && `Preview for ${plural(changes.length, "partition")}. Nothing has changed yet.`}
-        ${!changes && "You see the old and new offsets first."}
-        ${changes && changes.length > PREVIEW_ROWS_MAX && ` These are the first ${PREVIEW_ROWS_MAX}.`}
-      </p>
-      ${changes && html`<${Table} layout=${CHANGES} rows=${changes.slice(0, PREVIEW_ROWS_MAX)} />`}
-    <//>`;
+      <div class="row">
+        <button class=${changes ? "" : "primary"} aria-disabled=${dryRun.busy}>Preview</button>
+        <p class="muted" role="status">
+          ${changes && `Preview for ${plural(changes.length, "partition")}. Nothing has changed yet.`}
+          ${!changes && "Check the new offsets before you reset."}
+        </p>
+      </div>
+      ${changes && changeTable(changes)}
+      ${problem(dryRun.error || (changes ? "" : reset.error))}
+      <div class="row end">
+        ${closeButton("Cancel")}
+        <button type="button" class="primary danger" disabled=${!changes} aria-disabled=${!changes || reset.busy}
+          onClick=${reset.run}>Reset</button>
+      </div>
+    </form>`;
 }
 
 /**
@@ -80,6 +97,28 @@ export function TopicField(props) {
     <label class="grow">Topic<input list=${id} ...${props} /></label>
     <datalist id=${id}>${data?.items.map((it) => html`<option value=${it.name} />`)}</datalist>`;
 }
+
+/**
+ * The broker's answer. It can differ from the preview, for example if messages have arrived since.
+ * @param {{changes: OffsetChange[]}} props
+ */
+function ResetResult({ changes }) {
+  const notice = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => notice.current?.focus(), []);
+  return html`
+    <div class="stack">
+      <p class="notice good" tabindex="-1" ref=${notice}>
+        The broker has reset the offsets of ${plural(changes.length, "partition")}.
+      </p>
+      ${changeTable(changes)}
+      <div class="row end">${closeButton("Close")}</div>
+    </div>`;
+}
+
+/** @param {OffsetChange[]} changes */
+const changeTable = (changes) => html`
+  ${changes.length > ROWS_MAX && html`<small>The table shows the first ${ROWS_MAX} partitions.</small>`}
+  <${Table} layout=${CHANGES} rows=${changes.slice(0, ROWS_MAX)} />`;
 
 /** @param {OffsetChange} change */
 function effect(change) {

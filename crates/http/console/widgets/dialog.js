@@ -31,13 +31,14 @@ export function closeButton(label) {
 }
 
 /**
- * Closes its dialog when `action` succeeds, unless that returns "stay".
+ * Closes its dialog when `action` succeeds.
  * @param {{submit: string, danger?: boolean, action: () => Promise<unknown>, children: Children}} props
  */
 export function DialogForm({ submit, danger, action, children }) {
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   const { busy, error, run } = useAction(async () => {
-    if ((await action()) !== "stay") form.current?.closest("dialog")?.close();
+    await action();
+    form.current?.closest("dialog")?.close();
   });
   return html`
     <form class="stack" ref=${form} onSubmit=${run}>
