@@ -126,6 +126,32 @@ scenario("sending again keeps every byte", async (user) => {
   await user.sees("long finish");
 });
 
+scenario("sending again copies an uncommitted message only on request, with a warning", async (user) => {
+  await broker.topic("pending");
+  broker.client("produce", "pending", "--transactional-id", "open").stdin.write("unpaid\n");
+  await user.opens("topics/pending");
+  await user.clicks("Include all transactions", "Partition 0, offset 0", "Send again…");
+  await user.sees("may belong to an open or aborted transaction");
+  await user.page.waitForFunction(() => document.querySelector("textarea")?.value === "unpaid");
+  await user.opens("topics/pending/produce?partition=0&offset=0");
+  await user.sees("Partition 0 has no committed message at offset 0.");
+  assert.equal(await user.page.$eval("textarea", (it) => it.value), "");
+});
+
+scenario("a refused message shows its error, and keeps the draft", async (user) => {
+  await broker.api("topics", { name: "prices", settings: { "cleanup.policy": "compact" } });
+  await user.opens("topics/prices/produce");
+  await user.fills({ Value: "450" });
+  await user.clicks("Send");
+  await user.sees("The record has no key, which a compacted topic requires");
+  await user.fills({ Key: "tea" });
+  await user.clicks("Send");
+  await user.sees("Sent to partition 0 at offset 0.");
+  await user.sees("has no key", false);
+  assert.equal((await broker.messages("prices"))[0]?.value?.text, "450");
+  user.expectedErrors(/400/);
+});
+
 scenario("markup in records, group names and client ids stays text", async (user) => {
   const text = `"><img src=x onerror=console.error(1)></td><script>x()</script>/?#%&amp;${"W".repeat(90)}`;
   const staysText = async () => {

@@ -64,20 +64,19 @@ export async function* search(topic, query, signal) {
 }
 
 /**
- * Reads one message in full.
+ * Reads one message in full. Open and aborted transactions are hidden unless `uncommitted` is set.
  * @param {string} topic
- * @param {number} partition
- * @param {number} offset
+ * @param {{partition: number, offset: number, uncommitted: boolean}} place
  */
-export async function readMessage(topic, partition, offset) {
-  const query = { partition, offset, order: "oldest", limit: 1, full: true, uncommitted: true };
+export async function readMessage(topic, { partition, offset, uncommitted }) {
+  const query = { partition, offset, uncommitted, order: "oldest", limit: 1, full: true };
   for await (const lines of search(topic, query)) {
     for (const line of lines) {
       if (line.type === "record" && line.offset === offset) return line;
       if (line.type === "end" && line.error) throw new Error(sentence(line.error));
     }
   }
-  throw new Error(`Partition ${partition} has no message at offset ${offset}.`);
+  throw new Error(`Partition ${partition} has no ${uncommitted ? "" : "committed "}message at offset ${offset}.`);
 }
 
 /**

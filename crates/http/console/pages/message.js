@@ -1,6 +1,6 @@
 // One message: a line for the table, and the dialog with all of it.
 
-import { path, readMessage } from "../lib/api.js";
+import { path, readMessage, withQuery } from "../lib/api.js";
 import { bytesOf, hex, hexDump, indentJson, readable } from "../lib/data.js";
 import { dateTime, size } from "../lib/format.js";
 import { h, html, useState } from "../lib/preact.js";
@@ -22,10 +22,14 @@ export function preview(data, absent, length = 240) {
     <code>${text?.slice(0, length) ?? hex(bytesOf(data).subarray(0, length / 3))}</code>`;
 }
 
-/** @param {{topic: string, message: Message}} props */
-export function MessageDetail({ topic, message }) {
+/**
+ * `uncommitted` says whether the search included open and aborted transactions.
+ * @param {{topic: string, message: Message, uncommitted: boolean}} props
+ */
+export function MessageDetail({ topic, message, uncommitted }) {
   const [{ partition, offset, time, key, value, headers }, setMessage] = useState(message);
-  const load = useAction(async () => setMessage(await readMessage(topic, partition, offset)));
+  const place = { partition, offset, uncommitted };
+  const load = useAction(async () => setMessage(await readMessage(topic, place)));
   const cut = [key, value, ...headers.map((it) => it.value)].some((it) => it?.cut);
   const offer = html`
     <p class="notice row">
@@ -41,9 +45,7 @@ export function MessageDetail({ topic, message }) {
       ${value ? h(DataPanel, { title: "Value", data: value }) : html`<em>No value: this is a tombstone</em>`}
       ${pairs.length > 0 && html`<section><h3>Headers</h3><dl class="pairs">${pairs}</dl></section>`}
       <div class="row end">
-        <a class="button" href=${path`#/topics/${topic}/produce?partition=${partition}&offset=${offset}`}>
-          Send again…
-        </a>
+        <a class="button" href=${withQuery(path`#/topics/${topic}/produce`, place)}>Send again…</a>
         ${closeButton("Close")}
       </div>
     </div>`;

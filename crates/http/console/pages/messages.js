@@ -27,6 +27,7 @@ export function MessagesTab({ topic, query }) {
   const { text, field, ...range } = query;
   const search = useSearch(topic.name, { ...range, [field || "any"]: text });
   const dialog = useDialog();
+  const uncommitted = query.uncommitted === "true";
   const here = path`#/topics/${topic.name}/messages`;
   /** @param {RouteQuery} next */
   function onSearch(next) {
@@ -36,7 +37,7 @@ export function MessagesTab({ topic, query }) {
   /** @param {Message} message */
   function opener(message) {
     const title = `Partition ${message.partition}, offset ${message.offset}`;
-    const open = () => dialog.open(title, h(MessageDetail, { topic: topic.name, message }));
+    const open = () => dialog.open(title, h(MessageDetail, { topic: topic.name, message, uncommitted }));
     return html`<button class="opener" title=${title} onClick=${open}>${dateTime(message.time)}</button>`;
   }
   /** @type {import("../widgets/table.js").Layout<Message>} */
@@ -53,13 +54,14 @@ export function MessagesTab({ topic, query }) {
   };
   const rows = query.follow ? search.messages.toReversed() : search.messages;
   const filtered = Boolean(text || query.partition || query.offset || query.time);
+  const unfiltered = topic.records && !uncommitted ? noCommitted(here) : noMessages(topic);
   return html`
     ${h(SearchForm, { topic, query, onSearch })}
     ${progress(search, query)}
     ${problem(search.error)}
     ${search.warning && html`<p class="notice warning" role="alert">Warning: ${search.warning}</p>`}
     ${rows.length > 0 && html`<${Table} layout=${layout} rows=${rows} />`}
-    ${!rows.length && search.phase === "complete" && (filtered ? noMatch(here) : noMessages(topic))}
+    ${!rows.length && search.phase === "complete" && (filtered ? noMatch(here) : unfiltered)}
     ${dialog.view}`;
 }
 
@@ -129,6 +131,13 @@ const noMatch = (all) => html`
   <${Empty} title="No message matches">
     <p>The search distinguishes upper and lower case.</p>
     <a class="button" href=${all}>Show all messages</a>
+  <//>`;
+
+/** @param {string} all */
+const noCommitted = (all) => html`
+  <${Empty} title="No messages found">
+    <p>Search again to see new messages. This search leaves out open and aborted transactions.</p>
+    <a class="button" href="${all}?uncommitted=true">Include all transactions</a>
   <//>`;
 
 /** @param {Topic} topic */

@@ -1,6 +1,6 @@
 // Sends a message. With a partition and an offset in the URL, the form starts as a copy of that message.
 
-import { call, path, readMessage, sentence } from "../lib/api.js";
+import { call, path, readMessage } from "../lib/api.js";
 import { bytesOf, hex, hexToBase64, readable } from "../lib/data.js";
 import { refresh } from "../lib/poll.js";
 import { html, useLayoutEffect, useState } from "../lib/preact.js";
@@ -13,6 +13,7 @@ import { problem } from "../widgets/page.js";
 
 const BLANK = { format: "text", text: "" };
 const FORMATS = { text: "Text", hex: "Hex" };
+const UNCOMMITTED = "The original may belong to an open or aborted transaction. All consumers will see the copy.";
 
 /** @param {{topic: Topic, query: import("../lib/route.js").RouteQuery}} props */
 export function ProduceTab({ topic, query }) {
@@ -22,8 +23,10 @@ export function ProduceTab({ topic, query }) {
   const [headers, setHeaders] = useState(/** @type {HeaderDraft[]} */ ([]));
   const [sent, setSent] = useState(/** @type {Place | null} */ (null));
 
+  const uncommitted = query.uncommitted === "true";
   const copy = useAction(async () => {
-    const message = await readMessage(topic.name, Number(query.partition), Number(query.offset));
+    const place = { partition: Number(query.partition), offset: Number(query.offset), uncommitted };
+    const message = await readMessage(topic.name, place);
     setKey(message.key ? draftOf(message.key) : BLANK);
     setValue(draftOf(message.value, true));
     setHeaders(message.headers.map((it) => ({ name: it.name, ...draftOf(it.value) })));
@@ -40,9 +43,9 @@ export function ProduceTab({ topic, query }) {
       value: encode(value),
       headers: headers.map((it) => ({ name: it.name, value: encode(it) })),
     };
-    /** @type {{offsets: [Place | {error: string}]}} */
+    // If the only record fails, the request fails with that record's error.
+    /** @type {{offsets: [Place]}} */
     const { offsets } = await call("POST", path`topics/${topic.name}/records`, { records: [record] });
-    if ("error" in offsets[0]) throw new Error(sentence(offsets[0].error));
     setSent(offsets[0]);
     refresh();
   });
@@ -67,6 +70,7 @@ export function ProduceTab({ topic, query }) {
   return html`
     <form class="card stack produce" onSubmit=${send.run}>
       ${problem(copy.error)}
+      ${uncommitted && html`<p class="notice warning">${UNCOMMITTED}</p>`}
       <div class="row fields">
         <label class="grow">
           Key<input placeholder=${topic.compacted ? "Required" : "Optional"} ...${bindKey("text")} />
