@@ -112,7 +112,9 @@ scenario("a topic is created, changed and deleted", async (user) => {
   await user.clicks("Add", "Next");
   await user.sees("Partition 51");
   await user.inspects("partitions");
-  await user.clicks("Settings", "Changed");
+  await user.clicks("Settings");
+  await user.sees("see compaction (docs/compaction.md).");
+  await user.clicks("Changed");
   await user.sees("3600000 1 h");
   await user.clicks("Edit retention.ms");
   await user.fills({ Value: "7200000" });

@@ -6,7 +6,7 @@ import { refresh } from "../lib/poll.js";
 import { h, html, useState } from "../lib/preact.js";
 import { DialogForm, useDialog } from "./dialog.js";
 import { useFields } from "./form.js";
-import { switcher } from "./page.js";
+import { problem, switcher } from "./page.js";
 import { searchBox, Table } from "./table.js";
 
 /** @type {Record<string, (setting: Setting) => boolean>} */
@@ -20,6 +20,8 @@ export function SettingsTable({ settings, url }) {
   const [search, setSearch] = useState("");
   const [filter, setFilter] = useState("All");
   const dialog = useDialog();
+  // The broker leaves out the settings of a topic if the user may not see them.
+  if (!settings.length) return problem("You need the permission DESCRIBE_CONFIGS to see these settings.");
   /** @param {Setting} setting */
   const edit = (setting) => html`
     <button class="small" aria-label="Edit ${setting.name}"
@@ -68,8 +70,14 @@ function EditSetting({ setting, url }) {
     <//>`;
 }
 
-/** @param {Setting} setting */
-const meaning = ({ doc }) => doc.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
+/**
+ * The description, which is Markdown. Links become file names, because the broker does not serve the documentation.
+ * @param {Setting} setting
+ */
+function meaning({ doc }) {
+  const text = doc.replace(/\[([^\]]+)\]\(([\w/-]+\.md)[^)]*\)/g, "$1 (`docs/$2`)");
+  return text.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
+}
 
 /**
  * @param {Setting} setting
