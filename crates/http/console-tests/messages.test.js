@@ -7,20 +7,25 @@ import { after } from "node:test";
 import { orders } from "./support/shop.js";
 import { setUp } from "./support/user.js";
 
-const SCHEMA = {
-  type: "record",
-  name: "Order",
-  fields: [
-    { name: "id", type: "long" },
-    { name: "item", type: "string" },
-  ],
+const FIELDS = [
+  { name: "id", type: "long" },
+  { name: "item", type: "string" },
+];
+const AVRO = { schema: JSON.stringify({ type: "record", name: "Order", fields: FIELDS }) };
+/** @type {Record<number, object>} The answers of the mock registry, by id. */
+const SCHEMAS = {
+  1: AVRO,
+  2: AVRO,
+  3: { schemaType: "PROTOBUF", schema: 'syntax = "proto3"; message Order { int32 id = 1; string item = 2; }' },
+  4: { schemaType: "JSON", schema: '{"type": "object"}' },
 };
 /** The mock registry holds this schema back until the event "release", which keeps a search running. */
 const SLOW_ID = 2;
 
 const registry = createServer(async (request, response) => {
-  if (request.url?.endsWith(`/${SLOW_ID}`)) await released;
-  response.end(JSON.stringify({ schema: JSON.stringify(SCHEMA) }));
+  const id = Number(request.url?.split("/").pop());
+  if (id === SLOW_ID) await released;
+  response.writeHead(SCHEMAS[id] ? 200 : 404).end(JSON.stringify(SCHEMAS[id] ?? { error_code: 40403 }));
 });
 const released = once(registry, "release");
 await once(registry.listen(0, "127.0.0.1"), "listening");
@@ -29,12 +34,17 @@ const { port } = /** @type {import("node:net").AddressInfo} */ (registry.address
 const { broker, scenario } = setUp(`schema.registry.url=http://127.0.0.1:${port}`);
 
 /**
- * The largest long and "tea", after Confluent's prefix.
- * @param {number} id One digit.
+ * A record whose value has Confluent's prefix.
+ * @param {number} id
+ * @param {Buffer} bytes
  */
-const avro = (id) => ({
-  value: { base64: Buffer.from(`000000000${id}feffffffffffffffff0106746561`, "hex").toString("base64") },
-});
+const framed = (id, bytes) => ({ value: { base64: Buffer.from([0, 0, 0, 0, id, ...bytes]).toString("base64") } });
+
+/**
+ * The largest long and "tea".
+ * @param {number} id
+ */
+const avro = (id) => framed(id, Buffer.from("feffffffffffffffff0106746561", "hex"));
 
 scenario("messages are paged, filtered and followed", async (user) => {
   await broker.topic("orders", orders(70), 3);
@@ -95,6 +105,18 @@ scenario("a record with a schema is found by its decoded text", async (user) => 
   await user.sees("00 00 00 00 01 fe ff");
 });
 
+scenario("Protobuf and JSON Schema are decoded, and an unknown schema is reported", async (user) => {
+  const protobuf = framed(3, Buffer.from("000896011203746561", "hex"));
+  await broker.topic("formats", [protobuf, framed(4, Buffer.from('{"item":"cake"}')), avro(9)]);
+  await user.opens("topics/formats");
+  await user.clicks("Partition 0, offset 0");
+  await user.sees('{ "id": 150, "item": "tea" }');
+  await user.clicks("Close", "Partition 0, offset 1");
+  await user.sees('{ "item": "cake" }');
+  await user.clicks("Close", "Partition 0, offset 2");
+  await user.sees("Not decoded:");
+});
+
 scenario("JSON keeps its digits, escapes and order", async (user) => {
   await broker.topic("json", [{ value: '{"2":12345678901234567890123, "1":[1.10,1e999,{ }],"2":"a\\", {\\\\"}' }]);
   await user.opens("topics/json");
@@ -130,6 +152,7 @@ scenario("sending again copies an uncommitted message only on request, with a wa
   await broker.topic("pending");
   broker.client("produce", "pending", "--transactional-id", "open").stdin.write("unpaid\n");
   await user.opens("topics/pending");
+  await user.sees("Messages 1 Size");
   await user.clicks("Include all transactions", "Partition 0, offset 0", "Send again…");
   await user.sees("may belong to an open or aborted transaction");
   await user.page.waitForFunction(() => document.querySelector("textarea")?.value === "unpaid");

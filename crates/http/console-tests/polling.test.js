@@ -55,5 +55,6 @@ scenario("a broker that is gone is reported, and the draft outlasts it", async (
   await user.clicks("Send");
   await user.sees("Sent to partition 0");
   assert.equal((await broker.messages("outage"))[0]?.value?.text, "still here");
-  user.expectedErrors(/net::ERR_/);
+  // A poll gets 503 while the broker starts.
+  user.expectedErrors(/net::ERR_|status of 503/);
 });
