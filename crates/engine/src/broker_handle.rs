@@ -9,7 +9,8 @@ use std::{cell::RefCell, collections::HashMap, rc::Rc, sync::Arc};
 use bytes::Bytes;
 use ottla_coordinator::transaction::Refusal;
 use ottla_records::{
-    BatchError, LogId, ProduceLimits, ProducerInstance, TimestampMs, TimestampType, check_produced,
+    BatchError, LogId, ProduceLimits, ProducerInstance, RecordBatch, TimestampMs, TimestampType,
+    check_produced, copied::check_copied,
 };
 use ottla_storage::{Appender, DeliveryReceiver, Log, Produced, Stamp, Storage, Ticket};
 use thiserror::Error;
@@ -104,10 +105,7 @@ impl<S: Storage> BrokerHandle<S> {
         limits: &ProduceLimits,
         turn: Option<&Turn<S>>,
     ) -> Result<Ticket, ProduceError> {
-        if topic.is_internal {
-            return Err(ProduceError::Internal);
-        }
-        let log = topic.partition(partition).ok_or(ProduceError::UnknownPartition(partition))?;
+        let log = writable(topic, partition)?;
         let checked = check_produced(bytes, limits)?;
         if checked.header.is_transactional() {
             turn.ok_or(Refusal::NotAdded)?
@@ -129,6 +127,27 @@ impl<S: Storage> BrokerHandle<S> {
         })
     }
 
+    /// Appends batches of another log with their offsets. The topic's limits and codec do not apply, because the other
+    /// log may have accepted them under earlier settings.
+    ///
+    /// # Errors
+    /// See [`ProduceError`]. Nothing is appended then.
+    pub fn append_copies(
+        &self,
+        topic: &Topic<S>,
+        partition: i32,
+        batches: Vec<RecordBatch>,
+    ) -> Result<Vec<Ticket>, ProduceError> {
+        let log = writable(topic, partition)?;
+        batches.iter().try_for_each(check_copied)?;
+        self.broker.metrics().note_activity();
+        let append = |(index, batch): (usize, RecordBatch)| {
+            let stamp = Stamp::Copy { is_first: index == 0 };
+            self.appender.append(log, Produced { header: *batch.header(), bytes: batch.into_bytes(), stamp })
+        };
+        Ok(batches.into_iter().enumerate().map(append).collect())
+    }
+
     /// Watches logs: [`Watch::advanced`] returns once any of them has advanced since this call. So that no
     /// advance is missed, callers read the logs after this call and before they wait.
     pub fn watch<'a>(&self, logs: impl IntoIterator<Item = &'a Arc<S::Log>>) -> Watch<S>
@@ -146,6 +165,13 @@ impl<S: Storage> BrokerHandle<S> {
         drop(waiters);
         Watch { waiter, logs: watched, waiters: self.waiters.clone(), appender: self.appender.number() }
     }
+}
+
+fn writable<S: Storage>(topic: &Topic<S>, partition: i32) -> Result<&Arc<S::Log>, ProduceError> {
+    if topic.is_internal {
+        return Err(ProduceError::Internal);
+    }
+    topic.partition(partition).ok_or(ProduceError::UnknownPartition(partition))
 }
 
 impl<S: Storage> std::fmt::Debug for BrokerHandle<S> {

@@ -82,6 +82,7 @@ pub(crate) fn append(error: &AppendError) -> ErrorCode {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         AppendError::StaleProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
         AppendError::DiskFull | AppendError::Failed(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+        AppendError::Misplaced { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
         AppendError::InTransaction => ErrorCode::INVALID_TXN_STATE,
         AppendError::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         AppendError::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,

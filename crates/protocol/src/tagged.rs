@@ -18,6 +18,10 @@ pub struct TaggedFields {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 struct List(Vec<(u32, Bytes)>);
 
+/// Ottla's own tag, without a value. In a Produce request, it tells the broker to keep the offsets of the batches. A broker
+/// that can do so repeats the tag of an ApiVersions request in its response. Kafka's tags count from 0, and stay far below it.
+pub const KEEP_OFFSETS: u32 = 20_308;
+
 impl TaggedFields {
     /// Creates an empty list with space for `count` fields.
     pub(crate) fn with_capacity(count: usize) -> Self {

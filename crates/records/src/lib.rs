@@ -6,6 +6,7 @@
 //! | [`ids`] | newtypes: [`Offset`], [`LeaderEpoch`], [`ProducerId`], [`TopicId`], … |
 //! | [`batch`] | the layout of a batch, [`BatchHeader`], [`RecordBatch`] and [`BatchError`] |
 //! | [`produced`] | [`check_produced`]: the checks of a broker before it accepts a batch from a client |
+//! | [`copied`] | batches that a mirror copies with their offsets |
 //! | [`patch`] | [`BatchMut`]: the changes of a broker to a batch that it has accepted |
 //! | [`walk`] | iterators over the records of a batch and over the batches of a buffer |
 //! | [`builder`] | [`BatchBuilder`]: builds batches |
@@ -25,6 +26,7 @@ mod by_time;
 pub mod compression;
 pub mod control;
 pub mod convert;
+pub mod copied;
 pub mod crc;
 pub mod ids;
 mod memory;

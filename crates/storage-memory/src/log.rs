@@ -13,7 +13,7 @@ use ottla_records::{
     BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, Outcome, RecordBatch, TimestampMs, find_by_time,
 };
 use ottla_storage::{
-    Aborted, AbortedSearch, AppendError, Appended, EpochEnd, FoundRecord, Log, LogBounds, LogMemory,
+    Aborted, AbortedSearch, AppendError, Appended, Copies, EpochEnd, FoundRecord, Log, LogBounds, LogMemory,
     LogSettings, LogTraffic, OpenTransaction, OpenTransactions, Produced, ProducerEntry, Producers, Read,
     ReadError, ReadOrigin, ReadPiece, ReadRequest, Sequenced, TimeQuery,
 };
@@ -37,6 +37,7 @@ pub(crate) struct Content {
     leader_epoch: LeaderEpoch,
     batches: Vec<Batch>,
     producers: Producers,
+    copies: Copies,
     open: OpenTransactions,
     aborted: Vec<Aborted>,
     deleted: bool,
@@ -148,6 +149,7 @@ impl Content {
             leader_epoch: LeaderEpoch::NONE,
             batches: Vec::new(),
             producers: Producers::new(max_producers),
+            copies: Copies::default(),
             open: OpenTransactions::default(),
             aborted: Vec::new(),
             deleted: false,
@@ -186,6 +188,7 @@ impl Content {
             return Ok(appended(base_offset, append_time, true));
         }
         let base = self.next;
+        self.copies.check(log, &batch.header, batch.stamp, || base)?;
         let append_time = batch.stamp.append_time();
         let done = appended(base, append_time, false);
         let bytes = placed(batch, base, epoch)?;

@@ -11,6 +11,7 @@
 mod budget;
 mod clock;
 mod compaction;
+mod copies;
 mod disk;
 mod groups;
 mod log;
@@ -28,6 +29,7 @@ mod transactions;
 pub use budget::{Budget, Reservation};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use compaction::{CleanerPace, Compaction};
+pub use copies::Copies;
 pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{

@@ -82,7 +82,7 @@ pub struct Produced {
     pub stamp: Stamp,
 }
 
-/// How an append changes a batch's timestamps.
+/// How an append changes a batch's timestamps. It also assigns the offsets, except to a copy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Stamp {
     /// They stay as they are.
@@ -91,6 +91,11 @@ pub enum Stamp {
     AppendTime(TimestampMs),
     /// The header gets this maximum timestamp, because it differs from the actual maximum of the records.
     MaxTimestamp(TimestampMs),
+    /// The batch comes from another log, and keeps its timestamps and offsets. [`Copies`](crate::Copies) has the rule.
+    Copy {
+        /// Whether it is the first of its request. The others must follow a copy.
+        is_first: bool,
+    },
 }
 
 impl Stamp {
@@ -98,14 +103,14 @@ impl Stamp {
     pub fn append_time(self) -> Option<TimestampMs> {
         match self {
             Self::AppendTime(time) => Some(time),
-            Self::Keep | Self::MaxTimestamp(_) => None,
+            Self::Keep | Self::MaxTimestamp(_) | Self::Copy { .. } => None,
         }
     }
 
     /// Applies the change to a batch that has been checked.
     pub fn apply(self, batch: &mut BatchMut<'_>) {
         match self {
-            Self::Keep => {}
+            Self::Keep | Self::Copy { .. } => {}
             Self::AppendTime(time) => batch.set_append_time(time),
             Self::MaxTimestamp(time) => batch.set_max_timestamp(time),
         }
@@ -138,6 +143,14 @@ pub enum AppendError {
         expected: Sequence,
         /// The received sequence number.
         got: Sequence,
+    },
+    /// A copy does not continue the log.
+    #[error("the batch at offset {offset} does not continue the partition, which ends at {end}")]
+    Misplaced {
+        /// The first offset of the batch.
+        offset: Offset,
+        /// The end of the log.
+        end: Offset,
     },
     /// A newer instance of the producer has written to this log.
     #[error("producer {producer} sent epoch {got}, but epoch {current} has written here")]
@@ -446,13 +459,14 @@ impl Ticket {
 
     /// A ticket that succeeds at once, without an offset.
     pub fn nothing_appended() -> Self {
-        let ((sender, ticket), none) = (Self::new(), Offset(-1));
-        let _ = sender.send(Ok(Appended {
-            base_offset: none,
-            log_start: none,
-            append_time: None,
-            duplicate: false,
-        }));
+        let none = Offset(-1);
+        Self::done(Ok(Appended { base_offset: none, log_start: none, append_time: None, duplicate: false }))
+    }
+
+    /// A ticket that has its result already.
+    pub fn done(result: Result<Appended, AppendError>) -> Self {
+        let (sender, ticket) = Self::new();
+        let _ = sender.send(result);
         ticket
     }
 }

@@ -6,9 +6,10 @@
 //! Clients before version 4 cannot parse a supported feature whose minimum level is 0 (KAFKA-17492). So they
 //! only see that the feature is in use.
 
+use bytes::Bytes;
 use ottla_engine::metrics::ClientNames;
 use ottla_protocol::{
-    ApiKey, ErrorCode,
+    ApiKey, ErrorCode, KEEP_OFFSETS,
     messages::api_versions::{
         ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
     },
@@ -37,6 +38,9 @@ pub(crate) fn handle<S: Storage>(
     } else {
         response.api_keys = Api::<S>::TABLE.iter().map(entry).collect();
         add_features(call, &mut response);
+        if request.unknown_tagged_fields.get(KEEP_OFFSETS).is_some() {
+            response.unknown_tagged_fields.insert(KEEP_OFFSETS, Bytes::new());
+        }
         let client = &mut *context.session.connection.names.lock();
         [client.software, client.version] = names.map(|name| ClientNames::cut(name));
     }

@@ -6,6 +6,7 @@
 //! the connection.
 
 mod convert;
+mod copy;
 mod transaction;
 
 use std::{iter, sync::Arc, vec};
@@ -17,7 +18,7 @@ use ottla_engine::{
     transactions::Turn,
 };
 use ottla_protocol::{
-    ApiKey, EncodeError, ErrorCode, Records, Str, Uuid,
+    ApiKey, EncodeError, ErrorCode, KEEP_OFFSETS, Records, Str, Uuid,
     messages::produce::{
         BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
         ProduceResponse, TopicProduceData, TopicProduceResponse,
@@ -82,6 +83,9 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: ProduceRequest,
 ) -> Result<Reply, RequestError> {
+    if request.unknown_tagged_fields.get(KEEP_OFFSETS).is_some() {
+        return copy::handle(context, call, &request);
+    }
     let sender =
         request.topic_data.iter().flat_map(|topic| &topic.partition_data).find_map(transaction::sender);
     let Some(sender) = sender else { return start_all(context, call, request, Ok(None)) };

@@ -47,6 +47,7 @@ mod offset_for_leader_epoch;
 mod old_formats;
 mod permissions;
 mod produce;
+mod produce_copies;
 mod quotas;
 mod recompression;
 mod replicas;

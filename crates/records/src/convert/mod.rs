@@ -28,6 +28,7 @@ mod message;
 mod output;
 mod produced;
 mod recompress;
+mod repack;
 mod up;
 
 use thiserror::Error;
@@ -44,6 +45,7 @@ pub use produced::{
     DECOMPRESSED_MAX, FAULTS_MAX, check_all_records, recompress_produced, usual_recompression_memory,
 };
 pub use recompress::recompress;
+pub use repack::{Repacked, Repacker};
 pub use up::upgrade;
 
 /// The formats before record batches. The numbers are Kafka's magic.

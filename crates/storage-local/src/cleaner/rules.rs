@@ -51,7 +51,9 @@ impl Rules {
     pub(super) fn apply(&mut self, batch: &RecordBatch) -> Result<Option<Kept>, ConvertError> {
         let header = batch.header();
         let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
-        let is_expired = horizon.is_some() && horizon <= self.now;
+        // A mirrored batch can bring a horizon, although the earlier values of its keys are still here.
+        let is_mapped = header.next_offset() <= self.keys.end();
+        let is_expired = is_mapped && horizon.is_some() && horizon <= self.now;
         self.kept.clear();
         let retention = if header.is_control() {
             let is_needed = self.with_records.remove(&header.producer_id);
@@ -69,7 +71,7 @@ impl Rules {
         let new_horizon = self
             .now
             .zip(retention)
-            .filter(|_| horizon.is_none() && header.next_offset() <= self.keys.end())
+            .filter(|_| horizon.is_none() && is_mapped)
             .map(|(now, retention)| TimestampMs(now.0.saturating_add(millis(retention))));
         let batch = if new_horizon.is_some() || self.kept.contains(&false) {
             RecordBatch::parse(self.filter.retain(batch, &self.kept, new_horizon)?)?

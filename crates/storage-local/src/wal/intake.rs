@@ -197,11 +197,7 @@ impl Appender for LocalAppender {
                 self.doorbell.ring();
                 ticket
             }
-            Some(error) => {
-                let (sender, ticket) = Ticket::new();
-                let _ = sender.send(Err(error));
-                ticket
-            }
+            Some(error) => Ticket::done(Err(error)),
         }
     }
 }

@@ -6,7 +6,9 @@
 use std::collections::HashMap;
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, ProducerId, TimestampMs};
-use ottla_storage::{AppendError, Forgotten, ProducerEntry, Producers, Sequenced, UndoProducer};
+use ottla_storage::{
+    AppendError, Copies, Forgotten, ProducerEntry, Producers, Sequenced, Stamp, UndoProducer,
+};
 
 /// The most producers, or logs, returned at a time. That takes well below a millisecond.
 pub(crate) const SLICE: usize = 1000;
@@ -28,6 +30,7 @@ pub(crate) struct Sequencer {
     /// The offset of the next record of each log.
     next: HashMap<LogId, Offset>,
     producers: Producers,
+    copies: Copies,
     epoch: LeaderEpoch,
     /// Undo information for the producer changes since the last commit.
     undo: Vec<UndoProducer>,
@@ -61,7 +64,7 @@ pub(crate) enum Decision {
 impl Sequencer {
     /// Creates a sequencer that continues from the recovered state. New batches get leader epoch `epoch`.
     pub(crate) fn new(next: HashMap<LogId, Offset>, producers: Producers, epoch: LeaderEpoch) -> Self {
-        Self { next, producers, epoch, undo: Vec::new() }
+        Self { next, producers, copies: Copies::default(), epoch, undo: Vec::new() }
     }
 
     /// Assigns a place to a batch, or recognises it as a duplicate.
@@ -69,7 +72,7 @@ impl Sequencer {
         &mut self,
         log: LogId,
         header: &BatchHeader,
-        append_time: Option<TimestampMs>,
+        stamp: Stamp,
         now: TimestampMs,
     ) -> Result<Decision, AppendError> {
         if has_sequence(header)
@@ -77,7 +80,8 @@ impl Sequencer {
         {
             return Ok(Decision::Duplicate { base: base_offset, append_time });
         }
-        Ok(Decision::Place(self.place(log, header, append_time, now)))
+        self.copies.check(log, header, stamp, || self.next.get(&log).copied().unwrap_or(Offset::ZERO))?;
+        Ok(Decision::Place(self.place(log, header, stamp.append_time(), now)))
     }
 
     /// Assigns a place to a batch that has passed the checks.
@@ -97,14 +101,14 @@ impl Sequencer {
         Placed { base, epoch: self.epoch, idempotent: has_sequence(header) }
     }
 
-    /// The places that these batches would get, up to the first duplicate or refusal. Changes nothing.
+    /// The places that these batches would get, up to the first duplicate or refusal. Takes none of them.
     pub(crate) fn preview<'a>(
         &mut self,
         log: LogId,
-        headers: impl Iterator<Item = &'a BatchHeader>,
+        headers: impl Iterator<Item = (&'a BatchHeader, Stamp)>,
     ) -> Vec<Placed> {
-        let places = Vec::from_iter(headers.map_while(|header| {
-            match self.append(log, header, None, TimestampMs::NONE) {
+        let places = Vec::from_iter(headers.map_while(|(header, stamp)| {
+            match self.append(log, header, stamp, TimestampMs::NONE) {
                 Ok(Decision::Place(placed)) => Some(placed),
                 _ => None,
             }
@@ -137,6 +141,7 @@ impl Sequencer {
     /// Removes the state of a deleted log.
     pub(crate) fn forget(&mut self, log: LogId) {
         self.next.remove(&log);
+        self.copies.forget(log);
         self.producers.forget_log(log);
     }
 

@@ -330,7 +330,7 @@ impl WalThread {
                     });
                     continue;
                 }
-                match self.sequencer.append(append.log.id(), &append.header, stamp, now) {
+                match self.sequencer.append(append.log.id(), &append.header, append.stamp, now) {
                     Ok(Decision::Place(placed)) => {
                         append.set_place(&mut parcel.piece, placed);
                         placements.push(Placement {

@@ -197,10 +197,12 @@ impl Bypass {
         let mut new = Vec::new();
         for (log, _) in large.take(RUNS_MAX - self.held.len()) {
             let mut bytes = 0;
-            let headers =
-                waiting().filter(|it| Arc::ptr_eq(&it.log, log)).map(|it| &it.header).take(RUN_BATCHES);
+            let headers = waiting()
+                .filter(|it| Arc::ptr_eq(&it.log, log))
+                .map(|it| (&it.header, it.stamp))
+                .take(RUN_BATCHES);
             // Replay reads the outcome of a marker from the WAL, so a marker ends the run.
-            let headers = headers.take_while(|header| {
+            let headers = headers.take_while(|(header, _)| {
                 bytes += header.length;
                 bytes - header.length < RUN_BYTES && !header.is_control()
             });

@@ -1,0 +1,90 @@
+//! Produce requests with the tag [`KEEP_OFFSETS`](ottla_protocol::KEEP_OFFSETS), which `ottla mirror` sends. A partition has
+//! any number of batches, which must continue its log without a gap.
+
+use ottla_engine::{
+    ProduceError,
+    rules::{Operation, ResourceKind},
+};
+use ottla_protocol::{
+    ErrorCode,
+    messages::produce::{PartitionProduceData, ProduceRequest},
+};
+use ottla_records::{
+    Batches, RecordBatch,
+    copied::{BATCHES_MAX, OFFSETS_MAX},
+};
+use ottla_storage::{Storage, Ticket};
+
+use super::{Outcome, Producing, Refusal, Started, answer, find, refusal};
+use crate::{
+    context::{Call, Context},
+    reply::{Reply, RequestError},
+};
+
+pub(super) fn handle<S: Storage>(
+    context: &Context<S>,
+    call: Call,
+    request: &ProduceRequest,
+) -> Result<Reply, RequestError> {
+    if request.acks == 0 {
+        return Err(RequestError::Unanswered("batches that keep their offsets need acks".into()));
+    }
+    let topics = context.broker().topics();
+    let producing = Producing::<S> { call, acks: request.acks, turn: Ok(None), to_name: 0 };
+    let (mut pending, mut batches_left) = (Vec::new(), BATCHES_MAX);
+    for data in &request.topic_data {
+        // Copies ignore the topic's limits, so the client must be one that could change them.
+        let topic = find(context, &topics, call, data).and_then(|topic| {
+            context.check(Operation::AlterConfigs, ResourceKind::Topic, &topic.name).map(|()| topic)
+        });
+        let mut start = |partition: &PartitionProduceData| {
+            let (topic, records) = producing.check(topic, partition)?;
+            let batches = split(Batches::new(records.clone()), &mut batches_left)?;
+            context
+                .broker_handle
+                .append_copies(topic, partition.index, batches)
+                .map_err(|error| refusal(&error))
+        };
+        let tickets: Vec<_> = data.partition_data.iter().map(|it| (it.index, start(it))).collect();
+        pending.push((
+            Started { name: data.name.detached(), topic_id: data.topic_id, outcomes: Vec::new() },
+            tickets,
+        ));
+    }
+    Ok(Reply::Detached(Box::pin(async move {
+        let mut started = Vec::new();
+        for (mut topic, partitions) in pending {
+            for (index, tickets) in partitions {
+                topic.outcomes.push((index, join(tickets).await));
+            }
+            started.push(topic);
+        }
+        answer(call, started).await
+    })))
+}
+
+fn split(batches: Batches, batches_left: &mut usize) -> Result<Vec<RecordBatch>, Refusal> {
+    let invalid = |why: String| Refusal::new(ErrorCode::INVALID_RECORD, why);
+    let (mut all, mut offsets) = (Vec::new(), 0);
+    for batch in batches {
+        let batch = batch.map_err(|error| refusal(&ProduceError::Batch(error)))?;
+        *batches_left = batches_left
+            .checked_sub(1)
+            .ok_or_else(|| invalid(format!("a request may have {BATCHES_MAX} batches")))?;
+        offsets += i64::from(batch.header().last_offset_delta) + 1;
+        if offsets > OFFSETS_MAX {
+            return Err(invalid(format!("a request may cover {OFFSETS_MAX} offsets of a partition")));
+        }
+        all.push(batch);
+    }
+    Ok(all)
+}
+
+/// Waits for all batches. The outcome is the first error, or else that of the first batch.
+async fn join(tickets: Result<Vec<Ticket>, Refusal>) -> Outcome {
+    let mut results = Vec::new();
+    for ticket in tickets? {
+        results.push(ticket.await);
+    }
+    Ok(results.into_iter().min_by_key(Result::is_ok).map_or_else(Ticket::nothing_appended, Ticket::done))
+}

@@ -1,0 +1,64 @@
+//! Produce requests whose batches keep their offsets.
+
+use bytes::Bytes;
+use ottla_protocol::{ErrorCode, KEEP_OFFSETS};
+use ottla_records::{
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
+    batch::{LAST_OFFSET_DELTA_AT, RECORD_COUNT_AT},
+    control::commit_batch,
+    copied::{BATCHES_MAX, gap},
+};
+use ottla_testing_internal::{TestBroker, TestClient};
+
+use crate::support::{Topic, batch, builder, create, partitions, patched, produce, produce_request};
+
+fn at(offset: i64) -> Bytes {
+    builder(&["a", "b"]).base_offset(Offset(offset)).build().unwrap()
+}
+
+fn copy(client: &mut TestClient, topic: &Topic, batches: &[Bytes]) -> Result<i64, ErrorCode> {
+    let mut request = produce_request(12, topic, &[(0, batches.concat().into())]);
+    request.unknown_tagged_fields.insert(KEEP_OFFSETS, Bytes::new());
+    let answer = partitions(client.call(12, &request)).remove(0);
+    if answer.error_code.is_none() { Ok(answer.base_offset) } else { Err(answer.error_code) }
+}
+
+#[test]
+fn copies_must_continue_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let (memory, local) = (TestBroker::start(&[]), TestBroker::in_directory(dir.path(), &[]));
+    for client in [&mut memory.client(), &mut local.client()] {
+        let (topic, misplaced) = (&create(client, "t", 1), Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+        assert_eq!(copy(client, topic, &Vec::from_iter(gap(Offset(0), 10).chain([at(10)]))), Ok(0));
+        assert_eq!(copy(client, topic, &[at(10)]), misplaced);
+        assert_eq!(copy(client, topic, &[at(13)]), misplaced);
+        assert_eq!(copy(client, topic, &[at(12), at(15)]), misplaced);
+        // A producer takes exactly the offsets of the first batch. The second must not hide that.
+        assert_eq!(produce(client, 12, topic, 0, &batch(&["x", "y"])).base_offset, 14);
+        assert_eq!(copy(client, topic, &[at(14), at(16)]), misplaced);
+        assert_eq!(copy(client, topic, &[at(16)]), Ok(16));
+    }
+}
+
+#[test]
+fn invalid_copies_append_nothing() {
+    let broker = TestBroker::start(&[]);
+    let client = &mut broker.client();
+    let (topic, id, epoch) = (&create(client, "t", 1), ProducerId(0), ProducerEpoch(0));
+    for invalid in [
+        vec![commit_batch(Offset(2), LeaderEpoch::NONE, TimestampMs::NONE, (id, epoch), 0)],
+        vec![builder(&["a"]).base_offset(Offset(2)).producer(id, epoch, Sequence(0)).build().unwrap()],
+        vec![patched(&at(2), LAST_OFFSET_DELTA_AT, 0_i32.to_be_bytes())],
+        vec![patched(&at(2), RECORD_COUNT_AT, 1_i32.to_be_bytes())],
+        vec![at(2).slice(..70)],
+        gap(Offset(2), i32::MAX).collect(),
+        (1..=BATCHES_MAX as i64).map(|index| at(2 * index)).collect(),
+    ] {
+        let refusal = copy(client, topic, &[vec![at(0)], invalid].concat());
+        assert!(
+            matches!(refusal, Err(ErrorCode::INVALID_RECORD | ErrorCode::CORRUPT_MESSAGE)),
+            "{refusal:?}"
+        );
+    }
+    assert_eq!(copy(client, topic, &[at(0)]), Ok(0));
+}
