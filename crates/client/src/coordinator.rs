@@ -85,6 +85,15 @@ impl Identity {
     pub(crate) const OUTSIDER: Self = Self { member_id: Str::EMPTY, instance_id: None, generation: -1 };
 }
 
+/// A committed offset with its metadata.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Commit {
+    /// The offset of the next record to read.
+    pub offset: i64,
+    /// Any text of the committer.
+    pub metadata: String,
+}
+
 impl Coordinator {
     /// For calls that share the client's connections.
     pub(crate) fn new(kafka: &Kafka, group: &str) -> Self {
@@ -210,6 +219,16 @@ impl Coordinator {
         &self,
         partitions: Option<&[(Arc<str>, i32)]>,
     ) -> Result<ByPartition<i64>, Error> {
+        let commits = self.commits(partitions, partitions.is_some()).await?;
+        Ok(commits.into_iter().map(|(key, commit)| (key, commit.offset)).collect())
+    }
+
+    /// The same with metadata. With `stable`, it fails while an open transaction changes an offset.
+    pub(crate) async fn commits(
+        &self,
+        partitions: Option<&[(Arc<str>, i32)]>,
+        stable: bool,
+    ) -> Result<ByPartition<Commit>, Error> {
         let topic = |(name, partition_indexes)| OffsetFetchRequestTopic {
             name,
             partition_indexes,
@@ -220,7 +239,7 @@ impl Coordinator {
             topics: partitions.map(|all| by_topic(all.iter().cloned()).map(topic).collect()),
             // A consumer names its partitions, and must wait for transactions that have sent offsets for them (KIP-447).
             // A listing of all offsets must not wait.
-            require_stable: partitions.is_some() && version >= 7,
+            require_stable: stable && version >= 7,
             ..Default::default()
         };
         let code = |answer: &OffsetFetchResponse| {
@@ -235,7 +254,10 @@ impl Coordinator {
         for topic in &answer.topics {
             let name: Arc<str> = topic.name.as_str().into();
             let committed = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
-            offsets.extend(committed.map(|it| ((name.clone(), it.partition_index), it.committed_offset)));
+            offsets.extend(committed.map(|it| {
+                let metadata = it.metadata.as_deref().unwrap_or_default().to_owned();
+                ((name.clone(), it.partition_index), Commit { offset: it.committed_offset, metadata })
+            }));
         }
         Ok(offsets)
     }
@@ -249,12 +271,26 @@ impl Coordinator {
         member: &Identity,
         offsets: &ByPartition<i64>,
     ) -> Result<ByPartition<ErrorCode>, Error> {
-        let partition = |((topic, index), offset): (&(Arc<str>, i32), &i64)| {
+        let commits = offsets
+            .iter()
+            .map(|(key, &offset)| (key.clone(), Commit { offset, metadata: String::new() }))
+            .collect();
+        self.commit_with_metadata(member, &commits).await
+    }
+
+    /// The same with metadata.
+    pub(crate) async fn commit_with_metadata(
+        &self,
+        member: &Identity,
+        offsets: &ByPartition<Commit>,
+    ) -> Result<ByPartition<ErrorCode>, Error> {
+        let partition = |((topic, index), commit): (&(Arc<str>, i32), &Commit)| {
             (
                 topic.clone(),
                 OffsetCommitRequestPartition {
                     partition_index: *index,
-                    committed_offset: *offset,
+                    committed_offset: commit.offset,
+                    committed_metadata: Some(commit.metadata.as_str().into()),
                     ..Default::default()
                 },
             )

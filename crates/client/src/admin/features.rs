@@ -152,7 +152,7 @@ impl Admin {
     }
 }
 
-struct ApiVersions;
+pub(super) struct ApiVersions;
 
 impl SplitRequest for ApiVersions {
     type Key = i32;

@@ -104,7 +104,7 @@ impl Admin {
     }
 }
 
-fn outcome(
+pub(super) fn outcome(
     codes: &ByPartition<ErrorCode>,
     key: Partition,
     doing: &str,

@@ -13,6 +13,7 @@ mod features;
 mod group_offsets;
 mod groups;
 mod log_dirs;
+mod mirroring;
 mod offsets;
 mod partitions;
 mod producers;
@@ -43,6 +44,9 @@ pub use reassignments::Reassignment;
 pub use topics::{NewTopic, TopicListing};
 pub use transactions::{TransactionDescription, TransactionList, TransactionListing};
 pub use users::{ScramCredential, ScramMechanism, UserChange, UserDescription};
+
+#[doc(hidden)]
+pub use crate::coordinator::Commit;
 
 use ottla_protocol::ErrorCode;
 

@@ -18,6 +18,7 @@ use super::{
     partition::{Key, Position},
     progress::Reporter,
     record::{Batch, Open, Record},
+    stored::StoredBatches,
 };
 use crate::{
     budget::{Consuming, Reservation},
@@ -199,6 +200,38 @@ impl Chunk {
         let metrics = self.metrics.get_or_insert_with(|| opener.counters.topics.row(&self.key.topic));
         metrics.lock().records_read += records;
         Ok(self.open.is_some())
+    }
+
+    /// Takes the next batches without opening them. `None` if there are no more. Old messages come one batch at a time,
+    /// because their conversion decompresses them.
+    pub(super) fn take_stored(&mut self, opener: &Opener) -> Result<Option<StoredBatches>, Error> {
+        if self.batches.is_empty() {
+            return Ok(None);
+        }
+        let (mut batches, mut is_converted) = (Vec::new(), false);
+        while !self.batches.is_empty() && !is_converted {
+            is_converted = is_message_set(&self.batches);
+            let batch = if is_converted {
+                self.take_messages(opener.consuming.most())?
+            } else {
+                self.take_batch(true).map_err(|error| self.damaged(&error))?
+            };
+            let header = *batch.header();
+            if !self.is_hidden(&batch) && header.record_count > 0 {
+                batches.push(batch);
+            }
+            self.position = behind(self.position.offset.max(header.next_offset().0), header.leader_epoch.0);
+        }
+        let (partition, next_offset) = (self.key.to_pair(), self.position.offset);
+        Ok(Some(StoredBatches { partition, batches, next_offset, _charge: Some(self.charge.clone()) }))
+    }
+
+    fn take_messages(&mut self, memory_max: usize) -> Result<RecordBatch, Error> {
+        let messages = FetchedMessages::new(&self.batches).map_err(|error| self.damaged(&error))?;
+        let (batch, converted) =
+            messages.to_batch(memory_max).map_err(|error| damaged(&self.key, self.position.offset, error))?;
+        self.batches.advance(converted);
+        Ok(batch)
     }
 
     fn next_open(

@@ -68,6 +68,7 @@ mod reader;
 mod record;
 mod session;
 mod state;
+mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -78,3 +79,5 @@ pub use partition::{StartAt, Watermarks};
 pub use progress::Ack;
 pub use reader::Consumer;
 pub use record::{Header, Headers, Iter, Record, RecordRef, Records};
+#[doc(hidden)]
+pub use stored::StoredBatches;

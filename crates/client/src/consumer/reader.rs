@@ -24,6 +24,7 @@ use super::{
     progress::Progress,
     record::{Record, Records},
     state::ConsumerState,
+    stored::StoredBatches,
 };
 use crate::{
     budget::Reservation,
@@ -267,6 +268,35 @@ impl Consumer {
     /// See [`Consumer`].
     pub async fn next_event(&mut self) -> Result<Event, Error> {
         poll_fn(|context| self.poll_event(context)).await
+    }
+
+    /// Returns the next batches as they are stored. Do not mix it with the other ways to receive. After an error, assign its
+    /// partition again. If you drop the future, nothing is lost.
+    #[doc(hidden)]
+    pub async fn recv_stored(&mut self) -> Result<StoredBatches, Error> {
+        loop {
+            if let Some(mut chunk) = self.chunk.take() {
+                let taken = chunk.take_stored(&self.opener);
+                if let Some(stored) =
+                    taken.map_err(|error| error.about(&chunk.key().topic, Some(chunk.key().partition)))?
+                {
+                    self.chunk = Some(chunk);
+                    return Ok(stored);
+                }
+            }
+            match poll_fn(|context| self.poll_chunk(context)).await? {
+                Some(Event::Retrying(error)) => return Err(error),
+                Some(Event::EndOfPartition { topic, partition, offset }) => {
+                    return Ok(StoredBatches {
+                        partition: (topic, partition),
+                        batches: Vec::new(),
+                        next_offset: offset,
+                        _charge: None,
+                    });
+                }
+                _ => {}
+            }
+        }
     }
 
     /// Starts reading a partition for a group.
