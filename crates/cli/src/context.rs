@@ -46,6 +46,9 @@ pub struct Options {
     /// The form of the output
     #[arg(long, short, global = true, value_name = "FORMAT", default_value = "table")]
     pub output: Format,
+    /// Whether the environment is ignored.
+    #[arg(skip)]
+    is_one_of_two: bool,
 }
 
 /// The settings of one run, and its exit code so far.
@@ -64,7 +67,7 @@ pub struct Context {
 impl Context {
     /// Reads the profile and the file of properties.
     pub fn new(options: &Options) -> Result<Self> {
-        let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
+        let variable = |name| env::var(name).ok().filter(|value| !value.is_empty() && !options.is_one_of_two);
         let bootstrap = |value: Option<String>| Vec::from_iter(value.map(|it| (BOOTSTRAP.to_owned(), it)));
         let profile = options.profile.clone().or_else(|| variable("OTTLA_PROFILE"));
         let flags =
@@ -180,6 +183,18 @@ impl Context {
 }
 
 impl Options {
+    /// The options for one cluster of a command that has two. They ignore the environment, so that a password cannot go to
+    /// the other cluster.
+    pub(crate) fn one_of_two(
+        bootstrap: Option<String>,
+        profile: Option<String>,
+        properties: Option<PathBuf>,
+        timeout: Option<Duration>,
+        output: Format,
+    ) -> Self {
+        Self { bootstrap, profile, properties, property: Vec::new(), timeout, output, is_one_of_two: true }
+    }
+
     fn cluster_flags(&self) -> String {
         let file = self.properties.as_ref().map(|path| path.display().to_string());
         let flags = [("-b", &self.bootstrap), ("--profile", &self.profile), ("-F", &file)];

@@ -69,6 +69,11 @@ impl Failure {
         Self { hint: Some(hint.to_string()), ..self }
     }
 
+    /// Says where it happened.
+    pub fn within(self, place: &str) -> Self {
+        Self { message: format!("{place}: {}", self.message), ..self }
+    }
+
     /// Prints the failure, and returns its exit code.
     pub fn report(self) -> Exit {
         if !self.message.is_empty() {

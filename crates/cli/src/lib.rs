@@ -18,6 +18,7 @@ pub mod habits;
 mod interrupt;
 mod json_record;
 mod lookup;
+mod mirror;
 pub mod password;
 mod position;
 mod produce;
@@ -62,6 +63,8 @@ pub enum Command {
     Acl(Family<acl::Command>),
     /// Show or change the limits of clients
     Quota(Family<quota::Command>),
+    /// Copy topics, groups and permissions to another cluster, and switch over to it
+    Mirror(mirror::Flags),
     /// Find out what is wrong with the connection or the cluster, and how to mend it
     Doctor(Single<doctor::Flags>),
 }
@@ -99,6 +102,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::User(it) => execute(&it.options, it.flags.command, user::run),
         Command::Acl(it) => execute(&it.options, it.command, acl::run),
         Command::Quota(it) => execute(&it.options, it.command, quota::run),
+        Command::Mirror(it) => execute(&it.source(), it, mirror::run),
         Command::Doctor(it) => execute(&it.options, it.flags, doctor::run),
     }
 }

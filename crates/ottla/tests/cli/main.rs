@@ -6,6 +6,7 @@
 
 mod doctor;
 mod manners;
+mod mirror;
 mod records;
 mod shell;
 mod transcript;

@@ -1,0 +1,72 @@
+//! Checks that a partition with the same offsets is a copy, before the mirror continues at its end.
+
+use std::{
+    collections::BTreeMap,
+    hash::{DefaultHasher, Hash, Hasher},
+    ops::Range,
+};
+
+use ottla_client::consumer::Record;
+
+use super::{
+    Mirror, in_source, in_target,
+    progress::{Progress, Progresses},
+    read,
+};
+use crate::{failure::Result, lookup::Partition};
+
+/// How many offsets are compared. The last one alone may be a marker on both sides.
+const OFFSETS: i64 = 16;
+
+/// Compares the last records of the target with the source. Sets conflicts, and removes the partitions that cannot be read.
+pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
+    let candidates = || all.iter().filter(|(_, it)| it.conflict.is_none());
+    let sources = candidates().map(|(partition, it)| (partition.clone(), compared(it))).collect();
+    let targets = candidates().map(|(partition, it)| (it.topic.copy_of(partition.1), compared(it))).collect();
+    let mut sources = digests(mirror, &mirror.source, sources).await.map_err(in_source)?;
+    let mut targets = digests(mirror, &mirror.target, targets).await.map_err(in_target)?;
+    all.retain(|partition, progress| {
+        let source = sources.remove(partition).transpose().map_err(in_source);
+        let target = targets.remove(&progress.topic.copy_of(partition.1)).transpose().map_err(in_target);
+        let Some((source, target)) = mirror.notes.check(source).zip(mirror.notes.check(target)) else { return false };
+        let (source, target) = (source.unwrap_or_default(), target.unwrap_or_default());
+        let differs = |offset: &i64| match (source.get(offset), target.get(offset)) {
+            (None, _) | (_, None) if progress.topic.settings.is_compacted() => false,
+            (original, copy) => original != copy,
+        };
+        if let Some(offset) = compared(progress).find(differs) {
+            progress.conflict = Some(format!("source and target differ at offset {offset}"));
+        } else if progress.target.is_empty() && progress.source.start < progress.target.end && progress.conflict.is_none() {
+            mirror.notes.warn(format!("{}: the target has deleted its offsets before {}, so the mirror cannot compare or copy those", read::name(partition), progress.target.end));
+        }
+        true
+    });
+    Ok(())
+}
+
+fn compared(Progress { source, target, .. }: &Progress) -> Range<i64> {
+    (target.end - OFFSETS).max(source.start).max(target.start)..target.end
+}
+
+/// The digests of the records in ranges, by offset.
+async fn digests(
+    mirror: &Mirror,
+    kafka: &ottla_client::Kafka,
+    ranges: BTreeMap<Partition, Range<i64>>,
+) -> Result<BTreeMap<Partition, Result<BTreeMap<i64, u64>>>> {
+    let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let mut add = |partition: &Partition, record: &Record| {
+        all.entry(partition.clone()).or_default().insert(record.offset(), digest(record));
+    };
+    let failures = read::ranges(kafka, ranges, mirror.timeout, &mut add).await?;
+    let mut all = BTreeMap::from_iter(all.into_iter().map(|(partition, it)| (partition, Ok(it))));
+    all.extend(failures.into_iter().map(|(partition, it)| (partition, Err(it))));
+    Ok(all)
+}
+
+fn digest(record: &Record) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (record.timestamp(), record.key(), record.value()).hash(&mut hasher);
+    record.headers().for_each(|it| (it.name, it.value).hash(&mut hasher));
+    hasher.finish()
+}

@@ -1,0 +1,288 @@
+//! Copies records. It writes what has been fetched, while the consumer fetches more.
+//!
+//! A partition has one write in flight, and nothing is sent twice. After any error the partition stops, until `run` has
+//! found out how far it is copied.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
+    time::{Duration, Instant},
+};
+
+use futures_util::FutureExt;
+use ottla_client::{
+    Consumer, Error,
+    admin::RecordsToDelete,
+    consumer::{StartAt, StoredBatches},
+};
+use ottla_records::copied::BATCHES_MAX;
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{MissedTickBehavior, interval},
+};
+
+use super::{
+    Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
+    pack::{self, REQUEST_BYTES, Write},
+    progress::{OWN_GROUP, Progresses},
+    read,
+    topics::Topics,
+};
+use crate::{
+    failure::{Failure, Result},
+    lookup::Partition,
+};
+
+/// After a crash, a target that does not keep offsets gets the records of this time again.
+const SAVE_INTERVAL: Duration = Duration::from_millis(500);
+/// Committed offsets expire, so those of idle partitions are renewed.
+const RENEW_INTERVAL: Duration = Duration::from_secs(600);
+
+/// What the copier has done. Only the copier changes it.
+#[derive(Default)]
+pub struct Copied {
+    pub progresses: RefCell<Progresses>,
+    /// The partitions that are being copied.
+    pub running: RefCell<BTreeSet<Partition>>,
+    pub records: Cell<u64>,
+    pub bytes: Cell<u64>,
+}
+
+/// New orders for the copier.
+pub struct Assignment {
+    /// The topics that are ready. Partitions of others stop.
+    pub topics: Topics,
+    /// The partitions to start.
+    pub found: Progresses,
+    /// Dropped when the orders are in effect.
+    pub _done: oneshot::Sender<()>,
+}
+
+/// Copies until the sender of the assignments is dropped.
+pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiver<Assignment>) -> Result {
+    let consumer = mirror.source.consumer().build()?;
+    let mut copier = Copier { mirror, copied, consumer, unsaved: BTreeSet::new(), renewed: Instant::now() };
+    let mut saves = interval(SAVE_INTERVAL);
+    saves.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            assignment = assignments.recv() => match assignment {
+                Some(assignment) => copier.assign(assignment).await,
+                None => return copier.save().await,
+            },
+            _ = saves.tick() => {
+                mirror.notes.check(copier.save().await);
+                saves.reset();
+            }
+            fetched = copier.consumer.recv_stored() => copier.copy(fetched).await?,
+        }
+    }
+}
+
+struct Copier<'a> {
+    mirror: &'a Mirror,
+    copied: &'a Copied,
+    consumer: Consumer,
+    /// The partitions that have advanced since the last save.
+    unsaved: BTreeSet<Partition>,
+    renewed: Instant,
+}
+
+impl Copier<'_> {
+    async fn assign(&mut self, assignment: Assignment) {
+        let Self { mirror, copied, .. } = *self;
+        copied.progresses.borrow_mut().retain(|partition, progress| {
+            let topic = assignment.topics.get(&partition.0).filter(|it| it.is_same(&progress.topic));
+            match topic {
+                Some(topic) => progress.topic = topic.clone(),
+                None => self.stop(partition),
+            }
+            topic.is_some()
+        });
+        let mut starts = Vec::new();
+        for (partition, mut progress) in assignment.found {
+            let mut progresses = copied.progresses.borrow_mut();
+            // The saved progress may be older.
+            if let Some(known) = progresses.get(&partition).filter(|it| {
+                !mirror.keeps_offsets
+                    && it.map.end().target <= progress.target.end
+                    && it.position() <= progress.source.end
+            }) {
+                progress.map = known.map.clone();
+            }
+            let (position, start) = (progress.position(), progress.source.start);
+            if progress.conflict.is_none() {
+                if position < start && progress.target.end > 0 {
+                    mirror.notes.warn(format!(
+                        "{}: the source deleted the offsets {position} to {} before they were copied",
+                        read::name(&partition),
+                        start - 1
+                    ));
+                }
+                starts.push((partition.clone(), position.max(start)));
+                self.unsaved.insert(partition.clone());
+            }
+            progresses.insert(partition, progress);
+        }
+        // Records without a saved progress would look like those of a stranger.
+        if mirror.notes.check(self.save().await).is_some() {
+            copied.running.borrow_mut().extend(starts.iter().map(|(partition, _)| partition.clone()));
+            self.consumer
+                .assign(starts.into_iter().map(|((topic, number), at)| (topic, number, StartAt::Offset(at))));
+        }
+    }
+
+    /// Writes these batches, and others that have been fetched already.
+    async fn copy(&mut self, first: Result<StoredBatches, Error>) -> Result {
+        let mut queues = self.pack(first)?;
+        while !queues.is_empty() {
+            let (mut writes, mut bytes, mut batches) = (BTreeMap::new(), 0, 0);
+            for (partition, queue) in &mut queues {
+                let fits = |it: &mut Write| {
+                    bytes == 0
+                        || (bytes + it.bytes.len() <= REQUEST_BYTES && batches + it.batches <= BATCHES_MAX)
+                };
+                if let Some(write) = queue.pop_front_if(fits) {
+                    (bytes, batches) = (bytes + write.bytes.len(), batches + write.batches);
+                    writes.insert(partition.clone(), write);
+                }
+            }
+            self.write(writes).await;
+            queues.retain(|partition, queue| {
+                !queue.is_empty() && self.copied.running.borrow().contains(partition)
+            });
+        }
+        Ok(())
+    }
+
+    fn pack(&mut self, first: Result<StoredBatches, Error>) -> Result<BTreeMap<Partition, VecDeque<Write>>> {
+        let (mut fetched, mut bytes, mut next) = (BTreeMap::<_, (Vec<_>, i64)>::new(), 0, Some(first));
+        while let Some(result) = next {
+            match result {
+                Ok(mut stored) => {
+                    bytes += stored.batches.iter().map(|it| it.bytes().len()).sum::<usize>();
+                    let (batches, end) = fetched.entry(stored.partition.clone()).or_default();
+                    batches.append(&mut stored.batches);
+                    *end = stored.next_offset;
+                }
+                Err(error) => match read::partition_of(&error) {
+                    Some(partition) => self.fail(&partition, &in_source(error)),
+                    None => return Err(in_source(error)),
+                },
+            }
+            next = if bytes < REQUEST_BYTES / 2 { self.consumer.recv_stored().now_or_never() } else { None };
+        }
+        let (mut queues, progresses) = (BTreeMap::new(), self.copied.progresses.borrow());
+        for (partition, (batches, end)) in fetched {
+            let Some(progress) = progresses.get(&partition) else { continue };
+            let (offsets, log_start) = (progress.position()..end, progress.source.start);
+            let packed = match self.mirror.keeps_offsets {
+                true => pack::with_offsets(&batches, offsets, log_start),
+                false => {
+                    pack::renumbered(&batches, offsets, log_start, progress.topic.settings.batch_bytes_max())
+                }
+            };
+            match packed {
+                Ok(writes) => drop(queues.insert(partition, writes)),
+                Err(error) => self.fail(
+                    &partition,
+                    &Failure::other(format!(
+                        "{} cannot be copied after offset {}: {error}",
+                        read::name(&partition),
+                        progress.position()
+                    )),
+                ),
+            }
+        }
+        // A stopped partition must not advance, because `run` may be looking for its end.
+        queues
+            .retain(|partition, queue| !queue.is_empty() && self.copied.running.borrow().contains(partition));
+        Ok(queues)
+    }
+
+    async fn write(&mut self, mut writes: BTreeMap<Partition, Write>) {
+        let Self { mirror, copied, .. } = *self;
+        let mut request = BTreeMap::new();
+        for (partition, write) in writes.iter_mut().filter(|(_, it)| it.batches > 0) {
+            request.insert(
+                copied.progresses.borrow()[partition].topic.copy_of(partition.1),
+                mem::take(&mut write.bytes).freeze(),
+            );
+        }
+        let mut results = mirror.target.admin().write_batches(&request, mirror.keeps_offsets).await;
+        let mut new_starts = Vec::new();
+        for (partition, write) in writes {
+            let mut progresses = copied.progresses.borrow_mut();
+            let Some(progress) = progresses.get_mut(&partition) else { continue };
+            let (copy, end) = (progress.topic.copy_of(partition.1), progress.map.end());
+            match results
+                .as_mut()
+                .map_err(|error| error.clone())
+                .and_then(|all| all.remove(&copy).unwrap_or(Ok(end.target)))
+            {
+                Ok(offset) if offset == end.target || (offset > end.target && !mirror.keeps_offsets) => {
+                    progress.map.advance(write.source_end, offset, write.offsets);
+                    copied.records.update(|it| it + write.records);
+                    copied.bytes.update(|it| it + request.get(&copy).map_or(0, |bytes| bytes.len() as u64));
+                    self.unsaved.insert(partition);
+                    let start = progress.source.start;
+                    if mirror.keeps_offsets
+                        && progress.target.is_empty()
+                        && end.source < start
+                        && start <= write.source_end
+                    {
+                        new_starts.push((copy.0, copy.1, RecordsToDelete::Before(start)));
+                    }
+                }
+                Ok(offset) => {
+                    progress.conflict =
+                        Some(format!("the target continues at offset {offset} instead of {}", end.target));
+                    self.stop(&partition);
+                }
+                Err(error) => self.fail(&partition, &in_target(error)),
+            }
+        }
+        if !new_starts.is_empty() {
+            // This only removes the gap before the first record. If it fails, as in a compacted topic, readers skip the gap.
+            let _ = mirror.target.admin().delete_records(new_starts).await;
+        }
+    }
+
+    /// Commits the progress, unless the target keeps offsets.
+    async fn save(&mut self) -> Result {
+        if self.renewed.elapsed() > RENEW_INTERVAL {
+            self.renewed = Instant::now();
+            self.unsaved.extend(self.copied.progresses.borrow().keys().cloned());
+        }
+        let mut commits = Vec::new();
+        for partition in self.unsaved.iter().filter(|_| !self.mirror.keeps_offsets) {
+            if let Some(progress) =
+                self.copied.progresses.borrow().get(partition).filter(|it| it.conflict.is_none())
+            {
+                commits.push((progress.topic.copy_of(partition.1), progress.to_commit()));
+            }
+        }
+        for commits in commits.chunks(OBJECTS_PER_REQUEST) {
+            self.mirror
+                .target
+                .admin()
+                .write_commits(OWN_GROUP, &commits.iter().cloned().collect())
+                .await
+                .map_err(in_target)?;
+        }
+        self.unsaved.clear();
+        Ok(())
+    }
+
+    fn fail(&mut self, partition: &Partition, failure: &Failure) {
+        self.mirror.notes.problem(&failure.message);
+        self.stop(partition);
+    }
+
+    fn stop(&mut self, partition: &Partition) {
+        self.consumer.unassign([(&*partition.0, partition.1)]);
+        self.copied.running.borrow_mut().remove(partition);
+    }
+}

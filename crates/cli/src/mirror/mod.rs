@@ -1,0 +1,194 @@
+//! `ottla mirror`: copies one cluster to another. `docs/internals/mirror.md` explains the design.
+//!
+//! | module | job |
+//! |---|---|
+//! | `run`, `switch` | the commands |
+//! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
+//! | `progress`, `compare`, `offset_map` | how far a partition is copied |
+//! | `copier`, `pack` | the records |
+//! | `groups`, `permissions` | committed offsets; ACLs and users |
+//!
+//! The mirror stores nothing on its own machine, changes nothing in the source, and deletes no record.
+
+mod compare;
+mod copier;
+mod groups;
+mod notes;
+mod offset_map;
+mod pack;
+mod permissions;
+mod progress;
+mod read;
+mod report;
+mod run;
+mod selection;
+mod settings;
+mod switch;
+mod topics;
+
+use std::{path::PathBuf, time::Duration};
+
+use ottla_client::Kafka;
+
+use self::{notes::Notes, selection::Selection};
+use crate::{
+    context::{Context, Options},
+    failure::{Exit, Failure, Result},
+    position,
+    table::Format,
+    terminal,
+};
+
+/// The most objects in one request. The settings of a topic, or an offset with its metadata, take up to 4 KiB.
+const OBJECTS_PER_REQUEST: usize = 200;
+
+/// The flags of `ottla mirror`.
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    clusters: Clusters,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Copy continuously. After a stop or a crash, it continues where it was
+    Run(run::Flags),
+    /// Show how far each topic is copied. Exits with 6 unless the target has every record
+    Status,
+    /// Wait until a group has stopped in the source, and give it its exact offsets in the target
+    SwitchGroup {
+        /// The group
+        group: String,
+        #[command(flatten)]
+        limit: switch::Limit,
+    },
+    /// Wait until producers and groups have stopped in the source, and the target has everything
+    Switch {
+        /// How long the source must stay unchanged
+        #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = position::duration)]
+        quiet_for: Duration,
+        #[command(flatten)]
+        limit: switch::Limit,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Clusters and output")]
+struct Clusters {
+    /// Brokers of the source, separated by commas
+    #[arg(long, global = true, value_name = "HOST:PORT")]
+    from: Option<String>,
+    /// A section of ~/.config/ottla/profiles.toml for the source
+    #[arg(long, global = true, value_name = "NAME")]
+    from_profile: Option<String>,
+    /// A file of client properties for the source
+    #[arg(long, global = true, value_name = "FILE")]
+    from_properties: Option<PathBuf>,
+    /// Brokers of the target, separated by commas
+    #[arg(long, global = true, value_name = "HOST:PORT")]
+    to: Option<String>,
+    /// A section of ~/.config/ottla/profiles.toml for the target
+    #[arg(long, global = true, value_name = "NAME")]
+    to_profile: Option<String>,
+    /// A file of client properties for the target
+    #[arg(long, global = true, value_name = "FILE")]
+    to_properties: Option<PathBuf>,
+    /// How long to wait for one response, and for the clusters at the start [default: 15s]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = position::duration)]
+    timeout: Option<Duration>,
+    /// The form of the output
+    #[arg(long, short, global = true, value_name = "FORMAT", default_value = "table")]
+    output: Format,
+}
+
+/// What all parts of a mirror share.
+struct Mirror {
+    source: Kafka,
+    target: Kafka,
+    /// Whether the target is Ottla.
+    keeps_offsets: bool,
+    /// Whether source and target are the same cluster.
+    is_one_cluster: bool,
+    selection: Selection,
+    notes: Notes,
+    /// The time limit of one call.
+    timeout: Duration,
+}
+
+impl Flags {
+    /// The options of the source, and of the output.
+    pub fn source(&self) -> Options {
+        let it = &self.clusters;
+        Options::one_of_two(
+            it.from.clone(),
+            it.from_profile.clone(),
+            it.from_properties.clone(),
+            it.timeout,
+            it.output,
+        )
+    }
+}
+
+/// Runs the command. `context` is that of the source.
+pub async fn run(Flags { command, clusters: it, selection }: Flags, context: &Context) -> Result {
+    let of_target =
+        Context::new(&Options::one_of_two(it.to, it.to_profile, it.to_properties, it.timeout, it.output))?;
+    for (side, flag) in [(context, "--from"), (&of_target, "--to")] {
+        if side.property("bootstrap.servers").or(side.property("metadata.broker.list")).is_none() {
+            return Err(Failure::usage(format!("{flag} is missing"))
+                .hint("Name the source with --from HOST:PORT, and the target with --to HOST:PORT."));
+        }
+    }
+    let source = connect(context).await.map_err(in_source)?;
+    let target = connect(&of_target).await.map_err(in_target)?;
+    let from = source.admin().describe_cluster().await.map_err(in_source)?;
+    let to = target.admin().describe_cluster().await.map_err(in_target)?;
+    let mirror = Mirror {
+        keeps_offsets: target.admin().keeps_offsets().await.map_err(in_target)?,
+        // Many clusters have the id of a tutorial.
+        is_one_cluster: from.cluster_id == to.cluster_id
+            && from.brokers.iter().any(|it| to.brokers.contains(it)),
+        source,
+        target,
+        selection,
+        notes: Notes::default(),
+        timeout: context.timeout(),
+    };
+    terminal::take_over_progress();
+    match command {
+        Command::Run(flags) => run::run(&mirror, &flags, context.format).await,
+        Command::Status => switch::status(&mirror, context).await,
+        Command::SwitchGroup { group, limit } => switch::switch_group(&mirror, &group, limit).await,
+        Command::Switch { quiet_for, limit } => switch::switch(&mirror, quiet_for, limit).await,
+    }
+}
+
+async fn connect(side: &Context) -> Result<Kafka> {
+    let defaults = [
+        ("client.id", "ottla-mirror"),
+        ("buffer.memory", "67108864"),
+        ("max.partition.fetch.bytes", "4194304"),
+    ];
+    let flags = [
+        ("allow.auto.create.topics", "false"),
+        ("isolation.level", "read_committed"),
+        ("enable.partition.eof", "true"),
+        ("auto.offset.reset", "none"),
+    ];
+    side.connect(&defaults, &flags).await.map_err(|failure| match failure.exit {
+        Exit::Usage => failure,
+        _ => failure.hint(format!("`ottla doctor{}` looks for the cause.", side.cluster_flags)),
+    })
+}
+
+fn in_source(error: impl Into<Failure>) -> Failure {
+    error.into().within("source")
+}
+
+fn in_target(error: impl Into<Failure>) -> Failure {
+    error.into().within("target")
+}

@@ -1,0 +1,180 @@
+//! Turns the fetched batches of a partition into writes for the target.
+
+use std::{collections::VecDeque, ops::Range};
+
+use bytes::BytesMut;
+use ottla_records::{
+    BatchHeader, ConvertError, Offset, RecordBatch, TimestampType,
+    convert::{Repacked, Repacker},
+    copied::{BATCHES_MAX, OFFSETS_MAX, gap, header_of_copy},
+};
+use thiserror::Error;
+
+/// A request grows to this size, unless one batch is larger.
+pub const REQUEST_BYTES: usize = 4 << 20;
+/// The size of a new batch before compression.
+const BATCH_BYTES: usize = 512 << 10;
+const REPACK_MEMORY_MAX: usize = 64 << 20;
+/// A gap takes one request and one segment for each 2^31 offsets.
+const GAP_MAX: i64 = 1 << 44;
+
+/// The records of a partition in one request.
+#[derive(Default)]
+pub struct Write {
+    /// Empty if the copy only passes offsets without records.
+    pub bytes: BytesMut,
+    pub batches: usize,
+    pub records: u64,
+    /// How many offsets it takes in the target.
+    pub offsets: i64,
+    /// The next offset to copy afterwards.
+    pub source_end: i64,
+}
+
+/// Why batches cannot be copied.
+#[derive(Debug, Error)]
+pub enum PackError {
+    #[error(transparent)]
+    Convert(#[from] ConvertError),
+    #[error("it skips more than {GAP_MAX} offsets")]
+    Gap,
+}
+
+/// For a target that keeps offsets: the batches as they are, and gaps for the other offsets.
+pub fn with_offsets(
+    batches: &[RecordBatch],
+    offsets: Range<i64>,
+    log_start: i64,
+) -> Result<VecDeque<Write>, PackError> {
+    let bytes_left = batches.iter().map(|it| it.bytes().len()).sum();
+    let mut writes = Contiguous { writes: VecDeque::new(), end: offsets.start, bytes_left };
+    let skipped =
+        batches.iter().map(|it| it.header().next_offset().0).fold(offsets.end, i64::max) - offsets.start;
+    if skipped > GAP_MAX {
+        return Err(PackError::Gap);
+    }
+    for batch in batches {
+        let start = Offset(writes.end.max(log_start));
+        if batch.header().base_offset >= start {
+            writes.copy(batch);
+            continue;
+        }
+        let mut repacker = Repacker::new(BATCH_BYTES, REPACK_MEMORY_MAX, true);
+        repacker.push(batch, start)?;
+        for new in repacker.take()? {
+            writes.copy(&RecordBatch::parse(new.bytes).map_err(ConvertError::from)?);
+        }
+    }
+    writes.skip_to(offsets.end);
+    Ok(writes.writes)
+}
+
+/// For any other target. It takes one batch per request, with consecutive offsets, of at most `batch_bytes_max`.
+pub fn renumbered(
+    batches: &[RecordBatch],
+    offsets: Range<i64>,
+    log_start: i64,
+    batch_bytes_max: usize,
+) -> Result<VecDeque<Write>, PackError> {
+    // Compression can enlarge a batch.
+    let size = BATCH_BYTES.min(batch_bytes_max / 2);
+    let (mut writes, mut repacker) = (VecDeque::new(), Repacker::new(size, REPACK_MEMORY_MAX, false));
+    let start = Offset(offsets.start.max(log_start));
+    for batch in batches {
+        let header = batch.header();
+        let is_as_produced = header.last_offset_delta == header.record_count - 1
+            && header.timestamp_type() == TimestampType::CreateTime
+            && !header.has_delete_horizon();
+        let is_worth_a_request = batches.len() == 1 || header.length >= size / 2;
+        if is_as_produced
+            && is_worth_a_request
+            && header.base_offset >= start
+            && header.length <= batch_bytes_max
+        {
+            writes.extend(repacker.take()?.into_iter().map(produced));
+            let mut write = produced(Repacked {
+                bytes: batch.bytes().clone(),
+                offsets: header.base_offset..header.next_offset(),
+                records: header.record_count,
+            });
+            let head = BatchHeader { base_offset: Offset::ZERO, ..header_of_copy(header) }.to_bytes();
+            write.bytes[..head.len()].copy_from_slice(&head);
+            writes.push_back(write);
+        } else {
+            repacker.push(batch, start)?;
+        }
+    }
+    writes.extend(repacker.take()?.into_iter().map(produced));
+    match writes.back_mut() {
+        Some(last) => last.source_end = offsets.end,
+        None if offsets.is_empty() => {}
+        None => writes.push_back(Write { source_end: offsets.end, ..Write::default() }),
+    }
+    Ok(writes)
+}
+
+fn produced(batch: Repacked) -> Write {
+    let mut bytes = BytesMut::from(batch.bytes);
+    // Kafka requires the base offset 0.
+    bytes[..size_of::<i64>()].fill(0);
+    Write {
+        bytes,
+        batches: 1,
+        records: batch.records as u64,
+        offsets: batch.records.into(),
+        source_end: batch.offsets.end.0,
+    }
+}
+
+/// Writes that cover all offsets up to `end`.
+struct Contiguous {
+    writes: VecDeque<Write>,
+    end: i64,
+    /// How many more bytes to expect.
+    bytes_left: usize,
+}
+
+impl Contiguous {
+    fn copy(&mut self, batch: &RecordBatch) {
+        let header = header_of_copy(batch.header());
+        self.skip_to(header.base_offset.0);
+        self.add(
+            &[&header.to_bytes(), batch.payload()],
+            1,
+            header.record_count as u64,
+            header.next_offset().0,
+        );
+    }
+
+    fn skip_to(&mut self, offset: i64) {
+        while self.end < offset {
+            let count = (offset - self.end).min(OFFSETS_MAX);
+            let batches = Vec::from_iter(gap(Offset(self.end), count as i32));
+            self.add(&[&batches.concat()], batches.len(), 0, self.end + count);
+        }
+    }
+
+    fn add(&mut self, parts: &[&[u8]], batches: usize, records: u64, end: i64) {
+        let (size, offsets) = (parts.iter().map(|it| it.len()).sum::<usize>(), end - self.end);
+        let fits = |it: &mut Write| {
+            it.bytes.len() + size <= REQUEST_BYTES
+                && it.batches + batches <= BATCHES_MAX
+                && it.offsets + offsets <= OFFSETS_MAX
+        };
+        let mut write = self.writes.pop_back_if(fits).unwrap_or_default();
+        if records > 0 && write.records == 0 {
+            // Growing step by step would copy the bytes again.
+            write.bytes.reserve(self.bytes_left.min(REQUEST_BYTES).min(size * BATCHES_MAX));
+        }
+        parts.iter().for_each(|part| write.bytes.extend_from_slice(part));
+        self.bytes_left = self.bytes_left.saturating_sub(size);
+        self.end = end;
+        self.writes.push_back(Write {
+            bytes: write.bytes,
+            batches: write.batches + batches,
+            records: write.records + records,
+            offsets: write.offsets + offsets,
+            source_end: end,
+        });
+    }
+}

@@ -1,0 +1,95 @@
+//! Prints the progress of `ottla mirror run`.
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::copier::Copied;
+use crate::{failure::Result, table::Format, terminal};
+
+/// How often a log gets a line while records flow. A terminal also shows every round.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The result of a round.
+#[derive(Default)]
+pub struct Summary {
+    pub topics: usize,
+    pub partitions: usize,
+    pub groups: usize,
+    /// The offsets that are left to copy. `None` if the round has failed.
+    pub lag: Option<i64>,
+    /// Whether the copy waits for an open transaction.
+    pub are_transactions_open: bool,
+    /// The partitions that are not being copied.
+    pub stopped: usize,
+    /// Those of them that have a conflict.
+    pub conflicts: usize,
+    pub problems: u64,
+}
+
+impl Summary {
+    pub fn is_equal(&self) -> bool {
+        self.lag == Some(0) && self.stopped == 0 && self.problems == 0
+    }
+}
+
+/// Prints summaries.
+pub struct Reporter {
+    format: Format,
+    /// The time of the last report, and the records and bytes until then.
+    last: (Instant, u64, u64),
+    /// The last printed line, and its time.
+    printed: Option<(String, Instant)>,
+    has_been_equal: bool,
+}
+
+impl Reporter {
+    pub fn new(format: Format) -> Self {
+        Self { format, last: (Instant::now(), 0, 0), printed: None, has_been_equal: false }
+    }
+
+    pub fn report(&mut self, summary: &Summary, copied: &Copied) -> Result {
+        let &Summary { topics, partitions, groups, lag, stopped, problems, .. } = summary;
+        let (records, bytes, seconds) =
+            (copied.records.get(), copied.bytes.get(), self.last.0.elapsed().as_secs_f64());
+        let [record_rate, byte_rate] =
+            [records - self.last.1, bytes - self.last.2].map(|it| (it as f64 / seconds).ceil() as u64);
+        self.last = (Instant::now(), records, bytes);
+        if self.format == Format::Json {
+            let line = json!({
+                "equal": summary.is_equal(), "lag": lag, "records": records, "bytes": bytes,
+                "records_per_second": record_rate, "bytes_per_second": byte_rate,
+                "topics": topics, "partitions": partitions, "groups": groups,
+                "stopped_partitions": stopped, "problems": problems,
+            });
+            return terminal::print(&format!("{line}\n"));
+        }
+        let mut line = match lag {
+            _ if summary.is_equal() => format!("Both sides are equal: topics {topics}, groups {groups}"),
+            Some(lag) => format!("Copying: lag {lag}"),
+            None => "Waiting: lag unknown".into(),
+        };
+        line += &format!(", records copied {records}");
+        if byte_rate > 0 {
+            line += &format!(", {record_rate}/s, {:.1} MB/s", byte_rate as f64 / 1e6);
+        }
+        if stopped > 0 {
+            line += &format!(", partitions stopped {stopped}");
+        }
+        if summary.are_transactions_open {
+            line += ", transactions are open";
+        }
+        let is_news = summary.is_equal() && !self.has_been_equal;
+        self.has_been_equal |= is_news;
+        terminal::clear_progress();
+        match &self.printed {
+            Some((printed, _)) if *printed == line => {}
+            Some((_, time)) if time.elapsed() < LINE_INTERVAL && !is_news => terminal::progress(&line),
+            _ => {
+                terminal::print(&format!("{line}\n"))?;
+                self.printed = Some((line, Instant::now()));
+            }
+        }
+        Ok(())
+    }
+}

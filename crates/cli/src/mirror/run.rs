@@ -1,0 +1,198 @@
+//! `ottla mirror run`. Beside the copier, it works in rounds: topics, ACLs, stopped partitions, groups, and a report.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use ottla_client::admin::Acl;
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::sleep,
+};
+
+use super::{
+    Mirror,
+    copier::{self, Assignment, Copied},
+    groups::{self, CopiedOffsets, Occasion},
+    in_source, permissions,
+    progress::{self, Progresses},
+    read::{self, Edge},
+    report::{Reporter, Summary},
+    settings, switch,
+    topics::{self, Topics},
+};
+use crate::{
+    failure::{Exit, Failure, Result},
+    interrupt::Interrupt,
+    table::Format,
+    terminal,
+};
+
+/// The pause between rounds is this many times as long as a round, so that large clusters are asked less often.
+const PAUSE_FACTOR: u32 = 5;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The flags.
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// End as soon as both sides are equal, for a source that does not change
+    #[arg(long)]
+    until_equal: bool,
+    /// Do not copy permissions
+    #[arg(long)]
+    no_acls: bool,
+    /// The number of replicas of new topics [default: that of the target]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+}
+
+/// Runs the command.
+pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
+    let interrupt = Interrupt::listen()?;
+    if topics::find(mirror).await?.is_empty() {
+        mirror.notes.warn(switch::NO_TOPIC.into());
+    }
+    terminal::note(match mirror.keeps_offsets {
+        true => "Records keep their offsets in the target.",
+        false => "The target assigns its own offsets. The mirror translates those of groups.",
+    });
+    if !flags.no_acls {
+        permissions::name_missing_users(mirror).await;
+    }
+    let (copied, (assignments, receiver)) = (Copied::default(), mpsc::channel(1));
+    let rounds = Rounds {
+        mirror,
+        flags,
+        copied: &copied,
+        assignments,
+        ready: Topics::new(),
+        acls: BTreeSet::new(),
+        groups: BTreeMap::new(),
+    };
+    // The copier finishes its write and saves its progress, however the rounds end.
+    let rounds = async {
+        tokio::select! {
+            result = rounds.repeat(Reporter::new(format)) => result,
+            () = interrupt.arrived() => if flags.until_equal { Err(Failure::new(Exit::Interrupted, "")) } else { Ok(()) },
+        }
+    };
+    let (copying, rounds) = tokio::join!(copier::run(mirror, &copied, receiver), rounds);
+    copying.and(rounds)
+}
+
+struct Rounds<'a> {
+    mirror: &'a Mirror,
+    flags: &'a Flags,
+    copied: &'a Copied,
+    assignments: mpsc::Sender<Assignment>,
+    /// The topics whose settings are copied.
+    ready: Topics,
+    acls: BTreeSet<Acl>,
+    groups: BTreeMap<String, CopiedOffsets>,
+}
+
+impl Rounds<'_> {
+    async fn repeat(mut self, mut reporter: Reporter) -> Result {
+        let (notes, mut last_length) = (&self.mirror.notes, Duration::ZERO);
+        while !self.assignments.is_closed() {
+            let start = Instant::now();
+            let mut summary = notes.check(self.round().await).unwrap_or_default();
+            summary.problems = notes.take_problem_count();
+            reporter.report(&summary, self.copied)?;
+            if self.flags.until_equal && summary.is_equal() {
+                let progresses = self.copied.progresses.borrow().clone();
+                let groups = groups::find(self.mirror, &progresses, Occasion::Switch).await?;
+                return switch::finish(self.mirror, &self.ready, &progresses, groups).await;
+            }
+            if self.flags.until_equal && summary.conflicts > 0 && summary.lag == Some(0) {
+                return Err(Failure::new(Exit::NeedsAttention, "some partitions cannot be copied"));
+            }
+            // A single long round has waited for a cluster. That says nothing about its size.
+            let length = if summary.problems == 0 { start.elapsed() } else { Duration::ZERO };
+            sleep((length.min(last_length) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            last_length = length;
+        }
+        Ok(())
+    }
+
+    async fn round(&mut self) -> Result<Summary> {
+        let mirror = self.mirror;
+        let mut topics = topics::find(mirror).await?;
+        if !self.flags.no_acls {
+            permissions::copy_acls(mirror, &topics, &mut self.acls).await?;
+        }
+        if topics::create(mirror, &topics, self.flags.replication_factor).await? {
+            topics = topics::find(mirror).await?;
+        }
+        self.ready = settings::copy(mirror, &topics, &self.ready, false).await?;
+        self.start_partitions().await?;
+
+        let mut progresses = self.copied.progresses.borrow().clone();
+        let conflicts = progresses.iter().filter_map(|(partition, it)| it.explain_conflict(partition));
+        let conflicts = conflicts.inspect(|it| mirror.notes.problem(it)).count();
+        progresses.retain(|_, it| it.conflict.is_none());
+        let (lag, are_transactions_open) = self.lag(&progresses).await?;
+        mirror.notes.check(self.copy_groups(&progresses).await);
+        let partitions = topics.values().map(|it| it.source.partitions as usize).sum();
+        Ok(Summary {
+            topics: topics.len(),
+            partitions,
+            groups: self.groups.len(),
+            lag: Some(lag),
+            are_transactions_open,
+            stopped: partitions.saturating_sub(self.copied.running.borrow().len()),
+            conflicts,
+            problems: 0,
+        })
+    }
+
+    async fn start_partitions(&self) -> Result {
+        let mut stopped = Vec::new();
+        for topic in self.ready.values() {
+            let (progresses, running) = (self.copied.progresses.borrow(), self.copied.running.borrow());
+            // A conflict lasts, because retention can hide the records that show it.
+            stopped.extend(topic.partitions().filter(|partition| {
+                let known = progresses.get(partition).filter(|it| topic.is_same(&it.topic));
+                known.is_none_or(|it| it.conflict.is_none() && !running.contains(partition))
+            }));
+        }
+        let found = progress::find(self.mirror, &self.ready, &stopped).await?;
+        let (_done, done) = oneshot::channel();
+        // If the copier has ended, it reports why.
+        let _ = self.assignments.send(Assignment { topics: self.ready.clone(), found, _done }).await;
+        let _ = done.await;
+        Ok(())
+    }
+
+    /// The sum of the lags, and whether open transactions hold back more.
+    async fn lag(&self, progresses: &Progresses) -> Result<(i64, bool)> {
+        let partitions = Vec::from_iter(progresses.keys().cloned());
+        let ends = read::offsets(&self.mirror.source, &partitions, Edge::End).await.map_err(in_source)?;
+        let stables =
+            read::offsets(&self.mirror.source, &partitions, Edge::Stable).await.map_err(in_source)?;
+        let (mut lag, mut is_held_back) = (0_i64, false);
+        for (progress, (end, stable)) in progresses.values().zip(ends.into_iter().zip(stables)) {
+            if let Some((end, stable)) =
+                self.mirror.notes.check(end.and_then(|end| Ok((end, stable?))).map_err(in_source))
+            {
+                lag = lag.saturating_add(progress.lag(end));
+                is_held_back |= stable < end && progress.position() >= stable;
+            }
+        }
+        Ok((lag, is_held_back))
+    }
+
+    async fn copy_groups(&mut self, progresses: &Progresses) -> Result {
+        let found = groups::find(self.mirror, progresses, Occasion::Following).await?;
+        self.groups.retain(|group, _| found.contains_key(group));
+        for (group, commits) in found {
+            let copied = self.groups.entry(group.clone()).or_default();
+            self.mirror.notes.check_one(
+                groups::copy(self.mirror, &group, commits, progresses, copied, Occasion::Following).await,
+            )?;
+        }
+        Ok(())
+    }
+}

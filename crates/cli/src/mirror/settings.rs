@@ -1,0 +1,153 @@
+//! The settings of copied topics.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use ottla_client::admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource};
+
+use super::{
+    Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
+    topics::{Topic, Topics},
+};
+use crate::failure::Result;
+
+/// These decide which records a topic takes and keeps. So they are copied even if the topic inherits them from its broker.
+const ESSENTIAL: [&str; 9] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+/// Settings with these prefixes depend on the brokers of a cluster.
+const OF_CLUSTER: [&str; 6] = [
+    "min.insync.replicas",
+    "leader.replication.",
+    "follower.replication.",
+    "remote.",
+    "local.retention.",
+    "message.format.version",
+];
+/// Kafka would refuse or replace old timestamps. So until the switch, it gets these values.
+const WHILE_COPYING: [(&str, &str); 3] = [
+    ("message.timestamp.type", "CreateTime"),
+    ("message.timestamp.before.max.ms", UNLIMITED),
+    ("message.timestamp.difference.max.ms", UNLIMITED),
+];
+const UNLIMITED: &str = "9223372036854775807";
+
+/// The settings to copy, each with its value and whether the topic sets it itself.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+pub struct Settings(BTreeMap<String, (String, bool)>);
+
+impl Settings {
+    pub fn cleanup_policy(&self) -> &str {
+        self.0.get("cleanup.policy").map_or("delete", |(value, _)| value)
+    }
+
+    pub fn is_compacted(&self) -> bool {
+        self.cleanup_policy().contains("compact")
+    }
+
+    pub fn batch_bytes_max(&self) -> usize {
+        self.0.get("max.message.bytes").and_then(|(value, _)| value.parse().ok()).unwrap_or(1_000_000)
+    }
+}
+
+/// Reads settings from the source. Topics with equal settings share their memory.
+#[derive(Default)]
+pub struct Reader(BTreeSet<Rc<Settings>>);
+
+impl Reader {
+    /// The settings of these topics, in their order.
+    pub async fn read(&mut self, mirror: &Mirror, topics: &[&str]) -> Result<Vec<Result<Rc<Settings>>>> {
+        let resources = Vec::from_iter(topics.iter().copied().map(ConfigResource::topic));
+        let described = mirror.source.admin().describe_configs(resources).await.map_err(in_source)?;
+        Ok(described.into_iter().map(|(_, it)| Ok(self.select(it.map_err(in_source)?))).collect())
+    }
+
+    fn select(&mut self, described: ConfigDescription) -> Rc<Settings> {
+        let entries = described.entries.into_iter().filter_map(|it| {
+            let is_own = it.source == ConfigSource::DynamicTopicConfig;
+            let is_copied = ESSENTIAL.contains(&&*it.name)
+                || (is_own && !OF_CLUSTER.iter().any(|prefix| it.name.starts_with(prefix)));
+            is_copied.then_some((it.name, (it.value?, is_own)))
+        });
+        let settings = Rc::new(Settings(entries.collect()));
+        self.0.insert(settings.clone());
+        self.0.get(&settings).cloned().unwrap_or(settings)
+    }
+}
+
+/// Copies the settings that differ from those in `earlier`. Returns the topics that are now ready for records.
+pub async fn copy(mirror: &Mirror, topics: &Topics, earlier: &Topics, is_final: bool) -> Result<Topics> {
+    let before = |topic: &Topic| {
+        earlier.get(&topic.source.name).filter(|it| topic.is_same(it)).map(|it| &*it.settings)
+    };
+    let mut ready = topics.clone();
+    ready.retain(|_, topic| topic.is_created());
+    let changed =
+        Vec::from_iter(ready.values().filter(|topic| before(topic) != Some(&*topic.settings)).cloned());
+    for changed in changed.chunks(OBJECTS_PER_REQUEST) {
+        let resources =
+            Vec::from_iter(changed.iter().map(|topic| ConfigResource::topic(&*topic.target.name)));
+        let described = mirror.target.admin().describe_configs(resources).await.map_err(in_target)?;
+        for (topic, (_, current)) in changed.iter().zip(described) {
+            let copied =
+                async { change(mirror, topic, before(topic), &current.map_err(in_target)?, is_final).await };
+            if mirror.notes.check_one(copied.await)?.is_none() {
+                ready.remove(&topic.source.name);
+            }
+        }
+    }
+    Ok(ready)
+}
+
+/// Changes one setting at a time, so that a refusal does not affect the others.
+async fn change(
+    mirror: &Mirror,
+    topic: &Topic,
+    before: Option<&Settings>,
+    current: &ConfigDescription,
+    is_final: bool,
+) -> Result {
+    let of_topic = || ConfigChanges::of(ConfigResource::topic(&*topic.target.name));
+    let removed = before
+        .iter()
+        .flat_map(|it| it.0.keys())
+        .filter(|name| !topic.settings.0.contains_key(*name) && current.get(name).is_some());
+    let mut changes = Vec::from_iter(removed.map(|name| (name, of_topic().delete(name))));
+    for (name, (value, is_own)) in &topic.settings.0 {
+        let interim = WHILE_COPYING.iter().find(|it| it.0 == name && !is_final && !mirror.keeps_offsets);
+        let value = interim.map_or(&**value, |it| it.1);
+        match current.get(name) {
+            Some(it)
+                if it.value.as_deref() != Some(value)
+                    || (*is_own && it.source != ConfigSource::DynamicTopicConfig) =>
+            {
+                changes.push((name, of_topic().set(name, value)));
+            }
+            None if *is_own => {
+                mirror.notes.warn(format!("the target has no topic setting {name}, so it is not copied"))
+            }
+            _ => {}
+        }
+    }
+    for (name, change) in changes {
+        for (_, result) in mirror.target.admin().alter_configs([change]).await.map_err(in_target)? {
+            match result {
+                Err(error) if matches!(error.code_name(), Some("INVALID_CONFIG" | "POLICY_VIOLATION")) => {
+                    mirror.notes.warn(format!("{name} is not copied: {error}"));
+                }
+                result => result.map_err(in_target)?,
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,273 @@
+//! `ottla mirror status`, `switch-group` and `switch`. They look only at the two clusters, so they work on any machine.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use tokio::time::sleep;
+
+use super::{
+    Mirror,
+    groups::{self, Commits, CopiedOffsets, Occasion},
+    in_source, permissions,
+    progress::{self, Progresses},
+    read::{self, Edge},
+    settings,
+    topics::{self, Topics},
+};
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result},
+    lookup::Partition,
+    position,
+    table::{Table, row},
+    terminal,
+};
+
+/// The message if nothing is selected.
+pub const NO_TOPIC: &str = "no topic of the source matches the selection, or this user may see none";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a log gets the reason for waiting.
+const NOTE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The time limit of a switch.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Limit {
+    /// Give up after this time, with exit code 6 [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = position::duration)]
+    wait: Option<Duration>,
+}
+
+/// Prints a row for each topic.
+pub async fn status(mirror: &Mirror, context: &Context) -> Result {
+    let topics = selected(mirror).await?;
+    let progresses = progress_of(mirror, &topics).await?;
+    let (mut table, mut is_equal) = (Table::new(&["topic", "target", "partitions", "lag", "state"]), true);
+    for topic in topics.values() {
+        let found = Vec::from_iter(topic.partitions().filter_map(|it| progresses.get_key_value(&it)));
+        let conflict = found.iter().find_map(|(partition, it)| it.explain_conflict(partition));
+        let lag = found.iter().map(|(_, it)| it.lag(it.source.end)).fold(0, i64::saturating_add);
+        let (state, lag) = match conflict.inspect(|it| mirror.notes.problem(it)) {
+            Some(_) => ("conflict", None),
+            None if !topic.is_created() => ("missing", None),
+            None if found.len() < topic.source.partitions as usize => ("unknown", None),
+            None => (if lag > 0 { "behind" } else { "equal" }, Some(lag)),
+        };
+        is_equal &= lag == Some(0);
+        table.push(row![
+            topic.source.name.clone(),
+            topic.target.name.clone(),
+            topic.source.partitions,
+            lag,
+            state
+        ]);
+    }
+    context.print(&table)?;
+    if is_equal && mirror.notes.take_problem_count() == 0 {
+        Ok(())
+    } else {
+        Err(Failure::new(Exit::NeedsAttention, ""))
+    }
+}
+
+/// Moves one group, while producers go on in the source.
+pub async fn switch_group(mirror: &Mirror, group: &str, limit: Limit) -> Result {
+    let mut waiting = Waiting::new(limit);
+    while waiting.goes_on(mirror, try_group(mirror, group).await).await? {}
+    terminal::note(&format!("Group {group} can start in the target."));
+    Ok(())
+}
+
+/// Moves everything.
+pub async fn switch(mirror: &Mirror, quiet_for: Duration, limit: Limit) -> Result {
+    let (mut waiting, mut last_change) = (Waiting::new(limit), None);
+    while waiting.goes_on(mirror, try_all(mirror, quiet_for, &mut last_change).await).await? {}
+    permissions::name_missing_users(mirror).await;
+    terminal::note("The target has everything. Stop the mirror, and start the clients in the target.");
+    Ok(())
+}
+
+/// Gives groups their exact offsets, and topics their final settings.
+pub async fn finish(
+    mirror: &Mirror,
+    topics: &Topics,
+    progresses: &Progresses,
+    groups: BTreeMap<String, Commits>,
+) -> Result {
+    for (group, commits) in groups {
+        groups::copy(mirror, &group, commits, progresses, &mut CopiedOffsets::default(), Occasion::Switch)
+            .await?;
+    }
+    settings::copy(mirror, topics, &Topics::new(), true).await?;
+    without_problems(mirror)
+}
+
+async fn try_group(mirror: &Mirror, group: &str) -> Result {
+    let mut topics = selected(mirror).await?;
+    let commits = mirror.source.admin().read_commits(group, None, false).await.map_err(in_source)?;
+    if !commits.keys().any(|(topic, _)| topics.contains_key(topic)) {
+        without_problems(mirror)?;
+        return Err(Failure::new(
+            Exit::NotFound,
+            format!("group {group} has no offsets in the selected topics of the source"),
+        ));
+    }
+    have_no_members(mirror, vec![group]).await?;
+    let mut commits = mirror.source.admin().read_commits(group, None, true).await.map_err(in_source)?;
+    topics.retain(|_, topic| topic.partitions().any(|it| commits.contains_key(&it)));
+    let progresses = complete_progress_of(mirror, &topics).await?;
+    commits.retain(|partition, _| progresses.contains_key(partition));
+    for (partition, commit) in &commits {
+        has_reached(mirror, &progresses, partition, commit.offset).await?;
+    }
+    groups::copy(mirror, group, commits, &progresses, &mut CopiedOffsets::default(), Occasion::SwitchOfGroup)
+        .await
+}
+
+/// The ends of the source's partitions, and the offsets of its groups.
+type SourceState = (Vec<i64>, BTreeMap<String, Commits>);
+
+async fn try_all(
+    mirror: &Mirror,
+    quiet_for: Duration,
+    last_change: &mut Option<(SourceState, Instant)>,
+) -> Result {
+    let start = Instant::now();
+    let topics = selected(mirror).await?;
+    let progresses = complete_progress_of(mirror, &topics).await?;
+    let groups = groups::find(mirror, &progresses, Occasion::Switch).await?;
+    without_problems(mirror)?;
+    let state = (progresses.values().map(|it| it.source.end).collect(), groups);
+    let earlier = last_change.take_if(|(earlier, _)| *earlier != state);
+    let ((ends, groups), since) = last_change.get_or_insert((state, Instant::now()));
+
+    have_no_members(mirror, groups.keys().map(String::as_str).collect()).await?;
+    if let Some(((earlier, _), _)) = earlier
+        && let Some(((topic, _), _)) =
+            progresses.keys().zip(earlier.iter().zip(&*ends)).find(|(_, (old, new))| old != new)
+    {
+        return Err(not_yet(format!("topic {topic} still gets records in the source; stop its producers")));
+    }
+    for partition in progresses.keys() {
+        has_reached(mirror, &progresses, partition, i64::MAX).await?;
+    }
+    if start.saturating_duration_since(*since) < quiet_for {
+        return Err(not_yet(format!("the source must stay unchanged for {quiet_for:?}")));
+    }
+    finish(mirror, &topics, &progresses, groups.clone()).await
+}
+
+async fn selected(mirror: &Mirror) -> Result<Topics> {
+    Some(topics::find(mirror).await?)
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| Failure::new(Exit::NotFound, NO_TOPIC))
+}
+
+async fn progress_of(mirror: &Mirror, topics: &Topics) -> Result<Progresses> {
+    let partitions =
+        Vec::from_iter(topics.values().filter(|it| it.is_created()).flat_map(|it| it.partitions()));
+    progress::find(mirror, topics, &partitions).await
+}
+
+/// Fails unless every partition has a copy.
+async fn complete_progress_of(mirror: &Mirror, topics: &Topics) -> Result<Progresses> {
+    if let Some(topic) = topics.values().find(|it| !it.is_created()) {
+        return Err(not_yet(format!(
+            "the target lacks partitions of topic {}; is `ottla mirror run` running?",
+            topic.target.name
+        )));
+    }
+    let progresses = progress_of(mirror, topics).await?;
+    without_problems(mirror)?;
+    match progresses.iter().find_map(|(partition, it)| it.explain_conflict(partition)) {
+        Some(conflict) => Err(Failure::other(conflict)),
+        None => Ok(progresses),
+    }
+}
+
+/// Fails unless a partition is copied up to this offset, or to its end.
+async fn has_reached(mirror: &Mirror, progresses: &Progresses, partition: &Partition, offset: i64) -> Result {
+    let (progress, name) = (&progresses[partition], read::name(partition));
+    let lag = progress.lag(offset.min(progress.source.end));
+    if lag == 0 {
+        return Ok(());
+    }
+    let stable = read::offsets(&mirror.source, std::slice::from_ref(partition), Edge::Stable)
+        .await
+        .map_err(in_source)?;
+    Err(not_yet(match stable[..] {
+        [Ok(stable)] if stable <= progress.position() => {
+            format!("{name} has an open transaction in the source")
+        }
+        _ => format!("{name} has a lag of {lag}; is `ottla mirror run` running?"),
+    }))
+}
+
+async fn have_no_members(mirror: &Mirror, groups: Vec<&str>) -> Result {
+    for (group, described) in mirror.source.admin().describe_groups(groups).await.map_err(in_source)? {
+        match described {
+            Ok(described) if !described.members.is_empty() => {
+                return Err(not_yet(format!("group {group} has members in the source; stop them")));
+            }
+            // Groups of Kafka Streams' own protocol cannot be described this way.
+            Err(error) if error.code_name() != Some("GROUP_ID_NOT_FOUND") => return Err(in_source(error)),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn without_problems(mirror: &Mirror) -> Result {
+    if mirror.notes.take_problem_count() == 0 {
+        Ok(())
+    } else {
+        Err(not_yet("the problems above remain".into()))
+    }
+}
+
+fn not_yet(reason: String) -> Failure {
+    Failure::new(Exit::NeedsAttention, reason)
+}
+
+/// The wait between the attempts of a switch.
+struct Waiting {
+    limit: Limit,
+    start: Instant,
+    /// The last printed reason, and its time.
+    printed: Option<(String, Instant)>,
+    has_failed: bool,
+}
+
+impl Waiting {
+    fn new(limit: Limit) -> Self {
+        Self { limit, start: Instant::now(), printed: None, has_failed: false }
+    }
+
+    /// Returns whether another attempt is needed, after a pause.
+    async fn goes_on(&mut self, mirror: &Mirror, attempt: Result) -> Result<bool> {
+        let Err(failure) = attempt else { return Ok(false) };
+        mirror.notes.take_problem_count();
+        // The clusters change during an attempt, so only a repeated failure counts.
+        let has_failed = !matches!(failure.exit, Exit::NeedsAttention | Exit::Unreachable);
+        if std::mem::replace(&mut self.has_failed, has_failed) && has_failed {
+            return Err(failure);
+        }
+        let reason = failure.message;
+        if !has_failed {
+            if self.limit.wait.is_some_and(|limit| self.start.elapsed() >= limit) {
+                return Err(not_yet(format!("not switched: {reason}")));
+            }
+            if self
+                .printed
+                .as_ref()
+                .is_none_or(|(last, time)| *last != reason && time.elapsed() >= NOTE_INTERVAL)
+            {
+                terminal::note(&format!("Waiting: {reason}"));
+                self.printed = Some((reason, Instant::now()));
+            }
+        }
+        sleep(POLL_INTERVAL).await;
+        Ok(true)
+    }
+}

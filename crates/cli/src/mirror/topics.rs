@@ -1,0 +1,150 @@
+//! Finds the selected topics in both clusters, and creates the topics and partitions that the target lacks.
+
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+use ottla_client::{
+    ErrorKind,
+    admin::{NewPartitions, NewTopic, TopicDescription},
+};
+
+use super::{
+    Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
+    settings::{self, Settings},
+};
+use crate::{
+    failure::{Failure, Result},
+    lookup::Partition,
+};
+
+/// The selected topics by their names in the source.
+pub type Topics = BTreeMap<Arc<str>, Rc<Topic>>;
+
+/// A topic of the source, and its copy.
+pub struct Topic {
+    pub source: Side,
+    pub target: Side,
+    /// The settings that the copy should have.
+    pub settings: Rc<Settings>,
+}
+
+/// A topic in one cluster.
+pub struct Side {
+    pub name: Arc<str>,
+    /// `None` before Kafka 2.8.
+    pub id: Option<[u8; 16]>,
+    /// 0 if the topic is missing.
+    pub partitions: i32,
+}
+
+impl Topic {
+    /// The partitions of the source.
+    pub fn partitions(&self) -> impl Iterator<Item = Partition> {
+        (0..self.source.partitions).map(|number| (self.source.name.clone(), number))
+    }
+
+    /// The partition with this number in the target.
+    pub fn copy_of(&self, number: i32) -> Partition {
+        (self.target.name.clone(), number)
+    }
+
+    /// Whether the target has all partitions.
+    pub fn is_created(&self) -> bool {
+        self.target.partitions >= self.source.partitions
+    }
+
+    /// Whether neither side was created again since `earlier`.
+    pub fn is_same(&self, earlier: &Self) -> bool {
+        (self.source.id, self.target.id) == (earlier.source.id, earlier.target.id)
+    }
+}
+
+/// Describes the selected topics. Those that fail are reported and left out.
+pub async fn find(mirror: &Mirror) -> Result<Topics> {
+    let names = Vec::from_iter(select(mirror).await?);
+    let (mut topics, mut reader) = (Topics::new(), settings::Reader::default());
+    for names in names.chunks(OBJECTS_PER_REQUEST) {
+        let (targets, sources): (Vec<&str>, Vec<&str>) =
+            names.iter().map(|(to, from)| (&**to, &**from)).unzip();
+        let settings = reader.read(mirror, &sources).await?;
+        let sources = mirror.source.admin().describe_topics(sources).await.map_err(in_source)?;
+        let targets = mirror.target.admin().describe_topics(targets).await.map_err(in_target)?;
+        for ((source, target), settings) in sources.into_iter().zip(targets).zip(settings) {
+            let topic = || {
+                Ok(Topic {
+                    source: side(source).map_err(in_source)?,
+                    target: side(target).map_err(in_target)?,
+                    settings: settings?,
+                })
+            };
+            if let Some(topic) = mirror.notes.check(topic()).filter(|it| it.source.partitions > 0) {
+                topics.insert(topic.source.name.clone(), Rc::new(topic));
+            }
+        }
+    }
+    Ok(topics)
+}
+
+/// Creates missing topics and partitions. Returns whether it has created any.
+pub async fn create(mirror: &Mirror, topics: &Topics, replicas: Option<i16>) -> Result<bool> {
+    let (mut missing, mut short) = (Vec::new(), Vec::new());
+    for Topic { source, target, settings } in topics.values().map(Rc::as_ref) {
+        if target.partitions == 0 {
+            // Some services allow no later change of the policy.
+            let topic = NewTopic::new(&*target.name)
+                .partitions(source.partitions)
+                .setting("cleanup.policy", settings.cleanup_policy());
+            missing.push(replicas.into_iter().fold(topic, NewTopic::replication_factor));
+        } else if target.partitions < source.partitions {
+            short.push(NewPartitions::increase_to(&*target.name, source.partitions));
+        } else if target.partitions > source.partitions {
+            mirror.notes.warn(format!("topic {} has more partitions in the target, so producers there choose other partitions for their keys", target.name));
+        }
+    }
+    let (admin, mut results) = (mirror.target.admin(), Vec::new());
+    for missing in missing.chunks(OBJECTS_PER_REQUEST) {
+        results.extend(admin.create_topics(missing.to_vec()).await.map_err(in_target)?);
+    }
+    for short in short.chunks(OBJECTS_PER_REQUEST) {
+        results.extend(admin.create_partitions(short.to_vec()).await.map_err(in_target)?);
+    }
+    // The metadata of Kafka's brokers shows a new topic a moment late.
+    results
+        .retain(|(_, it)| !it.as_ref().is_err_and(|error| error.code_name() == Some("TOPIC_ALREADY_EXISTS")));
+    Ok(results.into_iter().filter_map(|(_, it)| mirror.notes.check(it.map_err(in_target))).count() > 0)
+}
+
+/// The names in the source, by the names in the target.
+async fn select(mirror: &Mirror) -> Result<BTreeMap<String, String>> {
+    let mut names = BTreeMap::new();
+    for topic in mirror.source.admin().list_topics().await.map_err(in_source)? {
+        let Some(target) = mirror.selection.target_of(&topic.name).filter(|_| !topic.is_internal) else {
+            continue;
+        };
+        if mirror.is_one_cluster && mirror.selection.target_of(&target).is_some() {
+            return Err(Failure::usage(format!(
+                "source and target are one cluster, so the mirror would copy its own topic {target}"
+            ))
+            .hint(
+                "Check --from and --to. Within a cluster, use --rename, and do not select the new names.",
+            ));
+        }
+        if let Some(other) = names.insert(target.clone(), topic.name.clone()) {
+            return Err(Failure::usage(format!(
+                "the topics {other} and {} would both become {target}",
+                topic.name
+            ))
+            .hint("Change --rename, and put it in single quotes if it has a $."));
+        }
+    }
+    Ok(names)
+}
+
+fn side((name, described): (String, Result<TopicDescription, ottla_client::Error>)) -> Result<Side> {
+    match described {
+        Ok(topic) => Ok(Side { name: name.into(), id: topic.id, partitions: topic.partitions.len() as i32 }),
+        Err(error) if error.kind() == ErrorKind::UnknownTopic => {
+            Ok(Side { name: name.into(), id: None, partitions: 0 })
+        }
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,230 @@
+//! `ottla mirror`. The cluster of `ottla-testing` stands for a Kafka that is not Ottla.
+
+use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
+use ottla_testing_internal::TestBroker;
+
+use crate::shell::Shell;
+
+const ACLS: [&str; 2] = [
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users=User:ANONYMOUS",
+];
+
+/// `from` and `to` run a command for one side. `start` runs a mirror until the script ends.
+const FUNCTIONS: &str = r#"
+from() { ottla "$@" -b $FROM; }
+to() { ottla "$@" -b $TO; }
+mirror() { ottla mirror "$@" --from $FROM --to $TO; }
+start() { ottla mirror run "$@" --from $FROM --to $TO >log 2>&1 & pid=$!; trap 'kill $pid' EXIT; }
+once() { mirror run --until-equal "$@" >log 2>&1 || { grep ^problem log; false; }; }
+records() { $1 consume $2 --read-committed --until end "${@:3}"; }
+same() { cmp <(records from $1 -o json | sort) <(records to $1 -o json | sort) && records to $1 | wc -l; }
+commit() { $1 group reset-offsets $2 --topic t --to $3 --yes >out 2>&1 || cat out; }
+rest() { records to t -g $1 | xargs; }
+"#;
+
+struct Pair(Shell, String);
+
+impl Pair {
+    fn new(from: impl ToString, to: impl ToString) -> Self {
+        Self(Shell::new("127.0.0.1:1"), format!("FROM={} TO={}{FUNCTIONS}", from.to_string(), to.to_string()))
+    }
+
+    #[track_caller]
+    fn check(&self, script: &str, expected: &str) {
+        self.0.check(&format!("{}{script}", self.1), expected);
+    }
+}
+
+/// Two brokers. The source has the topic `t` with one partition.
+fn two_brokers(settings: &[&str]) -> (impl Sized + use<>, Pair) {
+    let (from, to) = (TestBroker::start(settings), TestBroker::start(settings));
+    let pair = Pair::new(from.address(), to.address());
+    pair.check("from topic create t -p 1", "Created topic t.");
+    ((from, to), pair)
+}
+
+fn record(value: &str) -> NewRecord<'_> {
+    NewRecord { key: Some(value.as_bytes()), value: Some(value.as_bytes()), ..NewRecord::default() }
+}
+
+#[test]
+fn records_keep_offsets_times_and_headers_on_the_disk() {
+    let (from, dir) = (TestBroker::start(&[]), tempfile::tempdir().unwrap());
+    let to = TestBroker::in_directory(dir.path(), &[]);
+    Pair::new(from.address(), to.address()).check(
+        "from topic create t -p 3 >/dev/null; from config set --topic t message.timestamp.type=LogAppendTime >/dev/null
+        for codec in gzip snappy lz4 zstd none; do seq -f %g:value 300 | from produce t -K : -H a=b -z $codec -q; done
+        from topic delete-records t --before 7 --yes >/dev/null
+        seq -f %01000g 6000 | from produce t -q --transactional-id large
+        once; same t",
+        "7479",
+    );
+    drop(to);
+    let to = TestBroker::in_directory(dir.path(), &[]);
+    Pair::new(from.address(), to.address()).check(
+        "echo more | from produce t -q; mirror status; once; same t; mirror status -o plain",
+        "TOPIC  TARGET  PARTITIONS  LAG  STATE\nt      t                3    1  behind\n7480\nt\tt\t3\t0\tequal",
+    );
+}
+
+#[test]
+fn only_committed_transactions_arrive_and_an_open_one_delays_the_switch() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        "start; echo first | from produce t --transactional-id a -q
+        mkfifo input; ottla produce t -b $FROM --transactional-id a <input >/dev/null 2>&1 & open=$!; exec 3>input
+        echo aborted >&3; from consume t --from 2 -n 1; echo last | from produce t -q
+        eventually 'mirror switch --wait 1ms 2>out; grep \"open transaction\" out'; cat out
+        kill $open; wait $open; mirror switch --quiet-for 1ms 2>&1 | tail -1
+        echo new | to produce t -q; to consume t --until end -f '%o %s\n'",
+        "aborted
+ottla: not switched: partition 0 of topic t has an open transaction in the source
+The target has everything. Stop the mirror, and start the clients in the target.
+0 first\n3 last\n5 new",
+    );
+}
+
+#[test]
+fn gaps_stay_even_if_they_are_longer_than_a_segment() {
+    let (from, dir) = (Cluster::builder().topic("t", 1).start(), tempfile::tempdir().unwrap());
+    from.append_compacted("t", 0, &[record("a"), record("b")], 3);
+    for _ in 0..40_000 {
+        from.append_compacted("t", 0, &[record("c")], u16::MAX);
+    }
+    let last = from.append_compacted("t", 0, &[record("d")], 1);
+    for (start, name, count) in [(0, "t", 40_003), (last, "late", 1)] {
+        from.set_log_start("t", 0, start);
+        let to = TestBroker::in_directory(dir.path(), &[]);
+        Pair::new(from.bootstrap_servers(), to.address()).check(
+            &format!("once --rename t={name}; records to {name} -f '%o %s\n' >copy; records from t -f '%o %s\n' | cmp - copy; wc -l <copy"),
+            &count.to_string(),
+        );
+    }
+    Shell::new("").check(&format!("ottla storage check {} >/dev/null", dir.path().display()), "");
+}
+
+#[test]
+fn a_killed_mirror_copies_nothing_twice() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        "for turn in 1 2 3 4 5; do start; seq -f $turn%0500g 4000 | from produce t -q; { kill -9 $pid; wait; } 2>/dev/null; done
+        trap - EXIT; once; same t",
+        "20000",
+    );
+}
+
+#[test]
+fn a_target_with_other_records_is_left_alone() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        "seq 3 | from produce t -q; once; echo stranger | to produce t -q; once; seq 4 9 | from produce t -q; once
+        records to t | xargs; mirror switch",
+        "problem: partition 0 of topic t is not copied, because the target has records that the source lacks.[..]
+problem: partition 0 of topic t is not copied, because source and target differ at offset 3.[..]
+1 2 3 stranger
+ottla: partition 0 of topic t is not copied[..]
+[exit 1]",
+    );
+    pair.check(
+        "start; eventually 'grep differ log'; to topic delete t --yes; eventually 'mirror status'; same t",
+        "Deleted topic t.\n9",
+    );
+}
+
+#[test]
+fn topics_partitions_and_settings_follow_the_source() {
+    let (from, to) = (TestBroker::start(&["log.retention.ms=-1"]), TestBroker::start(&[]));
+    Pair::new(from.address(), to.address()).check(
+        r"from topic create a1 a2 b -p 1 >/dev/null; start --topics 'a.*' --exclude a2 --rename 'a(.)=n$1_copy'
+        has() { to config get --topic n1_copy -o plain | grep -P ^$1\\t$2; }
+        from config set --topic a1 segment.ms=7777777 >/dev/null; eventually 'has segment.ms 7777777 && has retention.ms -1'
+        { from config unset --topic a1 segment.ms; from topic alter a1 --partitions 2; from topic create a3 -p 3; } >/dev/null
+        echo x | from produce a1 -p 1 -q
+        eventually '! has segment.ms 7777777 && records to n1_copy | grep x && to topic describe n3_copy'
+        to topic list -o plain | cut -f 1,2",
+        "n1_copy\t2\nn3_copy\t3",
+    );
+}
+
+#[test]
+fn groups_follow_the_source_until_they_have_moved() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        r"seq 0 9 | from produce t -q; commit from moved 2; commit from reset 8; commit from private 1; start --exclude-groups private
+        lags() { to group list -o plain | cut -f 1,5 | xargs; }
+        eventually 'lags | grep -x moved.8.reset.2'; mirror switch-group moved; to consume t -g moved -n 3 | xargs
+        commit from moved 1; commit from reset 6; eventually 'lags | grep reset.4'
+        mirror switch --exclude-groups private --quiet-for 1ms 2>&1 | grep warning; lags
+        ottla consume t -g reset -b $FROM -q >read & eventually 'grep 9 read'; mirror switch-group reset --wait 1ms; kill $!",
+        "Group moved can start in the target.
+2 3 4
+warning: group moved is ahead in the target, and stays there
+moved 5 reset 4
+ottla: not switched: group reset has members in the source; stop them",
+    );
+}
+
+#[test]
+fn groups_continue_at_the_right_record_in_another_kafka() {
+    let (from, to) = (TestBroker::start(&[]), Cluster::builder().nodes(3).start());
+    let pair = Pair::new(from.address(), to.bootstrap_servers());
+    pair.check("from topic create t -p 1 >out; for value in a b c d; do echo $value | from produce t -q --transactional-id x; done
+        commit from early 2; commit from late 5; once; echo e | from produce t -q
+        once; rest early; rest late; rest new", "b c d e\nd e\na b c d e");
+    pair.check(
+        "from topic delete t --yes >out; from topic create t -p 1 >out; once",
+        "problem: [..] because the target has the copy of another topic.[..]\n[exit 1]",
+    );
+}
+
+#[test]
+fn another_kafka_gets_every_record_despite_failed_writes() {
+    let (from, to) = (TestBroker::start(&[]), Cluster::builder().start());
+    to.on_request(Filter::api(ApiKey::PRODUCE).times(1), Action::Fail(ErrorCode::NOT_ENOUGH_REPLICAS));
+    to.on_request(Filter::api(ApiKey::PRODUCE).times(1), Action::LoseAnswer);
+    Pair::new(from.address(), to.bootstrap_servers()).check(
+        r#"from topic create t -p 1 >/dev/null
+        for codec in gzip gzip zstd none; do seq -f $RANDOM$codec%0900g 700 | from produce t -k k -H a=b -z $codec -q; done
+        commit from g 2798; once
+        all() { records $1 t -f '%T %k %h %s\n' | awk '!seen[$0]++'; }
+        cmp <(all from) <(all to); all to | wc -l; records to t -g g | wc -l"#,
+        "2800\n2",
+    );
+}
+
+#[test]
+fn permissions_follow_the_source_and_grant_nothing_on_other_topics() {
+    let (_brokers, pair) = two_brokers(&ACLS);
+    pair.check(
+        "{ from acl add --user shop --operation read --topic '*' --group g; from acl add --user root --operation all --cluster
+        to acl add --user own --operation read --topic x; echo secret | from user add shop; } >/dev/null
+        acls() { to acl list -o plain | cut -f 1,5 | sort | xargs; }
+        start --rename t=u; eventually 'grep equal log'; acls; grep warning log
+        from acl remove --user shop --yes >out 2>&1; eventually '! acls | grep shop'; acls",
+        "User:own x User:shop g User:shop u
+warning: passwords cannot be copied; run `ottla user add shop` for the target
+User:own x",
+    );
+    pair.check("once --no-acls; to acl list -o plain | wc -l; once; to acl list -o plain | wc -l", "1\n2");
+}
+
+#[test]
+fn mistakes_are_explained() {
+    let (_brokers, pair) = two_brokers(&[]);
+    for (script, message, code) in [
+        ("ottla mirror run --from $FROM", "ottla: --to is missing", 2),
+        ("TO=$FROM mirror run", "ottla: source and target are one cluster[..]", 2),
+        (
+            "from topic create u >/dev/null; mirror run --rename '.*=v'",
+            "ottla: the topics t and u would both become v",
+            2,
+        ),
+        ("mirror run --topics '*'", "[..]write .* for any text", 2),
+        ("mirror switch --topics other", "ottla: no topic of the source matches[..]", 8),
+        ("mirror switch-group nobody", "ottla: group nobody has no offsets[..]", 8),
+        ("mirror switch --wait 1ms", "ottla: not switched: the target lacks partitions of topic t[..]", 6),
+    ] {
+        pair.check(&format!("{script} 2>&1 | sed -n 1p"), &format!("{message}\n[exit {code}]"));
+    }
+}
