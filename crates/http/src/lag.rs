@@ -20,8 +20,10 @@ use tokio::{
 use crate::services::Services;
 
 /// What each group and each offset add to the lifetime of a snapshot.
-const LIFETIME_PER_GROUP: Duration = Duration::from_millis(2);
-const LIFETIME_PER_OFFSET: Duration = Duration::from_micros(100);
+const LIFETIME_PER_GROUP: Duration = Duration::from_millis(10);
+const LIFETIME_PER_OFFSET: Duration = Duration::from_micros(500);
+/// A snapshot of a few groups is cheap, so this much of the lifetime does not count.
+const LIFETIME_IGNORED: Duration = Duration::from_millis(50);
 const LIFETIME_MAX: Duration = Duration::from_secs(30);
 /// If a new snapshot takes longer, the caller gets the previous one.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -163,6 +165,6 @@ async fn measure<S: Storage>(broker: Arc<Broker<S>>, groups: Groups<S>) -> Resul
 fn with_expiry(measured: Result<LagSnapshot, GroupError>) -> (Rc<LagSnapshot>, Instant) {
     let snapshot =
         measured.unwrap_or_else(|error| LagSnapshot { error: Some(error), ..LagSnapshot::default() });
-    let expiry = Instant::now() + snapshot.lifetime.min(LIFETIME_MAX);
+    let expiry = Instant::now() + snapshot.lifetime.saturating_sub(LIFETIME_IGNORED).min(LIFETIME_MAX);
     (Rc::new(snapshot), expiry)
 }

@@ -12,7 +12,11 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
 use ottla_engine::{Broker, rules::Credential};
 use ottla_storage::Storage;
-use tokio::{sync::Mutex, task::spawn_blocking, time::sleep};
+use tokio::{
+    sync::Mutex,
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
 
 use crate::{reply::Error, request::AUDIT};
 
@@ -26,7 +30,8 @@ pub(crate) struct Passwords {
     correct: RefCell<HashMap<[u64; 2], Credential>>,
     hasher: RandomState,
     /// One check runs at a time. A failed one keeps its turn during its delay, even if the client leaves.
-    turn: Arc<Mutex<()>>,
+    /// It holds the time of the last warning.
+    turn: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Passwords {
@@ -46,7 +51,7 @@ impl Passwords {
         if self.correct.borrow().get(&hash) == Some(&credential) {
             return Ok(user);
         }
-        let (turn, delay) =
+        let (mut turn, delay) =
             (self.turn.clone().lock_owned().await, broker.settings().failed_authentication_delay);
         let broker = broker.clone();
         let check = tokio::spawn(async move {
@@ -56,6 +61,10 @@ impl Passwords {
                 .flatten();
             if matched.is_none() {
                 tracing::info!(target: AUDIT, %peer, "authentication failed");
+                if turn.is_none_or(|warned| warned.elapsed().as_secs() >= 60) {
+                    tracing::warn!(%peer, "authentication over HTTP failed; this is logged at most once a minute");
+                    *turn = Some(Instant::now());
+                }
                 broker.metrics().failed_logins.add(1);
                 sleep(delay).await;
             }

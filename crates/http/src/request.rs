@@ -115,6 +115,16 @@ impl Query {
         self.pairs.iter().find(|(other, _)| other == name).map(|(_, value)| &**value)
     }
 
+    /// Refuses parameters with other names.
+    pub(crate) fn allow_only(&self, names: &[&str]) -> Result<(), Error> {
+        match self.pairs.iter().find(|(name, _)| !names.contains(&&**name)) {
+            Some((name, _)) => {
+                Err(Error::invalid(format!("the parameter {name:?} is not one of: {}", names.join(", "))))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// A number or a boolean.
     pub(crate) fn value<T: FromStr>(&self, name: &str) -> Result<Option<T>, Error> {
         self.text(name)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_engine::rules::ResourceKind;
 use ottla_storage::Storage;
 use serde_json::json;
 use tokio::time::timeout;
@@ -30,13 +31,14 @@ pub(crate) async fn check_threads<S: Storage>(services: &Services<S>) -> Result<
 pub(crate) async fn broker<S: Storage>(request: Request<S>) -> Answer {
     let (broker, settings, topics) =
         (request.broker(), request.broker().settings(), request.broker().topics());
+    let visible = Vec::from_iter(topics.all().filter(|it| request.sees(ResourceKind::Topic, &it.name)));
     Ok(Reply::json(&json!({
         "version": env!("CARGO_PKG_VERSION"),
         "cluster_id": broker.cluster_id(),
         "node_id": settings.node_id,
         "user": request.caller.user,
-        "topics": topics.all().count(),
-        "partitions": topics.partitions(),
+        "topics": visible.len(),
+        "partitions": visible.iter().map(|it| it.partitions.len()).sum::<usize>(),
         "durability": settings.durability.to_string(),
         "schema_registry": settings.given("schema.registry.url").is_some(),
     })))

@@ -46,15 +46,19 @@ pub fn memory(args: MemoryArgs) -> ExitCode {
 }
 
 fn request(args: MemoryArgs) -> Result<Value> {
-    let (given, url) = (client_properties(&args)?, url(args)?);
-    let mut request = agent(&url, given.get("ssl.ca.location"))?
+    let given = client_properties(&args)?;
+    let has_tls = given.get("security.protocol").is_some_and(|it| it.trim().to_uppercase().ends_with("SSL"));
+    let url = url(args, if has_tls { "https" } else { "http" })?;
+    let mut request = agent(&url, given.get("ssl.ca.location").or(given.get("ssl.truststore.location")))?
         .get(format!("{}/api/v1/memory", url.trim_end_matches('/')));
     if let Some((user, password)) = given.get("sasl.username").zip(given.get("sasl.password")) {
         request = request
             .header("authorization", format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
     }
-    let mut response =
-        request.call().map_err(|error| format!("cannot reach the broker at {url}: {error}"))?;
+    let mut response = request.call().map_err(|error| {
+        let hint = if error.to_string().contains("UnknownIssuer") { "; set ssl.ca.location" } else { "" };
+        format!("cannot reach the broker at {url}: {error}{hint}")
+    })?;
     let body: Value = serde_json::from_slice(&response.body_mut().read_to_vec()?).unwrap_or_default();
     match (response.status().as_u16(), body["error"].as_str()) {
         (200, _) if body["uses"].is_array() => Ok(body),
@@ -66,9 +70,9 @@ fn request(args: MemoryArgs) -> Result<Value> {
     }
 }
 
-fn url(MemoryArgs { url, config, set, .. }: MemoryArgs) -> Result<String> {
+fn url(MemoryArgs { url, config, set, .. }: MemoryArgs, scheme: &str) -> Result<String> {
     if let Some(url) = url {
-        return Ok(if url.contains("://") { url } else { format!("http://{url}") });
+        return Ok(if url.contains("://") { url } else { format!("{scheme}://{url}") });
     }
     let config = config::load(&ServeArgs { config, set, ..ServeArgs::default() }, &Machine)?;
     match http::addresses(&config)?.pop() {
@@ -76,6 +80,7 @@ fn url(MemoryArgs { url, config, set, .. }: MemoryArgs) -> Result<String> {
         Some(address) if address.port() == 0 => {
             Err("the broker selects its port when it starts: give its address with --url".into())
         }
+        // This is the own machine, whose address the certificate rarely names.
         Some(address) => Ok(format!("http://{}", dialled(address))),
     }
 }

@@ -66,6 +66,7 @@ pub fn start(config: &Config, listeners: &[Secured], files: usize) -> Result<Htt
         authenticates: listeners.iter().any(|listener| listener.authenticates),
     };
     let note = match access.remote {
+        _ if address.ip().is_loopback() && access.authenticates => " (asks for a user and a password)",
         _ if address.ip().is_loopback() => "",
         RemoteAccess::Tls => " (from elsewhere only with https and a user; see http.security)",
         RemoteAccess::Open if !access.authenticates => " (open to everyone who can reach this machine)",

@@ -234,6 +234,8 @@ fn the_reports_need_permissions_on_the_cluster() {
     assert_eq!(web.get("/api/v1/memory")["topics"], json!([]));
     assert_eq!(web.call("DELETE", "/api/v1/connections/1", &Value::Null).0, 403);
     run(&web, &format!("! ottla debug memory --url {}", web.url));
+    let with_tls = "-X security.protocol=SASL_SSL -X sasl.username=eve -X sasl.password=secret";
+    run(&web, &format!("! ottla debug memory --url {} {with_tls}", &web.url["http://".len()..]));
     run(&web, &format!("ottla debug memory --url {} -X sasl.username=eve -X sasl.password=secret", web.url));
 
     let _clients = ["\0eve\0secret", "\0eve\0wrong"].map(|message| {

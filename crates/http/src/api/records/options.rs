@@ -34,6 +34,22 @@ pub(super) enum Start {
 
 impl Options {
     pub(super) fn parse(query: &Query, topic: &(dyn AnyTopic + 'static)) -> Result<Self, Error> {
+        // With a misspelt filter, every record would seem to match.
+        query.allow_only(&[
+            "key",
+            "value",
+            "header",
+            "any",
+            "partition",
+            "offset",
+            "time",
+            "cursor",
+            "order",
+            "limit",
+            "follow",
+            "uncommitted",
+            "full",
+        ])?;
         let flag = |name| query.value::<bool>(name).map(Option::unwrap_or_default);
         let (follows, partition) = (flag("follow")?, query.value("partition")?);
         let partitions = topic.select(partition)?.len();

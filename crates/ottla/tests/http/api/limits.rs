@@ -9,6 +9,7 @@ fn a_change_with_a_query_or_a_large_body_changes_nothing() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({}));
     for (method, path, body, status) in [
+        ("GET", "topics/t/records?vaule=x", Value::Null, 400),
         ("DELETE", "topics/t?dry_run=true", Value::Null, 400),
         ("POST", "groups/g/offsets?dry_run=true", json!({"to": "latest", "topic": "t"}), 400),
         ("POST", "groups/g/offsets", json!({"to": {"time": -1}, "topic": "t"}), 400),
