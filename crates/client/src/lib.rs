@@ -79,6 +79,8 @@ pub use blocking::block_on;
 pub use consumer::{Consumer, GroupConsumer};
 pub use kafka::{Kafka, KafkaBuilder};
 pub use metrics::Metrics;
+#[doc(hidden)]
+pub use net::link;
 pub use producer::{Producer, Record, TransactionalProducer};
 
 pub use error::{Error, ErrorKind, Written};

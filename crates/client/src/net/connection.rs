@@ -38,7 +38,10 @@ use super::{
     versions::{Versions, Wanted, api_name},
     wire::{LENGTH_BYTES, Wire, announced, read_answer, take_frame},
 };
-use crate::error::{Error, ErrorKind};
+use crate::{
+    config::ClientConfig,
+    error::{Error, ErrorKind},
+};
 
 /// The maximum number of buffers per write to the socket.
 const PIECES_AT_ONCE: usize = 32;
@@ -101,6 +104,18 @@ pub(crate) struct ConnectionSettings {
     pub(crate) max_idle: Duration,
     /// The dialer, TLS and SASL.
     pub(crate) connector: Arc<Connector>,
+}
+
+impl ConnectionSettings {
+    pub(super) fn new(config: &ClientConfig, connector: Arc<Connector>) -> Self {
+        Self {
+            client_id: config.client_id.as_str().into(),
+            connect_timeout: config.connect_timeout,
+            request_timeout: config.request_timeout,
+            max_idle: config.connections_max_idle,
+            connector,
+        }
+    }
 }
 
 /// A handle for sending requests. The connection ends after the last handle is dropped and the last response

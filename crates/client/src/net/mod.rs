@@ -12,11 +12,13 @@
 //! | `connection` | requests in flight to a broker, and their responses |
 //! | `wire` | frames, and requests during the handshake |
 //! | `pool` | the connections of a client, opened on first use |
+//! | `link` | connections for the gateway, which writes its own frames |
 
 pub(crate) mod address;
 pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod handshake;
+pub mod link;
 pub(crate) mod pool;
 mod sasl;
 pub(crate) mod stream;

@@ -93,13 +93,7 @@ impl Pool {
         connector: Arc<Connector>,
         jitter: Jitter,
     ) -> Self {
-        let settings = ConnectionSettings {
-            client_id: config.client_id.as_str().into(),
-            connect_timeout: config.connect_timeout,
-            request_timeout: config.request_timeout,
-            max_idle: config.connections_max_idle,
-            connector,
-        };
+        let settings = ConnectionSettings::new(&config, connector);
         let open = Open { connections: HashMap::new(), addresses: BTreeMap::new(), jitter };
         Self { runtime, settings, config, open: Mutex::new(open) }
     }

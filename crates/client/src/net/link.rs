@@ -1,0 +1,108 @@
+//! Connections for `ottla gateway`, which writes its own frames. This module is no part of the stable API.
+
+use std::sync::Arc;
+
+use tokio::time::{Instant, timeout};
+
+pub use super::stream::Transport;
+use super::{
+    connection::ConnectionSettings, connector::Connector, handshake::shake_hands, sasl::session::Session,
+    versions::Versions, wire::Wire,
+};
+use crate::{
+    config::Config,
+    error::{Error, ErrorKind},
+};
+
+/// Opens connections with the TLS and the credentials of a configuration.
+#[derive(Debug)]
+pub struct Links {
+    settings: Arc<ConnectionSettings>,
+    /// Whether the connections have TLS.
+    pub encrypts: bool,
+    /// Whether they show a certificate.
+    pub has_certificate: bool,
+    /// Whether they log in with SASL.
+    pub logs_in: bool,
+}
+
+impl Links {
+    /// Checks the settings and reads the certificates.
+    ///
+    /// # Errors
+    /// `Config`: a setting or a file is unusable.
+    pub fn new(config: &Config) -> Result<Self, Error> {
+        let config = &config.client;
+        let (tls, sasl) = config.security.resolve()?;
+        let connector = Arc::new(Connector::new(&config.security)?);
+        Ok(Self {
+            settings: Arc::new(ConnectionSettings::new(config, connector)),
+            encrypts: tls.is_some(),
+            has_certificate: tls.is_some_and(|tls| tls.identity.is_some()),
+            logs_in: sasl.is_some(),
+        })
+    }
+
+    /// Connects to `host:port`. Without SASL it sends no request, because Kafka allows only one ApiVersions before a login.
+    ///
+    /// # Errors
+    /// `Config` for an invalid address, `Auth` if one side refuses the other, or an error of the connection.
+    pub async fn open(&self, address: &str) -> Result<Link, Error> {
+        self.connect(address, self.logs_in).await
+    }
+
+    /// Checks that a broker answers at `host:port`.
+    ///
+    /// # Errors
+    /// The same as [`Links::open`].
+    pub async fn check(&self, address: &str) -> Result<(), Error> {
+        self.connect(address, true).await.map(drop)
+    }
+
+    async fn connect(&self, address: &str, shakes_hands: bool) -> Result<Link, Error> {
+        let settings = &self.settings;
+        let within = settings.connect_timeout;
+        let connecting = async {
+            let stream = settings.connector.open(&address.parse()?, within).await?;
+            let (mut wire, mut session) = (Wire::new(stream, settings.client_id.clone()), None);
+            if shakes_hands {
+                let versions = shake_hands(&mut wire, address).await?;
+                if let Some(sasl) = &settings.connector.sasl {
+                    let end = sasl.authenticate(&mut wire, &versions, sasl.credentials().await?).await?;
+                    session = end.map(|end| (Session::until(end, settings), versions));
+                }
+            }
+            Ok(Link { wire, session, settings: settings.clone() })
+        };
+        timeout(within, Box::pin(connecting)).await.unwrap_or_else(|_| {
+            Err(Error::new(ErrorKind::Retriable, format!("{address} did not answer within {within:?}")))
+        })
+    }
+}
+
+/// A connection that is ready for requests.
+pub struct Link {
+    wire: Wire,
+    session: Option<(Session, Versions)>,
+    settings: Arc<ConnectionSettings>,
+}
+
+impl Link {
+    /// The byte stream. Writes need a flush.
+    pub fn stream(&mut self) -> &mut dyn Transport {
+        self.wire.stream.transport()
+    }
+
+    /// Logs in again if the session ends soon. Call it before each request, while no response is pending.
+    ///
+    /// # Errors
+    /// The same as [`Links::open`].
+    pub async fn renew_if_due(&mut self) -> Result<(), Error> {
+        let due = self.session.take_if(|(session, _)| session.renew_at <= Instant::now());
+        if let Some(((old, versions), sasl)) = due.zip(self.settings.connector.sasl.as_ref()) {
+            let renewed = Box::pin(old.renew(sasl, &mut self.wire, &versions, &self.settings)).await?;
+            self.session = renewed.map(|session| (session, versions));
+        }
+        Ok(())
+    }
+}
