@@ -106,13 +106,17 @@ impl Context {
 
     /// A client that has not connected yet. The user's properties replace `defaults`, and `flags` replace both.
     pub fn client(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Kafka> {
+        Ok(KafkaBuilder::from(self.config(defaults, flags)?).build()?)
+    }
+
+    /// The settings of [`Context::client`].
+    pub fn config(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Config> {
         let (seeds, timeout) = (self.seeds.join(","), self.timeout().as_millis().to_string());
         let ours = [("client.id", "ottla"), (TIMEOUT, &timeout)];
         let users = self.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
         let users = users.filter(|(name, _)| !OF_REGISTRY.iter().any(|prefix| name.starts_with(prefix)));
         let all = ours.into_iter().chain(defaults.iter().copied()).chain(users);
-        let config = Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?;
-        Ok(KafkaBuilder::from(config).build()?)
+        Ok(Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?)
     }
 
     /// Like [`Context::client`], and waits for a broker. It fails early if nothing listens, unless the user has set a

@@ -36,8 +36,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use context::{Context, Options};
-use failure::{Failure, Result};
+pub use context::Context;
+use context::Options;
+use failure::Result;
+pub use failure::{Exit, Failure};
 pub use table::Format;
 
 /// The commands.

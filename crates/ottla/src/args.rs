@@ -25,6 +25,8 @@ pub enum Command {
     /// The commands for any Kafka cluster.
     #[command(flatten)]
     Client(ottla_cli::Command),
+    /// Let old clients use a cluster of Kafka 4.
+    Gateway(ottla_cli::Single<crate::gateway::Flags>),
     /// Inspect, check, back up or repair a data directory.
     #[command(subcommand)]
     Storage(StorageCommand),

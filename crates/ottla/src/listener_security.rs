@@ -90,7 +90,11 @@ fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Resul
     })
 }
 
-fn start_tls(listener: &str, settings: &BrokerSettings) -> Result<Arc<Tls>, Fault> {
+/// Reads the certificates of a listener, and starts the task that renews them.
+///
+/// # Errors
+/// If a setting is missing or invalid, or if a file cannot be used.
+pub fn start_tls(listener: &str, settings: &BrokerSettings) -> Result<Arc<Tls>, Fault> {
     let rules = NameRules::parse(&settings.certificate_rules)
         .map_err(|error| Fault::new("ssl.principal.mapping.rules", error))?;
     let certificates = Certificates::read(settings)?;

@@ -6,6 +6,7 @@ mod certificates;
 mod config;
 mod debug;
 mod declared_topics;
+mod gateway;
 mod glibc;
 mod health;
 mod http;
@@ -35,6 +36,7 @@ fn main() -> ExitCode {
     glibc::resolve_names_without_plugins();
     match Args::try_parse().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit()).command {
         Command::Serve(args) => serve(&args),
+        Command::Gateway(args) => gateway::run(&args),
         Command::Health(args) => health::run(&args.into()),
         Command::Debug(DebugCommand::Memory(args)) => debug::memory(args),
         Command::Storage(command) => storage::run(&command),

@@ -1,0 +1,193 @@
+//! A client's connection with its own connection to a broker, and the steps that all APIs share.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use ottla_protocol::{
+    RequestHeader, decode_response,
+    messages::metadata::{MetadataRequest, MetadataResponse},
+};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::TlsAcceptor;
+
+use crate::{
+    apis::{self, Addresses, FetchHistory},
+    error::{Error, Result},
+    memory::{Frame, hurry},
+    peer::{Head, Peer, Socket},
+    server::Shared,
+    translation::Translation,
+};
+
+/// The time limit for the next request with its response. Usually a peer's own limit ends the connection long before.
+const SILENCE_MAX: Duration = Duration::from_secs(3600);
+/// How long the peers may take to confirm the end of a connection.
+const CLOSE_WITHIN: Duration = Duration::from_secs(2);
+/// The version of the gateway's own Metadata requests.
+const METADATA_VERSION: i16 = 4;
+
+/// The header of the client's current request.
+pub(crate) type Call = Arc<RequestHeader>;
+
+/// A client with its broker.
+pub(crate) struct Connection {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) client: Peer,
+    pub(crate) client_address: IpAddr,
+    pub(crate) broker: Peer,
+    pub(crate) broker_address: String,
+    pub(crate) addresses: Addresses,
+    pub(crate) fetches: FetchHistory,
+    /// Whether the client has begun a login of its own.
+    pub(crate) has_login: bool,
+    /// Whether the client has sent a version that Kafka 4 refuses.
+    pub(crate) is_old: bool,
+    /// Whether the broker is known to serve this connection.
+    is_admitted: bool,
+    port: usize,
+}
+
+/// Serves a client until one side ends the connection.
+pub(crate) async fn serve(
+    shared: &Arc<Shared>,
+    port: usize,
+    socket: TcpStream,
+    client_address: IpAddr,
+) -> Result {
+    socket.set_nodelay(true).map_err(|_| Error::Ended)?;
+    let addresses = Addresses::new(shared.clone(), socket.local_addr().map_err(|_| Error::Ended)?.ip());
+    let greeting = hurry(Some(&shared.memory.connections), Box::pin(greet(shared, socket)));
+    let (client, first) = timeout(SILENCE_MAX, greeting).await.map_err(|_| Error::Ended)??;
+    let (broker, broker_address) = connect(shared, port).await?;
+    let mut connection = Connection {
+        shared: shared.clone(),
+        client,
+        client_address,
+        broker,
+        broker_address,
+        addresses,
+        fetches: FetchHistory::default(),
+        has_login: false,
+        is_old: false,
+        is_admitted: shared.cluster.links.logs_in,
+        port,
+    };
+    let outcome = connection.run(first).await;
+    let _ =
+        timeout(CLOSE_WITHIN, async { tokio::join!(connection.client.close(), connection.broker.close()) })
+            .await;
+    outcome
+}
+
+/// Waits for the first request, so that a mere check of the port costs the cluster nothing.
+async fn greet(shared: &Shared, socket: TcpStream) -> Result<(Peer, Head)> {
+    if !matches!(socket.peek(&mut [0]).await, Ok(1)) {
+        return Err(Error::Ended);
+    }
+    let mut client = Peer::new(Socket::Client(match &shared.tls {
+        Some(config) => Box::new(TlsAcceptor::from(config()).accept(socket).await.map_err(Error::Tls)?),
+        None => Box::new(socket),
+    }));
+    let first = client.head().await?;
+    Ok((client, first))
+}
+
+/// If the port's broker is unknown or down, another one stands in, so that the client can still get metadata.
+async fn connect(shared: &Shared, port: usize) -> Result<(Peer, String)> {
+    let own = shared.cluster.address(port);
+    if let Some(address) = &own {
+        match shared.cluster.connect(address).await {
+            Ok(broker) => return Ok((broker, address.clone())),
+            Err(error) => shared.notices.warn(None, &error),
+        }
+    }
+    shared.cluster.connect_to_any(own.as_deref()).await
+}
+
+impl Connection {
+    /// Whether the broker is the one that the client expects at this port.
+    pub(crate) fn has_right_broker(&self) -> bool {
+        self.port == 0 || self.shared.cluster.ports.lock().address(self.port) == Some(&self.broker_address)
+    }
+
+    /// Fails if the broker still expects a login. So strangers get no memory of the pools, and start no conversions.
+    pub(crate) async fn check_admitted(&mut self, call: &Call) -> Result {
+        if !self.is_admitted {
+            let (header, request) =
+                (call.clone(), MetadataRequest { topics: Some(Vec::new()), ..Default::default() });
+            self.ask(0, Arc::new(move |room| room.for_broker(&header, METADATA_VERSION, &request))).await?;
+            // The client may have left already, after a request with acks=0.
+            let head = self.broker.head().await?;
+            let frame = self.broker.response(head, &self.shared.memory.responses).await?;
+            // In the middle of a login, Kafka answers without brokers, and then closes the connection.
+            if decode_response::<MetadataResponse>(&frame.content(), METADATA_VERSION)?.1.brokers.is_empty() {
+                return Err(Error::BrokerClosed);
+            }
+            self.is_admitted = true;
+        }
+        Ok(())
+    }
+
+    /// Reads the rest of the client's request.
+    pub(crate) async fn request(&mut self, call: &Call, head: Head) -> Result<Frame> {
+        if !head.is_whole() {
+            self.check_admitted(call).await?;
+        }
+        self.client.request(head, &self.shared.memory).await
+    }
+
+    /// Reads the broker's response.
+    pub(crate) async fn response(&mut self, call: &Call) -> Result<Frame> {
+        let head = self.response_head(call).await?;
+        self.broker.response(head, &self.shared.memory.responses).await
+    }
+
+    /// Copies a frame of the client to the broker.
+    pub(crate) async fn pass_request(&mut self, head: Head) -> Result {
+        self.client.pass(head, &mut self.broker, &self.shared.memory.connections).await
+    }
+
+    /// Copies the broker's response to the client.
+    pub(crate) async fn pass_response(&mut self, call: &Call) -> Result {
+        let head = self.response_head(call).await?;
+        self.broker.pass(head, &mut self.client, &self.shared.memory.connections).await
+    }
+
+    /// Translates `size` bytes, and sends the result to the broker.
+    pub(crate) async fn ask(&mut self, size: usize, translation: Translation) -> Result {
+        self.broker.send(self.shared.translator.run(size, translation).await?).await
+    }
+
+    /// Translates `size` bytes, and sends the result to the client.
+    pub(crate) async fn answer(&mut self, size: usize, translation: Translation) -> Result {
+        self.client.send(self.shared.translator.run(size, translation).await?).await
+    }
+
+    /// Reads the start of the client's next frame.
+    pub(crate) async fn next_head(&mut self) -> Result<Head> {
+        tokio::select! {
+            biased;
+            // A broker sends nothing unasked, so it has closed the connection.
+            _ = self.broker.ready() => return Err(Error::Ended),
+            ready = self.client.ready() => ready?,
+        }
+        hurry(Some(&self.shared.memory.connections), self.client.head()).await
+    }
+
+    async fn run(&mut self, mut head: Head) -> Result {
+        loop {
+            head = timeout(SILENCE_MAX, apis::serve(self, head)).await.map_err(|_| Error::Ended)??;
+        }
+    }
+
+    async fn response_head(&mut self, call: &Call) -> Result<Head> {
+        let head = tokio::select! {
+            biased;
+            head = self.broker.head() => head?,
+            () = self.client.gone() => return Err(Error::Ended),
+        };
+        if !head.content().starts_with(&call.correlation_id.to_be_bytes()) {
+            return Err(Error::Protocol("the broker's response belongs to another request"));
+        }
+        Ok(head)
+    }
+}

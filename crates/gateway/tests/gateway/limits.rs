@@ -1,0 +1,77 @@
+//! The memory budget. With 32 MiB, a translated request may have 2 MiB, and there may be 192 connections.
+
+use std::{thread, time::Duration};
+
+use ottla_records::{Compression, MessageFormat};
+use ottla_testing::Cluster;
+use ottla_testing_internal::request_frame;
+
+use crate::{
+    requests::*,
+    running::{Running, start},
+};
+
+#[test]
+fn invalid_and_oversized_frames_end_only_their_connection() {
+    let (_cluster, gateway, mut client) = start(1);
+    let large = request_frame(1, 0, &produce(1, &[message(&"a".repeat(3 << 20))]));
+    let mut endless = request_frame(1, 0, &fetch(&[], 0));
+    *endless.last_chunk_mut().unwrap() = i32::MAX.to_be_bytes();
+    for bytes in
+        [&[0xff; 4][..], &[0; 4], b"GET / HTTP/1.1", &[0, 0, 0, 4, 9, 9, 0, 0], &large[..9000], &endless]
+    {
+        let mut other = gateway.client(0);
+        other.write(bytes);
+        other.expect_close();
+    }
+    assert_eq!(write(&mut client, "a"), Ok(0));
+}
+
+#[test]
+fn frames_without_a_translation_may_exceed_the_pools() {
+    let cluster = Cluster::builder().start();
+    cluster.create_topic_with("t", 1, &[("max.message.bytes", "9000000")]);
+    let gateway = Running::start(cluster.address(1), |_| {});
+    let (mut client, batch) = (gateway.client(0), [batch(Compression::None, &[&"a".repeat(5 << 20)])]);
+    assert_eq!(outcomes(client.call(7, &produce(1, &batch))), [Ok(0)]);
+    assert!(fetched(client.call(10, &fetch(&[0], 100))) == cluster.batches("t", 0)[0].bytes());
+}
+
+#[test]
+fn a_conversion_gets_more_memory_up_to_the_budget() {
+    let (_cluster, _gateway, mut client) = start(1);
+    let records =
+        [1 << 20, 12 << 20].map(|size| messages(MessageFormat::V1, Compression::Lz4, &[&"a".repeat(size)]));
+    let too_large = Err(ottla_protocol::ErrorCode::MESSAGE_TOO_LARGE);
+    assert_eq!(outcomes(client.call(2, &produce(1, &records))), [Ok(0), too_large]);
+}
+
+#[test]
+fn large_requests_take_turns_and_announced_sizes_block_nobody() {
+    let (cluster, gateway, _) = start(1);
+    let value = "a".repeat(900_000);
+    let frame = request_frame(1, 0, &produce(1, &[message(&value)]));
+    let mut stalled = Vec::from_iter((0..30).map(|_| gateway.client(0)));
+    stalled.iter_mut().for_each(|client| client.write(&frame[..9000]));
+    thread::scope(|scope| {
+        for _ in 0..12 {
+            scope.spawn(|| write(&mut gateway.client(0), &value).unwrap());
+        }
+    });
+    assert_eq!(cluster.offsets("t", 0), (0, 12));
+}
+
+#[test]
+fn stalled_and_silent_clients_give_way() {
+    let cluster = Cluster::builder().topic("t", 1).start();
+    // There is memory for 12 connections, and for two of these requests.
+    let gateway = Running::start(cluster.address(1), |it| {
+        (it.memory_bytes, it.patience) = (2 << 20, Duration::from_millis(500))
+    });
+    let value = "a".repeat(100_000);
+    let frame = request_frame(1, 0, &produce(1, &[message(&value)]));
+    let mut others = Vec::from_iter((0..12).map(|_| gateway.client(0)));
+    others[..3].iter_mut().for_each(|client| client.write(&frame[..70_000]));
+    assert_eq!(write(&mut gateway.client(0), &value), Ok(0));
+    others[3].expect_close();
+}

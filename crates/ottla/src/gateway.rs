@@ -1,0 +1,204 @@
+//! `ottla gateway`: checks the flags, opens the ports, and runs [`ottla_gateway`] until a signal ends it.
+
+use std::{
+    io::{self, Write},
+    net::{SocketAddr, TcpListener, ToSocketAddrs},
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
+
+use ottla_cli::{Context, Exit, Failure, Single};
+use ottla_engine::settings::BrokerSettings;
+use ottla_gateway::{Config, Gateway, Links, TlsSource};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::{config::HostPort, listen, listener_security::start_tls, log};
+
+/// How long a slow peer may hold memory that others wait for.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The flags of `ottla gateway` for the side of the clients.
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// Address that clients bootstrap from. The brokers get the ports after it. Port 0 selects free ports
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9492")]
+    listen: HostPort,
+    /// The same address as clients reach it [default: the address they connected to]
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<HostPort>,
+    /// Number of ports for brokers
+    #[arg(long, value_name = "COUNT", default_value = "16", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    broker_ports: u16,
+    /// File that keeps the port of each broker [default: ottla-gateway-PORT.ports]
+    #[arg(long, value_name = "FILE")]
+    state: Option<PathBuf>,
+    /// Memory budget, at least 32MiB
+    #[arg(long, value_name = "SIZE", default_value = "256MiB")]
+    memory: String,
+    /// TLS for clients, with a broker's settings, such as ssl.keystore.location=gateway.pem. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+    /// Let everyone who reaches the gateway over the network act with its credentials
+    #[arg(long)]
+    allow_anonymous: bool,
+}
+
+/// Runs the gateway until it gets SIGTERM or SIGINT.
+pub fn run(args: &Single<Flags>) -> ExitCode {
+    // Frames come in all sizes and move between threads. In the heaps of glibc, they took more than the whole budget.
+    // SAFETY: the call takes no pointers, and no other thread runs yet.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
+    }
+    log::start();
+    // Each client needs two sockets. If this fails, the limit stays as it is.
+    let files = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let outcome = runtime.map_err(Failure::other).and_then(|runtime| {
+        let outcome = runtime.block_on(serve(args));
+        // Name lookups and conversions cannot be cancelled, and must not delay the exit.
+        runtime.shutdown_background();
+        outcome
+    });
+    ExitCode::from(outcome.map_or_else(Failure::report, |()| Exit::Success) as u8)
+}
+
+async fn serve(args: &Single<Flags>) -> Result<(), Failure> {
+    let gateway = Gateway::new(configure(args)?).map_err(Failure::other)?;
+    gateway.check_cluster().await?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(Failure::other)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::other)?;
+    // The gateway also works if nobody reads its output.
+    let _ = writeln!(io::stdout(), "ottla gateway {}\n{gateway}", env!("CARGO_PKG_VERSION"));
+    gateway.spawn();
+    tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+    }
+}
+
+fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failure> {
+    let (context, settings) = (Context::new(options)?, flags.settings()?);
+    let logs_in =
+        context.property("security.protocol").is_some_and(|it| it.to_uppercase().starts_with("SASL"));
+    let links = context.config(&[("client.id", "ottla-gateway")], &[]).and_then(|it| Ok(Links::new(&it)?));
+    let links = links.map_err(|failure| match logs_in {
+        true => failure.hint("If clients log in themselves, set security.protocol to SSL or PLAINTEXT."),
+        false => failure,
+    })?;
+    let address = flags.address()?;
+    let is_open = !address.ip().is_loopback() && settings.client_certificates != "required";
+    if is_open && (links.logs_in || links.has_certificate) && !flags.allow_anonymous {
+        let what =
+            format!("everyone who reaches {address} could use the cluster with the gateway's credentials");
+        return Err(Failure::usage(what).hint(
+            "Listen on 127.0.0.1, or --set ssl.client.auth=required. Behind a firewall, add --allow-anonymous.",
+        ));
+    }
+    if context.seeds.is_empty() || context.seeds.iter().any(|seed| flags.is_own(seed, address)) {
+        return Err(Failure::usage("--bootstrap must name the cluster, not a port of the gateway"));
+    }
+    let tls = (!flags.set.is_empty()).then(|| start_tls("gateway", &settings)).transpose();
+    let tls = tls.map_err(|fault| Failure::usage(format!("{}: {}", fault.setting, fault.why)))?;
+    let default_state =
+        (address.port() != 0).then(|| format!("ottla-gateway-{}.ports", address.port()).into());
+    Ok(Config {
+        listeners: (0..=flags.broker_ports).map(|index| bind(address, index)).collect::<Result<_, _>>()?,
+        advertise: flags.advertise.clone().map(|it| (it.host, it.port)),
+        tls: tls.map(|tls| Box::new(move || tls.config()) as TlsSource),
+        seeds: context.seeds,
+        links,
+        state: flags.state.clone().or(default_state),
+        memory_bytes: usize::try_from(settings.memory_budget).unwrap_or(usize::MAX),
+        patience: PATIENCE,
+    })
+}
+
+impl Flags {
+    fn settings(&self) -> Result<BrokerSettings, Failure> {
+        let mut settings = BrokerSettings::default();
+        settings.apply("memory.budget", &self.memory).map_err(Failure::usage)?;
+        for setting in &self.set {
+            let Some((name, value)) = setting.split_once('=').filter(|(name, _)| name.starts_with("ssl."))
+            else {
+                return Err(Failure::usage("--set needs NAME=VALUE, with a name that starts with ssl.")
+                    .hint("Use -X for the connections to the cluster."));
+            };
+            settings.apply(name, value).map_err(Failure::usage)?;
+        }
+        Ok(settings)
+    }
+
+    /// Checks both addresses, and resolves the one to listen on.
+    fn address(&self) -> Result<SocketAddr, Failure> {
+        let Self { listen, advertise, broker_ports, .. } = self;
+        if let Some(high) = advertise.iter().chain([listen]).find(|it| it.port > u16::MAX - broker_ports) {
+            return Err(Failure::usage(format!(
+                "there are no {broker_ports} ports for brokers after {high}"
+            )));
+        }
+        if let Some(advertise) = advertise {
+            advertise.check_reachable().map_err(Failure::usage)?;
+            if listen.port == 0 {
+                return Err(Failure::usage("--advertise needs a fixed port in --listen"));
+            }
+        }
+        // Many old clients know only IPv4.
+        let found = (&*listen.host, listen.port).to_socket_addrs().ok().and_then(|all| all.min());
+        found.ok_or_else(|| Failure::usage(format!("cannot find the address of {}", listen.host)))
+    }
+
+    /// Whether the gateway would connect to itself at `seed`.
+    fn is_own(&self, seed: &str, own: SocketAddr) -> bool {
+        let ports = own.port()..=own.port() + self.broker_ports;
+        own.port() != 0
+            && seed.to_socket_addrs().into_iter().flatten().any(|seed| {
+                ports.contains(&seed.port())
+                    && (seed.ip() == own.ip() || (own.ip().is_unspecified() && seed.ip().is_loopback()))
+            })
+    }
+}
+
+fn bind(mut address: SocketAddr, index: u16) -> Result<TcpListener, Failure> {
+    if address.port() != 0 {
+        address.set_port(address.port() + index);
+    }
+    TcpListener::bind(address).map_err(|error| {
+        Failure::other(format!("cannot listen on {address}: {error}; {}", listen::advice(&error)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::{Args, Command};
+
+    #[test]
+    fn dangerous_and_wrong_flags_are_refused() {
+        const LOGIN: &str = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=a -X sasl.password=b";
+        // Each case fails before a port is opened, at the latest because the gateway would be its own cluster.
+        const ALLOWED: &str = "not a port of the gateway";
+        for (flags, expected) in [
+            ("--listen 0.0.0.0:9492 LOGIN", "everyone who reaches"),
+            ("--listen 0.0.0.0:9492 LOGIN --set ssl.client.auth=requested", "everyone who reaches"),
+            ("--listen 0.0.0.0:9492 LOGIN --set ssl.client.auth=required", ALLOWED),
+            ("--listen 0.0.0.0:9492 LOGIN --allow-anonymous", ALLOWED),
+            ("--listen 0.0.0.0:9492", ALLOWED),
+            ("LOGIN", ALLOWED),
+            ("--advertise gateway:65530", "no 16 ports"),
+            ("--set sasl.enabled.mechanisms=PLAIN", "starts with ssl."),
+            ("--memory 1MiB", "memory.budget"),
+        ] {
+            let line = format!("ottla gateway -b 127.0.0.1:9493 {}", flags.replace("LOGIN", LOGIN));
+            let Command::Gateway(args) = Args::parse_from(line.split(' ')).command else { panic!("{line}") };
+            let Failure { exit, message, .. } = configure(&args).err().unwrap();
+            assert!(exit == Exit::Usage && message.contains(expected), "{flags}: {message}");
+        }
+    }
+}
