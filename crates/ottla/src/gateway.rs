@@ -11,10 +11,9 @@ use std::{
 use ottla_cli::{Context, Exit, Failure, Single};
 use ottla_engine::settings::BrokerSettings;
 use ottla_gateway::{Config, Gateway, Links, TlsSource};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{config::HostPort, listen, listener_security::start_tls, log};
+use crate::{config::HostPort, glibc, listen, listener_security::start_tls, log, serve::raise_file_limit};
 
 /// How long a slow peer may hold memory that others wait for.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -47,16 +46,10 @@ pub struct Flags {
 
 /// Runs the gateway until it gets SIGTERM or SIGINT.
 pub fn run(args: &Single<Flags>) -> ExitCode {
-    // Frames come in all sizes and move between threads. In the heaps of glibc, they took more than the whole budget.
-    // SAFETY: the call takes no pointers, and no other thread runs yet.
-    #[cfg(target_env = "gnu")]
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
-    }
+    glibc::release_frames();
     log::start();
-    // Each client needs two sockets. If this fails, the limit stays as it is.
-    let files = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+    // Each client needs two sockets.
+    raise_file_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.map_err(Failure::other).and_then(|runtime| {
         let outcome = runtime.block_on(serve(args));

@@ -11,6 +11,16 @@ pub fn release_large_buffers() {
     }
 }
 
+/// The same for the gateway, from a smaller size. Its frames move between threads, and in glibc's heaps they took more than
+/// the whole budget.
+pub fn release_frames() {
+    // SAFETY: the call takes no pointers, and no other thread runs yet.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
+    }
+}
+
 /// Makes a static binary use only `/etc/hosts` and DNS. Otherwise glibc loads the plugins in the host's
 /// `nsswitch.conf`, which can crash it if they belong to another version.
 pub fn resolve_names_without_plugins() {

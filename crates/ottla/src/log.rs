@@ -22,8 +22,16 @@ const DEFAULT: &str = "info";
 const WITHOUT_AUDIT: &str = "ottla_audit=off";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The names of Ottla's crates in directives. A name also selects the crates whose names begin with it.
-const PARTS: [&str; 6] =
-    ["ottla", AUDIT, "ottla_engine", "ottla_kafka", "ottla_storage", "ottla_storage_local"];
+const PARTS: [&str; 8] = [
+    "ottla",
+    AUDIT,
+    "ottla_engine",
+    "ottla_gateway",
+    "ottla_http",
+    "ottla_kafka",
+    "ottla_storage",
+    "ottla_storage_local",
+];
 
 /// Starts logging to standard error. Returns the levels, which clients can change.
 pub fn start() -> Arc<dyn LogLevels> {

@@ -265,7 +265,7 @@ fn options(config: &Config, files: usize) -> Options {
 }
 
 /// Raises the limit of open files as far as possible, and returns it.
-fn raise_file_limit() -> usize {
+pub fn raise_file_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     // If this fails, the limit stays as it is.
     // macOS reports no maximum, but may refuse more than 10,240.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::batch::{
     ATTRIBUTES_AT, BatchError, BatchHeader, Compression, HEADER_SIZE, RecordBatch, RecordFault,
-    TRANSACTIONAL_FLAG,
+    TRANSACTIONAL_FLAG, seal,
 };
 use crate::compression::head::begins_as;
 use crate::control::commit_batch;
@@ -38,19 +38,28 @@ pub fn header_of_copy(old: &BatchHeader) -> BatchHeader {
     }
 }
 
-/// One or two batches that cover `offsets` offsets without records. The last is a marker that ends no transaction, because
-/// some consumers fail on a response that has only empty batches.
-pub fn gap(start: Offset, offsets: i32) -> impl Iterator<Item = Bytes> {
-    let empty =
-        || Bytes::copy_from_slice(&BatchHeader::empty(start, offsets - 1, LeaderEpoch::NONE).to_bytes());
-    (offsets > 1).then(empty).into_iter().chain([gap_marker(start.plus(i64::from(offsets) - 1))])
+/// An empty batch that covers `offsets` offsets.
+#[must_use]
+pub fn gap(start: Offset, offsets: i32, time: TimestampMs) -> Bytes {
+    let mut bytes = vec![0; HEADER_SIZE];
+    seal(
+        BatchHeader { max_timestamp: time, ..BatchHeader::empty(start, offsets, LeaderEpoch::NONE) },
+        &mut bytes,
+    );
+    bytes.into()
+}
+
+/// A marker that covers one offset, and ends no transaction.
+#[must_use]
+pub fn gap_marker(offset: Offset, time: TimestampMs) -> Bytes {
+    commit_batch(offset, LeaderEpoch::NONE, time, (ProducerId::NONE, ProducerEpoch::NONE), 0)
 }
 
 /// Checks a batch from a mirror. As for a produced batch, compressed records are not checked.
 ///
 /// # Errors
 ///
-/// If the batch is damaged, has a producer, or is a marker that [`gap`] has not made.
+/// If the batch is damaged, has a producer, or is a marker that [`gap_marker`] has not made.
 pub fn check_copied(batch: &RecordBatch) -> Result<(), BatchError> {
     let header = batch.header();
     let &BatchHeader {
@@ -63,7 +72,7 @@ pub fn check_copied(batch: &RecordBatch) -> Result<(), BatchError> {
     } = header;
     batch.check_crc()?;
     if header.is_control() {
-        return if *batch.bytes() == gap_marker(header.base_offset) {
+        return if *batch.bytes() == gap_marker(header.base_offset, header.max_timestamp) {
             Ok(())
         } else {
             Err(BatchError::ControlBatch)
@@ -96,9 +105,4 @@ fn check_records(header: &BatchHeader, mut rest: &[u8]) -> Result<(), BatchError
         0 => Ok(()),
         extra => Err(BatchError::AfterLastRecord { extra, count: header.record_count }),
     }
-}
-
-/// It has no time, so that it changes neither retention nor searches by time.
-fn gap_marker(offset: Offset) -> Bytes {
-    commit_batch(offset, LeaderEpoch::NONE, TimestampMs::NONE, (ProducerId::NONE, ProducerEpoch::NONE), 0)
 }

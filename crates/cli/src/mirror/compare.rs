@@ -11,7 +11,7 @@ use ottla_client::consumer::Record;
 use super::{
     Mirror, in_source, in_target,
     progress::{Progress, Progresses},
-    read,
+    read::{self, Edge},
 };
 use crate::{failure::Result, lookup::Partition};
 
@@ -25,23 +25,46 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
     let targets = candidates().map(|(partition, it)| (it.topic.copy_of(partition.1), compared(it))).collect();
     let mut sources = digests(mirror, &mirror.source, sources).await.map_err(in_source)?;
     let mut targets = digests(mirror, &mirror.target, targets).await.map_err(in_target)?;
+    // Retention may have removed some of these records before they were read.
+    let (originals, copies): (Vec<_>, Vec<_>) =
+        all.iter().map(|(partition, it)| (partition.clone(), it.topic.copy_of(partition.1))).unzip();
+    let source_starts = read::offsets(&mirror.source, &originals, Edge::Start).await.map_err(in_source)?;
+    let target_starts = read::offsets(&mirror.target, &copies, Edge::Start).await.map_err(in_target)?;
+    let mut starts = source_starts
+        .into_iter()
+        .zip(target_starts)
+        .map(|(source, target)| source.unwrap_or(0).max(target.unwrap_or(0)));
     all.retain(|partition, progress| {
+        let start = starts.next().unwrap_or(0);
+        if progress.conflict.is_some() {
+            return true;
+        }
         let source = sources.remove(partition).transpose().map_err(in_source);
         let target = targets.remove(&progress.topic.copy_of(partition.1)).transpose().map_err(in_target);
-        let Some((source, target)) = mirror.notes.check(source).zip(mirror.notes.check(target)) else { return false };
+        let Some((source, target)) = mirror.notes.check(source).zip(mirror.notes.check(target)) else {
+            return false;
+        };
         let (source, target) = (source.unwrap_or_default(), target.unwrap_or_default());
         let differs = |offset: &i64| match (source.get(offset), target.get(offset)) {
-            (None, _) | (_, None) if progress.topic.settings.is_compacted() => false,
+            (None, _) | (_, None) if *offset < start || progress.topic.settings.is_compacted() => false,
             (original, copy) => original != copy,
         };
         if let Some(offset) = compared(progress).find(differs) {
             progress.conflict = Some(format!("source and target differ at offset {offset}"));
-        } else if progress.target.is_empty() && progress.source.start < progress.target.end && progress.conflict.is_none() {
-            mirror.notes.warn(format!("{}: the target has deleted its offsets before {}, so the mirror cannot compare or copy those", read::name(partition), progress.target.end));
+        } else if !progress.is_resumed
+            && !is_unused(progress)
+            && !source.keys().any(|it| target.contains_key(it))
+        {
+            progress.conflict = Some("nothing shows that the target is a copy".into());
         }
         true
     });
     Ok(())
+}
+
+/// Whether the target has no records, and has room for all of the source.
+fn is_unused(Progress { source, target, .. }: &Progress) -> bool {
+    target.is_empty() && target.end <= source.start
 }
 
 fn compared(Progress { source, target, .. }: &Progress) -> Range<i64> {

@@ -12,7 +12,7 @@ use std::{
 
 use futures_util::FutureExt;
 use ottla_client::{
-    Consumer, Error,
+    Consumer, Error, ErrorKind,
     admin::RecordsToDelete,
     consumer::{StartAt, StoredBatches},
 };
@@ -36,6 +36,8 @@ use crate::{
 
 /// After a crash, a target that does not keep offsets gets the records of this time again.
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
+/// A target that keeps offsets does not need the position.
+const SAVE_INTERVAL_WITH_OFFSETS: Duration = Duration::from_secs(5);
 /// Committed offsets expire, so those of idle partitions are renewed.
 const RENEW_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -62,8 +64,15 @@ pub struct Assignment {
 /// Copies until the sender of the assignments is dropped.
 pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiver<Assignment>) -> Result {
     let consumer = mirror.source.consumer().build()?;
-    let mut copier = Copier { mirror, copied, consumer, unsaved: BTreeSet::new(), renewed: Instant::now() };
-    let mut saves = interval(SAVE_INTERVAL);
+    let mut copier = Copier {
+        mirror,
+        copied,
+        consumer,
+        unsaved: BTreeSet::new(),
+        out_of_range: BTreeSet::new(),
+        renewed: Instant::now(),
+    };
+    let mut saves = interval(if mirror.keeps_offsets { SAVE_INTERVAL_WITH_OFFSETS } else { SAVE_INTERVAL });
     saves.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -87,6 +96,8 @@ struct Copier<'a> {
     consumer: Consumer,
     /// The partitions that have advanced since the last save.
     unsaved: BTreeSet<Partition>,
+    /// The partitions that have stopped because the source no longer has their position.
+    out_of_range: BTreeSet<Partition>,
     renewed: Instant,
 }
 
@@ -101,33 +112,30 @@ impl Copier<'_> {
             }
             topic.is_some()
         });
-        let mut starts = Vec::new();
+        let (mut starts, has_news) = (Vec::new(), !assignment.found.is_empty());
         for (partition, mut progress) in assignment.found {
             let mut progresses = copied.progresses.borrow_mut();
-            // The saved progress may be older.
-            if let Some(known) = progresses.get(&partition).filter(|it| {
-                !mirror.keeps_offsets
-                    && it.map.end().target <= progress.target.end
-                    && it.position() <= progress.source.end
-            }) {
-                progress.map = known.map.clone();
-            }
-            let (position, start) = (progress.position(), progress.source.start);
-            if progress.conflict.is_none() {
-                if position < start && progress.target.end > 0 {
-                    mirror.notes.warn(format!(
-                        "{}: the source deleted the offsets {position} to {} before they were copied",
-                        read::name(&partition),
-                        start - 1
-                    ));
+            let was_out_of_range = self.out_of_range.remove(&partition);
+            if let Some(known) = progresses.get(&partition) {
+                progress.missed = known.missed;
+                // The saved map may be older.
+                if !mirror.keeps_offsets && known.map.end().target <= progress.target.end {
+                    progress.map = known.map.clone();
                 }
-                starts.push((partition.clone(), position.max(start)));
+                // The source may soon have other records at these offsets. Then only the commit tells.
+                if was_out_of_range && known.position() >= progress.source.start {
+                    progress.conflict = Some("the source has lost records".into());
+                    self.unsaved.insert(partition.clone());
+                }
+            }
+            if progress.conflict.is_none() {
+                starts.push((partition.clone(), progress.position().max(progress.source.start)));
                 self.unsaved.insert(partition.clone());
             }
             progresses.insert(partition, progress);
         }
         // Records without a saved progress would look like those of a stranger.
-        if mirror.notes.check(self.save().await).is_some() {
+        if !has_news || mirror.notes.check(self.save().await).is_some() {
             copied.running.borrow_mut().extend(starts.iter().map(|(partition, _)| partition.clone()));
             self.consumer
                 .assign(starts.into_iter().map(|((topic, number), at)| (topic, number, StartAt::Offset(at))));
@@ -168,7 +176,12 @@ impl Copier<'_> {
                     *end = stored.next_offset;
                 }
                 Err(error) => match read::partition_of(&error) {
-                    Some(partition) => self.fail(&partition, &in_source(error)),
+                    Some(partition) => {
+                        if error.kind() == ErrorKind::OffsetOutOfRange {
+                            self.out_of_range.insert(partition.clone());
+                        }
+                        self.fail(&partition, &in_source(error));
+                    }
                     None => return Err(in_source(error)),
                 },
             }
@@ -216,6 +229,7 @@ impl Copier<'_> {
         for (partition, write) in writes {
             let mut progresses = copied.progresses.borrow_mut();
             let Some(progress) = progresses.get_mut(&partition) else { continue };
+            self.unsaved.insert(partition.clone());
             let (copy, end) = (progress.topic.copy_of(partition.1), progress.map.end());
             match results
                 .as_mut()
@@ -226,8 +240,12 @@ impl Copier<'_> {
                     progress.map.advance(write.source_end, offset, write.offsets);
                     copied.records.update(|it| it + write.records);
                     copied.bytes.update(|it| it + request.get(&copy).map_or(0, |bytes| bytes.len() as u64));
-                    self.unsaved.insert(partition);
                     let start = progress.source.start;
+                    if progress.is_resumed && end.source < start {
+                        progress.missed =
+                            progress.missed.saturating_add(start.min(write.source_end) - end.source);
+                        progress.warn_of_missed(mirror, &partition);
+                    }
                     if mirror.keeps_offsets
                         && progress.target.is_empty()
                         && end.source < start
@@ -250,17 +268,15 @@ impl Copier<'_> {
         }
     }
 
-    /// Commits the progress, unless the target keeps offsets.
+    /// Commits the progress.
     async fn save(&mut self) -> Result {
         if self.renewed.elapsed() > RENEW_INTERVAL {
             self.renewed = Instant::now();
-            self.unsaved.extend(self.copied.progresses.borrow().keys().cloned());
+            self.unsaved.extend(self.copied.running.borrow().iter().cloned());
         }
         let mut commits = Vec::new();
-        for partition in self.unsaved.iter().filter(|_| !self.mirror.keeps_offsets) {
-            if let Some(progress) =
-                self.copied.progresses.borrow().get(partition).filter(|it| it.conflict.is_none())
-            {
+        for partition in &self.unsaved {
+            if let Some(progress) = self.copied.progresses.borrow().get(partition) {
                 commits.push((progress.topic.copy_of(partition.1), progress.to_commit()));
             }
         }

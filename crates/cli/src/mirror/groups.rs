@@ -1,7 +1,6 @@
 //! Copies the committed offsets of groups.
 //!
-//! A group may have moved to the target already. So the mirror writes an offset only if it has changed in the source, and
-//! moves it back only if nobody else has changed it in the target.
+//! A group may have moved to the target already, and its offsets there must then stay. [`decide`] has the rules.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +8,11 @@ use futures_util::{StreamExt, stream};
 use ottla_client::{ErrorKind, admin::Commit};
 
 use super::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target, progress::Progresses, read};
-use crate::{failure::Result, lookup::Partition};
+use crate::{
+    failure::{Failure, Result},
+    lookup::Partition,
+    terminal::quoted,
+};
 
 const GROUPS_AT_ONCE: usize = 16;
 
@@ -21,7 +24,7 @@ pub type Commits = BTreeMap<Partition, Commit>;
 pub enum Occasion {
     /// The group goes on in the source. Its offsets in the target may be too early.
     Following,
-    /// All groups move. Those that are ahead in the target stay there.
+    /// All groups move, unless they have moved before.
     Switch,
     /// This group moves. It gets the offsets of the source in any case.
     SwitchOfGroup,
@@ -96,28 +99,39 @@ pub async fn copy(
     }
     let offsets = translate(mirror, &commits, progresses, occasion).await?;
     let current = mirror.target.admin().read_commits(group, None, false).await.map_err(in_target)?;
+    let is_new = commits.keys().any(|it| !copied.0.contains_key(it));
+    let has_moved = is_new && !current.is_empty() && has_run_in_target(mirror, group).await?;
     let mut changes = Vec::new();
     for (partition, commit) in &commits {
         let (copy, new) = (
             progresses[partition].topic.copy_of(partition.1),
             Commit { offset: offsets[partition], ..commit.clone() },
         );
-        let follows_reset = |old: &Commit| {
-            copied
-                .0
-                .get(partition)
-                .is_some_and(|(last, offset)| commit.offset < last.offset && *offset == old.offset)
-        };
-        match current.get(&copy) {
-            Some(old) if *old == new => {}
-            Some(old)
-                if old.offset > new.offset && !follows_reset(old) && occasion != Occasion::SwitchOfGroup =>
-            {
-                if occasion == Occasion::Switch {
-                    mirror.notes.warn(format!("group {group} is ahead in the target, and stays there"));
-                }
+        let decision = match current.get(&copy) {
+            Some(old) if *old == new => Decision::Keep,
+            Some(old) => {
+                let is_reset = copied
+                    .0
+                    .get(partition)
+                    .map(|(last, offset)| commit.offset < last.offset && *offset == old.offset);
+                decide(occasion, has_moved, old.offset > new.offset, is_reset)
             }
-            _ => changes.push((copy, new)),
+            None => Decision::Write,
+        };
+        let command = || format!("`ottla mirror switch-group {}`", quoted(group));
+        match decision {
+            Decision::Write => changes.push((copy, new)),
+            Decision::Keep => {}
+            Decision::Warn => mirror.notes.warn(format!(
+                "group {group} has run in the target, and keeps its offsets there; {} replaces them",
+                command()
+            )),
+            Decision::Ask => {
+                return Err(Failure::other(format!("group {group} is ahead in the target")).hint(format!(
+                    "If it has moved, leave it out with --exclude-groups. Otherwise run {}.",
+                    command()
+                )));
+            }
         }
     }
     for changes in changes.chunks(OBJECTS_PER_REQUEST) {
@@ -137,6 +151,41 @@ pub async fn copy(
             .map(|((partition, commit), offset)| (partition, (commit, offset))),
     );
     Ok(())
+}
+
+/// What happens to an offset that differs in the target.
+enum Decision {
+    Write,
+    Keep,
+    /// Keep it, and say so.
+    Warn,
+    /// Only a person knows which side is right.
+    Ask,
+}
+
+/// `is_reset` is set if this mirror has seen the source change. It tells whether the source went back while the target
+/// kept the copied offset.
+fn decide(occasion: Occasion, has_moved: bool, is_ahead: bool, is_reset: Option<bool>) -> Decision {
+    match (occasion, is_reset) {
+        (Occasion::SwitchOfGroup, _) | (_, Some(true)) => Decision::Write,
+        (Occasion::Switch, _) if has_moved => Decision::Warn,
+        // The source was reset unseen, or a program commits in the target without joining the group.
+        (Occasion::Switch, _) if is_ahead => Decision::Ask,
+        (_, None) if has_moved => Decision::Keep,
+        _ if is_ahead => Decision::Keep,
+        _ => Decision::Write,
+    }
+}
+
+/// Only members give a group a protocol type.
+async fn has_run_in_target(mirror: &Mirror, group: &str) -> Result<bool> {
+    match mirror.target.admin().describe_groups(vec![group]).await.map_err(in_target)?.remove(0).1 {
+        Ok(described) => Ok(!described.protocol_type.is_empty()),
+        Err(error) if error.kind() == ErrorKind::UnsupportedVersion => Ok(false),
+        // It has offsets, so it is a group of Kafka Streams' own protocol.
+        Err(error) if error.code_name() == Some("GROUP_ID_NOT_FOUND") => Ok(true),
+        Err(error) => Err(in_target(error)),
+    }
 }
 
 /// The offsets in the target. For a switch, this counts the records since the nearest known point.

@@ -4,13 +4,14 @@
 //! |---|---|
 //! | `run`, `switch` | the commands |
 //! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
-//! | `progress`, `compare`, `offset_map` | how far a partition is copied |
+//! | `progress`, `offset_map`, `compare`, `conflicts` | how far a partition is copied, and whether it is a copy |
 //! | `copier`, `pack` | the records |
 //! | `groups`, `permissions` | committed offsets; ACLs and users |
 //!
 //! The mirror stores nothing on its own machine, changes nothing in the source, and deletes no record.
 
 mod compare;
+mod conflicts;
 mod copier;
 mod groups;
 mod notes;
@@ -28,7 +29,7 @@ mod topics;
 
 use std::{path::PathBuf, time::Duration};
 
-use ottla_client::Kafka;
+use ottla_client::{Admin, Kafka};
 
 use self::{notes::Notes, selection::Selection};
 use crate::{
@@ -145,13 +146,9 @@ pub async fn run(Flags { command, clusters: it, selection }: Flags, context: &Co
     }
     let source = connect(context).await.map_err(in_source)?;
     let target = connect(&of_target).await.map_err(in_target)?;
-    let from = source.admin().describe_cluster().await.map_err(in_source)?;
-    let to = target.admin().describe_cluster().await.map_err(in_target)?;
     let mirror = Mirror {
         keeps_offsets: target.admin().keeps_offsets().await.map_err(in_target)?,
-        // Many clusters have the id of a tutorial.
-        is_one_cluster: from.cluster_id == to.cluster_id
-            && from.brokers.iter().any(|it| to.brokers.contains(it)),
+        is_one_cluster: are_one_cluster(&source.admin(), &target.admin()).await?,
         source,
         target,
         selection,
@@ -183,6 +180,20 @@ async fn connect(side: &Context) -> Result<Kafka> {
         Exit::Usage => failure,
         _ => failure.hint(format!("`ottla doctor{}` looks for the cause.", side.cluster_flags)),
     })
+}
+
+/// Neither ids nor addresses tell alone: many clusters have the id of a tutorial, and one cluster can have several listeners.
+async fn are_one_cluster(source: &Admin, target: &Admin) -> Result<bool> {
+    let from = source.describe_cluster().await.map_err(in_source)?;
+    let to = target.describe_cluster().await.map_err(in_target)?;
+    if from.cluster_id != to.cluster_id || source.keeps_offsets().await? != target.keeps_offsets().await? {
+        return Ok(false);
+    }
+    let topics = source.list_topics().await?;
+    let first = Vec::from_iter(topics.first().map(|it| &*it.name));
+    let described = [source.describe_topics(first.clone()).await?, target.describe_topics(first).await?];
+    let [id, other_id] = described.map(|mut it| it.pop()?.1.ok()?.id);
+    Ok((id.is_some() && id == other_id) || from.brokers.iter().any(|it| to.brokers.contains(it)))
 }
 
 fn in_source(error: impl Into<Failure>) -> Failure {

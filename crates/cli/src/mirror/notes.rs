@@ -65,6 +65,11 @@ impl Notes {
         }
     }
 
+    /// Whether the count of problems is above 0.
+    pub fn has_problems(&self) -> bool {
+        self.0.borrow().problem_count > 0
+    }
+
     /// The number of problems since the last call, printed or not.
     pub fn take_problem_count(&self) -> u64 {
         std::mem::take(&mut self.0.borrow_mut().problem_count)

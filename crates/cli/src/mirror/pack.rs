@@ -4,9 +4,9 @@ use std::{collections::VecDeque, ops::Range};
 
 use bytes::BytesMut;
 use ottla_records::{
-    BatchHeader, ConvertError, Offset, RecordBatch, TimestampType,
+    BatchHeader, ConvertError, Offset, RecordBatch, TimestampMs, TimestampType,
     convert::{Repacked, Repacker},
-    copied::{BATCHES_MAX, OFFSETS_MAX, gap, header_of_copy},
+    copied::{BATCHES_MAX, OFFSETS_MAX, gap, gap_marker, header_of_copy},
 };
 use thiserror::Error;
 
@@ -40,14 +40,20 @@ pub enum PackError {
     Gap,
 }
 
-/// For a target that keeps offsets: the batches as they are, and gaps for the other offsets.
+/// For a target that keeps offsets: the batches as they are, and empty ones for the other offsets.
 pub fn with_offsets(
     batches: &[RecordBatch],
     offsets: Range<i64>,
     log_start: i64,
 ) -> Result<VecDeque<Write>, PackError> {
     let bytes_left = batches.iter().map(|it| it.bytes().len()).sum();
-    let mut writes = Contiguous { writes: VecDeque::new(), end: offsets.start, bytes_left };
+    let time = batches.first().map(RecordBatch::header).map_or(TimestampMs::NONE, |first| {
+        match first.timestamp_type() {
+            TimestampType::CreateTime => first.base_timestamp.min(first.max_timestamp),
+            TimestampType::AppendTime => first.max_timestamp,
+        }
+    });
+    let mut writes = Contiguous { writes: VecDeque::new(), end: offsets.start, bytes_left, time };
     let skipped =
         batches.iter().map(|it| it.header().next_offset().0).fold(offsets.end, i64::max) - offsets.start;
     if skipped > GAP_MAX {
@@ -57,6 +63,9 @@ pub fn with_offsets(
         let start = Offset(writes.end.max(log_start));
         if batch.header().base_offset >= start {
             writes.copy(batch);
+            continue;
+        }
+        if batch.header().is_control() {
             continue;
         }
         let mut repacker = Repacker::new(BATCH_BYTES, REPACK_MEMORY_MAX, true);
@@ -80,7 +89,7 @@ pub fn renumbered(
     let size = BATCH_BYTES.min(batch_bytes_max / 2);
     let (mut writes, mut repacker) = (VecDeque::new(), Repacker::new(size, REPACK_MEMORY_MAX, false));
     let start = Offset(offsets.start.max(log_start));
-    for batch in batches {
+    for batch in batches.iter().filter(|it| !it.header().is_control()) {
         let header = batch.header();
         let is_as_produced = header.last_offset_delta == header.record_count - 1
             && header.timestamp_type() == TimestampType::CreateTime
@@ -132,33 +141,38 @@ struct Contiguous {
     end: i64,
     /// How many more bytes to expect.
     bytes_left: usize,
+    /// The time of a record beside the next gap. The gap is a moment older, so that it expires with that record.
+    time: TimestampMs,
 }
 
 impl Contiguous {
     fn copy(&mut self, batch: &RecordBatch) {
         let header = header_of_copy(batch.header());
         self.skip_to(header.base_offset.0);
-        self.add(
-            &[&header.to_bytes(), batch.payload()],
-            1,
-            header.record_count as u64,
-            header.next_offset().0,
-        );
+        self.time = header.max_timestamp;
+        // Some consumers fail on a log that ends with an empty batch, and others show markers. So markers stay where they are.
+        if header.is_control() {
+            return self.add(&[&gap_marker(header.base_offset, self.time)], 0, header.base_offset.plus(1).0);
+        }
+        self.add(&[&header.to_bytes(), batch.payload()], header.record_count as u64, header.next_offset().0);
     }
 
     fn skip_to(&mut self, offset: i64) {
         while self.end < offset {
             let count = (offset - self.end).min(OFFSETS_MAX);
-            let batches = Vec::from_iter(gap(Offset(self.end), count as i32));
-            self.add(&[&batches.concat()], batches.len(), 0, self.end + count);
+            self.add(
+                &[&gap(Offset(self.end), count as i32, TimestampMs(self.time.0.max(0) - 1))],
+                0,
+                self.end + count,
+            );
         }
     }
 
-    fn add(&mut self, parts: &[&[u8]], batches: usize, records: u64, end: i64) {
+    fn add(&mut self, parts: &[&[u8]], records: u64, end: i64) {
         let (size, offsets) = (parts.iter().map(|it| it.len()).sum::<usize>(), end - self.end);
         let fits = |it: &mut Write| {
             it.bytes.len() + size <= REQUEST_BYTES
-                && it.batches + batches <= BATCHES_MAX
+                && it.batches < BATCHES_MAX
                 && it.offsets + offsets <= OFFSETS_MAX
         };
         let mut write = self.writes.pop_back_if(fits).unwrap_or_default();
@@ -171,7 +185,7 @@ impl Contiguous {
         self.end = end;
         self.writes.push_back(Write {
             bytes: write.bytes,
-            batches: write.batches + batches,
+            batches: write.batches + 1,
             records: write.records + records,
             offsets: write.offsets + offsets,
             source_end: end,

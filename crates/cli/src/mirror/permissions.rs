@@ -1,6 +1,9 @@
 //! Copies ACLs, and names the users that the target lacks. No broker reveals passwords, so the mirror cannot copy those.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use ottla_client::{
     Error, ErrorKind,
@@ -10,18 +13,102 @@ use ottla_client::{
 use super::{Mirror, in_source, in_target, topics::Topics};
 use crate::{failure::Result, terminal::quoted};
 
-/// Copies the changes since `copied`, and updates it. The target's own ACLs stay.
-pub async fn copy_acls(mirror: &Mirror, topics: &Topics, copied: &mut BTreeSet<Acl>) -> Result {
-    let wanted = match mirror.source.admin().describe_acls(AclFilter::all()).await {
-        Ok(acls) => select(mirror, topics, acls),
-        Err(error) if error.code_name() == Some("SECURITY_DISABLED") => return Ok(()),
-        Err(error) => return warn_if_lasting(mirror, "source", error).map_err(in_source),
-    };
-    if wanted != *copied {
-        match change(mirror, &wanted, copied).await {
-            Ok(()) => *copied = wanted,
-            Err(error) => warn_if_lasting(mirror, "target", error).map_err(in_target)?,
+const UNCHECKED: &str = "the source has ACLs, but the target checks no permissions";
+
+/// The ACLs that a running mirror has copied.
+#[derive(Default)]
+pub struct CopiedAcls {
+    /// The names of all topics so far, with those of their copies. A copy needs its ACLs even if its source is deleted.
+    names: BTreeMap<Arc<str>, Arc<str>>,
+    copied: BTreeSet<Acl>,
+    /// The denials that the target did not have before. The mirror lifts no others.
+    added_denials: BTreeSet<Acl>,
+}
+
+impl CopiedAcls {
+    /// Copies the changes since the last call. `admitted` are those of the `selected` topics that have no conflict.
+    pub async fn copy(&mut self, mirror: &Mirror, selected: &Topics, admitted: &Topics) -> Result {
+        let Some(wanted) = self.wanted(mirror, selected, admitted).await?.filter(|it| *it != self.copied)
+        else {
+            return Ok(());
+        };
+        match self.change(mirror, &wanted).await {
+            Ok(()) => self.copied = wanted,
+            Err(error) if has_no_acls(&error) => mirror.notes.warn(UNCHECKED.into()),
+            Err(error) => {
+                return Err(in_target(error).within("cannot copy the ACLs, which --no-acls leaves out"));
+            }
         }
+        Ok(())
+    }
+
+    /// The ACLs that the target should have. `None` if the source does not show any.
+    async fn wanted(
+        &mut self,
+        mirror: &Mirror,
+        selected: &Topics,
+        admitted: &Topics,
+    ) -> Result<Option<BTreeSet<Acl>>> {
+        let mut acls = match mirror.source.admin().describe_acls(AclFilter::all()).await {
+            Err(error) if has_no_acls(&error) => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::Auth => {
+                mirror.notes.warn(format!("ACLs are not copied: source: {error}"));
+                return Ok(None);
+            }
+            acls => acls.map_err(in_source)?,
+        };
+        self.names.extend(admitted.values().map(|it| (it.source.name.clone(), it.target.name.clone())));
+        acls.retain(|Acl { name, pattern, resource_type, .. }| match resource_type {
+            _ if *pattern != AclPattern::Literal || &**name == "*" => true,
+            AclResourceType::Topic if selected.contains_key(name) => self.names.contains_key(name),
+            AclResourceType::Topic => mirror.selection.target_of(name).is_some(),
+            AclResourceType::Group => mirror.selection.has_group(name),
+            _ => true,
+        });
+        Ok(Some(if mirror.selection.is_whole_cluster() {
+            acls.into_iter().collect()
+        } else {
+            narrow(&self.names, acls)
+        }))
+    }
+
+    /// Restrictions come first, so that no step grants more than the old or the new state.
+    async fn change(&mut self, mirror: &Mirror, wanted: &BTreeSet<Acl>) -> Result<(), Error> {
+        let admin = mirror.target.admin();
+        let current = BTreeSet::from_iter(admin.describe_acls(AclFilter::all()).await?);
+        let (denials, grants): (Vec<_>, _) =
+            wanted.difference(&current).cloned().partition(|it| it.permission == AclPermission::Deny);
+        self.added_denials.extend(denials.clone());
+        let revoked = Vec::from_iter(
+            self.copied.difference(wanted).filter(|it| it.permission == AclPermission::Allow).cloned(),
+        );
+        let lifted = Vec::from_iter(self.added_denials.difference(wanted).cloned());
+        for (new, old) in [(denials, revoked), (grants, lifted)] {
+            admin.create_acls(new).await?.into_iter().try_for_each(|(_, result)| result)?;
+            admin
+                .delete_acls(old.into_iter().map(AclFilter::from))
+                .await?
+                .into_iter()
+                .try_for_each(|(_, result)| result.map(drop))?;
+        }
+        self.added_denials.retain(|it| wanted.contains(it));
+        Ok(())
+    }
+}
+
+/// Warns if the target lacks ACLs of the source.
+pub async fn count_missing_acls(mirror: &Mirror, topics: &Topics) -> Result {
+    let Some(wanted) =
+        CopiedAcls::default().wanted(mirror, topics, topics).await?.filter(|it| !it.is_empty())
+    else {
+        return Ok(());
+    };
+    let current = mirror.target.admin().describe_acls(AclFilter::all()).await;
+    match current.map(|it| wanted.difference(&BTreeSet::from_iter(it)).count()) {
+        Ok(0) => {}
+        Ok(count) => mirror.notes.warn(format!("the target lacks {count} of the source's ACLs")),
+        Err(error) if has_no_acls(&error) => mirror.notes.warn(UNCHECKED.into()),
+        Err(error) => mirror.notes.warn(format!("ACLs are not compared: target: {error}")),
     }
     Ok(())
 }
@@ -40,10 +127,7 @@ pub async fn name_missing_users(mirror: &Mirror) {
 }
 
 /// If only some topics move, or under other names, their ACLs must grant nothing on the target's other topics.
-fn select(mirror: &Mirror, topics: &Topics, acls: Vec<Acl>) -> BTreeSet<Acl> {
-    if mirror.selection.is_whole_cluster() {
-        return acls.into_iter().collect();
-    }
+fn narrow(names: &BTreeMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> BTreeSet<Acl> {
     let mut selected = BTreeSet::new();
     for acl in acls.iter().filter(|it| it.resource_type == AclResourceType::Topic) {
         let is_wildcard = acl.pattern == AclPattern::Literal && &*acl.name == "*";
@@ -53,9 +137,9 @@ fn select(mirror: &Mirror, topics: &Topics, acls: Vec<Acl>) -> BTreeSet<Acl> {
                 || (acl.pattern == AclPattern::Prefixed && name.starts_with(&*acl.name))
         };
         // `*` sorts before every name of a topic.
-        for (_, topic) in topics.range(acl.name.clone()..).take_while(|(name, _)| matches(name)) {
+        for (_, target) in names.range(acl.name.clone()..).take_while(|(name, _)| matches(name)) {
             let mut acl = acl.clone();
-            (acl.name, acl.pattern) = (topic.target.name.clone(), AclPattern::Literal);
+            (acl.name, acl.pattern) = (target.clone(), AclPattern::Literal);
             selected.insert(acl);
         }
     }
@@ -67,26 +151,6 @@ fn select(mirror: &Mirror, topics: &Topics, acls: Vec<Acl>) -> BTreeSet<Acl> {
     selected
 }
 
-/// The order grants nothing in between that neither state grants.
-async fn change(mirror: &Mirror, wanted: &BTreeSet<Acl>, copied: &BTreeSet<Acl>) -> Result<(), Error> {
-    let admin = mirror.target.admin();
-    let current = BTreeSet::from_iter(admin.describe_acls(AclFilter::all()).await?);
-    for is_restriction in [true, false] {
-        let restricts = |acl: &&Acl| (acl.permission == AclPermission::Deny) == is_restriction;
-        let new = Vec::from_iter(wanted.difference(&current).filter(restricts).cloned());
-        admin.create_acls(new).await?.into_iter().try_for_each(|(_, result)| result)?;
-        let old = Vec::from_iter(
-            copied.difference(wanted).filter(|acl| !restricts(acl)).cloned().map(AclFilter::from),
-        );
-        admin.delete_acls(old).await?.into_iter().try_for_each(|(_, result)| result.map(drop))?;
-    }
-    Ok(())
-}
-
-fn warn_if_lasting(mirror: &Mirror, side: &str, error: Error) -> Result<(), Error> {
-    if matches!(error.kind(), ErrorKind::Retriable | ErrorKind::Timeout) {
-        return Err(error);
-    }
-    mirror.notes.warn(format!("ACLs are not copied: {side}: {error}"));
-    Ok(())
+fn has_no_acls(error: &Error) -> bool {
+    error.code_name() == Some("SECURITY_DISABLED") || error.kind() == ErrorKind::UnsupportedVersion
 }

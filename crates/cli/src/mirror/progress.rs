@@ -1,7 +1,8 @@
 //! Finds out how far partitions are copied.
 //!
-//! If the target keeps offsets, the end of its partition tells. In any other target, the mirror commits an [`OffsetMap`]
-//! as the metadata of its own group: `1 TOPIC_ID MAP`, where 1 is the version of the format.
+//! The mirror commits its progress in the target, as the metadata of its own group: `1 TOPIC_ID MISSED MAP`, or
+//! `1 TOPIC_ID ! CONFLICT`. The 1 is the version of the format, and the map an [`OffsetMap`]. If the target keeps offsets,
+//! the end of its partition replaces the map.
 
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
@@ -30,6 +31,10 @@ pub struct Progress {
     pub source: Range<i64>,
     /// The same for the target.
     pub target: Range<i64>,
+    /// How many offsets the source deleted before they were copied.
+    pub missed: i64,
+    /// Whether a mirror has committed for this partition before.
+    pub is_resumed: bool,
     /// Why the target is no copy of the source. The mirror does not write to such a partition.
     pub conflict: Option<String>,
 }
@@ -48,16 +53,63 @@ impl Progress {
     /// The conflict as a message.
     pub fn explain_conflict(&self, partition: &Partition) -> Option<String> {
         Some(format!(
-            "{} is not copied, because {}. If you have switched, stop the mirror. Otherwise delete topic {} in the target, or use --rename",
+            "{} is not copied, because {}. If topic {} is in use in the target, use --exclude or --rename. Otherwise delete it there",
             read::name(partition),
             self.conflict.as_ref()?,
             self.topic.target.name
         ))
     }
 
-    /// The commit that stores it in a target that does not keep offsets.
+    /// Warns if the copy lacks records for good.
+    pub fn warn_of_missed(&self, mirror: &Mirror, partition: &Partition) {
+        if self.missed > 0 {
+            mirror.notes.warn(format!(
+                "{}: the source deleted {} offsets before they were copied",
+                read::name(partition),
+                self.missed
+            ));
+        }
+    }
+
+    /// The commit that stores it.
     pub fn to_commit(&self) -> Commit {
-        Commit { offset: self.map.end().target, metadata: prefix(&self.topic) + &self.map.to_text() }
+        let rest = match &self.conflict {
+            Some(conflict) => format!("! {conflict}"),
+            None => format!("{} {}", self.missed, self.map.to_text()),
+        };
+        Commit { offset: self.map.end().target, metadata: format!("1 {} {rest}", source_id(&self.topic)) }
+    }
+
+    /// Takes the progress from a commit. The error is a conflict.
+    fn restore<'a>(&mut self, commit: Option<&'a Commit>, keeps_offsets: bool) -> Result<(), &'a str> {
+        const UNREADABLE: &str = "this version cannot read the mirror's commit in the target";
+        let words = Vec::from_iter(commit.iter().flat_map(|it| it.metadata.splitn(4, ' ')));
+        // An upgrade to Kafka 2.8 gives a topic its id.
+        let is_other = |id| id != "0" && id != source_id(&self.topic);
+        match words[..] {
+            [] if keeps_offsets || self.target.is_empty() => {}
+            [] => return Err("the target has records, but no progress of a mirror"),
+            ["1", id, ..] if is_other(id) && self.target.end == 0 => {}
+            ["1", id, ..] if is_other(id) => return Err("the target has the copy of another topic"),
+            ["1", _, "!", conflict] => return Err(conflict),
+            ["1", _, missed, map] => {
+                (self.missed, self.map) = missed.parse().ok().zip(OffsetMap::parse(map)).ok_or(UNREADABLE)?;
+                self.is_resumed = true;
+            }
+            _ => return Err(UNREADABLE),
+        }
+        // The records of further partitions would never be compared.
+        if !self.is_resumed && self.topic.target.partitions > self.topic.source.partitions {
+            return Err("the topic has more partitions in the target");
+        }
+        if keeps_offsets {
+            self.map = OffsetMap::identity(self.target.end);
+        }
+        match self.map.end() {
+            end if end.source > self.source.end => Err("the target has records that the source lacks"),
+            end if end.target > self.target.end => Err("the target has lost records"),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -66,7 +118,7 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
     let copies = Vec::from_iter(partitions.iter().map(|(name, number)| topics[name].copy_of(*number)));
     // A mirror may be running. In this order, no end is ahead of the one that it follows.
     let mut commits = BTreeMap::new();
-    for copies in copies.chunks(OBJECTS_PER_REQUEST).filter(|_| !mirror.keeps_offsets) {
+    for copies in copies.chunks(OBJECTS_PER_REQUEST) {
         commits.extend(
             mirror.target.admin().read_commits(OWN_GROUP, Some(copies), false).await.map_err(in_target)?,
         );
@@ -81,27 +133,11 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
         let Some(source) = mirror.notes.check(source.map_err(in_source)) else { continue };
         let Some(target) = mirror.notes.check(target.map_err(in_target)) else { continue };
         let topic = topics[&partition.0].clone();
-        let map = match commits.get(copy) {
-            _ if mirror.keeps_offsets => Ok(OffsetMap::identity(target.end)),
-            Some(commit) => commit
-                .metadata
-                .strip_prefix(&prefix(&topic))
-                .and_then(OffsetMap::parse)
-                .ok_or("the target has the copy of another topic"),
-            None if target.is_empty() => Ok(OffsetMap::starting_at(source.start, target.end)),
-            None => Err("the target has records, but no progress of a mirror"),
-        };
-        let conflict = match map.as_ref().map(OffsetMap::end) {
-            Err(why) => Some(*why),
-            Ok(end) if end.source > source.end => Some("the target has records that the source lacks"),
-            Ok(end) if end.target > target.end => Some("the target has lost records"),
-            Ok(_) => None,
-        };
-        let map = map.unwrap_or_else(|_| OffsetMap::starting_at(source.start, target.end));
-        all.insert(
-            partition.clone(),
-            Progress { topic, map, source, target, conflict: conflict.map(String::from) },
-        );
+        let map = OffsetMap::starting_at(source.start, target.end);
+        let mut progress =
+            Progress { topic, map, source, target, missed: 0, is_resumed: false, conflict: None };
+        progress.conflict = progress.restore(commits.get(copy), mirror.keeps_offsets).err().map(String::from);
+        all.insert(partition.clone(), progress);
     }
     if mirror.keeps_offsets {
         compare::last_records(mirror, &mut all).await?;
@@ -115,6 +151,6 @@ async fn bounds(kafka: &ottla_client::Kafka, partitions: &[Partition]) -> Result
     Ok(starts.into_iter().zip(ends).map(|(start, end)| Ok(start?..end?)).collect())
 }
 
-fn prefix(topic: &Topic) -> String {
-    format!("1 {:x} ", u128::from_be_bytes(topic.source.id.unwrap_or_default()))
+fn source_id(topic: &Topic) -> String {
+    format!("{:x}", u128::from_be_bytes(topic.source.id.unwrap_or_default()))
 }

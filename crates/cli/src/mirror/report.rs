@@ -29,7 +29,7 @@ pub struct Summary {
 
 impl Summary {
     pub fn is_equal(&self) -> bool {
-        self.lag == Some(0) && self.stopped == 0 && self.problems == 0
+        self.topics > 0 && self.lag == Some(0) && self.stopped == 0 && self.problems == 0
     }
 }
 

@@ -1,11 +1,10 @@
 //! `ottla mirror run`. Beside the copier, it works in rounds: topics, ACLs, stopped partitions, groups, and a report.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
-use ottla_client::admin::Acl;
 use tokio::{
     sync::{mpsc, oneshot},
     time::sleep,
@@ -13,9 +12,11 @@ use tokio::{
 
 use super::{
     Mirror,
+    conflicts::Conflicts,
     copier::{self, Assignment, Copied},
     groups::{self, CopiedOffsets, Occasion},
-    in_source, permissions,
+    in_source,
+    permissions::{self, CopiedAcls},
     progress::{self, Progresses},
     read::{self, Edge},
     report::{Reporter, Summary},
@@ -52,6 +53,9 @@ pub struct Flags {
 pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
     let interrupt = Interrupt::listen()?;
     if topics::find(mirror).await?.is_empty() {
+        if flags.until_equal {
+            return Err(Failure::new(Exit::NotFound, switch::NO_TOPIC));
+        }
         mirror.notes.warn(switch::NO_TOPIC.into());
     }
     terminal::note(match mirror.keeps_offsets {
@@ -68,7 +72,8 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
         copied: &copied,
         assignments,
         ready: Topics::new(),
-        acls: BTreeSet::new(),
+        conflicts: Conflicts::default(),
+        acls: CopiedAcls::default(),
         groups: BTreeMap::new(),
     };
     // The copier finishes its write and saves its progress, however the rounds end.
@@ -89,7 +94,8 @@ struct Rounds<'a> {
     assignments: mpsc::Sender<Assignment>,
     /// The topics whose settings are copied.
     ready: Topics,
-    acls: BTreeSet<Acl>,
+    conflicts: Conflicts,
+    acls: CopiedAcls,
     groups: BTreeMap<String, CopiedOffsets>,
 }
 
@@ -106,7 +112,11 @@ impl Rounds<'_> {
                 let groups = groups::find(self.mirror, &progresses, Occasion::Switch).await?;
                 return switch::finish(self.mirror, &self.ready, &progresses, groups).await;
             }
-            if self.flags.until_equal && summary.conflicts > 0 && summary.lag == Some(0) {
+            if self.flags.until_equal
+                && summary.conflicts > 0
+                && summary.conflicts == summary.stopped
+                && summary.lag == Some(0)
+            {
                 return Err(Failure::new(Exit::NeedsAttention, "some partitions cannot be copied"));
             }
             // A single long round has waited for a cluster. That says nothing about its size.
@@ -119,19 +129,23 @@ impl Rounds<'_> {
 
     async fn round(&mut self) -> Result<Summary> {
         let mirror = self.mirror;
-        let mut topics = topics::find(mirror).await?;
+        self.conflicts.add(&self.copied.progresses.borrow());
+        let topics = topics::find(mirror).await?;
+        let mut admitted = self.conflicts.admit(mirror, &topics, &self.ready).await?;
         if !self.flags.no_acls {
-            permissions::copy_acls(mirror, &topics, &mut self.acls).await?;
+            self.acls.copy(mirror, &topics, &admitted).await?;
         }
-        if topics::create(mirror, &topics, self.flags.replication_factor).await? {
-            topics = topics::find(mirror).await?;
+        if topics::create(mirror, &admitted, self.flags.replication_factor).await? {
+            admitted = topics::find(mirror)
+                .await?
+                .into_iter()
+                .filter(|(name, _)| admitted.contains_key(name))
+                .collect();
         }
-        self.ready = settings::copy(mirror, &topics, &self.ready, false).await?;
+        self.ready = settings::copy(mirror, &admitted, &self.ready, false).await?;
         self.start_partitions().await?;
 
         let mut progresses = self.copied.progresses.borrow().clone();
-        let conflicts = progresses.iter().filter_map(|(partition, it)| it.explain_conflict(partition));
-        let conflicts = conflicts.inspect(|it| mirror.notes.problem(it)).count();
         progresses.retain(|_, it| it.conflict.is_none());
         let (lag, are_transactions_open) = self.lag(&progresses).await?;
         mirror.notes.check(self.copy_groups(&progresses).await);
@@ -143,7 +157,7 @@ impl Rounds<'_> {
             lag: Some(lag),
             are_transactions_open,
             stopped: partitions.saturating_sub(self.copied.running.borrow().len()),
-            conflicts,
+            conflicts: self.conflicts.partitions(),
             problems: 0,
         })
     }
@@ -152,7 +166,7 @@ impl Rounds<'_> {
         let mut stopped = Vec::new();
         for topic in self.ready.values() {
             let (progresses, running) = (self.copied.progresses.borrow(), self.copied.running.borrow());
-            // A conflict lasts, because retention can hide the records that show it.
+
             stopped.extend(topic.partitions().filter(|partition| {
                 let known = progresses.get(partition).filter(|it| topic.is_same(&it.topic));
                 known.is_none_or(|it| it.conflict.is_none() && !running.contains(partition))
@@ -186,7 +200,9 @@ impl Rounds<'_> {
 
     async fn copy_groups(&mut self, progresses: &Progresses) -> Result {
         let found = groups::find(self.mirror, progresses, Occasion::Following).await?;
-        self.groups.retain(|group, _| found.contains_key(group));
+        if !self.mirror.notes.has_problems() {
+            self.groups.retain(|group, _| found.contains_key(group));
+        }
         for (group, commits) in found {
             let copied = self.groups.entry(group.clone()).or_default();
             self.mirror.notes.check_one(

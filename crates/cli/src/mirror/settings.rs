@@ -35,11 +35,14 @@ const OF_CLUSTER: [&str; 6] = [
     "message.format.version",
 ];
 /// Kafka would refuse or replace old timestamps. So until the switch, it gets these values.
-const WHILE_COPYING: [(&str, &str); 3] = [
+const WHILE_COPYING: [(&str, &str); 4] = [
+    ("message.timestamp.after.max.ms", UNLIMITED),
     ("message.timestamp.type", "CreateTime"),
     ("message.timestamp.before.max.ms", UNLIMITED),
     ("message.timestamp.difference.max.ms", UNLIMITED),
 ];
+/// With other values, the target could delete records that the source keeps.
+const REQUIRED: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 const UNLIMITED: &str = "9223372036854775807";
 
 /// The settings to copy, each with its value and whether the topic sets it itself.
@@ -117,6 +120,7 @@ async fn change(
     current: &ConfigDescription,
     is_final: bool,
 ) -> Result {
+    let is_relaxed = !is_final && !mirror.keeps_offsets;
     let of_topic = || ConfigChanges::of(ConfigResource::topic(&*topic.target.name));
     let removed = before
         .iter()
@@ -124,9 +128,15 @@ async fn change(
         .filter(|name| !topic.settings.0.contains_key(*name) && current.get(name).is_some());
     let mut changes = Vec::from_iter(removed.map(|name| (name, of_topic().delete(name))));
     for (name, (value, is_own)) in &topic.settings.0 {
-        let interim = WHILE_COPYING.iter().find(|it| it.0 == name && !is_final && !mirror.keeps_offsets);
+        let interim = WHILE_COPYING.iter().find(|it| it.0 == name && is_relaxed);
         let value = interim.map_or(&**value, |it| it.1);
         match current.get(name) {
+            // Old records may exceed today's limit.
+            Some(it)
+                if is_relaxed
+                    && name == "max.message.bytes"
+                    && it.value.as_deref().and_then(|it| it.parse().ok())
+                        > Some(topic.settings.batch_bytes_max()) => {}
             Some(it)
                 if it.value.as_deref() != Some(value)
                     || (*is_own && it.source != ConfigSource::DynamicTopicConfig) =>
@@ -142,7 +152,10 @@ async fn change(
     for (name, change) in changes {
         for (_, result) in mirror.target.admin().alter_configs([change]).await.map_err(in_target)? {
             match result {
-                Err(error) if matches!(error.code_name(), Some("INVALID_CONFIG" | "POLICY_VIOLATION")) => {
+                Err(error)
+                    if !REQUIRED.contains(&&**name)
+                        && matches!(error.code_name(), Some("INVALID_CONFIG" | "POLICY_VIOLATION")) =>
+                {
                     mirror.notes.warn(format!("{name} is not copied: {error}"));
                 }
                 result => result.map_err(in_target)?,

@@ -155,6 +155,7 @@ async fn try_all(
     if start.saturating_duration_since(*since) < quiet_for {
         return Err(not_yet(format!("the source must stay unchanged for {quiet_for:?}")));
     }
+    permissions::count_missing_acls(mirror, &topics).await?;
     finish(mirror, &topics, &progresses, groups.clone()).await
 }
 
@@ -167,7 +168,9 @@ async fn selected(mirror: &Mirror) -> Result<Topics> {
 async fn progress_of(mirror: &Mirror, topics: &Topics) -> Result<Progresses> {
     let partitions =
         Vec::from_iter(topics.values().filter(|it| it.is_created()).flat_map(|it| it.partitions()));
-    progress::find(mirror, topics, &partitions).await
+    let progresses = progress::find(mirror, topics, &partitions).await?;
+    progresses.iter().for_each(|(partition, it)| it.warn_of_missed(mirror, partition));
+    Ok(progresses)
 }
 
 /// Fails unless every partition has a copy.
@@ -205,14 +208,20 @@ async fn has_reached(mirror: &Mirror, progresses: &Progresses, partition: &Parti
 }
 
 async fn have_no_members(mirror: &Mirror, groups: Vec<&str>) -> Result {
-    for (group, described) in mirror.source.admin().describe_groups(groups).await.map_err(in_source)? {
-        match described {
-            Ok(described) if !described.members.is_empty() => {
-                return Err(not_yet(format!("group {group} has members in the source; stop them")));
-            }
+    let admin = mirror.source.admin();
+    for (group, described) in admin.describe_groups(groups).await.map_err(in_source)? {
+        let has_members = match described {
             // Groups of Kafka Streams' own protocol cannot be described this way.
-            Err(error) if error.code_name() != Some("GROUP_ID_NOT_FOUND") => return Err(in_source(error)),
-            _ => {}
+            Err(error) if error.code_name() == Some("GROUP_ID_NOT_FOUND") => {
+                let listed = admin.list_groups().await.map_err(in_source)?.groups;
+                listed
+                    .iter()
+                    .any(|it| it.id == group && !matches!(it.state.as_deref(), Some("Empty" | "Dead")))
+            }
+            described => !described.map_err(in_source)?.members.is_empty(),
+        };
+        if has_members {
+            return Err(not_yet(format!("group {group} has members in the source; stop them")));
         }
     }
     Ok(())

@@ -96,8 +96,6 @@ pub async fn create(mirror: &Mirror, topics: &Topics, replicas: Option<i16>) -> 
             missing.push(replicas.into_iter().fold(topic, NewTopic::replication_factor));
         } else if target.partitions < source.partitions {
             short.push(NewPartitions::increase_to(&*target.name, source.partitions));
-        } else if target.partitions > source.partitions {
-            mirror.notes.warn(format!("topic {} has more partitions in the target, so producers there choose other partitions for their keys", target.name));
         }
     }
     let (admin, mut results) = (mirror.target.admin(), Vec::new());

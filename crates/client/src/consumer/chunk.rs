@@ -217,7 +217,7 @@ impl Chunk {
                 self.take_batch(true).map_err(|error| self.damaged(&error))?
             };
             let header = *batch.header();
-            if !self.is_hidden(&batch) && header.record_count > 0 {
+            if (!self.is_hidden(&batch) || header.is_control()) && header.record_count > 0 {
                 batches.push(batch);
             }
             self.position = behind(self.position.offset.max(header.next_offset().0), header.leader_epoch.0);

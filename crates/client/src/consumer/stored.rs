@@ -11,7 +11,7 @@ use crate::budget::Reservation;
 pub struct StoredBatches {
     /// The topic and the number of the partition.
     pub partition: (Arc<str>, i32),
-    /// The batches with records that the consumer may see. The first may begin before its position.
+    /// The batches with records that the consumer may see, and the markers of transactions. The first may begin before its position.
     pub batches: Vec<RecordBatch>,
     /// The new position.
     pub next_offset: i64,

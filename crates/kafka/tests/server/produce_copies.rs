@@ -6,7 +6,7 @@ use ottla_records::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
     batch::{LAST_OFFSET_DELTA_AT, RECORD_COUNT_AT},
     control::commit_batch,
-    copied::{BATCHES_MAX, gap},
+    copied::{BATCHES_MAX, gap, gap_marker},
 };
 use ottla_testing_internal::{TestBroker, TestClient};
 
@@ -29,7 +29,14 @@ fn copies_must_continue_the_log() {
     let (memory, local) = (TestBroker::start(&[]), TestBroker::in_directory(dir.path(), &[]));
     for client in [&mut memory.client(), &mut local.client()] {
         let (topic, misplaced) = (&create(client, "t", 1), Err(ErrorCode::OFFSET_OUT_OF_RANGE));
-        assert_eq!(copy(client, topic, &Vec::from_iter(gap(Offset(0), 10).chain([at(10)]))), Ok(0));
+        assert_eq!(
+            copy(
+                client,
+                topic,
+                &[gap(Offset(0), 9, TimestampMs(1)), gap_marker(Offset(9), TimestampMs(1)), at(10)]
+            ),
+            Ok(0)
+        );
         assert_eq!(copy(client, topic, &[at(10)]), misplaced);
         assert_eq!(copy(client, topic, &[at(13)]), misplaced);
         assert_eq!(copy(client, topic, &[at(12), at(15)]), misplaced);
@@ -51,7 +58,7 @@ fn invalid_copies_append_nothing() {
         vec![patched(&at(2), LAST_OFFSET_DELTA_AT, 0_i32.to_be_bytes())],
         vec![patched(&at(2), RECORD_COUNT_AT, 1_i32.to_be_bytes())],
         vec![at(2).slice(..70)],
-        gap(Offset(2), i32::MAX).collect(),
+        vec![gap(Offset(2), i32::MAX, TimestampMs::NONE)],
         (1..=BATCHES_MAX as i64).map(|index| at(2 * index)).collect(),
     ] {
         let refusal = copy(client, topic, &[vec![at(0)], invalid].concat());

@@ -57,8 +57,7 @@ fn records_keep_offsets_times_and_headers_on_the_disk() {
         for codec in gzip snappy lz4 zstd none; do seq -f %g:value 300 | from produce t -K : -H a=b -z $codec -q; done
         from topic delete-records t --before 7 --yes >/dev/null
         seq -f %01000g 6000 | from produce t -q --transactional-id large
-        once; same t",
-        "7479",
+        once; same t; records to t --from 1h | wc -l", "7479\n7479",
     );
     drop(to);
     let to = TestBroker::in_directory(dir.path(), &[]);
@@ -108,7 +107,7 @@ fn gaps_stay_even_if_they_are_longer_than_a_segment() {
 fn a_killed_mirror_copies_nothing_twice() {
     let (_brokers, pair) = two_brokers(&[]);
     pair.check(
-        "for turn in 1 2 3 4 5; do start; seq -f $turn%0500g 4000 | from produce t -q; { kill -9 $pid; wait; } 2>/dev/null; done
+        "for turn in 1 2 3 4 5; do start; seq -f $turn%0500g 4000 | from produce t -q; disown $pid; kill -9 $pid; done
         trap - EXIT; once; same t",
         "20000",
     );
@@ -133,6 +132,53 @@ ottla: partition 0 of topic t is not copied[..]
 }
 
 #[test]
+fn an_unrelated_topic_keeps_its_settings_partitions_and_permissions() {
+    let (_brokers, pair) = two_brokers(&ACLS);
+    pair.check("{ from topic alter t --partitions 3 --set retention.ms=77777; from acl add --user a --operation read --topic t; to topic create t -p 1; } >out
+        echo own | to produce t -q; once
+        to topic list -o plain | cut -f 2; to config get --topic t retention.ms -o plain | cut -f 2; to acl list -o json",
+"problem: [..]\n1\n604800000\n[]");
+}
+
+#[test]
+fn missed_records_and_a_new_source_topic_are_noticed_after_a_restart() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check("seq 5 | from produce t -q; once; seq 5 | from produce t -q; from topic delete-records t --before 8 --yes >out
+        once; mirror status >out
+        { to topic delete-records t --before 10 --yes; from topic delete t --yes; from topic create t -p 1; } >out
+        seq 15 | from produce t -q; once; to group delete ottla-mirror --yes >out; once",
+"warning: partition 0 of topic t: the source deleted 3 offsets before they were copied
+problem: [..] the target has the copy of another topic.[..]
+problem: [..] nothing shows that the target is a copy.[..]
+[exit 1]");
+}
+
+#[test]
+fn a_source_that_has_lost_records_stays_a_conflict() {
+    let (from, to) = (Cluster::builder().topic("t", 1).start(), Cluster::builder().topic("t", 1).start());
+    let pair = Pair::new(from.bootstrap_servers(), to.bootstrap_servers());
+    for value in ["a", "b", "c"] {
+        from.append("t", 0, &[record(value)]);
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| pair.check("start; eventually 'grep \"has lost\" log'", ""));
+        to.wait_for_records("t", 0, 3);
+        from.truncate("t", 0, 1);
+        from.move_leader("t", 0, from.leader("t", 0).0.unwrap());
+        from.append("t", 0, &["x", "y", "z"].map(record));
+    });
+    pair.check("once", "problem: [..] the source has lost records.[..]\n[exit 1]");
+}
+
+#[test]
+fn a_switch_lets_no_group_skip_records() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check("seq 0 9 | from produce t -q; commit from g 8; once; commit from g 6; mirror switch --quiet-for 1ms 2>&1 | grep ^ottla
+        mirror switch-group g; rest g; commit to g 4; once; rest g",
+"ottla: group g is ahead in the target\nGroup g can start in the target.\n6 7 8 9\n4 5 6 7 8 9");
+}
+
+#[test]
 fn topics_partitions_and_settings_follow_the_source() {
     let (from, to) = (TestBroker::start(&["log.retention.ms=-1"]), TestBroker::start(&[]));
     Pair::new(from.address(), to.address()).check(
@@ -152,14 +198,14 @@ fn groups_follow_the_source_until_they_have_moved() {
     let (_brokers, pair) = two_brokers(&[]);
     pair.check(
         r"seq 0 9 | from produce t -q; commit from moved 2; commit from reset 8; commit from private 1; start --exclude-groups private
-        lags() { to group list -o plain | cut -f 1,5 | xargs; }
+        lags() { to group list -o plain | grep -v ottla-mirror | cut -f 1,5 | xargs; }
         eventually 'lags | grep -x moved.8.reset.2'; mirror switch-group moved; to consume t -g moved -n 3 | xargs
         commit from moved 1; commit from reset 6; eventually 'lags | grep reset.4'
         mirror switch --exclude-groups private --quiet-for 1ms 2>&1 | grep warning; lags
         ottla consume t -g reset -b $FROM -q >read & eventually 'grep 9 read'; mirror switch-group reset --wait 1ms; kill $!",
         "Group moved can start in the target.
 2 3 4
-warning: group moved is ahead in the target, and stays there
+warning: group moved has run in the target, and keeps its offsets there[..]
 moved 5 reset 4
 ottla: not switched: group reset has members in the source; stop them",
     );
@@ -201,9 +247,11 @@ fn permissions_follow_the_source_and_grant_nothing_on_other_topics() {
         to acl add --user own --operation read --topic x; echo secret | from user add shop; } >/dev/null
         acls() { to acl list -o plain | cut -f 1,5 | sort | xargs; }
         start --rename t=u; eventually 'grep equal log'; acls; grep warning log
+        from topic delete t --yes >out; from topic create v >out; eventually 'acls | grep v'; acls
         from acl remove --user shop --yes >out 2>&1; eventually '! acls | grep shop'; acls",
         "User:own x User:shop g User:shop u
 warning: passwords cannot be copied; run `ottla user add shop` for the target
+User:own x User:shop g User:shop u User:shop v
 User:own x",
     );
     pair.check("once --no-acls; to acl list -o plain | wc -l; once; to acl list -o plain | wc -l", "1\n2");
@@ -222,6 +270,7 @@ fn mistakes_are_explained() {
         ),
         ("mirror run --topics '*'", "[..]write .* for any text", 2),
         ("mirror switch --topics other", "ottla: no topic of the source matches[..]", 8),
+        ("mirror run --until-equal --topics other", "ottla: no topic of the source matches[..]", 8),
         ("mirror switch-group nobody", "ottla: group nobody has no offsets[..]", 8),
         ("mirror switch --wait 1ms", "ottla: not switched: the target lacks partitions of topic t[..]", 6),
     ] {

@@ -11,6 +11,7 @@ mod compressed_hostile;
 mod compression_checks;
 #[path = "../../../../fuzz/checks/conversions.rs"]
 mod conversion_checks;
+mod copies;
 mod corpus;
 mod differential;
 mod fetched;

@@ -100,3 +100,28 @@ impl Rules {
         Ok(has_tombstone)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{BatchBuilder, NewRecord};
+
+    use super::*;
+
+    #[test]
+    fn a_mirrored_tombstone_stays_until_its_key_is_mapped() {
+        let mut builder = BatchBuilder::new().base_offset(Offset(5));
+        builder.push(&NewRecord { key: Some(b"k"), ..NewRecord::default() }).unwrap();
+        let (batch, filter) =
+            (RecordBatch::parse(builder.build().unwrap()).unwrap(), || BatchFilter::new(1 << 20));
+        let expired =
+            RecordBatch::parse(filter().retain(&batch, &[true], Some(TimestampMs(1))).unwrap()).unwrap();
+        let stays = [5, 6].map(|end| {
+            let keys = KeyMap::new(&(Offset(0)..Offset(end)), 1000, &[0; 16]);
+            Rules::new(keys, filter(), Some(TimestampMs(2)), Duration::ZERO, Offset(9))
+                .apply(&expired)
+                .unwrap()
+                .is_some()
+        });
+        assert_eq!(stays, [true, false]);
+    }
+}

@@ -78,7 +78,8 @@ impl Admin {
     /// # Errors
     /// No broker responds in time, or the request is refused.
     pub async fn list_users(&self) -> Result<Vec<UserDescription>, Error> {
-        let request = DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
+        // Null also means all, but then Kafka 4.3 never answers a client without the permission.
+        let request = DescribeUserScramCredentialsRequest { users: Some(Vec::new()), ..Default::default() };
         let judge = |told: &DescribeUserScramCredentialsResponse| {
             check(told.error_code, told.error_message.as_deref(), || "listing users".into())
         };

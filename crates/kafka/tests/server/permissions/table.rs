@@ -8,7 +8,7 @@ use ottla_engine::rules::{
     ResourceKind::{Cluster, Group, Topic, TransactionalId},
 };
 use ottla_protocol::{
-    ApiKey, ErrorCode, Str,
+    ApiKey, ErrorCode, KEEP_OFFSETS, Str,
     messages::{
         alter_client_quotas::{self, AlterClientQuotasRequest},
         alter_configs::{self, AlterConfigsRequest},
@@ -106,6 +106,20 @@ pub(super) const ENTRIES: &[Entry] = &[
         ask: |it| {
             it.topic_from(13);
             produce_to(it, Some("tx".into()))
+        },
+    },
+    Entry {
+        api: ApiKey::PRODUCE,
+        from: 9,
+        needs: &[
+            ((Write, Topic, TOPIC), NO_TOPIC_PERMISSION),
+            ((AlterConfigs, Topic, TOPIC), NO_TOPIC_PERMISSION),
+        ],
+        ask: |it| {
+            it.topic_from(13);
+            let mut request = produce_request(it.version, &it.topic, &[(0, batch(&["a"]))]);
+            request.unknown_tagged_fields.insert(KEEP_OFFSETS, Default::default());
+            Some(it.call(&request).responses[0].partition_responses[0].error_code)
         },
     },
     Entry {
