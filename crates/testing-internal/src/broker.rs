@@ -45,6 +45,8 @@ pub struct Setup<'a> {
     pub tls: Option<Arc<Tls>>,
     /// Users with their passwords.
     pub users: &'a [(&'a str, &'a str)],
+    /// Decides the ids of the cluster and its topics.
+    pub seed: u64,
 }
 
 impl Default for Setup<'_> {
@@ -58,6 +60,7 @@ impl Default for Setup<'_> {
             security: ListenerSecurity::default(),
             tls: None,
             users: &[],
+            seed: 1,
         }
     }
 }
@@ -120,7 +123,7 @@ impl<S: Storage> TestBroker<S> {
     pub fn over(storage: S, setup: &Setup<'_>) -> Self {
         let settings = parse(setup.settings);
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime starts");
-        let random = Arc::new(SeededRandom::new(1));
+        let random = Arc::new(SeededRandom::new(setup.seed));
         let broker = Broker::start(storage, settings, setup.clock.clone(), random);
         let broker = Arc::new(runtime.block_on(broker).expect("the broker starts"));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");

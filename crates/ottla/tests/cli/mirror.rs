@@ -1,7 +1,8 @@
 //! `ottla mirror`. The cluster of `ottla-testing` stands for a Kafka that is not Ottla.
 
+use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
-use ottla_testing_internal::TestBroker;
+use ottla_testing_internal::{Setup, TestBroker};
 
 use crate::shell::Shell;
 
@@ -36,9 +37,17 @@ impl Pair {
     }
 }
 
+/// A broker with other ids than the usual one.
+fn source(settings: &[&str]) -> TestBroker {
+    TestBroker::over(
+        MemoryStorage::new(MemoryOptions::default()),
+        &Setup { settings, seed: 2, ..Setup::default() },
+    )
+}
+
 /// Two brokers. The source has the topic `t` with one partition.
 fn two_brokers(settings: &[&str]) -> (impl Sized + use<>, Pair) {
-    let (from, to) = (TestBroker::start(settings), TestBroker::start(settings));
+    let (from, to) = (source(settings), TestBroker::start(settings));
     let pair = Pair::new(from.address(), to.address());
     pair.check("from topic create t -p 1", "Created topic t.");
     ((from, to), pair)
@@ -50,7 +59,7 @@ fn record(value: &str) -> NewRecord<'_> {
 
 #[test]
 fn records_keep_offsets_times_and_headers_on_the_disk() {
-    let (from, dir) = (TestBroker::start(&[]), tempfile::tempdir().unwrap());
+    let (from, dir) = (source(&[]), tempfile::tempdir().unwrap());
     let to = TestBroker::in_directory(dir.path(), &[]);
     Pair::new(from.address(), to.address()).check(
         "from topic create t -p 3 >/dev/null; from config set --topic t message.timestamp.type=LogAppendTime >/dev/null
@@ -180,7 +189,7 @@ fn a_switch_lets_no_group_skip_records() {
 
 #[test]
 fn topics_partitions_and_settings_follow_the_source() {
-    let (from, to) = (TestBroker::start(&["log.retention.ms=-1"]), TestBroker::start(&[]));
+    let (from, to) = (source(&["log.retention.ms=-1"]), TestBroker::start(&[]));
     Pair::new(from.address(), to.address()).check(
         r"from topic create a1 a2 b -p 1 >/dev/null; start --topics 'a.*' --exclude a2 --rename 'a(.)=n$1_copy'
         has() { to config get --topic n1_copy -o plain | grep -P ^$1\\t$2; }
@@ -213,7 +222,7 @@ ottla: not switched: group reset has members in the source; stop them",
 
 #[test]
 fn groups_continue_at_the_right_record_in_another_kafka() {
-    let (from, to) = (TestBroker::start(&[]), Cluster::builder().nodes(3).start());
+    let (from, to) = (source(&[]), Cluster::builder().nodes(3).start());
     let pair = Pair::new(from.address(), to.bootstrap_servers());
     pair.check("from topic create t -p 1 >out; for value in a b c d; do echo $value | from produce t -q --transactional-id x; done
         commit from early 2; commit from late 5; once; echo e | from produce t -q
@@ -226,7 +235,7 @@ fn groups_continue_at_the_right_record_in_another_kafka() {
 
 #[test]
 fn another_kafka_gets_every_record_despite_failed_writes() {
-    let (from, to) = (TestBroker::start(&[]), Cluster::builder().start());
+    let (from, to) = (source(&[]), Cluster::builder().start());
     to.on_request(Filter::api(ApiKey::PRODUCE).times(1), Action::Fail(ErrorCode::NOT_ENOUGH_REPLICAS));
     to.on_request(Filter::api(ApiKey::PRODUCE).times(1), Action::LoseAnswer);
     Pair::new(from.address(), to.bootstrap_servers()).check(
