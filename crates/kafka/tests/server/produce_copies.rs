@@ -1,9 +1,12 @@
 //! Produce requests whose batches keep their offsets.
 
 use bytes::Bytes;
-use ottla_protocol::{ErrorCode, KEEP_OFFSETS};
+use ottla_protocol::{
+    ErrorCode, KEEP_OFFSETS, Records,
+    messages::fetch::{FetchPartition, FetchRequest, FetchTopic},
+};
 use ottla_records::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
+    BatchHeader, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
     batch::{LAST_OFFSET_DELTA_AT, RECORD_COUNT_AT},
     control::commit_batch,
     copied::{BATCHES_MAX, gap, gap_marker},
@@ -68,4 +71,23 @@ fn invalid_copies_append_nothing() {
         );
     }
     assert_eq!(copy(client, topic, &[at(0)]), Ok(0));
+}
+
+#[test]
+fn a_fetch_starts_with_an_empty_batch_only_at_the_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let client = &mut broker.client();
+    let (topic, five) = (&create(client, "t", 1), |start| gap(Offset(start), 5, TimestampMs::NONE));
+    assert_eq!(copy(client, topic, &[five(0), five(5), at(10), five(12)]), Ok(0));
+    let firsts = [0, 7, 12].map(|fetch_offset| {
+        let partitions = vec![FetchPartition { fetch_offset, partition_max_bytes: 1, ..Default::default() }];
+        let topics = vec![FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
+        let response = client.call(12, &FetchRequest { topics, ..Default::default() });
+        let Records::Bytes(bytes) = &response.responses[0].partitions[0].records else {
+            panic!("{response:?}")
+        };
+        BatchHeader::parse(bytes).unwrap().base_offset.0
+    });
+    assert_eq!(firsts, [10, 10, 12]);
 }

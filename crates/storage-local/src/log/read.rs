@@ -10,7 +10,7 @@
 use std::{collections::VecDeque, fmt, io, sync::Arc, thread::JoinHandle};
 
 use bytes::Bytes;
-use ottla_records::{Offset, batch::HEADER_SIZE};
+use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{
     DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
 };
@@ -41,6 +41,9 @@ const SEND_FILE_MIN: u64 = 64 << 10;
 pub(super) const LARGE_BATCH: usize = 1 << 20;
 /// The most bytes to copy at once, except for a single batch.
 const COPY_MAX: u64 = 1 << 20;
+
+/// The most empty batches that one read skips.
+const EMPTY_BATCHES_MAX: usize = 10_000;
 
 /// A read for somebody who waits for the answer.
 type Request = Box<dyn FnOnce(&Readers) + Send>;
@@ -183,7 +186,7 @@ impl Readers {
         log: &LocalLog,
         mut request: ReadRequest,
     ) -> Result<Option<Read>, ReadError> {
-        match self.look_up(log, &mut request)? {
+        let read = match self.look_up(log, &mut request)? {
             Lookup::Read(read) => Ok(Some(read)),
             Lookup::Wal => Ok(None),
             Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Never) {
@@ -191,11 +194,22 @@ impl Readers {
                 Err(SegmentError::WouldWait) => Ok(None),
                 Err(error) => Err(error.at(&place.segment, request.offset)),
             },
-        }
+        };
+        Ok(read?.filter(|read| after_empty_batch(read, request).is_none()))
     }
 
     /// Reads, and waits for the disk if necessary.
     pub(super) fn read_blocking(&self, log: &LocalLog, mut request: ReadRequest) -> Result<Read, ReadError> {
+        let mut read = self.read_once(log, request)?;
+        for _ in 0..EMPTY_BATCHES_MAX {
+            let Some(next) = after_empty_batch(&read, request) else { break };
+            request.offset = next;
+            read = self.read_once(log, request)?;
+        }
+        Ok(read)
+    }
+
+    fn read_once(&self, log: &LocalLog, mut request: ReadRequest) -> Result<Read, ReadError> {
         // Between the lookup and the read, the records may move or be deleted. Then look them up again.
         for _ in 0..4 {
             match self.look_up(log, &mut request)? {
@@ -337,6 +351,8 @@ impl Readers {
             return Ok((Vec::new(), true));
         }
         let wanted = if request.at_least_one { request.max_bytes.max(first_len) } else { request.max_bytes };
+        // The caller skips an empty batch, and reads again.
+        let wanted = if header.record_count == 0 { first_len } else { wanted };
         let end = segment_len.min(at.saturating_add(wanted as u64));
         if end - at >= SEND_FILE_MIN && segment.is_checked(at, end) {
             let mut there = resident(file.as_ref(), at, end);
@@ -391,6 +407,14 @@ impl Readers {
         let more = at + (bytes.len() as u64) < segment_len;
         Ok((vec![ReadPiece::Memory(Bytes::from(bytes))], more))
     }
+}
+
+/// Where to read instead, if a read starts with an empty batch and the log goes on. Some clients, such as KafkaJS, never get
+/// past a response that has only empty batches.
+fn after_empty_batch(read: &Read, request: ReadRequest) -> Option<Offset> {
+    let Some(ReadPiece::Memory(bytes)) = read.pieces.first() else { return None };
+    let next = BatchHeader::parse(bytes).ok().filter(|it| it.record_count == 0)?.next_offset();
+    (next < read.bounds.high_watermark.min(request.end)).then_some(next)
 }
 
 impl fmt::Debug for Readers {
