@@ -16,7 +16,6 @@ pub struct Args {
 
 /// The subcommands of `ottla`.
 #[derive(Debug, Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "there is only one value")]
 pub enum Command {
     /// Run the broker.
     Serve(ServeArgs),

@@ -30,7 +30,7 @@ impl Model {
         let id = (random.next_u64() % 4) as i64;
         let producer = ProducerInstance::new(id, 0);
         // Producer 0 has long transactions.
-        if !self.open.contains_key(&id) || (id == 0 && random.next_u64() % 100 > 0) {
+        if !self.open.contains_key(&id) || (id == 0 && !random.next_u64().is_multiple_of(100)) {
             let sequence = &mut self.sequences[id as usize];
             let mut batch = BatchBuilder::new()
                 .producer(producer.id, producer.epoch, Sequence(*sequence))
@@ -42,7 +42,7 @@ impl Model {
                 .or_insert(store.append(log, batch.build().unwrap()).await.unwrap().base_offset);
             return;
         }
-        let outcome = if random.next_u64() % 8 > 0 { Outcome::Abort } else { Outcome::Commit };
+        let outcome = if !random.next_u64().is_multiple_of(8) { Outcome::Abort } else { Outcome::Commit };
         let bytes = Marker { producer, outcome }.to_batch(TimestampMs(1), 0);
         let marker = Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep };
         let last = store.store.append_marker(log, marker).await.unwrap().base_offset;
