@@ -29,6 +29,7 @@ pub mod inspect;
 mod keeper;
 mod local;
 mod log;
+pub mod offline;
 mod options;
 mod recovery;
 pub mod repair;

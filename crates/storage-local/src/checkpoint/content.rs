@@ -93,7 +93,8 @@ impl Checkpoint {
         self.logs.extend(increment.changed);
     }
 
-    pub(super) fn to_increment(&self) -> Increment {
+    /// The whole state, as the base of a file.
+    pub(crate) fn to_increment(&self) -> Increment {
         Increment {
             replay_from: self.replay_from,
             epoch: self.epoch,

@@ -10,6 +10,7 @@
 //!
 //! Architecture invariant: this module reads no clock, and knows only the ids of logs.
 
+pub(crate) mod adoption;
 mod check;
 mod error;
 mod expiry;

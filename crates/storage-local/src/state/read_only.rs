@@ -4,6 +4,7 @@
 //! no other process shares one. How to prevent that depends on which files exist.
 
 use std::{
+    collections::BTreeMap,
     env, fs,
     io::{self, ErrorKind},
     os::unix::{ffi::OsStrExt, fs::DirBuilderExt},
@@ -16,7 +17,10 @@ use std::{
 };
 
 use ottla_records::{Offset, PartitionIndex, TopicId};
-use ottla_storage::{GroupRow, MemberRow, OffsetKey, OffsetRow, TopicRow, TransactionRow};
+use ottla_storage::{
+    GroupRow, MemberRow, OffsetKey, OffsetRow, SecurityRows, SettingsOwner, StoredSettings, TopicRow,
+    TransactionRow,
+};
 use rusqlite::{
     Connection, OpenFlags, OptionalExtension,
     backup::{Backup, StepResult},
@@ -27,7 +31,7 @@ use super::{
     error::{RequestError, StateError},
     groups, offsets,
     schema::{self, beside},
-    topics, transactions,
+    security, settings, topics, transactions,
 };
 
 /// The content of a state database, except for groups.
@@ -152,6 +156,22 @@ impl ReadOnlyStateDb {
             })
         });
         read.map_err(|failure| self.failed(failure))
+    }
+
+    /// Reads the settings of brokers, groups and client metrics.
+    pub(crate) fn settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateError> {
+        if self.version < 4 {
+            return Ok(BTreeMap::new());
+        }
+        settings::load(&self.db).map_err(|failure| self.failed(failure))
+    }
+
+    /// Reads users, permissions and quotas.
+    pub(crate) fn security(&self) -> Result<SecurityRows, StateError> {
+        if self.version < 5 {
+            return Ok(SecurityRows::default());
+        }
+        security::load(&self.db).map_err(|failure| self.failed(failure))
     }
 
     /// Calls `show` with all groups and their parts, until it fails.

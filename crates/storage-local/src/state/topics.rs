@@ -46,6 +46,16 @@ pub(super) fn create(db: &Connection, topic: &NewTopic) -> Result<Option<TopicRo
     }))
 }
 
+/// Stores a live topic whose log ids are already taken.
+pub(super) fn insert(db: &Connection, topic: &TopicRow) -> Result<(), RequestError> {
+    db.prepare_cached("INSERT INTO topics (id, name, state) VALUES (?1, ?2, 'live')")?
+        .execute(params![topic.id.0, topic.name])?;
+    for (index, log) in (0..).zip(&topic.logs) {
+        insert_partitions(db, topic.id, index..index + 1, number(*log)?)?;
+    }
+    insert_settings(db, topic.id, &topic.settings)
+}
+
 /// Stores partitions with these indexes, whose logs have consecutive ids from `first` on.
 fn insert_partitions(
     db: &Connection,
@@ -144,6 +154,12 @@ pub(super) fn log_is_gone(db: &Connection, log: LogId) -> Result<(), RequestErro
 /// Reserves a block of producer ids.
 pub(super) fn reserve_producer_ids(db: &Connection, count: u32) -> Result<ProducerIdBlock, RequestError> {
     Ok(ProducerIdBlock { first: ProducerId(take_ids(db, NEXT_PRODUCER_ID, count)?), count })
+}
+
+/// Keeps the producer ids before `next` out of later blocks.
+pub(super) fn skip_producer_ids(db: &Connection, next: i64) -> Result<(), RequestError> {
+    db.execute("UPDATE meta SET value = max(value, ?2) WHERE key = ?1", params![NEXT_PRODUCER_ID, next])?;
+    Ok(())
 }
 
 /// The stored cluster id. If there is none, stores `proposed` and returns it.

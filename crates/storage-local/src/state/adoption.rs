@@ -1,0 +1,104 @@
+//! The changes of an [`Adoption`](crate::offline::Adoption) in SQL. Each method is one durable transaction.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use ottla_records::{LogId, TopicId};
+use ottla_storage::{NewTopic, TopicRow, TopicState};
+use rusqlite::Connection;
+
+use super::{
+    error::{RequestError, StateError},
+    offsets, schema, security, topics,
+};
+use crate::offline::AdoptedState;
+
+/// The id of the deleted topic that has the new logs until they are complete.
+pub(crate) const PLACEHOLDER: TopicId = TopicId(*b"unfinishedimport");
+
+/// The state database of a locked data directory.
+#[derive(Debug)]
+pub(crate) struct AdoptingDb {
+    path: PathBuf,
+    db: Connection,
+}
+
+impl AdoptingDb {
+    /// Opens, creates or migrates the database.
+    pub(crate) fn open(path: PathBuf) -> Result<Self, StateError> {
+        Ok(Self { db: schema::open(&path)?, path })
+    }
+
+    /// All topics, and the id of the next new log.
+    pub(crate) fn topics(&self) -> Result<(Vec<TopicRow>, LogId), StateError> {
+        self.transact(&|db| Ok((topics::load(db)?, LogId(topics::next_log_id(db)?.cast_unsigned()))))
+    }
+
+    pub(crate) fn has_security(&self) -> Result<bool, StateError> {
+        self.transact(&|db| security::load(db).map(|rows| !rows.users.is_empty() || !rows.acls.is_empty()))
+    }
+
+    /// Returns the placeholder's logs, whose ids are consecutive.
+    pub(crate) fn add_placeholder(&self, partitions: u32) -> Result<Vec<LogId>, StateError> {
+        // No real topic has a space in its name.
+        let name = "unfinished import".into();
+        let topic = NewTopic { id: PLACEHOLDER, name, partitions, settings: BTreeMap::new() };
+        self.transact(&|db| {
+            let row = topics::create(db, &topic)?;
+            topics::mark_deleting(db, PLACEHOLDER)?;
+            Ok(row.map(|row| row.logs).unwrap_or_default())
+        })
+    }
+
+    pub(crate) fn remove_placeholder(&self) -> Result<(), StateError> {
+        self.transact(&|db| topics::drop_deleted(db, PLACEHOLDER))
+    }
+
+    pub(crate) fn replace_placeholder(&self, state: &AdoptedState) -> Result<(), StateError> {
+        self.transact(&|db| {
+            topics::drop_deleted(db, PLACEHOLDER)?;
+            let mut deleted = topics::load(db)?;
+            deleted.retain(|it| it.state == TopicState::Deleting);
+            for topic in &state.topics {
+                free_id(db, topic.id, &deleted)?;
+                topics::insert(db, topic)?;
+            }
+            for (group, rows) in &state.offsets {
+                offsets::commit(db, group, rows)?;
+            }
+            if let Some(id) = &state.cluster_id {
+                topics::cluster_id(db, id)?;
+            }
+            topics::skip_producer_ids(db, state.next_producer_id)?;
+            security::change(db, &state.security)
+        })
+    }
+
+    fn transact<T>(&self, work: &dyn Fn(&Connection) -> Result<T, RequestError>) -> Result<T, StateError> {
+        let run = || {
+            let db = self.db.unchecked_transaction()?;
+            let result = work(&db)?;
+            db.commit()?;
+            Ok(result)
+        };
+        run().map_err(|failure| StateError::of_request(&self.path, failure))
+    }
+}
+
+/// Removes the traces of an earlier copy of a topic. The write-ahead log may still refer to its logs, so they move to a
+/// deleted topic with another id.
+fn free_id(db: &Connection, id: TopicId, deleted: &[TopicRow]) -> Result<(), RequestError> {
+    let mut after = Some(0);
+    while let Some(group) = after {
+        after = offsets::delete_of_topic(db, id, group)?;
+    }
+    topics::drop_deleted(db, id)?;
+    if let Some(old) = deleted.iter().find(|it| it.id == id)
+        && let Some(log) = old.logs.first()
+    {
+        // Log ids are never reused.
+        let id = TopicId((u128::MAX - u128::from(log.0)).to_be_bytes());
+        topics::insert(db, &TopicRow { id, name: "earlier import".into(), ..old.clone() })?;
+        topics::mark_deleting(db, id)?;
+    }
+    Ok(())
+}
