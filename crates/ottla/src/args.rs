@@ -26,7 +26,7 @@ pub enum Command {
     Client(ottla_cli::Command),
     /// Let old clients use a cluster of Kafka 4.
     Gateway(ottla_cli::Single<crate::gateway::Flags>),
-    /// Inspect, check, back up or repair a data directory.
+    /// Inspect, check, back up or repair a data directory, or convert it from or to Apache Kafka's.
     #[command(subcommand)]
     Storage(StorageCommand),
     /// Look inside a running broker.
@@ -118,7 +118,7 @@ pub struct MemoryArgs {
     pub property: Vec<String>,
 }
 
-/// The subcommands of `ottla storage`. Only `repair` changes a data directory.
+/// The subcommands of `ottla storage`. Only `repair` and `import` change a data directory.
 #[derive(Clone, Debug, Subcommand)]
 pub enum StorageCommand {
     /// Show the contents of a file, or of every file in a directory. A broker may be running.
@@ -149,6 +149,39 @@ pub enum StorageCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Copy topics, settings and committed offsets from the files of a stopped Apache Kafka.
+    Import {
+        /// Kafka's directories: log.dirs and metadata.log.dir of every broker
+        #[arg(value_name = "KAFKA_DIR", required = true)]
+        sources: Vec<PathBuf>,
+        #[command(flatten)]
+        shared: TransferArgs,
+        /// Import what is left if records are damaged or missing
+        #[arg(long)]
+        accept_loss: bool,
+    },
+    /// Write topics, settings and committed offsets as a directory from which Apache Kafka starts.
+    Export {
+        /// A directory for Kafka's files, missing or empty
+        #[arg(value_name = "KAFKA_DIR")]
+        target: PathBuf,
+        #[command(flatten)]
+        shared: TransferArgs,
+        /// Kafka's node.id
+        #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(i32).range(0..))]
+        node_id: i32,
+    },
+}
+
+/// The flags of both `ottla storage import` and `export`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct TransferArgs {
+    /// Ottla's data directory. No broker may be using it
+    #[arg(long, value_name = "DIR", default_value = "ottla-data")]
+    pub data: PathBuf,
+    /// Copy only this topic and its committed offsets. Can be repeated [default: all topics, users and ACLs]
+    #[arg(long, value_name = "NAME")]
+    pub topic: Vec<String>,
 }
 
 /// A data directory, with or without the flag that other commands have.

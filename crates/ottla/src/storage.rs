@@ -1,4 +1,4 @@
-//! `ottla storage`: inspects, copies and repairs a data directory.
+//! `ottla storage`: inspects, copies, converts and repairs a data directory.
 
 use std::{
     io::{self, BufWriter, ErrorKind, Write},
@@ -6,13 +6,15 @@ use std::{
     process::ExitCode,
 };
 
+use ottla_storage::{Clock, SystemClock, SystemRandom};
 use ottla_storage_local::{
     backup,
     inspect::{self, InspectError},
 };
+use ottla_transfer::{Job, Summary, TransferError, export, import};
 
 use crate::{
-    args::StorageCommand,
+    args::{StorageCommand, TransferArgs},
     repair::{Outcome, repair},
 };
 
@@ -29,6 +31,12 @@ pub fn run(command: &StorageCommand) -> ExitCode {
         StorageCommand::Check { dir } => check(dir.path()),
         StorageCommand::Backup { target, data } => return back_up(data, target),
         StorageCommand::Repair { dir, yes } => return run_repair(dir.path(), *yes),
+        StorageCommand::Import { sources, shared, accept_loss } => {
+            return transfer(shared, "imported", &|job| import(job, sources, *accept_loss));
+        }
+        StorageCommand::Export { target, shared, node_id } => {
+            return transfer(shared, "exported", &|job| export(job, target, *node_id));
+        }
     };
     match done {
         Ok(code) => code,
@@ -45,6 +53,30 @@ fn back_up(data: &Path, target: &Path) -> ExitCode {
     match backup(data, target) {
         Ok(summary) => {
             println!("copied {} to {}: {summary}", data.display(), target.display());
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("ottla: {error}");
+            ExitCode::from(UNUSABLE)
+        }
+    }
+}
+
+fn transfer(
+    args: &TransferArgs,
+    verb: &str,
+    run: &dyn Fn(&Job<'_>) -> Result<Summary, TransferError>,
+) -> ExitCode {
+    // A closed pipe must not interrupt the work.
+    let print = &|line: &str| drop(writeln!(io::stdout(), "{line}"));
+    let done = SystemRandom::open().map_err(|error| error.to_string()).and_then(|random| {
+        let now = SystemClock::new().wall();
+        run(&Job { data: &args.data, topics: &args.topic, now, random: &random, print })
+            .map_err(|error| error.to_string())
+    });
+    match done {
+        Ok(summary) => {
+            print(&format!("{verb} {summary}"));
             ExitCode::SUCCESS
         }
         Err(error) => {

@@ -218,7 +218,10 @@ fn misspelled_security(name: &str) -> Option<&'static str> {
 
 /// The note about settings that name Kafka's data directories. It says how to go on with Ottla.
 fn about_kafkas_data(names: &[&str]) -> String {
-    format!("{} is ignored: Ottla cannot read Kafka's files. It keeps its own in --data DIR", Names(names))
+    format!(
+        "{} is ignored: Ottla keeps its files in --data DIR. `ottla storage import` copies Kafka's there",
+        Names(names)
+    )
 }
 
 /// Which listeners are for Kafka's controllers.
@@ -314,7 +317,7 @@ mod tests {
         assert_eq!(
             layer.notes,
             [
-                "log.dirs is ignored: Ottla cannot read Kafka's files. It keeps its own in --data DIR",
+                "log.dirs is ignored: Ottla keeps its files in --data DIR. `ottla storage import` copies Kafka's there",
                 "server.properties has settings that Ottla ignores: process.roles, num.io.threads, \
              log.cleaner.threads, zookeeper.connect",
                 "server.properties has settings that Kafka does not have: my.plugin, num.partition (did you mean \

@@ -1,0 +1,243 @@
+//! Writes the log directory of a Kafka node that is both broker and controller, and that has stopped in order.
+//!
+//! `meta.properties` comes last. Kafka does not start without it, so it never uses an interrupted export.
+
+use std::{
+    fs::{self, File, Permissions},
+    io::{self, Write},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+};
+
+use ottla_engine::validate;
+use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, Offset, RecordBatch, TopicId};
+use ottla_storage::{SettingsOwner, StoredSettings, TopicRow};
+use ottla_storage_local::offline::{LogWriter, StoredData, WrittenLog, failed, sync_dir};
+
+use crate::{
+    Job, Result, Summary,
+    TransferError::Refused,
+    check_outside,
+    copied::{Copied, finish_log},
+    kafka::{
+        log_dir::{self, checkpoint_text},
+        metadata::NewMetadata,
+        metadata_log, offsets,
+    },
+    settings,
+};
+
+/// Writes Kafka's files into `target`, which must be missing or empty, for the node with this id.
+///
+/// # Errors
+/// See [`TransferError`](crate::TransferError). The files written so far are then removed.
+pub fn export(job: &Job<'_>, target: &Path, node_id: i32) -> Result<Summary> {
+    let source = &StoredData::open(job.data)?;
+    job.check_found(&|name| job.wants(name) && source.topics.iter().any(|topic| topic.name == name))?;
+    check_outside(target, job.data)?;
+    let dir = &fs::create_dir_all(target).and_then(|()| target.canonicalize()).map_err(failed(target))?;
+    if fs::read_dir(dir).map_err(failed(dir))?.next().is_some() {
+        return Err(Refused(format!("{} is not empty: use a new directory", target.display())));
+    }
+    // If two exports begin at once, only one passes this.
+    write_file(&dir.join("server.properties"), &server_properties(dir, node_id))?;
+    let directory_id = TopicId(job.random.next_16());
+    let metadata = NewMetadata::new(node_id, directory_id, source.epoch, source.next_producer_id);
+    let (copied, starts, ends) = Default::default();
+    let export = Export { job, source, dir, metadata, copied, starts, ends };
+    export.write(node_id, directory_id).inspect_err(|_| {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
+        }
+    })
+}
+
+struct Export<'a> {
+    job: &'a Job<'a>,
+    source: &'a StoredData,
+    dir: &'a Path,
+    metadata: NewMetadata,
+    copied: Copied,
+    /// The entries of checkpoint files.
+    starts: String,
+    ends: String,
+}
+
+impl Export<'_> {
+    fn write(mut self, node_id: i32, directory_id: TopicId) -> Result<Summary> {
+        let Self { job, source, dir, .. } = self;
+        let wanted = source.topics.iter().filter(|topic| job.wants(&topic.name));
+        let settings = wanted.map(|topic| self.write_topic(topic)).collect::<Result<Vec<_>>>()?;
+        self.write_offsets()?;
+        self.add_security()?;
+        self.write_metadata()?;
+        write_file(&dir.join(log_dir::LOG_STARTS), &checkpoint_text(&self.starts))?;
+        write_file(&dir.join(log_dir::RECOVERY_POINTS), &checkpoint_text(&self.ends))?;
+        write_file(&dir.join("replication-offset-checkpoint"), &checkpoint_text(&self.ends))?;
+        // With this file, Kafka trusts the indexes and reads no segments at its start.
+        write_file(&dir.join(".kafka_cleanshutdown"), r#"{"version":0,"brokerEpoch":-1}"#)?;
+        sync_dir(dir)?;
+
+        let cluster_id = source.cluster_id.clone().filter(|id| validate(id).is_ok());
+        let cluster_id = cluster_id.unwrap_or_else(|| TopicId(job.random.next_16()).to_string());
+        let meta =
+            format!("version=1\ncluster.id={cluster_id}\ndirectory.id={directory_id}\nnode.id={node_id}\n");
+        write_file(&dir.join(log_dir::META), &meta)?;
+        sync_dir(dir)?;
+        sync_dir(&dir.join(".."))?;
+        settings::note_default_retention(job, &mut settings.iter());
+        job.note(&format!(
+            "start Kafka without formatting: kafka-server-start.sh {}/server.properties",
+            dir.display()
+        ));
+        Ok(self.copied.summary)
+    }
+
+    /// Returns the topic's settings in Kafka.
+    fn write_topic(&mut self, topic: &TopicRow) -> Result<StoredSettings> {
+        let (job, source, name) = (self.job, self.source, &topic.name);
+        validate(name)
+            .map_err(|error| Refused(format!("the state database has the topic {name:?}, but {error}")))?;
+        let brokers =
+            [SettingsOwner::ThisBroker, SettingsOwner::AllBrokers].map(|it| source.settings.get(&it));
+        let settings =
+            settings::for_kafka(job, name, settings::with_defaults(topic.settings.clone(), &brokers));
+        self.metadata.add_topic(name, topic.id, topic.logs.len(), &settings);
+        let mut logs = Vec::new();
+        for (index, id) in topic.logs.iter().enumerate() {
+            let partition = format!("{name}-{index}");
+            let log = source.copy_log(*id, self.dir.join(&partition))?;
+            let log = finish_log(job, &partition, log, &|producer| Ok(source.committed.contains(&producer)))?;
+            self.describe(name, topic.id, index, &log)?;
+            logs.push(log);
+        }
+        self.copied.add(job, name, topic.id, logs);
+        Ok(settings)
+    }
+
+    fn write_offsets(&mut self) -> Result<()> {
+        let mut groups = self.source.offsets()?;
+        self.copied.fit_offsets(self.job, &mut groups);
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let (id, mut settings) = (TopicId(self.job.random.next_16()), StoredSettings::new());
+        // Kafka creates the topic with these.
+        for (name, value) in
+            [("cleanup.policy", "compact"), ("compression.type", "producer"), ("segment.bytes", "104857600")]
+        {
+            settings.insert(name.into(), value.into());
+        }
+        self.metadata.add_topic(offsets::TOPIC, id, offsets::PARTITIONS, &settings);
+        for index in 0..offsets::PARTITIONS {
+            let mut log =
+                LogWriter::create(self.dir.join(format!("{}-{index}", offsets::TOPIC)), Offset::ZERO, None)?;
+            for (group, rows) in groups.iter().filter(|(group, _)| offsets::partition_of(group) == index) {
+                for (key, value) in rows.iter().map(|row| offsets::record(group, row)) {
+                    self.append(&mut log, LeaderEpoch(0), Some(&key), &value)?;
+                }
+            }
+            self.describe(offsets::TOPIC, id, index, &log.finish()?)?;
+        }
+        Ok(())
+    }
+
+    fn add_security(&mut self) -> Result<()> {
+        let rows = &self.source.security;
+        let is_other =
+            |it: &SettingsOwner| matches!(it, SettingsOwner::Group(_) | SettingsOwner::ClientMetrics(_));
+        if !rows.quotas.is_empty() || self.source.settings.keys().any(is_other) {
+            self.job.note("quotas, and settings of groups and client metrics stay behind");
+        }
+        if rows.users.is_empty() && rows.acls.is_empty() {
+            return Ok(());
+        }
+        if !self.job.topics.is_empty() {
+            self.job.note("users and ACLs stay behind, because of --topic");
+            return Ok(());
+        }
+        self.job.note(
+            "users and ACLs act only if you add a SASL listener and an authorizer to server.properties",
+        );
+        (self.copied.summary.passwords, self.copied.summary.acls) =
+            (rows.users.len() as u64, rows.acls.len() as u64);
+        let added = self.metadata.add_security(rows, self.job.random);
+        added.ok_or_else(|| Refused("the state database has an invalid user or ACL".into()))
+    }
+
+    fn write_metadata(&self) -> Result<()> {
+        let dir = self.dir.join(metadata_log::DIR);
+        let mut log = LogWriter::create(dir.clone(), Offset::ZERO, None)?;
+        // The log has keys that follow from passwords.
+        fs::set_permissions(&dir, Permissions::from_mode(0o750)).map_err(failed(&dir))?;
+        for value in &self.metadata.values {
+            self.append(&mut log, LeaderEpoch(1), None, value)?;
+        }
+        write_partition_files(&dir, TopicId(1_u128.to_be_bytes()), &log.finish()?)
+    }
+
+    /// Appends a record to the log of an internal topic.
+    fn append(
+        &self,
+        log: &mut LogWriter,
+        epoch: LeaderEpoch,
+        key: Option<&[u8]>,
+        value: &[u8],
+    ) -> Result<()> {
+        let mut batch = BatchBuilder::new().base_offset(log.end()).leader_epoch(epoch);
+        let pushed =
+            batch.push(&NewRecord { timestamp: self.job.now, key, value: Some(value), headers: &[] });
+        let batch = pushed.and_then(|()| batch.build()).map_err(io::Error::other);
+        let batch = batch
+            .and_then(|it| RecordBatch::parse(it).map_err(io::Error::other))
+            .map_err(failed(self.dir))?;
+        Ok(log.append(batch.header(), batch.bytes())?)
+    }
+
+    /// Writes what Kafka knows about a partition besides its segments.
+    fn describe(&mut self, topic: &str, id: TopicId, index: usize, log: &WrittenLog) -> Result<()> {
+        self.starts += &format!("{topic} {index} {}\n", log.start);
+        self.ends += &format!("{topic} {index} {}\n", log.end);
+        write_partition_files(&self.dir.join(format!("{topic}-{index}")), id, log)
+    }
+}
+
+fn write_partition_files(dir: &Path, id: TopicId, log: &WrittenLog) -> Result<()> {
+    write_file(&dir.join(log_dir::PARTITION_METADATA), &format!("version: 0\ntopic_id: {id}\n"))?;
+    let epochs: String = log.epochs().iter().map(|(epoch, start)| format!("{epoch} {start}\n")).collect();
+    if !epochs.is_empty() {
+        write_file(&dir.join("leader-epoch-checkpoint"), &checkpoint_text(&epochs))?;
+    }
+    Ok(sync_dir(dir)?)
+}
+
+fn write_file(path: &Path, text: &str) -> Result<()> {
+    let mut file = File::create_new(path).map_err(failed(path))?;
+    Ok(file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed(path))?)
+}
+
+fn server_properties(dir: &Path, node_id: i32) -> String {
+    // Java reads the file as Latin-1.
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    let dir: String = dir.to_string_lossy().encode_utf16().map(escape).collect();
+    format!(
+        "# The exported files need these settings. The path and the address may change.
+process.roles=broker,controller
+node.id={node_id}
+controller.quorum.voters={node_id}@127.0.0.1:9093
+log.dirs={dir}
+
+# One broker that only this machine can reach.
+listeners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093
+controller.listener.names=CONTROLLER
+offsets.topic.replication.factor=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+share.coordinator.state.topic.replication.factor=1
+share.coordinator.state.topic.min.isr=1
+"
+    )
+}

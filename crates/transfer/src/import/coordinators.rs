@@ -1,0 +1,77 @@
+//! The state of Kafka's coordinators: committed offsets, and the outcomes of transactions without a marker.
+
+use std::cell::OnceCell;
+
+use ottla_records::{PartitionIndex, ProducerId};
+use ottla_storage::{OffsetKey, OffsetRow};
+use ottla_storage_local::offline::GroupOffsets;
+
+use super::cluster::Cluster;
+use crate::{
+    Result,
+    kafka::{
+        log::{Event, records},
+        offsets::{self, Offsets},
+        transactions::{self, Committing},
+    },
+};
+
+/// Reads the internal topics of a cluster.
+pub(super) struct Coordinators<'a> {
+    cluster: &'a Cluster<'a>,
+    /// Read only if a transaction is open.
+    committing: OnceCell<Committing>,
+}
+
+impl<'a> Coordinators<'a> {
+    pub(super) fn new(cluster: &'a Cluster<'a>) -> Self {
+        Self { cluster, committing: OnceCell::new() }
+    }
+
+    /// Whether Kafka has decided to commit the open transaction of this producer.
+    pub(super) fn is_committed(&self, producer: ProducerId) -> Result<bool> {
+        if let Some(committing) = self.committing.get() {
+            return Ok(committing.contains(producer));
+        }
+        let mut committing = Committing::default();
+        for log in self.cluster.logs(transactions::TOPIC)?.iter().flatten() {
+            log.read(&mut |event| match event {
+                Event::Batch(batch) => records(&log.dir, batch, &mut |record| committing.apply(record)),
+                other => self.cluster.report(other),
+            })?;
+        }
+        Ok(self.committing.get_or_init(|| committing).contains(producer))
+    }
+
+    /// The committed offsets of the wanted topics.
+    pub(super) fn offsets(&self) -> Result<GroupOffsets> {
+        let (Cluster { job, ids, .. }, mut groups) = (self.cluster, GroupOffsets::new());
+        for log in self.cluster.logs(offsets::TOPIC)?.iter().flatten() {
+            let mut offsets = Offsets::default();
+            log.read(&mut |event| match event {
+                Event::Batch(batch) => offsets.apply(&log.dir, batch),
+                other => self.cluster.report(other),
+            })?;
+            while let Some(producer) = offsets.open_transaction() {
+                offsets.end_transaction(producer, self.is_committed(producer)?);
+            }
+            for ((group, name, index), commit) in offsets.committed {
+                if let Some(&topic) = ids.get(&name)
+                    && job.wants(&name)
+                    && (commit.topic_id.is_zero() || commit.topic_id == topic)
+                {
+                    groups.entry(group).or_default().push(OffsetRow {
+                        key: OffsetKey { topic, partition: PartitionIndex(index) },
+                        topic_name: name.into(),
+                        offset: commit.offset,
+                        leader_epoch: commit.leader_epoch,
+                        metadata: commit.metadata,
+                        committed_at: job.now,
+                        expires_at: None,
+                    });
+                }
+            }
+        }
+        Ok(groups)
+    }
+}

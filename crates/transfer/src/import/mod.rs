@@ -1,0 +1,199 @@
+//! Copies Kafka's topics into a data directory. Everything but their records is read before the first write.
+
+mod cluster;
+mod coordinators;
+
+use std::{collections::BTreeSet, path::PathBuf};
+
+use ottla_engine::{PARTITIONS_MAX, metric_name};
+use ottla_records::{LeaderEpoch, Offset};
+use ottla_storage::{SecurityChange, TopicRow, TopicState};
+use ottla_storage_local::offline::{AdoptedState, Adoption, LogWriter};
+
+use self::{cluster::Cluster, coordinators::Coordinators};
+use crate::{
+    Job, Result, Summary,
+    TransferError::Refused,
+    check_outside,
+    copied::{Copied, finish_log},
+    counted,
+    kafka::{
+        log::{Event, KafkaLog},
+        log_dir,
+    },
+    settings,
+};
+
+/// Without a metadata log, this many producer ids after the greatest one in the logs are skipped. Kafka may have given
+/// them to producers that have not written to these logs.
+const UNSEEN_PRODUCERS: i64 = 1 << 32;
+
+/// Adds the topics in `sources`, the directories of one stopped cluster, to a new or existing data directory. With
+/// `accepts_loss`, damaged and missing records are reported and skipped.
+///
+/// # Errors
+/// See [`TransferError`](crate::TransferError). The data directory then has the topics that it had before.
+pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<Summary> {
+    sources.iter().try_for_each(|source| check_outside(job.data, source))?;
+    if job.data.join(log_dir::META).exists() {
+        return Err(Refused(format!(
+            "{} has Kafka's files: give --data another directory",
+            job.data.display()
+        )));
+    }
+    let cluster = &Cluster::open(job, sources, accepts_loss)?;
+    job.check_found(&|name| job.wants(name) && cluster.ids.contains_key(name))?;
+    let mut topics = Vec::new();
+    for (name, &id) in cluster.ids.iter().filter(|(name, _)| job.wants(name)) {
+        let settings = settings::for_ottla(job, name, &cluster.settings(name));
+        let row = TopicRow { id, name: name.clone(), logs: Vec::new(), settings, state: TopicState::Live };
+        topics.push((row, cluster.logs(name)?));
+    }
+    let coordinators = Coordinators::new(cluster);
+    let state = AdoptedState {
+        offsets: coordinators.offsets()?,
+        cluster_id: cluster.dirs.first().and_then(|dir| dir.cluster_id.clone()),
+        next_producer_id: cluster.metadata.next_producer_id,
+        ..AdoptedState::default()
+    };
+    let target = Adoption::begin(job.data)?;
+    let mut import =
+        Import { job, cluster, coordinators, target, state, copied: Copied::default(), last_epoch: 0 };
+    // If the new logs stay, the next start or import removes them.
+    import.copy(topics).inspect_err(|_| drop(import.target.discard()))?;
+    import.target.commit(&import.state, LeaderEpoch(import.last_epoch + 1))?;
+    settings::note_default_retention(job, &mut import.state.topics.iter().map(|topic| &topic.settings));
+    Ok(import.copied.summary)
+}
+
+/// A topic that has no log ids yet, and the sources of its partitions.
+type PlannedTopic = (TopicRow, Vec<Option<KafkaLog>>);
+
+struct Import<'a> {
+    job: &'a Job<'a>,
+    cluster: &'a Cluster<'a>,
+    coordinators: Coordinators<'a>,
+    target: Adoption,
+    state: AdoptedState,
+    copied: Copied,
+    /// The greatest leader epoch that a client can have seen.
+    last_epoch: i32,
+}
+
+impl Import<'_> {
+    fn copy(&mut self, topics: Vec<PlannedTopic>) -> Result<()> {
+        let partitions = check_fit(&self.target.topics()?, &topics)?;
+        let mut ids = self.target.reserve(partitions)?.into_iter();
+        for (mut topic, sources) in topics {
+            topic.logs.extend(ids.by_ref().take(sources.len()));
+            self.copy_topic(&topic, &sources)?;
+            self.state.topics.push(topic);
+        }
+        if self.cluster.metadata.next_producer_id == 0 && self.state.next_producer_id > 0 {
+            self.state.next_producer_id += UNSEEN_PRODUCERS;
+        }
+        self.copied.fit_offsets(self.job, &mut self.state.offsets);
+        self.copy_security()?;
+        // Without a lock file, nothing has kept Kafka from starting meanwhile.
+        self.cluster.dirs.iter().try_for_each(|dir| log_dir::lock(&dir.path).map(drop))
+    }
+
+    fn copy_topic(&mut self, topic: &TopicRow, sources: &[Option<KafkaLog>]) -> Result<()> {
+        let interval = topic.settings.get("index.interval.bytes").and_then(|bytes| bytes.parse().ok());
+        let is_compacted =
+            topic.settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        let mut logs = Vec::new();
+        for (index, (&id, source)) in topic.logs.iter().zip(sources).enumerate() {
+            let name = format!("{}-{index}", topic.name);
+            let mut log =
+                self.target.create_log(id, source.as_ref().map_or(Offset::ZERO, |it| it.start), interval)?;
+            let missing = source.as_ref().map_or(Ok(0), |source| self.copy_batches(source, &mut log))?;
+            if missing > 0 && !is_compacted {
+                let missing = counted(missing, "offset");
+                self.job.note(&format!("{name} lacks {missing}: it was compacted, or has lost records"));
+            }
+            let log =
+                finish_log(self.job, &name, log, &|producer| self.coordinators.is_committed(producer.id))?;
+            let listed = self.cluster.metadata.topics[&topic.id].partitions[&index].leader_epoch;
+            self.last_epoch = self.last_epoch.max(listed).max(log.last_epoch().0);
+            self.target.add_log(id, &log);
+            logs.push(log);
+        }
+        self.copied.add(self.job, &topic.name, topic.id, logs);
+        Ok(())
+    }
+
+    /// Returns the number of offsets between the batches.
+    fn copy_batches(&mut self, source: &KafkaLog, log: &mut LogWriter) -> Result<u64> {
+        let (mut missing, mut last_base) = (0, Offset::ZERO);
+        let mut fill = |log: &mut LogWriter, next: Offset| {
+            missing += u64::try_from(next.0 - log.end().0).unwrap_or(0);
+            log.fill_to(next)
+        };
+        source.read(&mut |event| {
+            match event {
+                Event::Segment(base) => {
+                    last_base = base;
+                    log.roll();
+                }
+                Event::Batch(batch) => {
+                    let header = batch.header();
+                    self.state.next_producer_id = self.state.next_producer_id.max(header.producer_id.0 + 1);
+                    fill(log, header.base_offset)?;
+                    log.append(header, batch.bytes())?;
+                }
+                fault => self.cluster.report(fault)?,
+            }
+            Ok(())
+        })?;
+        // The offsets of lost records at the end are not used again, as far as the last segment could have had them.
+        fill(log, source.recovery_point.clamp(last_base, last_base.plus(i32::MAX.into())))?;
+        Ok(missing)
+    }
+
+    fn copy_security(&mut self) -> Result<()> {
+        let metadata = &self.cluster.metadata;
+        if metadata.has_more {
+            self.job.note("quotas, delegation tokens, and settings of groups and client metrics stay behind");
+        }
+        if metadata.users.is_empty() && metadata.acls.is_empty() {
+            return Ok(());
+        }
+        if !self.job.topics.is_empty() {
+            self.job.note("users and ACLs stay behind, because of --topic");
+        } else if self.target.has_security()? {
+            self.job.note("users and ACLs stay behind, because the data directory has its own");
+        } else {
+            self.job
+                .note("users and ACLs act only if the new broker has a SASL listener and checks permissions");
+            self.state.security.extend(metadata.users.values().cloned().map(SecurityChange::SetUser));
+            self.state.security.extend(metadata.acls.values().cloned().map(SecurityChange::AddAcl));
+            self.copied.summary.passwords = metadata.users.len() as u64;
+            self.copied.summary.acls = metadata.acls.len() as u64;
+        }
+        Ok(())
+    }
+}
+
+/// Checks that a broker could create the `new` topics beside the `present` ones. Returns their number of partitions.
+fn check_fit(present: &[TopicRow], new: &[PlannedTopic]) -> Result<u32> {
+    // A topic takes its name and its id. No name has a space.
+    let keys = |topic: &TopicRow| [metric_name(&topic.name), format!("id {}", topic.id)];
+    let mut taken = BTreeSet::new();
+    taken.extend(new.iter().flat_map(|(topic, _)| keys(topic)));
+    let live = || present.iter().filter(|topic| topic.state == TopicState::Live);
+    if let Some(TopicRow { name, .. }) =
+        live().find(|topic| keys(topic).iter().any(|key| taken.contains(key)))
+    {
+        return Err(Refused(format!(
+            "the data directory already has the topic {name}: delete it, or choose others with --topic"
+        )));
+    }
+    let partitions = new.iter().map(|(_, sources)| sources.len()).sum::<usize>();
+    if partitions + live().map(|topic| topic.logs.len()).sum::<usize>() > PARTITIONS_MAX {
+        return Err(Refused(format!(
+            "a broker has at most {PARTITIONS_MAX} partitions: choose topics with --topic"
+        )));
+    }
+    Ok(partitions as u32)
+}

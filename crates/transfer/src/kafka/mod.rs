@@ -1,0 +1,36 @@
+//! The files in a log directory of Apache Kafka.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `log_dir` | `meta.properties`, the lock, the checkpoints, and the directories of partitions |
+//! | `log`, `segment` | the batches of a partition |
+//! | `metadata`, `metadata_log`, `security` | the records of `__cluster_metadata` (KRaft) |
+//! | `offsets`, `transactions` | the records of `__consumer_offsets` and `__transaction_state` |
+//! | `fields` | the encoding of all these records |
+
+mod fields;
+pub(crate) mod log;
+pub(crate) mod log_dir;
+pub(crate) mod metadata;
+pub(crate) mod metadata_log;
+pub(crate) mod offsets;
+mod security;
+mod segment;
+pub(crate) mod transactions;
+
+/// Greater offsets and producer ids count as damage. The rest of the range leaves room to go on counting.
+const NUMBER_MAX: i64 = 1 << 62;
+/// The same for leader epochs.
+const EPOCH_MAX: i32 = 1 << 30;
+
+/// Whether Kafka keeps its own state in this topic.
+pub(crate) fn is_internal(topic: &str) -> bool {
+    [
+        offsets::TOPIC,
+        transactions::TOPIC,
+        "__cluster_metadata",
+        "__share_group_state",
+        "__remote_log_metadata",
+    ]
+    .contains(&topic)
+}

@@ -1,0 +1,132 @@
+//! Moves topics between the files of a stopped Apache Kafka and a data directory of Ottla: [`import`] and [`export`].
+//! `docs/import-export.md` describes what they copy.
+//!
+//! Architecture invariants: the source is only read. Batches keep their offsets and bytes. Memory grows with the number of
+//! partitions and committed offsets, but not with the records. No content of a file becomes a path without a check.
+
+mod copied;
+mod export;
+mod import;
+mod kafka;
+mod settings;
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
+
+use ottla_records::TimestampMs;
+use ottla_storage::Random;
+use ottla_storage_local::offline::OfflineError;
+use thiserror::Error;
+
+pub use self::{export::export, import::import};
+
+/// What both an import and an export need.
+pub struct Job<'a> {
+    /// Ottla's data directory.
+    pub data: &'a Path,
+    /// The topics to copy. Empty for all topics, users and ACLs.
+    pub topics: &'a [String],
+    /// The current time.
+    pub now: TimestampMs,
+    /// The source of new ids.
+    pub random: &'a dyn Random,
+    /// Gets a line for each copied topic, and notes about everything that changes or stays behind.
+    pub print: &'a dyn Fn(&str),
+}
+
+/// How much was copied.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Summary {
+    /// The number of topics.
+    pub topics: u64,
+    /// The length of their batches.
+    pub bytes: u64,
+    /// The number of groups with committed offsets.
+    pub groups: u64,
+    /// The number of SCRAM passwords.
+    pub passwords: u64,
+    /// The number of ACLs.
+    pub acls: u64,
+}
+
+/// Why nothing was copied.
+#[derive(Debug, Error)]
+pub enum TransferError {
+    /// The directories or topics do not allow it. The text says what to do.
+    #[error("{0}")]
+    Refused(String),
+    /// Records are damaged or missing in Kafka's directories.
+    #[error("{0}. Nothing was imported; --accept-loss imports what is left")]
+    Loss(String),
+    /// One of Kafka's files cannot be understood.
+    #[error("{} is damaged, or from an unknown version of Kafka: {what}", path.display())]
+    Invalid {
+        /// The file or its directory.
+        path: PathBuf,
+        /// The problem.
+        what: String,
+    },
+    /// A disk has failed, or the data directory cannot be used.
+    #[error(transparent)]
+    Storage(#[from] OfflineError),
+}
+
+type Result<T, E = TransferError> = std::result::Result<T, E>;
+
+impl TransferError {
+    fn invalid(path: &Path, what: &str) -> Self {
+        Self::Invalid { path: path.into(), what: what.into() }
+    }
+}
+
+impl Job<'_> {
+    fn note(&self, text: &str) {
+        (self.print)(&format!("note: {text}"));
+    }
+
+    fn wants(&self, topic: &str) -> bool {
+        !kafka::is_internal(topic) && (self.topics.is_empty() || self.topics.iter().any(|it| it == topic))
+    }
+
+    /// Checks that each named topic was found.
+    fn check_found(&self, is_found: &dyn Fn(&str) -> bool) -> Result<()> {
+        match self.topics.iter().find(|name| !is_found(name)) {
+            Some(name) => {
+                Err(TransferError::Refused(format!("there is no topic {name}, or it is an internal one")))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} with {}, the offsets of {}, {} and {}",
+            counted(self.topics, "topic"),
+            counted(self.bytes, "byte"),
+            counted(self.groups, "group"),
+            counted(self.passwords, "password"),
+            counted(self.acls, "ACL"),
+        )
+    }
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Checks that `target`, which may be missing, does not lie in `source`.
+fn check_outside(target: &Path, source: &Path) -> Result<()> {
+    let existing = Path::new(".").join(target).ancestors().find_map(|it| it.canonicalize().ok());
+    if existing.zip(source.canonicalize().ok()).is_some_and(|(target, source)| target.starts_with(source)) {
+        let (target, source) = (target.display(), source.display());
+        return Err(TransferError::Refused(format!(
+            "{target} lies in the source {source}: use another directory"
+        )));
+    }
+    Ok(())
+}

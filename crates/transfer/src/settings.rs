@@ -1,0 +1,78 @@
+//! Which settings a topic takes along.
+
+use ottla_engine::settings::{TOPIC, TopicSettings};
+use ottla_storage::StoredSettings;
+
+use crate::Job;
+
+const RETENTION: &str = "retention.ms";
+
+/// Adds the defaults that clients have set on brokers to a topic's own settings. Earlier `brokers` have precedence.
+pub(crate) fn with_defaults(mut own: StoredSettings, brokers: &[Option<&StoredSettings>]) -> StoredSettings {
+    for setting in TOPIC.iter().filter(|it| it.acts) {
+        // The later names have other units, and only a configuration file can set them.
+        if let Some(value) = brokers.iter().flatten().find_map(|broker| broker.get(*setting.broker.first()?))
+        {
+            own.entry(setting.name.into()).or_insert_with(|| value.clone());
+        }
+    }
+    own
+}
+
+/// The settings of a topic whose real ones are unknown. No record may be deleted because of that.
+pub(crate) fn keep_everything() -> StoredSettings {
+    let mut settings = StoredSettings::new();
+    settings.insert(RETENTION.into(), "-1".into());
+    settings
+}
+
+/// The settings that Ottla accepts. Names the others.
+pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> StoredSettings {
+    let mut kept = StoredSettings::new();
+    for (name, value) in given {
+        match TopicSettings::validate(
+            kept.iter().chain([(name, value)]).map(|(name, value)| (name, Some(value))),
+        ) {
+            Ok(valid) => kept = valid.to_stored(),
+            Err(_) => job.note(&format!(
+                "{topic}: dropped {}={}, which Ottla does not accept",
+                name.escape_debug(),
+                value.escape_debug()
+            )),
+        }
+    }
+    if ["cleanup.policy", RETENTION].iter().any(|name| given.contains_key(*name) && !kept.contains_key(*name))
+    {
+        job.note(&format!("{topic}: set {RETENTION}=-1, so that no records are deleted"));
+        kept.extend(keep_everything());
+    }
+    kept
+}
+
+/// The settings that suit a single broker of Kafka 3.9 and 4. Names the others.
+pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -> StoredSettings {
+    given.retain(|name, value| {
+        let why = match name.as_str() {
+            "internal.segment.bytes" | "message.downconversion.enable" => "not every version of Kafka has",
+            "min.insync.replicas" if value != "1" => "needs several brokers",
+            _ => return true,
+        };
+        job.note(&format!("{topic}: dropped {name}={value}, which {why}"));
+        false
+    });
+    given
+}
+
+/// Warns if the new broker's default decides when records are deleted. The old default was in a configuration file.
+pub(crate) fn note_default_retention(job: &Job<'_>, topics: &mut dyn Iterator<Item = &StoredSettings>) {
+    let deletes =
+        |it: &StoredSettings| it.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
+    let count = topics.filter(|it| deletes(it) && !it.contains_key(RETENTION)).count();
+    if count > 0 {
+        job.note(&format!(
+            "the new broker deletes records after 7 days in {} without {RETENTION}. If the old broker's configuration \
+             had log.retention.* or log.cleanup.policy, set the same before the first start",
+            crate::counted(count as u64, "topic")
+        ));
+    }
+}

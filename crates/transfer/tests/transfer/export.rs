@@ -1,0 +1,112 @@
+//! Exports, which the import reads back.
+
+use std::{fs, path::PathBuf};
+
+use ottla_records::{BatchHeader, Outcome, ProducerInstance};
+use ottla_storage::{
+    Appender, LogSettings, Produced, Stamp, Storage, TopicStore, TransactionChange, TransactionRow,
+    TransactionStore,
+};
+use ottla_transfer::{export, import};
+
+use crate::{kafka::*, ottla::*};
+
+fn target(ottla: &Ottla) -> PathBuf {
+    ottla.root.path().join("kafka")
+}
+
+fn round_trip(ottla: &Ottla, topics: &[&str]) -> Ottla {
+    let (copy, before) = (Ottla::new(), files(&ottla.data));
+    ottla.run(topics, |job| export(job, &target(ottla), 7)).unwrap();
+    assert!(files(&ottla.data) == before);
+    copy.run(&[], |job| import(job, &[target(ottla)], false)).unwrap();
+    copy
+}
+
+#[tokio::test]
+async fn the_records_of_every_format_survive() {
+    for name in ["v1", "v2", "v3", "v4", "cleaned"] {
+        let ottla = golden(name);
+        let (copy, original) = (round_trip(&ottla, &[]).read().await, ottla.read().await);
+        assert!(copy.keys().eq(original.keys()));
+        for (copy, original) in copy.values().zip(original.values()) {
+            let added = copy.batches.strip_prefix(&original.batches[..]).unwrap();
+            assert!(added.iter().all(|batch| BatchHeader::parse(batch).unwrap().is_control()));
+            let before_open =
+                |it: &Seen| Vec::from_iter(it.aborted.iter().copied().filter(|it| it.0 < original.bounds.1));
+            assert_eq!(before_open(copy), before_open(original));
+            assert!(!added.is_empty() || copy == original);
+        }
+    }
+}
+
+#[test]
+fn the_state_survives() {
+    let kafka = Kafka::with(&["t", "u", "__consumer_offsets"]);
+    kafka.metadata(6, &[setting("t", "retention.ms", Some("5")), acl(1, "User:a"), user("a")]);
+    kafka.segment("t-0", 0, &[in_transaction(0, 7)]);
+    kafka.segment(
+        "__consumer_offsets-0",
+        0,
+        &[keyed(0, None, &commit_key("g"), Some(&commit_value(3, 1, 3)))],
+    );
+    let state = |ottla: &Ottla| {
+        let it = ottla.stored();
+        (it.offsets().unwrap(), it.topics, it.security, it.cluster_id, it.next_producer_id)
+    };
+    let ottla = Ottla::imported(&kafka);
+    assert_eq!(state(&round_trip(&ottla, &[])), state(&ottla));
+    let (offsets, topics, security, ..) = state(&round_trip(&Ottla::imported(&kafka), &["u"]));
+    assert_eq!((offsets.len(), topics.len(), security.users.len()), (0, 1, 0));
+}
+
+#[tokio::test]
+async fn only_a_decided_transaction_is_committed() {
+    let ottla = Ottla::imported(&Kafka::with(&["t"]));
+    let id = ottla.stored().topics[0].logs[0];
+    let broker = ottla.start();
+    let (log, (appender, mut deliveries)) = (broker.open_log(id, LogSettings::default()), broker.appender());
+    // The last producer has begun another transaction after its commit.
+    for (id, previous, outcome) in
+        [(1, None, None), (2, None, Some(Outcome::Commit)), (3, Some(0), Some(Outcome::Commit))]
+    {
+        let batch = in_transaction(0, id);
+        let header = BatchHeader::parse(&batch).unwrap();
+        let _ticket = appender.append(&log, Produced { bytes: batch.into(), header, stamp: Stamp::Keep });
+        assert!(deliveries.recv().await.unwrap().answers[0].1.is_ok());
+        let row = TransactionRow {
+            id: id.to_string().into(),
+            producer: ProducerInstance::new(id, 0),
+            previous: previous.map(|id| ProducerInstance::new(id, 9)),
+            is_previous_fenced: false,
+            timeout_ms: 1000,
+            started_at: Some(NOW),
+            outcome,
+            updated_at: NOW,
+        };
+        broker
+            .groups()
+            .change_transaction(TransactionChange { row, partitions: Vec::new(), offsets: None })
+            .await
+            .unwrap();
+    }
+    broker.topics().reserve_producer_ids(10).await.unwrap();
+    says(ottla.run(&[], |job| export(job, &target(&ottla), 1)).unwrap_err(), "in use");
+    broker.close().await.unwrap();
+    let seen = &round_trip(&ottla, &[]).read().await["t-0"];
+    assert_eq!((seen.bounds, &seen.aborted[..]), ((0, 6), &[(0, 1), (2, 3)][..]));
+}
+
+#[test]
+fn a_failed_export_removes_only_its_own_files() {
+    let kafka = Kafka::with(&["t"]);
+    kafka.segment("t-0", 0, &[batch(0), batch(1)]);
+    let (ottla, before) = (Ottla::imported(&kafka), files(&kafka.path()));
+    says(ottla.run(&[], |job| export(job, &kafka.path(), 1)).unwrap_err(), "is not empty");
+    assert_eq!(files(&kafka.path()), before);
+    for rest in [&[][..], &batch(1)[..70]] {
+        fs::write(ottla.data.join("logs/1/00000000000000000000.log"), [&batch(0), rest].concat()).unwrap();
+        says(ottla.run(&[], |job| export(job, &target(&ottla), 1)).unwrap_err(), "damaged at offset 1");
+        assert_eq!(target(&ottla).read_dir().unwrap().count(), 0);
+    }
+}

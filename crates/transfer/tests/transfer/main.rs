@@ -1,0 +1,8 @@
+//! Imports from directories that the tests build byte by byte, and round trips. `compat/suites/transfer.sh` uses real ones.
+
+mod export;
+mod kafka;
+mod logs;
+mod ottla;
+mod state;
+mod target;

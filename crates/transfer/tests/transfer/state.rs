@@ -1,0 +1,150 @@
+//! The topics, settings, offsets and users of an import.
+
+use ottla_records::{
+    LeaderEpoch,
+    Outcome::{Abort, Commit},
+    TopicId,
+};
+use ottla_transfer::import;
+
+use crate::{kafka::*, ottla::*};
+
+fn topics(ottla: &Ottla) -> Vec<String> {
+    ottla
+        .stored()
+        .topics
+        .iter()
+        .map(|it| format!("{} {} {:?}", it.name, it.logs.len(), it.settings))
+        .collect()
+}
+
+#[test]
+fn the_metadata_log_continues_its_snapshot() {
+    let (kafka, ottla) = (Kafka::new(1), Ottla::new());
+    let [begin, end, abort] = [23, 24, 25].map(|kind| record(kind, &[]));
+    let set = |name, value| setting("t", name, Some(value));
+    kafka.snapshot(
+        11,
+        &[
+            topic("t", 1),
+            partition(1, 0, &[1]),
+            set("segment.ms", "1"),
+            setting("", "log.retention.ms", Some("9")),
+        ],
+    );
+    let log = [
+        vec![topic("before-the-snapshot", 7), record(9, &[&[1; 16]])],
+        vec![begin.clone(), topic("t", 2), partition(2, 0, &[1]), set("cleanup.policy", "compact"), end],
+        vec![begin.clone(), set("cleanup.policy", "delete"), abort],
+        vec![set("flush.ms", "1"), setting("t", "flush.ms", None), set("message.format.version", "2.8")],
+        vec![
+            record(15, &[&[0; 12], &3000_i64.to_be_bytes()]),
+            record(99, &[]),
+            begin,
+            topic("unfinished", 3),
+        ],
+    ];
+    kafka.segment("t-0", 0, &[batch(0)]);
+    kafka.metadata(10, &log.concat());
+    says(ottla.import(&[&kafka]).unwrap(), "t: dropped message.format.version=2.8");
+    assert_eq!(topics(&ottla), [r#"t 1 {"cleanup.policy": "compact", "retention.ms": "9"}"#]);
+    let stored = ottla.stored();
+    assert_eq!(
+        (stored.topics[0].id, stored.next_producer_id, stored.epoch),
+        (TopicId([2; 16]), 3000, LeaderEpoch(6))
+    );
+    assert_eq!(stored.cluster_id.unwrap(), "theirs");
+}
+
+#[test]
+fn unusable_metadata_is_always_refused() {
+    for (base, value, message) in [
+        (3, record(20, &[]), "offset 2 is missing"),
+        (2, topic("../outside", 2), "unreadable record"),
+        (2, [&[1, 2, 1], &topic("newer", 2)[3..]].concat(), "unknown version"),
+        (2, partition(1, 2, &[1]), "topic t lacks a partition"),
+    ] {
+        let kafka = Kafka::with(&["t"]);
+        kafka.metadata(base, &[value]);
+        says(Ottla::new().import_the_rest(&kafka).unwrap_err(), message);
+    }
+}
+
+#[test]
+fn with_zookeeper_the_directories_tell_the_topics() {
+    let (kafka, ottla) = (Kafka::new(1), Ottla::new());
+    kafka.write("meta.properties", "version=0\nbroker.id=1\n");
+    kafka.write("a-1-0/partition.metadata", "version: 0\ntopic_id: AgICAgICAgICAgICAgICAg");
+    kafka.segment("b-1", 0, &[batch(0)]);
+    kafka.segment("b-2.abc-delete", 0, &[]);
+    says(ottla.import(&[&kafka]).unwrap_err(), "b-0 is missing");
+    says(ottla.import(&[&kafka, &Kafka::new(2)]).unwrap_err(), "different clusters");
+    kafka.segment("b-0", 0, &[]);
+    says(ottla.import(&[&kafka]).unwrap(), "settings, users and ACLs stay behind");
+    assert_eq!(topics(&ottla), [r#"a-1 1 {"retention.ms": "-1"}"#, r#"b 2 {"retention.ms": "-1"}"#]);
+    assert_eq!(ottla.stored().topics[0].id, TopicId([2; 16]));
+}
+
+#[test]
+fn groups_get_their_last_committed_offsets() {
+    let kafka = Kafka::with(&["t", "__consumer_offsets", "__transaction_state"]);
+    kafka.segment("t-0", 0, &[batch(0), batch(1), in_epoch(8, batch(2))]);
+    kafka.segment("__transaction_state-0", 0, &[transaction_state(0, 4, 2)]);
+    let commit = |at, producer, group, offset| {
+        keyed(at, producer, &commit_key(group), Some(&commit_value(3, offset, 3)))
+    };
+    let versions = [0, 1, 2, 3, 4]
+        .map(|it| keyed(it.into(), None, &commit_key(&format!("v{it}")), Some(&commit_value(it, 1, 3))));
+    let mut other_id = commit_value(4, 1, 3);
+    *other_id.last_mut().unwrap() = 9;
+    let log = [
+        versions.concat(),
+        commit(5, None, "deleted", 1),
+        keyed(6, None, &commit_key("deleted"), None),
+        commit(7, Some(1), "committed", 2),
+        commit(8, Some(1), "overtaken", 2),
+        commit(9, None, "overtaken", 1),
+        commit(10, Some(2), "v3", 2),
+        marker(11, 1, Commit),
+        marker(12, 2, Abort),
+        commit(13, Some(3), "open", 2),
+        commit(14, Some(4), "decided", 2),
+        commit(15, None, "beyond", 99),
+        keyed(16, None, &commit_key("earlier topic"), Some(&other_id)),
+        keyed(17, None, &[0, 2, 0, 1, b'g'], Some(b"members")),
+    ];
+    kafka.segment("__consumer_offsets-0", 0, &log);
+    let ottla = Ottla::imported(&kafka);
+    let groups = ottla.stored().offsets().unwrap();
+    assert!(groups.values().flatten().all(|row| row.metadata == "m" && row.committed_at == NOW));
+    let found = Vec::from_iter(
+        groups.iter().map(|(group, rows)| format!("{group} {} {}", rows[0].offset, rows[0].leader_epoch)),
+    );
+    assert_eq!(
+        found.join(", "),
+        "beyond 3 -1, committed 2 3, decided 2 3, overtaken 1 3, v0 1 -1, v1 1 -1, v2 1 -1, v3 1 3, v4 1 3"
+    );
+    assert_eq!(ottla.stored().epoch, LeaderEpoch(9));
+}
+
+#[test]
+fn users_and_acls_come_only_with_a_whole_cluster_and_replace_none() {
+    let kafka = Kafka::with(&["t"]);
+    let removals = [record(19, &[&[2; 16]]), record(22, &[&compact("b"), &[1]])];
+    kafka.metadata(2, &[&[acl(1, "User:a"), acl(2, "User:b"), user("a"), user("b")][..], &removals].concat());
+    let ottla = Ottla::imported(&kafka);
+    let other = Kafka::new(1);
+    other.metadata(0, &[user("c")]);
+    says(ottla.import(&[&other]).unwrap(), "has its own");
+    let security = ottla.stored().security;
+    let ([user], [acl]) = (&security.users[..], &security.acls[..]) else { panic!("{security:?}") };
+    assert_eq!((&*user.name, user.iterations, user.stored_key[0], user.server_key[0]), ("a", 4096, 7, 8));
+    assert_eq!(
+        [&acl.principal, &acl.permission, &acl.operation, &acl.pattern_type],
+        ["User:a", "DENY", "READ", "PREFIXED"]
+    );
+    says(
+        Ottla::new().run(&["t"], |job| import(job, &[kafka.path()], false)).unwrap(),
+        "0 passwords and 0 ACLs",
+    );
+}
