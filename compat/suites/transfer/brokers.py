@@ -1,0 +1,134 @@
+"""Starts and stops Apache Kafka, ZooKeeper and Ottla, in the working directory and on free ports of 127.0.0.1."""
+from __future__ import annotations
+
+import os
+import random
+import socket
+import subprocess
+import time
+from pathlib import Path
+from typing import Callable
+
+CACHE = Path(os.environ["CACHE"])
+LOG4J = Path("log4j2.properties").resolve()
+AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"]
+SMALL = [
+    "group.initial.rebalance.delay.ms=0", "log.cleaner.backoff.ms=200", "log.cleaner.dedupe.buffer.size=4000000",
+    "offsets.topic.replication.factor=1", "transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
+    "transaction.state.log.num.partitions=2",
+]
+# Below the range of outgoing connections, which could take a port before a slow broker does.
+PORTS = iter(random.sample(range(20000, 30000), 1000))
+started: list[Server] = []
+
+
+def free_port() -> int:
+    for port in PORTS:
+        with socket.socket() as probe:
+            try:
+                probe.bind(("127.0.0.1", port))
+                return port
+            except OSError:
+                pass
+    raise OSError("no free port")
+
+
+def wait_for(what: str, is_done: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 120
+    while not is_done():
+        assert time.monotonic() < deadline, f"waited in vain for {what}"
+        time.sleep(0.2)
+
+
+def java(version: str, *arguments: str) -> list[str]:
+    return ["java", "-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Dlog4j2.configurationFile={LOG4J}",
+            "-cp", f"{CACHE}/kafka/libs-{version}/*", *arguments]
+
+
+def run(command: list[str], code: int = 0) -> str:
+    done = subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=300, check=False)
+    assert done.returncode == code, f"exit code {done.returncode}: {done.stdout}"
+    return done.stdout
+
+
+def storage(*arguments: str, code: int = 0) -> str:
+    return run([os.environ["OTTLA"], "storage", *arguments], code)
+
+
+class Server:
+    """A process that listens on `address`. Brokers also have SCRAM on `sasl`."""
+
+    process: subprocess.Popen[bytes]
+
+    def __init__(self, name: str) -> None:
+        self.port = free_port()
+        self.address, self.sasl, self.controller = (f"127.0.0.1:{it}" for it in (self.port, free_port(), free_port()))
+        self.log = CACHE / "logs" / f"transfer-{Path.cwd().name}-{name}.broker"
+        self.log.write_text("")
+        self.command: list[str] = []
+
+    def start(self) -> Server:
+        with self.log.open("a") as log:
+            self.process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *self.command], stdout=log, stderr=log)
+        started.append(self)
+        wait_for(self.log.name, self.listens)
+        return self
+
+    def listens(self) -> bool:
+        assert self.process.poll() is None, f"see {self.log.name}"
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
+    def stop(self, kill: bool = False) -> None:
+        (self.process.kill if kill else self.process.terminate)()
+        self.process.wait(120)
+
+    def configure(self, version: str, lines: list[str]) -> str:
+        file = Path(f"{self.port}.properties")
+        file.write_text("\n".join([*SMALL, *lines]))
+        self.command = java(version, "kafka.Kafka", str(file))
+        return str(file)
+
+    def listeners(self, controller: Server) -> list[str]:
+        own = f",CONTROLLER://{self.controller}" if controller is self else ""
+        return [
+            *AUTHORIZER, f"listeners=PLAINTEXT://{self.address},SASL_PLAINTEXT://{self.sasl}{own}",
+            f"controller.quorum.voters=1@{controller.controller}", "sasl.enabled.mechanisms=SCRAM-SHA-512",
+            "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
+            "listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;",
+        ]
+
+
+def new_kafka(version: str, settings: list[str], controller: Server | None = None) -> Server:
+    """Node 1, or with a controller node 2."""
+    server = Server("second" if controller else "source")
+    role = ["node.id=2", "process.roles=broker"] if controller else ["node.id=1", "process.roles=broker,controller"]
+    file = server.configure(version, [*role, *server.listeners(controller or server), "controller.listener.names=CONTROLLER",
+                                      "offsets.topic.num.partitions=3", *settings])
+    run(java(version, "kafka.tools.StorageTool", "format", "-t", "5L6g3nShT-eMCtK--X86sw", "-c", file))
+    return server.start()
+
+
+def exported_kafka(version: str, directory: str) -> Server:
+    server = Server("target")
+    server.configure(version, [Path(directory, "server.properties").read_text(), *server.listeners(server)])
+    return server.start()
+
+
+def kafka_with_zookeeper(directory: str) -> Server:
+    """Kafka 3.9 with the protocol of 2.8, the last one that stores old message formats."""
+    zookeeper, server = Server("zookeeper"), Server("source")
+    Path("zoo.cfg").write_text(f"dataDir=./zoo\nclientPort={zookeeper.port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n")
+    zookeeper.command = java("3.9.1", "org.apache.zookeeper.server.ZooKeeperServerMain", "./zoo.cfg")
+    server.configure("3.9.1", [f"zookeeper.connect={zookeeper.start().address}", f"listeners=PLAINTEXT://{server.address}", "broker.id=1",
+                               f"log.dirs={directory}", "inter.broker.protocol.version=2.8", "offsets.topic.num.partitions=3"])
+    return server.start()
+
+
+def ottla() -> Server:
+    storage("check", "ottla-data")
+    server = Server("ottla")
+    settings = [*AUTHORIZER, "log.cleaner.backoff.ms=200", "http.listen=127.0.0.1:0"]
+    server.command = [os.environ["OTTLA"], "serve", "--listen", server.address, "--listen", f"SASL_PLAINTEXT://{server.sasl}",
+                      *(f"--set={it}" for it in settings)]
+    return server.start()
