@@ -84,7 +84,8 @@ impl LogWriter {
         self.log.end
     }
 
-    /// Makes the next [`append`](Self::append) begin a segment.
+    /// Makes the next batch begin a segment, even an empty one. So a fetch in a gap also gets the records after it: some
+    /// consumers fail on a response without any.
     pub fn roll(&mut self) {
         self.must_roll = self.segment.is_some();
     }
@@ -110,9 +111,6 @@ impl LogWriter {
     ) -> Result<(), OfflineError> {
         if header.next_offset() <= self.log.start {
             return Ok(());
-        }
-        if mem::take(&mut self.must_roll) || self.log.transactions.unindexed.len() >= ABORTED_MAX {
-            self.close_segment().map_err(failed(&self.dir))?;
         }
         self.write(header, batch).map_err(failed(&self.dir))
     }
@@ -171,6 +169,9 @@ impl LogWriter {
             && (header.next_offset().0 - reached.base.0).max(reached.len as i64 + batch.len() as i64)
                 > SEGMENT_MAX
         {
+            self.close_segment()?;
+        }
+        if mem::take(&mut self.must_roll) || self.log.transactions.unindexed.len() >= ABORTED_MAX {
             self.close_segment()?;
         }
         let segment = match &mut self.segment {
