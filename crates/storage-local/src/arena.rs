@@ -17,9 +17,8 @@
 //! but together they get only an eighth of the arena. So the first one is not starved.
 
 use std::{
-    alloc::{self, Layout},
     fmt,
-    ptr::NonNull,
+    ptr::null_mut,
     slice,
     sync::{
         Arc, OnceLock,
@@ -31,6 +30,8 @@ use bytes::Bytes;
 use ottla_storage::{BLOCK, StorageMemory};
 use parking_lot::Mutex;
 use tokio::sync::{self, Notify};
+
+use crate::aligned::Memory;
 
 /// Size of an ordinary block in the pool, in bytes. A larger batch gets a block of its own size.
 pub(crate) const ARENA_BLOCK: usize = 1 << 20;
@@ -169,7 +170,7 @@ impl Arena {
             // Unused blocks are resident too, so they count.
             self.shrink(self.limit().saturating_sub(self.held() + len));
         }
-        let memory = pooled.unwrap_or_else(|| Memory::resident(len));
+        let memory = pooled.unwrap_or_else(|| Memory::mapped(len));
         self.pool.held.fetch_add(len, Ordering::Relaxed);
         Piece {
             block: Arc::new(Block { memory: Some(memory), pool: Some(self.pool.clone()) }),
@@ -278,7 +279,7 @@ impl Piece {
     /// Allocates aligned memory of at least `len` bytes outside of any arena.
     pub(crate) fn standalone(len: usize) -> Self {
         let len = len.max(1).next_multiple_of(BLOCK);
-        let block = Block { memory: Some(Memory::resident(len)), pool: None };
+        let block = Block { memory: Some(Memory::on_heap(len)), pool: None };
         Self { block: Arc::new(block), start: 0, end: len }
     }
 
@@ -337,7 +338,7 @@ struct Block {
 
 impl Block {
     fn base(&self) -> *mut u8 {
-        self.memory.as_ref().map_or(std::ptr::null_mut(), |memory| memory.ptr.as_ptr())
+        self.memory.as_ref().map_or(null_mut(), Memory::start)
     }
 }
 
@@ -352,44 +353,6 @@ impl Drop for Block {
         if pool.wanted.load(Ordering::SeqCst) > 0 {
             pool.returned.notify_waiters();
         }
-    }
-}
-
-/// Aligned, initialised memory.
-struct Memory {
-    ptr: NonNull<u8>,
-    layout: Layout,
-}
-
-// SAFETY: `Memory` owns its allocation; access to it is governed by `Piece`.
-unsafe impl Send for Memory {}
-// SAFETY: as above. A shared `Memory` gives no access by itself.
-unsafe impl Sync for Memory {}
-
-impl Memory {
-    /// Allocates zeroed memory and touches each page, so that appends cause no page faults.
-    fn resident(len: usize) -> Self {
-        let layout = Layout::from_size_align(len, BLOCK).expect("a batch is far below isize::MAX bytes");
-        // SAFETY: the layout's size is not zero, since callers round `len` up to at least one `BLOCK`.
-        let Some(ptr) = NonNull::new(unsafe { alloc::alloc_zeroed(layout) }) else {
-            alloc::handle_alloc_error(layout)
-        };
-        for page in (0..len).step_by(BLOCK) {
-            // SAFETY: `page` lies inside the allocation. The write is volatile so that the compiler keeps it.
-            unsafe { ptr.as_ptr().add(page).write_volatile(0) };
-        }
-        Self { ptr, layout }
-    }
-
-    fn len(&self) -> usize {
-        self.layout.size()
-    }
-}
-
-impl Drop for Memory {
-    fn drop(&mut self) {
-        // SAFETY: `ptr` came from `alloc_zeroed` with this layout, and is freed once.
-        unsafe { alloc::dealloc(self.ptr.as_ptr(), self.layout) };
     }
 }
 

@@ -10,6 +10,7 @@
 //!
 //! After a crash, `recovery` restores the logs from the checkpoint, the segments and the WAL.
 
+mod aligned;
 mod arena;
 mod backup;
 mod checkpoint;

@@ -68,12 +68,13 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
 
 pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Reply {
     let (mut uses, resident) = (uses(&facts), process::resident());
+    let StorageMemory { records, spare, .. } = facts.gauges.storage.memory;
     uses.extend(
         resident.map(|it| outside("program", it.files, "the code that has run; the system can drop it")),
     );
     uses.extend(
         resident
-            .and_then(process::freed)
+            .and_then(|it| process::freed(it, records + spare))
             .map(|it| outside("allocator", it, "freed, and kept for reuse (estimated)")),
     );
     let accounted: usize = uses.iter().map(|it| it.bytes).sum();

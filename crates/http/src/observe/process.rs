@@ -23,10 +23,11 @@ pub(super) fn resident() -> Option<Resident> {
 }
 
 /// About how much freed memory the allocator keeps resident. This locks each heap briefly, so scrapes do not call it.
+/// `mapped` is the memory that does not come from the allocator.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-pub(super) fn freed(resident: Resident) -> Option<usize> {
+pub(super) fn freed(resident: Resident, mapped: usize) -> Option<usize> {
     // The numbers of `mallinfo` wrap at 4 GiB, but `mallinfo2` needs glibc 2.33.
-    let anonymous = u32::try_from(resident.total.saturating_sub(resident.files)).ok()?;
+    let anonymous = u32::try_from(resident.total.saturating_sub(resident.files + mapped)).ok()?;
     // SAFETY: the call takes no pointers, and the allocator is initialised.
     let heap = unsafe { libc::mallinfo() };
     let used = heap.uordblks.cast_unsigned().saturating_add(heap.hblkhd.cast_unsigned());
@@ -35,7 +36,7 @@ pub(super) fn freed(resident: Resident) -> Option<usize> {
 
 /// Other allocators do not tell.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(super) fn freed(_: Resident) -> Option<usize> {
+pub(super) fn freed(_: Resident, _: usize) -> Option<usize> {
     None
 }
 
