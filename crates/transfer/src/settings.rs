@@ -67,7 +67,16 @@ pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -
 pub(crate) fn note_default_retention(job: &Job<'_>, topics: &mut dyn Iterator<Item = &StoredSettings>) {
     let deletes =
         |it: &StoredSettings| it.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
-    let count = topics.filter(|it| deletes(it) && !it.contains_key(RETENTION)).count();
+    let topics = Vec::from_iter(topics);
+    let count = topics.iter().filter(|it| deletes(it) && !it.contains_key(RETENTION)).count();
+    let may_be_compacted = |it: &&StoredSettings| {
+        !it.contains_key("cleanup.policy") && it.get(RETENTION).is_some_and(|ms| ms != "-1")
+    };
+    if count == 0 && topics.iter().any(may_be_compacted) {
+        job.note(
+            "if the old broker's configuration had log.cleanup.policy, set the same before the first start",
+        );
+    }
     if count > 0 {
         job.note(&format!(
             "the new broker deletes records after 7 days in {} without {RETENTION}. If the old broker's configuration \

@@ -107,7 +107,8 @@ impl Import<'_> {
             let name = format!("{}-{index}", topic.name);
             let mut log =
                 self.target.create_log(id, source.as_ref().map_or(Offset::ZERO, |it| it.start), interval)?;
-            let missing = source.as_ref().map_or(Ok(0), |source| self.copy_batches(source, &mut log))?;
+            let missing =
+                source.as_ref().map_or(Ok(0), |source| self.copy_batches(source, &mut log, is_compacted))?;
             if missing > 0 && !is_compacted {
                 let missing = counted(missing, "offset");
                 self.job.note(&format!("{name} lacks {missing}: it was compacted, or has lost records"));
@@ -124,7 +125,7 @@ impl Import<'_> {
     }
 
     /// Returns the number of offsets between the batches.
-    fn copy_batches(&mut self, source: &KafkaLog, log: &mut LogWriter) -> Result<u64> {
+    fn copy_batches(&mut self, source: &KafkaLog, log: &mut LogWriter, is_compacted: bool) -> Result<u64> {
         let (mut missing, mut last_base) = (0, Offset::ZERO);
         let mut fill = |log: &mut LogWriter, next: Offset| {
             missing += u64::try_from(next.0 - log.end().0).unwrap_or(0);
@@ -133,7 +134,11 @@ impl Import<'_> {
         source.read(&mut |event| {
             match event {
                 Event::Segment(base) => {
-                    last_base = base;
+                    if base > log.end() && !is_compacted && !log.open_transactions().is_empty() {
+let (dir, end) = (source.dir.display(), log.end());
+self.cluster.report(Event::Damage(format!("{dir} lacks a segment at offset {end} inside a transaction, so aborted records may become visible")))?;
+}
+last_base = base;
                     log.roll();
                 }
                 Event::Batch(batch) => {

@@ -68,7 +68,7 @@ impl SegmentReader {
         match parsed {
             Ok((batch, size)) => {
                 self.at += size as u64;
-                if !self.fits(batch.header()) {
+                if !self.fits(batch.header()) || self.has_wrong_offset(batch.header())? {
                     return Ok(Some(Item::Damage(at)));
                 }
                 self.offsets.start = batch.header().next_offset();
@@ -89,6 +89,14 @@ impl SegmentReader {
             && header.next_offset() <= self.offsets.end
             && header.leader_epoch.0 <= EPOCH_MAX
             && header.producer_id.0 <= NUMBER_MAX
+    }
+
+    /// Whether a batch claims a gap before it, while the next batch continues as if there were none.
+    fn has_wrong_offset(&mut self, header: &BatchHeader) -> io::Result<bool> {
+        let without_gap = self.offsets.start.plus(i64::from(header.last_offset_delta) + 1);
+        Ok(header.base_offset > self.offsets.start
+            && BatchHeader::parse(&self.bytes(self.at, HEADER_SIZE)?)
+                .is_ok_and(|next| next.base_offset == without_gap))
     }
 
     /// Moves to the next intact batch, or to the end. Returns whether it has passed only zeros.

@@ -68,7 +68,7 @@ async fn a_torn_or_preallocated_end_is_no_damage_unless_it_was_durable() {
 
 #[tokio::test]
 async fn damage_in_the_middle_needs_consent() {
-    let flipped = [0, 8, 11, 12, 16, 70].map(|at| {
+    let flipped = [0, 6, 8, 11, 12, 16, 70].map(|at| {
         let mut damaged = batch(1);
         damaged[at] ^= 0x40;
         damaged
@@ -99,6 +99,14 @@ async fn open_transactions_end_as_the_coordinator_decided() {
         [("t-0".into(), Seen { bounds: (0, 9), batches, aborted: vec![(0, 7), (4, 10)] })].into()
     );
     assert!(ottla.stored().next_producer_id > 10);
+}
+
+#[test]
+fn a_missing_segment_inside_a_transaction_needs_consent() {
+    let kafka = Kafka::with(&["t"]);
+    kafka.segment("t-0", 0, &[in_transaction(0, 7)]);
+    kafka.segment("t-0", 2, &[in_transaction(2, 7), marker(3, 7, Commit)]);
+    says(Ottla::new().import(&[&kafka]).unwrap_err(), "lacks a segment at offset 1 inside a transaction");
 }
 
 #[tokio::test]
