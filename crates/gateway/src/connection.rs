@@ -41,6 +41,8 @@ pub(crate) struct Connection {
     pub(crate) has_login: bool,
     /// Whether the client has sent a version that Kafka 4 refuses.
     pub(crate) is_old: bool,
+    /// Whether the client has only asked for versions, or logged in. Such a connection makes room for others if it is idle.
+    pub(crate) is_new: bool,
     /// Whether the broker is known to serve this connection.
     is_admitted: bool,
     port: usize,
@@ -68,6 +70,7 @@ pub(crate) async fn serve(
         fetches: FetchHistory::default(),
         has_login: false,
         is_old: false,
+        is_new: true,
         is_admitted: shared.cluster.links.logs_in,
         port,
     };
@@ -168,7 +171,7 @@ impl Connection {
             biased;
             // A broker sends nothing unasked, so it has closed the connection.
             _ = self.broker.ready() => return Err(Error::Ended),
-            ready = self.client.ready() => ready?,
+            ready = hurry(self.is_new.then_some(&self.shared.memory.connections), self.client.ready()) => ready?,
         }
         hurry(Some(&self.shared.memory.connections), self.client.head()).await
     }

@@ -75,6 +75,7 @@ pub(crate) async fn serve(connection: &mut Connection, mut head: Head) -> Result
             }
         }
     }
+    connection.is_new &= key == ApiKey::API_VERSIONS;
     connection.next_head().await
 }
 

@@ -6,6 +6,7 @@ use super::starts_without_error;
 use crate::{
     connection::{Call, Connection},
     error::{Error, Result},
+    memory::hurry,
     peer::Head,
 };
 
@@ -21,7 +22,8 @@ pub(super) async fn serve(connection: &mut Connection, call: &Call, head: Head) 
         (call.api_key, call.api_version) == (ApiKey::SASL_HANDSHAKE, 0) && starts_without_error(&response);
     connection.client.send(response).await?;
     let next = connection.next_head().await?;
-    if tokens_follow { pass_tokens(connection, next).await } else { Ok(next) }
+    let pool = connection.shared.memory.connections.clone();
+    if tokens_follow { hurry(Some(&pool), pass_tokens(connection, next)).await } else { Ok(next) }
 }
 
 /// After SaslHandshake 0, both sides send frames without headers, and only the mechanism knows how many.

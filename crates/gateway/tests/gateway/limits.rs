@@ -75,3 +75,16 @@ fn stalled_and_silent_clients_give_way() {
     assert_eq!(write(&mut gateway.client(0), &value), Ok(0));
     others[3].expect_close();
 }
+
+#[test]
+fn clients_that_only_asked_for_versions_give_way() {
+    let cluster = Cluster::builder().topic("t", 1).start();
+    let gateway = Running::start(cluster.address(1), |it| {
+        (it.memory_bytes, it.patience) = (2 << 20, Duration::from_millis(500))
+    });
+    let mut others = Vec::from_iter((0..12).map(|_| gateway.client(0)));
+    for client in &mut others {
+        client.call(0, &ottla_protocol::messages::api_versions::ApiVersionsRequest::default());
+    }
+    assert_eq!(write(&mut gateway.client(0), "a"), Ok(0));
+}
