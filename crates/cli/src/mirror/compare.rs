@@ -34,8 +34,11 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
         .into_iter()
         .zip(target_starts)
         .map(|(source, target)| source.unwrap_or(0).max(target.unwrap_or(0)));
+    let mut target_ends =
+        read::offsets(&mirror.target, &copies, Edge::End).await.map_err(in_target)?.into_iter();
     all.retain(|partition, progress| {
         let start = starts.next().unwrap_or(0);
+        let has_grown = target_ends.next().and_then(Result::ok).is_some_and(|end| end > progress.target.end);
         if progress.conflict.is_some() {
             return true;
         }
@@ -45,8 +48,19 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
             return false;
         };
         let (source, target) = (source.unwrap_or_default(), target.unwrap_or_default());
+        // Compaction keeps the last record. Only a tombstone or a record without a key can go, if a marker follows it.
+        let lasting = source.last_key_value().filter(|(offset, digest)| {
+            !has_grown
+                && target.range(**offset..).next().is_none()
+                && (digest.is_entry || **offset == progress.target.end - 1)
+        });
+        // The topic may have been compacted when the mirror copied the offset.
+        let may_be_compacted =
+            |offset: i64| progress.topic.settings.is_compacted() || offset < progress.saved_end;
         let differs = |offset: &i64| match (source.get(offset), target.get(offset)) {
-            (None, _) | (_, None) if *offset < start || progress.topic.settings.is_compacted() => false,
+            (None, _) | (_, None) if *offset < start => false,
+            (Some(_), None) if lasting.is_some_and(|(at, _)| at == offset) => true,
+            (None, _) | (_, None) if may_be_compacted(*offset) => false,
             (original, copy) => original != copy,
         };
         if let Some(offset) = compared(progress).find(differs) {
@@ -76,7 +90,7 @@ async fn digests(
     mirror: &Mirror,
     kafka: &ottla_client::Kafka,
     ranges: BTreeMap<Partition, Range<i64>>,
-) -> Result<BTreeMap<Partition, Result<BTreeMap<i64, u64>>>> {
+) -> Result<BTreeMap<Partition, Result<BTreeMap<i64, Digest>>>> {
     let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
     let mut add = |partition: &Partition, record: &Record| {
         all.entry(partition.clone()).or_default().insert(record.offset(), digest(record));
@@ -87,9 +101,16 @@ async fn digests(
     Ok(all)
 }
 
-fn digest(record: &Record) -> u64 {
+#[derive(PartialEq)]
+struct Digest {
+    hash: u64,
+    /// Whether the record has a key and a value.
+    is_entry: bool,
+}
+
+fn digest(record: &Record) -> Digest {
     let mut hasher = DefaultHasher::new();
     (record.timestamp(), record.key(), record.value()).hash(&mut hasher);
     record.headers().for_each(|it| (it.name, it.value).hash(&mut hasher));
-    hasher.finish()
+    Digest { hash: hasher.finish(), is_entry: record.key().is_some() && record.value().is_some() }
 }

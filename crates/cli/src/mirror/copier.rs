@@ -134,12 +134,14 @@ impl Copier<'_> {
             }
             progresses.insert(partition, progress);
         }
-        // Records without a saved progress would look like those of a stranger.
-        if !has_news || mirror.notes.check(self.save().await).is_some() {
-            copied.running.borrow_mut().extend(starts.iter().map(|(partition, _)| partition.clone()));
-            self.consumer
-                .assign(starts.into_iter().map(|((topic, number), at)| (topic, number, StartAt::Offset(at))));
+        if has_news {
+            mirror.notes.check(self.save().await);
         }
+        // Records without a saved progress would look like those of a stranger.
+        starts.retain(|(partition, _)| !self.unsaved.contains(partition));
+        copied.running.borrow_mut().extend(starts.iter().map(|(partition, _)| partition.clone()));
+        self.consumer
+            .assign(starts.into_iter().map(|((topic, number), at)| (topic, number, StartAt::Offset(at))));
     }
 
     /// Writes these batches, and others that have been fetched already.
@@ -268,28 +270,30 @@ impl Copier<'_> {
         }
     }
 
-    /// Commits the progress.
+    /// Commits the progress. A partition that the target refuses stays unsaved, and does not affect the others.
     async fn save(&mut self) -> Result {
         if self.renewed.elapsed() > RENEW_INTERVAL {
             self.renewed = Instant::now();
             self.unsaved.extend(self.copied.running.borrow().iter().cloned());
         }
         let mut commits = Vec::new();
-        for partition in &self.unsaved {
-            if let Some(progress) = self.copied.progresses.borrow().get(partition) {
-                commits.push((progress.topic.copy_of(partition.1), progress.to_commit()));
-            }
-        }
+        self.unsaved.retain(|partition| {
+            let progresses = self.copied.progresses.borrow();
+            let Some(progress) = progresses.get(partition) else { return false };
+            commits.push((partition.clone(), progress.topic.copy_of(partition.1), progress.to_commit()));
+            true
+        });
+        let mut first_refusal = None;
         for commits in commits.chunks(OBJECTS_PER_REQUEST) {
-            self.mirror
-                .target
-                .admin()
-                .write_commits(OWN_GROUP, &commits.iter().cloned().collect())
-                .await
-                .map_err(in_target)?;
+            let request = commits.iter().map(|(_, copy, commit)| (copy.clone(), commit.clone())).collect();
+            let refused =
+                self.mirror.target.admin().write_commits(OWN_GROUP, &request).await.map_err(in_target)?;
+            for (partition, ..) in commits.iter().filter(|(_, copy, _)| !refused.contains_key(copy)) {
+                self.unsaved.remove(partition);
+            }
+            first_refusal = first_refusal.or(refused.into_values().next());
         }
-        self.unsaved.clear();
-        Ok(())
+        first_refusal.map_or(Ok(()), |error| Err(in_target(error)))
     }
 
     fn fail(&mut self, partition: &Partition, failure: &Failure) {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
-use ottla_client::{ErrorKind, admin::Commit};
+use ottla_client::{Error, ErrorKind, admin::Commit};
 
 use super::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target, progress::Progresses, read};
 use crate::{
@@ -134,23 +134,28 @@ pub async fn copy(
             }
         }
     }
+    let is_in_use = |error: &Error| error.kind() == ErrorKind::Fenced && occasion != Occasion::SwitchOfGroup;
+    let (mut refused, mut has_members) = (BTreeMap::new(), false);
     for changes in changes.chunks(OBJECTS_PER_REQUEST) {
         match mirror.target.admin().write_commits(group, &changes.iter().cloned().collect()).await {
-            Err(error) if error.kind() == ErrorKind::Fenced && occasion != Occasion::SwitchOfGroup => {
-                mirror
-                    .notes
-                    .warn(format!("group {group} has members in the target, so its offsets are not copied"));
-            }
-            result => result.map_err(in_target)?,
+            Err(error) if is_in_use(&error) => has_members = true,
+            Ok(errors) if errors.values().any(is_in_use) => has_members = true,
+            errors => refused.extend(errors.map_err(in_target)?),
         }
+    }
+    if has_members {
+        mirror.notes.warn(format!("group {group} has members in the target, so its offsets are not copied"));
     }
     copied.0.extend(
         commits
             .into_iter()
             .zip(offsets.into_values())
-            .map(|((partition, commit), offset)| (partition, (commit, offset))),
+            .map(|((partition, commit), offset)| (partition, (commit, offset)))
+            .filter(|(partition, _)| {
+                !refused.contains_key(&progresses[partition].topic.copy_of(partition.1))
+            }),
     );
-    Ok(())
+    refused.into_values().next().map_or(Ok(()), |error| Err(in_target(error)))
 }
 
 /// What happens to an offset that differs in the target.

@@ -35,6 +35,8 @@ pub struct Progress {
     pub missed: i64,
     /// Whether a mirror has committed for this partition before.
     pub is_resumed: bool,
+    /// The end of the target according to the commit, or 0. A mirror has copied or compared the offsets before it.
+    pub saved_end: i64,
     /// Why the target is no copy of the source. The mirror does not write to such a partition.
     pub conflict: Option<String>,
 }
@@ -94,7 +96,7 @@ impl Progress {
             ["1", _, "!", conflict] => return Err(conflict),
             ["1", _, missed, map] => {
                 (self.missed, self.map) = missed.parse().ok().zip(OffsetMap::parse(map)).ok_or(UNREADABLE)?;
-                self.is_resumed = true;
+                (self.is_resumed, self.saved_end) = (true, self.map.end().target);
             }
             _ => return Err(UNREADABLE),
         }
@@ -134,8 +136,16 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
         let Some(target) = mirror.notes.check(target.map_err(in_target)) else { continue };
         let topic = topics[&partition.0].clone();
         let map = OffsetMap::starting_at(source.start, target.end);
-        let mut progress =
-            Progress { topic, map, source, target, missed: 0, is_resumed: false, conflict: None };
+        let mut progress = Progress {
+            topic,
+            map,
+            source,
+            target,
+            missed: 0,
+            is_resumed: false,
+            saved_end: 0,
+            conflict: None,
+        };
         progress.conflict = progress.restore(commits.get(copy), mirror.keeps_offsets).err().map(String::from);
         all.insert(partition.clone(), progress);
     }

@@ -21,7 +21,7 @@ use super::{
     read::{self, Edge},
     report::{Reporter, Summary},
     settings, switch,
-    topics::{self, Topics},
+    topics::{self, Topic, Topics},
 };
 use crate::{
     failure::{Exit, Failure, Result},
@@ -132,8 +132,10 @@ impl Rounds<'_> {
         self.conflicts.add(&self.copied.progresses.borrow());
         let topics = topics::find(mirror).await?;
         let mut admitted = self.conflicts.admit(mirror, &topics, &self.ready).await?;
-        if !self.flags.no_acls {
-            self.acls.copy(mirror, &topics, &admitted).await?;
+        if !self.flags.no_acls
+            && mirror.notes.check_one(self.acls.copy(mirror, &topics, &admitted).await)?.is_none()
+        {
+            self.hold_back_new(&mut admitted).await?;
         }
         if topics::create(mirror, &admitted, self.flags.replication_factor).await? {
             admitted = topics::find(mirror)
@@ -160,6 +162,18 @@ impl Rounds<'_> {
             conflicts: self.conflicts.partitions(),
             problems: 0,
         })
+    }
+
+    /// Removes the topics that no mirror has begun to copy. Their records must not arrive before the ACLs that protect them.
+    async fn hold_back_new(&self, topics: &mut Topics) -> Result {
+        let is_ready = |topic: &Topic| self.ready.get(&topic.source.name).is_some_and(|it| topic.is_same(it));
+        let unknown = topics.values().filter(|it| !is_ready(it) && it.target.partitions > 0);
+        let firsts = Vec::from_iter(unknown.map(|it| (it.source.name.clone(), 0)));
+        let found = progress::find(self.mirror, topics, &firsts).await?;
+        topics.retain(|name, topic| {
+            is_ready(topic) || found.get(&(name.clone(), 0)).is_some_and(|it| it.is_resumed)
+        });
+        Ok(())
     }
 
     async fn start_partitions(&self) -> Result {

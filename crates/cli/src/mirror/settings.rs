@@ -5,7 +5,10 @@ use std::{
     rc::Rc,
 };
 
-use ottla_client::admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource};
+use ottla_client::{
+    Error,
+    admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource},
+};
 
 use super::{
     Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
@@ -44,6 +47,9 @@ const WHILE_COPYING: [(&str, &str); 4] = [
 /// With other values, the target could delete records that the source keeps.
 const REQUIRED: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 const UNLIMITED: &str = "9223372036854775807";
+
+/// A setting with its new value, or `None` to remove it.
+type Change<'a> = (&'a str, Option<&'a str>);
 
 /// The settings to copy, each with its value and whether the topic sets it itself.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
@@ -112,7 +118,7 @@ pub async fn copy(mirror: &Mirror, topics: &Topics, earlier: &Topics, is_final: 
     Ok(ready)
 }
 
-/// Changes one setting at a time, so that a refusal does not affect the others.
+/// Gives the copy of a topic its settings.
 async fn change(
     mirror: &Mirror,
     topic: &Topic,
@@ -121,12 +127,11 @@ async fn change(
     is_final: bool,
 ) -> Result {
     let is_relaxed = !is_final && !mirror.keeps_offsets;
-    let of_topic = || ConfigChanges::of(ConfigResource::topic(&*topic.target.name));
     let removed = before
         .iter()
         .flat_map(|it| it.0.keys())
         .filter(|name| !topic.settings.0.contains_key(*name) && current.get(name).is_some());
-    let mut changes = Vec::from_iter(removed.map(|name| (name, of_topic().delete(name))));
+    let mut changes = Vec::from_iter(removed.map(|name| (&**name, None)));
     for (name, (value, is_own)) in &topic.settings.0 {
         let interim = WHILE_COPYING.iter().find(|it| it.0 == name && is_relaxed);
         let value = interim.map_or(&**value, |it| it.1);
@@ -141,7 +146,7 @@ async fn change(
                 if it.value.as_deref() != Some(value)
                     || (*is_own && it.source != ConfigSource::DynamicTopicConfig) =>
             {
-                changes.push((name, of_topic().set(name, value)));
+                changes.push((name, Some(value)));
             }
             None if *is_own => {
                 mirror.notes.warn(format!("the target has no topic setting {name}, so it is not copied"))
@@ -149,18 +154,42 @@ async fn change(
             _ => {}
         }
     }
-    for (name, change) in changes {
-        for (_, result) in mirror.target.admin().alter_configs([change]).await.map_err(in_target)? {
-            match result {
-                Err(error)
-                    if !REQUIRED.contains(&&**name)
-                        && matches!(error.code_name(), Some("INVALID_CONFIG" | "POLICY_VIOLATION")) =>
-                {
-                    mirror.notes.warn(format!("{name} is not copied: {error}"));
-                }
-                result => result.map_err(in_target)?,
+    apply(mirror, &topic.target.name, changes).await.map_err(in_target)
+}
+
+/// Makes all changes in one step, because a mix of old and new values can delete records. If the target refuses that, the
+/// required settings still change together, and the others one by one.
+async fn apply(mirror: &Mirror, topic: &str, changes: Vec<Change<'_>>) -> Result<(), Error> {
+    let is_refusal = |error: &Error| matches!(error.code_name(), Some("INVALID_CONFIG" | "POLICY_VIOLATION"));
+    match alter(mirror, topic, &changes).await {
+        Err(error) if is_refusal(&error) => {}
+        result => return result,
+    }
+    let (required, others): (Vec<_>, _) = changes.into_iter().partition(|(name, _)| REQUIRED.contains(name));
+    alter(mirror, topic, &required).await?;
+    for change in others {
+        match alter(mirror, topic, &[change]).await {
+            Err(error) if is_refusal(&error) => {
+                mirror.notes.warn(format!("{} is not copied: {error}", change.0))
             }
+            result => result?,
         }
     }
     Ok(())
+}
+
+/// Sends one request. The target makes all of its changes or none.
+async fn alter(mirror: &Mirror, topic: &str, changes: &[Change<'_>]) -> Result<(), Error> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let request =
+        changes.iter().fold(
+            ConfigChanges::of(ConfigResource::topic(topic)),
+            |request, change| match *change {
+                (name, Some(value)) => request.set(name, value),
+                (name, None) => request.delete(name),
+            },
+        );
+    mirror.target.admin().alter_configs([request]).await?.into_iter().try_for_each(|(_, result)| result)
 }

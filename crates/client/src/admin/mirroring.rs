@@ -89,13 +89,18 @@ impl Admin {
         coordinator.retry(self.kafka.deadline(), || coordinator.commits(partitions, stable)).await
     }
 
-    /// Commits offsets with their metadata for a group without members. After an error, some may be committed.
-    pub async fn write_commits(&self, group: &str, commits: &ByPartition<Commit>) -> Result<(), Error> {
+    /// Commits offsets with their metadata for a group without members. Returns the partitions that were refused.
+    pub async fn write_commits(
+        &self,
+        group: &str,
+        commits: &ByPartition<Commit>,
+    ) -> Result<ByPartition<Error>, Error> {
         let (coordinator, outsider) = (Coordinator::new(&self.kafka, group), Identity::OUTSIDER);
         let codes = coordinator
             .retry(self.kafka.deadline(), || coordinator.commit_with_metadata(&outsider, commits))
             .await?;
-        commits.keys().try_for_each(|key| outcome(&codes, key.clone(), "changing", group).1)
+        let outcomes = commits.keys().map(|key| outcome(&codes, key.clone(), "changing", group));
+        Ok(outcomes.filter_map(|(key, result)| Some((key, result.err()?))).collect())
     }
 
     async fn write_to(

@@ -1,5 +1,6 @@
 //! `ottla mirror`. The cluster of `ottla-testing` stands for a Kafka that is not Ottla.
 
+use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
 use ottla_testing_internal::{Setup, TestBroker};
@@ -177,6 +178,101 @@ fn a_source_that_has_lost_records_stays_a_conflict() {
         from.append("t", 0, &["x", "y", "z"].map(record));
     });
     pair.check("once", "problem: [..] the source has lost records.[..]\n[exit 1]");
+}
+
+#[test]
+fn a_topic_that_was_compacted_earlier_is_no_conflict() {
+    let (from, to) = (Cluster::builder().topic("t", 1).start(), TestBroker::start(&[]));
+    let pair = Pair::new(from.bootstrap_servers(), to.address());
+    from.append("t", 0, &[record("a")]);
+    from.append("t", 0, &["b", "c", "d"].map(record));
+    from.append("t", 0, &[record("e")]);
+    pair.check("once", "");
+    from.truncate("t", 0, 1);
+    from.append_compacted("t", 0, &[record("c")], 1);
+    from.append("t", 0, &["e", "f"].map(record));
+    pair.check("once; records to t | xargs", "a b c d e f");
+}
+
+#[test]
+fn a_record_in_place_of_a_last_marker_is_a_conflict_in_a_compacted_topic() {
+    for markers in [1, 2] {
+        let (from, to) = (Cluster::builder().start(), TestBroker::start(&[]));
+        let pair = Pair::new(from.bootstrap_servers(), to.address());
+        from.create_topic_with("t", 1, &[("cleanup.policy", "compact")]);
+        from.append("t", 0, &[record("a")]);
+        (0..markers).for_each(|_| from.append_commit_marker("t", 0));
+        pair.check("once; to group delete ottla-mirror --yes >out", "");
+        from.truncate("t", 0, 1);
+        from.append("t", 0, &[record("b")]);
+        from.append_commit_marker("t", 0);
+        pair.check("once", "problem: [..] source and target differ at offset 1.[..]\n[exit 1]");
+    }
+}
+
+#[test]
+fn retention_and_cleanup_policy_change_in_one_step() {
+    let (from, to) = (source(&[]), Cluster::builder().start());
+    let pair = Pair::new(from.address(), to.bootstrap_servers());
+    let changes = || to.counts().requests[&ApiKey::INCREMENTAL_ALTER_CONFIGS];
+    let shown =
+        r"to config get --topic t -o plain | grep -P '^(cleanup.policy|retention.ms)\t' | cut -f 2 | xargs";
+    pair.check("from topic create t -p 1 --set cleanup.policy=compact --set retention.ms=77777 >out; start; eventually 'grep equal log'", "");
+    let before = changes();
+    to.on_request(
+        Filter::api(ApiKey::INCREMENTAL_ALTER_CONFIGS).times(1),
+        Action::Fail(ErrorCode::POLICY_VIOLATION),
+    );
+    pair.check(
+        &format!("rm log; from config set --topic t cleanup.policy=delete retention.ms=-1 >out; start; eventually 'grep equal log'; {shown}"),
+        "delete -1",
+    );
+    // The refused request, and one for the required settings.
+    assert_eq!(changes() - before, 2);
+}
+
+#[test]
+fn an_ordinary_user_copies_what_its_permissions_allow() {
+    let secured = |seed| {
+        let setup = Setup {
+            settings: &[ACLS[0], "super.users=User:admin"],
+            security: ListenerSecurity { mechanisms: vec![SaslMechanism::Plain], ..Default::default() },
+            users: &[("admin", "secret"), ("reader", "secret"), ("writer", "secret")],
+            seed,
+            ..Setup::default()
+        };
+        TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup)
+    };
+    let (from, to) = (secured(1), secured(2));
+    Pair::new(from.address(), to.address()).check(
+        r#"for user in admin reader writer; do
+            printf '%s\n' security.protocol=SASL_PLAINTEXT sasl.mechanism=PLAIN sasl.username=$user sasl.password=secret >$user
+        done
+        from() { ottla "$@" -b $FROM -F admin; }; to() { ottla "$@" -b $TO -F admin; }
+        users='--from-properties reader --to-properties writer'
+        { from topic create a t -p 1
+        from acl add --user reader --operation read,describe-configs --topic '*'; from acl add --user reader --operation describe --group '*'
+        to acl add --user writer --operation create,write,alter,alter-configs --topic '*'; to acl add --user writer --operation read --topic t --group '*'; } >out
+        echo 0 | from produce a -q; seq 3 | from produce t -q; commit from g 1
+
+        # The user may not commit the progress of topic a.
+        start $users; eventually 'records to t | grep 3'; grep -m 1 ^problem log; records to a | wc -l
+        to acl add --user writer --operation read --topic a >out; eventually "mirror status $users"; kill $pid; wait $pid; same a
+
+        # Now it finds ACLs in the source, but may not create them.
+        { from acl add --user reader --operation describe --cluster; from topic create new -p 1; } >out
+        echo 4 | from produce t -q; commit from g 2
+        start $users; eventually 'records to t | grep 4 && to group list -o plain | cut -f 1,5 | grep -x g.2'
+        grep -m 1 ^problem log; to topic list -o plain | cut -f 1 | xargs
+        to acl add --user writer --operation alter --cluster >out; eventually "mirror status $users"
+        mirror switch $users --quiet-for 1ms 2>&1 | tail -1"#,
+        "problem: target: [..] topic a [..]TOPIC_AUTHORIZATION_FAILED[..]
+0
+1
+problem: cannot copy the ACLs[..]
+a t
+The target has everything.[..]",
+    );
 }
 
 #[test]
