@@ -2,15 +2,23 @@
 //!
 //! A snapshot reads every committed offset from the store. Its lifetime grows with its cost: a small broker shows a commit at
 //! once, and a large one spends little of its time here.
+//!
+//! Stored groups have no limit, so a snapshot ends at the group that would take it beyond its share of memory.
 
-use std::{cell::RefCell, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_engine::{
     Broker, Topics,
-    groups::{GroupError, GroupOverview, Groups},
+    groups::{GroupDescription, GroupError, GroupOverview, Groups},
 };
 use ottla_records::Offset;
-use ottla_storage::{Log, OffsetRow, Storage};
+use ottla_storage::{GroupKind, GroupListing, GroupStore, Log, OffsetRow, Storage};
 use tokio::{
     sync::Mutex,
     task::spawn_local,
@@ -29,6 +37,10 @@ const LIFETIME_MAX: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_millis(100);
 /// How many offsets are read from the store at a time.
 const PAGE: usize = 1000;
+/// The same for groups, whose ids can have 32 KiB.
+const GROUP_PAGE: usize = 64;
+/// What the allocations of a group take beyond their contents, in bytes.
+const GROUP_OVERHEAD: usize = 48;
 
 /// A snapshot, and the time at which it expires.
 type Expiring = (Rc<LagSnapshot>, Instant);
@@ -39,6 +51,8 @@ pub(crate) struct Lag {
     latest: Rc<RefCell<Option<Expiring>>>,
     /// Held while a snapshot is taken.
     turn: Arc<Mutex<()>>,
+    /// How many snapshots have been started.
+    started: Cell<u64>,
 }
 
 /// All groups with their lag.
@@ -46,6 +60,8 @@ pub(crate) struct Lag {
 pub(crate) struct LagSnapshot {
     /// Sorted by id.
     pub(crate) groups: Vec<GroupLag>,
+    /// Whether later groups are missing, because the snapshot has reached its limit.
+    pub(crate) is_incomplete: bool,
     /// Why there are no groups, if the store has failed.
     pub(crate) error: Option<GroupError>,
     lifetime: Duration,
@@ -76,9 +92,14 @@ impl Lag {
         self.latest.borrow().as_ref().map(|(snapshot, _)| snapshot.clone()).unwrap_or_default()
     }
 
-    /// Takes a snapshot that has all changes up to now.
+    /// Takes a snapshot that has all changes up to now. Callers that wait at the same time share one.
     pub(crate) async fn renew<S: Storage>(&self, services: &Services<S>) {
+        let started_before = self.started.get();
         let _turn = self.turn.lock().await;
+        if self.started.get() > started_before {
+            return;
+        }
+        self.started.update(|it| it + 1);
         let measuring: Measuring = Box::pin(measure(services.broker().clone(), services.groups.clone()));
         self.latest.replace(Some(with_expiry(measuring.await)));
     }
@@ -87,6 +108,7 @@ impl Lag {
         if self.latest.borrow().as_ref().is_none_or(|(_, expiry)| *expiry <= Instant::now())
             && let Ok(turn) = self.turn.clone().try_lock_owned()
         {
+            self.started.update(|it| it + 1);
             let latest = self.latest.clone();
             spawn_local(async move {
                 latest.replace(Some(with_expiry(measuring.await)));
@@ -153,13 +175,69 @@ pub(crate) fn by_topic(positions: &[Position]) -> Vec<(Arc<str>, i64)> {
 }
 
 async fn measure<S: Storage>(broker: Arc<Broker<S>>, groups: Groups<S>) -> Result<LagSnapshot, GroupError> {
-    let mut snapshot = LagSnapshot::default();
-    for overview in groups.list().await? {
+    let mut room = broker.settings().memory_shares().stored;
+    let (overviews, is_incomplete) = match stored_if_too_many(&broker, room).await? {
+        Some(first) => (overviews_of(&groups, first).await?, true),
+        None => (groups.list().await?, false),
+    };
+    let mut snapshot = LagSnapshot { is_incomplete, ..LagSnapshot::default() };
+    for overview in overviews {
         let positions = positions(&broker, &groups, &overview.id).await?;
+        let topics = by_topic(&positions);
+        let Some(rest) =
+            room.checked_sub(group_bytes(&overview.id, &overview.protocol_type) + size_of_val(&*topics))
+        else {
+            snapshot.is_incomplete = true;
+            break;
+        };
+        room = rest;
         snapshot.lifetime += LIFETIME_PER_GROUP + LIFETIME_PER_OFFSET * positions.len() as u32;
-        snapshot.groups.push(GroupLag { overview, topics: by_topic(&positions) });
+        snapshot.groups.push(GroupLag { overview, topics });
     }
     Ok(snapshot)
+}
+
+/// The first stored groups that fit into `room` bytes, or `None` if all do. Only then is it safe to list all groups at once.
+async fn stored_if_too_many<S: Storage>(
+    broker: &Broker<S>,
+    mut room: usize,
+) -> Result<Option<Vec<GroupListing>>, GroupError> {
+    let mut first = Vec::<GroupListing>::new();
+    loop {
+        let page = broker.storage().groups().list_groups(first.last().map(|it| &*it.id), GROUP_PAGE).await?;
+        if page.is_empty() {
+            return Ok(None);
+        }
+        for group in page {
+            let Some(rest) = room.checked_sub(group_bytes(&group.id, &group.protocol_type)) else {
+                return Ok(Some(first));
+            };
+            room = rest;
+            first.push(group);
+        }
+    }
+}
+
+/// Adds the current state and members to stored groups.
+async fn overviews_of<S: Storage>(
+    groups: &Groups<S>,
+    stored: Vec<GroupListing>,
+) -> Result<Vec<GroupOverview>, GroupError> {
+    let mut overviews = Vec::new();
+    for GroupListing { id, kind, protocol_type, has_members } in stored {
+        let (kind, state, members) = match if has_members { groups.describe(&id).await? } else { None } {
+            Some(GroupDescription::Classic(it)) => (GroupKind::Classic, it.state.as_str(), it.members.len()),
+            Some(GroupDescription::Consumer(it)) => (GroupKind::Consumer, it.state.name(), it.members.len()),
+            None => (kind.unwrap_or(GroupKind::Classic), "Empty", 0),
+        };
+        overviews.push(GroupOverview { id, kind, protocol_type, state, members });
+    }
+    Ok(overviews)
+}
+
+/// The memory of a group in a snapshot, without its topics.
+fn group_bytes(id: &str, protocol_type: &str) -> usize {
+    size_of::<GroupLag>() + GROUP_OVERHEAD + id.len() + protocol_type.len()
 }
 
 fn with_expiry(measured: Result<LagSnapshot, GroupError>) -> (Rc<LagSnapshot>, Instant) {

@@ -1,11 +1,12 @@
 //! HTTP Basic authentication, with the users of the broker.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::HashMap,
     hash::{BuildHasher, RandomState},
-    net::SocketAddr,
-    sync::Arc,
+    net::{IpAddr, Ipv6Addr, SocketAddr},
+    rc::Rc,
+    sync::{Arc, Weak},
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -14,7 +15,7 @@ use ottla_engine::{Broker, rules::Credential};
 use ottla_storage::Storage;
 use tokio::{
     sync::Mutex,
-    task::spawn_blocking,
+    task::{spawn_blocking, spawn_local},
     time::{Instant, sleep},
 };
 
@@ -27,11 +28,14 @@ const REMEMBERED_MAX: usize = 256;
 #[derive(Default)]
 pub(crate) struct Passwords {
     /// The keyed hashes of correct headers, each with the credential that it matched. A changed password has another one.
+    /// The hashes include the origin. Otherwise a quick answer would confirm a guess without its turn.
     correct: RefCell<HashMap<[u64; 2], Credential>>,
     hasher: RandomState,
-    /// One check runs at a time. A failed one keeps its turn during its delay, even if the client leaves.
-    /// It holds the time of the last warning.
-    turn: Arc<Mutex<Option<Instant>>>,
+    /// Each origin has one check at a time. A failed one keeps its turn during its delay, even if the client leaves.
+    turns: RefCell<HashMap<IpAddr, Weak<Mutex<()>>>>,
+    /// Held while a password is hashed, so that logins take at most one core.
+    hashing: Arc<Mutex<()>>,
+    last_warning: Rc<Cell<Option<Instant>>>,
 }
 
 impl Passwords {
@@ -46,27 +50,31 @@ impl Passwords {
         let (user, password) = header
             .and_then(parse)
             .ok_or_else(|| refused("this needs the name and password of a user of the broker"))?;
-        let (credential, hash) =
-            (broker.password_credential(&user), [0, 1].map(|half| self.hasher.hash_one((half, header))));
+        let origin = origin(peer.ip());
+        let (credential, hash) = (
+            broker.password_credential(&user),
+            [0, 1].map(|half| self.hasher.hash_one((half, origin, header))),
+        );
         if self.correct.borrow().get(&hash) == Some(&credential) {
             return Ok(user);
         }
-        let (mut turn, delay) =
-            (self.turn.clone().lock_owned().await, broker.settings().failed_authentication_delay);
-        let broker = broker.clone();
-        let check = tokio::spawn(async move {
+        let turn = self.turn_of(origin).lock_owned().await;
+        let hashing = self.hashing.clone().lock_owned().await;
+        let (broker, last_warning) = (broker.clone(), self.last_warning.clone());
+        let check = spawn_local(async move {
             let matched = spawn_blocking(move || credential.has_password(&password).then_some(credential))
                 .await
                 .ok()
                 .flatten();
+            drop(hashing);
             if matched.is_none() {
                 tracing::info!(target: AUDIT, %peer, "authentication failed");
-                if turn.is_none_or(|warned| warned.elapsed().as_secs() >= 60) {
+                if last_warning.get().is_none_or(|warned| warned.elapsed().as_secs() >= 60) {
                     tracing::warn!(%peer, "authentication over HTTP failed; this is logged at most once a minute");
-                    *turn = Some(Instant::now());
+                    last_warning.set(Some(Instant::now()));
                 }
                 broker.metrics().failed_logins.add(1);
-                sleep(delay).await;
+                sleep(broker.settings().failed_authentication_delay).await;
             }
             drop(turn);
             matched
@@ -79,6 +87,22 @@ impl Passwords {
         }
         correct.insert(hash, credential);
         Ok(user)
+    }
+
+    fn turn_of(&self, origin: IpAddr) -> Arc<Mutex<()>> {
+        let mut turns = self.turns.borrow_mut();
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        let turn = turns.get(&origin).and_then(Weak::upgrade).unwrap_or_default();
+        turns.insert(origin, Arc::downgrade(&turn));
+        turn
+    }
+}
+
+/// The address of a client, or its /64 network in IPv6, where one machine can choose any of those addresses.
+fn origin(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
     }
 }
 

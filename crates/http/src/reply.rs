@@ -84,17 +84,17 @@ impl Reply {
     }
 }
 
-/// The same bytes, which keep `memory` until they are dropped.
-pub(crate) fn holding(bytes: Bytes, memory: Reservation) -> Bytes {
-    Bytes::from_owner(Counted { bytes, _memory: memory })
+/// The same bytes, which keep a reservation or a permit until they are dropped.
+pub(crate) fn holding(bytes: Bytes, held: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(Counted { bytes, _held: held })
 }
 
-struct Counted {
+struct Counted<T> {
     bytes: Bytes,
-    _memory: Reservation,
+    _held: T,
 }
 
-impl AsRef<[u8]> for Counted {
+impl<T> AsRef<[u8]> for Counted<T> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }

@@ -8,10 +8,12 @@ use hyper::{
     Method, StatusCode,
     body::{Body, Incoming},
 };
-use ottla_storage::{Budget, Reservation, Storage};
+use ottla_engine::rules::{Operation, ResourceKind};
+use ottla_storage::{Budget, Storage};
 use tokio::time::timeout;
 
 use crate::{
+    api::{UNCOUNTED_BYTES, try_reserve},
     connection::Peer,
     console,
     endpoints::Endpoint,
@@ -31,8 +33,6 @@ const BODY_SHARE: usize = 16;
 const BODY_COPIES: usize = 3;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Shorter bodies and responses do not count against the budget. So an operator can still see why memory is short.
-const UNCOUNTED_BYTES: usize = 256 << 10;
 
 /// Answers requests.
 pub(crate) struct Service<S: Storage> {
@@ -86,7 +86,6 @@ impl<S: Storage> Service<S> {
                 format!("the body did not arrive within {BODY_TIMEOUT:?}"),
             )
         };
-        let body = timeout(BODY_TIMEOUT, read(body, most, &memory)).await.map_err(too_slow)??;
         let content_type = header(&head.headers, "content-type")
             .and_then(|it| it.split(';').next())
             .unwrap_or_default()
@@ -94,19 +93,32 @@ impl<S: Storage> Service<S> {
             .to_ascii_lowercase();
         let (caller, query) =
             (Caller::new(user, peer.address), Query::parse(head.uri.query().unwrap_or_default()));
-        let reply =
-            (endpoint.handler)(Request { services, caller, names, query, content_type, body }).await?;
-        // The client must learn of a change that has happened.
-        let counted = if method == "GET" { reply.len().saturating_sub(UNCOUNTED_BYTES) } else { 0 };
-        Ok(reply.holding(reserve(&memory, counted)?))
+        let mut request = Request { services, caller, names, query, content_type, body: Bytes::new() };
+        // The handler refuses such a user in the format of its endpoint, before it looks at the body.
+        let is_refused = endpoint.takes_records()
+            && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
+        let reading = read(body, most, (!is_refused).then_some(&memory));
+        request.body = timeout(BODY_TIMEOUT, reading).await.map_err(too_slow)??;
+        if method != "GET" {
+            // All work that goes on after its client has left keeps the body.
+            let place = request.services.changes.clone().try_acquire_owned();
+            let place = place.map_err(|_| Error::unavailable("too many changes are running; try again"))?;
+            request.body = holding(request.body, place);
+            // The client must learn of a change that has happened. So handlers count a long response before they make the change.
+            return (endpoint.handler)(request).await;
+        }
+        let reply = (endpoint.handler)(request).await?;
+        let held = try_reserve(&memory, reply.len().saturating_sub(UNCOUNTED_BYTES))?;
+        Ok(reply.holding(held))
     }
 }
 
-/// Reads a body. It takes memory as its bytes arrive, and holds it until it is dropped.
-async fn read(mut body: Incoming, most: usize, memory: &Budget) -> Result<Bytes, Error> {
-    let (mut bytes, mut held) = (Vec::new(), reserve(memory, 0)?);
+/// Reads a body. It takes memory as its bytes arrive, and holds it until it is dropped. Without `memory`, the bytes are discarded.
+async fn read(mut body: Incoming, most: usize, memory: Option<&Budget>) -> Result<Bytes, Error> {
+    let (mut bytes, mut received) = (Vec::new(), 0);
+    let mut held = memory.map(|memory| try_reserve(memory, 0)).transpose()?;
     loop {
-        if body.size_hint().lower().saturating_add(bytes.len() as u64) > most as u64 {
+        if body.size_hint().lower().saturating_add(received as u64) > most as u64 {
             return Err(Error::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 format!(
@@ -115,14 +127,14 @@ async fn read(mut body: Incoming, most: usize, memory: &Budget) -> Result<Bytes,
             ));
         }
         let Some(frame) = body.frame().await else { return Ok(holding(bytes.into(), held)) };
-        bytes.extend_from_slice(&frame.map_err(Error::invalid)?.into_data().unwrap_or_default());
-        held.merge(reserve(
-            memory,
-            (BODY_COPIES * bytes.len()).saturating_sub(UNCOUNTED_BYTES + held.bytes()),
-        )?);
+        let data = frame.map_err(Error::invalid)?.into_data().unwrap_or_default();
+        received += data.len();
+        if let Some((memory, held)) = memory.zip(held.as_mut()) {
+            held.merge(try_reserve(
+                memory,
+                (BODY_COPIES * received).saturating_sub(UNCOUNTED_BYTES + held.bytes()),
+            )?);
+            bytes.extend_from_slice(&data);
+        }
     }
-}
-
-fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
-    memory.try_reserve(bytes).ok_or_else(|| Error::unavailable("the broker is short of memory; try again"))
 }

@@ -4,7 +4,7 @@ use std::{rc::Rc, sync::Arc};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_storage::Storage;
-use tokio::task::spawn_local;
+use tokio::{sync::Semaphore, task::spawn_local};
 
 use crate::{
     api::records::Searches,
@@ -12,10 +12,15 @@ use crate::{
     observe::{self, Observed, Rates},
 };
 
+/// How many changes may run at a time. There are no more connections, so only requests whose clients have left reach this limit.
+const CHANGES_MAX: usize = 128;
+
 /// The broker, and the state of the HTTP thread.
 pub(crate) struct Services<S: Storage> {
     pub(crate) handle: BrokerHandle<S>,
     pub(crate) groups: Groups<S>,
+    /// Each request other than GET holds a permit until its work is done.
+    pub(crate) changes: Arc<Semaphore>,
     pub(crate) lag: Lag,
     pub(crate) rates: Rates,
     pub(crate) observed: Observed,
@@ -31,6 +36,7 @@ impl<S: Storage> Services<S> {
         let services = Rc::new(Self {
             handle,
             groups,
+            changes: Arc::new(Semaphore::new(CHANGES_MAX)),
             lag: Lag::default(),
             searches,
             rates: Rates::default(),

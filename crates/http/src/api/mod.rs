@@ -29,6 +29,8 @@ use crate::{
     request::Query,
 };
 
+/// Shorter bodies and responses do not count against the budget. So an operator can still see why memory is short.
+pub(crate) const UNCOUNTED_BYTES: usize = 256 << 10;
 /// How often a request asks for memory, and the pause in between.
 const MEMORY_ATTEMPTS: usize = 100;
 const MEMORY_PAUSE: Duration = Duration::from_millis(10);
@@ -36,7 +38,8 @@ const MEMORY_PAUSE: Duration = Duration::from_millis(10);
 /// Whether the user may describe a topic or a group.
 type Sees<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
 
-/// Runs a change as a task, so that it is completed and audited even if the client leaves.
+/// Runs a change as a task, so that it is completed and audited even if the client leaves. The task must own the
+/// request, whose body holds its place among the running changes.
 fn complete(change: Pin<Box<dyn Future<Output = Answer>>>) -> JoinHandle<Answer> {
     spawn_local(change)
 }
@@ -55,16 +58,22 @@ fn ranked_list(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> 
     query.list(&mut ranks, |rank| item(rank.2))
 }
 
-/// Takes memory from the budget, but leaves a quarter to Kafka clients. This blocks while memory is short, so the HTTP thread
-/// must not call it.
+/// Takes memory from the budget, but leaves a quarter to Kafka clients.
+pub(crate) fn try_reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
+    let has_room = bytes == 0 || memory.free().saturating_sub(bytes) >= memory.total() / 4;
+    has_room
+        .then(|| memory.try_reserve(bytes))
+        .flatten()
+        .ok_or_else(|| Error::unavailable("the broker is short of memory; try again, or raise memory.budget"))
+}
+
+/// The same, but it blocks for a while if memory is short. So the HTTP thread must not call it.
 fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
-    for _ in 0..MEMORY_ATTEMPTS {
-        if memory.free().saturating_sub(bytes) >= memory.total() / 4
-            && let Some(held) = memory.try_reserve(bytes)
-        {
+    for _ in 1..MEMORY_ATTEMPTS {
+        if let Ok(held) = try_reserve(memory, bytes) {
             return Ok(held);
         }
         Handle::current().block_on(sleep(MEMORY_PAUSE));
     }
-    Err(Error::unavailable("the broker is short of memory; try again, or raise memory.budget"))
+    try_reserve(memory, bytes)
 }

@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    Rank,
+    Rank, UNCOUNTED_BYTES,
     any_topic::{AnyTopic, load},
-    complete, groups, topics,
+    complete, groups, topics, try_reserve,
 };
 use crate::{
     lag::Position,
@@ -52,6 +52,7 @@ pub(crate) async fn reset<S: Storage>(request: Request<S>) -> Answer {
         reset.check(id, group.as_ref())?;
         let find: FindTopic<'_> = &|name| Ok(topics::find(&request, operation, name)?);
         let (rows, reply) = reset.plan(&positions, find, request.broker().clock().wall()).await?;
+        let held = try_reserve(request.broker().memory(), reply.len().saturating_sub(UNCOUNTED_BYTES))?;
         if !reset.dry_run {
             // The group refuses this claim if a member has joined in the meantime.
             let claim =
@@ -60,7 +61,7 @@ pub(crate) async fn reset<S: Storage>(request: Request<S>) -> Answer {
             request.audit("reset the offsets of a group", id);
             services.lag.renew(services).await;
         }
-        Ok(reply)
+        Ok(reply.holding(held))
     }))
     .await?
 }

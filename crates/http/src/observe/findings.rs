@@ -122,6 +122,18 @@ impl Findings<'_> {
     }
 
     fn groups(&mut self, lag: &LagSnapshot) {
+        if lag.is_incomplete {
+            let detail = format!(
+                "Lists and metrics cover only the first {} groups. Delete unused groups, or restart the broker with a larger budget.",
+                lag.groups.len()
+            );
+            self.add(
+                "warning",
+                "There are too many groups to show",
+                &detail,
+                Some("ottla group list".into()),
+            );
+        }
         let mut sums = HashMap::<&str, i64>::new();
         for (group, _, more) in lag.pairs().filter(|(_, topic, _)| (self.visible)(ResourceKind::Topic, topic))
         {

@@ -123,3 +123,38 @@ fn with_authentication_everything_but_health_needs_a_user() {
         .unwrap();
     assert_eq!(web.status(BROKER), 401, "{deleted:?}");
 }
+
+/// Only Linux has more than one loopback address.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_failed_login_delays_only_its_own_address() {
+    use std::{net::SocketAddr, time::Duration};
+
+    use base64::{Engine, engine::general_purpose::STANDARD};
+    use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
+
+    use crate::traffic::{scrape, until};
+
+    let args = "--listen SASL_PLAINTEXT://127.0.0.1:0 --set admin.password=secret \
+                --set connection.failed.authentication.delay.ms=60000";
+    let mut web = Web::start_in(dir(), &Vec::from_iter(args.split(' ')));
+    let server: SocketAddr = web.url["http://".len()..].parse().unwrap();
+    let guess = |password: &str| {
+        let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+        bind(&socket, &SocketAddr::from(([127, 0, 0, 2], 0))).unwrap();
+        connect(&socket, &server).unwrap();
+        let (mut stream, login) = (TcpStream::from(socket), STANDARD.encode(format!("admin:{password}")));
+        write!(stream, "GET {BROKER} HTTP/1.1\r\nhost: localhost\r\nauthorization: Basic {login}\r\n\r\n")
+            .unwrap();
+        stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+        stream
+    };
+    let wrong = guess("wrong");
+    web.log_in("admin", "secret");
+    until(|| scrape(&web)["ottla_failed_logins_total"] > 0.0);
+    let right = guess("secret");
+    // The broker does not remember this spelling.
+    web.headers[0].1 = web.headers[0].1.replace("Basic", "basic");
+    assert_eq!(web.status(BROKER), 200);
+    assert!(wrong.peek(&mut [0]).is_err() && right.peek(&mut [0]).is_err());
+}

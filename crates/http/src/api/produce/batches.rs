@@ -7,14 +7,20 @@ use ottla_records::{
     BatchBuilder, Compression, Level, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs,
     convert::usual_recompression_memory, recompress_produced,
 };
-use ottla_storage::Budget;
+use ottla_storage::{Budget, Reservation};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::{
     Outcome,
     input::{self, Input, Parser},
 };
-use crate::{api::reserve, reply::Error};
+use crate::{
+    api::{UNCOUNTED_BYTES, reserve},
+    reply::Error,
+};
+
+/// About how much memory the outcome of a record and its part of the response take.
+const OUTCOME_BYTES: usize = 256;
 
 /// What the batches of a request depend on.
 pub(super) struct Rules {
@@ -35,8 +41,9 @@ pub(super) struct Batch {
     pub(super) places: Vec<usize>,
 }
 
-/// The batches, and an outcome for each record. [`Batch::report`] completes those that are no error.
-type Prepared = (Vec<Batch>, Vec<Outcome>);
+/// The batches, an outcome for each record, and the memory for the outcomes and the response. [`Batch::report`] completes the
+/// outcomes that are no error.
+type Prepared = (Vec<Batch>, Vec<Outcome>, Reservation);
 
 impl Batch {
     /// Sets the outcomes of its records, from the offset of the first.
@@ -58,7 +65,9 @@ impl Rules {
 
     fn build(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
         let (mut outcomes, mut by_partition) = (Vec::new(), HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new());
-        for (place, json) in input::records(body)?.into_iter().enumerate() {
+        let records = input::records(body)?;
+        let held = reserve(&self.memory, (records.len() * OUTCOME_BYTES).saturating_sub(UNCOUNTED_BYTES))?;
+        for (place, json) in records.into_iter().enumerate() {
             let input =
                 parser(json).map_err(|it| Error::invalid(format!("records[{place}]: {}", it.message)))?;
             let headers = Vec::from_iter(
@@ -82,7 +91,7 @@ impl Rules {
                 batches.push(Batch { partition, bytes: self.finish(builder)?, places });
             }
         }
-        Ok((batches, outcomes))
+        Ok((batches, outcomes, held))
     }
 
     /// The size up to which records share a batch. Compression can make a batch a little larger.

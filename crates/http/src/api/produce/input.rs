@@ -1,6 +1,6 @@
 //! The records of a request, in the form that both formats have.
 
-use std::fmt;
+use std::{fmt, marker::PhantomData, ops::RangeInclusive};
 
 use base64::{
     Engine, alphabet,
@@ -32,7 +32,7 @@ pub(super) struct Input {
 pub(super) fn records(body: &[u8]) -> Result<Vec<&RawValue>, Error> {
     #[derive(Deserialize)]
     struct Body<'a> {
-        #[serde(borrow, deserialize_with = "bounded")]
+        #[serde(borrow, deserialize_with = "bounded_records")]
         records: Vec<&'a RawValue>,
     }
     parse_json(body).map(|it: Body<'_>| it.records)
@@ -47,29 +47,43 @@ pub(super) fn from_base64(text: &str) -> Result<Vec<u8>, Error> {
     DECODER.decode(text).map_err(|error| Error::invalid(format!("the data is not Base64: {error}")))
 }
 
-fn bounded<'a, D: Deserializer<'a>>(json: D) -> Result<Vec<&'a RawValue>, D::Error> {
-    json.deserialize_seq(BoundedList)
+/// Reads a list of `items` with one of these lengths. It stops at the first item too many.
+pub(super) fn bounded<'a, D: Deserializer<'a>, T: Deserialize<'a>>(
+    json: D,
+    lengths: RangeInclusive<usize>,
+    items: &'static str,
+) -> Result<Vec<T>, D::Error> {
+    json.deserialize_seq(BoundedList { lengths, items, of: PhantomData })
 }
 
-struct BoundedList;
+fn bounded_records<'a, D: Deserializer<'a>>(json: D) -> Result<Vec<&'a RawValue>, D::Error> {
+    bounded(json, 1..=RECORDS_MAX, "records")
+}
 
-impl<'a> Visitor<'a> for BoundedList {
-    type Value = Vec<&'a RawValue>;
+struct BoundedList<T> {
+    lengths: RangeInclusive<usize>,
+    items: &'static str,
+    of: PhantomData<T>,
+}
+
+impl<'a, T: Deserialize<'a>> Visitor<'a> for BoundedList<T> {
+    type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a list of 1 to {RECORDS_MAX} records")
+        write!(f, "a list of {} to {} {}", self.lengths.start(), self.lengths.end(), self.items)
     }
 
     fn visit_seq<A: SeqAccess<'a>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-        let mut records = Vec::new();
-        while records.len() <= RECORDS_MAX
-            && let Some(record) = list.next_element()?
+        let mut items = Vec::new();
+        while items.len() <= *self.lengths.end()
+            && let Some(item) = list.next_element()?
         {
-            records.push(record);
+            items.push(item);
         }
-        match records.len() {
-            1..=RECORDS_MAX => Ok(records),
-            len => Err(de::Error::invalid_length(len, &self)),
+        if self.lengths.contains(&items.len()) {
+            Ok(items)
+        } else {
+            Err(de::Error::invalid_length(items.len(), &self))
         }
     }
 }

@@ -24,7 +24,7 @@ use self::{
 };
 use super::{complete, topics};
 use crate::{
-    reply::{Answer, Error},
+    reply::{Answer, Error, Reply},
     request::Request,
 };
 
@@ -33,7 +33,7 @@ type Outcome = Result<(usize, Offset), Error>;
 
 pub(crate) async fn native<S: Storage>(request: Request<S>) -> Answer {
     let topic = topics::find(&request, Operation::Write, &request.names[0])?;
-    Ok(native::answer(&append(&request, &topic, native::parse).await?))
+    append(&request, &topic, native::parse, native::answer).await
 }
 
 pub(crate) async fn confluent<S: Storage>(request: Request<S>) -> Answer {
@@ -48,7 +48,7 @@ pub(crate) async fn confluent<S: Storage>(request: Request<S>) -> Answer {
             request.audit("created a topic by asking for it", name);
         }
         let topic = topics::find(&request, Operation::Write, name)?;
-        Ok(confluent::answer(&append(&request, &topic, parser).await?))
+        append(&request, &topic, parser, confluent::answer).await
     }));
     Ok(answer.await?.unwrap_or_else(confluent::refusal))
 }
@@ -57,7 +57,8 @@ async fn append<S: Storage>(
     request: &Request<S>,
     topic: &Topic<S>,
     parser: Parser,
-) -> Result<Vec<Outcome>, Error> {
+    answer: fn(&[Outcome]) -> Reply,
+) -> Answer {
     let (handle, broker) = (&request.services.handle, request.broker());
     let now = broker.clock().wall();
     let limits = handle.limits(topic);
@@ -69,7 +70,7 @@ async fn append<S: Storage>(
         now: now.max(limits.earliest),
         memory: broker.memory().clone(),
     };
-    let (batches, mut outcomes) = rules.prepare(request.body.clone(), parser).await??;
+    let (batches, mut outcomes, held) = rules.prepare(request.body.clone(), parser).await??;
     handle.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
     let start = |batch: &Batch| handle.append(topic, batch.partition as i32, &batch.bytes, &limits, None);
     for (ticket, batch) in Vec::from_iter(batches.iter().map(start)).into_iter().zip(batches) {
@@ -79,5 +80,5 @@ async fn append<S: Storage>(
         };
         batch.report(&base, &mut outcomes);
     }
-    Ok(outcomes)
+    Ok(answer(&outcomes).holding(held))
 }

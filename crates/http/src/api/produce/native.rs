@@ -1,16 +1,19 @@
 //! Ottla's format: text or Base64, with headers.
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::{json, value::RawValue};
 
 use super::{
     Outcome,
-    input::{Input, from_base64},
+    input::{Input, bounded, from_base64},
 };
 use crate::{
     reply::{Error, Reply},
     request::parse_json,
 };
+
+/// The most headers of a record. Each takes far more memory than its shortest JSON.
+const HEADERS_MAX: usize = 1000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -21,7 +24,7 @@ struct Record<'a> {
     /// Required, so that nobody writes a tombstone by mistake.
     #[serde(deserialize_with = "Option::deserialize")]
     value: Option<&'a RawValue>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "bounded_headers")]
     headers: Vec<Header<'a>>,
 }
 
@@ -58,6 +61,10 @@ pub(super) fn answer(outcomes: &[Outcome]) -> Reply {
         Err(error) => json!({ "error": error.message }).to_string(),
     }));
     Reply::text("application/json", format!("{{\"offsets\":[{}]}}\n", offsets.join(",")))
+}
+
+fn bounded_headers<'a, 'de: 'a, D: Deserializer<'de>>(json: D) -> Result<Vec<Header<'a>>, D::Error> {
+    bounded(json, 0..=HEADERS_MAX, "headers")
 }
 
 fn bytes(json: Option<&RawValue>) -> Result<Option<Vec<u8>>, Error> {

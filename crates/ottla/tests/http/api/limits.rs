@@ -1,8 +1,13 @@
 //! Requests that would take too much, or do something other than they seem to.
 
-use std::{io::Write, net::TcpStream, time::Duration};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
 
 use super::*;
+use crate::traffic::{commit, scrape};
 
 #[test]
 fn a_change_with_a_query_or_a_large_body_changes_nothing() {
@@ -46,4 +51,59 @@ fn clients_that_do_not_read_lose_their_searches() {
         std::thread::sleep(Duration::from_millis(200));
         status() == 200
     }));
+}
+
+#[test]
+fn a_record_has_at_most_1000_headers() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({}));
+    let post = |headers| {
+        let record = json!({"value": "v", "headers": vec![json!({"name": "h"}); headers]});
+        web.call("POST", "/api/v1/topics/t/records", &json!({"records": [record]}))
+    };
+    let (status, answer) = post(1001);
+    assert!(status == 400 && answer["error"].as_str().unwrap().contains("0 to 1000 headers"), "{answer}");
+    assert_eq!(post(1000).0, 200);
+}
+
+#[test]
+fn slow_uploads_leave_a_quarter_of_the_memory_for_responses() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({}));
+    let used = || scrape(&web)[r#"ottla_memory_bytes{use="responses"}"#] as usize;
+    let upload = || {
+        let mut stream = TcpStream::connect(&web.url["http://".len()..]).unwrap();
+        write!(
+            stream,
+            "POST {TOPICS}/t/records HTTP/1.1\r\nhost: localhost\r\ncontent-length: 524288\r\n\r\n"
+        )
+        .unwrap();
+        // The server closes the connection if it refuses the body.
+        let _ = stream.write_all(&vec![b' '; 512_000]);
+        stream
+    };
+    // Each counts 1.2 MiB, and the share has 8 MiB.
+    let _held = [(); 4].map(|()| upload());
+    eventually(|| used() >= 4 * (3 * 512_000 - (256 << 10)));
+    let mut status = [0; 12];
+    upload().read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 503");
+
+    // The outcomes of so many records count too.
+    let records = json!({"records": vec![json!({"value": null}); 10_000]});
+    assert_eq!(web.call("POST", "/api/v1/topics/t/records", &records).0, 503);
+    assert_eq!(send(&web, "t", json!([{"value": "v"}]))[0]["offset"], 0);
+}
+
+#[test]
+fn the_list_of_groups_ends_at_its_share_of_memory() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({}));
+    let mut client = web.broker.client();
+    for number in 0..70 {
+        commit(&mut client, &format!("{number:02}{}", "g".repeat(32_000)), "t", 0);
+    }
+    eventually(|| web.get("/api/v1/findings").to_string().contains("only the first 65 groups"));
+    let last = web.get("/api/v1/groups?order=desc&limit=1");
+    assert!(last["total"] == 65 && last["items"][0]["id"].as_str().unwrap().starts_with("64"));
 }
