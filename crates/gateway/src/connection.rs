@@ -75,9 +75,14 @@ pub(crate) async fn serve(
         port,
     };
     let outcome = connection.run(first).await;
-    let _ =
-        timeout(CLOSE_WITHIN, async { tokio::join!(connection.client.close(), connection.broker.close()) })
-            .await;
+    // A slow connection has had its time, and others wait for its memory.
+    if !matches!(outcome, Err(Error::Slow)) {
+        let closing = async {
+            tokio::join!(connection.client.close(), connection.broker.close());
+            Ok(())
+        };
+        let _ = timeout(CLOSE_WITHIN, hurry(Some(&shared.memory.connections), closing)).await;
+    }
     outcome
 }
 

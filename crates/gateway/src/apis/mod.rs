@@ -100,7 +100,6 @@ fn set_version(head: &mut Head, version: i16) {
 fn known_error(code: ErrorCode, newest: ErrorCode) -> ErrorCode {
     match code {
         _ if code.0 <= newest.0 => code,
-        ErrorCode::INVALID_RECORD => ErrorCode::CORRUPT_MESSAGE,
         _ if code.is_retriable() => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         _ => code,
     }

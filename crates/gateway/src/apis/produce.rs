@@ -14,8 +14,8 @@ use ottla_protocol::{
     wire::{Version, Wire},
 };
 use ottla_records::{
-    BatchHeader,
-    convert::{ConvertError, is_compressed, is_message_set, upgrade},
+    BatchError, BatchHeader,
+    convert::{ConvertError, MessageFault, is_compressed, is_message_set, upgrade},
 };
 
 use super::{NEWEST_OLD_ERROR, known_error};
@@ -102,12 +102,9 @@ fn convert(room: &mut Room, request: &mut ProduceRequest, notices: &Notices) -> 
                 Err(ConvertError::NoMessages) => Some(ErrorCode::NONE),
                 Err(ConvertError::Memory) if !room.is_largest => return Err(Error::Memory),
                 Err(error) => {
-                    let is_large = matches!(
-                        error,
-                        ConvertError::Memory | ConvertError::TooLarge | ConvertError::Decompressed { .. }
-                    );
+                    let code = refusal(&error);
                     notices.warn(None, &Error::records(&topic.name, partition.index, error));
-                    Some(if is_large { ErrorCode::MESSAGE_TOO_LARGE } else { ErrorCode::CORRUPT_MESSAGE })
+                    Some(code)
                 }
             });
         }
@@ -127,6 +124,22 @@ fn batch(room: &Room, records: Records) -> Result<Bytes, ConvertError> {
             Ok(batch)
         }
         _ => Err(ConvertError::NoMessages),
+    }
+}
+
+/// Producers retry after CORRUPT_MESSAGE, so only damage that can happen in transit gets that code.
+fn refusal(error: &ConvertError) -> ErrorCode {
+    use MessageFault::{Crc, CutOff, Size};
+    match error {
+        ConvertError::Memory | ConvertError::TooLarge | ConvertError::Decompressed { .. } => {
+            ErrorCode::MESSAGE_TOO_LARGE
+        }
+        ConvertError::Message { fault: Crc { .. } | Size { .. } | CutOff, .. }
+        | ConvertError::Wrapper { fault: Crc { .. } | Size { .. } | CutOff }
+        | ConvertError::Batch(
+            BatchError::Crc { .. } | BatchError::BadLength { .. } | BatchError::Torn { .. },
+        ) => ErrorCode::CORRUPT_MESSAGE,
+        _ => ErrorCode::INVALID_RECORD,
     }
 }
 

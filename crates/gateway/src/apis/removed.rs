@@ -40,7 +40,7 @@ const SAME_LAYOUT: [ApiKey; 6] = [
 const DEFAULT_CONFIG: i8 = 5;
 
 /// Translates a request to the given version, or a response from it.
-type Step = fn(&mut Room, &Call, &Frame, i16) -> Result<Vec<u8>>;
+pub(super) type Step = fn(&mut Room, &Call, &Frame, i16) -> Result<Vec<u8>>;
 
 /// The oldest version that every Kafka 4 accepts. Requests that only brokers send are left out.
 pub(super) fn oldest_in_kafka_4(key: ApiKey) -> i16 {
@@ -60,11 +60,6 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, mut head: Hea
         return connection.pass_response(&call).await;
     }
     let request = connection.request(&call, head).await?;
-    translate(connection, call, request).await
-}
-
-/// Serves a request that has been read.
-pub(super) async fn translate(connection: &mut Connection, call: Call, request: Frame) -> Result {
     let (version, up, down) =
         steps(call.api_key).ok_or(Error::Unsupported(call.api_key, call.api_version))?;
     let header = call.clone();
@@ -76,7 +71,7 @@ pub(super) async fn translate(connection: &mut Connection, call: Call, request: 
 }
 
 /// The version for the broker, the step for the request, and the step for the response.
-fn steps(key: ApiKey) -> Option<(i16, Step, Step)> {
+pub(super) fn steps(key: ApiKey) -> Option<(i16, Step, Step)> {
     fn plain<R: Request>(version: i16) -> (i16, Step, Step) {
         (version, up::<R>, down::<R>)
     }

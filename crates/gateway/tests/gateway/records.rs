@@ -52,6 +52,9 @@ fn a_damaged_partition_fails_alone() {
     let (records, corrupt) = ([damaged.into(), message("b"), Bytes::new()], Err(ErrorCode::CORRUPT_MESSAGE));
     assert_eq!(outcomes(client.call(1, &produce(1, &records))), [corrupt, Ok(0), Ok(-1)]);
     assert_eq!(outcomes(client.call(1, &produce(1, &records[..1]))), [corrupt]);
+    // A compressed message must be the only one. A retry would not help.
+    let mixed = [message("a"), messages(MessageFormat::V0, Compression::Gzip, &["b"])].concat();
+    assert_eq!(outcomes(client.call(1, &produce(1, &[mixed.into()]))), [Err(ErrorCode::INVALID_RECORD)]);
     let _ = client.send(1, &produce(0, &records));
     client.expect_close();
     cluster.wait_for_records("t", 1, 2);
@@ -113,7 +116,7 @@ fn clients_get_errors_that_they_know() {
     let (storage, not_leader) = (ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     for (sent, told) in [
         (storage, not_leader),
-        (ErrorCode::INVALID_RECORD, ErrorCode::CORRUPT_MESSAGE),
+        (ErrorCode::INVALID_RECORD, ErrorCode::INVALID_RECORD),
         (ErrorCode::NOT_ENOUGH_REPLICAS, ErrorCode::NOT_ENOUGH_REPLICAS),
     ] {
         cluster.on_request(Filter::api(ApiKey::PRODUCE).times(1), Action::Fail(sent));

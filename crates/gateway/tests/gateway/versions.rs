@@ -9,6 +9,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{NewRecord, TimestampMs};
+use ottla_testing::{Action, Filter};
 use ottla_testing_internal::{TestBroker, TestClient, request_frame};
 
 use crate::{
@@ -74,6 +75,31 @@ fn offsets_of_version_0_reach_the_coordinator_from_any_broker() {
             response.topics[0].partitions.iter().map(|it| (it.committed_offset, it.error_code)),
         );
         assert_eq!(found, [(committed_offset, ErrorCode::NONE), (-1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)]);
+    }
+}
+
+#[test]
+fn offsets_in_version_0_wait_for_their_coordinator() {
+    let (cluster, _gateway, mut client) = start(2);
+    for (committed_offset, coordinator, code) in [
+        (1, 1, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+        (2, 2, ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        (3, 2, ErrorCode::NOT_COORDINATOR),
+    ] {
+        cluster.move_coordinator("g", coordinator);
+        let faults = [ApiKey::FIND_COORDINATOR, ApiKey::OFFSET_COMMIT, ApiKey::OFFSET_FETCH]
+            .map(|api| cluster.on_request(Filter::api(api).times(1), Action::Fail(code)));
+        let partitions = vec![new!(OffsetCommitRequestPartition { committed_offset })];
+        let topics = vec![new!(OffsetCommitRequestTopic { name: "t".into(), partitions })];
+        let response = client.call(0, &new!(OffsetCommitRequest { group_id: "g".into(), topics }));
+        assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NONE);
+
+        let topics =
+            Some(vec![new!(OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0] })]);
+        let response = client.call(0, &new!(OffsetFetchRequest { group_id: "g".into(), topics }));
+        let found = &response.topics[0].partitions[0];
+        assert_eq!((found.committed_offset, found.error_code), (committed_offset, ErrorCode::NONE));
+        assert!(faults.iter().all(|fault| fault.hits() == 1));
     }
 }
 
