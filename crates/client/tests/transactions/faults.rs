@@ -75,6 +75,23 @@ async fn an_unknown_commit_can_only_be_repeated() {
 }
 
 #[tokio::test]
+async fn a_repeated_request_cannot_join_the_next_transaction() {
+    for api in [ApiKey::ADD_PARTITIONS_TO_TXN, ApiKey::ADD_OFFSETS_TO_TXN, ApiKey::TXN_OFFSET_COMMIT] {
+        let (world, cluster) = start().await;
+        let (mut producer, group) = (world.producer().await, GroupMetadata::without_member(&world.name));
+        let _fault = cluster.on_request(once(api), Action::LoseRequest);
+        let transaction = producer.begin().await.unwrap();
+        transaction.send(world.record("one")).await.unwrap();
+        transaction.send_offsets(&group, [(&*world.name, 0, 1)]).await.unwrap();
+        transaction.commit().await.unwrap();
+        world.commit(&mut producer, "two").await;
+        world.commit(&mut producer, "three").await;
+        let batches = cluster.batches(&world.name, 0);
+        assert_eq!([0, 2, 4].map(|index| batches[index].header().producer_epoch.0), [0, 1, 1], "{api}");
+    }
+}
+
+#[tokio::test]
 async fn cancelled_calls_are_not_taken_for_success_or_failure() {
     let (world, cluster) = start().await;
     let (mut producer, group) = (world.producer().await, GroupMetadata::without_member(&world.name));

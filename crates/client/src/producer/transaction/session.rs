@@ -12,7 +12,8 @@
 //!
 //! - A commit is sent only after all records and offsets are confirmed.
 //! - Once a commit may have reached the coordinator, no abort is sent and no transaction begins until it answers.
-//! - After an abort or a repeated commit, the next transaction has a new epoch. So a late request cannot join or end it.
+//! - After an abort, or if a request to a coordinator was repeated, the next transaction has a new epoch. So a late request
+//!   cannot join or end it.
 
 use std::{
     mem,
@@ -47,6 +48,8 @@ pub(crate) struct Session {
     in_flight: watch::Sender<()>,
     /// Whether an earlier attempt may have committed the transaction.
     may_be_committed: AtomicBool,
+    /// Whether adding partitions or sending offsets took several attempts. An earlier one may still arrive.
+    has_repeated: AtomicBool,
 }
 
 struct SessionState {
@@ -97,6 +100,7 @@ impl Session {
             settling: tokio::sync::Mutex::default(),
             in_flight: watch::Sender::new(()),
             may_be_committed: AtomicBool::new(false),
+            has_repeated: AtomicBool::new(false),
         })
     }
 
@@ -112,7 +116,7 @@ impl Session {
             self.check()?;
             self.requests.add_partitions(self.identity(), partitions).await
         };
-        match self.retry(attempt).await {
+        match self.retry(self.noting_repeats(attempt)).await {
             Ok(()) => {
                 self.shared.change(|state| state.accumulator.partitions_added(slots, self.shared.now()))
             }
@@ -127,6 +131,7 @@ impl Session {
             state.accumulator.begin_transaction(identity, adds_partitions, self.shared.now())
         });
         self.may_be_committed.store(false, Ordering::Relaxed);
+        self.has_repeated.store(false, Ordering::Relaxed);
         let mut state = self.state.lock();
         (state.phase, state.offset_calls, state.offsets) = (Phase::Open, 0, Vec::new());
         Ok(())
@@ -155,7 +160,7 @@ impl Session {
             self.requests.send_offsets(identity, &coordinator, group.owner_of(&offsets)?, &offsets).await
         };
         coordinator
-            .retry(self.requests.kafka.deadline(), attempt)
+            .retry(self.requests.kafka.deadline(), self.noting_repeats(attempt))
             .await
             .map_err(|error| self.fail(&error))?;
         self.state.lock().offsets.push((group.clone(), offsets));
@@ -173,7 +178,7 @@ impl Session {
         let ended = if self.has_begun() { self.retry(|| self.try_commit()).await } else { Ok((None, false)) };
         match ended {
             Ok((next, was_repeated)) => {
-                self.ended(next, was_repeated);
+                self.ended(next, was_repeated || self.has_repeated.load(Ordering::Relaxed));
                 let offsets = mem::take(&mut self.state.lock().offsets);
                 offsets.iter().for_each(|(group, offsets)| group.set_committed(offsets));
                 Ok(())
@@ -309,6 +314,15 @@ impl Session {
 
     fn identity(&self) -> Identity {
         self.state.lock().identity
+    }
+
+    /// Wraps an attempt, so that a second call sets `has_repeated`.
+    fn noting_repeats<F>(&self, attempt: impl Fn() -> F) -> impl Fn() -> F {
+        let has_tried = AtomicBool::new(false);
+        move || {
+            self.has_repeated.fetch_or(has_tried.swap(true, Ordering::Relaxed), Ordering::Relaxed);
+            attempt()
+        }
     }
 
     async fn retry<T, F: Future<Output = Result<T, Error>>>(
