@@ -190,9 +190,11 @@ pub(crate) enum Reply {
     Nothing,
     /// A frame that is ready.
     Now(Frame),
-    /// A frame that will be ready later. The bytes of the request are needed until then.
+    /// A frame that will be ready later. The bytes of the request are needed until then. The future starts
+    /// when all earlier responses are written, and is then polled to its end, so it may use locks.
     Later(Answer),
-    /// A frame that will be ready later. The bytes of the request are no longer needed.
+    /// A frame that will be ready later. The bytes of the request are no longer needed. The connection
+    /// stops polling the future while its client does not read, so it must not hold or await a lock or semaphore.
     Detached(Answer),
     /// A reply that is not known yet. The connection's next request starts only after it is known, so appends
     /// keep their order.

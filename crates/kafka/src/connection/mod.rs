@@ -67,8 +67,8 @@ struct Pending {
     answer: Answer,
     /// The API of the request, and when it was complete. `None` for a bare message of SASL.
     arrived: Option<(ApiKey, Instant)>,
-    /// The memory of the frame and of its decoded elements, if the response still needs them.
-    _request: Option<(Rc<Held>, Held)>,
+    /// The memory of the frame and of its decoded elements, if the request's handler has yet to run.
+    request: Option<(Rc<Held>, Held)>,
 }
 
 /// Serves a connection until it ends, or until `stopping` completes and the pending requests are answered.
@@ -119,8 +119,8 @@ async fn exchange<S: Storage>(
 ) -> Result<(), Ended> {
     let (reader, writer) = stream.split();
     let queue = Queue::default();
-    let mut answers = Answers::new(writer, limits, &context.session.connection.usage);
-    let mut writing = pin!(answers.write(&queue));
+    let mut answers = Answers::new(writer, &queue, limits, &context.session.connection.usage);
+    let mut writing = pin!(answers.write());
     let read = tokio::select! {
         ended = Requests::new(reader, context, limits).read(&queue) => ended,
         ended = &mut writing => return ended,

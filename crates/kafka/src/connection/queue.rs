@@ -36,6 +36,17 @@ impl Queue {
         self.pending.borrow_mut().pop_front().inspect(|_| self.wake())
     }
 
+    /// Whether the oldest request has a handler that has yet to start.
+    pub(super) fn is_handler_next(&self) -> bool {
+        self.pending.borrow().front().is_some_and(|next| next.request.is_some())
+    }
+
+    /// Whether memory for frames stays in use until the writer continues. At a full queue, the reader holds some.
+    pub(super) fn holds_frames(&self) -> bool {
+        let pending = self.pending.borrow();
+        pending.len() > PENDING_MAX || pending.iter().any(|it| it.request.is_some())
+    }
+
     /// Waits for a request. `None` if the queue is closed and empty.
     pub(super) async fn pop(&self) -> Option<Pending> {
         self.pending.borrow_mut().shrink_to(KEPT);

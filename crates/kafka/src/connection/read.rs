@@ -221,10 +221,10 @@ impl<'a, S: Storage> Requests<'a, S> {
         Ok(match reply {
             Reply::Nothing | Reply::First(_) => None,
             Reply::Now(frame) => {
-                Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), arrived, _request: None })
+                Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), arrived, request: None })
             }
-            Reply::Detached(answer) => Some(Pending { answer, arrived, _request: None }),
-            Reply::Later(answer) => Some(Pending { answer, arrived, _request: holds() }),
+            Reply::Detached(answer) => Some(Pending { answer, arrived, request: None }),
+            Reply::Later(answer) => Some(Pending { answer, arrived, request: holds() }),
         })
     }
 
@@ -236,7 +236,7 @@ impl<'a, S: Storage> Requests<'a, S> {
         answer.put_u32(u32::try_from(authenticated.answer.len()).unwrap_or_default());
         answer.extend_from_slice(&authenticated.answer);
         let frame = vec![Part::Bytes(answer.freeze())];
-        Ok(Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), arrived: None, _request: None }))
+        Ok(Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), arrived: None, request: None }))
     }
 
     /// Waits until there is something to read.

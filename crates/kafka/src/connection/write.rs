@@ -2,10 +2,14 @@
 //!
 //! A client that does not read costs little memory: records that are not written within a second are dropped.
 //! They are read again, in small pieces, when the client continues.
+//!
+//! Such a client holds no lock either: no handler runs while the connection waits for its socket. A handler that
+//! nobody polls would keep its locks, and also each fair lock that it has queued for.
 
 use std::{
     future::poll_fn,
     io::{self, IoSlice},
+    pin::pin,
     sync::atomic::Ordering,
     task::Poll,
     time::Duration,
@@ -36,6 +40,7 @@ const KEPT_PARTS: usize = 4;
 /// The responses of a connection.
 pub(super) struct Answers<'a> {
     stream: Writer,
+    requests: &'a Queue,
     limits: &'a Limits,
     usage: &'a ConnectionUsage,
     /// The parts to write next.
@@ -44,13 +49,22 @@ pub(super) struct Answers<'a> {
 }
 
 impl<'a> Answers<'a> {
-    pub(super) fn new(stream: Writer, limits: &'a Limits, usage: &'a ConnectionUsage) -> Self {
-        Self { stream, limits, usage, ready: Vec::new(), bytes: 0 }
+    pub(super) fn new(
+        stream: Writer,
+        requests: &'a Queue,
+        limits: &'a Limits,
+        usage: &'a ConnectionUsage,
+    ) -> Self {
+        Self { stream, requests, limits, usage, ready: Vec::new(), bytes: 0 }
     }
 
     /// Writes the responses to all requests from the queue.
-    pub(super) async fn write(&mut self, requests: &Queue) -> Result<(), Ended> {
+    pub(super) async fn write(&mut self) -> Result<(), Ended> {
+        let requests = self.requests;
         loop {
+            if requests.is_handler_next() && !self.ready.is_empty() {
+                self.flush().await?;
+            }
             let next = match requests.try_pop() {
                 Some(next) => Some(next),
                 None => {
@@ -71,8 +85,10 @@ impl<'a> Answers<'a> {
                 Some(answer) => answer,
                 None => {
                     // This response is not ready: write those that are.
-                    self.flush().await?;
-                    next.answer.await
+                    if !self.ready.is_empty() {
+                        self.flush().await?;
+                    }
+                    next.answer.as_mut().await
                 }
             };
             let frame = answer.map_err(|error| {
@@ -81,6 +97,7 @@ impl<'a> Answers<'a> {
             if let Some((api, arrived)) = next.arrived {
                 metrics::response(api, arrived.elapsed());
             }
+            drop(next);
             self.add(frame).await?;
         }
     }
@@ -115,17 +132,19 @@ impl<'a> Answers<'a> {
         self.report_memory(&self.ready);
         let mut parts = std::mem::take(&mut self.ready);
         let mut next = 0;
+        let last_converted = parts.iter().rposition(Part::is_converted);
         while next < parts.len() {
+            let stall = self.stall(last_converted.is_some_and(|last| next <= last));
             next += match &parts[next] {
                 Part::Bytes(_) | Part::Records { .. } | Part::Converted { .. } => {
                     self.write_memory(&mut parts[next..]).await?
                 }
-                Part::File(range) => self.send_file(range).await?,
+                Part::File(range) => self.send_file(range, stall).await?,
                 Part::Reread { origin, len } => {
                     let (origin, len) = (origin.clone(), *len);
                     let mut written = 0;
                     while written < len {
-                        self.writable().await?;
+                        stall.wait(self.stream.writable()).await?;
                         let some = REREAD_BYTES.min(len - written);
                         let _counted = self.limits.memory.responses.reserve(some).await;
                         let bytes = origin.read(written, some).await.map_err(gone)?;
@@ -136,7 +155,7 @@ impl<'a> Answers<'a> {
             };
         }
         if self.stream.needs_flush() {
-            self.writable().await?;
+            self.stall(false).wait(self.stream.writable()).await?;
         }
         parts.clear();
         self.report_memory(&parts);
@@ -173,7 +192,8 @@ impl<'a> Answers<'a> {
                 parts.iter_mut().for_each(Part::forget);
                 self.report_memory(parts);
                 stalled += self.limits.patience.records;
-                self.check_stall(stalled, parts[done..].iter().any(Part::is_converted))?;
+                let is_short = self.limits.memory.responses.free() < SMALL_ANSWER;
+                self.stall(parts[done..].iter().any(Part::is_converted)).check(stalled, is_short)?;
                 continue;
             };
             stalled = Duration::ZERO;
@@ -205,40 +225,15 @@ impl<'a> Answers<'a> {
         Ok(len - bytes.len())
     }
 
-    /// Ends the connection if its client has accepted nothing of its response for `stalled` and others need
-    /// the memory. Converted records count here, because they cannot be dropped and read again.
-    fn check_stall(&self, stalled: Duration, converted: bool) -> Result<(), Ended> {
-        if self.limits.idle.is_some_and(|idle| stalled >= idle) {
-            return Err(Ended::Idle);
-        }
-        let Limits { memory, conversions, patience, .. } = self.limits;
-        let is_short = memory.responses.free() < SMALL_ANSWER || (converted && conversions.is_short());
-        if stalled >= patience.stalled && is_short {
-            let what =
-                format!("memory is short, and the client read nothing of its response for {stalled:?}");
-            return Err(Ended::misbehaved("an answer that stalls", what));
-        }
-        Ok(())
-    }
-
-    /// Waits until the client accepts more.
-    async fn writable(&self) -> Result<(), Ended> {
-        match self.limits.idle {
-            Some(idle) => timeout(idle, self.stream.writable()).await.map_err(|_| Ended::Idle)??,
-            None => self.stream.writable().await?,
-        }
-        Ok(())
+    fn stall(&self, has_converted: bool) -> Stall<'a> {
+        Stall { limits: self.limits, requests: self.requests, has_converted }
     }
 
     /// Sends a range of a file. Returns 1, the number of parts written.
-    async fn send_file(&mut self, range: &FileRange) -> Result<usize, Ended> {
+    async fn send_file(&mut self, range: &FileRange, stall: Stall<'_>) -> Result<usize, Ended> {
         let (mut at, mut left) = (range.at, range.len as usize);
         while left > 0 {
-            let sending = self.stream.send_file(range, at, left);
-            let sent = match self.limits.idle {
-                Some(idle) => timeout(idle, sending).await.map_err(|_| Ended::Idle)??,
-                None => sending.await?,
-            };
+            let sent = stall.wait(self.stream.send_file(range, at, left)).await?;
             if sent == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
@@ -246,6 +241,46 @@ impl<'a> Answers<'a> {
             left -= sent;
         }
         Ok(1)
+    }
+}
+
+/// Decides how long a client may accept nothing of its response.
+#[derive(Clone, Copy)]
+struct Stall<'a> {
+    limits: &'a Limits,
+    requests: &'a Queue,
+    /// Whether converted records wait to be written. They cannot be dropped and read again.
+    has_converted: bool,
+}
+
+impl Stall<'_> {
+    /// Waits for an operation on the socket.
+    async fn wait<T>(self, operation: impl Future<Output = io::Result<T>>) -> Result<T, Ended> {
+        let (mut operation, mut stalled) = (pin!(operation), Duration::ZERO);
+        loop {
+            if let Ok(outcome) = timeout(self.limits.patience.records, &mut operation).await {
+                return Ok(outcome?);
+            }
+            stalled += self.limits.patience.records;
+            self.check(stalled, false)?;
+        }
+    }
+
+    /// Ends the connection if its client has accepted nothing for `stalled` and others need its memory.
+    fn check(self, stalled: Duration, are_responses_short: bool) -> Result<(), Ended> {
+        let Limits { idle, memory, conversions, patience } = self.limits;
+        if idle.is_some_and(|idle| stalled >= idle) {
+            return Err(Ended::Idle);
+        }
+        let is_short = are_responses_short
+            || (self.has_converted && conversions.is_short())
+            || (memory.frames.is_short() && self.requests.holds_frames());
+        if stalled >= patience.stalled && is_short {
+            let what =
+                format!("memory is short, and the client read nothing of its response for {stalled:?}");
+            return Err(Ended::misbehaved("an answer that stalls", what));
+        }
+        Ok(())
     }
 }
 

@@ -13,6 +13,7 @@ use ottla_protocol::{
     ErrorCode, Records,
     messages::{
         api_versions::ApiVersionsRequest,
+        describe_groups::DescribeGroupsRequest,
         fetch::{FetchPartition, FetchRequest, FetchTopic},
     },
 };
@@ -205,6 +206,25 @@ fn check_slow_readers(broker: &TestBroker<impl ottla_storage::Storage>, topic: &
             assert!(records.len() > 100_000 && expected.starts_with(records), "partition {index}");
         }
     }
+}
+
+#[test]
+fn requests_behind_unread_responses_give_their_memory_back() {
+    let setup = Setup { settings: &["memory.budget=64MiB"], patience: SHORT, ..Setup::default() };
+    let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
+    let (mut client, mut stalled) = (broker.client(), broker.client());
+    let topic = create_with(&mut client, "slow", 1, &[]);
+    produce(&mut client, 9, &topic, 0, &large_batch(900_000, 7));
+    rustix::net::sockopt::set_socket_recv_buffer_size(stalled.stream(), 64 << 10).unwrap();
+    for _ in 0..30 {
+        let _ = stalled.send(4, &fetch_request(&topic, 0..1));
+    }
+    // This exceeds the pool for frames, so it needs the one reserve.
+    let groups = vec!["g".repeat(30_000).into(); 300];
+    let _ = stalled.send(0, &DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() });
+    thread::park_timeout(SHORT.stalled);
+    let answer = produce(&mut client, 9, &topic, 0, &large_batch(9_000_000, 7));
+    assert_eq!(answer.error_code, ErrorCode::MESSAGE_TOO_LARGE);
 }
 
 #[test]
