@@ -103,13 +103,18 @@ impl<S: Storage> BrokerHandle<S> {
         partition: i32,
         bytes: &Bytes,
         limits: &ProduceLimits,
-        turn: Option<&Turn<S>>,
+        mut turn: Option<&mut Turn<S>>,
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
         let checked = check_produced(bytes, limits)?;
         if checked.header.is_transactional() {
-            turn.ok_or(Refusal::NotAdded)?
-                .admit(ProducerInstance::of(&checked.header), partition_of(topic, partition))?;
+            let (turn, partition) = (turn.as_mut().ok_or(Refusal::NotAdded)?, partition_of(topic, partition));
+            turn.admit(ProducerInstance::of(&checked.header), partition)?;
+            if let Err(error) = turn.keep_order(&checked.header, partition) {
+                let (answer, ticket) = Ticket::new();
+                let _ = answer.send(Err(error));
+                return Ok(ticket);
+            }
         }
         let stamp = match topic.settings.timestamp_type {
             TimestampType::AppendTime => Stamp::AppendTime(self.broker.clock().wall()),

@@ -1,21 +1,26 @@
 //! The transactional ids in memory, and how a start finds the unfinished transactions.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{State, Transaction},
 };
+use ottla_records::Sequence;
 use ottla_storage::{Budget, Clock, Log, Reservation, StateStoreError, Storage, TransactionStore};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{TransactionError, TransactionMetrics, now, partition_of, rows::Pages};
+use super::{OFFSETS_PARTITION, TransactionError, TransactionMetrics, now, partition_of, rows::Pages};
 use crate::Topics;
 
 /// The memory for an id, besides its text.
 const ID_BYTES: usize = 1024;
-/// The memory for a partition of a transaction, which includes its marker.
+/// The memory for a partition of a transaction, which includes its marker and its refused sequence.
 const PARTITION_BYTES: usize = 320;
 
 /// The lock of a slot is the turn of its id.
@@ -30,6 +35,8 @@ pub(super) struct Slot {
     pub(super) used_at: Duration,
     /// The memory for the partitions.
     pub(super) partitions: Option<Reservation>,
+    /// For partitions of the open transaction: the first sequence that was refused and has not been sent again.
+    pub(super) refused: BTreeMap<TopicPartition, Sequence>,
     /// Has a receiver for each batch that is on its way to the disk.
     pub(super) appending: watch::Sender<()>,
     _memory: Option<Reservation>,
@@ -49,6 +56,7 @@ impl Slot {
                 used_at: Duration::ZERO,
                 appending,
                 partitions,
+                refused: BTreeMap::new(),
                 _memory: memory,
             }
             .into(),
@@ -158,17 +166,19 @@ impl Transactions {
         }
     }
 
-    /// Reserves memory for `count` more partitions of a transaction.
+    /// Reserves memory for more partitions of a transaction.
     pub(super) fn reserve_partitions(
         &self,
         slot: &Slot,
-        count: usize,
+        partitions: &[TopicPartition],
     ) -> Result<Option<Reservation>, TransactionError> {
-        let (held, more) = (slot.partitions.as_ref().map_or(0, Reservation::bytes), count * PARTITION_BYTES);
+        let (held, more) =
+            (slot.partitions.as_ref().map_or(0, Reservation::bytes), partitions.len() * PARTITION_BYTES);
         if more == 0 {
             return Ok(None);
         }
-        if held + more > self.memory.total() / 2 {
+        // The requests for offsets have no error code that tells every producer to abort.
+        if partitions != [OFFSETS_PARTITION] && held + more > self.memory.total() / 2 {
             return Err(TransactionError::TooLarge(self.memory.total() / 2 / PARTITION_BYTES));
         }
         // New transactions leave a quarter to the open ones, which may need it before they can end.

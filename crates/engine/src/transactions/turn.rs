@@ -6,7 +6,7 @@ use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{Change, Now, Refusal, Transaction},
 };
-use ottla_records::{BatchHeader, Marker, ProducerInstance};
+use ottla_records::{BatchHeader, Marker, ProducerInstance, Sequence};
 use ottla_storage::{AppendError, Produced, Stamp, StateStoreError, Storage, Ticket, TransactionStore};
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
@@ -90,6 +90,31 @@ impl<S: Storage> Turn<S> {
         self.transaction()?.admit(sender, partition)
     }
 
+    /// Records that a batch was refused before it reached its log. A log accepts any sequence from a producer that it does
+    /// not know, so the batches behind this one could otherwise overtake it.
+    pub fn note_refused(&mut self, header: &BatchHeader, partition: TopicPartition) {
+        if header.is_transactional() && self.admit(ProducerInstance::of(header), partition).is_ok() {
+            let first = self.slot.refused.entry(partition).or_insert(header.base_sequence);
+            if follows(*first, header.base_sequence) {
+                *first = header.base_sequence;
+            }
+        }
+    }
+
+    /// Checks that a batch overtakes no refused one. If it passes, the log checks the batches behind it.
+    pub(crate) fn keep_order(
+        &mut self,
+        header: &BatchHeader,
+        partition: TopicPartition,
+    ) -> Result<(), AppendError> {
+        let got = header.base_sequence;
+        if let Some(&expected) = self.slot.refused.get(&partition).filter(|first| follows(got, **first)) {
+            return Err(AppendError::OutOfOrderSequence { producer: header.producer_id.0, expected, got });
+        }
+        self.slot.refused.remove(&partition);
+        Ok(())
+    }
+
     /// Makes the decision wait for an append, even if the producer does not.
     pub(crate) fn track(&self, append: Ticket) -> Ticket {
         let (appending, (answer, ticket)) = (self.slot.appending.subscribe(), Ticket::new());
@@ -139,7 +164,7 @@ impl<S: Storage> Turn<S> {
         change: Change,
         store: impl Future<Output = Result<(), TransactionError>>,
     ) -> Result<(), TransactionError> {
-        let memory = self.broker.transactions.reserve_partitions(&self.slot, change.partitions.len())?;
+        let memory = self.broker.transactions.reserve_partitions(&self.slot, &change.partitions)?;
         if change.record.marker().is_some() {
             self.slot.appending.closed().await;
         }
@@ -147,6 +172,9 @@ impl<S: Storage> Turn<S> {
         let stored = store.await;
         self.slot.is_unsure = matches!(stored, Err(TransactionError::Store(StateStoreError::Failed(_))));
         stored?;
+        if change.record.marker().is_some() {
+            self.slot.refused.clear();
+        }
         let now = self.now();
         if let Some(more) = memory {
             match &mut self.slot.partitions {
@@ -194,6 +222,11 @@ impl<S: Storage> Turn<S> {
             slot.partitions = None;
         }
     }
+}
+
+/// Whether `later` comes after `earlier`. Sequences start again at 0 after `i32::MAX`.
+fn follows(later: Sequence, earlier: Sequence) -> bool {
+    (1..1 << 30).contains(&(later.0.wrapping_sub(earlier.0) & i32::MAX))
 }
 
 impl<S: Storage> std::fmt::Debug for Turn<S> {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ottla_engine::{
     ProduceError, Topic, Topics,
     rules::{Operation, ResourceKind},
-    transactions::Turn,
+    transactions::{Turn, partition_of},
 };
 use ottla_protocol::{
     ApiKey, EncodeError, ErrorCode, KEEP_OFFSETS, Records, Str, Uuid,
@@ -177,7 +177,8 @@ async fn convert_and_append<S: Storage>(
                     Ok(Ticket::nothing_appended())
                 }
                 (_, Some(conversion)) => {
-                    producing.convert_and_start(&context, topic, partition, conversion).await?
+                    let outcome = producing.convert_and_start(&context, topic, partition, conversion).await?;
+                    outcome.inspect_err(|_| producing.note_refused(topic, partition))
                 }
                 (_, None) => producing.start(&context, topic, partition),
             };
@@ -207,12 +208,24 @@ impl<S: Storage> Producing<S> {
         topic: Result<&Arc<Topic<S>>, ErrorCode>,
         partition: &PartitionProduceData,
     ) -> Outcome {
-        let (topic, batch) = self.check(topic, partition)?;
-        let limits = context.broker_handle.limits(topic);
-        self.append(context, topic, partition.index, batch, &limits)
+        let outcome = self.check(topic, partition).and_then(|(topic, batch)| {
+            let limits = context.broker_handle.limits(topic);
+            self.append(context, topic, partition.index, batch, &limits)
+        });
+        outcome.inspect_err(|_| self.note_refused(topic, partition))
     }
 
-    /// The same for records that must be converted first. An error closes the connection.
+    /// Keeps the later batches of a transaction from overtaking a refused one.
+    fn note_refused(&mut self, topic: Result<&Arc<Topic<S>>, ErrorCode>, partition: &PartitionProduceData) {
+        if let (Ok(Some(turn)), Ok(topic), Records::Bytes(records)) =
+            (&mut self.turn, topic, &partition.records)
+            && let Ok(header) = BatchHeader::parse(records)
+        {
+            turn.note_refused(&header, partition_of(topic, partition.index));
+        }
+    }
+
+    /// Like [`start`](Self::start), for records that must be converted first. An error closes the connection.
     async fn convert_and_start(
         &mut self,
         context: &Context<S>,
@@ -276,7 +289,7 @@ impl<S: Storage> Producing<S> {
         batch: &Bytes,
         limits: &ProduceLimits,
     ) -> Outcome {
-        let turn = self.turn.as_ref().ok().and_then(Option::as_ref);
+        let turn = self.turn.as_mut().ok().and_then(Option::as_mut);
         let appended = context.broker_handle.append(topic, partition, batch, limits, turn);
         appended.map_err(|error| self.refuse(batch, limits, &error))
     }

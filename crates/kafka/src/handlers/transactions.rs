@@ -20,7 +20,12 @@ pub(super) struct Codes {
 impl Codes {
     /// The code of an error.
     pub(super) fn of(self, call: Call, error: impl Into<TransactionError>) -> ErrorCode {
-        match errors::transaction(&error.into()) {
+        let error = error.into();
+        // After INVALID_TXN_STATE, a Java producer could not even abort.
+        if matches!(error, TransactionError::TooLarge(_)) && call.version < self.abortable_from {
+            return ErrorCode::POLICY_VIOLATION;
+        }
+        match errors::transaction(&error) {
             ErrorCode::PRODUCER_FENCED if call.version < self.fenced_from => {
                 ErrorCode::INVALID_PRODUCER_EPOCH
             }

@@ -104,6 +104,9 @@ async fn commit<S: Storage>(
     request: &TxnOffsetCommitRequest,
     rows: Vec<OffsetRow>,
 ) -> Result<(), ErrorCode> {
+    if request.group_id.is_empty() {
+        return Err(ErrorCode::INVALID_GROUP_ID);
+    }
     let claim = CommitClaim {
         member_id: request.member_id.as_str().into(),
         instance_id: request.group_instance_id.as_deref().map(Into::into),

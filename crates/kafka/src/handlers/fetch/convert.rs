@@ -25,7 +25,7 @@ use ottla_records::{
 use ottla_storage::{FileRange, Log, ReadError, ReadPiece, ReadRequest, Storage};
 use thiserror::Error;
 
-use super::{Slot, failed, read_log};
+use super::{PartitionResult, Slot, failed, read_log};
 use crate::{
     context::Context,
     conversion::{Input, Room, Turn, Unconverted},
@@ -96,17 +96,22 @@ pub(super) async fn convert<S: Storage>(
             continue;
         }
         let asked = &fetching.partitions[index].from;
-        let offset = Offset(asked.fetch_offset);
+        let offset = slot.skipped_to.unwrap_or(Offset(asked.fetch_offset));
         let partition_max = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
         let bytes_max = partition_max.min(PARTITION_BYTES_MAX).min(room);
         let end =
             slot.result.committed.as_ref().map_or(log.bounds().high_watermark, |committed| committed.end);
         let converted = match room {
-            0 => Ok(None),
+            0 => Ok(Found::Nothing),
             _ => Stored { log, readable, bytes_max, end }.convert(&mut turn, offset, slot.result.bytes).await,
         };
         slot.result = match converted {
-            Ok(part) => slot.result.converted(part),
+            Ok(Found::Records(part)) => slot.result.converted(Some(part)),
+            Ok(Found::Nothing) => slot.result.converted(None),
+            Ok(Found::End) => {
+                slot.skipped_to = Some(end);
+                PartitionResult { more: false, ..slot.result.converted(None) }
+            }
             Err(Failure::Read(error)) => failed(context, &**log, &error),
             Err(Failure::Convert(error @ Unconverted::Busy)) => {
                 // The client will retry. There would be no memory for the other partitions either.
@@ -124,6 +129,15 @@ pub(super) async fn convert<S: Storage>(
     }
 }
 
+/// The result of converting a partition.
+enum Found {
+    Records(Part),
+    /// The client must ask again.
+    Nothing,
+    /// No batch up to the end has a record for the client.
+    End,
+}
+
 /// Records of a log in a format that the client cannot read.
 struct Stored<'a, L: Log> {
     log: &'a Arc<L>,
@@ -136,12 +150,7 @@ struct Stored<'a, L: Log> {
 impl<L: Log> Stored<'_, L> {
     /// Converts records from `offset` on, where the first read found `size` bytes. Skips batches without
     /// records for consumers.
-    async fn convert(
-        &self,
-        turn: &mut Turn,
-        mut offset: Offset,
-        mut size: usize,
-    ) -> Result<Option<Part>, Failure> {
+    async fn convert(&self, turn: &mut Turn, mut offset: Offset, mut size: usize) -> Result<Found, Failure> {
         loop {
             let request = ReadRequest::new(offset, size.min(PARTITION_BYTES_MAX));
             let read = read_log(self.log, ReadRequest { end: self.end, ..request }).await?;
@@ -155,10 +164,13 @@ impl<L: Log> Stored<'_, L> {
             };
             let (Converted { bytes, next }, room) = turn.convert(input, work).await?;
             if !bytes.is_empty() {
-                return Ok(Some(part(bytes, room)));
+                return Ok(Found::Records(part(bytes, room)));
             }
-            if next == offset || next >= self.end {
-                return Ok(None);
+            if next == offset {
+                return Ok(Found::Nothing);
+            }
+            if next >= self.end {
+                return Ok(Found::End);
             }
             (offset, size) = (next, PARTITION_BYTES_MAX);
         }

@@ -51,6 +51,8 @@ struct Slot<S: Storage> {
     stale: bool,
     /// Whether its records may be converted for old clients (`message.downconversion.enable`).
     may_convert: bool,
+    /// Where to read instead of the requested offset, because an old client gets nothing of the batches before.
+    skipped_to: Option<Offset>,
 }
 
 #[derive(Default)]
@@ -95,12 +97,24 @@ async fn answer<S: Storage>(
     };
     let readable = Readable::of(call.version);
     let mut slots = resolve(&context, &request, &fetching);
-    read_when_ready(&context, &request, readable, &fetching, &mut slots).await;
-    if slots.iter().any(|slot| slot.result.to_convert) {
+    // A negative value from the client means 0.
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
+    let deadline = Instant::now() + wait;
+    loop {
+        read_when_ready(&context, &request, readable, &fetching, &mut slots, deadline).await;
+        if !slots.iter().any(|slot| slot.result.to_convert) {
+            break;
+        }
         // The conversion may wait for memory. Meanwhile, the response must hold none.
         slots.iter_mut().filter(|slot| !slot.result.parts.is_empty()).for_each(Slot::drop_records);
         convert::convert(&context, readable, &fetching, &mut slots).await;
         read(&context, &request, readable, &fetching, &mut slots).await;
+        // Old clients get no markers. If there was nothing else, the wait goes on behind them.
+        let is_empty = slots.iter().all(|slot| slot.result.bytes == 0);
+        if !is_empty || enough(&slots, min_bytes(&request)) || Instant::now() >= deadline {
+            break;
+        }
+        slots.iter_mut().for_each(|slot| slot.stale = slot.log.is_ok());
     }
     for slot in slots.iter().filter(|slot| slot.result.bytes > 0) {
         if let Ok(log) = &slot.log {
@@ -120,13 +134,11 @@ async fn read_when_ready<S: Storage>(
     readable: Readable,
     fetching: &Fetching,
     slots: &mut [Slot<S>],
+    deadline: Instant,
 ) {
-    // A negative value from the client means 0.
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
-    let deadline = Instant::now() + wait;
-    let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0);
+    let min_bytes = min_bytes(request);
     read(context, request, readable, fetching, slots).await;
-    if wait.is_zero() || slots.is_empty() || enough(slots, min_bytes) {
+    if request.max_wait_ms <= 0 || slots.is_empty() || enough(slots, min_bytes) {
         return;
     }
     let watch = context.broker_handle.watch(slots.iter().filter_map(|slot| slot.log.as_ref().ok()));
@@ -150,6 +162,10 @@ async fn read_when_ready<S: Storage>(
             _ => return read(context, request, readable, fetching, slots).await,
         }
     }
+}
+
+fn min_bytes(request: &FetchRequest) -> usize {
+    usize::try_from(request.min_bytes).unwrap_or(0)
 }
 
 /// Marks the logs that have new records. Dropped records are read again anyway.
@@ -192,6 +208,7 @@ fn resolve<S: Storage>(context: &Context<S>, request: &FetchRequest, fetching: &
             log,
             result: PartitionResult { error, ..PartitionResult::default() },
             may_convert,
+            skipped_to: None,
         });
     }
     slots
@@ -230,9 +247,11 @@ async fn read<S: Storage>(
     let mut at_least_one = quota > 0;
     for (slot, wanted) in slots.iter_mut().zip(&fetching.partitions) {
         if let (true, Ok(log)) = (slot.stale, &slot.log) {
+            let skipped =
+                slot.skipped_to.map(|to| FetchPartition { fetch_offset: to.0, ..wanted.from.clone() });
+            let from = skipped.as_ref().unwrap_or(&wanted.from);
             slot.result =
-                read_one(context, readable, request.isolation_level, log, &wanted.from, room, at_least_one)
-                    .await;
+                read_one(context, readable, request.isolation_level, log, from, room, at_least_one).await;
             slot.stale = false;
         }
         room = room.saturating_sub(slot.result.bytes);

@@ -17,15 +17,15 @@ use ottla_protocol::{
         txn_offset_commit::TxnOffsetCommitRequest,
     },
 };
-use ottla_records::{BatchHeader, Batches};
+use ottla_records::{BatchHeader, Batches, ProducerEpoch, ProducerId, Sequence};
 use ottla_storage::{AppendError, Appender, ManualClock, Produced, Stamp, StateStoreError, Storage};
 use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
 use self::producer::{Producer, added};
 use crate::{
-    members,
-    support::{CREATED, Topic, batch, create, produce},
+    members, old_formats,
+    support::{CREATED, Topic, batch, builder, create, create_with, partitions, produce, produce_request},
 };
 
 fn start(options: MemoryOptions, settings: &[&str]) -> (TestBroker, TestClient, Topic, Arc<ManualClock>) {
@@ -220,6 +220,7 @@ fn offsets_appear_with_their_transaction_and_only_then() {
     };
     assert_eq!(commit(client, 5, &of("other", member.generation)), Code::UNKNOWN_MEMBER_ID);
     assert_eq!(commit(client, 5, &of(&member.id, member.generation + 1)), Code::ILLEGAL_GENERATION);
+    assert_eq!(commit(client, 5, &it.committing("", "t", 9)), Code::INVALID_GROUP_ID);
     assert_eq!(fetch(client, true), (5, Code::NONE));
     assert_eq!(commit(client, 5, &of(&member.id, member.generation)), Code::NONE);
 }
@@ -239,6 +240,116 @@ fn transactions_time_out_and_ids_expire() {
     until(|| describe(client, "a").error_code == Code::TRANSACTIONAL_ID_NOT_FOUND);
     assert_eq!(it.send(client, 12, topic, 0, 0), Err(Code::INVALID_PRODUCER_ID_MAPPING));
     assert_ne!(it.init(client, 5, 1000).unwrap().id, it.id);
+}
+
+#[test]
+fn a_client_that_does_not_read_holds_no_lock() {
+    let (broker, ref mut client, ref topic, clock) = usual();
+    let it = Producer::start(client, "a");
+    it.send(client, 12, topic, 0, 0).unwrap();
+    // The response is small enough to wait for the next one, and a hundred of them fill the socket.
+    produce(client, 9, topic, 1, &batch(&[&"x".repeat(200_000)]));
+    let describing =
+        DescribeTransactionsRequest { transactional_ids: vec!["a".into()], ..Default::default() };
+    let _stalled = [0, 1, 2].map(|kind| {
+        let mut stalled = broker.client();
+        rustix::net::sockopt::set_socket_recv_buffer_size(stalled.stream(), 64 << 10).unwrap();
+        for _ in 0..100 {
+            let _ = stalled.send(12, &fetching(12, topic, 1));
+            match kind {
+                0 => _ = stalled.send(0, &ListTransactionsRequest::default()),
+                1 => _ = stalled.send(3, &it.adding(3, "t", &[0])),
+                _ => _ = stalled.send(0, &describing),
+            }
+        }
+        stalled
+    });
+    thread::park_timeout(Duration::from_millis(500));
+    clock.advance(Duration::from_secs(61));
+    until(|| read(client, topic, 0) == (2, vec![0]));
+    assert_eq!(Producer::start(client, "a").epoch, 2);
+    assert_eq!(client.call(0, &ListTransactionsRequest::default()).transaction_states.len(), 1);
+}
+
+#[test]
+fn no_batch_overtakes_a_refused_one() {
+    let (_broker, ref mut client, _, _) = usual();
+    let large =
+        Vec::from_iter((0..2000).map(|number: u32| number.wrapping_mul(2_654_435_761).to_string())).concat();
+    for (name, codec, first) in
+        [("plain", "producer", 0), ("converted", "gzip", 0), ("wraps", "producer", i32::MAX)]
+    {
+        let topic =
+            &create_with(client, name, 2, &[("max.message.bytes", "1000"), ("compression.type", codec)]);
+        let it = Producer::start(client, name);
+        let sequence = |records| Sequence(first).plus(records).0;
+        let send_large = |client: &mut TestClient, partition, sequence| {
+            let batch =
+                builder(&[&large]).producer(ProducerId(it.id), ProducerEpoch(it.epoch), Sequence(sequence));
+            let request = ProduceRequest {
+                transactional_id: Some(name.into()),
+                ..produce_request(12, topic, &[(partition, batch.transactional().build().unwrap())])
+            };
+            assert_eq!(partitions(client.call(12, &request))[0].error_code, Code::MESSAGE_TOO_LARGE);
+        };
+        send_large(client, 0, sequence(0));
+        send_large(client, 0, sequence(2));
+        assert_eq!(
+            [1, 2, 0, 1, 2].map(|records| it.send(client, 12, topic, 0, sequence(records))),
+            [
+                Err(Code::OUT_OF_ORDER_SEQUENCE_NUMBER),
+                Err(Code::OUT_OF_ORDER_SEQUENCE_NUMBER),
+                Ok(0),
+                Ok(1),
+                Ok(2)
+            ]
+        );
+        // The refusal ends with its transaction.
+        send_large(client, 1, i32::MAX);
+        assert_eq!(it.end(client, 5, false).unwrap().send(client, 12, topic, 1, 0), Ok(1));
+    }
+}
+
+#[test]
+fn a_transaction_with_too_many_partitions_can_abort() {
+    let (_broker, ref mut client, _, _) = start(MemoryOptions::default(), &["memory.budget=32MiB"]);
+    // Half of a sixteenth of the budget, at 320 bytes each.
+    let most = 3276;
+    let (topic, it) = (&create(client, "wide", most + 1), Producer::start(client, "a"));
+    assert!(it.add(client, 3, topic, &Vec::from_iter(0..most)).iter().all(|code| code.is_none()));
+    for version in 0..=5 {
+        let refused = if version < 5 { Code::POLICY_VIOLATION } else { Code::TRANSACTION_ABORTABLE };
+        assert_eq!(it.add(client, version, topic, &[most]), [refused]);
+    }
+    assert_eq!(it.send(client, 12, topic, most, 0), Err(Code::TRANSACTION_ABORTABLE));
+    assert_eq!(client.call(3, &it.adding_offsets("g")).error_code, Code::NONE);
+    assert_eq!(commit(client, 3, &it.committing("g", "t", 1)), Code::NONE);
+    assert_eq!(it.end(client, 3, false), Ok(it));
+}
+
+#[test]
+fn old_consumers_wait_behind_a_marker() {
+    let (broker, ref mut client, ref topic, _) = usual();
+    let (mut it, mut consumer) = (Producer::start(client, "a"), broker.client());
+    for version in 0..=3 {
+        let offset = it.send(client, 12, topic, 0, 0).unwrap();
+        it = it.end(client, 5, true).unwrap();
+        let request = |max_wait_ms| {
+            let mut request = FetchRequest { isolation_level: 0, max_wait_ms, ..fetching(version, topic, 0) };
+            request.topics[0].partitions[0].fetch_offset = offset + 1;
+            request
+        };
+        let records = |response: FetchResponse| old_formats::bytes(&response.responses[0].partitions[0]);
+        assert!(records(consumer.call(version, &request(20))).is_empty());
+        let waiting = consumer.send(version, &request(600_000));
+        // Another marker does not end the wait either.
+        it.add(client, 3, topic, &[0]);
+        it = it.end(client, 5, false).unwrap();
+        thread::park_timeout(Duration::from_millis(50));
+        produce(client, 9, topic, 0, &batch(&["next"]));
+        let messages = records(consumer.receive(waiting));
+        assert!(messages.starts_with(&(offset + 3).to_be_bytes()) && messages.ends_with(b"next"));
+    }
 }
 
 #[test]
