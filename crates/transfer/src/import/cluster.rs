@@ -24,6 +24,8 @@ pub(super) struct Cluster<'a> {
     pub(super) metadata: Metadata,
     /// The ids of the topics, by name.
     pub(super) ids: BTreeMap<String, TopicId>,
+    /// Whether there is a metadata log. Otherwise the settings of the topics are unknown.
+    pub(super) has_settings: bool,
     accepts_loss: bool,
 }
 
@@ -36,9 +38,16 @@ impl<'a> Cluster<'a> {
                 "{one} and {other} belong to different clusters: import one at a time"
             )));
         }
-        let mut cluster =
-            Self { job, dirs, metadata: Metadata::default(), ids: BTreeMap::new(), accepts_loss };
-        if cluster.read_metadata()? {
+        let mut cluster = Self {
+            job,
+            dirs,
+            metadata: Metadata::default(),
+            ids: BTreeMap::new(),
+            has_settings: false,
+            accepts_loss,
+        };
+        cluster.has_settings = cluster.read_metadata()?;
+        if cluster.has_settings {
             cluster.note_differences()?;
         } else {
             cluster.infer_metadata()?;
@@ -109,6 +118,7 @@ impl<'a> Cluster<'a> {
         for dir in &dirs {
             let mut log = KafkaLog::open(&dir.path.join(name))?;
             log.recovery_point = dir.recovery_points.get(name).copied().unwrap_or(Offset::ZERO);
+            log.cleaned_end = dir.cleaned_ends.get(name).copied().unwrap_or(Offset::ZERO);
             start = dir.log_starts.get(name).map_or(start, |it| start.max(*it));
             let progress = if dirs.len() > 1 { Some(log.progress()?) } else { None };
             if best.is_none() || progress > best_progress {

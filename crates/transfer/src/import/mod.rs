@@ -126,7 +126,7 @@ impl Import<'_> {
 
     /// Returns the number of offsets between the batches.
     fn copy_batches(&mut self, source: &KafkaLog, log: &mut LogWriter, is_compacted: bool) -> Result<u64> {
-        let (mut missing, mut last_base) = (0, Offset::ZERO);
+        let (mut missing, mut last_base, mut has_noted_gap) = (0, Offset::ZERO, false);
         let mut fill = |log: &mut LogWriter, next: Offset| {
             missing += u64::try_from(next.0 - log.end().0).unwrap_or(0);
             log.fill_to(next)
@@ -134,11 +134,23 @@ impl Import<'_> {
         source.read(&mut |event| {
             match event {
                 Event::Segment(base) => {
-                    if base > log.end() && !is_compacted && !log.open_transactions().is_empty() {
-let (dir, end) = (source.dir.display(), log.end());
-self.cluster.report(Event::Damage(format!("{dir} lacks a segment at offset {end} inside a transaction, so aborted records may become visible")))?;
-}
-last_base = base;
+                    // Kafka's configuration file can make a topic compacted, without a trace in its settings.
+                    let is_cleaned = is_compacted || log.end() < source.cleaned_end;
+                    if base > log.end() && !is_cleaned && !log.open_transactions().is_empty() {
+                        let (dir, end) = (source.dir.display(), log.end());
+                        if self.cluster.has_settings {
+                            self.cluster.lose(format!(
+                                "{dir} lacks a segment at offset {end} inside a transaction, so aborted records may \
+                                 become visible"
+                            ))?;
+                        } else if !std::mem::replace(&mut has_noted_gap, true) {
+                            self.job.note(&format!(
+                                "{dir} has a gap at offset {end} inside a transaction. Unless the topic was compacted, \
+                                 a segment is missing, and aborted records may become visible"
+                            ));
+                        }
+                    }
+                    last_base = base;
                     log.roll();
                 }
                 Event::Batch(batch) => {

@@ -24,6 +24,8 @@ pub(crate) struct KafkaLog {
     pub(crate) start: Offset,
     /// Kafka has made the records before this offset durable.
     pub(crate) recovery_point: Offset,
+    /// Kafka has compacted the records before this offset.
+    pub(crate) cleaned_end: Offset,
     segments: BTreeMap<Offset, PathBuf>,
 }
 
@@ -63,7 +65,7 @@ impl KafkaLog {
             return Err(TransferError::invalid(dir, "the offsets of its segments are too far apart"));
         }
         let start = segments.keys().next().copied().unwrap_or(Offset::ZERO);
-        Ok(Self { dir: dir.into(), start, recovery_point: Offset::ZERO, segments })
+        Ok(Self { dir: dir.into(), start, recovery_point: Offset::ZERO, cleaned_end: Offset::ZERO, segments })
     }
 
     /// Reads the log from its start.

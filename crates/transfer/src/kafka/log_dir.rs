@@ -24,6 +24,8 @@ pub(crate) const META: &str = "meta.properties";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// The file with the offsets before which the logs are durable.
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+/// The file with the offsets before which Kafka has compacted the logs.
+const CLEANED_ENDS: &str = "cleaner-offset-checkpoint";
 /// The file with the topic id, in the directory of a partition.
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 /// The most bytes of a text file that are read.
@@ -40,6 +42,8 @@ pub(crate) struct LogDir {
     pub(crate) log_starts: BTreeMap<String, Offset>,
     /// By the name of the partition's directory.
     pub(crate) recovery_points: BTreeMap<String, Offset>,
+    /// By the name of the partition's directory.
+    pub(crate) cleaned_ends: BTreeMap<String, Offset>,
     _lock: Option<File>,
 }
 
@@ -62,6 +66,8 @@ impl LogDir {
             uses_zookeeper: value(&meta, "version") != Some("1"),
             log_starts: read_checkpoint(&path.join(LOG_STARTS))?,
             recovery_points: read_checkpoint(&path.join(RECOVERY_POINTS))?,
+            // This file only explains gaps, so the import can do without it.
+            cleaned_ends: read_checkpoint(&path.join(CLEANED_ENDS)).unwrap_or_default(),
         })
     }
 

@@ -107,6 +107,27 @@ fn a_missing_segment_inside_a_transaction_needs_consent() {
     kafka.segment("t-0", 0, &[in_transaction(0, 7)]);
     kafka.segment("t-0", 2, &[in_transaction(2, 7), marker(3, 7, Commit)]);
     says(Ottla::new().import(&[&kafka]).unwrap_err(), "lacks a segment at offset 1 inside a transaction");
+    for useless in ["0\n1\nt 0 1\n", "damaged"] {
+        kafka.write("cleaner-offset-checkpoint", useless);
+        says(Ottla::new().import(&[&kafka]).unwrap_err(), "lacks a segment");
+    }
+}
+
+#[tokio::test]
+async fn a_gap_that_compaction_may_have_left_inside_a_transaction_is_only_noted() {
+    let (cleaned, with_zookeeper) = (Kafka::with(&["t"]), Kafka::new(1));
+    cleaned.write("cleaner-offset-checkpoint", "0\n1\nt 0 2\n");
+    with_zookeeper.write("meta.properties", "version=0\nbroker.id=1\n");
+    for (kafka, note) in
+        [(cleaned, "t-0 lacks 1 offset"), (with_zookeeper, "a gap at offset 1 inside a transaction")]
+    {
+        let (ottla, batches) =
+            (Ottla::new(), vec![in_transaction(0, 7), in_transaction(2, 7), marker(3, 7, Commit)]);
+        kafka.segment("t-0", 0, &batches[..1]);
+        kafka.segment("t-0", 2, &batches[1..]);
+        says(ottla.import(&[&kafka]).unwrap(), note);
+        assert_eq!(ottla.read().await["t-0"], Seen { bounds: (0, 4), batches, aborted: Vec::new() });
+    }
 }
 
 #[tokio::test]
