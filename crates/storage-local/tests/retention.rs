@@ -8,7 +8,7 @@ use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use harness::Store;
 use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, TimestampMs};
-use ottla_storage::{Disk, Log, LogSettings, ManualClock};
+use ottla_storage::{CleanerPace, Compaction, Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
 
@@ -132,6 +132,33 @@ async fn the_oldest_segments_of_all_logs_go_when_the_disk_is_too_full() {
     // Each segment has one batch of 5,072 bytes.
     assert_eq!(first.bounds().log_start, Offset(5));
     assert_eq!(second.bounds().log_start, Offset(0), "its policy does not allow deletion");
+    world.store.close();
+}
+
+#[tokio::test]
+async fn the_copy_that_the_cleaner_is_writing_costs_no_other_records() {
+    let mut world = World::new(Some(80));
+    let settings = LogSettings { segment_bytes: 280_000, is_expendable: false, ..LogSettings::default() };
+    let (other, compacted) =
+        (world.log(1, None, true), world.store.store.open_log(LogId(2), settings.clone()));
+    world.fill(&other, NOW).await;
+    for _ in 0..7 {
+        world.fill(&compacted, NOW).await;
+    }
+    // The cleaner stops in its first write, of 256 KiB.
+    world.disk.hold_writes(&Path::new(ROOT).join("logs/2"));
+    let compaction =
+        Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: HOUR };
+    compacted.set_settings(LogSettings { compaction: Some(compaction), ..settings });
+    world.store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
+    world.store.wait_until(|| world.disk.holds_a_write()).await;
+    let (_, size) = world.disk.space(Path::new(ROOT)).unwrap();
+    world.disk.report_free(size / 5 - (256 << 10) - 25_000);
+    world.clock.advance(Duration::from_secs(6));
+    world.store.wait_until(|| other.bounds().log_start > Offset(0)).await;
+    let log_start = other.bounds().log_start;
+    world.disk.release_writes();
+    assert_eq!(log_start, Offset(5));
     world.store.close();
 }
 

@@ -20,6 +20,8 @@ pub enum Failure {
     /// The disk is full (ENOSPC) for this many operations. Only operations that need free space are counted
     /// and fail.
     Full(u64),
+    /// This many renames find no room for the new name (ENOSPC). Only renames are counted.
+    FullDirectory(u64),
     /// The disk is broken (EIO) from the chosen operation on. All operations except reads are counted and
     /// fail.
     Broken,
@@ -60,6 +62,8 @@ enum Kind {
     Write,
     /// It changes something, but needs no free space.
     Other,
+    /// It gives a file another name.
+    Rename,
     /// It makes data durable, or starts to do so.
     Sync,
     Read,
@@ -116,6 +120,7 @@ impl Plan {
     fn does(&self, kind: Kind) -> io::Result<()> {
         let counts = match self.failure {
             Failure::Full(_) => kind == Kind::Write,
+            Failure::FullDirectory(_) => kind == Kind::Rename,
             Failure::Broken => kind != Kind::Read,
             Failure::Unreadable(_) => kind == Kind::Read,
             Failure::UnsyncedAsFull => kind == Kind::Sync,
@@ -128,7 +133,9 @@ impl Plan {
         let since = now.checked_sub(self.at.load(Ordering::SeqCst));
         match (self.failure, since) {
             (_, None) => Ok(()),
-            (Failure::Full(count), Some(since)) if since < count => Err(io::ErrorKind::StorageFull.into()),
+            (Failure::Full(count) | Failure::FullDirectory(count), Some(since)) if since < count => {
+                Err(io::ErrorKind::StorageFull.into())
+            }
             (Failure::Unreadable(count), Some(since)) if since < count => {
                 Err(io::Error::other("injected EIO"))
             }
@@ -167,7 +174,7 @@ impl Disk for FailingDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.plan(from).does(Kind::Other)?;
+        self.plan(from).does(Kind::Rename)?;
         self.inner.rename(from, to)
     }
 

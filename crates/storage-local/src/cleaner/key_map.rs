@@ -25,6 +25,7 @@ pub(super) struct KeyMap {
     /// How many more keys fit.
     room: usize,
     /// One bit for each number: whether a later record has the same key. It saves hashing these keys again.
+    /// It may end before the last number, if the offsets are sparse.
     replaced: Vec<u8>,
     /// The offset of number 1.
     first: Option<Offset>,
@@ -61,12 +62,12 @@ impl KeyMap {
 
     /// Adds the next record. It counts after [`flush`](Self::flush).
     pub(super) fn insert(&mut self, key: &[u8], offset: Offset) {
-        let number = (offset.0 - self.first.get_or_insert(offset).0 + 1) as usize;
-        if offset >= self.end || self.room == 0 || number / 8 >= self.replaced.len() {
+        let number = u32::try_from(offset.0 - self.first.get_or_insert(offset).0 + 1).ok();
+        let Some(number) = number.filter(|_| offset < self.end && self.room > 0) else {
             self.end = self.end.min(offset);
             return;
-        }
-        self.queue.push(self.slot(key, number as u32));
+        };
+        self.queue.push(self.slot(key, number));
         if self.queue.len() == QUEUE.min(self.room) {
             self.flush();
         }
@@ -80,7 +81,10 @@ impl KeyMap {
             let at = self.find(new);
             match self.slots[at][4] as usize {
                 0 => self.room -= 1,
-                earlier => self.replaced[earlier / 8] |= 1 << (earlier % 8),
+                earlier if earlier / 8 < self.replaced.len() => {
+                    self.replaced[earlier / 8] |= 1 << (earlier % 8)
+                }
+                _ => {}
             }
             self.slots[at] = *new;
         }
@@ -89,13 +93,15 @@ impl KeyMap {
 
     /// Whether a later mapped record has the same key.
     pub(super) fn is_replaced(&self, key: &[u8], offset: Offset) -> bool {
-        match self.first {
-            Some(first) if offset < first => self.slots[self.find(&self.slot(key, 0))][4] != 0,
-            _ => self.is_known_replaced(offset),
+        let Some(first) = self.first.filter(|_| offset < self.end) else { return false };
+        let number = (offset.0 - first.0 + 1).max(0);
+        if number > 0 && number / 8 < self.replaced.len() as i64 {
+            return self.is_known_replaced(offset);
         }
+        i64::from(self.slots[self.find(&self.slot(key, 0))][4]) > number
     }
 
-    /// Whether this is a mapped record, and a later one has the same key.
+    /// Whether the offset alone tells that a later record has the same key.
     pub(super) fn is_known_replaced(&self, offset: Offset) -> bool {
         let number = self.first.and_then(|first| usize::try_from(offset.0 - first.0 + 1).ok()).unwrap_or(0);
         self.replaced.get(number / 8).is_some_and(|bits| bits & 1 << (number % 8) != 0)
@@ -118,5 +124,35 @@ impl KeyMap {
             at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
         }
         at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sparse_offsets_are_mapped_as_far_as_their_numbers_fit() {
+        let mut keys = KeyMap::new(&(Offset(10)..Offset(1 << 40)), 1000, &[0; 16]);
+        let far = 10 + i64::from(u32::MAX);
+        // The key, the offset, and whether the record is replaced. The first two were mapped by an earlier round.
+        let records = [
+            (b"a", 1, true),
+            (b"z", 2, false),
+            (b"a", 10, true),
+            (b"b", 11, false),
+            (b"c", 1 << 20, true),
+            (b"a", 1 << 21, false),
+            (b"c", far - 1, false),
+            (b"b", far, false),
+            (b"b", far + 1, false),
+        ];
+        records[2..].iter().for_each(|(key, offset, _)| keys.insert(*key, Offset(*offset)));
+        keys.flush();
+        assert_eq!(keys.end(), Offset(far));
+        assert_eq!(
+            records.map(|(key, offset, _)| (key, offset, keys.is_replaced(key, Offset(offset)))),
+            records
+        );
     }
 }

@@ -5,13 +5,15 @@
 //! | `plan` | whether a log needs a round, and which segments it may change |
 //! | `round` | one round: maps the keys of the new records, then rewrites the segments in order |
 //! | `key_map` | the last offset of each key |
+//! | `filter` | reads and removes the records of a batch, within the memory budget |
 //! | `rules` | which records and markers stay |
 //! | `source`, `output` | read the old segments, and write a new one |
 //! | `pacer` | pauses, the limit of bytes per second, and the stop |
 //!
-//! An error before a [swap](crate::segment::swap) changes nothing, and the log is tried again later. An error during one stops
-//! the store.
+//! An error before a [swap](crate::segment::swap) changes nothing, and the log is tried again later. So does a full disk at
+//! its commit. Any other error during a swap stops the store.
 
+mod filter;
 mod key_map;
 mod output;
 mod pacer;
@@ -95,14 +97,14 @@ impl Cleaner {
                 if self.pacer.is_stopped() || self.faults.first().is_some() {
                     return;
                 }
-                let log_start = log.bounds().log_start;
+                let first_segment = || log.with(|view| view.segments.first().map(|first| first.base()));
+                let first_before = first_segment();
                 failed.remove(&log.id());
                 match self.visit(&log, wall_clock.now()) {
                     Ok(until_next) => pause = pause.min(until_next),
                     Err(error) if error.kind() == ErrorKind::Interrupted || log.is_deleted() => {}
-                    // Retention has removed a segment.
-                    Err(error)
-                        if error.kind() == ErrorKind::NotFound && log.bounds().log_start > log_start => {}
+                    // Retention has removed a segment. The log start may have moved long before that.
+                    Err(error) if error.kind() == ErrorKind::NotFound && first_segment() != first_before => {}
                     Err(error) => {
                         tracing::warn!("{}: compaction failed, and will be tried again: {error}", log.name());
                         let why = format!("{}: {error}", log.name()).into();

@@ -3,6 +3,7 @@
 use std::{
     io::{self, ErrorKind, IoSlice},
     sync::Arc,
+    time::Duration,
 };
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
@@ -21,6 +22,8 @@ use crate::segment::{
 const PIECE: usize = 256 << 10;
 /// The cleaner leaves this many free bytes to producers, or a sixteenth of a small disk.
 const FREE_MIN: u64 = 64 << 20;
+/// How often the cleaner looks whether the replaced segments have been freed.
+const ROOM_PAUSE: Duration = Duration::from_millis(20);
 
 /// A segment that is being written.
 pub(super) struct Output<'a> {
@@ -99,6 +102,7 @@ impl<'a> Output<'a> {
             pending: cleaned.encode(),
             ..NewFile::create(self.cleaner, self.log, self.reached.base, Part::Cleaned)?
         };
+        self.count_copy();
         let mut files = [self.batches, self.offsets, self.times, state];
         files.iter_mut().try_for_each(NewFile::write)?;
         // The first sync then commits the blocks of all four files.
@@ -107,10 +111,19 @@ impl<'a> Output<'a> {
         Ok(Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned)))
     }
 
+    /// Keeps the limit for the whole disk from deleting other records to make room for these bytes.
+    fn count_copy(&self) {
+        let files = [&self.batches, &self.offsets, &self.times];
+        self.cleaner
+            .removals
+            .set_copy_bytes(files.iter().map(|it| it.written + it.pending.len() as u64).sum());
+    }
+
     /// Sends a piece to the disk as soon as the previous one has arrived.
     fn write_piece(&mut self) -> io::Result<()> {
         self.cleaner.pacer.allow(PIECE)?;
         check_space(self.cleaner)?;
+        self.count_copy();
         let at = self.batches.written;
         [&mut self.batches, &mut self.offsets, &mut self.times].into_iter().try_for_each(NewFile::write)?;
         if let Some(previous) = at.checked_sub(PIECE as u64) {
@@ -140,9 +153,9 @@ impl NewFile {
     }
 }
 
-fn check_space(Cleaner { files, .. }: &Cleaner) -> io::Result<()> {
-    let (free, size) = files.disk().space(files.root())?;
-    if free < FREE_MIN.min(size / 16) {
+fn check_space(Cleaner { files, removals, pacer, .. }: &Cleaner) -> io::Result<()> {
+    let space = || files.disk().space(files.root());
+    if !removals.make_room(|size| FREE_MIN.min(size / 16), || pacer.sleep(ROOM_PAUSE), space)? {
         return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment"));
     }
     Ok(())

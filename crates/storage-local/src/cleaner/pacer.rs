@@ -55,6 +55,13 @@ impl Pacer {
         Some(backoff)
     }
 
+    /// Waits for at most this long. Fails with `Interrupted` after the stop.
+    pub(super) fn sleep(&self, time: Duration) -> io::Result<()> {
+        let mut state = self.state.lock();
+        self.changed.wait_while_for(&mut state, |state| !state.is_stopped, time);
+        if state.is_stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+    }
+
     /// Waits until this many bytes may be read or written. Fails with `Interrupted` after the stop.
     pub(super) fn allow(&self, bytes: usize) -> io::Result<()> {
         let mut state = self.state.lock();

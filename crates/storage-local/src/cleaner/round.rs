@@ -9,11 +9,12 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{ConvertError, LeaderEpoch, Offset, RecordBatch, TimestampMs, convert::BatchFilter};
+use ottla_records::{ConvertError, LeaderEpoch, Offset, RecordBatch, TimestampMs};
 use ottla_storage::{Log, LogSettings};
 
 use super::{
     Cleaner,
+    filter::Filter,
     key_map::KeyMap,
     millis,
     output::Output,
@@ -22,6 +23,7 @@ use super::{
     source::Source,
 };
 use crate::{
+    full_disk::is_full,
     log::LocalLog,
     segment::{OpenParts, Segment, cleaned::Cleaned, files::Part, swap},
 };
@@ -56,7 +58,7 @@ impl Cleaner {
         let mut keys = KeyMap::new(&plan.dirty, self.map_bytes, &self.random.next_16());
         let loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
         // A producer's batch was checked within the same limit.
-        let mut filter = BatchFilter::new(self.map_bytes + 2 * BUFFER_BYTES);
+        let mut filter = Filter::new(self.arena.clone(), BUFFER_BYTES, self.map_bytes + 2 * BUFFER_BYTES);
         let start = plan.dirty.start;
         for closed in plan.segments.iter().filter(|it| start < it.end) {
             let base = closed.segment.base();
@@ -64,7 +66,7 @@ impl Cleaner {
                 && let Err(error) = self.map_keys(log, closed, start, &mut keys, &mut filter)
             {
                 // The segments before an unreadable one can still be cleaned.
-                drop((keys, loan));
+                drop((keys, loan, filter));
                 if start < base && error.kind() == ErrorKind::InvalidData {
                     self.clean(log, Plan { dirty: start..base, ..plan }, now)?;
                 }
@@ -81,7 +83,9 @@ impl Cleaner {
         let mut rewrite =
             Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
-            bytes_after += rewrite.replace_next(base)?;
+            let replaced = rewrite.replace_next(base);
+            self.removals.set_copy_bytes(0);
+            bytes_after += replaced?;
         }
         {
             let mut metrics = self.metrics.lock();
@@ -106,7 +110,7 @@ impl Cleaner {
         closed: &Closed,
         start: Offset,
         keys: &mut KeyMap,
-        filter: &mut BatchFilter,
+        filter: &mut Filter,
     ) -> io::Result<()> {
         let mut source = Source::open(self, log, closed)?;
         while let Some(batch) = source.next()?.filter(|batch| batch.header().base_offset < keys.end()) {
@@ -133,11 +137,22 @@ impl Rewrite<'_> {
         // If the new files stay, the next attempt or the next start removes them.
         let (open, old, new) = prepared.inspect_err(|_| drop(swap::discard(files, log.id(), base)))?;
         let len = new.len();
-        self.swap(old, open, new).inspect_err(|error| {
+        let fail = |error: &io::Error| {
             if !log.is_deleted() {
                 faults.report(&format!("replacing compacted segments of {} failed: {error}", log.name()));
             }
+        };
+        swap::commit(files, log.id(), base).inspect_err(|error| {
+            // Only the rename can report a full disk, and then nothing is committed.
+            if is_full(error) {
+                drop(swap::discard(files, log.id(), base));
+                log.with(|view| view.is_swapping = false);
+                retention.remove_segments(log.clone());
+            } else {
+                fail(error);
+            }
         })?;
+        self.swap(old, open, new).inspect_err(fail)?;
         log.with(|view| view.is_swapping = false);
         retention.remove_segments(log.clone());
         Ok(len)
@@ -200,9 +215,9 @@ impl Rewrite<'_> {
         if is_claimed { Ok(open) } else { Err(ErrorKind::Interrupted.into()) }
     }
 
+    /// Completes a committed swap.
     fn swap(&self, old: Vec<Arc<Segment>>, open: Vec<OpenParts>, new: Segment) -> io::Result<()> {
         let (Cleaner { files, removals, writer, .. }, log, base) = (self.cleaner, self.log, new.base());
-        swap::commit(files, log.id(), base)?;
         old.iter().zip(&open).for_each(|(segment, parts)| segment.retire(parts.clone()));
         swap::move_in(files, log.id(), base)?;
         // The flusher must not be adding to the `.txnindex` of an old segment.

@@ -7,9 +7,9 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use ottla_records::{ConvertError, Offset, ProducerId, RecordBatch, TimestampMs, convert::BatchFilter};
+use ottla_records::{ConvertError, Offset, ProducerId, RecordBatch, TimestampMs};
 
-use super::{key_map::KeyMap, millis};
+use super::{filter::Filter, key_map::KeyMap, millis};
 
 /// A marker stays at least this long. A fetch that has just listed an aborted transaction must still find its end.
 const MARKER_RETENTION: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ pub(super) struct Kept {
 /// The rules of one round.
 pub(super) struct Rules {
     keys: KeyMap,
-    filter: BatchFilter,
+    filter: Filter,
     /// `None` while the clock cannot be trusted. Tombstones and markers then stay.
     now: Option<TimestampMs>,
     delete_retention: Duration,
@@ -39,7 +39,7 @@ pub(super) struct Rules {
 impl Rules {
     pub(super) fn new(
         keys: KeyMap,
-        filter: BatchFilter,
+        filter: Filter,
         now: Option<TimestampMs>,
         delete_retention: Duration,
         last: Offset,
@@ -106,13 +106,15 @@ mod tests {
     use ottla_records::{BatchBuilder, NewRecord};
 
     use super::*;
+    use crate::arena::Arena;
 
     #[test]
     fn a_mirrored_tombstone_stays_until_its_key_is_mapped() {
         let mut builder = BatchBuilder::new().base_offset(Offset(5));
         builder.push(&NewRecord { key: Some(b"k"), ..NewRecord::default() }).unwrap();
-        let (batch, filter) =
-            (RecordBatch::parse(builder.build().unwrap()).unwrap(), || BatchFilter::new(1 << 20));
+        let (batch, filter) = (RecordBatch::parse(builder.build().unwrap()).unwrap(), || {
+            Filter::new(Arena::new(1 << 20), 1 << 20, 1 << 20)
+        });
         let expired =
             RecordBatch::parse(filter().retain(&batch, &[true], Some(TimestampMs(1))).unwrap()).unwrap();
         let stays = [5, 6].map(|end| {

@@ -13,7 +13,7 @@ use ottla_storage::{Disk, Log};
 
 use crate::{
     log::{LocalLog, Readers},
-    segment::Segment,
+    segment::{Segment, remover::Removals},
 };
 
 /// `log.retention.disk.percent`.
@@ -29,18 +29,20 @@ pub(crate) struct DiskLimit {
 
 impl DiskLimit {
     /// The new log starts that bring the disk below its limit. Segments go in the order of their greatest
-    /// timestamps. `unfreed` bytes are already being deleted.
+    /// timestamps. Bytes that will soon be free anyway do not count.
     ///
     /// The active segments stay, and so do topics whose `cleanup.policy` has no `delete`.
     pub(super) fn log_starts(
         &mut self,
         logs: &[Arc<LocalLog>],
         readers: &Readers,
-        unfreed: u64,
+        removals: &Removals,
     ) -> io::Result<Vec<(Arc<LocalLog>, Offset)>> {
-        let (free, size) = self.disk.space(&self.root)?;
+        // The temporary bytes can grow or shrink while the disk is asked.
+        let (before, (free, size)) = (removals.temporary_bytes(), self.disk.space(&self.root)?);
+        let temporary = before.max(removals.temporary_bytes());
         let limit = u64::try_from(u128::from(size) * u128::from(self.percent) / 100).unwrap_or(u64::MAX);
-        let mut excess = size.saturating_sub(free).saturating_sub(unfreed).saturating_sub(limit);
+        let mut excess = size.saturating_sub(free).saturating_sub(temporary).saturating_sub(limit);
         if excess == 0 {
             self.reported = false;
             return Ok(Vec::new());

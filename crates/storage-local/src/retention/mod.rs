@@ -130,7 +130,7 @@ impl Retention {
     fn keep_disk_below_limit(&mut self) {
         let Some(limit) = &mut self.disk_limit else { return };
         let logs: Vec<_> = self.logs.lock().values().cloned().collect();
-        match limit.log_starts(&logs, &self.readers, self.removals.unfreed_bytes()) {
+        match limit.log_starts(&logs, &self.readers, &self.removals) {
             Ok(starts) => {
                 let moves = starts.into_iter().map(|(log, start)| self.move_log_start(log, start)).collect();
                 self.finish(moves);

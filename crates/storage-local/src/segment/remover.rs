@@ -29,6 +29,8 @@ const RELAXED_PAUSE: Duration = Duration::from_millis(10);
 const SMALL_BACKLOG: u64 = 256 << 20;
 /// How long the remover waits before it checks files in use again, or a disk that was full.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Limits the wait for room, because a reader may keep a removed file open for long.
+const ROOM_PAUSES: usize = 500;
 /// How many deleted logs share one sync.
 const LOGS_AT_ONCE: usize = 64;
 
@@ -43,9 +45,11 @@ pub(crate) struct Removals {
 struct RemovalsState {
     logs: VecDeque<Arc<LocalLog>>,
     segments: VecDeque<Arc<Segment>>,
-    /// Files that have lost their names.
-    files: Vec<Arc<dyn DiskFile>>,
-    /// The length of the queued segments in bytes.
+    /// Files that have lost their names, with their lengths.
+    files: Vec<(Arc<dyn DiskFile>, u64)>,
+    /// The length of the segment that the cleaner is writing. It will replace at least as many bytes, or be discarded.
+    copy_bytes: u64,
+    /// The length of the queued segments and files in bytes.
     queued_bytes: u64,
     /// Bytes of removed files that still occupy disk space.
     unfreed_bytes: u64,
@@ -72,12 +76,49 @@ impl Removals {
 
     /// Queues files that have lost their names, so that their space is freed.
     pub(crate) fn free(&self, files: impl Iterator<Item = Arc<dyn DiskFile>>) {
-        self.state.lock().files.extend(files);
+        let files = Vec::from_iter(files.map(|file| (file.clone(), file.len().unwrap_or(0))));
+        let mut state = self.state.lock();
+        state.queued_bytes += files.iter().map(|(_, len)| len).sum::<u64>();
+        state.files.extend(files);
         self.wake.notify_one();
     }
 
+    /// Sets the length of the segment that the cleaner is writing.
+    pub(crate) fn set_copy_bytes(&self, bytes: u64) {
+        self.state.lock().copy_bytes = bytes;
+    }
+
+    /// How many of the used bytes of the disk will soon be free: removed segments, and the cleaner's copy.
+    pub(crate) fn temporary_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        state.queued_bytes + state.unfreed_bytes + state.copy_bytes
+    }
+
+    /// Whether the disk has enough free bytes. If only removed files are in the way, hurries the remover, and waits for at
+    /// most [`ROOM_PAUSES`] calls of `pause`. `space` returns the free bytes and the size; `wanted` gets the size.
+    pub(crate) fn make_room(
+        &self,
+        wanted: impl Fn(u64) -> u64,
+        mut pause: impl FnMut() -> io::Result<()>,
+        space: impl Fn() -> io::Result<(u64, u64)>,
+    ) -> io::Result<bool> {
+        // In this order, bytes that are freed meanwhile are not missed.
+        let (unfreed, (mut free, size)) = (self.unfreed_bytes(), space()?);
+        let wanted = wanted(size);
+        let pauses = if free.saturating_add(unfreed) >= wanted { ROOM_PAUSES } else { 0 };
+        for _ in 0..pauses {
+            if free >= wanted {
+                break;
+            }
+            self.hurry();
+            pause()?;
+            free = space()?.0;
+        }
+        Ok(free >= wanted)
+    }
+
     /// How many bytes of removed segments still occupy disk space.
-    pub(crate) fn unfreed_bytes(&self) -> u64 {
+    fn unfreed_bytes(&self) -> u64 {
         let state = self.state.lock();
         state.queued_bytes + state.unfreed_bytes
     }
@@ -176,7 +217,12 @@ impl Remover {
     /// ones again.
     fn remove_some(&mut self) -> io::Result<()> {
         let files = std::mem::take(&mut self.removals.state.lock().files);
-        files.into_iter().for_each(|file| self.freeing.add(file));
+        for (file, len) in files {
+            self.freeing.add(file);
+            let mut state = self.removals.state.lock();
+            state.queued_bytes -= len;
+            state.unfreed_bytes = self.freeing.bytes();
+        }
         loop {
             let Some(segment) = self.removals.state.lock().segments.front().cloned() else { break };
             self.files.remove(segment.log(), segment.base(), &mut |file| self.freeing.add(file))?;
@@ -212,16 +258,13 @@ mod tests {
         sync::atomic::{AtomicBool, Ordering},
     };
 
-    use ottla_storage::SeededRandom;
+    use ottla_storage::{Access, FileKind, SeededRandom};
     use ottla_testing_internal::SimDisk;
 
     use super::*;
     use crate::{closing_file::ClosingFile, wal::ring::RingLengths};
 
-    /// On a full disk, the remover may free gigabytes at once. A network thread that deletes a log must not
-    /// wait for that.
-    #[test]
-    fn a_log_can_be_deleted_while_space_is_freed_in_a_hurry() {
+    fn remover() -> Remover {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::recording(Path::new("/data")));
         let ring = Ring::new(
             disk.clone(),
@@ -231,16 +274,50 @@ mod tests {
             Arc::default(),
             (Vec::new(), Vec::new()),
         );
-        let (removals, was_free) = (Arc::new(Removals::default()), Arc::new(AtomicBool::new(false)));
-        let mut remover = Remover {
+        Remover {
             files: Arc::new(SegmentFiles::new(disk.clone(), "/data/logs".into(), NonZeroUsize::MIN)),
             disk,
             logs: Arc::default(),
-            removals: removals.clone(),
+            removals: Arc::default(),
             ring: Arc::new(ring),
             faults: Faults::new(Arc::new(|_| {})),
             freeing: Freeing::default(),
-        };
+        }
+    }
+
+    #[test]
+    fn the_cleaner_waits_for_the_space_of_replaced_files() {
+        for (wanted, is_read, expected) in [
+            (0, false, (true, 0)),
+            (100, false, (true, 2)),
+            (101, false, (false, 0)),
+            (100, true, (false, ROOM_PAUSES)),
+        ] {
+            let mut remover = remover();
+            let file =
+                remover.disk.open(Path::new("/data/old"), Access::CreateNew, FileKind::Cached).unwrap();
+            file.set_len(100).unwrap();
+            let (removals, open, _reader) =
+                (remover.removals.clone(), Arc::downgrade(&file), is_read.then(|| file.clone()));
+            removals.free([file].into_iter());
+            let mut pauses = 0;
+            let pause = || {
+                pauses += 1;
+                remover.wait(Some(Duration::ZERO));
+                remover.remove_some()
+            };
+            let space = || Ok((if open.strong_count() == 0 { 100 } else { 0 }, 1000));
+            let has_room = removals.make_room(|_| wanted, pause, space).unwrap();
+            assert_eq!((has_room, pauses), expected);
+        }
+    }
+
+    /// On a full disk, the remover may free gigabytes at once. A network thread that deletes a log must not
+    /// wait for that.
+    #[test]
+    fn a_log_can_be_deleted_while_space_is_freed_in_a_hurry() {
+        let mut remover = remover();
+        let (removals, was_free) = (remover.removals.clone(), Arc::new(AtomicBool::new(false)));
         let closed = {
             let (removals, was_free) = (removals.clone(), was_free.clone());
             move || was_free.store(removals.state.try_lock().is_some(), Ordering::SeqCst)

@@ -128,6 +128,24 @@ async fn a_disk_that_fails_at_any_step_loses_no_value() {
 }
 
 #[tokio::test]
+async fn a_full_disk_at_the_commit_of_a_swap_only_delays_the_round() {
+    let (disk, it, model) = written(1, 12).await;
+    it.store.close();
+    let full = FailingDisk::new(Arc::new(disk.clone()), Failure::FullDirectory(1), 0)
+        .only_below(Path::new("/data/logs"));
+    let it = Running::open(full.clone(), &it.clock);
+    it.compact(EAGER);
+    it.store.wait_until(|| full.has_failed() && files(&disk, "new") == 0).await;
+    let is_retried = || {
+        it.clock.advance(Duration::from_secs(1));
+        files(&disk, "cleaned") > 0
+    };
+    it.store.wait_until(is_retried).await;
+    it.reach(&model, &last(&model.committed)).await;
+    it.store.close();
+}
+
+#[tokio::test]
 async fn a_slow_reader_finishes_on_the_old_segment() {
     let (disk, it, model) = written(2, 60).await;
     it.store.wait_until(|| files(&disk, "log") > 2).await;

@@ -1,0 +1,94 @@
+//! Reads and removes the records of batches. Few batches need much memory for that, so it is borrowed only when one does.
+
+use bytes::Bytes;
+use ottla_records::{ConvertError, Record, RecordBatch, TimestampMs, convert::BatchFilter};
+
+use crate::arena::{Arena, Loan};
+
+/// A [`BatchFilter`] whose memory counts against the budget.
+pub(super) struct Filter {
+    batches: BatchFilter,
+    arena: Arena,
+    usual_bytes: usize,
+    bytes_max: usize,
+    /// The memory beyond `usual_bytes`. It is kept, because the other batches of the log are probably alike.
+    loan: Option<Loan>,
+}
+
+impl Filter {
+    /// The caller has borrowed `usual_bytes` already.
+    pub(super) fn new(arena: Arena, usual_bytes: usize, bytes_max: usize) -> Self {
+        Self { batches: BatchFilter::new(usual_bytes), arena, usual_bytes, bytes_max, loan: None }
+    }
+
+    /// Calls `each` once with every record.
+    pub(super) fn for_each(
+        &mut self,
+        batch: &RecordBatch,
+        each: &mut dyn FnMut(&Record<'_>),
+    ) -> Result<(), ConvertError> {
+        let mut last = None;
+        self.with_memory(|batches| {
+            batches.for_each(batch, &mut |record| {
+                // A second attempt begins with the first record again.
+                if Some(record.offset) > last {
+                    last = Some(record.offset);
+                    each(record);
+                }
+            })
+        })
+    }
+
+    /// See [`BatchFilter::retain`].
+    pub(super) fn retain(
+        &mut self,
+        batch: &RecordBatch,
+        kept: &[bool],
+        horizon: Option<TimestampMs>,
+    ) -> Result<Bytes, ConvertError> {
+        self.with_memory(|batches| batches.retain(batch, kept, horizon))
+    }
+
+    /// Repeats `work` with the most memory if the usual amount is too small.
+    fn with_memory<T>(
+        &mut self,
+        mut work: impl FnMut(&mut BatchFilter) -> Result<T, ConvertError>,
+    ) -> Result<T, ConvertError> {
+        match work(&mut self.batches) {
+            Err(ConvertError::Memory) if self.loan.is_none() => {
+                self.loan = Some(self.arena.loan(self.bytes_max - self.usual_bytes));
+                self.batches = BatchFilter::new(self.bytes_max);
+                work(&mut self.batches)
+            }
+            done => done,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{BatchBuilder, Compression, NewRecord, recompress};
+
+    use super::*;
+
+    #[test]
+    fn a_large_record_borrows_memory_and_no_record_is_seen_twice() {
+        let arena = Arena::new(16 << 20);
+        for (len, left) in [(1, 16 << 20), (2 << 20, 9 << 20)] {
+            let mut builder = BatchBuilder::new();
+            for value in [vec![1], vec![2; len], vec![3]] {
+                builder.push(&NewRecord { value: Some(&value), ..NewRecord::default() }).unwrap();
+            }
+            let plain = RecordBatch::parse(builder.build().unwrap()).unwrap();
+            let batch = RecordBatch::parse(recompress(&plain, Compression::Lz4, 16 << 20).unwrap()).unwrap();
+            let new = || Filter::new(arena.clone(), 1 << 20, 8 << 20);
+            let (mut filter, mut seen) = (new(), Vec::new());
+            filter.for_each(&batch, &mut |record| seen.push(record.offset.0)).unwrap();
+            assert_eq!((seen, arena.limit()), (vec![0, 1, 2], left));
+            drop(filter);
+            assert_eq!(arena.limit(), 16 << 20);
+            let kept = RecordBatch::parse(new().retain(&batch, &[false, true, true], None).unwrap()).unwrap();
+            assert_eq!(kept.header().record_count, 2);
+        }
+    }
+}
