@@ -373,6 +373,11 @@ impl Check<'_> {
             return Ok(());
         }
         let active = view.and_then(|view| view.active).filter(|active| active.base == base);
+        if active.is_some() && parts.contains(&Part::Cleaned) {
+            let what = format!("it was compacted, but the checkpoint is older than that; {RESTORE}");
+            self.refuses(&paths[0], None, what);
+            return Ok(());
+        }
         let counts = active.map(|active| [active.len, active.index_len, active.time_index_len]);
         let mut lens = [0; 3];
         let mut readable = paths.clone();

@@ -391,8 +391,8 @@ impl Readers {
             bytes.truncate(read);
         }
         if !segment.is_checked(at, end) {
-            let checked = check_batches(&bytes, segment.has_gaps());
-            segment.set_checked(at, at + checked.good as u64);
+            let checked = check_batches(segment, file.as_ref(), at, &bytes)?;
+            segment.set_checked(at, at + checked.settled as u64);
             if let Some(what) = checked.fault {
                 if checked.good == 0 {
                     return Err(SegmentError::Damaged { at, what, readable: None });

@@ -11,7 +11,7 @@ use ottla_storage::DiskFile;
 
 use super::{
     Readers,
-    content::{check_batches, is_in_memory},
+    content::{check_batches, ends_too_late, header_at, is_in_memory},
 };
 use crate::segment::{ReadAheadStep, Segment, files::Part, walk::crc_matches};
 
@@ -64,12 +64,14 @@ impl Readers {
         }
         let mut bytes = vec![0; STEP.min(usize::try_from(segment.len() - at).unwrap_or(STEP))];
         let read = file.read_at(&mut bytes, at)?;
-        let checked = check_batches(&bytes[..read], segment.has_gaps());
+        let checked = check_batches(segment, file.as_ref(), at, &bytes[..read])?;
         let good = match BatchHeader::parse(&bytes[..read]) {
-            _ if checked.good > 0 => checked.good as u64,
+            _ if checked.good > 0 => checked.settled as u64,
             // This batch is longer than a step.
             Ok(header) if checked.fault.is_none() && at + header.length as u64 <= segment.len() => {
-                let good = crc_matches(|buf, at| file.read_at(buf, at), at, &header)?;
+                let next = || header_at(segment, file.as_ref(), at + header.length as u64);
+                let good = crc_matches(|buf, at| file.read_at(buf, at), at, &header)?
+                    && !ends_too_late(segment, &header, None, next)?;
                 if good { header.length as u64 } else { 0 }
             }
             _ => 0,

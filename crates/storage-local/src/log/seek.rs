@@ -11,7 +11,7 @@ use std::io;
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::DiskFile;
 
-use super::content::SegmentError;
+use super::content::{SegmentError, ends_too_late};
 use crate::segment::{
     Segment,
     index::{self, OFFSET_ENTRY, read_offset_entry},
@@ -194,6 +194,14 @@ impl Seek<'_> {
                 return Ok(Err(ChainBreak { at, at_once: expected.is_none() && first.is_some() }));
             };
             if header.next_offset() > wanted {
+                let after = at + header.length as u64;
+                let next = || {
+                    let is_needed = after < len && !self.segment.is_checked(at, after);
+                    if is_needed { self.header(&mut window, after, len) } else { Ok(None) }
+                };
+                if ends_too_late(self.segment, &header, expected, next)? {
+                    return Ok(Err(ChainBreak { at, at_once: expected.is_none() && first.is_some() }));
+                }
                 let index_is_wrong = last - start > self.interval;
                 return Ok(Ok(FoundBatch { at, header, index_is_wrong }));
             }

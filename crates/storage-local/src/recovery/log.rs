@@ -165,6 +165,11 @@ impl RecoveringLog {
             // Retention has expired all segments that the checkpoint lists, and some files may be gone.
             self.view.active = None;
         }
+        if let Some(active) = &self.view.active {
+            // These two steps can refuse the start, so they come before any segment is removed.
+            check_not_cleaned(files, id, active.base, &names)?;
+            cut(files, id, active.base, Part::Log, active.len)?;
+        }
         let active = self.view.active.map(|active| active.base);
         let nexts = bases.iter().skip(1).copied().map(Some).chain([None]);
         for (base, next) in bases.iter().copied().zip(nexts) {
@@ -180,11 +185,7 @@ impl RecoveringLog {
             }
         }
         if let Some(active) = &mut self.view.active {
-            let lens = [
-                (Part::Log, active.len),
-                (Part::Index, active.index_len),
-                (Part::TimeIndex, active.time_index_len),
-            ];
+            let lens = [(Part::Index, active.index_len), (Part::TimeIndex, active.time_index_len)];
             let mut cut_short = false;
             for (part, len) in lens {
                 cut_short |= cut(files, id, active.base, part, len)?;
@@ -239,6 +240,24 @@ impl RecoveringLog {
         }
         let log_start = self.view.log_start;
         self.view.epochs.start_at(log_start);
+    }
+}
+
+/// Fails if compaction has written the active segment or a later one. Only a later checkpoint can have allowed that, so that
+/// checkpoint is damaged or lost. The recorded lengths then belong to files that no longer exist.
+fn check_not_cleaned(
+    files: &SegmentFiles,
+    id: LogId,
+    active: Offset,
+    names: &[PathBuf],
+) -> Result<(), RecoveryError> {
+    let mut parts = names.iter().filter_map(|name| parse_name(name));
+    match parts.find(|(base, part)| *part == Part::Cleaned && *base >= active) {
+        Some((base, _)) => Err(RecoveryError::Segment {
+            path: files.path(id, base, Part::Log),
+            what: "it was compacted, but the checkpoint is older than that".into(),
+        }),
+        None => Ok(()),
     }
 }
 

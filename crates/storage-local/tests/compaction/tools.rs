@@ -13,7 +13,10 @@ use std::{
 
 use fixture::{FIRST, files_of};
 use ottla_records::{BatchHeader, Batches, Offset};
-use ottla_storage::{Access, CleanerPace, Compaction, Disk, FileKind, Log, ManualClock, Storage, TopicStore};
+use ottla_storage::{
+    Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
+    Storage, TopicStore,
+};
 use ottla_storage_local::{
     KnownLogs, Options, RealDisk, backup,
     inspect::{self, Impact},
@@ -54,6 +57,86 @@ async fn a_damaged_batch_costs_only_its_records() {
             left.retain(|it| it != header);
             assert_eq!(read_batches(dir.path()).await, left, "{header:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_raised_base_offset_is_not_served() {
+    let mut cases = 0;
+    for state in files_of(&golden(), FIRST, "cleaned") {
+        let (path, mut at) = (state.with_extension("log"), 0);
+        let headers = headers(&path);
+        for (number, header) in headers.iter().enumerate().filter(|(_, it)| it.record_count > 0).take(2) {
+            // Beyond the end of the segment, and onto the next batch.
+            for base in [header.base_offset.plus(1 << 40)]
+                .into_iter()
+                .chain(headers.get(number + 1).map(|it| it.base_offset))
+            {
+                let (dir, mut bytes) = (copy_of(&golden()), fs::read(&path).unwrap());
+                bytes[at..at + 8].copy_from_slice(&base.0.to_be_bytes());
+                fs::write(dir.path().join(path.strip_prefix(golden()).unwrap()), bytes).unwrap();
+                let it = open(dir.path());
+                if number > 0 {
+                    let before =
+                        fixture::read_bytes(&it.log, headers[0].base_offset.0, 1 << 20).await.unwrap();
+                    assert_eq!(before.len(), at, "{header:?} at {base}");
+                }
+                for max_bytes in [1, 1 << 20] {
+                    let read =
+                        conformance::read(&it.log, ReadRequest::new(header.base_offset, max_bytes)).await;
+                    assert!(matches!(read, Err(ReadError::Damaged { .. })), "{header:?} at {base}: {read:?}");
+                }
+                it.store.close();
+                cases += 1;
+            }
+            at += header.length;
+        }
+    }
+    assert!(cases > 3);
+}
+
+/// A start uses the earlier checkpoint if the last frame is damaged.
+#[tokio::test]
+async fn a_checkpoint_from_before_a_cleaning_is_refused_and_repaired() {
+    // The old active segment keeps its name, or is merged into an earlier one.
+    for (first_bytes, later_bytes, expected) in
+        [(1 << 20, 1000, "it was compacted"), (1000, 1 << 20, "it is missing")]
+    {
+        // The write-ahead log keeps all batches.
+        let options = &Options { wal_file_bytes: 1 << 20, wal_max: Some(8 << 20), ..options() };
+        let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(3));
+        let (checkpoint, older) = (dir.path().join("checkpoint"), tempfile::tempdir().unwrap());
+        fs::copy(golden().join("state.db"), dir.path().join("state.db")).unwrap();
+        let mut it = open_with(dir.path(), options);
+        it.log.set_settings(LogSettings { segment_bytes: first_bytes, ..settings(None) });
+        model.write(&mut it, 20).await;
+        let count = |extension| files_of(dir.path(), FIRST, extension).len();
+        it.store
+            .wait_until(|| {
+                dir.path().join("logs/1").exists() && count("log") > usize::from(first_bytes == 1000)
+            })
+            .await;
+        it.store.close();
+        fixture::copy(&checkpoint, older.path());
+
+        let mut it = open_with(dir.path(), options);
+        it.log.set_settings(LogSettings { segment_bytes: later_bytes, ..settings(None) });
+        model.write(&mut it, 20).await;
+        it.log.set_settings(LogSettings { segment_bytes: later_bytes, ..settings(Some(EAGER)) });
+        it.reach(&model, &last(&model.committed)).await;
+        it.store.close();
+        fs::remove_dir_all(&checkpoint).unwrap();
+        fs::create_dir(&checkpoint).unwrap();
+        fixture::copy(older.path(), &checkpoint);
+
+        let segments =
+            || Vec::from_iter(files_of(dir.path(), FIRST, "log").iter().map(|it| fs::read(it).unwrap()));
+        let (before, known) = (segments(), KnownLogs { live: [FIRST].into(), ..KnownLogs::default() });
+        let error = Store::on(Arc::new(RealDisk::new(false)), dir.path(), &known, options).err().unwrap();
+        assert!(error.to_string().contains(expected), "{error}");
+        assert_eq!(segments(), before);
+        assert!(!impacts(dir.path()).is_empty() && repair(dir.path()));
+        assert_eq!(read(dir.path()).await, last(&model.committed));
     }
 }
 
