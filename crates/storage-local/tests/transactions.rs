@@ -1,5 +1,6 @@
 //! Open and aborted transactions of a log against a list of them, wherever the log keeps them.
 
+mod fixture;
 mod harness;
 
 use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
@@ -9,7 +10,8 @@ use ottla_records::{
     ProducerInstance, Sequence, TimestampMs,
 };
 use ottla_storage::{
-    AbortedSearch, Log, LogSettings, Produced, Random, ReadError, ReadRequest, SeededRandom, Stamp,
+    AbortedSearch, Log, LogSettings, ManualClock, Produced, Random, ReadError, ReadRequest, SeededRandom,
+    Stamp,
 };
 use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
 use ottla_storage_memory::conformance;
@@ -117,4 +119,74 @@ async fn aborted_transactions_survive_starts_and_deletions_and_damage_is_noticed
         assert!(matches!(found, Err(ReadError::Damaged { .. })), "{found:?}");
         store.close();
     }
+}
+
+#[tokio::test]
+async fn retention_may_delete_the_start_of_an_open_or_aborted_transaction() {
+    const NOW: i64 = 1_700_000_000_000;
+    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(NOW)));
+    // Each batch gets a segment of its own.
+    let settings = LogSettings {
+        segment_bytes: 100,
+        retention_age: Some(Duration::from_secs(3600)),
+        ..LogSettings::default()
+    };
+    let open = || {
+        let options = Options {
+            run_bytes: 1,
+            wal_file_bytes: 1 << 20,
+            retention_interval: Duration::from_secs(1),
+            ..Options::default()
+        };
+        let known = KnownLogs { live: [LogId(1)].into(), ..KnownLogs::default() };
+        let disk = Arc::new(RealDisk::new(false));
+        let store =
+            Store::beside(disk, clock.clone(), dir.path(), &known, &options, Box::new(|_| {})).unwrap();
+        let log = store.store.open_log(LogId(1), settings.clone());
+        (store, log)
+    };
+    let write = async |store: &mut Store, log: &Arc<LocalLog>, id, sequence, time| {
+        let ProducerInstance { id, epoch } = ProducerInstance::new(id, 0);
+        let mut batch = BatchBuilder::new().producer(id, epoch, Sequence(sequence)).transactional();
+        batch.push(&NewRecord { timestamp: TimestampMs(time), ..NewRecord::default() }).unwrap();
+        store.append(log, batch.build().unwrap()).await.unwrap();
+    };
+    let end = async |store: &Store, log: &Arc<LocalLog>, id, outcome| {
+        let bytes = Marker { producer: ProducerInstance::new(id, 0), outcome }.to_batch(TimestampMs(NOW), 0);
+        let marker = Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep };
+        store.store.append_marker(log, marker).await.unwrap();
+    };
+    let committed = async |log: &Arc<LocalLog>| {
+        Vec::from_iter(fixture::transactions::committed(log).await.iter().map(|it| it.base_offset.0))
+    };
+
+    // Four transactions begin at the offsets 0 to 3, which are old, and go on at 4 to 7. Two of them end.
+    let (mut store, log) = open();
+    for (sequence, time) in [(0, 1), (1, NOW)] {
+        for id in 0..4 {
+            write(&mut store, &log, id, sequence, time).await;
+        }
+    }
+    end(&store, &log, 0, Outcome::Abort).await;
+    end(&store, &log, 1, Outcome::Commit).await;
+    write(&mut store, &log, 0, 2, NOW).await;
+    end(&store, &log, 0, Outcome::Commit).await;
+    let is_deleted = || {
+        clock.advance(Duration::from_millis(200));
+        log.bounds().log_start == Offset(4) && !dir.path().join(format!("logs/1/{:020}.log", 3)).exists()
+    };
+    store.wait_until(is_deleted).await;
+    assert_eq!(log.bounds().last_stable, Offset(4));
+    end(&store, &log, 2, Outcome::Abort).await;
+    store.close();
+
+    let (store, log) = open();
+    assert_eq!(log.bounds().last_stable, Offset(4), "one transaction is still open");
+    end(&store, &log, 3, Outcome::Commit).await;
+    assert_eq!(committed(&log).await, [5, 7, 10]);
+    store.close();
+
+    let (store, log) = open();
+    assert_eq!(committed(&log).await, [5, 7, 10]);
+    store.close();
 }
