@@ -154,3 +154,53 @@ async fn other_partitions_and_the_database_tell_of_commits_and_the_rest_is_repor
     assert!(report.contains("producer 3 with offset 8 may have lost its marker"), "{report}");
     assert_eq!(report.matches("its marker").count(), 2, "{report}");
 }
+
+#[tokio::test]
+async fn a_loss_aborts_the_undecided_transactions() {
+    use Outcome::{Abort, Commit};
+    let row = |id, epoch, previous: Option<i16>, outcome| {
+        let mut change = transactions::change(ProducerInstance::new(id, epoch), outcome);
+        change.row.previous = previous.map(|epoch| ProducerInstance::new(id, epoch));
+        change
+    };
+    // The epoch, the previous epoch and the outcome of each producer, before and after the repair.
+    let cases = [
+        // It is stored as open.
+        ((0, None, None), (1, Some(0), Some(Abort))),
+        // It is open only in the log.
+        ((1, Some(0), Some(Commit)), (2, Some(1), Some(Abort))),
+        // These two are decided, and lack their markers.
+        ((0, None, Some(Commit)), (0, None, Some(Commit))),
+        ((1, Some(0), Some(Commit)), (1, Some(0), Some(Commit))),
+        // One transaction lacks its marker, and the next one is open.
+        ((1, Some(0), Some(Commit)), (2, Some(0), Some(Commit))),
+        // It is idle.
+        ((1, Some(0), Some(Commit)), (1, Some(0), Some(Commit))),
+        // It needs a new producer id.
+        ((i16::MAX - 1, None, None), (0, Some(i16::MAX - 1), Some(Abort))),
+    ];
+    for has_loss in [false, true] {
+        let dir = build(["10r 90r 90a 10r 21r 30r 40r 50r", "51r"], 30).await;
+        let store = open(dir.path());
+        for (((epoch, previous, outcome), _), id) in cases.into_iter().zip(1..) {
+            store.groups().change_transaction(row(id, epoch, previous, outcome)).await.unwrap();
+        }
+        store.close().await.unwrap();
+        if has_loss {
+            lose(dir.path(), &[0]);
+        } else {
+            fs::remove_file(files_of(dir.path(), FIRST, "txnindex").remove(0)).unwrap();
+        }
+        let repair = Repair::plan(dir.path()).unwrap();
+        let report = repair.to_string();
+        assert_eq!(report.contains("The open transaction of 1 will be aborted"), has_loss, "{report}");
+        assert!(repair.apply().unwrap().is_some());
+        inspect::check(dir.path(), &mut |problem| panic!("{problem}")).unwrap();
+        let store = open(dir.path());
+        let rows = store.groups().load_transactions("", 9).await.unwrap();
+        let found = rows.iter().map(|it| (it.producer.epoch.0, it.previous.map(|it| it.epoch.0), it.outcome));
+        assert_eq!(Vec::from_iter(found), cases.map(|(before, after)| if has_loss { after } else { before }));
+        assert_eq!(rows[6].producer.id.0 != 7, has_loss);
+        store.close().await.unwrap();
+    }
+}

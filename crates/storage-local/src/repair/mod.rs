@@ -34,6 +34,7 @@ use std::{
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
 use ottla_storage::{
     Clock, Disk, LogSettings, ProducerEntry, Producers, Random, SystemClock, SystemRandom, TopicRow,
+    TransactionRow,
 };
 
 pub use self::error::RepairError;
@@ -59,7 +60,7 @@ use crate::{
     options::Options,
     recovery::{KnownLogs, replay, unknown_logs},
     segment::files::SegmentFiles,
-    state::{GroupPart, ReadOnlyStateDb, StateError, TransactionPart},
+    state::{GroupPart, ReadOnlyStateDb, StateError, TransactionPart, adoption::AdoptingDb},
 };
 
 /// A repair of a data directory. No broker can use the directory while this exists.
@@ -111,7 +112,7 @@ impl Repair {
         !matches!(self.work, Work::Nothing)
     }
 
-    /// Repairs the directory. If this is interrupted, the directory is either as before, or the next start or
+    /// Repairs the directory. If this is interrupted, the logs are either as before, or the next start or
     /// repair finishes the work. Returns the directory that keeps the old files.
     ///
     /// # Errors
@@ -188,7 +189,7 @@ fn find_work(dir: &Path, state_path: &Path) -> Result<Work, RepairError> {
         known: known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned())),
         logs: contents.topics.iter().flat_map(partitions).collect(),
         committed: committed_offsets(&state, &contents.topics)?,
-        committed_transactions: committed_transactions(&state)?,
+        transactions: transaction_rows(&state)?,
     };
     let now = SystemClock::new().wall();
     let Some(plan) = StorePlan::find(&disk, dir, &topics, now)? else { return Ok(Work::Nothing) };
@@ -204,7 +205,7 @@ struct Topics {
     logs: BTreeMap<LogId, Partition>,
     /// The committed offsets of each log.
     committed: HashMap<LogId, Vec<Offset>>,
-    committed_transactions: TransactionEpochs,
+    transactions: Vec<TransactionRow>,
 }
 
 /// The partition that a log belongs to.
@@ -240,18 +241,21 @@ fn committed_offsets(
     Ok(committed)
 }
 
-/// The latest transactions of all ids, if their commit has raised the epoch.
-fn committed_transactions(state: &ReadOnlyStateDb) -> Result<TransactionEpochs, StateError> {
-    let mut committed = TransactionEpochs::new();
+fn transaction_rows(state: &ReadOnlyStateDb) -> Result<Vec<TransactionRow>, StateError> {
+    let mut rows = Vec::new();
     state.transactions(|part| -> Result<(), StateError> {
-        if let TransactionPart::Id(row) = part
-            && row.outcome == Some(Outcome::Commit)
-        {
-            committed.extend(row.previous.map(|it| (it.id, it.epoch)));
+        if let TransactionPart::Id(row) = part {
+            rows.push(row.clone());
         }
         Ok(())
     })?;
-    Ok(committed)
+    Ok(rows)
+}
+
+/// The latest transactions of all ids, if their commit has raised the epoch.
+fn committed_transactions(rows: &[TransactionRow]) -> TransactionEpochs {
+    let committed = rows.iter().filter(|row| row.outcome == Some(Outcome::Commit));
+    committed.filter_map(|row| row.previous).map(|it| (it.id, it.epoch)).collect()
 }
 
 /// How to repair the logs of a data directory.
@@ -262,6 +266,8 @@ struct StorePlan {
     unknown: Vec<(LogId, LogCheckpoint)>,
     /// Logs in the write-ahead log that belong to no topic, with the number of their batches.
     without_topic: Vec<(LogId, usize)>,
+    /// The new rows of the ids whose transactions are aborted, still with their old epochs.
+    aborted: Vec<TransactionRow>,
     producers: Producers,
     epoch: i32,
     has_gap: bool,
@@ -288,6 +294,7 @@ impl StorePlan {
             logs: Vec::with_capacity(known.live.len()),
             unknown: Vec::new(),
             without_topic: Vec::new(),
+            aborted: Vec::new(),
             producers: Producers::new(1),
             epoch: checkpoint.epoch.max(wal.epoch),
             has_gap: false,
@@ -350,8 +357,11 @@ impl StorePlan {
             let may_lack_end = is_before(log, gap);
             log.continue_after(committed, may_lack_end)?;
         }
-        transactions::restore_markers(&files, &mut plan.logs, topics.committed_transactions.clone())?;
+        transactions::restore_markers(&files, &mut plan.logs, committed_transactions(&topics.transactions))?;
         plan.has_gap = gap.is_some();
+        if plan.has_gap || plan.logs.iter().any(|log| !log.lost.is_empty() || log.missing_start.is_some()) {
+            plan.aborted = transactions::abort_undecided(&files, &plan.logs, &topics.transactions, now)?;
+        }
         plan.producers = wal.producers;
         let is_unknown = |id: &LogId| unknown.contains(id);
         plan.unknown = checkpoint.logs.into_iter().filter(|(id, _)| is_unknown(id)).collect();
@@ -364,6 +374,10 @@ impl StorePlan {
     fn write(&self, disk: &Arc<dyn Disk>, root: &Path, random: Arc<dyn Random>) -> Result<(), RepairError> {
         let new = swap::begin(disk.as_ref(), root).map_err(unusable)?;
         stage::write(disk, root, &new, self, random)?;
+        // This comes before the decision: an abort does no harm if the repair is then interrupted.
+        if !self.aborted.is_empty() {
+            AdoptingDb::open(root.join(STATE_FILE))?.raise_epochs(&self.aborted)?;
+        }
         swap::decide(disk.as_ref(), root).map_err(unusable)
     }
 

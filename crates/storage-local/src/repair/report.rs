@@ -66,6 +66,10 @@ impl fmt::Display for Changes<'_> {
                  are lost too, and this list does not name them."
             )?;
         }
+        for row in &plan.aborted {
+            let id = row.id.escape_debug();
+            writeln!(f, "The open transaction of {id} will be aborted, because it may have lost records.")?;
+        }
         if !plan.has_whole_checkpoint {
             writeln!(
                 f,

@@ -25,7 +25,7 @@ fn topics() -> Topics {
         logs: logs.collect(),
         known: KnownLogs { live, deleting: HashSet::new(), next: None },
         committed: HashMap::new(),
-        committed_transactions: HashSet::new(),
+        transactions: Vec::new(),
     }
 }
 

@@ -1,14 +1,14 @@
-//! The changes of an [`Adoption`](crate::offline::Adoption) in SQL. Each method is one durable transaction.
+//! The changes of an [`Adoption`](crate::offline::Adoption) and of a repair in SQL. Each method is one durable transaction.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use ottla_records::{LogId, TopicId};
-use ottla_storage::{NewTopic, TopicRow, TopicState};
+use ottla_records::{LogId, ProducerInstance, TopicId};
+use ottla_storage::{NewTopic, TopicRow, TopicState, TransactionChange, TransactionRow};
 use rusqlite::Connection;
 
 use super::{
     error::{RequestError, StateError},
-    offsets, schema, security, topics,
+    offsets, schema, security, topics, transactions,
 };
 use crate::offline::AdoptedState;
 
@@ -70,6 +70,22 @@ impl AdoptingDb {
             }
             topics::skip_producer_ids(db, state.next_producer_id)?;
             security::change(db, &state.security)
+        })
+    }
+
+    /// Stores these rows, each with the next epoch of its producer.
+    pub(crate) fn raise_epochs(&self, rows: &[TransactionRow]) -> Result<(), StateError> {
+        self.transact(&|db| {
+            for row in rows {
+                // The greatest epoch is only for markers.
+                let producer = match row.producer.epoch.0.saturating_add(1) {
+                    i16::MAX => ProducerInstance::new(topics::reserve_producer_ids(db, 1)?.first.0, 0),
+                    epoch => ProducerInstance::new(row.producer.id.0, epoch),
+                };
+                let row = TransactionRow { producer, ..row.clone() };
+                transactions::change(db, &TransactionChange { row, partitions: Vec::new(), offsets: None })?;
+            }
+            Ok(())
         })
     }
 

@@ -6,12 +6,16 @@
 mod batches;
 mod lost_markers;
 mod recorded;
+mod undecided;
 
 use std::collections::{BTreeMap, HashSet};
 
 use ottla_records::{Offset, ProducerEpoch, ProducerId};
 
-pub(super) use self::lost_markers::{Doubt, Guess, RestoredMarker};
+pub(super) use self::{
+    lost_markers::{Doubt, Guess, RestoredMarker},
+    undecided::abort_undecided,
+};
 use super::{
     error::RepairError,
     log::{LogPlan, Source},
