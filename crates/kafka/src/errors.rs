@@ -81,9 +81,12 @@ pub(crate) fn append(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         AppendError::StaleProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
-        AppendError::DiskFull | AppendError::Failed(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+        AppendError::DiskFull | AppendError::Unavailable | AppendError::Failed(_) => {
+            ErrorCode::KAFKA_STORAGE_ERROR
+        }
+        AppendError::Moved => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         AppendError::Misplaced { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-        AppendError::InTransaction => ErrorCode::INVALID_TXN_STATE,
+        AppendError::InTransaction | AppendError::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
         AppendError::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         AppendError::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
     }
@@ -94,6 +97,7 @@ pub(crate) fn read(error: &ReadError) -> ErrorCode {
         ReadError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
         ReadError::Damaged { .. } => ErrorCode::CORRUPT_MESSAGE,
         ReadError::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ReadError::Moved => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         ReadError::Failed(_) => ErrorCode::KAFKA_STORAGE_ERROR,
     }
 }

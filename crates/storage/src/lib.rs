@@ -2,14 +2,15 @@
 //!
 //! This crate contains the traits ([`Storage`], [`Log`], [`Appender`], [`TopicStore`], [`GroupStore`],
 //! [`OffsetStore`], [`TransactionStore`], [`SettingStore`], [`SecurityStore`]), their types, the byte [`Budget`], and the abstractions for time, randomness and the disk
-//! ([`Clock`], [`Random`], [`Disk`]). The implementation on local disk is in `ottla-storage-local`, and the
-//! one in memory, for tests, is in `ottla-storage-memory`.
+//! ([`Clock`], [`Random`], [`Disk`]). The implementation on local disk is in `ottla-storage-local`, the one for a
+//! [`Cluster`] in `ottla-storage-cluster`, and the one in memory, for tests, in `ottla-storage-memory`.
 //!
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O,
 //! except that [`SystemClock`] and [`SystemRandom`] read the clock and the entropy of the machine.
 
 mod budget;
 mod clock;
+mod cluster;
 mod compaction;
 mod copies;
 mod disk;
@@ -28,6 +29,10 @@ mod transactions;
 
 pub use budget::{Budget, Reservation};
 pub use clock::{Clock, ManualClock, SystemClock};
+pub use cluster::{
+    Admission, Cluster, ClusterCall, ClusterView, Endpoint, Leader, Node, PendingOffsets, SHARDS, Shard,
+    Tenure, Versions,
+};
 pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;
 pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};

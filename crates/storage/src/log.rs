@@ -26,8 +26,8 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    AbortedSearch, CleanerPace, Compaction, DiskFile, GroupStore, LogMemory, LogTraffic, OffsetStore,
-    OpenTransaction, ProducerEntry, SecurityStore, SettingStore, StorageMetrics, TopicStore,
+    AbortedSearch, CleanerPace, Cluster, Compaction, DiskFile, GroupStore, LogMemory, LogTraffic,
+    OffsetStore, OpenTransaction, ProducerEntry, SecurityStore, SettingStore, StorageMetrics, TopicStore,
     TransactionStore,
 };
 
@@ -131,7 +131,7 @@ pub struct Appended {
 }
 
 /// The reasons why a batch was not appended. The log then contains no part of it, except for
-/// [`Failed`](Self::Failed): in that case it is unknown.
+/// [`Failed`](Self::Failed) and [`Moved`](Self::Moved): in those cases it is unknown.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum AppendError {
     /// The batch of an idempotent producer does not follow its previous batch.
@@ -165,6 +165,15 @@ pub enum AppendError {
     /// The batch is not transactional, but its producer has an open transaction in this log.
     #[error("the producer has an open transaction, so its batches must be transactional")]
     InTransaction,
+    /// The batch is transactional, but no open transaction of its producer has this log.
+    #[error("the partition was not added to the transaction, or the transaction has ended")]
+    NotInTransaction,
+    /// This broker does not lead the log, or no longer does.
+    #[error("this broker does not lead the partition")]
+    Moved,
+    /// The batch would have to wait for a bucket that does not answer.
+    #[error("the bucket does not take uploads at the moment")]
+    Unavailable,
     /// The disk is full. Writes succeed again as soon as there is free space.
     #[error("the disk of the data directory is full")]
     DiskFull,
@@ -310,6 +319,9 @@ pub enum ReadError {
     /// The log has been deleted.
     #[error("the partition has been deleted")]
     Deleted,
+    /// This broker does not lead the log.
+    #[error("this broker does not lead the partition")]
+    Moved,
     /// The disk returned an error.
     #[error("reading failed: {0}")]
     Failed(Arc<str>),
@@ -353,7 +365,7 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
     /// Its topic and partition, for messages. Before its topic is opened, it is named by its id.
     fn name(&self) -> Arc<str>;
 
-    /// Its current bounds.
+    /// Its current bounds. All offsets are -1 if this broker does not lead it.
     fn bounds(&self) -> LogBounds;
 
     /// The length of its records in bytes.
@@ -379,6 +391,9 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
         self: &Arc<Self>,
         request: ReadRequest,
     ) -> impl Future<Output = Result<Read, ReadError>> + Send + 'static;
+
+    /// Announces a read that will follow soon, so that a slow store can begin several at once.
+    fn prepare_read(&self, _request: ReadRequest) {}
 
     /// Reads bytes again that an earlier read returned and that were dropped since. Returns up to `len`
     /// bytes, beginning `skip` bytes after its origin, and always at least one.
@@ -431,7 +446,7 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
     /// Whether the log has been deleted.
     fn is_deleted(&self) -> bool;
 
-    /// Reports each advance of the high watermark, and a deletion, to the appender with this number. Events
+    /// Reports each advance of the high watermark, a deletion and a move to the appender with this number. Events
     /// before this call are not reported, so the caller must check [`bounds`](Self::bounds) and
     /// [`is_deleted`](Self::is_deleted) afterwards.
     fn watch(&self, appender: usize);
@@ -468,6 +483,11 @@ impl Ticket {
         let (sender, ticket) = Self::new();
         let _ = sender.send(result);
         ticket
+    }
+
+    /// The result, if it is known already.
+    pub fn now(mut self) -> Option<Result<Appended, AppendError>> {
+        self.0.try_recv().ok()
     }
 }
 
@@ -559,8 +579,13 @@ pub trait Storage: Send + Sync + 'static {
     /// The store of users, permissions and quotas.
     fn security(&self) -> &Self::Security;
 
-    /// The leader epoch of this run of the broker.
+    /// The leader epoch of this run of the broker. In a cluster, each shard has its own instead.
     fn leader_epoch(&self) -> LeaderEpoch;
+
+    /// The cluster, if several brokers can share this storage.
+    fn cluster(&self) -> Option<&dyn Cluster> {
+        None
+    }
 
     /// The directory that contains the data.
     ///

@@ -134,23 +134,33 @@ impl Producers {
         pinned: impl IntoIterator<Item = (LogId, ProducerId)>,
         max: usize,
     ) -> Self {
-        let mut producers = Self { pinned: pinned.into_iter().collect(), ..Self::new(max) };
+        let mut producers = Self::new(max);
+        producers.restore(entries, pinned);
+        producers
+    }
+
+    /// Adds stored producers, like [`from_entries`](Self::from_entries).
+    pub fn restore(
+        &mut self,
+        entries: impl IntoIterator<Item = (LogId, ProducerEntry)>,
+        pinned: impl IntoIterator<Item = (LogId, ProducerId)>,
+    ) {
+        self.pinned.extend(pinned);
         let mut entries: Vec<_> = entries.into_iter().collect();
         entries.sort_by_key(|(_, entry)| entry.last_timestamp);
         for (log, entry) in entries {
             let mut producer = Producer::new(entry.producer_epoch);
             producer.last_timestamp = entry.last_timestamp;
-            producer.written = producers.next_write;
+            producer.written = self.next_write;
             entry.batches.into_iter().for_each(|batch| producer.remember(batch));
             let key = (log, entry.producer_id);
-            if let Some(same) = producers.known.insert(key, Box::new(producer)) {
-                producers.by_last_write.remove(&same.written);
+            if let Some(same) = self.known.insert(key, Box::new(producer)) {
+                self.by_last_write.remove(&same.written);
             }
-            producers.by_last_write.insert(producers.next_write, key);
-            producers.next_write += 1;
+            self.by_last_write.insert(self.next_write, key);
+            self.next_write += 1;
         }
-        producers.forget_excess();
-        producers
+        self.forget_excess();
     }
 
     /// Up to `max` producers of a log, sorted by id, beginning after `after`.
@@ -177,6 +187,16 @@ impl Producers {
     /// Whether no producer is known.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
+    }
+
+    /// The epoch of the producer's latest batch or marker, if the log remembers the producer.
+    pub fn epoch(&self, log: LogId, producer: ProducerId) -> Option<ProducerEpoch> {
+        self.known.get(&(log, producer)).map(|known| known.epoch)
+    }
+
+    /// Whether the producer has an open transaction in the log.
+    pub fn is_pinned(&self, log: LogId, producer: ProducerId) -> bool {
+        self.pinned.contains(&(log, producer))
     }
 
     /// Decides whether a batch for `log` is new or a duplicate. The first batch of an unknown producer may

@@ -74,6 +74,14 @@ pub trait TopicStore: Send + Sync + 'static {
     /// All topics in any state, in no particular order.
     fn load(&self) -> impl Future<Output = Result<Vec<TopicRow>, StateStoreError>> + Send;
 
+    /// The topics in any state that have changed after this [version](crate::Versions::topics). There may be others too.
+    fn changed_since(
+        &self,
+        _version: u64,
+    ) -> impl Future<Output = Result<Vec<TopicRow>, StateStoreError>> + Send {
+        self.load()
+    }
+
     /// Stores a new topic, and assigns new log ids to its partitions.
     fn create(&self, topic: NewTopic) -> impl Future<Output = Result<TopicRow, CreateTopicError>> + Send;
 

@@ -1,0 +1,197 @@
+//! Parts of objects in memory: fresh objects for consumers that keep up, and downloads for the others.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    ops::Range,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use ottla_records::{LogId, Offset, crc::crc32c};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+use crate::{content::Placed, format::Directory, meta::SegmentRow, objects::ObjectId, rope::Rope};
+
+/// The memory for a block, besides its bytes.
+const BLOCK_BYTES: usize = 320;
+/// How many logs have the directory of a segment in memory.
+const SEGMENTS_MAX: usize = 1024;
+/// Of how many downloads the logs are remembered.
+const READERS_REMEMBERED: usize = 64;
+/// How many blocks before a run are tried. Blocks of one object can overlap.
+const CANDIDATES: usize = 4;
+
+/// A segment with its directory.
+#[derive(Debug)]
+pub(crate) struct Segment {
+    pub(crate) row: SegmentRow,
+    pub(crate) directory: Directory,
+}
+
+impl Segment {
+    /// The runs that end after this offset.
+    pub(crate) fn runs_after(&self, offset: Offset) -> impl Iterator<Item = Placed> {
+        let runs = self.directory.runs.iter().filter(move |(_, run)| run.next > offset);
+        runs.map(|(_, run)| Placed { object: self.row.object, is_inline: false, level: u8::MAX, run: *run })
+    }
+}
+
+/// A part of an object.
+#[derive(Debug)]
+pub(crate) struct Block {
+    pub(crate) object: ObjectId,
+    pub(crate) range: Range<usize>,
+    /// Empty while the download is under way.
+    pub(crate) bytes: OnceCell<Rope>,
+    /// Whether the bytes never left this process, so that they need no check.
+    is_fresh: bool,
+}
+
+impl Block {
+    /// The bytes of a run. `None` if they are not loaded, or are damaged.
+    pub(crate) fn run(&self, placed: &Placed) -> Option<Bytes> {
+        let range = placed.run.range();
+        let bytes =
+            self.bytes.get()?.extract(range.start - self.range.start..range.end - self.range.start)?;
+        (self.is_fresh || crc32c(&bytes) == placed.run.crc).then_some(bytes)
+    }
+}
+
+/// The cache. It drops the oldest block first.
+#[derive(Debug)]
+pub(crate) struct Cache {
+    blocks: Mutex<Blocks>,
+    /// The segment that each log has read last.
+    segments: Mutex<HashMap<LogId, Arc<Segment>>>,
+}
+
+#[derive(Debug, Default)]
+struct Blocks {
+    by_place: BTreeMap<(ObjectId, usize), Arc<Block>>,
+    /// The blocks that are loaded, the oldest first.
+    by_age: VecDeque<Arc<Block>>,
+    /// The logs of the last downloads.
+    readers: VecDeque<LogId>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Cache {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { blocks: Mutex::new(Blocks { bytes_max, ..Blocks::default() }), segments: Mutex::default() }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.blocks.lock().bytes
+    }
+
+    pub(crate) fn set_size(&self, bytes_max: usize) {
+        let mut blocks = self.blocks.lock();
+        blocks.bytes_max = bytes_max;
+        blocks.evict();
+    }
+
+    /// Keeps an object that this broker has just written.
+    pub(crate) fn add_fresh(&self, object: ObjectId, bytes: Rope) {
+        let block = Arc::new(Block { object, range: 0..bytes.len(), bytes: bytes.into(), is_fresh: true });
+        let mut blocks = self.blocks.lock();
+        blocks.by_place.insert((object, 0), block.clone());
+        blocks.count(block);
+    }
+
+    /// The bytes of a run, if they are in memory.
+    pub(crate) fn run(&self, placed: &Placed) -> Option<Bytes> {
+        let block = self.blocks.lock().find(placed)?;
+        block.run(placed)
+    }
+
+    /// Whether a block has or will have this run.
+    pub(crate) fn has(&self, placed: &Placed) -> bool {
+        self.blocks.lock().find(placed).is_some()
+    }
+
+    /// Notes a download for a log, and returns how far it may read ahead. The logs that have downloaded recently share
+    /// half of the cache, so that none drops the blocks of another before they are read.
+    pub(crate) fn read_ahead(&self, log: LogId, most: usize) -> usize {
+        let mut blocks = self.blocks.lock();
+        if blocks.readers.len() == READERS_REMEMBERED {
+            blocks.readers.pop_front();
+        }
+        blocks.readers.push_back(log);
+        let readers: HashSet<_> = blocks.readers.iter().collect();
+        (blocks.bytes_max / 2 / readers.len()).min(most)
+    }
+
+    /// The block that has or will have a run. If there is none, adds an empty one for `range`.
+    pub(crate) fn block(&self, placed: &Placed, range: Range<usize>) -> Arc<Block> {
+        let mut blocks = self.blocks.lock();
+        blocks.find(placed).unwrap_or_else(|| {
+            let block =
+                Arc::new(Block { object: placed.object, range, bytes: OnceCell::new(), is_fresh: false });
+            blocks.by_place.insert((block.object, block.range.start), block.clone());
+            block
+        })
+    }
+
+    /// Counts a block whose download has succeeded.
+    pub(crate) fn loaded(&self, block: Arc<Block>) {
+        self.blocks.lock().count(block);
+    }
+
+    /// Forgets a block that could not be loaded, or is damaged.
+    pub(crate) fn discard(&self, block: &Arc<Block>) {
+        self.blocks.lock().unlist(block);
+    }
+
+    /// The log's last segment, if it has this offset.
+    pub(crate) fn segment(&self, log: LogId, offset: Offset) -> Option<Arc<Segment>> {
+        self.segments.lock().get(&log).filter(|it| (it.row.base..it.row.end).contains(&offset)).cloned()
+    }
+
+    pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
+        let mut segments = self.segments.lock();
+        if segments.len() >= SEGMENTS_MAX {
+            segments.clear();
+        }
+        segments.insert(segment.row.log, segment);
+    }
+
+    pub(crate) fn forget_segment(&self, log: LogId) {
+        self.segments.lock().remove(&log);
+    }
+
+    pub(crate) fn forget_segments(&self) {
+        self.segments.lock().clear();
+    }
+}
+
+impl Blocks {
+    fn find(&self, placed: &Placed) -> Option<Arc<Block>> {
+        let range = placed.run.range();
+        let before = self.by_place.range((placed.object, 0)..=(placed.object, range.start)).rev();
+        before.take(CANDIDATES).map(|(_, block)| block).find(|block| block.range.end >= range.end).cloned()
+    }
+
+    fn count(&mut self, block: Arc<Block>) {
+        self.bytes += block.range.len() + BLOCK_BYTES;
+        self.by_age.push_back(block);
+        self.evict();
+    }
+
+    fn evict(&mut self) {
+        while self.bytes > self.bytes_max
+            && let Some(oldest) = self.by_age.pop_front()
+        {
+            self.bytes -= oldest.range.len() + BLOCK_BYTES;
+            self.unlist(&oldest);
+        }
+    }
+
+    fn unlist(&mut self, block: &Arc<Block>) {
+        let place = (block.object, block.range.start);
+        if self.by_place.get(&place).is_some_and(|listed| Arc::ptr_eq(listed, block)) {
+            self.by_place.remove(&place);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! A log as its owner has it in memory.
+//!
+//! ```text
+//!   start            cut                    end            next
+//!     │   segments    │   runs in objects    │   pending     │
+//! ```
+//!
+//! Only the database lists the segments. Pending batches have their offsets, but are not acknowledged yet.
+
+use std::collections::VecDeque;
+
+use ottla_records::{LeaderEpoch, Offset};
+use ottla_storage::{Aborted, EpochEnd, LogBounds, OpenTransactions};
+
+use crate::{
+    format::{Note, Run},
+    objects::ObjectId,
+    write::{Answer, Append},
+};
+
+/// The memory for a run in the index, with room for its list to grow.
+pub(crate) const RUN_BYTES: usize = size_of::<Placed>() * 3 / 2;
+/// How many leader epochs a log remembers.
+const EPOCHS_MAX: usize = 256;
+
+/// A run with its object.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Placed {
+    pub(crate) object: ObjectId,
+    pub(crate) is_inline: bool,
+    /// The level of the object.
+    pub(crate) level: u8,
+    pub(crate) run: Run,
+}
+
+/// A log whose shard this broker has loaded.
+#[derive(Debug)]
+pub(crate) struct Content {
+    pub(crate) start: Offset,
+    pub(crate) cut: Offset,
+    /// The high watermark.
+    pub(crate) end: Offset,
+    pub(crate) next: Offset,
+    pub(crate) segment_bytes: u64,
+    /// The runs between `cut` and `end`, in order. The first one may begin before `start`.
+    pub(crate) runs: VecDeque<Placed>,
+    pub(crate) run_bytes: u64,
+    /// Each epoch with its first offset, up to `end`.
+    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The transactions that are open at `end`.
+    pub(crate) open: OpenTransactions,
+    /// The aborted transactions with markers between `cut` and `end`.
+    pub(crate) aborted: Vec<Aborted>,
+    /// The end of the last batch that waits for an upload. Later batches must not overtake it.
+    pub(crate) uploading_until: Offset,
+    /// The answers that are due when `end` reaches their offset, in order.
+    pub(crate) answers: VecDeque<(Offset, Answer)>,
+    /// Appends that wait until the transaction of the first one is verified.
+    pub(crate) parked: VecDeque<Append>,
+}
+
+impl Content {
+    pub(crate) fn empty() -> Self {
+        Self {
+            start: Offset::ZERO,
+            cut: Offset::ZERO,
+            end: Offset::ZERO,
+            next: Offset::ZERO,
+            segment_bytes: 0,
+            runs: VecDeque::new(),
+            run_bytes: 0,
+            epochs: Vec::new(),
+            open: OpenTransactions::default(),
+            aborted: Vec::new(),
+            uploading_until: Offset::ZERO,
+            answers: VecDeque::new(),
+            parked: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn bounds(&self) -> LogBounds {
+        LogBounds {
+            log_start: self.start,
+            high_watermark: self.end,
+            last_stable: self.open.first().unwrap_or(self.end).max(self.start),
+            leader_epoch: self.epochs.last().map_or(LeaderEpoch::NONE, |(epoch, _)| *epoch),
+        }
+    }
+
+    /// The runs that end after this offset.
+    pub(crate) fn runs_after(&self, offset: Offset) -> impl Iterator<Item = &Placed> {
+        self.runs.range(self.runs.partition_point(|placed| placed.run.next <= offset)..)
+    }
+
+    /// Advances the end over a fresh run.
+    pub(crate) fn advance(&mut self, run: &Run) {
+        if self.epochs.last().is_none_or(|(epoch, _)| *epoch < run.epoch) {
+            if self.epochs.len() == EPOCHS_MAX {
+                self.epochs.remove(0);
+            }
+            self.epochs.push((run.epoch, run.base));
+        }
+        self.end = run.next;
+        self.next = self.next.max(run.next);
+    }
+
+    /// Follows the transactions over an acknowledged batch.
+    pub(crate) fn follow(&mut self, note: &Note) {
+        self.aborted.extend(self.open.apply(&note.header, note.outcome));
+    }
+
+    /// See [`Log::end_of_epoch`](ottla_storage::Log::end_of_epoch).
+    pub(crate) fn end_of_epoch(&self, wanted: LeaderEpoch) -> Option<EpochEnd> {
+        let after = self.epochs.partition_point(|(epoch, _)| *epoch <= wanted);
+        let found = after.checked_sub(1).map(|last| self.epochs[last].0);
+        match self.epochs.get(after) {
+            Some((_, first)) => Some(EpochEnd { epoch: found.unwrap_or(wanted), end_offset: *first }),
+            None => (found == Some(wanted)).then_some(EpochEnd { epoch: wanted, end_offset: self.end }),
+        }
+    }
+
+    /// Replaces the runs that a merged run contains. Returns them; none if the log has dropped them meanwhile.
+    pub(crate) fn replace(&mut self, merged: Placed) -> Vec<Placed> {
+        let first = self.runs.partition_point(|placed| placed.run.base < merged.run.base);
+        let last = self.runs.partition_point(|placed| placed.run.next <= merged.run.next);
+        if first >= last {
+            return Vec::new();
+        }
+        let replaced = self.remove(first..last);
+        self.runs.insert(first, merged);
+        self.run_bytes += u64::from(merged.run.len);
+        replaced
+    }
+
+    /// Moves the start and the end of the segments forward. Returns the runs that are no longer needed.
+    pub(crate) fn trim(&mut self, start: Offset, cut: Offset) -> Vec<Placed> {
+        (self.start, self.cut) = (self.start.max(start), self.cut.max(cut));
+        let first = self.start.max(self.cut);
+        self.aborted.retain(|aborted| aborted.last >= first);
+        self.remove(0..self.runs.partition_point(|placed| placed.run.next <= first))
+    }
+
+    fn remove(&mut self, range: std::ops::Range<usize>) -> Vec<Placed> {
+        let removed: Vec<_> = self.runs.drain(range).collect();
+        self.run_bytes -= removed.iter().map(|placed| u64::from(placed.run.len)).sum::<u64>();
+        self.runs.shrink_to(self.runs.len() * 3 / 2 + 1);
+        removed
+    }
+}

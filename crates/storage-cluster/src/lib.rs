@@ -1,0 +1,46 @@
+//! Storage that several brokers share: records in an S3 bucket, and everything else in Postgres.
+//! `docs/internals/cluster.md` explains the design.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `storage` | [`ClusterStorage`]: the storage traits |
+//! | [`meta`], [`objects`] | the two traits that carry all I/O of logs and membership |
+//! | `postgres`, `s3` | their implementations, and the stores of topics, groups and users |
+//! | `shared`, `content` | the state in memory: shards, logs and their runs |
+//! | `membership` | lives, beats, fencing, and the movement of shards |
+//! | `write` | from an append to its acknowledgement; the markers of transactions |
+//! | `log` | reads and searches |
+//! | `upkeep` | merging, retention, and the deletion of objects |
+//! | [`format`](mod@format) | the bytes of objects and of a log's state |
+//! | `check` | [`check`](check()): compares the rows with the bucket |
+//!
+//! Invariants:
+//! - A batch is acknowledged only when its bytes are durable and a row names them.
+//! - A broker writes only while its row in the table `broker` exists. No clock takes part in that.
+//! - A call to Postgres whose outcome is unknown ends the broker's life. The next life fences it and reads everything again.
+
+mod bucket;
+mod cache;
+mod check;
+mod content;
+pub mod format;
+mod log;
+mod membership;
+pub mod meta;
+pub mod objects;
+mod options;
+mod postgres;
+mod rope;
+mod s3;
+mod shared;
+mod storage;
+mod upkeep;
+mod write;
+
+pub use check::{CheckReport, check};
+pub use log::ClusterLog;
+pub use membership::JoinError;
+pub use options::{Options, World};
+pub use postgres::{Postgres, PostgresUrlError};
+pub use s3::{S3, S3Error, S3Options};
+pub use storage::{ClusterAppender, ClusterStorage, StateStores};

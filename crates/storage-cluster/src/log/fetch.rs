@@ -1,0 +1,150 @@
+//! Gets runs and directories from the cache, the bucket or the database, and checks them.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use ottla_records::{LogId, Offset};
+use ottla_storage::ReadError;
+
+use crate::{
+    cache::Segment,
+    content::Placed,
+    format::Directory,
+    meta::{Lost, SegmentQuery, SegmentRow},
+    objects::{ObjectError, ObjectId},
+    rope::Rope,
+    shared::{Life, Shared},
+};
+
+/// A download takes at least this much, if its object has it. Other logs' runs lie beside the wanted one.
+const DOWNLOAD_MIN: usize = 256 << 10;
+
+/// The reasons why bytes cannot be had.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    /// The object is gone or damaged. If it is gone, a merge may have replaced it a moment ago.
+    #[error("object {0} {1}")]
+    Invalid(ObjectId, String),
+    /// The bucket does not answer.
+    #[error("{0}")]
+    Bucket(Arc<str>),
+    /// The database does not answer.
+    #[error(transparent)]
+    Lost(#[from] Lost),
+}
+
+impl FetchError {
+    pub(crate) fn at(self, offset: Offset) -> ReadError {
+        match self {
+            Self::Invalid(..) => ReadError::Damaged { offset, detail: self.to_string().into() },
+            Self::Bucket(why) => ReadError::Failed(why),
+            Self::Lost(_) => ReadError::Moved,
+        }
+    }
+
+    pub(crate) fn damaged(placed: &Placed) -> Self {
+        Self::Invalid(placed.object, format!("has a damaged run at byte {}", placed.run.at))
+    }
+}
+
+impl Shared {
+    /// Gets a part of an object, without the cache. The result has exactly this length.
+    pub(crate) async fn download(
+        &self,
+        life: &Life,
+        object: ObjectId,
+        is_inline: bool,
+        range: Range<usize>,
+    ) -> Result<Bytes, FetchError> {
+        let bytes = if is_inline {
+            life.meta
+                .body(object)
+                .await?
+                .filter(|body| body.len() >= range.end)
+                .map(|body| body.slice(range.clone()))
+        } else {
+            match self.bucket.get(object, range.clone()).await {
+                Ok(bytes) => Some(bytes),
+                Err(ObjectError::Missing(_)) => None,
+                Err(ObjectError::Failed(why)) => return Err(FetchError::Bucket(why)),
+            }
+        };
+        let bytes = bytes.filter(|bytes| bytes.len() == range.len());
+        bytes.ok_or_else(|| FetchError::Invalid(object, "is missing or too short".into()))
+    }
+
+    /// Gets the directory that follows the batches of an object in the bucket.
+    pub(crate) async fn download_directory(
+        &self,
+        life: &Life,
+        object: ObjectId,
+        size: u32,
+        len: u32,
+    ) -> Result<Directory, FetchError> {
+        let _memory = self.bucket.reserve(len as usize).await;
+        let bytes = self.download(life, object, false, size as usize..size as usize + len as usize).await?;
+        decode_directory(object, size, &bytes)
+    }
+
+    /// Gets a run through the cache. A download also takes up to `ahead` bytes that follow it.
+    pub(crate) async fn fetch_run(
+        &self,
+        life: &Life,
+        placed: &Placed,
+        ahead: usize,
+    ) -> Result<Bytes, FetchError> {
+        let Range { start, end } = placed.run.range();
+        // Only the directory knows the size of a segment. The caller has limited `ahead` to it.
+        let size = self.state.lock().objects.get(&placed.object).map(|object| object.size as usize);
+        let range = match size {
+            Some(size) if placed.is_inline => 0..size.max(end),
+            Some(size) => start..(end + ahead).max(start + DOWNLOAD_MIN).min(size).max(end),
+            None => start..end + ahead,
+        };
+        let block = self.cache.block(placed, range);
+        let mut memory = None;
+        let load = async {
+            memory = self.bucket.reserve(block.range.len()).await;
+            let bytes = self.download(life, block.object, placed.is_inline, block.range.clone()).await?;
+            self.cache.loaded(block.clone());
+            Ok(Rope::from_iter([bytes]))
+        };
+        let loaded = block.bytes.get_or_try_init(|| load).await;
+        let bytes = loaded.and_then(|_| block.run(placed).ok_or_else(|| FetchError::damaged(placed)));
+        bytes.inspect_err(|_| self.cache.discard(&block))
+    }
+
+    /// Gets the directory of a segment.
+    pub(crate) async fn open_segment(&self, life: &Life, row: SegmentRow) -> Result<Segment, FetchError> {
+        let directory = self.download_directory(life, row.object, row.size, row.directory_len).await?;
+        Ok(Segment { row, directory })
+    }
+
+    /// The first segment of a log that ends after this offset.
+    pub(crate) async fn segment_after(
+        &self,
+        life: &Life,
+        log: LogId,
+        offset: Offset,
+    ) -> Result<Option<Arc<Segment>>, FetchError> {
+        if let Some(segment) = self.cache.segment(log, offset) {
+            return Ok(Some(segment));
+        }
+        let Some(row) = life.meta.segments(&[SegmentQuery::after(log, offset)], 1).await?.pop() else {
+            return Ok(None);
+        };
+        let segment = Arc::new(self.open_segment(life, row).await?);
+        self.cache.add_segment(segment.clone());
+        Ok(Some(segment))
+    }
+}
+
+/// Reads the directory of an object whose batches have this size.
+pub(crate) fn decode_directory(object: ObjectId, size: u32, bytes: &[u8]) -> Result<Directory, FetchError> {
+    let invalid = |why| FetchError::Invalid(object, format!("has an unreadable directory: {why}"));
+    match Directory::decode(bytes) {
+        Ok(directory) if directory.size() == size => Ok(directory),
+        Ok(_) => Err(invalid("it belongs to another object".into())),
+        Err(error) => Err(invalid(error.to_string())),
+    }
+}

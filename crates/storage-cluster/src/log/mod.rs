@@ -1,0 +1,183 @@
+//! A log as the engine sees it. Every broker opens every log, but only its leader has its content.
+
+pub(crate) mod fetch;
+mod read;
+mod search;
+
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering},
+};
+
+use bytes::Bytes;
+use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
+use ottla_storage::{
+    AbortedSearch, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
+    OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
+};
+
+use crate::{
+    content::{Content, RUN_BYTES},
+    shared::{Life, Opened, Shared},
+};
+
+/// The bounds of a log that another broker leads.
+const UNKNOWN: LogBounds = LogBounds {
+    log_start: Offset(-1),
+    high_watermark: Offset(-1),
+    last_stable: Offset(-1),
+    leader_epoch: LeaderEpoch::NONE,
+};
+
+/// A log of a cluster.
+#[derive(Clone)]
+pub struct ClusterLog {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) opened: Arc<Opened>,
+}
+
+impl ClusterLog {
+    /// Looks at the content under the storage's lock.
+    fn look<T>(&self, look: impl FnOnce(&Content) -> T) -> Result<T, ReadError> {
+        if self.is_deleted() {
+            return Err(ReadError::Deleted);
+        }
+        let state = self.shared.state.lock();
+        state.epoch(self.id()).ok_or(ReadError::Moved)?;
+        Ok(look(state.logs.get(&self.id()).unwrap_or(&Content::empty())))
+    }
+
+    fn life(&self) -> Result<Arc<Life>, ReadError> {
+        self.shared.state.lock().life.clone().ok_or(ReadError::Moved)
+    }
+
+    /// Runs work that needs the bucket or the database in a task of the storage.
+    fn run<T: Send + 'static, W>(
+        &self,
+        work: W,
+    ) -> impl Future<Output = Result<T, ReadError>> + Send + use<T, W>
+    where
+        W: Future<Output = Result<T, ReadError>> + Send + 'static,
+    {
+        let result = self.shared.spawn(work);
+        async { result.await.unwrap_or(Err(ReadError::Moved)) }
+    }
+}
+
+impl Log for ClusterLog {
+    fn id(&self) -> LogId {
+        self.opened.id
+    }
+
+    fn name(&self) -> Arc<str> {
+        self.opened.settings.lock().name.clone()
+    }
+
+    fn bounds(&self) -> LogBounds {
+        self.look(Content::bounds).unwrap_or(UNKNOWN)
+    }
+
+    fn size(&self) -> u64 {
+        self.look(|content| content.segment_bytes + content.run_bytes).unwrap_or(0)
+    }
+
+    fn traffic(&self) -> &LogTraffic {
+        &self.opened.traffic
+    }
+
+    fn memory(&self) -> LogMemory {
+        let content = self.look(|content| size_of::<Content>() + content.runs.len() * RUN_BYTES);
+        LogMemory { state: size_of::<Opened>() + content.unwrap_or(0), records: 0 }
+    }
+
+    fn read_now(&self, request: ReadRequest) -> Result<Option<Read>, ReadError> {
+        self.read_cached(request)
+    }
+
+    fn read(
+        self: &Arc<Self>,
+        request: ReadRequest,
+    ) -> impl Future<Output = Result<Read, ReadError>> + Send + 'static {
+        let log = Self::clone(self);
+        self.run(async move { log.read_stored(request).await })
+    }
+
+    fn prepare_read(&self, request: ReadRequest) {
+        if self.would_wait(request) {
+            let log = self.clone();
+            drop(self.run(async move { log.read_stored(request).await.map(drop) }));
+        }
+    }
+
+    fn read_again(
+        self: &Arc<Self>,
+        origin: ReadOrigin,
+        skip: u64,
+        len: usize,
+    ) -> impl Future<Output = Result<Bytes, ReadError>> + Send + 'static {
+        let log = Self::clone(self);
+        self.run(async move { log.read_stored_again(origin, skip, len).await })
+    }
+
+    fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
+        self.look(|content| content.end_of_epoch(epoch)).ok().flatten()
+    }
+
+    fn find_by_time(
+        self: &Arc<Self>,
+        wanted: TimeQuery,
+    ) -> impl Future<Output = Result<Option<FoundRecord>, ReadError>> + Send + 'static {
+        let log = Self::clone(self);
+        self.run(async move { log.search_time(wanted).await })
+    }
+
+    fn segments(
+        self: &Arc<Self>,
+    ) -> impl Future<Output = Result<Vec<(Offset, TimestampMs)>, ReadError>> + Send + 'static {
+        let log = Self::clone(self);
+        self.run(async move { log.list_segments().await })
+    }
+
+    fn open_transactions(&self) -> Vec<OpenTransaction> {
+        self.look(|content| content.open.iter().collect()).unwrap_or_default()
+    }
+
+    fn find_aborted(
+        self: &Arc<Self>,
+        mut search: AbortedSearch,
+    ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static {
+        let log = Self::clone(self);
+        async move {
+            let in_memory = |content: &Content| {
+                let is_recent = search.range().start >= content.cut;
+                is_recent.then(|| search.consider(content.aborted.iter().copied()))
+            };
+            match log.look(in_memory)? {
+                Some(_) => Ok(search),
+                None => log.clone().run(async move { log.search_aborted(search).await }).await,
+            }
+        }
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.opened.is_deleted.load(Ordering::SeqCst)
+    }
+
+    fn watch(&self, appender: usize) {
+        self.opened.watchers.fetch_or(1 << (appender % 64), Ordering::SeqCst);
+    }
+
+    fn unwatch(&self, appender: usize) {
+        self.opened.watchers.fetch_and(!(1 << (appender % 64)), Ordering::SeqCst);
+    }
+
+    fn set_settings(&self, settings: LogSettings) {
+        *self.opened.settings.lock() = settings;
+    }
+}
+
+impl fmt::Debug for ClusterLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterLog").field("id", &self.id()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,287 @@
+//! Reads for consumers: finds the runs of a request, gets their bytes, and cuts out the batches.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use ottla_records::{BatchHeader, Offset};
+use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest};
+
+use super::{ClusterLog, fetch::FetchError};
+use crate::{content::Placed, shared::Life};
+
+/// The most that one read returns, besides its first batch. Copying this takes less than a millisecond.
+const READ_BYTES_MAX: usize = 4 << 20;
+/// The most runs that one read takes from memory, and that it downloads.
+const CACHED_RUNS_MAX: usize = 1024;
+const DOWNLOADED_RUNS_MAX: usize = 32;
+
+/// The runs for a request.
+struct Located {
+    bounds: LogBounds,
+    /// The offset at which the read stops.
+    end: Offset,
+    place: Place,
+}
+
+enum Place {
+    /// These runs. None at the end of the log.
+    Runs(Vec<Placed>),
+    /// A segment whose directory is not in memory.
+    Segment,
+    /// Behind the end, unless another broker leads the log by now.
+    Beyond,
+}
+
+/// The runs of a read, for [`Log::read_again`], and the position of its first batch in the first one.
+type Source = (Vec<Placed>, usize);
+
+/// Collects batches until a request is satisfied.
+struct Collector {
+    request: ReadRequest,
+    end: Offset,
+    read: Read,
+    source: Source,
+    bytes: usize,
+    /// The offset after the last batch.
+    next: Offset,
+}
+
+impl ClusterLog {
+    /// Reads what the cache has. `None` if it lacks the first run.
+    pub(super) fn read_cached(&self, request: ReadRequest) -> Result<Option<Read>, ReadError> {
+        let Located { bounds, end, place: Place::Runs(runs) } = self.locate(request, CACHED_RUNS_MAX)? else {
+            return Ok(None);
+        };
+        let mut collector = Collector::new(request, bounds, end);
+        for (index, placed) in runs.iter().enumerate() {
+            match self.shared.cache.run(placed) {
+                Some(bytes) if collector.add(placed, &bytes)? => {}
+                None if index == 0 => return Ok(None),
+                _ => break,
+            }
+        }
+        Ok(Some(collector.finish()))
+    }
+
+    /// Whether a read would need a download that has not begun.
+    pub(super) fn would_wait(&self, request: ReadRequest) -> bool {
+        match self.locate(request, 1).map(|located| located.place) {
+            Ok(Place::Runs(runs)) => runs.first().is_some_and(|placed| !self.shared.cache.has(placed)),
+            Ok(Place::Segment) => true,
+            Ok(Place::Beyond) | Err(_) => false,
+        }
+    }
+
+    /// Reads from wherever the batches are.
+    pub(super) async fn read_stored(&self, request: ReadRequest) -> Result<Read, ReadError> {
+        match self.try_read(request).await {
+            // A merge or retention may have removed an object after the run was located.
+            Err(ReadError::Damaged { .. }) => {
+                self.shared.cache.forget_segment(self.id());
+                self.try_read(request).await
+            }
+            result => result,
+        }
+    }
+
+    async fn try_read(&self, request: ReadRequest) -> Result<Read, ReadError> {
+        let (life, offset) = (self.life()?, request.offset);
+        let Located { bounds, end, place } = self.locate(request, DOWNLOADED_RUNS_MAX)?;
+        let (runs, segment_size) = match place {
+            Place::Beyond => return self.refuse_beyond(&life, request).await,
+            Place::Runs(runs) if offset >= self.look(|content| content.cut)? || runs.is_empty() => {
+                (runs, None)
+            }
+            Place::Runs(_) | Place::Segment => {
+                let segment = self.shared.segment_after(&life, self.id(), offset).await;
+                let segment = segment.map_err(|error| error.at(offset))?.ok_or_else(|| missing(offset))?;
+                (
+                    select(segment.runs_after(offset), request, end, DOWNLOADED_RUNS_MAX),
+                    Some(segment.row.size as usize),
+                )
+            }
+        };
+        let ahead = self.shared.cache.read_ahead(self.id(), self.shared.limits.read_ahead);
+        let fetch = |placed: Placed| {
+            let ahead = segment_size.map_or(0, |size| ahead.min(size - placed.run.range().end));
+            let life = &life;
+            async move { (placed, self.shared.fetch_run(life, &placed, ahead).await) }
+        };
+        let mut collector = Collector::new(request, bounds, end);
+        let mut fetched = stream::iter(runs).map(fetch).buffered(DOWNLOADED_RUNS_MAX);
+        let mut is_open = true;
+        // Every download ends, even if its run is not needed: other readers may wait for its block.
+        while let Some((placed, bytes)) = fetched.next().await {
+            is_open = match bytes {
+                Ok(bytes) => is_open && collector.add(&placed, &bytes)?,
+                Err(error) if is_open && collector.bytes == 0 => return Err(error.at(offset)),
+                Err(_) => false,
+            };
+        }
+        Ok(collector.finish())
+    }
+
+    /// Answers a request for an offset behind the end. A consumer resets its position after that error. So the broker
+    /// first confirms that it is alive: otherwise, the consumer may have come from the log's next leader.
+    async fn refuse_beyond(&self, life: &Life, request: ReadRequest) -> Result<Read, ReadError> {
+        let mut beats = life.beats.subscribe();
+        let begun = beats.borrow().0;
+        self.shared.to_beat.notify_one();
+        beats.wait_for(|(_, succeeded)| *succeeded > begun).await.map_err(|_| ReadError::Moved)?;
+        let is_same_life = std::ptr::eq(&*self.life()?, life);
+        match self.locate(request, 0)? {
+            Located { bounds, place: Place::Beyond, .. } if is_same_life => {
+                Err(ReadError::OutOfRange { offset: request.offset, bounds })
+            }
+            _ => Err(ReadError::Moved),
+        }
+    }
+
+    /// See [`Log::read_again`].
+    pub(super) async fn read_stored_again(
+        &self,
+        origin: ReadOrigin,
+        skip: u64,
+        len: usize,
+    ) -> Result<Bytes, ReadError> {
+        let gone = || ReadError::Failed("the records were deleted after they were read".into());
+        let source = origin.source.and_then(|source| source.downcast::<Source>().ok()).ok_or_else(gone)?;
+        let mut skip = usize::try_from(skip).map_err(|_| gone())? + source.1;
+        for placed in &source.0 {
+            if skip < placed.run.len as usize {
+                let bytes = self
+                    .fetch_moved(&*self.life()?, placed)
+                    .await
+                    .map_err(|error| error.at(origin.offset))?;
+                return Ok(Bytes::copy_from_slice(&bytes[skip..bytes.len().min(skip.saturating_add(len))]));
+            }
+            skip -= placed.run.len as usize;
+        }
+        Err(gone())
+    }
+
+    /// Gets a run that may have been merged since it was located. The bucket keeps replaced objects for a while, but the
+    /// database does not.
+    pub(super) async fn fetch_moved(&self, life: &Life, placed: &Placed) -> Result<Bytes, FetchError> {
+        let error = match self.shared.fetch_run(life, placed, 0).await {
+            Err(error @ FetchError::Invalid(..)) => error,
+            result => return result,
+        };
+        let base = placed.run.base;
+        let merged = match self.look(|it| (base >= it.cut).then(|| it.runs_after(base).next().copied())) {
+            Ok(Some(merged)) => merged,
+            Ok(None) => self
+                .shared
+                .segment_after(life, self.id(), base)
+                .await?
+                .and_then(|it| it.runs_after(base).next()),
+            Err(_) => None,
+        };
+        let bytes = self.shared.fetch_run(life, &merged.ok_or_else(|| error.clone())?, 0).await?;
+        let mut at = 0;
+        while let Some(header) = bytes.get(at..).and_then(|rest| BatchHeader::parse(rest).ok())
+            && header.base_offset < base
+        {
+            at += header.length;
+        }
+        let same = bytes.get(at..at + placed.run.len as usize);
+        let same = same.filter(|same| ottla_records::crc::crc32c(same) == placed.run.crc);
+        same.map(|same| bytes.slice_ref(same)).ok_or(error)
+    }
+
+    fn locate(&self, request: ReadRequest, runs_max: usize) -> Result<Located, ReadError> {
+        let offset = request.offset;
+        self.look(|content| {
+            let (bounds, end) = (content.bounds(), request.end.min(content.end));
+            let place = if offset < content.start {
+                return Err(ReadError::OutOfRange { offset, bounds });
+            } else if offset > content.end {
+                Place::Beyond
+            } else if offset >= end || (request.max_bytes == 0 && !request.at_least_one) {
+                Place::Runs(Vec::new())
+            } else if offset >= content.cut {
+                let runs = select(content.runs_after(offset).copied(), request, end, runs_max.max(1));
+                let has_offset = runs.first().is_some_and(|first| first.run.base <= offset);
+                Place::Runs(has_offset.then_some(runs).ok_or_else(|| missing(offset))?)
+            } else {
+                let segment = self.shared.cache.segment(self.id(), offset);
+                segment.map_or(Place::Segment, |it| {
+                    Place::Runs(select(it.runs_after(offset), request, end, runs_max))
+                })
+            };
+            Ok(Located { bounds, end, place })
+        })?
+    }
+}
+
+fn missing(offset: Offset) -> ReadError {
+    ReadError::Damaged { offset, detail: "no row of the database has this offset".into() }
+}
+
+/// The first consecutive runs that can satisfy a request. The first one may begin long before the offset.
+fn select(
+    runs: impl Iterator<Item = Placed>,
+    request: ReadRequest,
+    end: Offset,
+    runs_max: usize,
+) -> Vec<Placed> {
+    let (mut selected, mut bytes) = (Vec::<Placed>::new(), 0);
+    for placed in runs.take(runs_max).take_while(|placed| placed.run.base < end) {
+        if selected.last().is_some_and(|last| last.run.next != placed.run.base) {
+            break;
+        }
+        bytes += if placed.run.base < request.offset { 0 } else { placed.run.len as usize };
+        selected.push(placed);
+        if bytes >= request.max_bytes.clamp(1, READ_BYTES_MAX) {
+            break;
+        }
+    }
+    selected
+}
+
+impl Collector {
+    fn new(request: ReadRequest, bounds: LogBounds, end: Offset) -> Self {
+        let read = Read { bounds, pieces: Vec::new(), more: false, origin: request.offset.into() };
+        Self { request, end, read, source: Source::default(), bytes: 0, next: request.offset }
+    }
+
+    /// Takes the wanted batches of a run. Returns whether it took all that follow the offset.
+    fn add(&mut self, placed: &Placed, run: &Bytes) -> Result<bool, ReadError> {
+        let (mut start, mut at) = (0, 0);
+        while at < run.len() {
+            let header = BatchHeader::parse(&run[at..]).ok().filter(|header| header.length <= run.len() - at);
+            let header = header.ok_or_else(|| FetchError::damaged(placed).at(self.next))?;
+            let is_first = self.bytes == 0;
+            if is_first && header.next_offset() <= self.request.offset {
+                start = at + header.length;
+            } else if header.base_offset < self.end
+                && ((is_first && self.request.at_least_one)
+                    || self.bytes + header.length <= self.request.max_bytes)
+            {
+                self.bytes += header.length;
+                self.next = header.next_offset();
+            } else {
+                break;
+            }
+            at += header.length;
+        }
+        if start < at {
+            if self.source.0.is_empty() {
+                self.source.1 = start;
+            }
+            self.source.0.push(*placed);
+            // The response counts only the bytes that it has, so it must not keep many more alive.
+            let is_most = at - start > run.len() / 4 * 3;
+            let piece = if is_most { run.slice(start..at) } else { Bytes::copy_from_slice(&run[start..at]) };
+            self.read.pieces.push(ReadPiece::Memory(piece));
+        }
+        Ok(at == run.len())
+    }
+
+    fn finish(mut self) -> Read {
+        self.read.more = self.next < self.end;
+        self.read.origin.source = (self.bytes > 0).then(|| Arc::new(self.source) as _);
+        self.read
+    }
+}

@@ -1,0 +1,187 @@
+//! Searches in a log: for a time, for aborted transactions, and for its segments.
+//!
+//! Each search first copies what is in memory, and then reads the segments before that. So a segment that is cut
+//! meanwhile is neither missed nor seen twice.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use ottla_records::{
+    Batches, ConvertError, Offset, RecordBatch, TimestampMs, find_by_time, greatest_timestamp,
+};
+use ottla_storage::{AbortedSearch, FoundRecord, Log, ReadError, TimeQuery};
+use tokio::task::spawn_blocking;
+
+use super::ClusterLog;
+use crate::{
+    content::Placed,
+    meta::{SegmentQuery, SegmentRow},
+    shared::Life,
+};
+
+/// How many segments one query returns.
+const PAGE: usize = 256;
+
+/// The log's first offset, the end of its segments, and its runs.
+struct Outline {
+    start: Offset,
+    cut: Offset,
+    runs: Vec<Placed>,
+}
+
+impl ClusterLog {
+    pub(super) async fn search_time(&self, wanted: TimeQuery) -> Result<Option<FoundRecord>, ReadError> {
+        let (life, outline) = (self.life()?, self.outline()?);
+        let time = match wanted {
+            TimeQuery::AtOrAfter(time) => time.max(TimestampMs(0)),
+            TimeQuery::Greatest => self.greatest_time(&life, &outline).await?.max(TimestampMs(0)),
+        };
+        let mut query = SegmentQuery { time, ..SegmentQuery::after(self.id(), outline.start) };
+        while let Some(row) = self.next_segments(&life, &mut query, outline.cut, 1).await?.pop() {
+            let runs = self.runs_of(&life, row, outline.start).await?;
+            if let Some(found) = self.first_at(&life, &runs, outline.start, time).await? {
+                return Ok(Some(found));
+            }
+        }
+        self.first_at(&life, &outline.runs, outline.start, time).await
+    }
+
+    pub(super) async fn search_aborted(&self, mut search: AbortedSearch) -> Result<AbortedSearch, ReadError> {
+        let (life, from) = (self.life()?, search.range().start);
+        let (cut, recent) = self.look(|content| (content.cut, content.aborted.clone()))?;
+        let mut query = SegmentQuery { with_aborted: true, ..SegmentQuery::after(self.id(), from) };
+        let mut flow = ControlFlow::Continue(());
+        if let Some(segment) = self.shared.cache.segment(self.id(), from) {
+            flow = search.consider(segment.directory.aborted.iter().copied());
+            query.after = segment.row.end;
+        }
+        while flow.is_continue()
+            && let Some(row) = self.next_segments(&life, &mut query, cut, 1).await?.pop()
+        {
+            let segment = self.shared.open_segment(&life, row).await.map_err(|error| error.at(from))?;
+            flow = search.consider(segment.directory.aborted);
+        }
+        if flow.is_continue() {
+            let _ = search.consider(recent);
+        }
+        Ok(search)
+    }
+
+    /// The runs behind the segments count as one more.
+    pub(super) async fn list_segments(&self) -> Result<Vec<(Offset, TimestampMs)>, ReadError> {
+        let (life, Outline { start, cut, runs }) = (self.life()?, self.outline()?);
+        let or_written = |time: TimestampMs, written| if time.0 < 0 { written } else { time };
+        let (mut query, mut listed) = (SegmentQuery::after(self.id(), start), Vec::new());
+        while let rows @ [_, ..] = &self.next_segments(&life, &mut query, cut, PAGE).await?[..] {
+            listed.extend(
+                rows.iter().map(|row| (row.base.max(start), or_written(row.max_time, row.written_at))),
+            );
+        }
+        let newest = runs.iter().map(|placed| placed.run.max_time).max();
+        listed.extend(newest.map(|time| (cut.max(start), or_written(time, self.shared.world.clock.wall()))));
+        Ok(listed)
+    }
+
+    fn outline(&self) -> Result<Outline, ReadError> {
+        self.look(|content| Outline {
+            start: content.start,
+            cut: content.cut,
+            runs: content.runs.clone().into(),
+        })
+    }
+
+    /// The next segments before `cut`. Moves the query behind them.
+    async fn next_segments(
+        &self,
+        life: &Life,
+        query: &mut SegmentQuery,
+        cut: Offset,
+        max: usize,
+    ) -> Result<Vec<SegmentRow>, ReadError> {
+        if query.after >= cut {
+            return Ok(Vec::new());
+        }
+        let mut rows = life.meta.segments(&[*query], max).await.map_err(|_| ReadError::Moved)?;
+        rows.retain(|row| row.base < cut);
+        query.after = rows.last().map_or(cut, |row| row.end);
+        Ok(rows)
+    }
+
+    async fn runs_of(&self, life: &Life, row: SegmentRow, start: Offset) -> Result<Vec<Placed>, ReadError> {
+        let segment = self.shared.open_segment(life, row).await.map_err(|error| error.at(row.base))?;
+        Ok(segment.runs_after(start).collect())
+    }
+
+    /// The greatest timestamp from the log's start on. Only what the start lies in must be opened.
+    async fn greatest_time(&self, life: &Life, outline: &Outline) -> Result<TimestampMs, ReadError> {
+        let (start, mut greatest, mut runs) = (outline.start, TimestampMs::NONE, outline.runs.clone());
+        let mut query = SegmentQuery::after(self.id(), start);
+        while let rows @ [_, ..] = &self.next_segments(life, &mut query, outline.cut, PAGE).await?[..] {
+            for row in rows {
+                if row.base < start {
+                    runs.extend(self.runs_of(life, *row, start).await?);
+                } else {
+                    greatest = greatest.max(row.max_time);
+                }
+            }
+        }
+        for placed in runs {
+            let time = if placed.run.base < start {
+                let in_run = move |batches: Vec<RecordBatch>, memory| {
+                    let mut times = batches.iter().map(|batch| greatest_timestamp(batch, start, memory));
+                    times.try_fold(TimestampMs::NONE, |greatest, time| Ok(greatest.max(time?)))
+                };
+                self.examine(life, &placed, in_run).await?
+            } else {
+                placed.run.max_time
+            };
+            greatest = greatest.max(time);
+        }
+        Ok(greatest)
+    }
+
+    /// The first record in these runs from `start` on whose timestamp is at least `time`.
+    async fn first_at(
+        &self,
+        life: &Life,
+        runs: &[Placed],
+        start: Offset,
+        time: TimestampMs,
+    ) -> Result<Option<FoundRecord>, ReadError> {
+        for placed in runs.iter().filter(|placed| placed.run.max_time >= time) {
+            let in_run = move |batches: Vec<RecordBatch>, memory| {
+                for batch in &batches {
+                    if let Some((offset, timestamp)) = find_by_time(batch, start, time, memory)? {
+                        return Ok(Some(FoundRecord {
+                            offset,
+                            timestamp,
+                            leader_epoch: batch.header().leader_epoch,
+                        }));
+                    }
+                }
+                Ok(None)
+            };
+            if let Some(found) = self.examine(life, placed, in_run).await? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Gives the batches of a run to a function that may decompress them, within the given memory. That can take long,
+    /// so it runs on another thread than the beats.
+    async fn examine<T: Send + 'static>(
+        &self,
+        life: &Life,
+        placed: &Placed,
+        examine: impl FnOnce(Vec<RecordBatch>, usize) -> Result<T, ConvertError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let bytes: Bytes = self.fetch_moved(life, placed).await.map_err(|error| error.at(placed.run.base))?;
+        let memory = self.shared.limits.pending;
+        let _alone = self.shared.bucket.reserve(memory).await;
+        let examined =
+            spawn_blocking(move || examine(Batches::new(bytes).collect::<Result<_, _>>()?, memory));
+        let failed = |why: String| ReadError::Failed(format!("a batch cannot be searched: {why}").into());
+        examined.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
+    }
+}

@@ -1,0 +1,92 @@
+//! Tests the bucket when calls to it fail, here or in another broker.
+//!
+//! A broker that alone cannot reach the bucket gives up its shards. If no broker can, all keep theirs: small batches go on.
+
+use std::{convert::Infallible, time::Duration};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    meta::Condition,
+    shared::{Course, Shared},
+};
+
+const TEST_INTERVAL: Duration = Duration::from_millis(500);
+const TEST_MAX: Duration = Duration::from_secs(3);
+/// The bucket counts as failing when tests have failed for this long.
+const FAILING_AFTER: Duration = Duration::from_secs(2);
+
+/// The outcome of the latest tests. It outlasts a life.
+pub(super) struct Health(Mutex<Condition>);
+
+impl Default for Health {
+    fn default() -> Self {
+        Self(Mutex::new(Condition::Normal))
+    }
+}
+
+impl Health {
+    /// What the broker tells the others.
+    pub(super) fn condition(&self, shared: &Shared) -> Condition {
+        if *shared.course.borrow() == Course::Serving { *self.0.lock() } else { Condition::Stopping }
+    }
+
+    /// Tests the bucket whenever there is a reason.
+    pub(super) async fn watch(&self, shared: &Shared) -> Infallible {
+        let key = format!("test/{}", shared.options.node.id);
+        let mut failing_since = None;
+        loop {
+            let has_doubts = timeout(TEST_INTERVAL, shared.bucket.doubts.notified()).await.is_ok();
+            let is_asked = others_are(shared, Condition::Failing) || others_are(shared, Condition::Withdrawn);
+            if !(has_doubts || is_asked || failing_since.is_some()) {
+                self.set(shared, Condition::Normal);
+                continue;
+            }
+            // Only a proof from before this test shows that the failure is this broker's own.
+            let (began, was_proven) = (Instant::now(), others_are(shared, Condition::Proven));
+            let test = shared.bucket.objects.put(&key, vec![Bytes::from_static(b"test")]);
+            let error = match timeout(TEST_MAX, test).await {
+                Ok(Ok(())) => None,
+                Ok(Err(error)) => Some(error.to_string()),
+                Err(_) => Some(format!("no answer within {TEST_MAX:?}")),
+            };
+            failing_since = error.as_ref().and(failing_since.or(Some(began)));
+            let was_failing = shared.bucket.is_failing();
+            match error {
+                None => {
+                    if was_failing {
+                        tracing::info!("the bucket works again");
+                    }
+                    self.set(shared, Condition::Proven);
+                }
+                Some(error) if failing_since.is_some_and(|since| since.elapsed() >= FAILING_AFTER) => {
+                    if !was_failing {
+                        tracing::warn!("the bucket fails, so large batches are refused: {error}");
+                    }
+                    let is_alone = was_failing && was_proven && others_are(shared, Condition::Proven);
+                    let is_withdrawn = is_alone || *self.0.lock() == Condition::Withdrawn;
+                    self.set(shared, if is_withdrawn { Condition::Withdrawn } else { Condition::Failing });
+                }
+                Some(_) => self.set(shared, Condition::Normal),
+            }
+            if has_doubts {
+                sleep(TEST_INTERVAL).await;
+            }
+        }
+    }
+
+    fn set(&self, shared: &Shared, condition: Condition) {
+        if std::mem::replace(&mut *self.0.lock(), condition) != condition {
+            shared.bucket.set_failing(matches!(condition, Condition::Failing | Condition::Withdrawn));
+            shared.to_beat.notify_one();
+            shared.progress.notify_waiters();
+        }
+    }
+}
+
+fn others_are(shared: &Shared, condition: Condition) -> bool {
+    let Some(life) = shared.state.lock().life.clone() else { return false };
+    life.roster.borrow().brokers.iter().any(|row| row.life != life.id && row.condition == condition)
+}

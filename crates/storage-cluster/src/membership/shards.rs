@@ -1,0 +1,123 @@
+//! Takes the free shards that should be this broker's, and hands over those that should be another's.
+
+use std::{convert::Infallible, time::Duration};
+
+use ottla_storage::Shard;
+use tokio::{sync::watch, time::sleep};
+
+use super::{assign, load::load};
+use crate::{
+    meta::{Condition, Lost, Roster, ShardSet},
+    shared::{Course, Hold, Life, Shared},
+};
+
+/// The pause before shards are loaded again that could not be loaded.
+const LOAD_PAUSE: Duration = Duration::from_secs(1);
+
+/// The shards that this broker should have, computed anew when the candidates change.
+#[derive(Default)]
+struct Wanted {
+    candidates: Vec<i32>,
+    shards: Option<ShardSet>,
+}
+
+impl Wanted {
+    fn of(&mut self, roster: &Roster, me: i32) -> ShardSet {
+        let nodes = |is_out: &dyn Fn(Condition) -> bool| {
+            Vec::from_iter(roster.brokers.iter().filter(|row| !is_out(row.condition)).map(|row| row.node.id))
+        };
+        let mut candidates = nodes(&|it| matches!(it, Condition::Withdrawn | Condition::Stopping));
+        if candidates.is_empty() {
+            candidates = nodes(&|it| it == Condition::Stopping);
+        }
+        if candidates != self.candidates {
+            *self = Self { candidates, shards: None };
+        }
+        *self.shards.get_or_insert_with(|| {
+            Shard::all()
+                .zip(assign(&self.candidates))
+                .filter(|(_, node)| *node == me)
+                .map(|(shard, _)| shard)
+                .collect()
+        })
+    }
+}
+
+async fn next_roster(rosters: &mut watch::Receiver<std::sync::Arc<Roster>>) -> std::sync::Arc<Roster> {
+    // The life has the sender.
+    let _ = rosters.changed().await;
+    rosters.borrow_and_update().clone()
+}
+
+/// Claims and loads shards.
+pub(super) async fn take(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+    let (mut rosters, mut wanted) = (life.roster.subscribe(), Wanted::default());
+    rosters.mark_changed();
+    loop {
+        let roster = next_roster(&mut rosters).await;
+        let wanted = wanted.of(&roster, shared.options.node.id);
+        let is_free =
+            |shard: &Shard| roster.shards.get(shard.index()).is_some_and(|(owner, _)| owner.is_none());
+        let free: ShardSet = {
+            let state = shared.state.lock();
+            wanted.iter().filter(is_free).filter(|shard| state.shards[shard.index()].is_none()).collect()
+        };
+        if !free.is_empty() && *shared.course.borrow() == Course::Serving {
+            let claimed = life.meta.claim(free).await?;
+            let mut state = shared.state.lock();
+            for (shard, epoch) in claimed {
+                state.shards[shard.index()] = Some(Hold { epoch, tenure: None });
+            }
+        }
+        let unloaded = holds(shared, |hold| hold.tenure.is_none());
+        let unwanted = unloaded.without(&wanted);
+        if !unwanted.is_empty() {
+            release(shared, life, unwanted).await?;
+        }
+        let unloaded = unloaded.without(&unwanted);
+        if !unloaded.is_empty() && !load(shared, life, unloaded).await? {
+            sleep(LOAD_PAUSE).await;
+        }
+    }
+}
+
+/// Hands over shards after their pending batches are committed.
+pub(super) async fn hand_over(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+    let (mut rosters, mut wanted) = (life.roster.subscribe(), Wanted::default());
+    loop {
+        let roster = next_roster(&mut rosters).await;
+        let leaving =
+            holds(shared, |hold| hold.tenure.is_some()).without(&wanted.of(&roster, shared.options.node.id));
+        // Without the bucket, pending uploads would not end, and the next owner might not be able to load the shards.
+        if leaving.is_empty() || (shared.bucket.is_failing() && *shared.course.borrow() == Course::Serving) {
+            continue;
+        }
+        shared.end_tenures(&leaving);
+        shared.state.lock().intake.is_hurried = true;
+        shared.to_upload.notify_one();
+        shared
+            .wait_for(|state| state.logs.iter().all(|(log, it)| it.end == it.next || !leaving.has_log(*log)))
+            .await;
+        shared.state.lock().intake.is_hurried = false;
+        shared.await_tenures(&leaving).await;
+        let moving = life.moving.write().await;
+        shared.unload(&leaving);
+        drop(moving);
+        release(shared, life, leaving).await?;
+    }
+}
+
+async fn release(shared: &Shared, life: &Life, shards: ShardSet) -> Result<(), Lost> {
+    life.meta.release(shards).await?;
+    let mut state = shared.state.lock();
+    shards.iter().for_each(|shard| state.shards[shard.index()] = None);
+    drop(state);
+    shared.progress.notify_waiters();
+    shared.to_beat.notify_one();
+    Ok(())
+}
+
+fn holds(shared: &Shared, is_wanted: impl Fn(&Hold) -> bool) -> ShardSet {
+    let state = shared.state.lock();
+    Shard::all().filter(|shard| state.shards[shard.index()].as_ref().is_some_and(&is_wanted)).collect()
+}

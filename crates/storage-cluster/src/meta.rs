@@ -1,0 +1,334 @@
+//! The database as a trait: the rows of brokers, shards, logs and objects.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ottla_records::{LeaderEpoch, LogId, Marker, Offset, ProducerInstance, TimestampMs};
+use ottla_storage::{Admission, ClusterCall, Node, PendingOffsets, SHARDS, Shard, StateStoreError, Versions};
+use thiserror::Error;
+
+use crate::objects::{LifeId, ObjectId};
+
+/// A call to the database has failed. A change may have taken effect, so the life must end.
+#[derive(Clone, Debug, Error)]
+#[error("{0}")]
+pub struct Lost(pub Arc<str>);
+
+impl Lost {
+    /// The broker's row is gone.
+    pub fn fenced() -> Self {
+        Self("another broker has declared this one dead".into())
+    }
+}
+
+impl From<Lost> for StateStoreError {
+    fn from(lost: Lost) -> Self {
+        Self::Failed(lost.0)
+    }
+}
+
+/// A set of shards. The highest bit of the first byte is shard 0, as in a bit string of Postgres.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ShardSet(pub [u8; SHARDS / 8]);
+
+impl ShardSet {
+    /// The empty set.
+    pub const EMPTY: Self = Self([0; SHARDS / 8]);
+
+    /// Whether it has this shard.
+    pub fn contains(&self, shard: Shard) -> bool {
+        self.0[shard.index() / 8] & (0x80 >> (shard.index() % 8)) != 0
+    }
+
+    /// Whether it has the shard of this log.
+    pub fn has_log(&self, log: LogId) -> bool {
+        self.contains(Shard::of_log(log))
+    }
+
+    /// Whether it has no shard.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::EMPTY
+    }
+
+    /// Its shards, in order.
+    pub fn iter(&self) -> impl Iterator<Item = Shard> {
+        Shard::all().filter(|shard| self.contains(*shard))
+    }
+
+    /// Its shards that the other set lacks.
+    #[must_use]
+    pub fn without(&self, other: &Self) -> Self {
+        Self(std::array::from_fn(|at| self.0[at] & !other.0[at]))
+    }
+}
+
+impl FromIterator<Shard> for ShardSet {
+    fn from_iter<I: IntoIterator<Item = Shard>>(shards: I) -> Self {
+        let mut set = Self::EMPTY;
+        shards.into_iter().for_each(|shard| set.0[shard.index() / 8] |= 0x80 >> (shard.index() % 8));
+        set
+    }
+}
+
+/// What a broker tells the others about itself.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Condition {
+    /// It has no reason to doubt the bucket.
+    Normal,
+    /// Its latest test of the bucket has succeeded.
+    Proven,
+    /// Its tests of the bucket fail.
+    Failing,
+    /// Its tests fail while those of others succeed. It wants no shards.
+    Withdrawn,
+    /// It is about to stop, and wants no shards.
+    Stopping,
+}
+
+impl Condition {
+    /// All conditions.
+    pub const ALL: [Self; 5] = [Self::Normal, Self::Proven, Self::Failing, Self::Withdrawn, Self::Stopping];
+
+    /// Its name in the table `broker`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Normal => "normal",
+            Self::Proven => "proven",
+            Self::Failing => "failing",
+            Self::Withdrawn => "withdrawn",
+            Self::Stopping => "stopping",
+        }
+    }
+}
+
+/// A living broker.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct BrokerRow {
+    /// Its life.
+    pub life: LifeId,
+    /// Its id and addresses.
+    pub node: Node,
+    /// Rises with each of its beats.
+    pub beat: i64,
+    /// Its condition.
+    pub condition: Condition,
+    /// Whether it has a connection to the database. If it has none, its life is over.
+    pub is_connected: bool,
+}
+
+/// All brokers and shards at one moment.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Roster {
+    /// The brokers, sorted by node id.
+    pub brokers: Vec<BrokerRow>,
+    /// The owner and the epoch of each shard.
+    pub shards: Vec<(Option<LifeId>, LeaderEpoch)>,
+    /// The versions of the shared state.
+    pub versions: Versions,
+}
+
+/// An object with runs that are not in segments yet.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ObjectRow {
+    /// Its id.
+    pub id: ObjectId,
+    /// 0 for a fresh object; one more than its sources for a merged one.
+    pub level: u8,
+    /// The length of its batches.
+    pub size: u32,
+    /// When its oldest batch was written.
+    pub written_at: TimestampMs,
+    /// The shards that still need it. Without any, the row is deleted.
+    pub shards: ShardSet,
+    /// The length of its directory, which follows the batches.
+    pub directory_len: u32,
+    /// A copy of the directory, unless it is long.
+    pub directory: Option<Bytes>,
+    /// The batches, if the object is not in the bucket. [`Meta::objects`] returns them empty.
+    pub body: Option<Bytes>,
+}
+
+/// An object with consecutive batches of one log.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct SegmentRow {
+    /// The log.
+    pub log: LogId,
+    /// Its first offset.
+    pub base: Offset,
+    /// The offset after its last one.
+    pub end: Offset,
+    /// The object.
+    pub object: ObjectId,
+    /// The length of its batches.
+    pub size: u32,
+    /// The length of its directory, which follows the batches.
+    pub directory_len: u32,
+    /// Its greatest timestamp, or -1.
+    pub max_time: TimestampMs,
+    /// When it was written.
+    pub written_at: TimestampMs,
+    /// Whether it has the marker of an aborted transaction.
+    pub has_aborted: bool,
+}
+
+/// Selects segments of a log.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct SegmentQuery {
+    /// The log.
+    pub log: LogId,
+    /// Only segments that end after this offset.
+    pub after: Offset,
+    /// Only segments whose greatest timestamp is at least this.
+    pub time: TimestampMs,
+    /// Only segments with the marker of an aborted transaction.
+    pub with_aborted: bool,
+}
+
+impl SegmentQuery {
+    /// All segments that end after this offset.
+    pub fn after(log: LogId, after: Offset) -> Self {
+        Self { log, after, time: TimestampMs(i64::MIN), with_aborted: false }
+    }
+}
+
+/// A log of a live topic.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LogRow {
+    /// Its id.
+    pub id: LogId,
+    /// Its first readable offset. It never goes back.
+    pub start: Offset,
+    /// Segments have the offsets before this one. It never goes back.
+    pub cut: Offset,
+    /// The length of its segments. The database computes it.
+    pub segment_bytes: u64,
+    /// The end of the log when `state` was taken. An older state never replaces a newer one.
+    pub state_end: Offset,
+    /// An encoded [`LogState`](crate::format::LogState), or nothing before the first merge.
+    pub state: Bytes,
+}
+
+/// Changes of rows that take effect together. Parts that concern deleted logs are left out.
+#[derive(Clone, Debug, Default)]
+pub struct Change {
+    /// New values for logs. Segments that end at or before a log's start are deleted.
+    pub logs: Vec<LogRow>,
+    /// A new merged object.
+    pub object: Option<ObjectRow>,
+    /// A new segment of one of the `logs`. It replaces those that end within it.
+    pub segment: Option<SegmentRow>,
+}
+
+/// A marker that the leader of its log must write.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct MarkerRow {
+    /// Identifies the row. It is never used again.
+    pub number: i64,
+    /// The log.
+    pub log: LogId,
+    /// The marker.
+    pub marker: Marker,
+}
+
+/// A database that a broker can join.
+#[async_trait]
+pub trait Database: fmt::Debug + Send + Sync + 'static {
+    /// Opens the connections of a new life, which is no member yet.
+    async fn connect(&self, life: LifeId) -> Result<Arc<dyn Meta>, Lost>;
+}
+
+/// The calls of one life. After [`join`](Self::join), a change succeeds only while the life has its row.
+#[async_trait]
+pub trait Meta: fmt::Debug + Send + Sync + 'static {
+    /// Adds the broker's row, unless another life has this node id. Returns whether it was added.
+    async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost>;
+
+    /// Raises the broker's beat.
+    async fn beat(&self, condition: Condition) -> Result<(), Lost>;
+
+    /// Reads all brokers and shards.
+    async fn roster(&self) -> Result<Roster, Lost>;
+
+    /// Waits for a hint that the roster has changed. Fails when a connection is lost.
+    async fn hint(&self) -> Result<(), Lost>;
+
+    /// Deletes the row of a life if its beat is still this one, and frees its shards. This waits for its changes under
+    /// way, and no later one succeeds. Returns whether the row was deleted.
+    async fn fence(&self, life: LifeId, beat: i64) -> Result<bool, Lost>;
+
+    /// How often a life has called [`commit`](Self::commit) with success.
+    async fn commits(&self, life: LifeId) -> Result<i64, Lost>;
+
+    /// Closes the connections. Calls fail from now on.
+    fn close(&self);
+
+    /// The token that identifies the cluster's bucket, and whether the bucket has it. The first call stores `proposed`.
+    async fn bucket_token(&self, proposed: &str) -> Result<(String, bool), Lost>;
+
+    /// Notes that the bucket has the token.
+    async fn confirm_bucket(&self) -> Result<(), Lost>;
+
+    /// Takes those of these shards that have no owner. Returns them with their new epochs.
+    async fn claim(&self, shards: ShardSet) -> Result<Vec<(Shard, LeaderEpoch)>, Lost>;
+
+    /// Frees shards, after all changes of groups and transactions that were begun before this call.
+    async fn release(&self, shards: ShardSet) -> Result<(), Lost>;
+
+    /// The next logs of these shards, in order. An empty result is the end.
+    async fn logs(&self, shards: ShardSet, after: LogId) -> Result<Vec<LogRow>, Lost>;
+
+    /// The next objects that any of these shards needs, in order. An empty result is the end.
+    async fn objects(&self, shards: ShardSet, after: ObjectId) -> Result<Vec<ObjectRow>, Lost>;
+
+    /// The batches in the row of an object. `None` if the row is gone.
+    async fn body(&self, object: ObjectId) -> Result<Option<Bytes>, Lost>;
+
+    /// The first `max` segments for each query, in the order of the queries and then by offset.
+    async fn segments(&self, queries: &[SegmentQuery], max: usize) -> Result<Vec<SegmentRow>, Lost>;
+
+    /// Adds fresh objects. This is the acknowledgement of their batches.
+    async fn commit(&self, objects: &[ObjectRow]) -> Result<(), Lost>;
+
+    /// Makes a change. Returns the logs that still exist, with the length of their segments.
+    async fn change(&self, change: Change) -> Result<Vec<(LogId, u64)>, Lost>;
+
+    /// Notes that these shards no longer need these objects.
+    async fn drop_objects(&self, objects: Vec<ObjectId>, shards: ShardSet) -> Result<(), Lost>;
+
+    /// Marks those of these objects as dead that no row names.
+    async fn bury(&self, objects: Vec<ObjectId>) -> Result<(), Lost>;
+
+    /// Some objects that have been dead for this long.
+    async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost>;
+
+    /// Forgets dead objects that were deleted.
+    async fn forget_objects(&self, objects: Vec<ObjectId>) -> Result<(), Lost>;
+
+    /// A life that has been over for this long, and whose objects were not listed yet.
+    async fn unswept_life(&self, age: Duration) -> Result<Option<LifeId>, Lost>;
+
+    /// Notes that the objects of a life were listed.
+    async fn mark_swept(&self, life: LifeId) -> Result<(), Lost>;
+
+    /// Deletes some rows that deleted topics have left. Returns whether more may remain.
+    async fn purge(&self) -> Result<bool, Lost>;
+
+    /// Some markers for the logs of these shards, the oldest first.
+    async fn markers(&self, shards: ShardSet) -> Result<Vec<MarkerRow>, Lost>;
+
+    /// Deletes the rows of markers that were written.
+    async fn markers_written(&self, numbers: Vec<i64>) -> Result<(), Lost>;
+
+    /// Whether each producer may write transactional batches to its log. It may not while a marker for it is pending there.
+    async fn admissions(&self, writers: &[(LogId, ProducerInstance)]) -> Result<Vec<Admission>, Lost>;
+
+    /// See [`Cluster::has_pending_markers`](ottla_storage::Cluster::has_pending_markers).
+    async fn has_pending_markers(&self, transaction: &str) -> Result<bool, Lost>;
+
+    /// See [`Cluster::add_pending_offsets`](ottla_storage::Cluster::add_pending_offsets).
+    fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission>;
+
+    /// The current versions of the shared state.
+    async fn versions(&self) -> Result<Versions, Lost>;
+}

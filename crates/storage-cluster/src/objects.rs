@@ -1,0 +1,74 @@
+//! The bucket as a trait, and the names of its objects.
+
+use std::{fmt, ops::Range, sync::Arc};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use thiserror::Error;
+
+/// One membership of a broker in the cluster, from joining to being fenced. The number is random, so it is not
+/// used again even if the database is restored to an earlier time.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct LifeId(pub i64);
+
+impl LifeId {
+    /// The common beginning of the keys of its objects.
+    pub fn prefix(self) -> String {
+        format!("o/{:016x}", self.0)
+    }
+}
+
+/// An object with records. It is in the bucket, or in its row if it is small.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct ObjectId {
+    /// The life that wrote it.
+    pub life: LifeId,
+    /// Its number within that life.
+    pub seq: i64,
+}
+
+impl ObjectId {
+    /// Its key in the bucket.
+    pub fn key(self) -> String {
+        self.to_string()
+    }
+
+    /// The object of this life that has this key.
+    pub fn of_key(life: LifeId, key: &str) -> Option<Self> {
+        let id = Self { life, seq: i64::from_str_radix(key.rsplit_once('/')?.1, 16).ok()? };
+        (id.key() == key).then_some(id)
+    }
+}
+
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{:012x}", self.life.prefix(), self.seq)
+    }
+}
+
+/// The reasons why a call to the bucket fails.
+#[derive(Clone, Debug, Error)]
+pub enum ObjectError {
+    /// There is no such object.
+    #[error("the bucket has no object {0}")]
+    Missing(String),
+    /// The call may succeed later. A change may have taken effect.
+    #[error("{0}")]
+    Failed(Arc<str>),
+}
+
+/// A bucket. Keys are relative to the cluster's prefix. Callers set the time limits.
+#[async_trait]
+pub trait Objects: fmt::Debug + Send + Sync + 'static {
+    /// Stores an object, which consists of these pieces.
+    async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError>;
+
+    /// Reads a part of an object. The result is shorter if the object ends earlier.
+    async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError>;
+
+    /// Deletes objects. Missing ones are no error.
+    async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError>;
+
+    /// The next keys below a prefix, in order. An empty result is the end.
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError>;
+}

@@ -1,0 +1,112 @@
+//! The settings of a broker's storage, and what it takes from outside.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use ottla_storage::{Clock, Node, PRODUCER_BYTES, Random};
+
+use crate::{content::RUN_BYTES, meta::Database, objects::Objects};
+
+const MIB: usize = 1 << 20;
+
+/// What a storage takes from outside. A simulation replaces all of it.
+#[derive(Clone)]
+pub struct World {
+    /// The database of the cluster.
+    pub database: Arc<dyn Database>,
+    /// The bucket of the cluster.
+    pub objects: Arc<dyn Objects>,
+    /// The wall clock. Waits use tokio's clock.
+    pub clock: Arc<dyn Clock>,
+    /// Chooses the numbers of lives.
+    pub random: Arc<dyn Random>,
+    /// Starts a task. All I/O runs in such tasks.
+    pub spawn: Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>,
+    /// Gets the reason if the broker must stop.
+    pub faults: Arc<dyn Fn(&str) + Send + Sync>,
+}
+
+impl fmt::Debug for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("World").finish_non_exhaustive()
+    }
+}
+
+/// The settings of a broker's storage.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// This broker.
+    pub node: Node,
+    /// The memory for records, producers and the index of runs.
+    pub memory_bytes: usize,
+    /// How long large batches are gathered for one object.
+    pub upload_interval: Duration,
+    /// How many bytes of small batches may go into Postgres each second.
+    pub inline_bytes_per_second: usize,
+    /// A log's runs become a segment when they reach this size, or a third of the memory.
+    pub segment_bytes: usize,
+    /// How many fresh objects are sorted into new ones at a time.
+    pub merge_objects: usize,
+    /// How long an object stays in the bucket after the last row has stopped naming it.
+    pub deletion_delay: Duration,
+    /// How often old records are deleted.
+    pub retention_interval: Duration,
+}
+
+impl Options {
+    /// The defaults for this broker.
+    pub fn new(node: Node) -> Self {
+        Self {
+            node,
+            memory_bytes: 96 * MIB,
+            upload_interval: Duration::from_millis(250),
+            inline_bytes_per_second: MIB,
+            segment_bytes: 32 * MIB,
+            merge_objects: 64,
+            deletion_delay: Duration::from_secs(15 * 60),
+            retention_interval: Duration::from_secs(300),
+        }
+    }
+
+    /// The limits that follow from the memory. It has three equal parts: for batches until they are acknowledged, for
+    /// merging, and for reading. The index of runs and the producers take their memory from the cache.
+    pub(crate) fn limits(&self) -> Limits {
+        let third = self.memory_bytes / 3;
+        let merged = self.segment_bytes.min(third);
+        Limits {
+            pending: third,
+            upload: (third / 4).min(8 * MIB),
+            merged,
+            merges: (third / merged).clamp(1, 8),
+            loading: third / 4,
+            cache: third / 4 * 3,
+            read_ahead: (third / 8).min(8 * MIB),
+            runs: third / 4 / RUN_BYTES,
+            // This storage keeps no second copy of a producer.
+            producers: third / 4 / (PRODUCER_BYTES / 2),
+        }
+    }
+}
+
+/// Sizes in bytes, and counts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// For batches until they are acknowledged. No batch is larger.
+    pub(crate) pending: usize,
+    /// An object is uploaded when it has this size.
+    pub(crate) upload: usize,
+    /// The size of a segment, or of another merged object.
+    pub(crate) merged: usize,
+    /// How many merged objects are made at a time.
+    pub(crate) merges: usize,
+    /// For downloads under way.
+    pub(crate) loading: usize,
+    /// For the cache, the index of runs, and the producers.
+    pub(crate) cache: usize,
+    /// The largest download for a consumer.
+    pub(crate) read_ahead: usize,
+    /// At this number of runs, producers wait for merging.
+    pub(crate) runs: usize,
+    /// How many idempotent producers are remembered.
+    pub(crate) producers: usize,
+}

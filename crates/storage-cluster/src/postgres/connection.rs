@@ -1,0 +1,160 @@
+//! One connection with its prepared statements, and the conversions of parameters and columns.
+
+use std::{collections::HashMap, error::Error as StdError, future::poll_fn, sync::Arc};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use ottla_records::TopicId;
+use ottla_storage::SHARDS;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio_postgres::{
+    AsyncMessage, Client, Error, Row, Statement,
+    types::{FromSql, IsNull, ToSql, Type, to_sql_checked},
+};
+
+use super::url::Target;
+use crate::meta::{Lost, ShardSet};
+
+/// A statement with its parameters.
+pub(super) struct Sql {
+    pub(super) text: &'static str,
+    pub(super) parameters: Vec<Box<dyn ToSql + Send + Sync>>,
+}
+
+/// Makes an [`Sql`] of a text and owned parameters.
+macro_rules! sql {
+    ($text:expr $(, $parameter:expr)* $(,)?) => {
+        $crate::postgres::connection::Sql { text: $text, parameters: vec![$(Box::new($parameter)),*] }
+    };
+}
+pub(super) use sql;
+
+/// Why the connections of a life are closed. `None` while they are open.
+pub(super) type Ending = watch::Sender<Option<Lost>>;
+
+/// Closes all connections of a life. The first reason stays, and is returned.
+pub(super) fn end(ending: &Ending, lost: Lost) -> Lost {
+    ending.send_if_modified(|reason| reason.is_none() && reason.replace(lost.clone()).is_none());
+    ending.borrow().clone().unwrap_or(lost)
+}
+
+/// A connection. Its calls are pipelined in the order in which they are first polled.
+pub(super) struct Connection {
+    pub(super) client: Client,
+    prepared: Mutex<HashMap<&'static str, Statement>>,
+}
+
+impl Connection {
+    /// Connects. The connection ends with the others of its life, and signals notifications to `hints`.
+    pub(super) async fn open(target: &Target, ending: &Ending, hints: &Arc<Notify>) -> Result<Self, Error> {
+        let (client, mut connection) = target.config.connect(target.tls.clone()).await?;
+        let (ending, hints) = (ending.clone(), hints.clone());
+        tokio::spawn(async move {
+            let messages = async {
+                loop {
+                    match poll_fn(|context| connection.poll_message(context)).await {
+                        Some(Ok(AsyncMessage::Notification(_))) => hints.notify_one(),
+                        Some(Ok(_)) => {}
+                        Some(Err(error)) => return error.into(),
+                        None => return Lost("the connection is closed".into()),
+                    }
+                }
+            };
+            let mut ended = ending.subscribe();
+            tokio::select! {
+                lost = messages => drop(end(&ending, lost)),
+                _ = ended.wait_for(Option::is_some) => {}
+            }
+        });
+        Ok(Self { client, prepared: Mutex::default() })
+    }
+
+    pub(super) async fn prepare(&self, text: &'static str) -> Result<Statement, Error> {
+        if let Some(statement) = self.prepared.lock().get(text) {
+            return Ok(statement.clone());
+        }
+        let statement = self.client.prepare(text).await?;
+        self.prepared.lock().insert(text, statement.clone());
+        Ok(statement)
+    }
+
+    pub(super) async fn query(&self, sql: &Sql) -> Result<Vec<Row>, Error> {
+        let statement = self.prepare(sql.text).await?;
+        let parameters = Vec::from_iter(sql.parameters.iter().map(|it| &**it as &(dyn ToSql + Sync)));
+        self.client.query(&statement, &parameters).await
+    }
+}
+
+impl From<Error> for Lost {
+    fn from(error: Error) -> Self {
+        match (error.as_db_error(), error.source()) {
+            (Some(refusal), _) if refusal.code().code() == "OT001" => Self::fenced(),
+            (Some(refusal), _) => Self(refusal.message().into()),
+            (None, Some(cause)) => Self(format!("{error}: {cause}").into()),
+            (None, None) => Self(error.to_string().into()),
+        }
+    }
+}
+
+impl ToSql for ShardSet {
+    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
+        out.put_u32(SHARDS as u32);
+        out.put_slice(&self.0);
+        Ok(IsNull::No)
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        matches!(*kind, Type::VARBIT | Type::BIT)
+    }
+
+    to_sql_checked!();
+}
+
+impl FromSql<'_> for ShardSet {
+    fn from_sql(_: &Type, raw: &[u8]) -> Result<Self, Box<dyn StdError + Sync + Send>> {
+        Ok(Self(raw.get(4..).unwrap_or_default().try_into()?))
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        <Self as ToSql>::accepts(kind)
+    }
+}
+
+/// A text as a `bytea` parameter.
+pub(super) fn bytea(text: &str) -> Vec<u8> {
+    text.as_bytes().to_vec()
+}
+
+/// One value of each item, as an array parameter.
+pub(super) fn column<T, V>(items: &[T], value: impl FnMut(&T) -> V) -> Vec<V> {
+    items.iter().map(value).collect()
+}
+
+/// Reads `bytea` columns.
+pub(super) trait Columns {
+    fn text(&self, column: usize) -> String;
+    fn texts(&self, column: usize) -> Vec<String>;
+    fn bytes(&self, column: usize) -> Option<Bytes>;
+    fn topic(&self, column: usize) -> TopicId;
+}
+
+impl Columns for Row {
+    fn text(&self, column: usize) -> String {
+        String::from_utf8_lossy(self.get(column)).into()
+    }
+
+    fn texts(&self, column: usize) -> Vec<String> {
+        self.get::<_, Vec<&[u8]>>(column)
+            .into_iter()
+            .map(|text| String::from_utf8_lossy(text).into())
+            .collect()
+    }
+
+    fn bytes(&self, column: usize) -> Option<Bytes> {
+        self.get::<_, Option<&[u8]>>(column).map(Bytes::copy_from_slice)
+    }
+
+    fn topic(&self, column: usize) -> TopicId {
+        TopicId(self.get::<_, &[u8]>(column).try_into().unwrap_or_default())
+    }
+}

@@ -1,0 +1,513 @@
+//! The statements for brokers, shards, logs and objects.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ottla_records::{LeaderEpoch, LogId, Offset, ProducerInstance, TimestampMs};
+use ottla_storage::{Admission, ClusterCall, Endpoint, Node, PendingOffsets, Shard, Versions};
+use tokio_postgres::Row;
+
+use super::{
+    connection::{Columns, Sql, bytea, column, sql},
+    session::Session,
+    transactions,
+};
+use crate::{
+    meta::{
+        BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, Meta, ObjectRow, Roster, SegmentQuery,
+        SegmentRow, ShardSet,
+    },
+    objects::{LifeId, ObjectId},
+};
+
+/// Makes the other brokers read the roster soon.
+pub(super) fn hint() -> Sql {
+    sql!("NOTIFY ottla")
+}
+
+#[async_trait]
+impl Meta for Session {
+    async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
+        let insert = sql!(
+            "WITH added AS (
+                 INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
+                 ON CONFLICT (node) DO NOTHING RETURNING life)
+             INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify('ottla', '')::text",
+            self.life.0,
+            node.id,
+            node.zone.clone(),
+            column(&node.endpoints, |it| it.listener.clone()),
+            column(&node.endpoints, |it| it.host.clone()),
+            column(&node.endpoints, |it| i32::from(it.port)),
+            condition.name(),
+        );
+        let is_added = !self.call(&self.commits, insert).await?.is_empty();
+        if is_added {
+            *self.link.session.lock() = self.this.clone();
+        }
+        Ok(is_added)
+    }
+
+    async fn beat(&self, condition: Condition) -> Result<(), Lost> {
+        let beat = sql!(
+            "UPDATE broker SET beat = beat + 1, condition = $2 FROM broker old WHERE broker.life = $1 AND old.life = $1
+             RETURNING CASE WHEN old.condition <> $2 THEN pg_notify('ottla', '')::text END",
+            self.life.0,
+            condition.name(),
+        );
+        if self.call(&self.beats, beat).await?.is_empty() { Err(self.end(Lost::fenced())) } else { Ok(()) }
+    }
+
+    async fn roster(&self) -> Result<Roster, Lost> {
+        // One statement, so that all parts show the same moment. Only the first row has the shards.
+        let query = sql!(
+            "SELECT versions.*, shards.*, life, node, zone, listeners, hosts, ports, beat, condition,
+                    NOT pg_try_advisory_xact_lock(life)
+             FROM (SELECT array_agg(value ORDER BY name) FROM counter WHERE name IN ('security', 'settings', 'topics')) versions
+             CROSS JOIN (SELECT *, row_number() OVER (ORDER BY node) AS place FROM broker) brokers
+             LEFT JOIN (SELECT array_agg(owner ORDER BY id), array_agg(epoch ORDER BY id) AS epochs FROM shard) shards ON place = 1
+             ORDER BY node"
+        );
+        let rows = self.call(&self.beats, query).await?;
+        let Some(first) = rows.first() else { return Ok(Roster::default()) };
+        let (owners, epochs): (Vec<Option<i64>>, Vec<i32>) = (first.get(1), first.get(2));
+        let shards = owners
+            .into_iter()
+            .zip(epochs)
+            .map(|(owner, epoch)| (owner.map(LifeId), LeaderEpoch(epoch)))
+            .collect();
+        let brokers: Vec<_> = rows.iter().map(broker).collect();
+        *self.nodes.lock() = column(&brokers, |row| row.node.id);
+        Ok(Roster { brokers, shards, versions: versions(first) })
+    }
+
+    async fn hint(&self) -> Result<(), Lost> {
+        let mut ending = self.ending.subscribe();
+        tokio::select! {
+            biased;
+            Ok(reason) = ending.wait_for(Option::is_some) => reason.clone().map_or(Ok(()), Err),
+            () = self.hints.notified() => Ok(()),
+        }
+    }
+
+    async fn fence(&self, life: LifeId, beat: i64) -> Result<bool, Lost> {
+        // A backend that waits for the rest of a statement keeps its locks, and no time-out of the server ends that.
+        let terminate = sql!(
+            "SELECT pg_terminate_backend(pid) FROM pg_locks
+             WHERE locktype = 'advisory' AND mode = 'ShareLock' AND objsubid = 1
+               AND classid::bigint = $1::bigint >> 32 AND objid::bigint = $1 & 4294967295
+               AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+               AND EXISTS (SELECT FROM broker WHERE life = $1 AND beat = $2)",
+            life.0,
+            beat,
+        );
+        let delete = sql!(
+            "WITH gone AS (DELETE FROM broker WHERE life = $1 AND beat = $2 RETURNING life)
+             UPDATE life SET ended_at = now() FROM gone WHERE life.life = gone.life RETURNING pg_notify('ottla', '')::text",
+            life.0,
+            beat,
+        );
+        let statements = if life == self.life { vec![delete] } else { vec![terminate, delete] };
+        let mut is_deleted = false;
+        for statement in &statements {
+            is_deleted = match self.beats.query(statement).await {
+                Ok(rows) => !rows.is_empty(),
+                // The lock was not free in time, or the brokers have different roles. The next beat tries again.
+                Err(error) if error.as_db_error().is_some_and(|refusal| refusal.severity() != "FATAL") => {
+                    tracing::warn!("a broker cannot be fenced yet: {}", Lost::from(error));
+                    false
+                }
+                Err(error) => return Err(self.end(error.into())),
+            };
+        }
+        Ok(is_deleted)
+    }
+
+    async fn commits(&self, life: LifeId) -> Result<i64, Lost> {
+        let rows = self.read(sql!("SELECT commits FROM life WHERE life = $1", life.0)).await?;
+        Ok(rows.first().map_or(0, |row| row.get(0)))
+    }
+
+    fn close(&self) {
+        self.end(Lost("the connection is closed".into()));
+    }
+
+    async fn bucket_token(&self, proposed: &str) -> Result<(String, bool), Lost> {
+        let query = sql!(
+            "INSERT INTO fact VALUES ('bucket_token', $1) ON CONFLICT (name) DO UPDATE SET value = fact.value
+             RETURNING value, EXISTS (SELECT FROM fact WHERE name = 'bucket_has_token')",
+            bytea(proposed),
+        );
+        let rows = self.call(&self.commits, query).await?;
+        Ok(rows.first().map(|row| (row.text(0), row.get(1))).unwrap_or_default())
+    }
+
+    async fn confirm_bucket(&self) -> Result<(), Lost> {
+        let insert = sql!("INSERT INTO fact VALUES ('bucket_has_token', '') ON CONFLICT DO NOTHING");
+        self.call(&self.commits, insert).await.map(drop)
+    }
+
+    async fn claim(&self, shards: ShardSet) -> Result<Vec<(Shard, LeaderEpoch)>, Lost> {
+        let claim = sql!(
+            "UPDATE shard SET owner = $1, epoch = epoch + 1 WHERE owner IS NULL AND get_bit($2::varbit, id) = 1
+             RETURNING id, epoch",
+            self.life.0,
+            shards,
+        );
+        let shard = |row: &Row| Shard::of_log(LogId(row.get::<_, i32>(0).unsigned_abs().into()));
+        Ok(column(&self.write_or_end(vec![hint(), claim]).await?, |row| {
+            (shard(row), LeaderEpoch(row.get(1)))
+        }))
+    }
+
+    async fn release(&self, shards: ShardSet) -> Result<(), Lost> {
+        let free = sql!(
+            "UPDATE shard SET owner = NULL WHERE owner = $1 AND get_bit($2::varbit, id) = 1",
+            self.life.0,
+            shards
+        );
+        self.write_or_end(vec![free, hint()]).await.map(drop)
+    }
+
+    async fn logs(&self, shards: ShardSet, after: LogId) -> Result<Vec<LogRow>, Lost> {
+        let query = sql!(
+            "SELECT id, start, cut, segment_bytes, state_end, state FROM log
+             WHERE id > $2 AND get_bit($1::varbit, (id % 1024)::int) = 1 ORDER BY id LIMIT 2000",
+            shards,
+            after.0.cast_signed(),
+        );
+        Ok(column(&self.read(query).await?, |row| LogRow {
+            id: log(row, 0),
+            start: Offset(row.get(1)),
+            cut: Offset(row.get(2)),
+            segment_bytes: row.get::<_, i64>(3).max(0).cast_unsigned(),
+            state_end: Offset(row.get(4)),
+            state: row.bytes(5).unwrap_or_default(),
+        }))
+    }
+
+    async fn objects(&self, shards: ShardSet, after: ObjectId) -> Result<Vec<ObjectRow>, Lost> {
+        let query = sql!(
+            "SELECT life, seq, level, size, written_at, shards, directory_len, directory, body IS NOT NULL FROM object
+             WHERE (life, seq) > ($2, $3) AND bit_count(shards & $1::varbit) > 0 ORDER BY life, seq LIMIT 128",
+            shards,
+            after.life.0,
+            after.seq,
+        );
+        Ok(column(&self.read(query).await?, |row| ObjectRow {
+            id: object(row, 0),
+            level: u8::try_from(row.get::<_, i16>(2)).unwrap_or(u8::MAX),
+            size: length(row, 3),
+            written_at: TimestampMs(row.get(4)),
+            shards: row.get(5),
+            directory_len: length(row, 6),
+            directory: row.bytes(7),
+            body: row.get::<_, bool>(8).then(Bytes::new),
+        }))
+    }
+
+    async fn body(&self, object: ObjectId) -> Result<Option<Bytes>, Lost> {
+        let query = sql!("SELECT body FROM object WHERE life = $1 AND seq = $2", object.life.0, object.seq);
+        Ok(self.read(query).await?.first().and_then(|row| row.bytes(0)))
+    }
+
+    async fn segments(&self, queries: &[SegmentQuery], max: usize) -> Result<Vec<SegmentRow>, Lost> {
+        // Each branch can use its own index.
+        let query = sql!(
+            "SELECT s.log, base, end_offset, life, seq, size, directory_len, max_time, written_at, has_aborted
+             FROM unnest($1::bigint[], $2::bigint[], $3::bigint[], $4::boolean[]) WITH ORDINALITY q(log, after, time, aborted, place),
+             LATERAL (
+                 (SELECT * FROM segment WHERE NOT q.aborted AND log = q.log AND end_offset > q.after AND max_time >= q.time
+                  ORDER BY end_offset LIMIT $5)
+                 UNION ALL
+                 (SELECT * FROM segment WHERE q.aborted AND has_aborted AND log = q.log AND end_offset > q.after
+                  AND max_time >= q.time ORDER BY end_offset LIMIT $5)
+             ) s ORDER BY place, end_offset",
+            column(queries, |it| it.log.0.cast_signed()),
+            column(queries, |it| it.after.0),
+            column(queries, |it| it.time.0),
+            column(queries, |it| it.with_aborted),
+            max as i64,
+        );
+        Ok(column(&self.read(query).await?, |row| SegmentRow {
+            log: log(row, 0),
+            base: Offset(row.get(1)),
+            end: Offset(row.get(2)),
+            object: object(row, 3),
+            size: length(row, 5),
+            directory_len: length(row, 6),
+            max_time: TimestampMs(row.get(7)),
+            written_at: TimestampMs(row.get(8)),
+            has_aborted: row.get(9),
+        }))
+    }
+
+    async fn commit(&self, objects: &[ObjectRow]) -> Result<(), Lost> {
+        let insert = insert_objects(
+            "WITH me AS (SELECT life FROM broker WHERE life = $1 FOR KEY SHARE),
+             counted AS (UPDATE life SET commits = commits + 1 FROM me WHERE life.life = me.life)
+             INSERT INTO object SELECT life, new.* FROM me,
+             unnest($2::bigint[], $3::smallint[], $4::bigint[], $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new
+             RETURNING seq",
+            self.life,
+            objects,
+        );
+        if self.call(&self.commits, insert).await?.len() == objects.len() {
+            Ok(())
+        } else {
+            Err(self.end(Lost::fenced()))
+        }
+    }
+
+    async fn change(&self, Change { logs, object, segment }: Change) -> Result<Vec<(LogId, u64)>, Lost> {
+        let ids = || column(&logs, |it| it.id.0.cast_signed());
+        let mut statements = vec![sql!(
+            "UPDATE log SET start = greatest(log.start, new.start), cut = greatest(log.cut, new.cut),
+                 state_end = greatest(log.state_end, new.state_end),
+                 state = CASE WHEN new.state_end >= log.state_end THEN new.state ELSE log.state END
+             FROM unnest($1::bigint[], $2::bigint[], $3::bigint[], $4::bigint[], $5::bytea[]) new(id, start, cut, state_end, state)
+             WHERE log.id = new.id",
+            ids(),
+            column(&logs, |it| it.start.0),
+            column(&logs, |it| it.cut.0),
+            column(&logs, |it| it.state_end.0),
+            column(&logs, |it| it.state.to_vec()),
+        )];
+        statements.extend(object.map(|object| {
+            let text =
+                "INSERT INTO object SELECT $1, new.* FROM unnest($2::bigint[], $3::smallint[], $4::bigint[],
+                        $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new";
+            insert_objects(text, self.life, &[object])
+        }));
+        statements.extend(segment.into_iter().flat_map(add_segment));
+        statements.push(sql!(
+            "WITH gone AS (DELETE FROM segment USING log WHERE log.id = ANY($1) AND segment.log = log.id
+                           AND end_offset <= log.start RETURNING segment.log, life, seq, size),
+             buried AS (INSERT INTO dead SELECT life, seq FROM gone)
+             UPDATE log SET segment_bytes = segment_bytes - freed.bytes
+             FROM (SELECT log, sum(size) AS bytes FROM gone GROUP BY log) freed WHERE id = freed.log",
+            ids(),
+        ));
+        statements.push(sql!("SELECT id, segment_bytes FROM log WHERE id = ANY($1)", ids()));
+        let rows = self.write_or_end(statements).await?;
+        Ok(column(&rows, |row| (log(row, 0), row.get::<_, i64>(1).max(0).cast_unsigned())))
+    }
+
+    async fn drop_objects(&self, objects: Vec<ObjectId>, shards: ShardSet) -> Result<(), Lost> {
+        let (lives, seqs) = (|| column(&objects, |it| it.life.0), || column(&objects, |it| it.seq));
+        let statements = vec![
+            // Other brokers may drop the same objects. One order of locks avoids deadlocks.
+            sql!(
+                "SELECT count(*) FROM (SELECT FROM object JOIN unnest($1::bigint[], $2::bigint[]) old(life, seq) USING (life, seq)
+                 ORDER BY life, seq FOR UPDATE OF object) locked",
+                lives(),
+                seqs(),
+            ),
+            sql!(
+                "WITH gone AS (DELETE FROM object USING unnest($1::bigint[], $2::bigint[]) old(life, seq)
+                     WHERE object.life = old.life AND object.seq = old.seq AND bit_count(shards & ~$3::varbit) = 0
+                     RETURNING object.life, object.seq, body IS NULL AS is_in_bucket)
+                 INSERT INTO dead SELECT life, seq FROM gone WHERE is_in_bucket",
+                lives(),
+                seqs(),
+                shards,
+            ),
+            sql!(
+                "UPDATE object SET shards = shards & ~$3::varbit FROM unnest($1::bigint[], $2::bigint[]) old(life, seq)
+                 WHERE object.life = old.life AND object.seq = old.seq AND bit_count(shards & $3) > 0",
+                lives(),
+                seqs(),
+                shards,
+            ),
+        ];
+        self.write_or_end(statements).await.map(drop)
+    }
+
+    async fn bury(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
+        self.write_or_end(vec![bury(&objects)]).await.map(drop)
+    }
+
+    async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost> {
+        let query = sql!(
+            "SELECT life, seq FROM dead WHERE since <= now() - make_interval(secs => $1) ORDER BY since LIMIT 1000",
+            age.as_secs_f64(),
+        );
+        Ok(column(&self.read(query).await?, |row| object(row, 0)))
+    }
+
+    async fn forget_objects(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
+        let delete = sql!(
+            "DELETE FROM dead USING unnest($1::bigint[], $2::bigint[]) old(life, seq) WHERE dead.life = old.life AND dead.seq = old.seq",
+            column(&objects, |it| it.life.0),
+            column(&objects, |it| it.seq),
+        );
+        self.write_or_end(vec![delete]).await.map(drop)
+    }
+
+    async fn unswept_life(&self, age: Duration) -> Result<Option<LifeId>, Lost> {
+        let query = sql!(
+            "SELECT life FROM life WHERE NOT is_swept AND ended_at <= now() - make_interval(secs => $1) LIMIT 1",
+            age.as_secs_f64(),
+        );
+        Ok(self.read(query).await?.first().map(|row| LifeId(row.get(0))))
+    }
+
+    async fn mark_swept(&self, life: LifeId) -> Result<(), Lost> {
+        self.write_or_end(vec![sql!("UPDATE life SET is_swept = true WHERE life = $1", life.0)])
+            .await
+            .map(drop)
+    }
+
+    async fn purge(&self) -> Result<bool, Lost> {
+        let statements = vec![
+            // Each broker has seen these deletions long ago, or reads all topics in a new life.
+            sql!("DELETE FROM topic WHERE deleted_at < now() - interval '1 day'"),
+            sql!("DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days'"),
+            sql!("DELETE FROM marker WHERE NOT EXISTS (SELECT FROM log WHERE id = marker.log)"),
+            sql!(
+                "WITH gone AS (DELETE FROM segment WHERE (log, end_offset) IN (
+                     SELECT log, end_offset FROM (SELECT id FROM deleted_log ORDER BY id LIMIT 2000) logs,
+                     LATERAL (SELECT log, end_offset FROM segment WHERE log = logs.id LIMIT 2000) segments LIMIT 2000)
+                 RETURNING life, seq)
+                 INSERT INTO dead SELECT life, seq FROM gone"
+            ),
+            sql!(
+                "DELETE FROM deleted_log WHERE id IN (SELECT id FROM deleted_log ORDER BY id LIMIT 2000)
+                 AND NOT EXISTS (SELECT FROM segment WHERE log = id)"
+            ),
+            sql!("SELECT FROM deleted_log LIMIT 1"),
+        ];
+        Ok(!self.write_or_end(statements).await?.is_empty())
+    }
+
+    async fn markers(&self, shards: ShardSet) -> Result<Vec<MarkerRow>, Lost> {
+        Ok(column(&self.read(transactions::markers(shards)).await?, transactions::marker))
+    }
+
+    async fn markers_written(&self, numbers: Vec<i64>) -> Result<(), Lost> {
+        self.write_or_end(vec![sql!("DELETE FROM marker WHERE number = ANY($1)", numbers)]).await.map(drop)
+    }
+
+    async fn admissions(&self, writers: &[(LogId, ProducerInstance)]) -> Result<Vec<Admission>, Lost> {
+        let rows = self.read(transactions::admissions(writers)).await?;
+        Ok(rows
+            .iter()
+            .zip(writers)
+            .map(|(row, (_, producer))| transactions::admission(row, *producer))
+            .collect())
+    }
+
+    async fn has_pending_markers(&self, transaction: &str) -> Result<bool, Lost> {
+        let query = sql!(
+            "SELECT FROM marker JOIN log ON log.id = marker.log WHERE txn = $1 LIMIT 1",
+            bytea(transaction)
+        );
+        Ok(!self.read(query).await?.is_empty())
+    }
+
+    fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission> {
+        let written = self.write(transactions::add_pending_offsets(&offsets));
+        let admission =
+            move |rows: Vec<Row>| rows.first().map(|row| transactions::admission(row, offsets.sender));
+        Box::pin(async move { Ok(admission(written.await?).unwrap_or(Admission::UnknownProducer)) })
+    }
+
+    async fn versions(&self) -> Result<Versions, Lost> {
+        let query = sql!(
+            "SELECT array_agg(value ORDER BY name) FROM counter WHERE name IN ('security', 'settings', 'topics')"
+        );
+        Ok(self.read(query).await?.first().map(versions).unwrap_or_default())
+    }
+}
+
+fn insert_objects(text: &'static str, life: LifeId, objects: &[ObjectRow]) -> Sql {
+    sql!(
+        text,
+        life.0,
+        column(objects, |it| it.id.seq),
+        column(objects, |it| i16::from(it.level)),
+        column(objects, |it| i64::from(it.size)),
+        column(objects, |it| it.written_at.0),
+        column(objects, |it| it.shards),
+        column(objects, |it| i64::from(it.directory_len)),
+        column(objects, |it| it.directory.as_deref().map(<[u8]>::to_vec)),
+        column(objects, |it| it.body.as_deref().map(<[u8]>::to_vec)),
+    )
+}
+
+/// The log's row is locked by now. If the log is deleted, the segment gets no row, and is buried.
+fn add_segment(row: SegmentRow) -> [Sql; 3] {
+    let (log, size) = (row.log.0.cast_signed(), i64::from(row.size));
+    [
+        sql!(
+            "WITH gone AS (DELETE FROM segment WHERE log = $1 AND end_offset > $2 AND end_offset <= $3 RETURNING life, seq, size),
+             buried AS (INSERT INTO dead SELECT life, seq FROM gone)
+             UPDATE log SET segment_bytes = segment_bytes + $4 - (SELECT coalesce(sum(size), 0) FROM gone) WHERE id = $1",
+            log,
+            row.base.0,
+            row.end.0,
+            size,
+        ),
+        sql!(
+            "INSERT INTO segment SELECT id, $2, $3, $4, $5, $6, $7, $8, $9, $10 FROM log WHERE id = $1",
+            log,
+            row.end.0,
+            row.base.0,
+            row.object.life.0,
+            row.object.seq,
+            size,
+            i64::from(row.directory_len),
+            row.max_time.0,
+            row.written_at.0,
+            row.has_aborted,
+        ),
+        bury(&[row.object]),
+    ]
+}
+
+fn bury(objects: &[ObjectId]) -> Sql {
+    sql!(
+        "INSERT INTO dead SELECT * FROM unnest($1::bigint[], $2::bigint[]) found(life, seq)
+         WHERE NOT EXISTS (SELECT FROM object WHERE life = found.life AND seq = found.seq)
+           AND NOT EXISTS (SELECT FROM segment WHERE life = found.life AND seq = found.seq)
+         ON CONFLICT DO NOTHING",
+        column(objects, |it| it.life.0),
+        column(objects, |it| it.seq),
+    )
+}
+
+fn broker(row: &Row) -> BrokerRow {
+    let (listeners, hosts, ports): (Vec<String>, Vec<String>, Vec<i32>) =
+        (row.get(6), row.get(7), row.get(8));
+    let endpoint = |((listener, host), port): (_, i32)| Endpoint { listener, host, port: port as u16 };
+    let endpoints = listeners.into_iter().zip(hosts).zip(ports).map(endpoint).collect();
+    let condition = Condition::ALL.into_iter().find(|it| it.name() == row.get::<_, &str>(10));
+    BrokerRow {
+        life: LifeId(row.get(3)),
+        node: Node { id: row.get(4), zone: row.get(5), endpoints },
+        beat: row.get(9),
+        condition: condition.unwrap_or(Condition::Normal),
+        is_connected: row.get(11),
+    }
+}
+
+fn versions(row: &Row) -> Versions {
+    let values: Vec<i64> = row.get(0);
+    let [security, settings, topics] =
+        <[i64; 3]>::try_from(values).unwrap_or_default().map(i64::cast_unsigned);
+    Versions { life: 0, topics, settings, security }
+}
+
+pub(super) fn log(row: &Row, column: usize) -> LogId {
+    LogId(row.get::<_, i64>(column).cast_unsigned())
+}
+
+fn object(row: &Row, column: usize) -> ObjectId {
+    ObjectId { life: LifeId(row.get(column)), seq: row.get(column + 1) }
+}
+
+/// A length that no object of this release reaches counts as 0. The object then reads as damaged, and allocates nothing.
+fn length(row: &Row, column: usize) -> u32 {
+    u32::try_from(row.get::<_, i64>(column)).ok().filter(|length| *length <= 1 << 31).unwrap_or(0)
+}

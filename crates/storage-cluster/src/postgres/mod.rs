@@ -1,0 +1,147 @@
+//! A cluster's database in Postgres 14 or later. All tables are in the schema `ottla`.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `url` | the connection settings, and TLS |
+//! | `connection` | one connection, and the statements for it |
+//! | `session` | the four connections of a life |
+//! | `writer` | the ordered, fenced changes of a life |
+//! | `meta` | brokers, shards, logs and objects |
+//! | `topics`, `groups`, `offsets`, `transactions`, `settings`, `security` | the stores |
+
+mod connection;
+mod groups;
+mod meta;
+mod offsets;
+mod security;
+mod session;
+mod settings;
+mod topics;
+mod transactions;
+mod url;
+mod writer;
+
+use std::{
+    fmt,
+    sync::{Arc, Weak, atomic::AtomicU64},
+};
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use ottla_storage::StateStoreError;
+use parking_lot::Mutex;
+use tokio_postgres::Row;
+
+pub use self::url::PostgresUrlError;
+use self::{connection::Sql, session::Session, url::Target};
+use crate::{
+    meta::{Database, Lost, Meta},
+    objects::LifeId,
+    storage::StateStores,
+};
+
+/// A cluster's database, as one broker uses it. Clones share the connections.
+#[derive(Clone)]
+pub struct Postgres(Arc<Link>);
+
+struct Link {
+    target: Target,
+    node_id: i32,
+    /// The connections of the life that has joined last.
+    session: Mutex<Weak<Session>>,
+    /// Counts the logs that this broker has created, to give them to the brokers in turn.
+    created_logs: AtomicU64,
+    /// Whether the tables are created if they are missing.
+    may_create: bool,
+}
+
+impl Postgres {
+    /// Prepares the connections of the broker with this node id. `password` is used if the URL has none.
+    ///
+    /// # Errors
+    /// See [`PostgresUrlError`].
+    pub fn new(url: &str, password: Option<&str>, node_id: i32) -> Result<Self, PostgresUrlError> {
+        Self::with(url, password, Some(node_id))
+    }
+
+    /// Prepares connections that only read.
+    ///
+    /// # Errors
+    /// See [`PostgresUrlError`].
+    pub fn read_only(url: &str, password: Option<&str>) -> Result<Self, PostgresUrlError> {
+        Self::with(url, password, None)
+    }
+
+    fn with(url: &str, password: Option<&str>, node_id: Option<i32>) -> Result<Self, PostgresUrlError> {
+        let (may_create, node_id) = (node_id.is_some(), node_id.unwrap_or(-1));
+        let created_logs = AtomicU64::new(node_id.unsigned_abs().into());
+        Ok(Self(Arc::new(Link {
+            target: Target::parse(url, password)?,
+            node_id,
+            session: Mutex::default(),
+            created_logs,
+            may_create,
+        })))
+    }
+
+    fn session(&self) -> Result<Arc<Session>, StateStoreError> {
+        self.0
+            .session
+            .lock()
+            .upgrade()
+            .ok_or_else(|| StateStoreError::Failed("the broker has no connection to it".into()))
+    }
+
+    async fn read(&self, sql: Sql) -> Result<Vec<Row>, StateStoreError> {
+        Ok(self.session()?.read(sql).await?)
+    }
+
+    /// See [`Session::write`].
+    fn write(&self, statements: Vec<Sql>) -> BoxFuture<'static, Result<Vec<Row>, StateStoreError>> {
+        match self.session() {
+            Ok(session) => session.write(statements),
+            Err(error) => Box::pin(async { Err(error) }),
+        }
+    }
+
+    /// Like [`write`](Self::write), without a result.
+    fn change(&self, statements: Vec<Sql>) -> BoxFuture<'static, Result<(), StateStoreError>> {
+        let written = self.write(statements);
+        Box::pin(async { written.await.map(drop) })
+    }
+}
+
+#[async_trait]
+impl Database for Postgres {
+    async fn connect(&self, life: LifeId) -> Result<Arc<dyn Meta>, Lost> {
+        let session = Session::open(self.0.clone(), life).await?;
+        if !self.0.may_create {
+            *self.0.session.lock() = Arc::downgrade(&session);
+        }
+        Ok(session)
+    }
+}
+
+impl StateStores for Postgres {
+    type Topics = Self;
+    type Groups = Self;
+    type Settings = Self;
+    type Security = Self;
+
+    fn stores(&self) -> (&Self, &Self, &Self, &Self) {
+        (self, self, self, self)
+    }
+}
+
+/// Shows the hosts and the database, but no password.
+impl fmt::Display for Postgres {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.target.fmt(f)
+    }
+}
+
+impl fmt::Debug for Postgres {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Postgres({self})")
+    }
+}

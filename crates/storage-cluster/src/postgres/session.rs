@@ -1,0 +1,196 @@
+//! The connections of one life. They end together: at the first call that fails or takes too long.
+//!
+//! Each one holds an advisory lock with the life's number. So other brokers see when all are gone, and can find the
+//! backends of a frozen broker.
+
+use std::{
+    fmt,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use ottla_storage::StateStoreError;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, mpsc, oneshot},
+    time::timeout,
+};
+use tokio_postgres::Row;
+
+use super::{
+    Link,
+    connection::{Connection, Ending, Sql, end, sql},
+    writer::{self, Job},
+};
+use crate::{meta::Lost, objects::LifeId};
+
+/// The version of the tables.
+const FORMAT: i64 = 1;
+/// The oldest Postgres that has everything that the statements need, as `server_version_num`.
+const POSTGRES_MIN: i32 = 140_000;
+const OPEN_MAX: Duration = Duration::from_secs(10);
+/// The time limit for each call.
+pub(super) const CALL_MAX: Duration = Duration::from_secs(20);
+
+/// The connections of a life.
+pub(super) struct Session {
+    pub(super) life: LifeId,
+    pub(super) link: Arc<Link>,
+    pub(super) this: Weak<Self>,
+    /// For beats and fencing. Nothing on it waits for the disk.
+    pub(super) beats: Connection,
+    /// For the acknowledgement of batches.
+    pub(super) commits: Connection,
+    reads: Connection,
+    writes: mpsc::UnboundedSender<Job>,
+    pub(super) ending: Ending,
+    pub(super) hints: Arc<Notify>,
+    /// The node ids in the last roster.
+    pub(super) nodes: Mutex<Vec<i32>>,
+}
+
+impl Session {
+    pub(super) async fn open(link: Arc<Link>, life: LifeId) -> Result<Arc<Self>, Lost> {
+        let (ending, hints) = (Ending::default(), Arc::default());
+        let connect = async || {
+            let connection = Connection::open(&link.target, &ending, &hints).await?;
+            // An acknowledgement must be durable, and the fence relies on a new snapshot for each statement.
+            let setup = format!(
+                "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off;
+                 SET idle_in_transaction_session_timeout = '2s'; SET idle_session_timeout = 0;
+                 SELECT set_config('synchronous_commit', 'on', false)
+                 WHERE current_setting('synchronous_commit') IN ('off', 'local');
+                 SELECT pg_advisory_lock_shared({})",
+                life.0
+            );
+            connection.client.batch_execute(&setup).await?;
+            Ok::<_, Lost>(connection)
+        };
+        let all = async {
+            let reads = connect().await?;
+            prepare_tables(&reads, link.may_create).await?;
+            let (beats, commits, writes) = tokio::try_join!(connect(), connect(), connect())?;
+            beats
+                .client
+                .batch_execute("SET synchronous_commit = off; SET lock_timeout = '1s'; LISTEN ottla")
+                .await?;
+            Ok((reads, beats, commits, writes))
+        };
+        let opened = timeout(OPEN_MAX, all).await.unwrap_or_else(|_| Err(too_slow(OPEN_MAX)));
+        let (reads, beats, commits, writer) = opened.inspect_err(|lost| drop(end(&ending, lost.clone())))?;
+        let (writes, jobs) = mpsc::unbounded_channel();
+        tokio::spawn(writer::run(writer, life, jobs, ending.clone()));
+        let nodes = Mutex::default();
+        Ok(Arc::new_cyclic(|this| Self {
+            life,
+            link,
+            this: this.clone(),
+            beats,
+            commits,
+            reads,
+            writes,
+            ending,
+            hints,
+            nodes,
+        }))
+    }
+
+    /// Runs a statement on one of the connections.
+    pub(super) async fn call(&self, connection: &Connection, sql: Sql) -> Result<Vec<Row>, Lost> {
+        match timeout(CALL_MAX, connection.query(&sql)).await {
+            Ok(rows) => rows.map_err(|error| self.end(error.into())),
+            Err(_) => Err(self.end(too_slow(CALL_MAX))),
+        }
+    }
+
+    pub(super) async fn read(&self, sql: Sql) -> Result<Vec<Row>, Lost> {
+        self.call(&self.reads, sql).await
+    }
+
+    /// Runs statements as one change, if the life still has its row. Returns the rows of the last one. Changes take effect
+    /// in the order of the calls, even if their futures are dropped.
+    pub(super) fn write(
+        &self,
+        statements: Vec<Sql>,
+    ) -> BoxFuture<'static, Result<Vec<Row>, StateStoreError>> {
+        let (answer, answered) = oneshot::channel();
+        let _ = self.writes.send(Job { statements, answer });
+        let ending = self.ending.subscribe();
+        Box::pin(async move {
+            let ended = || ending.borrow().clone().unwrap_or_else(|| Lost("the connection is closed".into()));
+            answered.await.unwrap_or_else(|_| Err(ended().into()))
+        })
+    }
+
+    /// Like [`write`](Self::write), for a change that the life cannot go on without.
+    pub(super) async fn write_or_end(&self, statements: Vec<Sql>) -> Result<Vec<Row>, Lost> {
+        self.write(statements).await.map_err(|error| match error {
+            StateStoreError::Refused(why) | StateStoreError::Failed(why) => self.end(Lost(why)),
+            StateStoreError::DiskFull => self.end(Lost("the disk of the database is full".into())),
+        })
+    }
+
+    pub(super) fn end(&self, lost: Lost) -> Lost {
+        end(&self.ending, lost)
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.end(Lost("the connection is closed".into()));
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").field("life", &self.life).finish_non_exhaustive()
+    }
+}
+
+pub(super) fn too_slow(limit: Duration) -> Lost {
+    Lost(format!("it did not answer within {} s", limit.as_secs()).into())
+}
+
+/// Creates the tables at the first start of the cluster, and checks their version.
+async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(), Lost> {
+    let facts = "SELECT to_regclass('ottla.counter') IS NOT NULL, current_setting('server_version_num')::int,
+                        current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean";
+    let facts = connection.client.query_one(facts, &[]).await?;
+    if facts.get::<_, i32>(1) < POSTGRES_MIN {
+        return Err(Lost("Ottla needs Postgres 14 or later".into()));
+    }
+    if may_create {
+        if !facts.get::<_, bool>(3) {
+            tracing::warn!("Postgres runs with fsync = off, so its crash can lose acknowledged records");
+        } else if !facts.get::<_, bool>(2) {
+            tracing::warn!(
+                "Postgres has no synchronous standby, so a failover can lose acknowledged records"
+            );
+        }
+    }
+    if !facts.get::<_, bool>(0) {
+        if !may_create {
+            return Err(Lost("it has no tables of Ottla".into()));
+        }
+        // Several brokers may start at once. A lock with two keys is different from each life's.
+        let create = format!(
+            "BEGIN; SELECT pg_advisory_xact_lock(0, 0);
+             DO $create$ BEGIN
+                 IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'ottla') THEN CREATE SCHEMA ottla; END IF;
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'counter') THEN
+                     {}
+                 END IF;
+             END $create$; COMMIT",
+            include_str!("schema.sql")
+        );
+        connection.client.batch_execute(&create).await?;
+    }
+    let format = connection.query(&sql!("SELECT value FROM counter WHERE name = 'format'")).await?;
+    match format.first().map(|row| row.get(0)) {
+        Some(FORMAT) => Ok(()),
+        other => Err(Lost(
+            format!("its tables have version {}, which needs a newer release", other.unwrap_or(0)).into(),
+        )),
+    }
+}

@@ -1,0 +1,73 @@
+//! The store of the settings of brokers and groups, and statements that other stores share.
+
+use std::collections::BTreeMap;
+
+use ottla_storage::{SettingStore, SettingsOwner, StateStoreError, StoredSettings};
+
+use super::{
+    Postgres,
+    connection::{Columns, Sql, bytea, sql},
+    meta::hint,
+};
+
+/// Raises one of the versions that the brokers watch.
+pub(super) fn raise_version(name: &'static str) -> Sql {
+    sql!("UPDATE counter SET value = value + 1 WHERE name = $1", name)
+}
+
+/// Returns a fact that never changes. The first call stores `proposed`.
+pub(super) fn stored_fact(name: &'static str, proposed: Vec<u8>) -> Sql {
+    sql!(
+        "INSERT INTO fact VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = fact.value RETURNING value",
+        name,
+        proposed
+    )
+}
+
+/// The names and the values of settings.
+pub(super) fn to_arrays(settings: &StoredSettings) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
+    settings.iter().map(|(name, value)| (bytea(name), bytea(value))).unzip()
+}
+
+impl SettingStore for Postgres {
+    async fn load_settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateStoreError> {
+        let rows = self.read(sql!("SELECT owner_kind, owner, names, texts FROM setting")).await?;
+        let settings = rows.iter().filter_map(|row| {
+            let owner = match (row.get(0), row.text(1)) {
+                ("brokers", _) => SettingsOwner::AllBrokers,
+                ("broker", node) if node == self.0.node_id.to_string() => SettingsOwner::ThisBroker,
+                ("group", id) => SettingsOwner::Group(id),
+                ("client-metrics", name) => SettingsOwner::ClientMetrics(name),
+                _ => return None,
+            };
+            Some((owner, row.texts(2).into_iter().zip(row.texts(3)).collect()))
+        });
+        Ok(settings.collect())
+    }
+
+    async fn replace_settings(
+        &self,
+        owner: SettingsOwner,
+        settings: StoredSettings,
+    ) -> Result<(), StateStoreError> {
+        let (kind, owner) = match owner {
+            SettingsOwner::AllBrokers => ("brokers", String::new()),
+            SettingsOwner::ThisBroker => ("broker", self.0.node_id.to_string()),
+            SettingsOwner::Group(id) => ("group", id),
+            SettingsOwner::ClientMetrics(name) => ("client-metrics", name),
+        };
+        let delete = sql!("DELETE FROM setting WHERE owner_kind = $1 AND owner = $2", kind, bytea(&owner));
+        let mut statements = vec![raise_version("settings"), hint(), delete];
+        if !settings.is_empty() {
+            let (names, texts) = to_arrays(&settings);
+            statements.push(sql!(
+                "INSERT INTO setting VALUES ($1, $2, $3, $4)",
+                kind,
+                bytea(&owner),
+                names,
+                texts
+            ));
+        }
+        self.change(statements).await
+    }
+}

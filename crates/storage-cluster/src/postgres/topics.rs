@@ -1,0 +1,155 @@
+//! The store of topics.
+//!
+//! Each change first raises the version of topics, whose row stays locked until the commit. So changes follow each other,
+//! and a broker that has seen a version has missed no earlier change.
+
+use std::{collections::BTreeMap, sync::atomic::Ordering};
+
+use ottla_records::{LogId, ProducerId, TopicId};
+use ottla_storage::{
+    CreateTopicError, NewTopic, ProducerIdBlock, StateStoreError, TopicRow, TopicState, TopicStore,
+};
+use tokio_postgres::Row;
+
+use super::{
+    Postgres,
+    connection::{Columns, Sql, bytea, column, sql},
+    meta::hint,
+    settings::{raise_version, stored_fact, to_arrays},
+};
+use crate::membership::log_shards;
+
+impl Postgres {
+    /// Gives a live topic logs until it has `count`. Each goes to the next broker.
+    fn add_logs(&self, id: TopicId, count: u32) -> Result<Sql, StateStoreError> {
+        let nodes = self.session()?.nodes.lock().clone();
+        let first = self.0.created_logs.fetch_add(count.into(), Ordering::Relaxed);
+        Ok(sql!(
+            "WITH added AS (
+                 INSERT INTO log (id, topic, partition)
+                 SELECT nextval('log_number') * 1024 + shard, id, place - 1
+                 FROM topic, unnest($2::bigint[]) WITH ORDINALITY new(shard, place)
+                 WHERE id = $1 AND deleted_at IS NULL AND place > (SELECT count(*) FROM log WHERE topic = $1)
+                 RETURNING id, partition)
+             SELECT ARRAY(SELECT id FROM added ORDER BY partition) FROM topic WHERE id = $1 AND deleted_at IS NULL",
+            id.0.to_vec(),
+            Vec::from_iter(log_shards(&nodes, first).take(count as usize).map(u64::cast_signed)),
+        ))
+    }
+
+    async fn change_topics(&self, statements: Vec<Sql>) -> Result<Vec<Row>, StateStoreError> {
+        self.write([raise_version("topics"), hint()].into_iter().chain(statements).collect()).await
+    }
+}
+
+impl TopicStore for Postgres {
+    async fn load(&self) -> Result<Vec<TopicRow>, StateStoreError> {
+        self.changed_since(0).await
+    }
+
+    async fn changed_since(&self, version: u64) -> Result<Vec<TopicRow>, StateStoreError> {
+        let query = sql!(
+            "SELECT id, name, setting_names, setting_values, deleted_at IS NULL,
+                    ARRAY(SELECT id FROM log WHERE topic = topic.id ORDER BY partition)
+             FROM topic WHERE changed > $1",
+            version.cast_signed(),
+        );
+        Ok(column(&self.read(query).await?, |row| TopicRow {
+            id: row.topic(0),
+            name: row.get(1),
+            settings: row.texts(2).into_iter().zip(row.texts(3)).collect(),
+            state: if row.get(4) { TopicState::Live } else { TopicState::Deleting },
+            logs: logs(row, 5),
+        }))
+    }
+
+    async fn create(
+        &self,
+        NewTopic { id, name, partitions, settings }: NewTopic,
+    ) -> Result<TopicRow, CreateTopicError> {
+        let (names, values) = to_arrays(&settings);
+        let insert = sql!(
+            "INSERT INTO topic SELECT $1, $2, $3, $4, value FROM counter WHERE name = 'topics'
+             ON CONFLICT (name) WHERE deleted_at IS NULL DO NOTHING",
+            id.0.to_vec(),
+            name.clone(),
+            names,
+            values,
+        );
+        match self
+            .change_topics(vec![insert, self.add_logs(id, partitions)?])
+            .await?
+            .first()
+            .map(|row| logs(row, 0))
+        {
+            Some(logs) if logs.len() == partitions as usize => {
+                Ok(TopicRow { id, name, logs, settings, state: TopicState::Live })
+            }
+            _ => Err(CreateTopicError::Exists(name)),
+        }
+    }
+
+    async fn set_settings(
+        &self,
+        id: TopicId,
+        settings: BTreeMap<String, String>,
+    ) -> Result<bool, StateStoreError> {
+        let (names, values) = to_arrays(&settings);
+        let update = sql!(
+            "UPDATE topic SET setting_names = $2, setting_values = $3, changed = (SELECT value FROM counter WHERE name = 'topics')
+             WHERE id = $1 AND deleted_at IS NULL RETURNING id",
+            id.0.to_vec(),
+            names,
+            values,
+        );
+        Ok(!self.change_topics(vec![update]).await?.is_empty())
+    }
+
+    async fn add_partitions(&self, id: TopicId, count: u32) -> Result<Option<Vec<LogId>>, StateStoreError> {
+        let update = sql!(
+            "UPDATE topic SET changed = (SELECT value FROM counter WHERE name = 'topics') WHERE id = $1",
+            id.0.to_vec()
+        );
+        Ok(self.change_topics(vec![update, self.add_logs(id, count)?]).await?.first().map(|row| logs(row, 0)))
+    }
+
+    async fn mark_deleting(&self, id: TopicId) -> Result<bool, StateStoreError> {
+        let delete = sql!(
+            "WITH gone AS (DELETE FROM log WHERE topic = $1 RETURNING id, cut),
+             queued AS (INSERT INTO deleted_log SELECT id FROM gone WHERE cut > 0)
+             UPDATE topic SET deleted_at = now(), changed = (SELECT value FROM counter WHERE name = 'topics')
+             WHERE id = $1 AND deleted_at IS NULL RETURNING id",
+            id.0.to_vec(),
+        );
+        Ok(!self.change_topics(vec![delete]).await?.is_empty())
+    }
+
+    async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError> {
+        self.change(vec![sql!("DELETE FROM topic WHERE id = $1 AND deleted_at IS NOT NULL", id.0.to_vec())])
+            .await
+    }
+
+    async fn reserve_producer_ids(&self, count: u32) -> Result<ProducerIdBlock, StateStoreError> {
+        let update = sql!(
+            "UPDATE counter SET value = value + $1 WHERE name = 'producer_ids' RETURNING value - $1",
+            i64::from(count)
+        );
+        let first = self.write(vec![update]).await?.first().map(|row| ProducerId(row.get(0)));
+        let first =
+            first.ok_or_else(|| StateStoreError::Refused("the counter of producer ids is missing".into()))?;
+        Ok(ProducerIdBlock { first, count })
+    }
+
+    async fn cluster_id(&self, proposed: &str) -> Result<String, StateStoreError> {
+        Ok(self
+            .write(vec![stored_fact("cluster_id", bytea(proposed))])
+            .await?
+            .first()
+            .map(|row| row.text(0))
+            .unwrap_or_default())
+    }
+}
+
+fn logs(row: &Row, column: usize) -> Vec<LogId> {
+    row.get::<_, Vec<i64>>(column).into_iter().map(|id| LogId(id.cast_unsigned())).collect()
+}

@@ -1,0 +1,292 @@
+//! The state that the network threads and the storage's tasks share. One lock guards it, and is never held during I/O.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_records::{LeaderEpoch, LogId, TimestampMs};
+use ottla_storage::{
+    AppendError, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers, SHARDS, Shard, Tenure,
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, RwLock, oneshot, watch},
+    time::sleep,
+};
+
+use crate::{
+    bucket::Bucket,
+    cache::Cache,
+    content::{Content, Placed},
+    meta::{Meta, ObjectRow, Roster, ShardSet},
+    objects::{LifeId, ObjectId},
+    options::{Limits, Options, World},
+    write::{Intake, Outbox},
+};
+
+/// One broker's storage.
+pub(crate) struct Shared {
+    pub(crate) world: World,
+    pub(crate) options: Options,
+    pub(crate) limits: Limits,
+    pub(crate) bucket: Bucket,
+    pub(crate) cache: Cache,
+    pub(crate) state: Mutex<StorageState>,
+    pub(crate) view: watch::Sender<Arc<ClusterView>>,
+    /// Signals that pending batches have ended, or that runs were merged.
+    pub(crate) progress: Notify,
+    /// Wakes the task that uploads.
+    pub(crate) to_upload: Notify,
+    /// Wakes the task that commits.
+    pub(crate) to_commit: Notify,
+    /// Wakes the task that verifies transactions and writes markers.
+    pub(crate) to_verify: Notify,
+    /// Asks for the next beat at once.
+    pub(crate) to_beat: Notify,
+    pub(crate) course: watch::Sender<Course>,
+}
+
+/// How far the broker is on its way out.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Course {
+    Serving,
+    /// It hands over its shards.
+    Leaving,
+    /// It deletes its row.
+    Closing,
+    Closed,
+}
+
+/// One membership in the cluster.
+pub(crate) struct Life {
+    pub(crate) id: LifeId,
+    pub(crate) meta: Arc<dyn Meta>,
+    pub(crate) roster: watch::Sender<Arc<Roster>>,
+    /// Changes to logs hold it for reading. A handover holds it for writing, so that no change follows the release.
+    pub(crate) moving: RwLock<()>,
+    /// How many beats have begun, and how many have succeeded.
+    pub(crate) beats: watch::Sender<(u64, u64)>,
+    /// How many commits have succeeded.
+    pub(crate) commits: AtomicI64,
+    next_seq: AtomicI64,
+}
+
+impl Life {
+    pub(crate) fn new(id: LifeId, meta: Arc<dyn Meta>) -> Self {
+        Self {
+            id,
+            meta,
+            roster: watch::Sender::default(),
+            moving: RwLock::default(),
+            beats: watch::Sender::default(),
+            commits: AtomicI64::new(0),
+            next_seq: AtomicI64::new(1),
+        }
+    }
+
+    pub(crate) fn new_object(&self) -> ObjectId {
+        ObjectId { life: self.id, seq: self.next_seq.fetch_add(1, Ordering::Relaxed) }
+    }
+}
+
+/// A shard that the database has given to this broker.
+#[derive(Clone, Debug)]
+pub(crate) struct Hold {
+    pub(crate) epoch: LeaderEpoch,
+    /// `None` until the shard is loaded. It ends when a handover begins.
+    pub(crate) tenure: Option<Tenure>,
+}
+
+/// What every broker knows about a log, whether it leads it or not.
+#[derive(Debug)]
+pub(crate) struct Opened {
+    pub(crate) id: LogId,
+    pub(crate) settings: Mutex<LogSettings>,
+    pub(crate) traffic: LogTraffic,
+    /// One bit for each appender that watches the log.
+    pub(crate) watchers: AtomicU64,
+    pub(crate) is_deleted: AtomicBool,
+}
+
+/// An object with runs of this broker's logs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stored {
+    pub(crate) level: u8,
+    pub(crate) is_inline: bool,
+    pub(crate) size: u32,
+    pub(crate) written_at: TimestampMs,
+    /// How many runs in memory lie in it. At 0, this broker's shards no longer need it.
+    pub(crate) runs: u32,
+}
+
+/// The shards, logs and objects of this broker.
+pub(crate) struct StorageState {
+    pub(crate) life: Option<Arc<Life>>,
+    pub(crate) shards: Vec<Option<Hold>>,
+    pub(crate) opened: HashMap<LogId, Arc<Opened>>,
+    /// The logs of loaded shards. Empty ones may be missing.
+    pub(crate) logs: BTreeMap<LogId, Content>,
+    pub(crate) objects: BTreeMap<ObjectId, Stored>,
+    /// The number of runs in all logs.
+    pub(crate) runs: usize,
+    /// The producers, including their pending batches.
+    pub(crate) producers: Producers,
+    pub(crate) producer_expiration: Duration,
+    pub(crate) forgotten_producers: u64,
+    pub(crate) copies: Copies,
+    pub(crate) intake: Intake,
+    pub(crate) outbox: Outbox,
+    pub(crate) commit_times: Histogram,
+}
+
+impl Shared {
+    pub(crate) fn new(world: World, options: Options) -> Self {
+        let limits = options.limits();
+        let state = StorageState {
+            life: None,
+            shards: vec![None; SHARDS],
+            opened: HashMap::new(),
+            logs: BTreeMap::new(),
+            objects: BTreeMap::new(),
+            runs: 0,
+            producers: Producers::new(limits.producers),
+            producer_expiration: Duration::from_secs(24 * 3600),
+            forgotten_producers: 0,
+            copies: Copies::default(),
+            intake: Intake::default(),
+            outbox: Outbox::default(),
+            commit_times: Histogram::default(),
+        };
+        Self {
+            bucket: Bucket::new(world.objects.clone(), limits.loading),
+            cache: Cache::new(limits.cache),
+            state: Mutex::new(state),
+            view: watch::Sender::default(),
+            progress: Notify::new(),
+            to_upload: Notify::new(),
+            to_commit: Notify::new(),
+            to_verify: Notify::new(),
+            to_beat: Notify::new(),
+            course: watch::Sender::new(Course::Serving),
+            world,
+            options,
+            limits,
+        }
+    }
+
+    /// Starts work in a task of the storage. It goes on if the result is dropped. `None` if the task was ended.
+    pub(crate) fn spawn<T: Send + 'static, W: Future<Output = T> + Send + 'static>(
+        &self,
+        work: W,
+    ) -> impl Future<Output = Option<T>> + Send + use<T, W> {
+        let (sender, result) = oneshot::channel();
+        (self.world.spawn)(Box::pin(async move { drop(sender.send(work.await)) }));
+        async { result.await.ok() }
+    }
+
+    /// Waits until the state fulfils a condition that only [`progress`](Self::progress) can make true.
+    pub(crate) async fn wait_for(&self, mut condition: impl FnMut(&StorageState) -> bool) {
+        loop {
+            let progress = self.progress.notified();
+            if condition(&self.state.lock()) {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    /// Waits until the engine has dropped the ended tenures of these shards.
+    pub(crate) async fn await_tenures(&self, shards: &ShardSet) {
+        let is_held = |hold: &Hold| hold.tenure.as_ref().is_some_and(Tenure::is_held);
+        while {
+            let state = self.state.lock();
+            shards.iter().filter_map(|shard| state.shards[shard.index()].as_ref()).any(is_held)
+        } {
+            sleep(Duration::from_millis(2)).await;
+        }
+    }
+
+    /// Stops serving these shards. Their pending batches go on.
+    pub(crate) fn end_tenures(&self, shards: &ShardSet) {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let holds = shards.iter().filter_map(|shard| state.shards[shard.index()].as_ref());
+        holds.filter_map(|hold| hold.tenure.as_ref()).for_each(Tenure::end);
+        for opened in state.opened.values().filter(|opened| shards.has_log(opened.id)) {
+            state.outbox.wake_watchers(opened);
+        }
+        state.outbox.send();
+        drop(guard);
+        self.view.send_modify(|_| ());
+    }
+
+    /// Drops the logs of these shards from memory.
+    pub(crate) fn unload(&self, shards: &ShardSet) {
+        let mut state = self.state.lock();
+        let logs: Vec<_> = state.logs.keys().copied().filter(|log| shards.has_log(*log)).collect();
+        logs.into_iter().for_each(|log| state.drop_log(log, &AppendError::Moved));
+        state.outbox.send();
+        drop(state);
+        self.cache.forget_segments();
+        self.progress.notify_waiters();
+    }
+}
+
+impl StorageState {
+    /// The hold on a shard that this broker serves.
+    pub(crate) fn served(&self, shard: Shard) -> Option<&Hold> {
+        self.shards[shard.index()]
+            .as_ref()
+            .filter(|hold| hold.tenure.as_ref().is_some_and(|it| !it.is_over()))
+    }
+
+    /// The leader epoch of a log that this broker serves.
+    pub(crate) fn epoch(&self, log: LogId) -> Option<LeaderEpoch> {
+        self.served(Shard::of_log(log)).map(|hold| hold.epoch)
+    }
+
+    pub(crate) fn served_shards(&self) -> ShardSet {
+        Shard::all().filter(|shard| self.served(*shard).is_some()).collect()
+    }
+
+    /// Registers an object, so that it is dropped when no run lies in it.
+    pub(crate) fn add_object(&mut self, row: &ObjectRow) {
+        let ObjectRow { level, size, written_at, .. } = *row;
+        let stored = Stored { level, is_inline: row.body.is_some(), size, written_at, runs: 0 };
+        self.objects.entry(row.id).or_insert(stored);
+    }
+
+    /// Counts a run that a log has gained.
+    pub(crate) fn count_run(&mut self, placed: &Placed) {
+        self.runs += 1;
+        self.objects.entry(placed.object).and_modify(|object| object.runs += 1);
+    }
+
+    /// Counts runs that a log has lost.
+    pub(crate) fn uncount_runs(&mut self, runs: impl IntoIterator<Item = Placed>) {
+        for placed in runs {
+            self.runs -= 1;
+            self.objects.entry(placed.object).and_modify(|object| object.runs -= 1);
+        }
+    }
+
+    /// Drops a log from memory, and fails its appends.
+    pub(crate) fn drop_log(&mut self, log: LogId, error: &AppendError) {
+        self.producers.forget_log(log);
+        self.copies.forget(log);
+        let Some(content) = self.logs.remove(&log) else { return };
+        self.uncount_runs(content.runs);
+        for (_, answer) in content.answers {
+            self.outbox.answer(answer.reply, Err(error.clone()));
+        }
+        for append in content.parked {
+            self.intake.pending_bytes -= append.memory();
+            self.refuse(append, error.clone());
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! The storage traits over a cluster's database and bucket.
+
+use std::{
+    fmt, io,
+    pin::Pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use ottla_records::{LeaderEpoch, LogId, Offset};
+use ottla_storage::{
+    Admission, AppendError, Appender, CleanerPace, Cluster, ClusterCall, ClusterView, DataDir,
+    DeliveryReceiver, GroupStore, Log, LogSettings, OffsetStore, PRODUCER_BYTES, PendingOffsets, Produced,
+    ProducerEntry, SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
+    StorageMetrics, Tenure, Ticket, TopicStore, TransactionStore, Versions,
+};
+use tokio::{
+    sync::{oneshot, watch},
+    time::{sleep, timeout},
+};
+
+use crate::{
+    content::RUN_BYTES,
+    log::ClusterLog,
+    membership::{self, JoinError},
+    meta::{Condition, Lost},
+    options::{Options, World},
+    shared::{Course, Life, Opened, Shared},
+    upkeep,
+};
+
+/// How long a start waits for the broker's shards. Clients can come earlier, and are told to wait.
+const SETTLE_MAX: Duration = Duration::from_secs(5);
+/// How long a broker tries to hand over its shards before it stops, and how long it then waits for their new owners.
+const HANDOVER_MAX: Duration = Duration::from_secs(10);
+const SUCCESSORS_MAX: Duration = Duration::from_secs(1);
+
+/// The stores of everything but logs. All brokers of a cluster share them.
+pub trait StateStores: Send + Sync + 'static {
+    /// See [`Storage::Topics`].
+    type Topics: TopicStore;
+    /// See [`Storage::Groups`].
+    type Groups: GroupStore + OffsetStore + TransactionStore;
+    /// See [`Storage::Settings`].
+    type Settings: SettingStore;
+    /// See [`Storage::Security`].
+    type Security: SecurityStore;
+
+    /// The four stores.
+    fn stores(&self) -> (&Self::Topics, &Self::Groups, &Self::Settings, &Self::Security);
+}
+
+/// One broker's [`Storage`] in a cluster.
+pub struct ClusterStorage<T> {
+    shared: Arc<Shared>,
+    stores: T,
+}
+
+impl<T: StateStores> ClusterStorage<T> {
+    /// Joins the cluster, and waits a moment for this broker's shards.
+    ///
+    /// # Errors
+    /// See [`JoinError`].
+    pub async fn open(world: World, stores: T, options: Options) -> Result<Self, JoinError> {
+        let shared = Arc::new(Shared::new(world, options));
+        let (started, outcome) = oneshot::channel();
+        (shared.world.spawn)(Box::pin(membership::live(shared.clone(), started)));
+        outcome.await.unwrap_or_else(|_| Err(Lost("the storage's task has ended".into()).into()))?;
+        let _ = timeout(SETTLE_MAX, shared.poll_until(Shared::has_its_shards)).await;
+        Ok(Self { shared, stores })
+    }
+}
+
+impl Shared {
+    async fn poll_until(&self, condition: impl Fn(&Self) -> bool) {
+        while !condition(self) {
+            sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Whether the broker serves its share, and its view shows that.
+    fn has_its_shards(&self) -> bool {
+        let (view, me) = (self.view.borrow().clone(), self.options.node.id);
+        let state = self.state.lock();
+        let is_mine = |shard: &Shard| state.served(*shard).is_some() && view.leader(*shard).node == Some(me);
+        Shard::all().filter(is_mine).count() >= ottla_storage::SHARDS / view.nodes.len().max(1)
+    }
+
+    /// Whether every shard has an owner, or no broker wants any.
+    fn has_successors(&self) -> bool {
+        let Some(life) = self.state.lock().life.clone() else { return true };
+        let roster = life.roster.borrow();
+        roster.shards.iter().all(|(owner, _)| owner.is_some_and(|owner| owner != life.id))
+            || roster.brokers.iter().all(|row| row.condition == Condition::Stopping)
+    }
+
+    fn call<T: Send + 'static, C>(&self, call: impl FnOnce(Arc<Life>) -> C) -> ClusterCall<T>
+    where
+        C: Future<Output = Result<T, StateStoreError>> + Send + 'static,
+    {
+        let life = self.state.lock().life.clone();
+        match life {
+            Some(life) => Box::pin(call(life)),
+            None => {
+                Box::pin(async { Err(StateStoreError::Failed("the broker has no connection to it".into())) })
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster").field("node", &self.options.node.id).finish_non_exhaustive()
+    }
+}
+
+impl Cluster for Shared {
+    fn view(&self) -> Arc<ClusterView> {
+        self.view.borrow().clone()
+    }
+
+    fn changes(&self) -> watch::Receiver<Arc<ClusterView>> {
+        self.view.subscribe()
+    }
+
+    fn epoch(&self, shard: Shard) -> Option<LeaderEpoch> {
+        self.state.lock().served(shard).map(|hold| hold.epoch)
+    }
+
+    fn tenure(&self, shard: Shard) -> Option<Tenure> {
+        self.state.lock().served(shard)?.tenure.clone()
+    }
+
+    fn versions(&self) -> ClusterCall<Versions> {
+        self.call(async |life| {
+            Ok(Versions { life: life.id.0.cast_unsigned(), ..life.meta.versions().await? })
+        })
+    }
+
+    fn has_pending_markers(&self, transaction: &str) -> ClusterCall<bool> {
+        let transaction = transaction.to_owned();
+        // Some of them may be for this broker's logs.
+        self.to_verify.notify_one();
+        self.call(async move |life| Ok(life.meta.has_pending_markers(&transaction).await?))
+    }
+
+    fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission> {
+        self.call(|life| life.meta.add_pending_offsets(offsets))
+    }
+
+    fn leave(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async {
+            if self.course.send_if_modified(|course| advance(course, Course::Leaving)) {
+                self.to_beat.notify_one();
+                let released =
+                    self.wait_for(|state| state.life.is_none() || state.shards.iter().all(Option::is_none));
+                let _ = timeout(HANDOVER_MAX, released).await;
+                let _ = timeout(SUCCESSORS_MAX, self.poll_until(Self::has_successors)).await;
+            }
+        })
+    }
+}
+
+/// Moves the course forward. Returns whether it has changed.
+fn advance(course: &mut Course, to: Course) -> bool {
+    std::mem::replace(course, to.max(*course)) < to
+}
+
+impl<T: StateStores> Storage for ClusterStorage<T> {
+    type Log = ClusterLog;
+    type Appender = ClusterAppender;
+    type Topics = T::Topics;
+    type Groups = T::Groups;
+    type Settings = T::Settings;
+    type Security = T::Security;
+
+    fn topics(&self) -> &T::Topics {
+        self.stores.stores().0
+    }
+
+    fn groups(&self) -> &T::Groups {
+        self.stores.stores().1
+    }
+
+    fn settings(&self) -> &T::Settings {
+        self.stores.stores().2
+    }
+
+    fn security(&self) -> &T::Security {
+        self.stores.stores().3
+    }
+
+    fn leader_epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(0)
+    }
+
+    fn cluster(&self) -> Option<&dyn Cluster> {
+        Some(&*self.shared)
+    }
+
+    fn data_dir(&self) -> io::Result<DataDir> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "a broker of a cluster has no data directory"))
+    }
+
+    fn metrics(&self) -> StorageMetrics {
+        let (cached, state) = (self.shared.cache.bytes(), self.shared.state.lock());
+        StorageMetrics {
+            memory: StorageMemory {
+                records: state.intake.pending_bytes + cached + state.runs * RUN_BYTES,
+                producers: state.producers.len() * PRODUCER_BYTES / 2,
+                ..StorageMemory::default()
+            },
+            wal_commits: state.commit_times.clone(),
+            forgotten_producers: state.forgotten_producers,
+            ..StorageMetrics::default()
+        }
+    }
+
+    fn appender(&self) -> (ClusterAppender, DeliveryReceiver) {
+        let (number, deliveries) = self.shared.state.lock().outbox.add_appender();
+        (ClusterAppender { number, shared: self.shared.clone() }, deliveries)
+    }
+
+    fn append_marker(&self, log: &Arc<ClusterLog>, marker: Produced) -> Ticket {
+        self.shared.append(None, log.id(), Some(&log.opened), &marker)
+    }
+
+    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<ClusterLog> {
+        let opened = Arc::new(Opened {
+            id,
+            settings: settings.into(),
+            traffic: Default::default(),
+            watchers: 0.into(),
+            is_deleted: false.into(),
+        });
+        self.shared.state.lock().opened.insert(id, opened.clone());
+        Arc::new(ClusterLog { shared: self.shared.clone(), opened })
+    }
+
+    /// Every broker calls this when it learns of the deletion. The rows went when the topic was marked.
+    fn delete_log(
+        &self,
+        log: &Arc<ClusterLog>,
+    ) -> impl Future<Output = Result<(), StorageError>> + Send + 'static {
+        let mut state = self.shared.state.lock();
+        log.opened.is_deleted.store(true, Ordering::SeqCst);
+        state.opened.remove(&log.id());
+        state.drop_log(log.id(), &AppendError::Deleted);
+        state.outbox.wake_watchers(&log.opened);
+        state.outbox.send();
+        self.shared.progress.notify_waiters();
+        async { Ok(()) }
+    }
+
+    fn producers(&self, log: &Arc<ClusterLog>) -> impl Future<Output = Vec<ProducerEntry>> + Send + 'static {
+        std::future::ready(self.shared.state.lock().producers.entries(log.id(), None, usize::MAX))
+    }
+
+    fn set_producer_expiration(&self, age: Duration) {
+        self.shared.state.lock().producer_expiration = age;
+    }
+
+    /// Logs are not compacted in a cluster.
+    fn set_cleaner_pace(&self, _pace: CleanerPace) {}
+
+    fn delete_records(
+        &self,
+        log: &Arc<ClusterLog>,
+        offset: Offset,
+    ) -> impl Future<Output = Result<Offset, AppendError>> + Send + 'static {
+        let log = log.clone();
+        let deleted = self.shared.spawn(async move {
+            if log.is_deleted() {
+                return Err(AppendError::Deleted);
+            }
+            upkeep::delete_records(&log.shared, log.id(), offset).await
+        });
+        async { deleted.await.unwrap_or(Err(AppendError::Moved)) }
+    }
+
+    async fn close(&self) -> Result<(), StorageError> {
+        self.shared.leave().await;
+        self.shared.course.send_if_modified(|course| advance(course, Course::Closing));
+        let _ = self.shared.course.subscribe().wait_for(|course| *course == Course::Closed).await;
+        Ok(())
+    }
+}
+
+impl<T> Drop for ClusterStorage<T> {
+    fn drop(&mut self) {
+        self.shared.course.send_if_modified(|course| advance(course, Course::Closing));
+    }
+}
+
+impl<T> fmt::Debug for ClusterStorage<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.shared.fmt(f)
+    }
+}
+
+/// The interface through which a thread appends to a [`ClusterStorage`].
+#[derive(Debug)]
+pub struct ClusterAppender {
+    number: usize,
+    shared: Arc<Shared>,
+}
+
+impl Appender for ClusterAppender {
+    type Log = ClusterLog;
+
+    fn number(&self) -> usize {
+        self.number
+    }
+
+    /// While the bucket fails, nobody waits: large batches are refused, and small ones need little memory.
+    async fn ready(&self, bytes: usize) {
+        let Shared { limits, bucket, .. } = &*self.shared;
+        let has_room = |state: &crate::shared::StorageState| {
+            let pending = state.intake.pending_bytes;
+            ((pending == 0 || pending + bytes <= limits.pending) && state.runs < limits.runs)
+                || bucket.is_failing()
+        };
+        self.shared.wait_for(has_room).await;
+    }
+
+    fn append(&self, log: &Arc<ClusterLog>, batch: Produced) -> Ticket {
+        self.shared.append(Some(self.number), log.id(), Some(&log.opened), &batch)
+    }
+}

@@ -1,0 +1,210 @@
+//! Copies runs into a new object, and makes that the place of their batches. Merging never changes a batch.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    ops::Range,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use ottla_records::{LogId, TimestampMs, crc::crc32c};
+use ottla_storage::{PRODUCER_BYTES, Shard};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    plan::{Job, Planner},
+    save::{Addition, Snapshot, drop_unused, save},
+};
+use crate::{
+    content::{Placed, RUN_BYTES},
+    format::Directory,
+    log::fetch::FetchError,
+    meta::{Lost, ObjectRow, SegmentRow},
+    objects::ObjectId,
+    shared::{Life, Shared},
+};
+
+/// The pause when there is nothing to merge, and when the index is filling up.
+const IDLE_PAUSE: Duration = Duration::from_millis(500);
+const TIGHT_PAUSE: Duration = Duration::from_millis(50);
+/// Runs of one object come in one download if at most this much lies between them, and it stays within the second size.
+const GAP_MAX: usize = 64 << 10;
+const DOWNLOAD_MAX: usize = 1 << 20;
+/// How many downloads run at a time for one job.
+const DOWNLOADS: usize = 32;
+/// For how long a damaged run is left out of merges.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(600);
+
+/// The runs of one object that come in one download.
+struct Download {
+    first: Placed,
+    range: Range<usize>,
+    /// Each run with its position in the new object.
+    runs: Vec<(Placed, usize)>,
+}
+
+/// Merges whatever is due.
+pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+    let mut planner = Planner::default();
+    // A damaged object must not keep the others from being merged.
+    let (mut damaged, mut damaged_at) = (BTreeSet::new(), Instant::now());
+    loop {
+        drop_unused(shared, life).await?;
+        if damaged_at.elapsed() > DAMAGE_PAUSE {
+            damaged.clear();
+        }
+        let (mut jobs, is_tight) = {
+            let mut state = shared.state.lock();
+            let age_max = i64::try_from(state.producer_expiration.as_millis()).unwrap_or(i64::MAX);
+            state.producers.expire(shared.world.clock.wall(), age_max);
+            let index_bytes = state.runs * RUN_BYTES + state.producers.len() * PRODUCER_BYTES / 2;
+            shared.cache.set_size(shared.limits.cache.saturating_sub(index_bytes));
+            let jobs = if shared.bucket.is_failing() { Vec::new() } else { planner.plan(shared, &state) };
+            (jobs, state.runs > shared.limits.runs / 4)
+        };
+        for job in &mut jobs {
+            let is_intact = |(_, placed): &(LogId, Placed)| !damaged.contains(&placed.object);
+            if job.is_segment {
+                job.runs.truncate(job.runs.iter().take_while(|run| is_intact(run)).count());
+            }
+            job.runs.retain(is_intact);
+        }
+        let merges = Vec::from_iter(jobs.into_iter().map(|job| merge(shared, life, job)));
+        let mut outcomes = stream::iter(merges).buffer_unordered(shared.limits.merges);
+        let mut has_merged = false;
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
+                Ok(is_saved) => has_merged |= is_saved,
+                Err(FetchError::Lost(lost)) => return Err(lost),
+                Err(error @ FetchError::Invalid(object, _)) => {
+                    tracing::error!("records cannot be merged: {error}");
+                    damaged.insert(object);
+                    damaged_at = Instant::now();
+                }
+                Err(FetchError::Bucket(_)) => {}
+            }
+        }
+        if !has_merged {
+            sleep(if is_tight { TIGHT_PAUSE } else { IDLE_PAUSE }).await;
+        }
+    }
+}
+
+/// Runs a job. Returns whether its object was saved.
+async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchError> {
+    let (mut runs, mut logs, mut written_at) = (job.runs, Vec::<Snapshot>::new(), shared.world.clock.wall());
+    let mut directory = Directory::default();
+    {
+        // Earlier jobs of the plan took time. Meanwhile, logs may have moved, or have dropped runs.
+        let state = shared.state.lock();
+        runs.retain(|(log, placed)| {
+            let is_there = |content: &crate::content::Content| {
+                content.runs_after(placed.run.base).next() == Some(placed)
+            };
+            state.epoch(*log).is_some() && state.logs.get(log).is_some_and(is_there)
+        });
+        for (log, placed) in &runs {
+            if logs.last().is_none_or(|last| last.row.id != *log) {
+                logs.extend(Snapshot::of(&state, *log));
+            }
+            written_at =
+                state.objects.get(&placed.object).map_or(written_at, |it| it.written_at.min(written_at));
+        }
+        if let (true, Some((log, last))) = (job.is_segment, runs.last()) {
+            let aborted = state.logs.get(log).into_iter().flat_map(|content| &content.aborted);
+            directory.aborted.extend(aborted.take_while(|aborted| aborted.last < last.run.next));
+        }
+    }
+    let (Some(&(log, first)), Some(&(_, last))) = (runs.first(), runs.last()) else { return Ok(false) };
+    let bytes = gather(shared, life, &runs).await?;
+    for (log, placed) in &runs {
+        let at = directory.size() as usize;
+        directory.push(*log, placed.run, &bytes[at..at + placed.run.len as usize]);
+    }
+    let (id, encoded, size) = (life.new_object(), directory.encode(), directory.size());
+    shared.bucket.put(id, [bytes].into_iter(), &encoded).await;
+
+    let directory_len = encoded.len() as u32;
+    let addition = if job.is_segment {
+        logs.iter_mut().for_each(|log| log.row.cut = last.run.next);
+        Addition::Segment(SegmentRow {
+            log,
+            base: first.run.base,
+            end: last.run.next,
+            object: id,
+            size,
+            directory_len,
+            max_time: runs.iter().map(|(_, placed)| placed.run.max_time).max().unwrap_or(TimestampMs::NONE),
+            written_at: shared.world.clock.wall(),
+            has_aborted: !directory.aborted.is_empty(),
+        })
+    } else {
+        let level = first.level.saturating_add(1);
+        let shards = logs.iter().map(|log| Shard::of_log(log.row.id)).collect();
+        let row = ObjectRow {
+            id,
+            level,
+            size,
+            written_at,
+            shards,
+            directory_len,
+            directory: Some(encoded),
+            body: None,
+        };
+        Addition::Merged(row, directory)
+    };
+    let is_saved = save(shared, life, logs, Some(addition)).await?;
+    if !is_saved {
+        life.meta.bury(vec![id]).await?;
+    }
+    Ok(is_saved)
+}
+
+/// The checked bytes of these runs, one after the other.
+async fn gather(shared: &Shared, life: &Life, runs: &[(LogId, Placed)]) -> Result<Bytes, FetchError> {
+    let mut bytes = vec![0; runs.iter().map(|(_, placed)| placed.run.len as usize).sum()];
+    let mut missing: BTreeMap<(ObjectId, u32), (Placed, usize)> = BTreeMap::new();
+    let mut at = 0;
+    for (_, placed) in runs {
+        match shared.cache.run(placed) {
+            Some(run) => bytes[at..at + run.len()].copy_from_slice(&run),
+            None => drop(missing.insert((placed.object, placed.run.at), (*placed, at))),
+        }
+        at += placed.run.len as usize;
+    }
+    let mut downloads: Vec<Download> = Vec::new();
+    for (placed, at) in missing.into_values() {
+        let range = placed.run.range();
+        match downloads.last_mut() {
+            Some(last)
+                if last.first.object == placed.object
+                    && range.start <= last.range.end + GAP_MAX
+                    && range.end <= last.range.start + DOWNLOAD_MAX =>
+            {
+                last.range.end = range.end;
+                last.runs.push((placed, at));
+            }
+            _ => downloads.push(Download { first: placed, range, runs: vec![(placed, at)] }),
+        }
+    }
+    let downloads = downloads.into_iter().map(|download| async move {
+        let memory = shared.bucket.reserve(download.range.len()).await;
+        let Placed { object, is_inline, .. } = download.first;
+        let part = shared.download(life, object, is_inline, download.range.clone()).await;
+        (download, part, memory)
+    });
+    let mut parts = stream::iter(Vec::from_iter(downloads)).buffer_unordered(DOWNLOADS);
+    while let Some((download, part, _memory)) = parts.next().await {
+        let part = part?;
+        for (placed, at) in download.runs {
+            let run = &part[placed.run.at as usize - download.range.start..][..placed.run.len as usize];
+            if crc32c(run) != placed.run.crc {
+                return Err(FetchError::damaged(&placed));
+            }
+            bytes[at..at + run.len()].copy_from_slice(run);
+        }
+    }
+    Ok(bytes.into())
+}

@@ -1,0 +1,250 @@
+//! Chooses the runs to merge. Merging has three purposes, and each has a rule.
+//!
+//! | rule | takes | so that |
+//! |---|---|---|
+//! | cut | a log's first runs, when they are large or old | its records are in objects of their own, and not in memory's index |
+//! | sort | the short runs of the oldest fresh objects | rows with batches leave the database, and readers need few downloads |
+//! | join | short runs of one higher level | slow logs need few entries in the index |
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ottla_records::{LogId, TimestampMs};
+
+use crate::{
+    content::{Content, Placed},
+    format::Run,
+    objects::ObjectId,
+    shared::{Shared, StorageState, Stored},
+};
+
+/// Shorter runs gain from being joined.
+const SHORT: u32 = Run::LEN_MAX / 2;
+/// Consumers that keep up read younger objects from the cache, where merged ones are not.
+const SETTLED: Duration = Duration::from_secs(2);
+/// A fresh object is merged after this long, and a run becomes part of a segment after this long.
+const SORT_AGE: Duration = Duration::from_secs(600);
+const CUT_AGE: Duration = Duration::from_secs(6 * 3600);
+/// Objects in rows are merged when they have this size together, or are this many times as many as uploads would be.
+const INLINE_BYTES: u64 = 8 << 20;
+const INLINE_FACTOR: usize = 32;
+/// A level is joined when its logs have this many short runs on average.
+const JOIN_RUNS: usize = 16;
+/// A log is cut when it has this many aborted transactions, because its row lists them.
+const ABORTED_MAX: usize = 1000;
+/// The most jobs in a plan, and the most logs in a job. A job's change writes a row for each log.
+const JOBS_MAX: usize = 64;
+const JOB_LOGS_MAX: usize = 4096;
+
+/// The runs for one new object, sorted by log and offset.
+#[derive(Debug, Default)]
+pub(super) struct Job {
+    pub(super) runs: Vec<(LogId, Placed)>,
+    pub(super) bytes: usize,
+    /// Whether they are the first runs of one log, and become a segment.
+    pub(super) is_segment: bool,
+}
+
+/// Makes plans. No run is in two jobs of a plan.
+#[derive(Default)]
+pub(super) struct Planner {
+    /// The level that is being joined, and the log at which that continues.
+    joining: Option<(u8, LogId)>,
+    /// The log at which the search for cuts continues, so that each has its turn.
+    cutting: Option<LogId>,
+    /// The rule that had the last turn.
+    turn: usize,
+}
+
+/// What the rules look at.
+struct Scene<'a> {
+    shared: &'a Shared,
+    state: &'a StorageState,
+    now: TimestampMs,
+    /// Whether the index is half full. The rules then act earlier.
+    is_tight: bool,
+}
+
+impl Planner {
+    /// The next jobs. The rules take turns.
+    pub(super) fn plan(&mut self, shared: &Shared, state: &StorageState) -> Vec<Job> {
+        let scene = Scene {
+            shared,
+            state,
+            now: shared.world.clock.wall(),
+            is_tight: state.runs > shared.limits.runs / 2,
+        };
+        for _ in 0..3 {
+            self.turn = (self.turn + 1) % 3;
+            let jobs = match self.turn {
+                0 => scene.sort(),
+                1 => self.cut(&scene, false),
+                _ => self.join(&scene),
+            };
+            if !jobs.is_empty() {
+                return jobs;
+            }
+        }
+        // Only segments leave the index.
+        if scene.is_tight { self.cut(&scene, true) } else { Vec::new() }
+    }
+
+    fn cut(&mut self, scene: &Scene<'_>, is_forced: bool) -> Vec<Job> {
+        let (from, size) = (self.cutting.take().unwrap_or(LogId(0)), scene.shared.limits.merged);
+        let average = scene.state.runs / scene.state.logs.len().max(1);
+        let mut jobs = Vec::new();
+        for (log, content) in scene.logs(from).chain(scene.logs(LogId(0)).take_while(|(log, _)| *log < from))
+        {
+            let Some(first) = content.runs.front() else { continue };
+            let is_due = content.run_bytes >= size as u64
+                || content.aborted.len() >= ABORTED_MAX
+                || scene.is_older(first.object, CUT_AGE)
+                || (is_forced && content.runs.len() >= average);
+            // A gap means that rows were lost. A segment would hide that.
+            if !is_due || first.run.base > content.cut.max(content.start) {
+                continue;
+            }
+            if jobs.len() == JOBS_MAX {
+                self.cutting = Some(log);
+                break;
+            }
+            let mut job = Job { is_segment: true, ..Job::default() };
+            for placed in &content.runs {
+                let follows = job.runs.last().is_none_or(|(_, last)| last.run.next == placed.run.base);
+                if !follows || !job.add(log, placed, size) {
+                    break;
+                }
+            }
+            jobs.push(job);
+        }
+        jobs
+    }
+
+    fn join(&mut self, scene: &Scene<'_>) -> Vec<Job> {
+        let Some((level, from)) = self.joining.take().or_else(|| Some((scene.crowded_level()?, LogId(0))))
+        else {
+            return Vec::new();
+        };
+        let runs = scene
+            .logs(from)
+            .flat_map(|(log, content)| joinable(content, level).map(move |placed| (log, placed)));
+        let (jobs, rest) = pack(runs, scene.shared.limits.merged);
+        self.joining = rest.map(|log| (level, log));
+        jobs
+    }
+}
+
+impl Scene<'_> {
+    /// The logs that this broker serves, from this one on.
+    fn logs(&self, from: LogId) -> impl Iterator<Item = (LogId, &Content)> {
+        let logs = self.state.logs.range(from..).map(|(log, content)| (*log, content));
+        logs.filter(|(log, content)| !content.runs.is_empty() && self.state.epoch(*log).is_some())
+    }
+
+    fn is_older(&self, object: ObjectId, age: Duration) -> bool {
+        self.state.objects.get(&object).is_some_and(|object| self.has_age(object, age))
+    }
+
+    /// An object from the future counts as old, because the clock may have been set back.
+    fn has_age(&self, object: &Stored, age: Duration) -> bool {
+        u128::from(self.now.0.abs_diff(object.written_at.0)) >= age.as_millis()
+    }
+
+    fn sort(&self) -> Vec<Job> {
+        let is_settled =
+            |object: &Stored| object.level == 0 && (self.is_tight || self.has_age(object, SETTLED));
+        let needs_sort = |placed: &Placed| {
+            placed.is_inline || placed.run.len < SHORT || self.is_older(placed.object, SORT_AGE)
+        };
+        let fresh = || {
+            let runs =
+                self.logs(LogId(0)).flat_map(|(log, content)| content.runs.iter().map(move |it| (log, it)));
+            runs.filter(|(_, placed)| placed.level == 0 && needs_sort(placed))
+        };
+        let mut objects: BTreeMap<ObjectId, &Stored> = BTreeMap::new();
+        for (_, placed) in fresh() {
+            objects.extend(
+                self.state
+                    .objects
+                    .get(&placed.object)
+                    .filter(|it| is_settled(it))
+                    .map(|it| (placed.object, it)),
+            );
+        }
+        let mut oldest = Vec::from_iter(objects);
+        oldest.sort_by_key(|(id, object)| (object.written_at, *id));
+
+        let most = self.shared.options.merge_objects;
+        let (mut uploads, mut rows, mut row_bytes) = (0, 0, 0);
+        let full_at = oldest.iter().position(|(_, object)| {
+            if object.is_inline {
+                (rows, row_bytes) = (rows + 1, row_bytes + u64::from(object.size));
+            } else {
+                uploads += 1;
+            }
+            uploads >= most || rows >= most * INLINE_FACTOR || row_bytes >= INLINE_BYTES
+        });
+        let is_old = oldest.first().is_some_and(|(_, object)| self.has_age(object, SORT_AGE));
+        if full_at.is_none() && !is_old && !(self.is_tight && oldest.len() > 1) {
+            return Vec::new();
+        }
+        oldest.truncate(full_at.map_or(usize::MAX, |at| at + 1));
+        let chosen: BTreeMap<_, _> = oldest.into_iter().collect();
+        pack(fresh().filter(|(_, placed)| chosen.contains_key(&placed.object)), self.shared.limits.merged).0
+    }
+
+    /// The lowest level whose short runs are worth joining.
+    fn crowded_level(&self) -> Option<u8> {
+        // For each level, the number of joinable runs, and of their logs.
+        let mut levels: BTreeMap<u8, (usize, usize)> = BTreeMap::new();
+        for (_, content) in self.logs(LogId(0)) {
+            let top = content.runs.iter().map(|placed| placed.level).max().unwrap_or(0);
+            for level in 1..=top {
+                let count = joinable(content, level).count();
+                let (runs, logs) = levels.entry(level).or_default();
+                (*runs, *logs) = (*runs + count, *logs + usize::from(count > 0));
+            }
+        }
+        let least = if self.is_tight { 2 } else { JOIN_RUNS.min(self.shared.options.merge_objects) };
+        levels
+            .into_iter()
+            .find(|(_, (runs, logs))| *runs > 0 && *runs >= logs * least)
+            .map(|(level, _)| level)
+    }
+}
+
+/// The short runs of a level that have such a neighbour.
+fn joinable(content: &Content, level: u8) -> impl Iterator<Item = &Placed> {
+    let is_short =
+        move |at: usize| content.runs.get(at).is_some_and(|it| it.level == level && it.run.len < SHORT);
+    let has_neighbour = move |at: usize| is_short(at + 1) || is_short(at.wrapping_sub(1));
+    (0..content.runs.len()).filter(move |at| is_short(*at) && has_neighbour(*at)).map(|at| &content.runs[at])
+}
+
+/// Divides runs into jobs of this size. Also returns the log of the first run that did not fit into the plan.
+fn pack<'a>(runs: impl Iterator<Item = (LogId, &'a Placed)>, size: usize) -> (Vec<Job>, Option<LogId>) {
+    let (mut jobs, mut logs) = (Vec::<Job>::new(), 0);
+    for (log, placed) in runs {
+        let is_new_log = jobs.last().and_then(|job| job.runs.last()).is_none_or(|(last, _)| *last != log);
+        logs += usize::from(is_new_log);
+        if logs > JOB_LOGS_MAX || !jobs.last_mut().is_some_and(|job| job.add(log, placed, size)) {
+            if jobs.len() == JOBS_MAX {
+                return (jobs, Some(log));
+            }
+            jobs.push(Job { runs: vec![(log, *placed)], bytes: placed.run.len as usize, is_segment: false });
+            logs = 1;
+        }
+    }
+    (jobs, None)
+}
+
+impl Job {
+    /// Adds a run if the job is empty, or stays within this size.
+    fn add(&mut self, log: LogId, placed: &Placed, size: usize) -> bool {
+        let fits = self.runs.is_empty() || self.bytes + placed.run.len as usize <= size;
+        if fits {
+            self.runs.push((log, *placed));
+            self.bytes += placed.run.len as usize;
+        }
+        fits
+    }
+}

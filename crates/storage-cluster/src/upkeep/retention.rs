@@ -1,0 +1,135 @@
+//! Deletes old records by moving the start of their log. Segments and runs before the start are then dropped.
+
+use std::{convert::Infallible, time::Duration};
+
+use ottla_records::{LogId, Offset, TimestampMs};
+use ottla_storage::{AppendError, LogSettings};
+use tokio::time::sleep;
+
+use super::save::{Snapshot, save};
+use crate::{
+    content::Content,
+    meta::{Lost, SegmentQuery},
+    shared::{Life, Shared},
+};
+
+/// How many logs one round looks at, and how many segments of each.
+const LOGS_AT_ONCE: usize = 250;
+const SEGMENTS_AT_ONCE: usize = 4;
+
+/// Decides what a log may lose, from its oldest records on.
+struct Limit {
+    /// Older records go.
+    time: Option<TimestampMs>,
+    /// So many bytes may go.
+    excess: Option<u64>,
+    start: Offset,
+}
+
+impl Limit {
+    fn new(content: &Content, settings: &LogSettings, now: TimestampMs) -> Self {
+        let millis = |age: Duration| i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+        Self {
+            time: settings.retention_age.map(|age| TimestampMs(now.0.saturating_sub(millis(age)))),
+            excess: settings
+                .retention_bytes
+                .and_then(|kept| (content.segment_bytes + content.run_bytes).checked_sub(kept)),
+            start: content.start,
+        }
+    }
+
+    /// Moves the start to the end of a segment or run, if that may go.
+    fn pass(&mut self, end: Offset, size: u32, newest: Option<TimestampMs>) -> bool {
+        let excess = self.excess.and_then(|excess| excess.checked_sub(size.into()));
+        let goes = excess.is_some() || newest.zip(self.time).is_some_and(|(newest, limit)| newest < limit);
+        if goes {
+            (self.start, self.excess) = (self.start.max(end), excess);
+        }
+        goes
+    }
+}
+
+/// Applies the retention settings of all logs that this broker serves, again and again.
+pub(super) async fn keep_retention(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+    loop {
+        sleep(shared.options.retention_interval).await;
+        let mut logs = Vec::from_iter(shared.state.lock().logs.keys().copied());
+        while !logs.is_empty() {
+            let some = logs.split_off(logs.len().saturating_sub(LOGS_AT_ONCE));
+            logs.extend(expire(shared, life, &some).await?);
+        }
+    }
+}
+
+/// Deletes expired records of these logs. Returns those that may have more.
+async fn expire(shared: &Shared, life: &Life, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
+    let now = shared.world.clock.wall();
+    let (mut limits, mut queries) = (Vec::new(), Vec::new());
+    {
+        let state = shared.state.lock();
+        for log in logs {
+            let Some((content, opened)) = state.logs.get(log).zip(state.opened.get(log)) else { continue };
+            let limit = Limit::new(content, &opened.settings.lock(), now);
+            if content.start < content.end && (limit.time.is_some() || limit.excess.is_some()) {
+                queries
+                    .extend((content.start < content.cut).then(|| SegmentQuery::after(*log, content.start)));
+                limits.push((*log, limit));
+            }
+        }
+    }
+    let segments =
+        if queries.is_empty() { Vec::new() } else { life.meta.segments(&queries, SEGMENTS_AT_ONCE).await? };
+    let mut snapshots = Vec::new();
+    {
+        let state = shared.state.lock();
+        for (log, mut limit) in limits {
+            let Some(content) = state.logs.get(&log) else { continue };
+            // Records without a timestamp expire by the time of their segment.
+            let newest = |time: TimestampMs| (time.0 >= 0).then_some(time);
+            let _ = (segments.iter().filter(|row| row.log == log))
+                .all(|row| limit.pass(row.end, row.size, newest(row.max_time).or(Some(row.written_at))));
+            if limit.start >= content.cut {
+                let _ = content
+                    .runs
+                    .iter()
+                    .all(|it| limit.pass(it.run.next, it.run.len, newest(it.run.max_time)));
+            }
+            if limit.start > content.start {
+                let mut snapshot = Snapshot::of(&state, log);
+                snapshot.iter_mut().for_each(|snapshot| snapshot.row.start = limit.start);
+                snapshots.extend(snapshot);
+            }
+        }
+    }
+    let in_segments = snapshots.iter().filter(|snapshot| snapshot.row.start < snapshot.row.cut);
+    let unfinished = in_segments.map(|snapshot| snapshot.row.id).collect();
+    let is_saved = !snapshots.is_empty() && save(shared, life, snapshots, None).await?;
+    Ok(if is_saved { unfinished } else { Vec::new() })
+}
+
+/// See [`Storage::delete_records`](ottla_storage::Storage::delete_records).
+pub(crate) async fn delete_records(
+    shared: &Shared,
+    log: LogId,
+    offset: Offset,
+) -> Result<Offset, AppendError> {
+    let (life, snapshot) = {
+        let state = shared.state.lock();
+        (state.epoch(log).and(state.life.clone()).ok_or(AppendError::Moved)?, Snapshot::of(&state, log))
+    };
+    let Some(mut snapshot) = snapshot else { return Ok(Offset::ZERO) };
+    let (before, start) = (snapshot.row.start, offset.clamp(snapshot.row.start, snapshot.row.state_end));
+    snapshot.row.start = start;
+    if start == before {
+        return Ok(start);
+    }
+    match save(shared, &life, vec![snapshot], None).await {
+        Ok(true) => Ok(start),
+        Ok(false) => Err(AppendError::Moved),
+        Err(_) => {
+            // The row may differ from the memory now, so the life must end.
+            life.meta.close();
+            Err(AppendError::Moved)
+        }
+    }
+}

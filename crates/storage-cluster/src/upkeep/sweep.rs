@@ -1,0 +1,75 @@
+//! Deletes objects from the bucket when no row has named them for a while. One broker does this for the cluster: the owner
+//! of the first shard. It does no harm if two do.
+
+use std::{convert::Infallible, time::Duration};
+
+use ottla_records::LogId;
+use tokio::time::sleep;
+
+use crate::{
+    meta::Lost,
+    objects::{LifeId, ObjectId},
+    shared::{Life, Shared},
+};
+
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// After this many failed attempts, a step waits for the next round.
+const ATTEMPTS: usize = 2;
+
+/// Deletes what is due, again and again.
+pub(super) async fn keep_sweeping(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+    let delay = shared.options.deletion_delay;
+    // The life whose objects are being listed, with the last key so far.
+    let mut listing = None;
+    loop {
+        let mut has_more = false;
+        if shared.state.lock().epoch(LogId(0)).is_some() {
+            has_more = life.meta.purge().await? | delete_dead(shared, life).await?;
+            if listing.is_none() {
+                listing = life.meta.unswept_life(delay).await?.map(|ended| (ended, None));
+            }
+            has_more |= find_orphans(shared, life, &mut listing).await?;
+        }
+        if !has_more {
+            sleep((delay / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        }
+    }
+}
+
+/// Deletes some dead objects, and then their rows. Returns whether it deleted any.
+async fn delete_dead(shared: &Shared, life: &Life) -> Result<bool, Lost> {
+    let dead = life.meta.dead_objects(shared.options.deletion_delay).await?;
+    let delete = || shared.bucket.objects.delete(dead.iter().map(|object| object.key()).collect());
+    if dead.is_empty() {
+        return Ok(false);
+    }
+    if let Err(error) = shared.bucket.call(ATTEMPTS, delete).await {
+        tracing::warn!("old objects cannot be deleted from the bucket: {error}");
+        return Ok(false);
+    }
+    life.meta.forget_objects(dead).await?;
+    Ok(true)
+}
+
+/// Lists some objects of a life that has ended, and buries those that never got a row. Returns whether it got further.
+async fn find_orphans(
+    shared: &Shared,
+    life: &Life,
+    listing: &mut Option<(LifeId, Option<String>)>,
+) -> Result<bool, Lost> {
+    let Some((ended, after)) = listing else { return Ok(false) };
+    let prefix = ended.prefix();
+    let Ok(mut keys) =
+        shared.bucket.call(ATTEMPTS, || shared.bucket.objects.list(&prefix, after.as_deref())).await
+    else {
+        return Ok(false);
+    };
+    life.meta.bury(keys.iter().filter_map(|key| ObjectId::of_key(*ended, key)).collect()).await?;
+    *after = keys.pop();
+    if after.is_none() {
+        life.meta.mark_swept(*ended).await?;
+        *listing = None;
+    }
+    Ok(true)
+}

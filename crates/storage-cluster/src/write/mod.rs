@@ -1,0 +1,21 @@
+//! The way of a batch from its append to its acknowledgement.
+//!
+//! 1. `sequencer` checks its producer, gives it its offsets, and puts it into one of two lanes.
+//! 2. `writer` makes objects of the lanes. A small object travels inside its row, and a large one goes to the bucket.
+//! 3. `writer` commits the rows. The high watermark rises, and `outbox` sends the answers.
+//!
+//! `transactions` verifies the first batch of a transaction in a log, and writes the markers.
+//!
+//! Invariant: a batch that has its offsets is committed, unless the life ends. So nothing is ever undone.
+
+mod outbox;
+mod sequencer;
+mod transactions;
+mod writer;
+
+pub(crate) use self::{
+    outbox::Outbox,
+    sequencer::{Answer, Append, Intake},
+    transactions::follow_transactions,
+    writer::{commit_objects, upload_objects},
+};

@@ -1,0 +1,274 @@
+//! Gives batches their offsets, and chooses their lane. This runs on the caller's thread, under the storage's lock.
+
+use std::{
+    collections::{BTreeSet, HashMap, VecDeque},
+    sync::atomic::Ordering,
+    time::Duration,
+};
+
+use bytes::{Bytes, BytesMut};
+use ottla_records::{
+    BatchHeader, BatchMut, LogId, Offset, ProducerEpoch, ProducerId, ProducerInstance, Sequence,
+};
+use ottla_storage::{AppendError, Appended, Produced, Sequenced, Stamp, Ticket};
+use tokio::time::Instant;
+
+use super::{outbox::Reply, writer::Sealed};
+use crate::{
+    content::Content,
+    shared::{Course, Opened, Shared, StorageState},
+};
+
+/// The most that one row takes.
+const INLINE_BYTES_MAX: usize = 64 << 10;
+/// The memory for a pending batch, besides its bytes.
+const APPEND_BYTES: usize = 320;
+/// For how many producers a refused sequence is remembered, and for how long.
+const REFUSALS_MAX: usize = 20_000;
+const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// A batch that has no offsets yet.
+#[derive(Debug)]
+pub(crate) struct Append {
+    log: LogId,
+    pub(super) header: BatchHeader,
+    bytes: BytesMut,
+    stamp: Stamp,
+    reply: Reply,
+}
+
+impl Append {
+    pub(crate) fn memory(&self) -> usize {
+        self.bytes.len() + APPEND_BYTES
+    }
+}
+
+/// A batch that has its offsets.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub(super) log: LogId,
+    pub(super) header: BatchHeader,
+    pub(super) bytes: Bytes,
+}
+
+/// The answer for a pending batch.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) reply: Reply,
+    pub(super) appended: Appended,
+}
+
+/// The batches for the next object of one kind.
+#[derive(Debug, Default)]
+pub(super) struct Lane {
+    pub(super) batches: Vec<Pending>,
+    pub(super) bytes: usize,
+    /// When the first one came.
+    pub(super) since: Option<Instant>,
+}
+
+impl Lane {
+    /// The memory of its batches.
+    pub(super) fn memory(&self) -> usize {
+        self.bytes + self.batches.len() * APPEND_BYTES
+    }
+}
+
+/// The batches that are not acknowledged yet.
+#[derive(Debug, Default)]
+pub(crate) struct Intake {
+    /// The memory of all of them.
+    pub(crate) pending_bytes: usize,
+    /// Whether a handover waits for the large lane.
+    pub(crate) is_hurried: bool,
+    pub(super) small: Lane,
+    /// Only the last lane is still filling.
+    pub(super) large: VecDeque<Lane>,
+    /// The objects that are in the bucket, and wait for their rows.
+    pub(super) uploaded: Vec<Sealed>,
+    /// The logs with parked appends.
+    pub(super) parked: BTreeSet<LogId>,
+    /// The bytes that the small lane may still take, and when that was computed.
+    allowance: Option<(usize, Instant)>,
+    /// A log accepts any sequence from a producer that it does not know. After a refusal, it must not accept a
+    /// later batch that was in flight: the refused one could never follow.
+    refusals: HashMap<(LogId, ProducerId), (ProducerEpoch, Sequence, Instant)>,
+}
+
+impl Intake {
+    /// Drops all batches, at the end of a life.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { refusals: std::mem::take(&mut self.refusals), ..Self::default() };
+    }
+
+    /// Takes from the allowance of the small lane, if the batch fits.
+    fn allow_small(&mut self, bytes: usize, per_second: usize) -> bool {
+        let now = Instant::now();
+        let earned =
+            |(left, at): (usize, Instant)| left + ((now - at).as_secs_f64() * per_second as f64) as usize;
+        let left = self.allowance.map_or(per_second, earned).min(per_second).checked_sub(bytes);
+        let left = left.filter(|_| self.small.bytes + bytes <= INLINE_BYTES_MAX);
+        self.allowance = left.map(|left| (left, now)).or(self.allowance);
+        left.is_some()
+    }
+
+    fn note_refusal(&mut self, log: LogId, header: &BatchHeader) {
+        if self.refused_before(log, header).is_some() {
+            return;
+        }
+        if self.refusals.len() >= REFUSALS_MAX {
+            self.refusals.clear();
+        }
+        let refusal = (header.producer_epoch, header.base_sequence, Instant::now());
+        self.refusals.insert((log, header.producer_id), refusal);
+    }
+
+    /// The sequence of an earlier batch of this producer that was refused a moment ago.
+    fn refused_before(&self, log: LogId, header: &BatchHeader) -> Option<Sequence> {
+        let (epoch, sequence, at) = *self.refusals.get(&(log, header.producer_id))?;
+        let is_earlier = epoch == header.producer_epoch && sequence < header.base_sequence;
+        (is_earlier && at.elapsed() < REFUSAL_AGE_MAX).then_some(sequence)
+    }
+}
+
+impl Shared {
+    /// Appends a batch. `log` is `None` for a marker of a log that the engine may not have opened yet.
+    pub(crate) fn append(
+        &self,
+        appender: Option<usize>,
+        id: LogId,
+        log: Option<&Opened>,
+        batch: &Produced,
+    ) -> Ticket {
+        let (size, limit) = (batch.bytes.len(), self.limits.pending);
+        if size > limit {
+            return Ticket::done(Err(AppendError::TooLarge { bytes: size, limit }));
+        }
+        let mut bytes = BytesMut::from(&batch.bytes[..]);
+        let Ok(mut copy) = BatchMut::parse(&mut bytes) else {
+            return Ticket::done(Err(AppendError::Failed("the appended bytes are no record batch".into())));
+        };
+        batch.stamp.apply(&mut copy);
+        let (header, (ticket, answer)) = (*copy.header(), Ticket::new());
+        let append = Append { log: id, header, bytes, stamp: batch.stamp, reply: Reply { appender, ticket } };
+        let mut state = self.state.lock();
+        if log.is_some_and(|log| log.is_deleted.load(Ordering::SeqCst)) {
+            state.refuse(append, AppendError::Deleted);
+        } else if !header.is_control() && state.must_park(id, &header) {
+            state.intake.pending_bytes += append.memory();
+            state.intake.parked.insert(id);
+            state.logs.entry(id).or_insert_with(Content::empty).parked.push_back(append);
+            self.to_verify.notify_one();
+        } else {
+            self.sequence(&mut state, append);
+        }
+        answer
+    }
+
+    /// Gives a batch its offsets, or refuses it.
+    pub(super) fn sequence(&self, state: &mut StorageState, mut append: Append) {
+        let (appended, until) = match self.place(state, &mut append) {
+            Ok(placed) => placed,
+            Err(error) => return state.refuse(append, error),
+        };
+        match state.logs.get_mut(&append.log).filter(|content| content.end < until) {
+            Some(content) => content.answers.push_back((until, Answer { reply: append.reply, appended })),
+            None => drop(append.reply.ticket.send(Ok(appended))),
+        }
+    }
+
+    /// Puts a batch into a lane, unless it is a duplicate. Returns its answer, and the end at which that is due.
+    fn place(
+        &self,
+        state: &mut StorageState,
+        append: &mut Append,
+    ) -> Result<(Appended, Offset), AppendError> {
+        let (log, header) = (append.log, append.header);
+        let epoch = state.epoch(log).ok_or_else(|| match *self.course.borrow() {
+            Course::Serving | Course::Leaving => AppendError::Moved,
+            Course::Closing | Course::Closed => AppendError::Failed("it was shut down".into()),
+        })?;
+        let content = state.logs.entry(log).or_insert_with(Content::empty);
+        let (base_offset, log_start) = (content.next, content.start);
+        let is_idempotent = header.has_producer_id() && !header.is_control();
+        if is_idempotent {
+            if let Sequenced::Duplicate { base_offset, append_time } = state.producers.check(log, &header)? {
+                return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
+            }
+            if state.producers.epoch(log, header.producer_id).is_none()
+                && let Some(expected) = state.intake.refused_before(log, &header)
+            {
+                let (producer, got) = (header.producer_id.0, header.base_sequence);
+                return Err(AppendError::OutOfOrderSequence { producer, expected, got });
+            }
+        }
+        let is_small = content.uploading_until <= content.end
+            && state.intake.allow_small(append.bytes.len(), self.options.inline_bytes_per_second);
+        if self.bucket.is_failing() && (!is_small || state.runs >= self.limits.runs) {
+            return Err(AppendError::Unavailable);
+        }
+        state.copies.check(log, &header, append.stamp, || base_offset)?;
+
+        let append_time = append.stamp.append_time();
+        let header = BatchHeader { base_offset, leader_epoch: epoch, ..header };
+        if is_idempotent {
+            let _stays =
+                state.producers.apply(log, &header, base_offset, append_time, self.world.clock.wall());
+        }
+        state.producers.follow_transaction(log, &header);
+        state.forgotten_producers += state.producers.forget_excess().producers as u64;
+        content.next = header.next_offset();
+        state.intake.pending_bytes += append.memory();
+        let mut bytes = std::mem::take(&mut append.bytes);
+        if let Ok(mut batch) = BatchMut::parse(&mut bytes) {
+            batch.set_base_offset(base_offset);
+            batch.set_leader_epoch(epoch);
+        }
+        if !is_small {
+            content.uploading_until = content.next;
+        }
+        self.enqueue(&mut state.intake, is_small, Pending { log, header, bytes: bytes.freeze() });
+        Ok((Appended { base_offset, log_start, append_time, duplicate: false }, content.next))
+    }
+
+    fn enqueue(&self, intake: &mut Intake, is_small: bool, batch: Pending) {
+        let is_full = |lane: &Lane| lane.memory() >= self.limits.upload;
+        if !is_small && intake.large.back().is_none_or(is_full) {
+            intake.large.push_back(Lane::default());
+        }
+        let (lane, task) = match intake.large.back_mut() {
+            Some(lane) if !is_small => (lane, &self.to_upload),
+            _ => (&mut intake.small, &self.to_commit),
+        };
+        lane.since.get_or_insert_with(Instant::now);
+        lane.bytes += batch.bytes.len();
+        lane.batches.push(batch);
+        if lane.batches.len() == 1 || is_full(lane) {
+            task.notify_one();
+        }
+    }
+}
+
+impl StorageState {
+    /// Whether a batch begins a transaction in its log, or would overtake such a batch.
+    fn must_park(&self, log: LogId, header: &BatchHeader) -> bool {
+        let is_behind_parked = || self.logs.get(&log).is_some_and(|content| !content.parked.is_empty());
+        self.epoch(log).is_some() && (self.needs_admission(log, header) || is_behind_parked())
+    }
+
+    /// Whether a batch is transactional, and the log has no open transaction of its producer in its epoch.
+    pub(super) fn needs_admission(&self, log: LogId, header: &BatchHeader) -> bool {
+        let ProducerInstance { id, epoch } = ProducerInstance::of(header);
+        header.is_transactional()
+            && !(self.producers.is_pinned(log, id) && self.producers.epoch(log, id) == Some(epoch))
+    }
+
+    /// Answers an append with an error.
+    pub(crate) fn refuse(&mut self, append: Append, error: AppendError) {
+        if append.header.has_producer_id() && matches!(error, AppendError::Moved | AppendError::Unavailable) {
+            self.intake.note_refusal(append.log, &append.header);
+        }
+        // The connection may be gone.
+        let _ = append.reply.ticket.send(Err(error));
+    }
+}

@@ -1,0 +1,117 @@
+//! The part of transactions that the leader of a log does. Their coordinator may be another broker.
+//!
+//! The first batch of a transaction in a log is parked until the database confirms that the transaction is open and has
+//! the log. A decision leaves a row for each marker, which the leader writes and then deletes.
+//!
+//! Invariant: one task does both, in turn. So no marker comes between the confirmation of a batch and its append, and
+//! no batch follows the marker of its transaction.
+
+use std::{collections::BTreeMap, convert::Infallible, mem, time::Duration};
+
+use futures_util::FutureExt;
+use ottla_records::{BatchHeader, LogId, ProducerInstance};
+use ottla_storage::{Admission, AppendError, Produced, Stamp, Ticket};
+use tokio::time::timeout;
+
+use crate::{
+    meta::{Lost, MarkerRow},
+    shared::{Life, Shared},
+};
+
+/// How often a broker with open transactions looks for markers.
+const BUSY_INTERVAL: Duration = Duration::from_millis(10);
+/// How often another broker does. A transaction may have added a log without writing to it.
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// After this many short intervals without any work, they grow.
+const BUSY_ROUNDS: u32 = 100;
+
+/// Verifies parked batches, and writes markers.
+pub(crate) async fn follow_transactions(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+    // The markers that are on their way, by the numbers of their rows.
+    let mut appending: BTreeMap<i64, Ticket> = BTreeMap::new();
+    let mut idle_rounds = BUSY_ROUNDS * 25;
+    loop {
+        let interval = (BUSY_INTERVAL * (1 + idle_rounds / BUSY_ROUNDS).pow(2)).min(IDLE_INTERVAL);
+        let _ = timeout(interval, shared.to_verify.notified()).await;
+
+        let mut written = Vec::new();
+        appending.retain(|number, ticket| match ticket.now_or_never() {
+            // A marker that was refused is tried again, because its row stays.
+            Some(result) => {
+                written.extend(result.ok().map(|_| *number));
+                false
+            }
+            None => true,
+        });
+        if !written.is_empty() {
+            life.meta.markers_written(written).await?;
+        }
+        // A shard must not leave and return between the question and the append: the answer could be outdated.
+        let _staying = life.moving.read().await;
+        let shards = shared.state.lock().served_shards();
+        for row in life.meta.markers(shards).await? {
+            appending.entry(row.number).or_insert_with(|| append_marker(shared, &row));
+        }
+        let has_parked = admit_parked(shared, life).await?;
+        idle_rounds =
+            if has_parked || !appending.is_empty() { 0 } else { (idle_rounds + 1).min(BUSY_ROUNDS * 25) };
+    }
+}
+
+fn append_marker(shared: &Shared, row: &MarkerRow) -> Ticket {
+    let bytes = row.marker.to_batch(shared.world.clock.wall(), 0);
+    let header = BatchHeader::parse(&bytes).expect("a marker is a batch");
+    shared.append(None, row.log, None, &Produced { bytes, header, stamp: Stamp::Keep })
+}
+
+/// Asks the database about the parked batches, and appends or refuses them. Returns whether there were any.
+async fn admit_parked(shared: &Shared, life: &Life) -> Result<bool, Lost> {
+    let (logs, mut writers) = {
+        let mut state = shared.state.lock();
+        let logs = mem::take(&mut state.intake.parked);
+        let parked = logs.iter().filter_map(|log| Some((*log, &state.logs.get(log)?.parked)));
+        let headers =
+            parked.flat_map(|(log, appends)| appends.iter().map(move |append| (log, append.header)));
+        let transactional = headers.filter(|(_, header)| header.is_transactional());
+        let writers = Vec::from_iter(transactional.map(|(log, header)| (log, ProducerInstance::of(&header))));
+        (logs, writers)
+    };
+    if logs.is_empty() {
+        return Ok(false);
+    }
+    let key = |(log, producer): &(LogId, ProducerInstance)| (*log, producer.id, producer.epoch);
+    writers.sort_by_key(key);
+    writers.dedup();
+    let answers: BTreeMap<_, _> =
+        writers.iter().map(key).zip(life.meta.admissions(&writers).await?).collect();
+
+    let mut state = shared.state.lock();
+    for log in logs {
+        while let Some(header) = state.logs.get(&log).and_then(|content| Some(content.parked.front()?.header))
+        {
+            let admission = match answers.get(&key(&(log, ProducerInstance::of(&header)))) {
+                _ if !state.needs_admission(log, &header) => Admission::Admitted,
+                Some(admission) => *admission,
+                // It came after the question, and has put its log on the list again.
+                None => break,
+            };
+            let Some(append) = state.logs.get_mut(&log).and_then(|content| content.parked.pop_front()) else {
+                break;
+            };
+            state.intake.pending_bytes -= append.memory();
+            match admission {
+                Admission::Admitted => shared.sequence(&mut state, append),
+                Admission::Fenced(current) => {
+                    let (producer, got) = (header.producer_id.0, header.producer_epoch);
+                    state.refuse(append, AppendError::StaleProducerEpoch { producer, current, got });
+                }
+                Admission::NotAdded | Admission::UnknownProducer => {
+                    state.refuse(append, AppendError::NotInTransaction)
+                }
+            }
+        }
+    }
+    drop(state);
+    shared.progress.notify_waiters();
+    Ok(true)
+}

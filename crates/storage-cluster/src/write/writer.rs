@@ -1,0 +1,197 @@
+//! Makes objects of the lanes, uploads the large ones, and commits their rows.
+
+use std::{collections::HashMap, convert::Infallible, mem, sync::atomic::Ordering, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesOrdered};
+use ottla_records::Outcome;
+use ottla_storage::{Counter, REMEMBERED_BATCHES, Shard};
+use tokio::time::{Instant, sleep_until};
+
+use super::sequencer::{Lane, Pending};
+use crate::{
+    content::Placed,
+    format::{Directory, Note, Run},
+    meta::{Lost, ObjectRow},
+    rope::Rope,
+    shared::{Life, Shared, StorageState},
+};
+
+/// How many uploads run at a time.
+const UPLOADS_MAX: usize = 8;
+/// The least time from one commit to the next, so that a broker sends at most 100 a second.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
+/// A row has a copy of its directory up to this length. The next owner must download longer ones.
+const DIRECTORY_COPY_MAX: usize = 16 << 10;
+
+/// A fresh object.
+#[derive(Debug)]
+pub(super) struct Sealed {
+    row: ObjectRow,
+    directory: Directory,
+    batches: Rope,
+    /// For each run, the length and the number of its records without markers.
+    traffic: Vec<(u64, u64)>,
+    /// The memory of its batches while they are pending.
+    memory: usize,
+}
+
+/// Uploads the large lane when it is full or old enough. Hands the objects on in order.
+pub(crate) async fn upload_objects(shared: &Shared, life: &Life) -> Infallible {
+    let mut uploads = FuturesOrdered::new();
+    loop {
+        let due = (uploads.len() < UPLOADS_MAX).then(|| next_upload(shared)).flatten();
+        tokio::select! {
+            biased;
+            Some(sealed) = uploads.next() => {
+                shared.state.lock().intake.uploaded.push(sealed);
+                shared.to_commit.notify_one();
+            }
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                let lane = shared.state.lock().intake.large.pop_front();
+                uploads.extend(lane.map(|lane| upload(shared, seal(shared, life, lane))));
+            }
+            () = shared.to_upload.notified() => {}
+        }
+    }
+}
+
+/// When the oldest lane of large batches is due.
+fn next_upload(shared: &Shared) -> Option<Instant> {
+    let intake = &shared.state.lock().intake;
+    let lane = intake.large.front()?;
+    let is_urgent = intake.is_hurried || lane.memory() >= shared.limits.upload;
+    lane.since.map(|since| if is_urgent { since } else { since + shared.options.upload_interval })
+}
+
+async fn upload(shared: &Shared, mut sealed: Sealed) -> Sealed {
+    let directory = sealed.row.directory.clone().unwrap_or_default();
+    shared.bucket.put(sealed.row.id, sealed.batches.pieces(), &directory).await;
+    sealed.row.directory.take_if(|directory| directory.len() > DIRECTORY_COPY_MAX);
+    sealed
+}
+
+/// Commits the small lane and the finished uploads, one statement at a time.
+pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+    loop {
+        shared.to_commit.notified().await;
+        let began = Instant::now();
+        let (small, uploaded) = {
+            let intake = &mut shared.state.lock().intake;
+            (mem::take(&mut intake.small), mem::take(&mut intake.uploaded))
+        };
+        // A log's small batches are older than its uploads: while one is pending, all later batches are large.
+        let inline = (!small.batches.is_empty()).then(|| {
+            let mut sealed = seal(shared, life, small);
+            sealed.row.body = sealed.batches.extract(0..sealed.batches.len());
+            sealed
+        });
+        let objects: Vec<_> = inline.into_iter().chain(uploaded).collect();
+        if objects.is_empty() {
+            continue;
+        }
+        life.meta.commit(&Vec::from_iter(objects.iter().map(|sealed| sealed.row.clone()))).await?;
+        life.commits.fetch_add(1, Ordering::Relaxed);
+        for sealed in &objects {
+            shared.cache.add_fresh(sealed.row.id, sealed.batches.clone());
+        }
+        {
+            let mut state = shared.state.lock();
+            objects.iter().for_each(|sealed| acknowledge(&mut state, sealed));
+            state.commit_times.record(began.elapsed());
+            state.outbox.send();
+        }
+        drop(objects);
+        shared.progress.notify_waiters();
+        sleep_until(began + COMMIT_INTERVAL).await;
+    }
+}
+
+/// Makes an object of a lane.
+fn seal(shared: &Shared, life: &Life, mut lane: Lane) -> Sealed {
+    let memory = lane.memory();
+    lane.batches.sort_by_key(|batch| batch.log);
+    let (mut directory, mut traffic) =
+        (Directory { notes: notes(&lane.batches), ..Directory::default() }, Vec::new());
+    for Pending { log, header, bytes } in &lane.batches {
+        let run = Run {
+            base: header.base_offset,
+            next: header.next_offset(),
+            max_time: header.max_timestamp,
+            epoch: header.leader_epoch,
+            at: 0,
+            len: bytes.len() as u32,
+            crc: 0,
+        };
+        directory.push(*log, run, bytes);
+        traffic.resize(directory.runs.len(), (0, 0));
+        if let Some((len, records)) = traffic.last_mut().filter(|_| !header.is_control()) {
+            *len += bytes.len() as u64;
+            *records += u64::try_from(header.record_count).unwrap_or(0);
+        }
+    }
+    let encoded = directory.encode();
+    let row = ObjectRow {
+        id: life.new_object(),
+        level: 0,
+        size: directory.size(),
+        written_at: shared.world.clock.wall(),
+        shards: directory.runs.iter().map(|(log, _)| Shard::of_log(*log)).collect(),
+        directory_len: encoded.len() as u32,
+        directory: Some(encoded),
+        body: None,
+    };
+    let batches = lane.batches.into_iter().map(|batch| batch.bytes).collect();
+    Sealed { row, directory, batches, traffic, memory }
+}
+
+/// The batches that the next owner must know: those of transactions, and the last ones of each other producer.
+fn notes(batches: &[Pending]) -> Vec<Note> {
+    let mut later = HashMap::new();
+    let mut is_needed = |Pending { log, header, .. }: &Pending| {
+        let count = later.entry((*log, header.producer_id)).or_insert(0);
+        *count += 1;
+        header.is_transactional() || *count <= REMEMBERED_BATCHES
+    };
+    let mut notes: Vec<_> = (batches.iter().rev())
+        .filter(|batch| batch.header.has_producer_id() && is_needed(batch))
+        .map(|Pending { log, header, bytes }| Note {
+            log: *log,
+            header: *header,
+            outcome: Outcome::of(header, bytes),
+        })
+        .collect();
+    notes.reverse();
+    notes
+}
+
+/// Makes the batches of a committed object readable, and answers their producers.
+fn acknowledge(state: &mut StorageState, sealed: &Sealed) {
+    let Sealed { row, directory, traffic, memory, .. } = sealed;
+    state.intake.pending_bytes -= memory;
+    state.add_object(row);
+    for note in &directory.notes {
+        state.logs.entry(note.log).and_modify(|content| content.follow(note));
+    }
+    for ((log, run), (len, records)) in directory.runs.iter().zip(traffic) {
+        // The log may have been deleted.
+        let Some(content) = state.logs.get_mut(log).filter(|content| content.end == run.base) else {
+            continue;
+        };
+        let placed = Placed { object: row.id, is_inline: row.body.is_some(), level: 0, run: *run };
+        content.advance(run);
+        content.runs.push_back(placed);
+        content.run_bytes += u64::from(run.len);
+        while let Some((_, answer)) = content.answers.pop_front_if(|(until, _)| *until <= run.next) {
+            state.outbox.answer(answer.reply, Ok(answer.appended));
+        }
+        if content.answers.is_empty() {
+            content.answers.shrink_to_fit();
+        }
+        if let Some(opened) = state.opened.get(log) {
+            Counter::add(&opened.traffic.bytes_in, *len);
+            Counter::add(&opened.traffic.records_in, *records);
+            state.outbox.wake_watchers(opened);
+        }
+        state.count_run(&placed);
+    }
+}

@@ -1,0 +1,223 @@
+//! What a broker knows about the other brokers of its cluster, and which share of the work is its own.
+//!
+//! Each log, group and transactional id belongs to a [`Shard`]. At most one broker serves a shard at a time.
+
+use std::{
+    fmt,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use ottla_records::{LeaderEpoch, LogId, ProducerEpoch, ProducerInstance, crc::crc32c};
+use tokio::sync::watch;
+
+use crate::{OffsetKey, OffsetRow, StateStoreError};
+
+/// The number of shards. Stored data depends on it.
+pub const SHARDS: usize = 1024;
+
+/// A fixed share of all logs, groups and transactional ids.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Shard(u16);
+
+impl Shard {
+    /// All shards, in order.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..SHARDS as u16).map(Self)
+    }
+
+    /// The shard of a log. The store chooses the id of a new log, and so its shard.
+    pub fn of_log(log: LogId) -> Self {
+        Self((log.0 % SHARDS as u64) as u16)
+    }
+
+    /// The shard of a group or a transactional id.
+    pub fn of_name(name: &str) -> Self {
+        // A CRC alone would put names that differ in one digit into few shards.
+        Self((crc32c(name.as_bytes()).wrapping_mul(0x9e37_79b1) >> 22) as u16)
+    }
+
+    /// Its number, below [`SHARDS`].
+    pub fn index(self) -> usize {
+        self.0.into()
+    }
+}
+
+/// The address under which clients reach one listener of a broker.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Endpoint {
+    /// The name of the listener.
+    pub listener: String,
+    /// The host name or IP address.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+/// A broker of a cluster.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Node {
+    /// Its `node.id`.
+    pub id: i32,
+    /// Its zone, which clients see as its rack.
+    pub zone: Option<String>,
+    /// Its listeners.
+    pub endpoints: Vec<Endpoint>,
+}
+
+/// The broker that leads the logs of a shard, and coordinates its groups and transactions.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Leader {
+    /// Its node id. `None` while the shard has no owner.
+    pub node: Option<i32>,
+    /// Rises with each new owner.
+    pub epoch: LeaderEpoch,
+}
+
+/// The versions of the state that all brokers keep in memory. Each change raises one.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Versions {
+    /// Changes when the broker joins the cluster again. It may have missed changes then.
+    pub life: u64,
+    /// Of topics.
+    pub topics: u64,
+    /// Of the other settings.
+    pub settings: u64,
+    /// Of users, permissions and quotas.
+    pub security: u64,
+}
+
+/// The cluster as this broker saw it last.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ClusterView {
+    /// The living brokers, sorted by id.
+    pub nodes: Vec<Node>,
+    /// The leader of each shard. Empty before the broker has joined.
+    pub leaders: Vec<Leader>,
+    /// The versions of the shared state.
+    pub versions: Versions,
+    /// Whether the broker has lost touch with the cluster. Clients should then ask another one.
+    pub is_outdated: bool,
+}
+
+impl ClusterView {
+    /// The leader of a shard.
+    pub fn leader(&self, shard: Shard) -> Leader {
+        self.leaders.get(shard.index()).copied().unwrap_or(Leader { node: None, epoch: LeaderEpoch::NONE })
+    }
+
+    /// The living broker with this id.
+    pub fn node(&self, id: i32) -> Option<&Node> {
+        self.nodes.binary_search_by_key(&id, |node| node.id).ok().map(|at| &self.nodes[at])
+    }
+}
+
+/// The right to keep a shard's state in memory, and to change its rows. The default never ends.
+///
+/// A broker gives up a shard only after all clones are dropped and the changes begun until then are stored. If it is
+/// fenced instead, its changes fail until all clones are dropped. So a holder never overwrites another broker's change.
+#[derive(Clone, Debug, Default)]
+pub struct Tenure(Option<Arc<AtomicBool>>);
+
+impl Tenure {
+    /// A tenure that can end.
+    pub fn new() -> Self {
+        Self(Some(Arc::default()))
+    }
+
+    /// Whether the holder must drop it, together with its state.
+    pub fn is_over(&self) -> bool {
+        self.0.as_ref().is_some_and(|is_over| is_over.load(Ordering::Acquire))
+    }
+
+    /// Ends it.
+    pub fn end(&self) {
+        self.0.iter().for_each(|is_over| is_over.store(true, Ordering::Release));
+    }
+
+    /// Whether other clones exist.
+    pub fn is_held(&self) -> bool {
+        self.0.as_ref().is_some_and(|shared| Arc::strong_count(shared) > 1)
+    }
+}
+
+/// Whether a producer may add something to its transaction, according to the stored state.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Admission {
+    /// Its open transaction has the partition.
+    Admitted,
+    /// It has no open transaction with this partition.
+    NotAdded,
+    /// Its transactional id has this other epoch.
+    Fenced(ProducerEpoch),
+    /// No transactional id has this producer.
+    UnknownProducer,
+}
+
+/// Offsets for a transaction that another broker may coordinate.
+#[derive(Clone, Debug)]
+pub struct PendingOffsets {
+    /// The transactional id.
+    pub transaction: Arc<str>,
+    /// The producer that sends them.
+    pub sender: ProducerInstance,
+    /// The partition that the transaction must have. It stands for offsets.
+    pub requires: OffsetKey,
+    /// The group.
+    pub group: Arc<str>,
+    /// The offsets.
+    pub rows: Vec<OffsetRow>,
+}
+
+/// The future result of a call to a [`Cluster`].
+pub type ClusterCall<T> = Pin<Box<dyn Future<Output = Result<T, StateStoreError>> + Send>>;
+
+/// The cluster of a storage that several brokers share.
+///
+/// In a cluster, the storage writes the markers of a transaction by itself when the decision is stored. It also checks
+/// each transactional batch against the stored partitions of its transaction.
+pub trait Cluster: fmt::Debug + Send + Sync + 'static {
+    /// The latest view.
+    fn view(&self) -> Arc<ClusterView>;
+
+    /// Notifies the receiver when the view changes, and when a tenure begins or ends.
+    fn changes(&self) -> watch::Receiver<Arc<ClusterView>>;
+
+    /// The leader epoch of a shard, if this broker serves it now.
+    fn epoch(&self, shard: Shard) -> Option<LeaderEpoch>;
+
+    /// The tenure of a shard, if this broker serves it now.
+    fn tenure(&self, shard: Shard) -> Option<Tenure>;
+
+    /// Reads the current versions. They include every change that any broker has completed before this call.
+    fn versions(&self) -> ClusterCall<Versions>;
+
+    /// Whether markers of this transactional id are still to be written.
+    fn has_pending_markers(&self, transaction: &str) -> ClusterCall<bool>;
+
+    /// Stores offsets in an open transaction, if it admits them. Takes effect in order, like a commit of offsets.
+    fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission>;
+
+    /// Hands all shards to other brokers, before this one stops.
+    fn leave(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn the_shards_of_names_never_change_and_spread() {
+        assert_eq!(
+            Shard::of_name("123456789").index(),
+            (0xe306_9283_u32.wrapping_mul(0x9e37_79b1) >> 22) as usize
+        );
+        let shards: HashSet<_> = (0..1000).map(|number| Shard::of_name(&format!("group-{number}"))).collect();
+        assert!(shards.len() > 580, "{}", shards.len());
+    }
+}
