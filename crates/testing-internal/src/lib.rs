@@ -8,12 +8,14 @@
 //! - [`PowerCut`] uses such a record to compute what a disk may contain after a power failure.
 //! - [`SimMachine`] does the same for a whole broker, including its state database.
 //! - [`FailingDisk`] fails at a chosen operation.
+//! - [`servers`] starts Postgres and an S3 server.
 
 mod broker;
 mod client;
 mod failing_disk;
 mod power_cut;
 mod security;
+pub mod servers;
 mod sim_disk;
 mod sim_machine;
 mod tls;

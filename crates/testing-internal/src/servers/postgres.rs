@@ -1,0 +1,215 @@
+//! A Postgres server.
+
+use std::{
+    fs,
+    net::SocketAddr,
+    os::unix::{
+        fs::{PermissionsExt, chown},
+        process::CommandExt,
+    },
+    path::{Path, PathBuf},
+    process::Command,
+    sync::atomic::{AtomicU32, Ordering},
+};
+
+use rustix::process::{Signal, geteuid};
+
+use super::process::{Process, on_path, wait_until};
+use crate::Authority;
+
+/// Without `fsync`, the data still survives a kill, because the machine keeps running.
+const SETTINGS: &str = "
+listen_addresses = '127.0.0.1'
+unix_socket_directories = ''
+shared_buffers = 16MB
+max_connections = 200
+fsync = off
+wal_retrieve_retry_interval = 100ms
+";
+const LOGINS: &str = "
+host all postgres 127.0.0.1/32 trust
+host replication postgres 127.0.0.1/32 trust
+host all all 127.0.0.1/32 scram-sha-256
+";
+
+/// A Postgres server with the user `ottla`, who has no special rights.
+#[derive(Debug)]
+pub struct PostgresServer {
+    process: Process,
+    programs: PathBuf,
+    /// The user and group `postgres`, if we are root. Postgres refuses to run as root.
+    account: Option<(u32, u32)>,
+}
+
+impl PostgresServer {
+    /// The password of the user `ottla`.
+    pub const PASSWORD: &str = "password-for-tests";
+
+    /// Starts an empty server without TLS.
+    pub fn start() -> Self {
+        Self::empty().first_start()
+    }
+
+    /// Starts an empty server that also offers TLS, with a certificate for `localhost`.
+    pub fn start_with_tls(authority: &Authority) -> Self {
+        let server = Self::empty();
+        server.write("data/server.pem", &authority.sign("postgres"));
+        server.configure("ssl = on\nssl_cert_file = 'server.pem'\nssl_key_file = 'server.pem'\n");
+        server.first_start()
+    }
+
+    /// Where it listens. A restart does not change that.
+    pub fn address(&self) -> SocketAddr {
+        self.process.address
+    }
+
+    /// Creates an empty database that `ottla` owns, and returns its name.
+    pub fn create_database(&self) -> String {
+        static CREATED: AtomicU32 = AtomicU32::new(0);
+        let name = format!("test_{}", CREATED.fetch_add(1, Ordering::Relaxed));
+        self.sql("postgres", &format!("CREATE DATABASE {name} OWNER ottla"));
+        name
+    }
+
+    /// The URL of a database, with user and password.
+    pub fn url(&self, database: &str) -> String {
+        Self::url_at(&[self.address()], database)
+    }
+
+    /// The same for other addresses: a proxy, or a primary and its standby.
+    pub fn url_at(addresses: &[SocketAddr], database: &str) -> String {
+        let hosts = Vec::from_iter(addresses.iter().map(ToString::to_string)).join(",");
+        format!("postgres://ottla:{}@{hosts}/{database}", Self::PASSWORD)
+    }
+
+    /// Runs SQL as the superuser, in the schema `ottla`. Returns a line for each row, with `|` between the columns.
+    pub fn sql(&self, database: &str, sql: &str) -> String {
+        let mut psql = self.client("psql");
+        psql.env("PGOPTIONS", "-c search_path=ottla,public");
+        run(psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-d", database, "-c", sql]))
+    }
+
+    /// The server's log so far.
+    pub fn log(&self) -> String {
+        self.process.log()
+    }
+
+    /// Shuts down cleanly, and ends all sessions.
+    pub fn stop(&mut self) {
+        self.process.end(Signal::INT);
+    }
+
+    /// Ends all processes of the server at once. The next start recovers as after a crash.
+    pub fn kill(&mut self) {
+        self.process.end(Signal::QUIT);
+    }
+
+    /// Starts the server after [`stop`](Self::stop) or [`kill`](Self::kill).
+    pub fn start_again(&mut self) {
+        let mut postgres = self.command("postgres");
+        postgres.args(["-D", "data", "-p", &self.address().port().to_string()]);
+        let status = self.process.path().join("data/postmaster.pid");
+        self.process.start(&mut postgres, |id| {
+            let status = fs::read_to_string(&status).unwrap_or_default();
+            status.starts_with(&format!("{id}\n")) && status.trim_end().ends_with("ready")
+        });
+    }
+
+    /// Starts a copy of this server. From now on, each commit here waits until the copy has it.
+    pub fn start_standby(&self) -> Self {
+        let mut standby = Self::without_data();
+        let mut copy = self.client("pg_basebackup");
+        copy.current_dir(standby.process.path());
+        run(copy.args(["-D", "data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"]));
+        standby.start_again();
+        self.set("synchronous_standby_names", "*");
+        let is_synchronous = || self.sql("postgres", "SELECT sync_state FROM pg_stat_replication") == "sync";
+        assert!(wait_until(is_synchronous), "the standby does not follow:\n{}", standby.log());
+        standby
+    }
+
+    /// Makes this standby a primary, which has no standby of its own.
+    pub fn promote(&self) {
+        self.set("synchronous_standby_names", "");
+        assert_eq!(self.sql("postgres", "SELECT pg_promote()"), "t", "{}", self.log());
+    }
+
+    /// Changes a setting that needs no restart. Sessions see it a moment later.
+    pub fn set(&self, name: &str, value: &str) {
+        self.sql("postgres", &format!("ALTER SYSTEM SET {name} = '{value}'"));
+        self.sql("postgres", "SELECT pg_reload_conf()");
+    }
+
+    fn without_data() -> Self {
+        let id = |which| run(Command::new("id").args([which, "postgres"])).parse().expect("a number");
+        let account = geteuid().is_root().then(|| (id("-u"), id("-g")));
+        let server = Self { process: Process::new("postgres", Signal::QUIT), programs: programs(), account };
+        server.give_away(server.process.path());
+        server
+    }
+
+    fn empty() -> Self {
+        let server = Self::without_data();
+        let options =
+            ["-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"];
+        run(server.command("initdb").args(options));
+        server.configure(SETTINGS);
+        server.write("data/pg_hba.conf", LOGINS);
+        server
+    }
+
+    fn first_start(mut self) -> Self {
+        self.start_again();
+        self.sql("postgres", &format!("CREATE USER ottla PASSWORD '{}'", Self::PASSWORD));
+        self
+    }
+
+    fn configure(&self, settings: &str) {
+        let before = fs::read_to_string(self.process.path().join("data/postgresql.conf")).expect("settings");
+        self.write("data/postgresql.conf", &(before + settings));
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        let path = self.process.path().join(name);
+        fs::write(&path, text).expect("a writable directory");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("our own file");
+        self.give_away(&path);
+    }
+
+    fn give_away(&self, path: &Path) {
+        if let Some((user, group)) = self.account {
+            chown(path, Some(user), Some(group)).expect("root may change owners");
+        }
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command.env_clear().env("LC_ALL", "C").current_dir(self.process.path());
+        if let Some((user, group)) = self.account {
+            command.uid(user).gid(group);
+        }
+        command
+    }
+
+    fn client(&self, program: &str) -> Command {
+        let mut command = self.command(program);
+        command.env("PGSSLMODE", "disable").env("PGCLIENTENCODING", "UTF8");
+        command.args(["-h", "127.0.0.1", "-U", "postgres", "-p", &self.address().port().to_string()]);
+        command
+    }
+}
+
+/// The directory of Debian's newest Postgres, or else of the one on `PATH`.
+fn programs() -> PathBuf {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let newest = versions.map(|version| version.path().join("bin/initdb")).filter(|it| it.is_file()).max();
+    let initdb = newest.or_else(|| on_path("initdb")?.canonicalize().ok());
+    initdb.expect("Postgres is missing: run .ci/check-cluster").with_file_name("")
+}
+
+/// The output of a command that must succeed.
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim_end().into()
+}

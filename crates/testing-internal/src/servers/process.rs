@@ -1,0 +1,112 @@
+//! A server's process, with its directory and its port.
+
+use std::{
+    fs::{self, File},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+/// Ends a server and deletes its directory when the standard input closes, which is when the test's process ends.
+const WATCHDOG: &str = r#"read -r _; kill -"$1" "$2"; sleep 1; rm -rf "$3""#;
+
+/// The place of a server, and its process while it runs.
+#[derive(Debug)]
+pub(super) struct Process {
+    directory: TempDir,
+    pub(super) address: SocketAddr,
+    /// Ends the server and its children at once.
+    fatal: Signal,
+    /// The server and its watchdog.
+    running: Option<(Child, Child)>,
+}
+
+impl Process {
+    pub(super) fn new(name: &str, fatal: Signal) -> Self {
+        let directory = TempDir::with_prefix(format!("ottla-{name}-")).expect("a temporary directory");
+        Self { directory, address: free_address(), fatal, running: None }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// The server's output so far.
+    pub(super) fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.path().join("log")).unwrap_or_default()).into()
+    }
+
+    /// Starts the server, and waits until `is_ready` accepts its process id.
+    pub(super) fn start(&mut self, command: &mut Command, is_ready: impl Fn(u32) -> bool) {
+        assert!(self.running.is_none(), "the server runs already");
+        let log = || File::options().create(true).append(true).open(self.path().join("log")).expect("a log");
+        let server = command.stdin(Stdio::null()).stdout(log()).stderr(log()).spawn();
+        let server = server.unwrap_or_else(|error| panic!("{:?}: {error}", command.get_program()));
+        let id = server.id();
+        let watchdog = Command::new("sh")
+            .args(["-c", WATCHDOG, "watchdog", &self.fatal.as_raw().to_string(), &id.to_string()])
+            .arg(self.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            // Ctrl-C must not end it before it has cleaned up.
+            .process_group(0)
+            .spawn()
+            .expect("a shell");
+        let (server, _) = self.running.insert((server, watchdog));
+        let mut has_ended = false;
+        let is_in_time = wait_until(|| {
+            has_ended = !matches!(server.try_wait(), Ok(None));
+            has_ended || is_ready(id)
+        });
+        assert!(is_in_time && !has_ended, "{:?} did not start:\n{}", command.get_program(), self.log());
+    }
+
+    /// Sends a signal, and waits until the server has ended. Does nothing if it does not run.
+    pub(super) fn end(&mut self, signal: Signal) {
+        let Some((mut server, mut watchdog)) = self.running.take() else { return };
+        let _ = watchdog.kill().and_then(|()| watchdog.wait());
+        if matches!(server.try_wait(), Ok(None)) {
+            let _ = kill_process(Pid::from_child(&server), signal);
+            let _ = server.wait();
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.end(self.fatal);
+    }
+}
+
+/// Polls a condition for about a minute. Returns whether it came true.
+#[expect(clippy::disallowed_methods, reason = "another process gives no signal")]
+pub(super) fn wait_until(mut condition: impl FnMut() -> bool) -> bool {
+    (0..3000).any(|_| {
+        condition() || {
+            std::thread::sleep(Duration::from_millis(20));
+            false
+        }
+    })
+}
+
+/// The program of this name on `PATH`.
+pub(super) fn on_path(name: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join(name)).find(|it| it.is_file())
+}
+
+/// A free port below those of outgoing connections, so that it stays free while its server is stopped.
+fn free_address() -> SocketAddr {
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next = || {
+        let number = std::process::id().wrapping_mul(97).wrapping_add(TRIED.fetch_add(1, Ordering::Relaxed));
+        SocketAddr::from((Ipv4Addr::LOCALHOST, 10_000 + (number % 10_000) as u16))
+    };
+    std::iter::repeat_with(next).take(1000).find(|it| TcpListener::bind(it).is_ok()).expect("a free port")
+}
