@@ -8,7 +8,7 @@ use std::{
 
 use ottla_records::{LeaderEpoch, ProducerId};
 use ottla_storage::{
-    Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, TopicStore,
+    Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, TopicStore, Versions,
 };
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -58,6 +58,8 @@ pub struct Broker<S: Storage> {
     memory: Budget,
     /// Held while topics are changed.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
+    /// In a cluster, the versions of the stored state that the broker has adopted.
+    pub(crate) followed: Mutex<Versions>,
     /// The reserved producer ids: the next one, and how many are left.
     producer_ids: tokio::sync::Mutex<(i64, u32)>,
     notices: Notices,
@@ -78,6 +80,11 @@ impl<S: Storage> Broker<S> {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Result<Self, StartError> {
+        // Whatever changes from here on is read again.
+        let followed = match storage.cluster() {
+            Some(cluster) => cluster.versions().await?,
+            None => Versions::default(),
+        };
         let client_settings = ClientSettings::load(&storage, settings).await?;
         let settings = client_settings.broker();
         storage.set_producer_expiration(settings.producer_id_expiration);
@@ -106,6 +113,7 @@ impl<S: Storage> Broker<S> {
             topic_changes: watch::Sender::new(0),
             memory,
             changing: Arc::default(),
+            followed: Mutex::new(followed),
             producer_ids: tokio::sync::Mutex::new((0, 0)),
             notices,
             metrics: Metrics::default(),
@@ -159,7 +167,7 @@ impl<S: Storage> Broker<S> {
         &self.cluster_id
     }
 
-    /// The leader epoch. It rises after an unclean stop.
+    /// The leader epoch. It rises after an unclean stop. In a cluster, only [`leader_epoch_of`](Self::leader_epoch_of) has a meaning.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.storage.leader_epoch()
     }

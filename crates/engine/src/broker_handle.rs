@@ -93,7 +93,7 @@ impl<S: Storage> BrokerHandle<S> {
     }
 
     /// Appends a batch to a partition without waiting. Batches keep the order of the calls. `limits` must be
-    /// those of the topic. A transactional batch needs the `turn` of its transactional id.
+    /// those of the topic. A transactional batch needs the `turn` of its transactional id, except in a cluster.
     ///
     /// # Errors
     /// See [`ProduceError`].
@@ -107,7 +107,8 @@ impl<S: Storage> BrokerHandle<S> {
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
         let checked = check_produced(bytes, limits)?;
-        if checked.header.is_transactional() {
+        // In a cluster, the storage verifies the transaction.
+        if checked.header.is_transactional() && self.broker.cluster().is_none() {
             let (turn, partition) = (turn.as_mut().ok_or(Refusal::NotAdded)?, partition_of(topic, partition));
             turn.admit(ProducerInstance::of(&checked.header), partition)?;
             if let Err(error) = turn.keep_order(&checked.header, partition) {

@@ -38,6 +38,8 @@ pub(crate) type OwnSettingsOfGroups = Arc<RwLock<BTreeMap<Arc<str>, OwnGroupSett
 /// The current settings.
 #[derive(Debug)]
 pub(crate) struct ClientSettings {
+    /// The settings of the start, without the stored ones.
+    configured: BrokerSettings,
     broker: RwLock<Arc<BrokerSettings>>,
     groups: OwnSettingsOfGroups,
     client_metrics: RwLock<BTreeMap<Arc<str>, ClientMetricsSettings>>,
@@ -50,8 +52,9 @@ impl ClientSettings {
     /// ignored, so that the broker starts.
     pub(crate) async fn load<S: Storage>(
         storage: &S,
-        mut broker: BrokerSettings,
+        configured: BrokerSettings,
     ) -> Result<Self, StateStoreError> {
+        let mut broker = configured.clone();
         let (mut groups, mut client_metrics) = (BTreeMap::new(), BTreeMap::new());
         let ignored = |whose: &str, error: &SettingError| {
             tracing::warn!("a stored setting of {whose} is ignored: {error}");
@@ -79,6 +82,7 @@ impl ClientSettings {
             }
         }
         Ok(Self {
+            configured,
             broker: RwLock::new(Arc::new(broker)),
             groups: Arc::new(RwLock::new(groups)),
             client_metrics: RwLock::new(client_metrics),
@@ -142,21 +146,36 @@ impl<S: Storage> Broker<S> {
                 Brokers::This => SettingsOwner::ThisBroker,
             };
             broker.storage().settings().replace_settings(owner, settings.to_stored(whose)).await?;
-            broker.security.configure(&settings);
-            if settings.allows_without_acl != broker.settings().allows_without_acl {
-                broker.announce_topic_change();
-            }
-            let topics = with_defaults(&broker.topics(), &settings);
-            broker.storage().set_producer_expiration(settings.producer_id_expiration);
-            broker.storage().set_cleaner_pace(settings.cleaner_pace);
-            *broker.client_settings.broker.write() = Arc::new(settings);
-            broker.client_settings.version.fetch_add(1, Ordering::AcqRel);
-            if let Some(topics) = topics {
-                broker.publish(|current| *current = topics);
-            }
+            broker.adopt_settings(settings);
             Ok(())
         });
         changed.await?
+    }
+
+    /// Reads the stored settings again, because another broker has changed some.
+    pub(crate) async fn reload_settings(&self) -> Result<(), StateStoreError> {
+        let own = &self.client_settings;
+        let stored = ClientSettings::load(self.storage(), own.configured.clone()).await?;
+        *own.groups.write() = std::mem::take(&mut stored.groups.write());
+        *own.client_metrics.write() = stored.client_metrics.into_inner();
+        self.adopt_settings(Arc::unwrap_or_clone(stored.broker.into_inner()));
+        Ok(())
+    }
+
+    /// Makes the broker's settings act.
+    fn adopt_settings(&self, settings: BrokerSettings) {
+        self.security.configure(&settings);
+        if settings.allows_without_acl != self.settings().allows_without_acl {
+            self.announce_topic_change();
+        }
+        let topics = with_defaults(&self.topics(), &settings);
+        self.storage().set_producer_expiration(settings.producer_id_expiration);
+        self.storage().set_cleaner_pace(settings.cleaner_pace);
+        *self.client_settings.broker.write() = Arc::new(settings);
+        self.client_settings.version.fetch_add(1, Ordering::AcqRel);
+        if let Some(topics) = topics {
+            self.publish(|current| *current = topics);
+        }
     }
 
     /// Changes settings of a group, which need not exist, like [`alter_broker`](Self::alter_broker).

@@ -9,6 +9,7 @@ mod alter_topics;
 mod broker;
 mod broker_handle;
 mod client_settings;
+mod cluster;
 mod create_topics;
 pub mod groups;
 mod internal;

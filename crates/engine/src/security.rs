@@ -63,6 +63,26 @@ impl Security {
         settings: &BrokerSettings,
         random: &dyn Random,
     ) -> Result<Self, StateStoreError> {
+        let proposed = [random.next_16(), random.next_16()].concat();
+        let secret = match storage.security().decoy_secret(proposed.clone()).await {
+            // The broker must start on a full disk. A later start stores a secret.
+            Err(StateStoreError::DiskFull) => proposed,
+            stored => stored?,
+        };
+        let security = Self {
+            users: RwLock::default(),
+            acls: RwLock::default(),
+            policy: RwLock::new(Arc::new(policy(settings))),
+            is_on: AtomicBool::new(settings.checks_permissions),
+            secret,
+            quotas: ClientQuotas::default(),
+        };
+        security.reload(storage).await?;
+        Ok(security)
+    }
+
+    /// Replaces the users, permissions and quotas by the stored ones.
+    pub(crate) async fn reload<S: Storage>(&self, storage: &S) -> Result<(), StateStoreError> {
         let rows = storage.security().load_security().await?;
         let mut users = Users::new();
         for row in rows.users {
@@ -75,20 +95,10 @@ impl Security {
         for row in &rows.acls {
             acls.insert(from_row(row).ok_or_else(|| invalid_row("acls", row))?);
         }
-        let proposed = [random.next_16(), random.next_16()].concat();
-        let secret = match storage.security().decoy_secret(proposed.clone()).await {
-            // The broker must start on a full disk. A later start stores a secret.
-            Err(StateStoreError::DiskFull) => proposed,
-            stored => stored?,
-        };
-        Ok(Self {
-            users: RwLock::new(users),
-            acls: RwLock::new(acls),
-            policy: RwLock::new(Arc::new(policy(settings))),
-            is_on: AtomicBool::new(settings.checks_permissions),
-            secret,
-            quotas: ClientQuotas::new(rows.quotas)?,
-        })
+        self.quotas.replace(rows.quotas)?;
+        *self.users.write() = users;
+        *self.acls.write() = acls;
+        Ok(())
     }
 
     /// Approximately how many bytes all permissions hold.

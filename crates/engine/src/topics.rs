@@ -298,9 +298,11 @@ impl<S: Storage> Broker<S> {
         if wanted < 1 {
             return Err(CreateError::ReplicationFactor("a replication factor is at least 1".into()));
         }
-        if wanted > 1 && self.settings().strict_replication {
-            let what =
-                format!("replication factor {wanted} is larger than the number of brokers, which is 1");
+        let brokers = self.cluster().map_or(1, |cluster| cluster.view().nodes.len());
+        if usize::from(wanted.unsigned_abs()) > brokers && self.settings().strict_replication {
+            let what = format!(
+                "replication factor {wanted} is larger than the number of brokers, which is {brokers}"
+            );
             return Err(CreateError::ReplicationFactor(what));
         }
         Ok(())
@@ -340,7 +342,7 @@ impl<S: Storage> Broker<S> {
         tracing::debug!(topic = &*topic.name, partitions = topic.partitions.len(), "created a topic");
         self.notices().without_effect(&topic.name, &topic.given);
         let wanted = self.replication_wanted(request);
-        if wanted > 1 {
+        if wanted > 1 && self.cluster().is_none() {
             self.notices().fewer_replicas(&topic.name, wanted);
         }
         Ok(topic)
@@ -352,10 +354,11 @@ impl<S: Storage> Broker<S> {
     /// See [`CreateError`].
     pub async fn get_or_create(self: &Arc<Self>, name: &str) -> Result<Arc<Topic<S>>, CreateError> {
         match self.create(TopicRequest { name: name.to_owned(), ..TopicRequest::default() }).await {
-            Err(CreateError::Exists(_)) => match self.topics().named(name) {
-                Some(topic) => Ok(topic.clone()),
-                None => Err(CreateError::Exists(name.to_owned())),
-            },
+            Err(CreateError::Exists(_)) => {
+                // Another broker may have created it a moment ago.
+                self.catch_up().await?;
+                self.topics().named(name).cloned().ok_or_else(|| CreateError::Exists(name.to_owned()))
+            }
             other => other,
         }
     }
@@ -392,9 +395,11 @@ impl<S: Storage> Broker<S> {
         C: Future<Output = T> + Send + 'static,
     {
         let turn = self.changing.clone().lock_owned().await;
-        let change = change(self.clone());
+        let (broker, change) = (self.clone(), change(self.clone()));
         tokio::spawn(async move {
             let _turn = turn;
+            // The change builds on those of other brokers. If the store fails here, it fails for the change too.
+            let _ = broker.follow().await;
             change.await
         })
     }

@@ -1,21 +1,23 @@
 //! The context of requests: everything that handlers have access to.
 
-use std::{net::SocketAddr, rc::Rc, sync::Arc};
+use std::{net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_protocol::{RequestHeader, Str};
 use ottla_storage::Storage;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use crate::{
     conversion::Conversions, fetch_session::FetchSessions, memory::Memory, sasl::Checks, session::Session,
     throttle::Throttle,
 };
 
+const NEW_TOPICS_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// How this broker identifies itself to clients.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The broker's node id. It is also the id of the controller.
+    /// The broker's node id.
     pub node_id: i32,
     /// The address to advertise. With `None`, it is the address to which the client connected.
     pub advertise: Option<(String, u16)>,
@@ -64,6 +66,11 @@ impl<S: Storage> Clone for Context<S> {
 impl<S: Storage> Context<S> {
     pub(crate) fn broker(&self) -> &Arc<Broker<S>> {
         self.broker_handle.broker()
+    }
+
+    /// In a cluster, asks the store for topics that other brokers have just created. It does not wait long.
+    pub(crate) async fn look_for_new_topics(&self) {
+        let _ = timeout(NEW_TOPICS_WAIT_MAX, self.broker().catch_up()).await;
     }
 
     /// The host and port under which clients reach this broker.

@@ -198,6 +198,7 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
         GroupError::Store(StateStoreError::DiskFull | StateStoreError::Failed(_)) => {
             ErrorCode::NOT_COORDINATOR
         }
+        GroupError::Moved => ErrorCode::NOT_COORDINATOR,
         GroupError::Stopping => ErrorCode::COORDINATOR_NOT_AVAILABLE,
     }
 }
@@ -212,6 +213,7 @@ pub(crate) fn transaction(error: &TransactionError) -> ErrorCode {
             ErrorCode::TRANSACTION_ABORTABLE
         }
         TransactionError::Refused(Refusal::Ending) => ErrorCode::CONCURRENT_TRANSACTIONS,
+        TransactionError::Moved => ErrorCode::NOT_COORDINATOR,
         TransactionError::EmptyId => ErrorCode::INVALID_REQUEST,
         TransactionError::Timeout(_) => ErrorCode::INVALID_TRANSACTION_TIMEOUT,
         TransactionError::Pattern(_) => ErrorCode::INVALID_REGULAR_EXPRESSION,

@@ -21,6 +21,7 @@ mod metrics;
 #[cfg(test)]
 mod page;
 mod permissions;
+mod placement;
 mod probation;
 mod reply;
 mod sasl;

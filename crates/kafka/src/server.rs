@@ -161,6 +161,7 @@ impl Server {
                 let tasks = LocalSet::new();
                 if number == 0 {
                     tasks.spawn_local(thread.broker.clone().keep_transactions());
+                    tasks.spawn_local(thread.broker.clone().follow_cluster());
                 }
                 tasks.block_on(&runtime, thread.serve(connections, listeners, senders));
             };

@@ -29,6 +29,9 @@ pub enum Command {
     /// Inspect, check, back up or repair a data directory, or convert it from or to Apache Kafka's.
     #[command(subcommand)]
     Storage(StorageCommand),
+    /// Check a cluster's database and bucket.
+    #[command(subcommand)]
+    Cluster(crate::cluster::ClusterCommand),
     /// Look inside a running broker.
     #[command(subcommand)]
     Debug(DebugCommand),
@@ -63,6 +66,18 @@ pub struct ServeArgs {
     /// Memory budget, at least 32MiB [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<String>,
+    /// Join a cluster, whose database this is: postgres://USER:PASSWORD@HOST/DATABASE. The broker then needs no disk
+    #[arg(long, value_name = "URL", conflicts_with = "data")]
+    pub cluster: Option<String>,
+    /// The cluster's bucket: s3://BUCKET/PREFIX. The variables of AWS give its server and credentials
+    #[arg(long, value_name = "URL")]
+    pub bucket: Option<String>,
+    /// Id of this broker. Each broker of a cluster needs its own [default: 0]
+    #[arg(long, value_name = "ID")]
+    pub node_id: Option<String>,
+    /// Zone of this broker, which clients see as its rack
+    #[arg(long, value_name = "NAME")]
+    pub zone: Option<String>,
     /// Broker setting with Kafka's name, such as num.partitions=3. Can be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     pub set: Vec<String>,
@@ -88,6 +103,29 @@ pub struct HealthArgs {
 impl From<HealthArgs> for ServeArgs {
     fn from(HealthArgs { config, listen, set }: HealthArgs) -> Self {
         Self { config, listen, set, ..Self::default() }
+    }
+}
+
+/// The flags that name a cluster, as for `ottla serve`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ClusterPlace {
+    /// The cluster's database: postgres://USER:PASSWORD@HOST/DATABASE [default: from the variables and the file]
+    #[arg(long, value_name = "URL")]
+    cluster: Option<String>,
+    /// The cluster's bucket: s3://BUCKET/PREFIX
+    #[arg(long, value_name = "URL")]
+    bucket: Option<String>,
+    /// A broker's configuration file
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Broker setting, as for serve
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+}
+
+impl From<ClusterPlace> for ServeArgs {
+    fn from(ClusterPlace { cluster, bucket, config, set }: ClusterPlace) -> Self {
+        Self { cluster, bucket, config, set, ..Self::default() }
     }
 }
 

@@ -38,6 +38,22 @@ pub async fn create<S: Storage>(
     broker: &Arc<Broker<S>>,
     declared: &[DeclaredTopic],
 ) -> Result<(), NotCreated> {
+    loop {
+        match create_missing(broker, declared).await {
+            // Another broker of the cluster has the same declarations, and was faster.
+            Err(NotCreated { error: CreateError::Exists(name), .. })
+                if broker.catch_up().await.is_ok()
+                    && broker.cluster().is_some()
+                    && broker.topics().named(&name).is_some() => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn create_missing<S: Storage>(
+    broker: &Arc<Broker<S>>,
+    declared: &[DeclaredTopic],
+) -> Result<(), NotCreated> {
     let topics = broker.topics();
     let mut missing = Vec::new();
     for declared in declared {

@@ -1,8 +1,10 @@
 //! The `ottla` binary.
 
 mod admin;
+mod any_storage;
 mod args;
 mod certificates;
+mod cluster;
 mod config;
 mod debug;
 mod declared_topics;
@@ -39,6 +41,7 @@ fn main() -> ExitCode {
         Command::Gateway(args) => gateway::run(&args),
         Command::Health(args) => health::run(&args.into()),
         Command::Debug(DebugCommand::Memory(args)) => debug::memory(args),
+        Command::Cluster(command) => cluster::run(command),
         Command::Storage(command) => storage::run(&command),
         Command::Client(ottla_cli::Command::User(ref it)) if let Some(data) = &it.flags.data => {
             user::run(&it.flags.command, data, it.options.output)

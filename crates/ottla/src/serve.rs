@@ -19,6 +19,7 @@ use ottla_kafka::{
     EMBEDDED_PROTOCOL, Identity, Listener, Patience, Server, ServerConfig, subscription_topics,
 };
 use ottla_storage::{Clock, Storage, SystemClock, SystemRandom, TopicStore};
+use ottla_storage_cluster::JoinError;
 use ottla_storage_local::{LocalStorage, LocalStorageError, Options, RealDisk, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use thiserror::Error;
@@ -29,11 +30,14 @@ use tokio::{
 
 use crate::{
     admin,
+    any_storage::AnyStorage,
+    cluster,
     config::{self, Config, ConfigError},
     declared_topics::{self, NotCreated},
     http, listen,
     listener_security::{self, Secured},
-    log, start_output,
+    log,
+    start_output::{self, Kept},
 };
 
 /// The maximum number of segment files to keep open, even if the system allows more.
@@ -63,6 +67,9 @@ pub enum ServeError {
     /// The contents of the data directory cannot be used.
     #[error("{0}")]
     Open(#[from] LocalStorageError),
+    /// The broker cannot join its cluster.
+    #[error("{0}")]
+    Join(#[from] JoinError),
     /// The topics cannot be loaded.
     #[error("{0}")]
     Start(#[from] StartError),
@@ -81,6 +88,9 @@ pub enum ServeError {
     /// Storage failed while the broker was running.
     #[error("stopped, because {0}; all acknowledged records are in the data directory")]
     Fault(String),
+    /// The broker cannot stay in its cluster.
+    #[error("stopped, because {0}")]
+    Expelled(String),
 }
 
 impl ServeError {
@@ -92,11 +102,12 @@ impl ServeError {
             Self::Listen(..) => 3,
             Self::Data { .. }
             | Self::Open(_)
+            | Self::Join(_)
             | Self::Start(_)
             | Self::Declared(_)
             | Self::Admin(_)
             | Self::Groups(_) => 4,
-            Self::Fault(_) => 5,
+            Self::Fault(_) | Self::Expelled(_) => 5,
             Self::System(_) => 1,
         }
     }
@@ -139,26 +150,31 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     for (index, socket) in &bound {
         addresses.push((socket.local_addr().map_err(ServeError::System)?, &secured[*index]));
     }
-    fs::create_dir_all(&config.data).map_err(|error| ServeError::Data { dir: config.data.clone(), error })?;
-    let disk = RealDisk::probe(&config.data)
-        .map_err(|error| ServeError::Data { dir: config.data.clone(), error })?;
-    let direct = disk.is_direct();
+    let node = cluster::is_configured(&config)?.then(|| cluster::node(&config, &addresses)).transpose()?;
     let random = Arc::new(SystemRandom::open().map_err(ServeError::System)?);
     let (faults, mut fault) = mpsc::unbounded_channel();
-    let world = World {
-        disk: Arc::new(disk),
-        clock: clock.clone(),
-        random: random.clone(),
-        faults: Arc::new(move |what: &str| {
-            let _ = faults.send(what.to_owned());
-        }),
-    };
+    let faults = Arc::new(move |what: &str| drop(faults.send(what.to_owned())));
     let settings = &config.settings;
     let files = raise_file_limit();
     let http = http::start(&config, &secured, files)?;
-    let options = options(&config, files);
-    let storage = LocalStorage::open(world, &config.data, &options)?;
-    let replayed = storage.logs().replayed();
+    let (storage, kept, storage_files) = match node {
+        Some(node) => {
+            let (storage, database) =
+                cluster::open(&config, node, clock.clone(), random.clone(), faults).await?;
+            (AnyStorage::Cluster(storage), Kept::InCluster { database }, cluster::FILES.min(files / 2))
+        }
+        None => {
+            let unusable = |error| ServeError::Data { dir: config.data.clone(), error };
+            let disk = fs::create_dir_all(&config.data)
+                .and_then(|()| RealDisk::probe(&config.data))
+                .map_err(unusable)?;
+            let (is_direct, options) = (disk.is_direct(), options(&config, files));
+            let world = World { disk: Arc::new(disk), clock: clock.clone(), random: random.clone(), faults };
+            let storage = LocalStorage::open(world, &config.data, &options)?;
+            let kept = Kept::OnDisk { is_direct, replayed: storage.logs().replayed() };
+            (AnyStorage::Local(Box::new(storage)), kept, options.max_open_files.get())
+        }
+    };
     if let Some(wanted) = config.image.as_ref().and_then(|image| image.cluster_id.as_ref()) {
         let stored = storage.topics().cluster_id(wanted).await.map_err(StartError::from)?;
         if stored != *wanted {
@@ -190,9 +206,8 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
             advertise: advertised.map(|it| (it.address.host.clone(), it.address.port)),
         },
         threads,
-        sockets_max: files.saturating_sub(
-            options.max_open_files.get() + OTHER_FILES + http.files + THREAD_FILES * threads.min(64),
-        ),
+        sockets_max: files
+            .saturating_sub(storage_files + OTHER_FILES + http.files + THREAD_FILES * threads.min(64)),
         fetch_sessions_max: settings.fetch_sessions_max as usize,
         request_bytes_max: settings.socket_request_max_bytes as usize,
         connections_max_idle: settings.connections_max_idle,
@@ -202,7 +217,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::System)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(ServeError::System)?;
     http.server.iter().for_each(|http| http.ready(&broker, &groups));
-    start_output::print(&config, &addresses, http.description.as_deref(), direct, &broker, replayed);
+    start_output::print(&config, &addresses, http.description.as_deref(), &kept, &broker);
     let listener = |(index, socket): (usize, TcpListener)| {
         let Secured { security, tls, .. } = &secured[index];
         Listener { socket, security: security.clone(), tls: tls.clone() }
@@ -224,6 +239,10 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
         tracing::info!("stopping");
     }
     http.server.iter().for_each(HttpServer::stopping);
+    // Clients learn the new leaders from this broker, while it still answers.
+    if let Some(cluster) = broker.cluster() {
+        cluster.leave().await;
+    }
     // Pending requests may wait for a group. So the owner of the groups runs until the server has shut down.
     let ended = tokio::task::spawn_blocking(move || {
         server.shutdown();
@@ -238,6 +257,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     }
     let closed = broker.storage().close().await;
     match (fault, closed) {
+        (Some(fault), _) if broker.cluster().is_some() => Err(ServeError::Expelled(fault)),
         (Some(fault), _) => Err(ServeError::Fault(fault)),
         (None, Err(error)) => Err(ServeError::Fault(error.to_string())),
         (None, Ok(())) => Ok(()),

@@ -15,25 +15,36 @@ use ottla_storage::Storage;
 
 use crate::{config::Config, listener_security::Secured};
 
+/// Where the broker keeps its data.
+pub enum Kept {
+    /// In the data directory.
+    OnDisk {
+        /// Whether writes bypass the page cache.
+        is_direct: bool,
+        /// How many batches the start has read from the write-ahead log.
+        replayed: u64,
+    },
+    /// In a cluster.
+    InCluster {
+        /// The address of its database.
+        database: String,
+    },
+}
+
 /// Prints where the broker listens, its main settings, and notes about them.
 pub fn print<S: Storage>(
     config: &Config,
     listeners: &[(SocketAddr, &Secured)],
     console: Option<&str>,
-    direct: bool,
+    kept: &Kept,
     broker: &Broker<S>,
-    replayed: u64,
 ) {
-    let way = match direct {
-        _ if config.settings.durability == Durability::Os => "a power cut can lose acknowledged records",
-        true => "direct writes",
-        false => "synced after each write",
-    };
     println!("ottla {}", env!("CARGO_PKG_VERSION"));
     for (address, secured) in listeners {
         println!("  listening on {address}{}", way_in(secured));
     }
     match &config.advertise[..] {
+        [] if broker.cluster().is_some() => {}
         [one] => println!("  advertised   {}", one.address),
         [_, ..] => config.advertise.iter().for_each(|advertise| println!("  advertised   {advertise}")),
         [] if config.image.as_ref().is_some_and(|image| !image.host_peers.is_empty()) => {
@@ -55,12 +66,29 @@ pub fn print<S: Storage>(
     if let Some(console) = console {
         println!("  console      {console}");
     }
-    println!("  data         {}", config.data.display());
-    println!("  durability   {} ({way})", config.settings.durability);
+    match kept {
+        Kept::OnDisk { is_direct, .. } => {
+            let way = match is_direct {
+                _ if config.settings.durability == Durability::Os => {
+                    "a power cut can lose acknowledged records"
+                }
+                true => "direct writes",
+                false => "synced after each write",
+            };
+            println!("  data         {}", config.data.display());
+            println!("  durability   {} ({way})", config.settings.durability);
+        }
+        Kept::InCluster { database } => {
+            let brokers = broker.cluster().map_or(1, |cluster| cluster.view().nodes.len());
+            println!("  cluster      broker {}, one of {brokers}", config.settings.node_id);
+            println!("  database     {database}");
+            println!("  bucket       {}", config.settings.cluster.bucket.as_deref().unwrap_or_default());
+        }
+    }
     println!("  memory       {} MiB", config.settings.memory_budget >> 20);
     let topics = broker.topics().all().count();
     println!("  topics       {topics}");
-    if replayed > 0 {
+    if let Kept::OnDisk { replayed: replayed @ 1.., .. } = kept {
         println!("  replayed     {replayed} batches from the write-ahead log");
     }
     for warning in warnings(listeners, broker) {

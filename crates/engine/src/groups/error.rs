@@ -38,6 +38,9 @@ pub enum GroupError {
     /// The store failed. Nothing has changed.
     #[error(transparent)]
     Store(#[from] StateStoreError),
+    /// Another broker coordinates the group, or none does at the moment.
+    #[error("this broker does not coordinate the group")]
+    Moved,
     /// The broker is stopping.
     #[error("the broker is stopping")]
     Stopping,

@@ -31,11 +31,12 @@ pub(super) async fn sweep<S: Storage>(groups: &WeakGroups<S>, retention: Duratio
 /// Deletes offsets of deleted topics. They can remain if the broker was killed or the disk was full during
 /// the deletion.
 pub(super) async fn delete_offsets_of_gone_topics<S: Storage>(
-    broker: &Broker<S>,
+    broker: &Arc<Broker<S>>,
 ) -> Result<(), StateStoreError> {
     let store = broker.storage().groups();
     let found = store.offset_topics(None).await?;
     // A topic exists before offsets are committed for it. So a missing topic has been deleted.
+    broker.catch_up().await?;
     let topics = broker.topics();
     for topic in found {
         if topics.with_id(topic.id).is_none() {
@@ -50,7 +51,7 @@ async fn expire_of_memberless<S: Storage>(groups: &WeakGroups<S>, expiry: Expiry
     loop {
         let store = groups.broker().storage().groups();
         let found = store.groups_with_expired_offsets(expiry, after.as_deref(), PAGE).await?;
-        for id in found.groups {
+        for id in found.groups.into_iter().filter(|id| groups.broker().coordinates(id)) {
             let groups = groups.upgrade().ok_or(GroupError::Stopping)?;
             groups.expire(&id, Expirable::OfMemberless, expiry).await?;
         }
@@ -86,7 +87,7 @@ async fn forget_empty<S: Storage>(groups: &WeakGroups<S>) -> Result<(), GroupErr
         let Some(end) = page.last() else { return Ok(()) };
         last = Some(end.id.clone());
         for group in page.into_iter().filter(|group| group.kind.is_some() && !group.has_members) {
-            if !store.has_offsets(&group.id).await? {
+            if groups.broker().coordinates(&group.id) && !store.has_offsets(&group.id).await? {
                 groups.upgrade().ok_or(GroupError::Stopping)?.forget(&group.id).await?;
             }
         }

@@ -65,7 +65,7 @@ impl<S: Storage> WeakGroups<S> {
     }
 
     /// The broker of these groups.
-    pub(super) fn broker(&self) -> &Broker<S> {
+    pub(super) fn broker(&self) -> &Arc<Broker<S>> {
         &self.broker
     }
 }
@@ -319,7 +319,8 @@ impl<S: Storage> Groups<S> {
             Some(claim) if claim.member_id.is_some() || claim.epoch.0 >= 0 => {
                 self.call_at_once(group, move |operation| operation.may_fetch_offsets(&claim)).await
             }
-            _ => Ok(()),
+            _ if self.shared.broker.coordinates(group) => Ok(()),
+            _ => Err(GroupError::Moved),
         }
     }
 
@@ -355,7 +356,7 @@ impl<S: Storage> Groups<S> {
         self.shared.lock().embedded_protocol()
     }
 
-    /// All groups, sorted by name (ListGroups).
+    /// All groups that this broker coordinates, sorted by name (ListGroups).
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -366,7 +367,8 @@ impl<S: Storage> Groups<S> {
             let page = self.store().list_groups(last.as_deref(), LIST_PAGE).await?;
             let Some(end) = page.last() else { break };
             last = Some(end.id.clone());
-            groups.extend(page.into_iter().map(|listing| (listing.id.clone(), GroupOverview::of(listing))));
+            let own = page.into_iter().filter(|listing| self.shared.broker.coordinates(&listing.id));
+            groups.extend(own.map(|listing| (listing.id.clone(), GroupOverview::of(listing))));
         }
         groups.extend(self.in_memory().await?.into_iter().map(|group| (group.id.clone(), group)));
         Ok(groups.into_values().collect())
@@ -421,6 +423,11 @@ impl<S: Storage> Groups<S> {
                 return Ok(());
             }
         }
+    }
+
+    /// Brings a group into memory. If that fails, the next request tries again.
+    pub(super) async fn load(&self, group: &str) {
+        let _ = self.call(group, |_| Ok(())).await;
     }
 
     /// Deletes a group that was found to have neither members nor offsets.

@@ -28,6 +28,7 @@
 //!   fails, the group is read again from the store.
 //! - Groups with members are in memory, and so are some other recently used groups. All others exist only as
 //!   rows.
+//! - In a cluster, a group in memory holds the tenure of its shard, and is dropped when that ends.
 
 mod documents;
 mod error;

@@ -32,6 +32,8 @@ pub(super) enum OwnerEvent {
     /// A regular expression has another subscriber.
     SubscriberChanged,
     Granted(Option<Reservation>),
+    /// The groups of gained shards are in memory.
+    Adopted,
     /// The check for expired offsets has ended.
     Swept,
 }

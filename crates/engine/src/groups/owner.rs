@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use ottla_storage::{GroupStore, Storage};
 use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
 
@@ -17,7 +18,7 @@ use super::{
     shared_table::{Job, SharedTable},
     table::Table,
 };
-use crate::broker::Broker;
+use crate::{broker::Broker, cluster::ShardWatch};
 
 /// How many groups are read at a time at startup.
 const LOAD_PAGE: usize = 1000;
@@ -62,7 +63,10 @@ impl<S: Storage> Owner<S> {
         let context = OperationContext::new(broker.clone(), settings.clone(), to_writes, to_owner.clone());
         let mut table = Table::new(context);
         delete_offsets_of_gone_topics(&broker).await?;
-        load_all(&broker, &mut table).await?;
+        // In a cluster, groups come with their shards.
+        if broker.cluster().is_none() {
+            load_all(&broker, &mut table).await?;
+        }
         let sweep_at = Some(broker.clock().monotonic().saturating_add(settings.expiry_interval));
         let shared = Arc::new(SharedTable::new(broker, table));
         let groups = Groups::new(to_jobs, shared.clone());
@@ -93,11 +97,19 @@ impl<S: Storage> Owner<S> {
     /// Serves requests until all handles are gone, then finishes pending changes.
     pub async fn run(mut self) {
         let mut topics = self.shared.broker.topic_changes();
+        let mut shards = ShardWatch::new(&self.shared.broker);
         loop {
             let sleep = sleep(self.until_next());
             tokio::select! {
                 biased;
-                Ok(()) = topics.changed() => self.topics_changed(),
+                () = shards.changed() => {
+                    self.shared.lock().drop_moved();
+                    self.adopt_gained(&mut shards);
+                }
+                Ok(()) = topics.changed() => {
+                    self.topics_changed();
+                    self.adopt_gained(&mut shards);
+                }
                 Some(event) = self.events.recv() => self.handle_event(event),
                 job = self.jobs.recv() => match job {
                     Some(job) => self.take_all(job),
@@ -152,6 +164,10 @@ impl<S: Storage> Owner<S> {
                 drop(table);
                 self.resolve_soon();
             }
+            OwnerEvent::Adopted => {
+                drop(table);
+                self.topics_changed();
+            }
             OwnerEvent::Granted(piece) => table.granted(piece),
             OwnerEvent::Swept => {
                 drop(table);
@@ -202,6 +218,18 @@ impl<S: Storage> Owner<S> {
         });
     }
 
+    /// Starts to load the groups with members in gained shards, so that their time-outs run.
+    fn adopt_gained(&self, shards: &mut ShardWatch) {
+        let Some(is_gained) = shards.gained(&self.shared.broker) else { return };
+        let (weak, to_owner) = (self.weak.clone(), self.to_owner.clone());
+        tokio::spawn(async move {
+            if let Err(error) = load_some(&weak, is_gained).await {
+                weak.broker().notices().failed("loading groups", &error);
+            }
+            let _ = to_owner.send(OwnerEvent::Adopted);
+        });
+    }
+
     fn sweep(&self) {
         let (weak, to_owner) = (self.weak.clone(), self.to_owner.clone());
         let (broker, retention) = (self.shared.broker.clone(), self.settings.offsets_retention);
@@ -217,6 +245,21 @@ impl<S: Storage> Owner<S> {
 impl<S: Storage> std::fmt::Debug for Owner<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Owner").finish_non_exhaustive()
+    }
+}
+
+/// Loads the wanted groups that have members, as a request to each would.
+async fn load_some<S: Storage>(
+    groups: &WeakGroups<S>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<(), GroupError> {
+    let mut last: Option<Arc<str>> = None;
+    loop {
+        let page = groups.broker().storage().groups().list_groups(last.as_deref(), LOAD_PAGE).await?;
+        let (Some(end), Some(groups)) = (page.last(), groups.upgrade()) else { return Ok(()) };
+        last = Some(end.id.clone());
+        let wanted = page.iter().filter(|group| group.has_members && is_wanted(&group.id));
+        join_all(Vec::from_iter(wanted.map(|group| groups.load(&group.id)))).await;
     }
 }
 

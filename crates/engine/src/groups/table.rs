@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_coordinator::{Token, classic};
-use ottla_storage::{Reservation, Storage, StoredGroup};
+use ottla_storage::{Reservation, Storage, StoredGroup, Tenure};
 
 use super::{
     error::GroupError,
@@ -32,6 +32,7 @@ pub(super) type Work<S> = Box<dyn FnOnce(Result<&mut Operation<'_, S>, GroupErro
 /// The entry of a group. The group itself may not be loaded yet.
 struct Entry<S: Storage> {
     group: Option<Group>,
+    tenure: Tenure,
     /// Whether its rows are being read or its changes are being stored.
     is_busy: bool,
     /// Work that waits for this.
@@ -54,6 +55,7 @@ impl<S: Storage> Default for Entry<S> {
     fn default() -> Self {
         Self {
             group: None,
+            tenure: Tenure::default(),
             is_busy: false,
             waiting: VecDeque::new(),
             deadline: None,
@@ -117,7 +119,15 @@ impl<S: Storage> Table<S> {
 
     /// Runs work on a group as soon as possible.
     pub(super) fn take(&mut self, group: &Arc<str>, work: Work<S>) {
-        let entry = self.groups.entry(group.clone()).or_default();
+        let entry = match self.groups.get_mut(group) {
+            Some(entry) => entry,
+            None => match self.context.broker.tenure(group) {
+                Some(tenure) => {
+                    self.groups.entry(group.clone()).or_insert(Entry { tenure, ..Entry::default() })
+                }
+                None => return work(Err(GroupError::Moved)),
+            },
+        };
         entry.waiting.push_back(work);
         entry.is_used = true;
         if !entry.is_busy {
@@ -155,7 +165,10 @@ impl<S: Storage> Table<S> {
                 entry.is_busy = false;
                 self.run_waiting(id);
             }
-            Err(error) => self.refuse_waiting(id, &error),
+            Err(error) => {
+                self.context.broker.notices().failed("reading a group", &error);
+                self.remove(id, &error);
+            }
         }
     }
 
@@ -171,6 +184,14 @@ impl<S: Storage> Table<S> {
             entry.count(&mut self.context.share);
         }
         self.run_waiting(id);
+    }
+
+    /// Drops the groups whose shards the broker has lost. A busy one follows when the store has answered.
+    pub(super) fn drop_moved(&mut self) {
+        let moved = self.groups.iter().filter(|(_, entry)| entry.tenure.is_over());
+        for id in Vec::from_iter(moved.map(|(id, _)| id.clone())) {
+            self.run_waiting(&id);
+        }
     }
 
     /// The reserved memory, in bytes.
@@ -226,10 +247,15 @@ impl<S: Storage> Table<S> {
         }
     }
 
-    /// Refuses all work that waits for a group that cannot be read.
-    fn refuse_waiting(&mut self, id: &Arc<str>, error: &GroupError) {
-        self.context.broker.notices().failed("reading a group", error);
+    /// Removes a group from memory, and refuses all requests that wait for it.
+    fn remove(&mut self, id: &Arc<str>, error: &GroupError) {
         let Some(mut entry) = self.groups.remove(id) else { return };
+        if let Some(deadline) = entry.deadline {
+            self.deadlines.remove(&(deadline, id.clone()));
+        }
+        if let Some(mut group) = entry.group.take() {
+            self.context.answer_all(group.close());
+        }
         entry.count(&mut self.context.share);
         for work in entry.waiting {
             work(Err(error.clone()));
@@ -242,6 +268,9 @@ impl<S: Storage> Table<S> {
             let Some(entry) = self.groups.get_mut(id) else { return };
             if entry.is_busy {
                 break;
+            }
+            if entry.tenure.is_over() {
+                return self.remove(id, &GroupError::Moved);
             }
             let Some(group) = &mut entry.group else {
                 if entry.waiting.is_empty() {
@@ -344,7 +373,7 @@ impl<S: Storage> Table<S> {
 impl<S: Storage> Entry<S> {
     /// Whether work may run at once, because nothing else waits.
     fn is_free(&self) -> bool {
-        !self.is_busy && self.waiting.is_empty() && self.topic_change.is_none()
+        !self.is_busy && self.waiting.is_empty() && self.topic_change.is_none() && !self.tenure.is_over()
     }
 
     /// Whether the group can be removed from memory: its rows contain its whole state, and no work is

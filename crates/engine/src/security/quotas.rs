@@ -24,6 +24,7 @@ use crate::{
 const QUOTAS_MAX: usize = 10_000;
 
 /// The quotas, and how much of them was used.
+#[derive(Default)]
 pub(super) struct ClientQuotas {
     quotas: RwLock<Quotas>,
     usage: Mutex<QuotaUsage>,
@@ -32,16 +33,17 @@ pub(super) struct ClientQuotas {
 }
 
 impl ClientQuotas {
-    /// Fails if a stored quota is invalid.
-    pub(super) fn new(rows: Vec<QuotaRow>) -> Result<Self, StateStoreError> {
+    /// Replaces all quotas. Fails if a stored one is invalid.
+    pub(super) fn replace(&self, rows: Vec<QuotaRow>) -> Result<(), StateStoreError> {
         let mut quotas = Quotas::default();
         for row in rows {
             let kind = QuotaKind::from_name(&row.name).ok_or_else(|| invalid_row("quotas", &row))?;
             let ottla_storage::QuotaEntity { user, client_id, ip } = row.entity;
             quotas.set(QuotaEntity { user, client_id, ip }, kind, Some(row.value));
         }
-        let kinds = AtomicU8::new(kinds(&quotas));
-        Ok(Self { quotas: RwLock::new(quotas), usage: Mutex::default(), kinds })
+        self.kinds.store(kinds(&quotas), Ordering::Relaxed);
+        *self.quotas.write() = quotas;
+        Ok(())
     }
 
     fn has(&self, kind: QuotaKind) -> bool {

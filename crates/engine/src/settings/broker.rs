@@ -9,7 +9,7 @@ use ottla_coordinator::assignor::Assignor;
 use ottla_storage::CleanerPace;
 
 use super::{
-    HttpSettings,
+    ClusterSettings, HttpSettings,
     change::{Given, SettingChange, SettingChanges, to_stored},
     describe::Source,
     error::{Scope, SettingError},
@@ -109,6 +109,8 @@ pub struct BrokerSettings {
     pub offsets_retention_check_interval: Duration,
     /// `log.cleaner.backoff.ms` and `log.cleaner.io.max.bytes.per.second`.
     pub cleaner_pace: CleanerPace,
+    /// The settings of a broker in a cluster.
+    pub cluster: ClusterSettings,
     /// The settings that begin with `http.`.
     pub http: HttpSettings,
     /// `producer.id.expiration.ms`.
@@ -420,6 +422,7 @@ impl BrokerSettings {
                 backoff: millis("log.cleaner.backoff.ms"),
                 bytes_per_second: values.double("log.cleaner.io.max.bytes.per.second"),
             },
+            cluster: ClusterSettings::of(&values),
             http: HttpSettings::of(&values),
             producer_id_expiration: millis("producer.id.expiration.ms"),
             quota_windows: QuotaWindows {

@@ -12,6 +12,7 @@
 mod broker;
 mod change;
 mod client_metrics;
+mod cluster;
 mod describe;
 mod error;
 mod group;
@@ -26,6 +27,7 @@ mod value;
 pub use broker::{BrokerSettings, Brokers, Durability, QuotaWindows, Reduced};
 pub use change::{SettingChange, SettingChanges};
 pub use client_metrics::ClientMetricsSettings;
+pub use cluster::ClusterSettings;
 pub use describe::{
     Described, Source, Synonym, describe_all_brokers, describe_broker, describe_client_metrics,
     describe_group, describe_topic,

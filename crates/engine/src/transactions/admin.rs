@@ -5,7 +5,7 @@ use std::{ops::ControlFlow, sync::Arc};
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
 use ottla_records::{Marker, Outcome, ProducerId, TimestampMs};
-use ottla_storage::{Log, Storage};
+use ottla_storage::{AppendError, Log, Storage};
 use tokio::task::spawn_blocking;
 
 use super::{
@@ -50,14 +50,16 @@ impl<S: Storage> Broker<S> {
         if id.is_empty() {
             return Err(TransactionError::EmptyId);
         }
+        if !self.coordinates(id) {
+            return Err(TransactionError::Moved);
+        }
         if let Some(transaction) = self.look_at(id, Transaction::clone).await {
             return Ok(Some(transaction));
         }
-        let record = rows::load(self.storage().groups(), id).await?;
-        Ok(record.map(|record| Transaction::restore(record, Vec::new(), now(&**self.clock()))))
+        Ok(rows::restore(self.storage().groups(), id, now(&**self.clock())).await?)
     }
 
-    /// Calls `each` with the ids in order, until it breaks. A regular expression selects the ids that it matches whole.
+    /// Calls `each` with this broker's ids in order, until it breaks. A regular expression selects the ids that it matches whole.
     ///
     /// # Errors
     /// If the expression is invalid, or the store fails.
@@ -75,6 +77,7 @@ impl<S: Storage> Broker<S> {
         };
         let mut pages = Pages::default();
         while let Some(mut page) = pages.next(self.storage().groups()).await? {
+            page.retain(|(id, _)| self.coordinates(id));
             if let Some(pattern) = pattern.clone() {
                 page =
                     off_thread(move || page.into_iter().filter(|(id, _)| pattern.is_match(&**id)).collect())
@@ -108,12 +111,19 @@ impl<S: Storage> Broker<S> {
             let log = log.clone();
             move || log.open_transactions().into_iter().find(|open| open.producer.id == marker.producer.id)
         };
+        if !self.leads(log) {
+            return Err(AppendError::Moved.into());
+        }
         let Some(open) = find() else { return Ok(()) };
         if marker.producer.epoch < open.producer.epoch {
             return Err(Refusal::Fenced.into());
         }
         // The transaction may end by itself meanwhile. The producer's next one must then stay.
         let Some(id) = self.owner_of(open.producer.id).await else {
+            // A marker in one partition would tear a transaction that another broker coordinates.
+            if self.cluster().is_some() && self.is_stored_producer(open.producer.id).await? {
+                return Err(Refusal::InvalidState.into());
+            }
             if find() == Some(open) {
                 self.append_marker(log, marker).await?;
             }

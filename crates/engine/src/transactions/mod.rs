@@ -7,6 +7,7 @@
 //! | `requests` | what producers do |
 //! | `admin` | what operators do |
 //! | `upkeep` | time-outs, missing markers and expired ids |
+//! | `cluster` | what differs when other brokers lead the partitions |
 //! | `rows` | records as rows of the store, and back |
 //!
 //! Invariants:
@@ -16,6 +17,7 @@
 //! - Ids with an unfinished transaction are in memory. Others may exist only as rows.
 
 mod admin;
+mod cluster;
 mod requests;
 mod rows;
 mod table;
@@ -73,6 +75,9 @@ pub enum TransactionError {
     /// An operator's marker was not written.
     #[error(transparent)]
     Marker(#[from] AppendError),
+    /// Another broker coordinates the id, or none does at the moment.
+    #[error("this broker does not coordinate the transactional id")]
+    Moved,
     /// The broker is stopping.
     #[error("the broker is stopping")]
     Stopping,

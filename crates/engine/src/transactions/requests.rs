@@ -92,6 +92,9 @@ impl<S: Storage> Broker<S> {
         sender: ProducerInstance,
         offsets: TransactionalOffsets,
     ) -> Result<(), TransactionError> {
+        if self.cluster().is_some() {
+            return self.commit_in_any_transaction(groups, id, sender, offsets).await;
+        }
         let TransactionalOffsets { group, claim, rows, joins } = offsets;
         self.in_turn(id, move |mut turn| async move {
             let transaction = turn.transaction()?;

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_coordinator::transaction::{Change, Phase, Previous, Record};
+use ottla_coordinator::{
+    assignor::TopicPartition,
+    transaction::{Change, Now, Phase, Previous, Record, State, Transaction},
+};
 use ottla_storage::{OffsetKey, StateStoreError, TransactionChange, TransactionRow, TransactionStore};
 
 /// How many rows are read at a time.
@@ -30,9 +33,29 @@ impl Pages {
     }
 }
 
-/// The record of one id.
-pub(super) async fn load(store: &impl TransactionStore, id: &str) -> Result<Option<Record>, StateStoreError> {
-    Ok(store.load_transactions(id, 1).await?.iter().find(|row| *row.id == *id).map(to_record))
+/// The stored state of one id.
+pub(super) async fn restore(
+    store: &impl TransactionStore,
+    id: &str,
+    now: Now,
+) -> Result<Option<Transaction>, StateStoreError> {
+    let rows = store.load_transactions(id, 1).await?;
+    let Some(record) = rows.iter().find(|row| *row.id == *id).map(to_record) else { return Ok(None) };
+    let partitions = if record.state() == State::Ongoing { partitions(store, id).await? } else { Vec::new() };
+    Ok(Some(Transaction::restore(record, partitions, now)))
+}
+
+/// The stored partitions of an open transaction.
+pub(super) async fn partitions(
+    store: &impl TransactionStore,
+    id: &str,
+) -> Result<Vec<TopicPartition>, StateStoreError> {
+    Ok(store
+        .transaction_partitions(id)
+        .await?
+        .iter()
+        .map(|key| TopicPartition::new(key.topic, key.partition))
+        .collect())
 }
 
 pub(super) fn to_stored(id: &Arc<str>, Change { record, partitions, .. }: &Change) -> TransactionChange {

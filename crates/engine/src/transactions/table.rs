@@ -11,11 +11,14 @@ use ottla_coordinator::{
     transaction::{State, Transaction},
 };
 use ottla_records::Sequence;
-use ottla_storage::{Budget, Clock, Log, Reservation, StateStoreError, Storage, TransactionStore};
+use ottla_storage::{Budget, Clock, Log, Reservation, StateStoreError, Storage, Tenure};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{OFFSETS_PARTITION, TransactionError, TransactionMetrics, now, partition_of, rows::Pages};
+use super::{
+    OFFSETS_PARTITION, TransactionError, TransactionMetrics, now, partition_of,
+    rows::{self, Pages},
+};
 use crate::Topics;
 
 /// The memory for an id, besides its text.
@@ -32,6 +35,9 @@ pub(super) struct Slot {
     pub(super) transaction: Option<Transaction>,
     /// Whether the store may have a change that `transaction` lacks. That happens only while the broker stops.
     pub(super) is_unsure: bool,
+    /// In a cluster, whether leaders may still have to write markers.
+    pub(super) awaits_markers: bool,
+    pub(super) tenure: Tenure,
     pub(super) used_at: Duration,
     /// The memory for the partitions.
     pub(super) partitions: Option<Reservation>,
@@ -47,12 +53,15 @@ impl Slot {
         transaction: Option<Transaction>,
         memory: Option<Reservation>,
         partitions: Option<Reservation>,
+        tenure: Tenure,
     ) -> SharedSlot {
         let appending = watch::Sender::new(());
         Arc::new(
             Self {
                 transaction,
                 is_unsure: false,
+                awaits_markers: false,
+                tenure,
                 used_at: Duration::ZERO,
                 appending,
                 partitions,
@@ -86,7 +95,7 @@ impl Transactions {
         memory_bytes: usize,
     ) -> Result<Self, StateStoreError> {
         let mut in_logs: HashMap<_, Vec<_>> = HashMap::new();
-        for topic in topics.all() {
+        for topic in topics.all().filter(|_| storage.cluster().is_none()) {
             for (index, log) in (0..).zip(topic.partitions.iter()) {
                 for open in log.open_transactions() {
                     in_logs
@@ -97,7 +106,10 @@ impl Transactions {
             }
         }
         let (mut slots, memory, mut pages) = (HashMap::new(), Budget::new(memory_bytes), Pages::default());
-        while let Some(page) = pages.next(storage.groups()).await? {
+        // In a cluster, transactions come with their shards.
+        while storage.cluster().is_none()
+            && let Some(page) = pages.next(storage.groups()).await?
+        {
             for (id, record) in page {
                 let producers = record.previous.map(|it| it.producer).into_iter().chain([record.producer]);
                 let open =
@@ -105,13 +117,16 @@ impl Transactions {
                 if open.is_empty() && record.state() != State::Ongoing {
                     continue;
                 }
-                let stored = storage.groups().transaction_partitions(&id).await?;
-                let stored = stored.iter().map(|key| TopicPartition::new(key.topic, key.partition)).collect();
+                let stored = rows::partitions(storage.groups(), &id).await?;
                 let mut transaction = Transaction::restore(record, stored, now(clock));
                 transaction.adopt(open, now(clock));
                 let partitions = memory.try_reserve(transaction.partitions().count() * PARTITION_BYTES);
-                let slot =
-                    Slot::shared(Some(transaction), memory.try_reserve(ID_BYTES + id.len()), partitions);
+                let slot = Slot::shared(
+                    Some(transaction),
+                    memory.try_reserve(ID_BYTES + id.len()),
+                    partitions,
+                    Tenure::default(),
+                );
                 slots.insert(id, slot);
             }
         }
@@ -133,7 +148,7 @@ impl Transactions {
     }
 
     /// The slot of an id, or a new one.
-    pub(super) fn get_or_add(&self, id: &Arc<str>) -> Result<SharedSlot, TransactionError> {
+    pub(super) fn get_or_add(&self, id: &Arc<str>, tenure: Tenure) -> Result<SharedSlot, TransactionError> {
         if let Some(slot) = self.get(id) {
             return Ok(slot);
         }
@@ -142,7 +157,7 @@ impl Transactions {
             .slots
             .lock()
             .entry(id.clone())
-            .or_insert_with(|| Slot::shared(None, Some(memory), None))
+            .or_insert_with(|| Slot::shared(None, Some(memory), None, tenure))
             .clone())
     }
 
@@ -196,6 +211,11 @@ impl Transactions {
             self.memory.try_reserve(bytes)
         };
         self.memory.try_reserve(bytes).or_else(after_eviction).ok_or(TransactionError::NoMemory)
+    }
+
+    /// Drops all ids but these, whatever their state.
+    pub(super) fn retain(&self, stays: impl Fn(&str) -> bool) {
+        self.slots.lock().retain(|id, _| stays(id));
     }
 
     /// Drops the idle ids that were last used at this time or earlier.

@@ -59,18 +59,27 @@ impl<S: Storage> Turn<S> {
         if id.is_empty() {
             return Err(TransactionError::EmptyId);
         }
-        let slot = broker.transactions.get_or_add(&id)?.lock_owned().await;
+        let tenure = broker.tenure(&id).ok_or(TransactionError::Moved)?;
+        let slot = broker.transactions.get_or_add(&id, tenure)?.lock_owned().await;
         let mut turn = Self { broker, id, slot };
+        if turn.slot.tenure.is_over() {
+            // The slot may have been added just after those of its shard were dropped.
+            turn.broker.transactions.retain(|id| *id != *turn.id);
+            return Err(TransactionError::Moved);
+        }
         if turn.slot.is_unsure {
             return Err(TransactionError::Stopping);
         }
         let now = turn.now();
         turn.slot.used_at = now.monotonic;
         if turn.slot.transaction.is_none() {
-            let record = rows::load(turn.broker.storage().groups(), &turn.id).await?;
-            turn.slot.transaction = record.map(|record| Transaction::restore(record, Vec::new(), now));
+            turn.slot.transaction = rows::restore(turn.broker.storage().groups(), &turn.id, now).await?;
+            turn.slot.awaits_markers = turn.broker.cluster().is_some();
         }
         turn.write_markers().await;
+        if turn.slot.awaits_markers {
+            return Err(Refusal::Ending.into());
+        }
         if turn.transaction().is_ok_and(|it| it.is_timed_out(now)) {
             turn.abort().await?;
             let why =
@@ -192,6 +201,13 @@ impl<S: Storage> Turn<S> {
 
     /// Writes the missing markers. The next turn repeats those that fail; the decision holds anyway.
     async fn write_markers(&mut self) {
+        if self.broker.cluster().is_some() {
+            if let Some(transaction) = self.slot.transaction.as_mut().filter(|it| !it.markers().is_empty()) {
+                transaction.markers_left(Vec::new());
+                (self.slot.awaits_markers, self.slot.partitions) = (true, None);
+            }
+            return self.await_markers().await;
+        }
         let Self { broker, slot, .. } = self;
         let Some(transaction) = slot.transaction.as_mut().filter(|it| !it.markers().is_empty()) else {
             return;

@@ -61,8 +61,9 @@ impl<S: Storage> Broker<S> {
         let mut pages = Pages::default();
         while let Some(page) = pages.next(self.storage().groups()).await? {
             // An id in memory was used a moment ago, whatever the wall clock says.
-            let old =
-                page.iter().filter(|(id, record)| is_old(record) && self.transactions.get(id).is_none());
+            let old = page.iter().filter(|(id, record)| {
+                is_old(record) && self.coordinates(id) && self.transactions.get(id).is_none()
+            });
             let deletions = old.map(|(id, _)| {
                 self.in_turn(id, move |mut turn| async move {
                     if turn.slot.transaction.take_if(|it| it.is_idle() && is_old(it.record())).is_some() {

@@ -9,7 +9,7 @@ use ottla_protocol::{
         ReassignablePartitionResponse, ReassignableTopicResponse,
     },
 };
-use ottla_storage::Storage;
+use ottla_storage::{Log, Storage};
 
 use crate::{
     context::{Call, Context},
@@ -22,18 +22,25 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<Reply, RequestError> {
-    let (topics, node) = (context.broker().topics(), context.identity.node_id);
+    let (topics, placement) = (context.broker().topics(), context.placement());
     let allowed = context.check_cluster(Operation::Alter);
     let responses = request.topics.iter().map(|asked| {
         let topic = topics.named(&asked.name);
         let reassign = |asked: &ReassignablePartition| {
+            let log = topic.and_then(|topic| topic.partition(asked.partition_index));
+            let current = log.map(|log| placement.partition(log.id()).replicas);
             let (error_code, why) = match &asked.replicas {
                 _ if let Err(denied) = allowed => (denied, Some(DENIED)),
-                _ if topic.and_then(|topic| topic.partition(asked.partition_index)).is_none() => {
+                _ if log.is_none() => {
                     (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some("there is no such partition"))
                 }
                 None => (ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, Some("the partition is not being moved")),
-                Some(replicas) if **replicas == [node] => (ErrorCode::NONE, None),
+                Some(replicas) if current.is_some_and(|current| **replicas == *current) => {
+                    (ErrorCode::NONE, None)
+                }
+                Some(_) if context.broker().cluster().is_some() => {
+                    (ErrorCode::INVALID_REPLICA_ASSIGNMENT, Some("the cluster places partitions by itself"))
+                }
                 Some(_) => {
                     (ErrorCode::INVALID_REPLICA_ASSIGNMENT, Some("this broker must be the only replica"))
                 }

@@ -16,7 +16,7 @@ use ottla_protocol::{
 };
 use ottla_storage::Storage;
 
-use super::features::{FEATURES, Feature};
+use super::features::{Feature, features};
 use crate::{
     context::{Call, Context},
     dispatch::Api,
@@ -37,7 +37,7 @@ pub(crate) fn handle<S: Storage>(
         response.error_code = ErrorCode::INVALID_REQUEST;
     } else {
         response.api_keys = Api::<S>::TABLE.iter().map(entry).collect();
-        add_features(call, &mut response);
+        add_features(context, call, &mut response);
         if request.unknown_tagged_fields.get(KEEP_OFFSETS).is_some() {
             response.unknown_tagged_fields.insert(KEEP_OFFSETS, Bytes::new());
         }
@@ -47,10 +47,10 @@ pub(crate) fn handle<S: Storage>(
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }
 
-fn add_features(call: Call, response: &mut ApiVersionsResponse) {
+fn add_features<S: Storage>(context: &Context<S>, call: Call, response: &mut ApiVersionsResponse) {
     // The features in use never change, so this stays the first epoch.
     response.finalized_features_epoch = 0;
-    for Feature { name, min, level } in FEATURES {
+    for Feature { name, min, level } in features(context) {
         if min > 0 || call.version >= LEVEL_0_FROM {
             response.supported_features.push(SupportedFeatureKey {
                 name: name.clone(),

@@ -86,9 +86,10 @@ async fn add<S: Storage>(
     let broker = context.broker();
     if let (Some(assignments), Some(present)) = (&topic.assignments, broker.topics().named(&topic.name)) {
         let added = i64::from(topic.count) - present.partitions.len() as i64;
-        let ours = assignments.iter().all(|it| it.broker_ids == [context.identity.node_id]);
+        let placement = context.placement();
+        let ours = assignments.iter().all(|it| placement.accepts(&it.broker_ids));
         if added > 0 && (assignments.len() as i64 != added || !ours) {
-            let why = "a replica assignment must list each new partition, and only this broker";
+            let why = "a replica assignment must list each new partition, and only running brokers";
             return Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why.into()));
         }
     }

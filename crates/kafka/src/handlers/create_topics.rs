@@ -128,7 +128,7 @@ fn result<S: Storage>(
             name: topic.name.clone(),
             topic_id,
             num_partitions: partitions as i32,
-            replication_factor: 1,
+            replication_factor: context.placement().replication_factor(),
             error_message: None,
             configs: Some(
                 describe_topic(&settings, &broker.settings())
@@ -183,10 +183,10 @@ fn domain_request<S: Storage>(
         let mut indexes: Vec<i32> = topic.assignments.iter().map(|a| a.partition_index).collect();
         indexes.sort_unstable();
         let dense = indexes.iter().enumerate().all(|(i, index)| i as i32 == *index);
-        let ours = topic.assignments.iter().all(|a| a.broker_ids == [context.identity.node_id]);
+        let placement = context.placement();
+        let ours = topic.assignments.iter().all(|it| placement.accepts(&it.broker_ids));
         if !dense || !ours {
-            let why =
-                "a replica assignment must list each partition once, starting with 0, and only this broker";
+            let why = "a replica assignment must list each partition once, starting with 0, and only running brokers";
             return Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
         }
         let partitions = i32::try_from(indexes.len()).ok();

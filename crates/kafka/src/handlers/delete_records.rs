@@ -99,6 +99,7 @@ fn log_and_offset<'a, S: Storage>(
     }
     let high_watermark = log.bounds().high_watermark;
     match asked.offset {
+        _ if high_watermark < Offset::ZERO => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         HIGH_WATERMARK => Ok((log, high_watermark)),
         offset if offset < 0 || offset > high_watermark.0 => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         offset => Ok((log, Offset(offset))),

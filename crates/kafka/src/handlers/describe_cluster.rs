@@ -1,4 +1,4 @@
-//! DescribeCluster (60), versions 0 to 2: returns this broker and the cluster id (KIP-700).
+//! DescribeCluster (60), versions 0 to 2: returns the brokers and the cluster id (KIP-700).
 
 use ottla_protocol::{
     ErrorCode,
@@ -8,6 +8,7 @@ use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
+    placement::Reachable,
     reply::{Reply, RequestError, frame},
 };
 
@@ -34,13 +35,18 @@ pub(crate) fn handle<S: Storage>(
 }
 
 fn describe<S: Storage>(context: &Context<S>, request: &DescribeClusterRequest) -> DescribeClusterResponse {
-    let (host, port) = context.advertised();
-    let node_id = context.identity.node_id;
-    let broker = DescribeClusterBroker { broker_id: node_id, host, port, ..DescribeClusterBroker::default() };
+    let placement = context.placement();
+    let broker = |Reachable { node_id, host, port, rack, .. }| DescribeClusterBroker {
+        broker_id: node_id,
+        host,
+        port,
+        rack,
+        ..DescribeClusterBroker::default()
+    };
     DescribeClusterResponse {
         cluster_id: context.broker().cluster_id().into(),
-        controller_id: node_id,
-        brokers: vec![broker],
+        controller_id: placement.controller(),
+        brokers: placement.brokers.into_iter().map(broker).collect(),
         cluster_authorized_operations: context
             .cluster_operations(request.include_cluster_authorized_operations),
         ..DescribeClusterResponse::default()

@@ -1,5 +1,5 @@
 //! DescribeLogDirs (35), versions 0 to 5: returns the data directory, the free space there, and the size of each
-//! partition.
+//! partition. In a cluster, it returns the bucket, and the partitions that this broker leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +28,11 @@ pub(crate) fn handle<S: Storage>(
         return frame(call.correlation_id, call.version, &response);
     }
     let result = match context.broker().storage().data_dir() {
+        _ if context.broker().cluster().is_some() => DescribeLogDirsResult {
+            log_dir: context.broker().settings().cluster.bucket.as_deref().unwrap_or("bucket").into(),
+            topics: topics(context, request.topics.as_deref()),
+            ..DescribeLogDirsResult::default()
+        },
         Ok(dir) => DescribeLogDirsResult {
             log_dir: dir.path.to_string_lossy().as_ref().into(),
             topics: topics(context, request.topics.as_deref()),
@@ -57,7 +62,8 @@ fn topics<S: Storage>(
         let topic = topics.named(name)?;
         let partitions: Vec<DescribeLogDirsPartition> = indexes
             .filter_map(|partition_index| {
-                let partition_size = i64::try_from(topic.partition(partition_index)?.size()).ok()?;
+                let log = topic.partition(partition_index).filter(|log| context.broker().leads(log))?;
+                let partition_size = i64::try_from(log.size()).ok()?;
                 Some(DescribeLogDirsPartition {
                     partition_index,
                     partition_size,

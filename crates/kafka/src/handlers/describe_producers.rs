@@ -57,6 +57,9 @@ async fn answer<S: Storage>(
                     partition.error_code = ErrorCode::INVALID_REQUEST;
                     partition.error_message = Some("the partition is named more than once".into());
                 }
+                Ok(log) if !context.broker().leads(log) => {
+                    partition.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER
+                }
                 Ok(log) => partition.active_producers = producers(&context, log).await,
                 Err(error_code) => partition.error_code = error_code,
             }

@@ -13,11 +13,12 @@ use ottla_protocol::{
         DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     },
 };
-use ottla_storage::Storage;
+use ottla_storage::{Log, Storage};
 
 use crate::{
     context::{Call, Context},
     permissions::OPERATIONS_UNKNOWN,
+    placement::Place,
     reply::{Frame, frame},
 };
 
@@ -103,14 +104,16 @@ fn describe<S: Storage>(
     topic: &Topic<S>,
     partitions: Range<i32>,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let node = context.identity.node_id;
-    let leader_epoch = context.broker().leader_epoch().0;
-    let partition = |partition_index| DescribeTopicPartitionsResponsePartition {
+    let placement = context.placement();
+    let places =
+        partitions.filter_map(|index| Some((index, placement.partition(topic.partition(index)?.id()))));
+    let partition = |(partition_index, place): (i32, Place)| DescribeTopicPartitionsResponsePartition {
+        error_code: place.error_code,
         partition_index,
-        leader_id: node,
-        leader_epoch,
-        replica_nodes: vec![node],
-        isr_nodes: vec![node],
+        leader_id: place.leader,
+        leader_epoch: place.epoch.0,
+        replica_nodes: place.replicas.clone(),
+        isr_nodes: place.replicas,
         // Java's admin client cannot read null here.
         eligible_leader_replicas: Some(Vec::new()),
         last_known_elr: Some(Vec::new()),
@@ -120,7 +123,7 @@ fn describe<S: Storage>(
         name: Some((&*topic.name).into()),
         topic_id: topic.id.0.into(),
         is_internal: topic.is_internal,
-        partitions: partitions.map(partition).collect(),
+        partitions: places.map(partition).collect(),
         topic_authorized_operations: context.operations(true, ResourceKind::Topic, &topic.name),
         ..DescribeTopicPartitionsResponseTopic::default()
     }

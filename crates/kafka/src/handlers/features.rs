@@ -2,6 +2,9 @@
 //! can do.
 
 use ottla_protocol::Str;
+use ottla_storage::Storage;
+
+use crate::context::Context;
 
 /// A feature.
 pub(crate) struct Feature {
@@ -13,12 +16,16 @@ pub(crate) struct Feature {
     pub(crate) level: i16,
 }
 
-/// The features, sorted by name. They never change.
-pub(crate) const FEATURES: [Feature; 3] = [
-    // Groups of KIP-848.
-    Feature { name: Str::from_static("group.version"), min: 0, level: 1 },
-    // The version of Apache Kafka whose requests the broker supports: from 3.3-IV3 to 4.3-IV0.
-    Feature { name: Str::from_static("metadata.version"), min: 7, level: 30 },
-    // Transactions of KIP-890.
-    Feature { name: Str::from_static("transaction.version"), min: 0, level: 2 },
-];
+/// The features, sorted by name. They never change while the broker runs.
+pub(crate) fn features<S: Storage>(context: &Context<S>) -> [Feature; 3] {
+    // With the transactions of KIP-890, a leader tells the coordinator about new partitions. Brokers of a cluster do not
+    // talk to each other, so there the producer must do that.
+    let transactions = if context.broker().cluster().is_some() { 1 } else { 2 };
+    [
+        // Groups of KIP-848.
+        Feature { name: Str::from_static("group.version"), min: 0, level: 1 },
+        // The version of Apache Kafka whose requests the broker supports: from 3.3-IV3 to 4.3-IV0.
+        Feature { name: Str::from_static("metadata.version"), min: 7, level: 30 },
+        Feature { name: Str::from_static("transaction.version"), min: 0, level: transactions },
+    ]
+}

@@ -1,5 +1,5 @@
-//! FindCoordinator (10), versions 0 to 6: finds the coordinator of a group or a transactional id. It is always this
-//! broker, even for one that does not exist yet. From version 4 on, a request may have several keys (KIP-699);
+//! FindCoordinator (10), versions 0 to 6: finds the coordinator of a group or a transactional id. Every name has one, even
+//! if it is not in use yet. From version 4 on, a request may have several keys (KIP-699);
 //! repeated keys are answered once. Share groups are not supported: the response is
 //! INVALID_REQUEST, which no client retries.
 
@@ -14,6 +14,7 @@ use super::groups::each_once;
 use crate::{
     context::{Call, Context},
     permissions::DENIED,
+    placement::{Placement, Reachable},
     reply::{Reply, RequestError, frame},
 };
 
@@ -32,15 +33,20 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: FindCoordinatorRequest,
 ) -> Result<Reply, RequestError> {
+    context.check_in_touch()?;
+    let placement = &context.placement();
     let response = if call.version >= BATCHED_FROM {
         let keys = each_once(request.coordinator_keys);
         let coordinators = keys
-            .map(|key| Coordinator { key: key.clone(), ..find(context, call, request.key_type, &key) })
+            .map(|key| Coordinator {
+                key: key.clone(),
+                ..find(context, placement, call, request.key_type, &key)
+            })
             .collect();
         FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() }
     } else {
         let Coordinator { node_id, host, port, error_code, error_message, .. } =
-            find(context, call, request.key_type, &request.key);
+            find(context, placement, call, request.key_type, &request.key);
         FindCoordinatorResponse {
             error_code,
             error_message,
@@ -53,7 +59,13 @@ pub(crate) fn handle<S: Storage>(
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }
 
-fn find<S: Storage>(context: &Context<S>, call: Call, key_type: i8, key: &str) -> Coordinator {
+fn find<S: Storage>(
+    context: &Context<S>,
+    placement: &Placement,
+    call: Call,
+    key_type: i8,
+    key: &str,
+) -> Coordinator {
     let refused = |error_code, why| Coordinator {
         node_id: -1,
         port: -1,
@@ -73,8 +85,12 @@ fn find<S: Storage>(context: &Context<S>, call: Call, key_type: i8, key: &str) -
     }
     let missing = match key_type {
         GROUP | TRANSACTION => {
-            let (host, port) = context.advertised();
-            let node_id = context.identity.node_id;
+            let Some(Reachable { node_id, host, port, .. }) = placement.coordinator(key).cloned() else {
+                return refused(
+                    ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                    "the coordinator is moving to another broker",
+                );
+            };
             return Coordinator { node_id, host, port, error_message: None, ..Coordinator::default() };
         }
         SHARE => {

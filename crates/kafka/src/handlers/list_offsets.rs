@@ -25,7 +25,7 @@ use ottla_protocol::{
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{FoundRecord, Log, Storage, TimeQuery};
 
-use super::{check_epoch, count, epoch_at, transactions::READ_COMMITTED};
+use super::{check_epoch, check_still_leads, count, epoch_at, transactions::READ_COMMITTED};
 use crate::{
     context::{Call, Context},
     errors,
@@ -109,17 +109,19 @@ async fn find<S: Storage>(
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    check_epoch(context, asked.current_leader_epoch)?;
+    let current = check_epoch(context, log, asked.current_leader_epoch)?;
     let bounds = log.bounds();
     let end = if isolation_level == READ_COMMITTED { bounds.last_stable } else { Offset(i64::MAX) };
-    let without_time =
-        |offset, leader_epoch| Ok(Some(FoundRecord { offset, timestamp: TimestampMs::NONE, leader_epoch }));
+    let without_time = |offset, leader_epoch| {
+        check_still_leads(context, log, current)?;
+        Ok(Some(FoundRecord { offset, timestamp: TimestampMs::NONE, leader_epoch }))
+    };
     let wanted = match asked.timestamp {
-        LATEST if end < bounds.high_watermark => return without_time(end, epoch_at(context, &**log, end)),
+        LATEST if end < bounds.high_watermark => return without_time(end, epoch_at(&**log, current, end)),
         // The next record will have the broker's current epoch.
-        LATEST => return without_time(bounds.high_watermark, context.broker().leader_epoch()),
+        LATEST => return without_time(bounds.high_watermark, current),
         EARLIEST | EARLIEST_LOCAL => {
-            return without_time(bounds.log_start, epoch_at(context, &**log, bounds.log_start));
+            return without_time(bounds.log_start, epoch_at(&**log, current, bounds.log_start));
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
         GREATEST => TimeQuery::Greatest,
@@ -139,7 +141,8 @@ async fn list<S: Storage>(
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let bounds = log.bounds();
+    let (current, bounds) = (check_epoch(context, log, -1)?, log.bounds());
+    check_still_leads(context, log, current)?;
     let mut offsets = vec![bounds.log_start.0];
     if asked.timestamp != EARLIEST {
         let segments = log.segments().await.map_err(|error| errors::read(&error))?;

@@ -1,4 +1,4 @@
-//! Metadata (3), versions 0 to 13: returns this broker and the topics. Topics can be requested by id from
+//! Metadata (3), versions 0 to 13: returns the brokers and the topics. Topics can be requested by id from
 //! version 12 on. Versions 10 and 11 have the field for the id too, but Kafka rejects its use. If this
 //! request creates a topic, the topic is ready when the response arrives.
 
@@ -16,21 +16,26 @@ use ottla_protocol::{
     },
 };
 use ottla_records::TopicId;
-use ottla_storage::Storage;
+use ottla_storage::{Log, Storage};
 
 use crate::{
     context::{Call, Context},
     errors,
     permissions::{CLUSTER, OPERATIONS_UNKNOWN},
-    reply::{Frame, Reply, frame},
+    placement::{Place, Placement, Reachable},
+    reply::{Frame, Reply, RequestError, frame},
 };
 
 /// The first version in which topics can be requested by id.
 const BY_ID_FROM: i16 = 12;
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: MetadataRequest) -> Reply {
-    let context = context.clone();
-    Reply::Later(Box::pin(answer(context, call, request)))
+pub(crate) fn handle<S: Storage>(
+    context: &Context<S>,
+    call: Call,
+    request: MetadataRequest,
+) -> Result<Reply, RequestError> {
+    context.check_in_touch()?;
+    Ok(Reply::Later(Box::pin(answer(context.clone(), call, request))))
 }
 
 async fn answer<S: Storage>(
@@ -41,13 +46,20 @@ async fn answer<S: Storage>(
     let operations = request.include_topic_authorized_operations;
     // In version 0, an empty list requests all topics.
     let all = request.topics.as_ref().is_none_or(|topics| call.version == 0 && topics.is_empty());
-    let mut topics = Vec::new();
+    let is_unknown = |asked: &MetadataRequestTopic| match &asked.name {
+        Some(name) if asked.topic_id.is_zero() => context.broker().topics().named(name).is_none(),
+        _ => context.broker().topics().with_id(TopicId(asked.topic_id.into())).is_none(),
+    };
+    if context.broker().cluster().is_some() && request.topics.iter().flatten().any(is_unknown) {
+        context.look_for_new_topics().await;
+    }
+    let (placement, mut topics) = (context.placement(), Vec::new());
     if all {
         let known = context.broker().topics();
         let visible = known
             .listed()
             .filter(|topic| context.allows_silently(Operation::Describe, ResourceKind::Topic, &topic.name));
-        topics.extend(visible.map(|topic| describe(&context, topic, operations)));
+        topics.extend(visible.map(|topic| describe(&context, &placement, topic, operations)));
     }
     // A topic that is listed several times is described once, because a description is far longer than its
     // request.
@@ -62,7 +74,7 @@ async fn answer<S: Storage>(
             find(&context, &asked, request.allow_auto_topic_creation).await
         };
         topics.push(match found {
-            Ok(topic) => describe(&context, &topic, operations),
+            Ok(topic) => describe(&context, &placement, &topic, operations),
             Err(error_code) => MetadataResponseTopic {
                 error_code,
                 // In these versions, the name cannot be null in the response either.
@@ -73,12 +85,17 @@ async fn answer<S: Storage>(
             },
         });
     }
-    let (host, port) = context.advertised();
-    let node_id = context.identity.node_id;
+    let broker = |Reachable { node_id, host, port, rack, .. }| MetadataResponseBroker {
+        node_id,
+        host,
+        port,
+        rack,
+        ..MetadataResponseBroker::default()
+    };
     let response = MetadataResponse {
-        brokers: vec![MetadataResponseBroker { node_id, host, port, ..MetadataResponseBroker::default() }],
+        controller_id: placement.controller(),
+        brokers: placement.brokers.into_iter().map(broker).collect(),
         cluster_id: Some(context.broker().cluster_id().into()),
-        controller_id: node_id,
         topics,
         cluster_authorized_operations: context
             .cluster_operations(request.include_cluster_authorized_operations),
@@ -137,22 +154,29 @@ async fn find<S: Storage>(
 }
 
 /// Describes a topic, with what the client may do with it if `operations` is set.
-fn describe<S: Storage>(context: &Context<S>, topic: &Topic<S>, operations: bool) -> MetadataResponseTopic {
-    let node = context.identity.node_id;
-    let leader_epoch = context.broker().leader_epoch().0;
-    let partition = |partition_index: usize| MetadataResponsePartition {
-        partition_index: partition_index as i32,
-        leader_id: node,
-        leader_epoch,
-        replica_nodes: vec![node],
-        isr_nodes: vec![node],
-        ..MetadataResponsePartition::default()
+fn describe<S: Storage>(
+    context: &Context<S>,
+    placement: &Placement,
+    topic: &Topic<S>,
+    operations: bool,
+) -> MetadataResponseTopic {
+    let partition = |(partition_index, log): (i32, &Arc<S::Log>)| {
+        let Place { error_code, leader, epoch, replicas } = placement.partition(log.id());
+        MetadataResponsePartition {
+            error_code,
+            partition_index,
+            leader_id: leader,
+            leader_epoch: epoch.0,
+            replica_nodes: replicas.clone(),
+            isr_nodes: replicas,
+            ..MetadataResponsePartition::default()
+        }
     };
     MetadataResponseTopic {
         name: Some(Str::from(&*topic.name)),
         topic_id: topic.id.0.into(),
         is_internal: topic.is_internal,
-        partitions: (0..topic.partitions.len()).map(partition).collect(),
+        partitions: (0..).zip(&topic.partitions).map(partition).collect(),
         topic_authorized_operations: context.operations(operations, ResourceKind::Topic, &topic.name),
         ..MetadataResponseTopic::default()
     }

@@ -83,21 +83,37 @@ fn storage_error_known_from(known_from: i16, call: Call, error: ErrorCode) -> Er
     }
 }
 
-/// Compares the leader epoch that a client has with the broker's (KIP-320).
-fn check_epoch<S: Storage>(context: &Context<S>, claimed: i32) -> Result<(), ErrorCode> {
-    let current = context.broker().leader_epoch().0;
+/// The leader epoch of a log that this broker leads. The client must claim the same one, or -1 (KIP-320).
+fn check_epoch<S: Storage>(
+    context: &Context<S>,
+    log: &S::Log,
+    claimed: i32,
+) -> Result<LeaderEpoch, ErrorCode> {
+    let current = context.broker().leader_epoch_of(log).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     match claimed {
-        -1 => Ok(()),
-        older if older < current => Err(ErrorCode::FENCED_LEADER_EPOCH),
-        newer if newer > current => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
-        _ => Ok(()),
+        -1 => Ok(current),
+        older if older < current.0 => Err(ErrorCode::FENCED_LEADER_EPOCH),
+        newer if newer > current.0 => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
+        _ => Ok(current),
     }
 }
 
-/// The end of a leader epoch, like [`Log::end_of_epoch`], but including the broker's current epoch. The log
+/// Checks that this broker has led a log ever since it had this epoch. If not, what the log has said meanwhile is wrong.
+fn check_still_leads<S: Storage>(
+    context: &Context<S>,
+    log: &S::Log,
+    epoch: LeaderEpoch,
+) -> Result<(), ErrorCode> {
+    if context.broker().leader_epoch_of(log) == Some(epoch) {
+        Ok(())
+    } else {
+        Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    }
+}
+
+/// The end of a leader epoch, like [`Log::end_of_epoch`], but including the `current` epoch. The log
 /// itself learns of an epoch only when its first record is written.
-fn end_of_epoch<S: Storage>(context: &Context<S>, log: &S::Log, epoch: LeaderEpoch) -> Option<EpochEnd> {
-    let current = context.broker().leader_epoch();
+fn end_of_epoch(log: &impl Log, current: LeaderEpoch, epoch: LeaderEpoch) -> Option<EpochEnd> {
     if epoch < LeaderEpoch(0) || epoch > current {
         return None;
     }
@@ -113,11 +129,10 @@ fn end_of_epoch<S: Storage>(context: &Context<S>, log: &S::Log, epoch: LeaderEpo
 
 /// The leader epoch of the record at `offset`. At the end of the log, it is the epoch of the next record.
 /// `offset` must not be past the end.
-fn epoch_at<S: Storage>(context: &Context<S>, log: &S::Log, offset: Offset) -> LeaderEpoch {
-    let mut epoch = context.broker().leader_epoch();
-    // Each step goes back one epoch. The number of epochs is the number of unclean restarts that the log has
-    // seen.
-    while let Some(before) = end_of_epoch(context, log, LeaderEpoch(epoch.0 - 1)) {
+fn epoch_at(log: &impl Log, current: LeaderEpoch, offset: Offset) -> LeaderEpoch {
+    let mut epoch = current;
+    // Each step goes back one epoch. A log has one for each unclean restart or move.
+    while let Some(before) = end_of_epoch(log, current, LeaderEpoch(epoch.0 - 1)) {
         if before.end_offset <= offset || before.epoch >= epoch {
             break;
         }

@@ -11,7 +11,7 @@ use ottla_protocol::{
 use ottla_records::LeaderEpoch;
 use ottla_storage::Storage;
 
-use super::{check_epoch, end_of_epoch};
+use super::{check_epoch, check_still_leads, end_of_epoch};
 use crate::{
     context::{Call, Context},
     permissions::CLUSTER,
@@ -60,15 +60,14 @@ fn look_up<S: Storage>(
         end_offset: -1,
         ..EpochEndOffset::default()
     };
-    let log = match log {
-        Ok(log) => log,
-        Err(error_code) => return EpochEndOffset { error_code, ..answer },
-    };
-    if let Err(error_code) = check_epoch(context, asked.current_leader_epoch) {
-        return EpochEndOffset { error_code, ..answer };
-    }
-    match end_of_epoch(context, log, LeaderEpoch(asked.leader_epoch)) {
-        Some(end) => EpochEndOffset { leader_epoch: end.epoch.0, end_offset: end.end_offset.0, ..answer },
-        None => answer,
+    let end = log.and_then(|log| {
+        let current = check_epoch(context, log, asked.current_leader_epoch)?;
+        let end = end_of_epoch(log, current, LeaderEpoch(asked.leader_epoch));
+        check_still_leads(context, log, current).map(|()| end)
+    });
+    match end {
+        Ok(Some(end)) => EpochEndOffset { leader_epoch: end.epoch.0, end_offset: end.end_offset.0, ..answer },
+        Ok(None) => answer,
+        Err(error_code) => EpochEndOffset { error_code, ..answer },
     }
 }

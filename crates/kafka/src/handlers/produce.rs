@@ -83,6 +83,29 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: ProduceRequest,
 ) -> Result<Reply, RequestError> {
+    let is_unknown = |data: &TopicProduceData| match call.version {
+        BY_ID_FROM.. => context.broker().topics().with_id(TopicId(data.topic_id.into())).is_none(),
+        _ => context.broker().topics().named(&data.name).is_none(),
+    };
+    if context.broker().cluster().is_none() || !request.topic_data.iter().any(is_unknown) {
+        return handle_known(context, call, request);
+    }
+    // Another broker may have just created the topic. If only this batch were refused, the next one could overtake it.
+    let context = context.clone();
+    Ok(Reply::First(Box::pin(async move {
+        context.look_for_new_topics().await;
+        match handle_known(&context, call, request)? {
+            Reply::First(reply) => reply.await,
+            reply => Ok(reply),
+        }
+    })))
+}
+
+fn handle_known<S: Storage>(
+    context: &Context<S>,
+    call: Call,
+    request: ProduceRequest,
+) -> Result<Reply, RequestError> {
     if request.unknown_tagged_fields.get(KEEP_OFFSETS).is_some() {
         return copy::handle(context, call, &request);
     }
@@ -98,7 +121,7 @@ pub(crate) fn handle<S: Storage>(
                 why,
                 ..
             }) => Err(RequestError::TransactionBusy(why)),
-            turn => start_all(&context, call, request, turn.map(Some)),
+            turn => start_all(&context, call, request, turn),
         }
     })))
 }
@@ -315,7 +338,7 @@ impl<S: Storage> Producing<S> {
 
 fn reply(call: Call, acks: i16, started: Vec<Started>) -> Result<Reply, RequestError> {
     if acks == 0 {
-        return unanswered(&started);
+        return unanswered(started);
     }
     Ok(Reply::Detached(Box::pin(answer(call, started))))
 }
@@ -355,13 +378,18 @@ fn check_offered(call: Call, bytes: &Bytes) -> Result<(), Refusal> {
 }
 
 /// The reply for acks=0: nothing, or an error that closes the connection.
-fn unanswered(started: &[Started]) -> Result<Reply, RequestError> {
-    let outcomes = started.iter().flat_map(|topic| &topic.outcomes);
-    let mut refused =
-        outcomes.filter_map(|(index, outcome)| outcome.as_ref().err().map(|refusal| (index, refusal)));
-    match refused.next() {
+fn unanswered(started: Vec<Started>) -> Result<Reply, RequestError> {
+    let refusal = |(index, outcome): (i32, Outcome)| match outcome.map(Ticket::now) {
+        Err(refusal) => Some((index, refusal)),
+        // Otherwise the client would never look for the new leader.
+        Ok(Some(Err(error @ AppendError::Moved))) => {
+            Some((index, Refusal::new(errors::append(&error), error.to_string())))
+        }
+        Ok(_) => None,
+    };
+    match started.into_iter().flat_map(|topic| topic.outcomes).find_map(refusal) {
         Some((index, Refusal { code, why, .. })) => {
-            metrics::errors(ApiKey::PRODUCE, &[(*code, 1)]);
+            metrics::errors(ApiKey::PRODUCE, &[(code, 1)]);
             Err(RequestError::Unanswered(format!("partition {index}: {code}: {why}")))
         }
         None => Ok(Reply::Nothing),

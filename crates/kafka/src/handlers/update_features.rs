@@ -10,7 +10,7 @@ use ottla_protocol::{
 };
 use ottla_storage::Storage;
 
-use super::features::FEATURES;
+use super::features::features;
 use crate::{
     context::{Call, Context},
     permissions::DENIED,
@@ -31,7 +31,7 @@ pub(crate) fn handle<S: Storage>(
         return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
     }
     for update in request.feature_updates {
-        let (error_code, error_message) = match refusal(&update) {
+        let (error_code, error_message) = match refusal(context, &update) {
             None => (ErrorCode::NONE, None),
             Some(why) => (ErrorCode::INVALID_UPDATE_VERSION, Some(Str::from(why))),
         };
@@ -52,8 +52,8 @@ pub(crate) fn handle<S: Storage>(
 }
 
 /// Why a level cannot change.
-fn refusal(update: &FeatureUpdateKey) -> Option<String> {
-    let Some(feature) = FEATURES.into_iter().find(|feature| feature.name == update.feature) else {
+fn refusal<S: Storage>(context: &Context<S>, update: &FeatureUpdateKey) -> Option<String> {
+    let Some(feature) = features(context).into_iter().find(|feature| feature.name == update.feature) else {
         return Some("this broker does not have this feature".into());
     };
     let why = format!("this broker always uses level {} of {}", feature.level, feature.name);

@@ -59,8 +59,16 @@ pub fn of_flags(args: &ServeArgs) -> Result<Layer, ConfigError> {
     if let Some(address) = &args.advertise {
         layer.advertise = Some(Placed { value: address.clone(), place: Place::Flag("--advertise") });
     }
-    if let Some(memory) = &args.memory {
-        layer.give("memory", memory.clone(), Place::Flag("--memory"))?;
+    for (flag, name, value) in [
+        ("--memory", "memory", &args.memory),
+        ("--cluster", "cluster.database", &args.cluster),
+        ("--bucket", "cluster.bucket", &args.bucket),
+        ("--node-id", "node.id", &args.node_id),
+        ("--zone", "broker.rack", &args.zone),
+    ] {
+        if let Some(value) = value {
+            layer.give(name, value.clone(), Place::Flag(flag))?;
+        }
     }
     for assignment in &args.set {
         let place = Place::Flag("--set");

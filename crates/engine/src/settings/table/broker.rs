@@ -50,6 +50,7 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("auto.create.topics.enable", Kind::Boolean, "true")
         .dynamic().doc("Whether a topic is created when a producer or consumer requests it and it does not exist."),
+    Setting::new("broker.rack", Kind::String, None).doc("The zone of this broker, which clients see as its rack. `--zone` sets it too."),
     broker("compression.gzip.level", Kind::Int, "-1")
         .valid(GZIP_LEVELS)
         .dynamic()
@@ -320,7 +321,7 @@ pub static BROKER: &[Setting] = &[
     broker("node.id", Kind::Int, "0")
         .valid(Valid::AtLeast(0))
         .aliases(&["broker.id"])
-        .doc("The id by which clients know this broker."),
+        .doc("The id by which clients know this broker. Each broker of a cluster needs its own. `--node-id` sets it too."),
     Setting::new("num.network.threads", Kind::Int, None).valid(Valid::AtLeast(1)).doc(
         "The number of threads that serve connections, at most 64. The default is one fewer than the \
          number of cores, but at least one. If a listener has TLS, it is the number of cores. \
@@ -460,6 +461,25 @@ pub static BROKER: &[Setting] = &[
     Setting::new("admin.password", Kind::Password, None).doc(
         "The first password of the user `admin`. The broker creates this user if it is missing, and never changes an \
          existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
+    ),
+    Setting::new("cluster.bucket", Kind::String, None)
+        .doc("The bucket of a [cluster](cluster.md), as `s3://BUCKET/PREFIX`. `--bucket` sets it too."),
+    broker("cluster.bucket.instance.role", Kind::Boolean, "false")
+        .doc("Whether the broker gets its credentials for the bucket from the metadata service of its EC2 machine."),
+    Setting::new("cluster.database", Kind::Password, None).doc(
+        "The database of a [cluster](cluster.md), as `postgres://USER:PASSWORD@HOST/DATABASE`. With it, the broker uses no \
+         data directory. `--cluster` sets it too.",
+    ),
+    broker("cluster.deletion.delay.ms", Kind::Long, "900000").valid(Valid::AtLeast(1000)).doc(
+        "How long an object stays in the bucket after it was merged or has expired. The database can be restored to a \
+         time that is at most this long ago. Give all brokers the same value.",
+    ),
+    broker("cluster.inline.bytes.per.second", Kind::Size, "1048576").valid(Valid::AtLeast(0)).doc(
+        "How many bytes of small batches a broker may write into the database each second. They are acknowledged \
+         sooner than those that go to the bucket.",
+    ),
+    broker("cluster.upload.interval.ms", Kind::Long, "250").valid(Valid::AtLeast(1)).doc(
+        "How long a broker gathers batches for one object. A shorter time lowers the latency, and costs more requests.",
     ),
     broker("durability", Kind::String, "fsync").valid(Valid::OneOf(&["fsync", "os"])).doc(
         "When a record is acknowledged. `fsync`: when it is on disk, so that it survives a power failure. `os`: \

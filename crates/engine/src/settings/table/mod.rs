@@ -221,6 +221,12 @@ mod tests {
         let own = [
             "admin.password",
             "ssl.key.location",
+            "cluster.bucket",
+            "cluster.bucket.instance.role",
+            "cluster.database",
+            "cluster.deletion.delay.ms",
+            "cluster.inline.bytes.per.second",
+            "cluster.upload.interval.ms",
             "durability",
             "memory.budget",
             "http.hosts",

@@ -28,7 +28,9 @@ mod committed;
 mod convert;
 
 use self::{committed::Committed, convert::Readable};
-use super::{check_epoch, end_of_epoch, storage_error_known_from, transactions::READ_COMMITTED};
+use super::{
+    check_epoch, check_still_leads, end_of_epoch, storage_error_known_from, transactions::READ_COMMITTED,
+};
 use crate::{
     context::{Call, Context},
     errors,
@@ -40,12 +42,17 @@ use crate::{
 /// The maximum wait of a fetch, whatever the client requests.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
+/// How many partitions of a fetch wait for a cluster's bucket at a time.
+const READS_AT_ONCE: usize = 16;
+
 /// The first version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
 
 /// A requested partition, and the result of reading it.
 struct Slot<S: Storage> {
     log: Result<Arc<S::Log>, ErrorCode>,
+    /// The log's leader epoch when the request arrived.
+    epoch: LeaderEpoch,
     result: PartitionResult,
     /// Whether the partition must be read again, because its records were dropped or new ones have arrived.
     stale: bool,
@@ -201,10 +208,13 @@ fn resolve<S: Storage>(context: &Context<S>, request: &FetchRequest, fetching: &
             .and_then(|topic| {
                 topic.partition(wanted.from.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
             })
-            .and_then(|log| check_epoch(context, wanted.from.current_leader_epoch).map(|()| log.clone()));
+            .and_then(|log| Ok((log.clone(), check_epoch(context, log, wanted.from.current_leader_epoch)?)));
+        let (epoch, log) =
+            (log.as_ref().map_or(LeaderEpoch::NONE, |(_, epoch)| *epoch), log.map(|(log, _)| log));
         let error = log.as_ref().err().copied().unwrap_or_default();
         slots.push(Slot {
             stale: log.is_ok(),
+            epoch,
             log,
             result: PartitionResult { error, ..PartitionResult::default() },
             may_convert,
@@ -245,13 +255,39 @@ async fn read<S: Storage>(
     let quota = context.fetch_quota().unwrap_or(usize::MAX);
     let mut room = usize::try_from(request.max_bytes).unwrap_or(0).min(most).min(quota);
     let mut at_least_one = quota > 0;
-    for (slot, wanted) in slots.iter_mut().zip(&fetching.partitions) {
+    // The logs of a cluster are far away, so several are read at once.
+    let mut prepared = if context.broker().cluster().is_some() { 0 } else { slots.len() };
+    for (index, wanted) in fetching.partitions.iter().enumerate() {
+        while prepared < slots.len().min(index + READS_AT_ONCE) && room > 0 {
+            if let (true, Ok(log)) = (slots[prepared].stale && prepared > index, &slots[prepared].log) {
+                log.prepare_read(read_request(&fetching.partitions[prepared].from, room, false));
+            }
+            prepared += 1;
+        }
+        let slot = &mut slots[index];
         if let (true, Ok(log)) = (slot.stale, &slot.log) {
-            let skipped =
-                slot.skipped_to.map(|to| FetchPartition { fetch_offset: to.0, ..wanted.from.clone() });
-            let from = skipped.as_ref().unwrap_or(&wanted.from);
-            slot.result =
-                read_one(context, readable, request.isolation_level, log, from, room, at_least_one).await;
+            let (from, epoch) = (&wanted.from, slot.epoch);
+            slot.result = match diverging(&**log, epoch, from) {
+                Ok(None) => {
+                    read_one(
+                        context,
+                        readable,
+                        request.isolation_level,
+                        log,
+                        read_request(from, room, at_least_one),
+                    )
+                    .await
+                }
+                Ok(diverging) => {
+                    PartitionResult { bounds: Some(log.bounds()), diverging, ..PartitionResult::default() }
+                }
+                Err(error) => {
+                    PartitionResult { error, bounds: Some(log.bounds()), ..PartitionResult::default() }
+                }
+            };
+            if let Err(error) = check_still_leads(context, log, epoch) {
+                slot.result = PartitionResult { error, ..PartitionResult::default() };
+            }
             slot.stale = false;
         }
         room = room.saturating_sub(slot.result.bytes);
@@ -259,26 +295,18 @@ async fn read<S: Storage>(
     }
 }
 
+fn read_request(from: &FetchPartition, room: usize, at_least_one: bool) -> ReadRequest {
+    let max_bytes = usize::try_from(from.partition_max_bytes).unwrap_or(0).min(room);
+    ReadRequest { at_least_one, ..ReadRequest::new(Offset(from.fetch_offset), max_bytes) }
+}
+
 async fn read_one<S: Storage>(
     context: &Context<S>,
     readable: Readable,
     isolation_level: i8,
     log: &Arc<S::Log>,
-    from: &FetchPartition,
-    room: usize,
-    at_least_one: bool,
+    request: ReadRequest,
 ) -> PartitionResult {
-    match diverging(context, log, from) {
-        Ok(None) => {}
-        Ok(diverging) => {
-            return PartitionResult { bounds: Some(log.bounds()), diverging, ..PartitionResult::default() };
-        }
-        Err(error) => {
-            return PartitionResult { error, bounds: Some(log.bounds()), ..PartitionResult::default() };
-        }
-    }
-    let max_bytes = usize::try_from(from.partition_max_bytes).unwrap_or(0).min(room);
-    let request = ReadRequest { at_least_one, ..ReadRequest::new(Offset(from.fetch_offset), max_bytes) };
     let read = match isolation_level {
         READ_COMMITTED => {
             committed::read(log, request).await.map(|(read, committed)| (read, Some(committed)))
@@ -373,15 +401,15 @@ fn failed<S: Storage>(context: &Context<S>, log: &S::Log, error: &ReadError) -> 
 ///
 /// # Errors
 /// OFFSET_OUT_OF_RANGE if the epoch is unknown. The client then has to find a new position.
-fn diverging<S: Storage>(
-    context: &Context<S>,
-    log: &S::Log,
+fn diverging(
+    log: &impl Log,
+    current: LeaderEpoch,
     from: &FetchPartition,
 ) -> Result<Option<EpochEndOffset>, ErrorCode> {
     if from.last_fetched_epoch < 0 {
         return Ok(None);
     }
-    let end = end_of_epoch(context, log, LeaderEpoch(from.last_fetched_epoch))
+    let end = end_of_epoch(log, current, LeaderEpoch(from.last_fetched_epoch))
         .ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
     let behind = end.epoch.0 < from.last_fetched_epoch || end.end_offset.0 < from.fetch_offset;
     Ok(behind.then(|| EpochEndOffset {
@@ -419,7 +447,8 @@ impl<S: Storage> Slot<S> {
     fn mark_if_changed(&mut self) {
         let Ok(log) = &self.log else { return };
         self.stale |= log.is_deleted();
-        self.stale |= self.result.bounds.is_none_or(|seen| log.bounds().high_watermark > seen.high_watermark);
+        self.stale |=
+            self.result.bounds.is_none_or(|seen| log.bounds().high_watermark != seen.high_watermark);
     }
 
     /// Drops the records, but keeps their size.

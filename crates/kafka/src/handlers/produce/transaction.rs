@@ -31,13 +31,13 @@ pub(super) fn sender(partition: &PartitionProduceData) -> Option<ProducerInstanc
     (header.is_transactional() && header.has_producer_id()).then(|| ProducerInstance::of(&header))
 }
 
-/// Waits for the turn of the request's transactional id.
+/// Waits for the turn of the request's transactional id. In a cluster there is none: the storage verifies the batches.
 pub(super) async fn enter<S: Storage>(
     context: &Context<S>,
     call: Call,
     request: &ProduceRequest,
     producer: ProducerInstance,
-) -> Result<Turn<S>, Refusal> {
+) -> Result<Option<Turn<S>>, Refusal> {
     let Some(id) = &request.transactional_id else {
         return Err(Refusal::new(
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -47,6 +47,9 @@ pub(super) async fn enter<S: Storage>(
     context
         .check(Operation::Write, ResourceKind::TransactionalId, id)
         .map_err(|code| Refusal::new(code, DENIED))?;
+    if context.broker().cluster().is_some() {
+        return Ok(None);
+    }
     let mut joining = Vec::new();
     if call.version >= JOINS_FROM {
         let topics = context.broker().topics();
@@ -66,6 +69,7 @@ pub(super) async fn enter<S: Storage>(
         .broker()
         .add_to_transaction(id, producer, joining, Adding::WithRecords)
         .await
+        .map(Some)
         .map_err(|error| refusal(call, error))
 }
 

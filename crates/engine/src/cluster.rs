@@ -1,0 +1,203 @@
+//! A broker among others: which logs, groups and transactions are its own, and how it follows their changes.
+//!
+//! Every broker has all topics, settings, users and permissions in memory. Any broker may change them in the store. The
+//! others notice a new version, and read what has changed. A broker that runs alone owns everything, and follows nobody.
+
+use std::sync::Arc;
+
+use ottla_records::LeaderEpoch;
+use ottla_storage::{
+    Cluster, ClusterView, Log, Shard, StateStoreError, Storage, Tenure, TopicRow, TopicState, TopicStore,
+};
+use tokio::sync::watch;
+
+use crate::{
+    broker::Broker,
+    settings::TopicSettings,
+    topics::{Topic, Topics},
+};
+
+/// Notices which shards a broker has gained.
+pub(crate) struct ShardWatch {
+    changes: Option<watch::Receiver<Arc<ClusterView>>>,
+    /// The epoch in which the broker was last seen to serve each shard.
+    epochs: Vec<Option<LeaderEpoch>>,
+}
+
+impl ShardWatch {
+    pub(crate) fn new<S: Storage>(broker: &Broker<S>) -> Self {
+        let mut changes = broker.cluster().map(Cluster::changes);
+        changes.iter_mut().for_each(watch::Receiver::mark_changed);
+        Self { changes, epochs: Vec::new() }
+    }
+
+    /// Waits until a tenure may have begun or ended. Outside a cluster, that is never.
+    pub(crate) async fn changed(&mut self) {
+        if let Some(changes) = &mut self.changes
+            && changes.changed().await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    }
+
+    /// If the broker has gained shards since the last call, returns a test for the names in them.
+    pub(crate) fn gained<S: Storage>(
+        &mut self,
+        broker: &Broker<S>,
+    ) -> Option<impl Fn(&str) -> bool + use<S>> {
+        let cluster = broker.cluster().filter(|cluster| broker.is_in_step(*cluster))?;
+        let before =
+            std::mem::replace(&mut self.epochs, Shard::all().map(|shard| cluster.epoch(shard)).collect());
+        let is_new =
+            |(index, epoch): (usize, &Option<_>)| epoch.is_some() && before.get(index) != Some(epoch);
+        let gained = Vec::from_iter(self.epochs.iter().enumerate().map(is_new));
+        gained.contains(&true).then_some(move |name: &str| gained[Shard::of_name(name).index()])
+    }
+}
+
+impl<S: Storage> Broker<S> {
+    /// The cluster, unless this broker runs alone.
+    pub fn cluster(&self) -> Option<&dyn Cluster> {
+        self.storage().cluster()
+    }
+
+    /// The leader epoch of a log, if this broker leads it.
+    pub fn leader_epoch_of(&self, log: &S::Log) -> Option<LeaderEpoch> {
+        match self.cluster() {
+            Some(cluster) => cluster.epoch(Shard::of_log(log.id())),
+            None => Some(self.leader_epoch()),
+        }
+    }
+
+    /// Whether this broker leads a log. It knows the offsets and the size of no other.
+    pub fn leads(&self, log: &S::Log) -> bool {
+        self.leader_epoch_of(log).is_some()
+    }
+
+    /// Whether this broker coordinates the group or the transactional id with this name.
+    pub fn coordinates(&self, name: &str) -> bool {
+        self.tenure(name).is_some()
+    }
+
+    /// The right to coordinate a group or a transactional id, if this broker has it.
+    pub(crate) fn tenure(&self, name: &str) -> Option<Tenure> {
+        match self.cluster() {
+            Some(cluster) => cluster.tenure(Shard::of_name(name)).filter(|_| self.is_in_step(cluster)),
+            None => Some(Tenure::default()),
+        }
+    }
+
+    /// Whether the broker has read all topics since it last joined. Until then, it could deny offsets that a group has.
+    fn is_in_step(&self, cluster: &dyn Cluster) -> bool {
+        self.followed.lock().life == cluster.view().versions.life
+    }
+
+    /// Adopts all changes that other brokers have completed before this call.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn catch_up(self: &Arc<Self>) -> Result<(), StateStoreError> {
+        let Some(cluster) = self.cluster() else { return Ok(()) };
+        let current = cluster.versions().await?;
+        if current == *self.followed.lock() {
+            return Ok(());
+        }
+        self.change_topics(async |broker| broker.follow().await).await?
+    }
+
+    /// Keeps the broker in step with its cluster. It must run as long as the broker serves clients, and never returns.
+    pub async fn follow_cluster(self: Arc<Self>) {
+        let following = async {
+            let mut watch = ShardWatch::new(&self);
+            loop {
+                watch.changed().await;
+                let is_behind = |cluster: &dyn Cluster| cluster.view().versions != *self.followed.lock();
+                if self.cluster().is_some_and(is_behind)
+                    && let Err(error) = self.catch_up().await
+                {
+                    self.notices().failed("reading the changes of other brokers", &error);
+                }
+            }
+        };
+        tokio::join!(following, self.follow_transactions());
+    }
+
+    /// Reads what other brokers have changed. The caller must hold [`changing`](Self::changing).
+    pub(crate) async fn follow(&self) -> Result<(), StateStoreError> {
+        let Some(cluster) = self.cluster() else { return Ok(()) };
+        let (current, seen) = (cluster.versions().await?, *self.followed.lock());
+        let is_new_life = current.life != seen.life;
+        if is_new_life || current.settings != seen.settings {
+            self.reload_settings().await?;
+        }
+        if is_new_life || current.security != seen.security {
+            self.security.reload(self.storage()).await?;
+            self.announce_topic_change();
+        }
+        if is_new_life {
+            self.adopt_topics(self.storage().topics().load().await?, true);
+        } else if current.topics != seen.topics {
+            self.adopt_topics(self.storage().topics().changed_since(seen.topics).await?, false);
+        }
+        *self.followed.lock() = current;
+        if is_new_life {
+            // Groups and transactions have waited for this.
+            self.announce_topic_change();
+        }
+        Ok(())
+    }
+
+    /// Makes the topics in memory match these rows. If they are `complete`, all other topics are deleted.
+    fn adopt_topics(&self, rows: Vec<TopicRow>, complete: bool) {
+        let known = self.topics();
+        let (live, deleted): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|row| row.state == TopicState::Live);
+        let mut gone = Vec::from_iter(deleted.iter().filter_map(|row| known.with_id(row.id).cloned()));
+        if complete {
+            let ids: std::collections::HashSet<_> = live.iter().map(|row| row.id).collect();
+            gone = known.all().filter(|topic| !ids.contains(&topic.id)).cloned().collect();
+        }
+        let changed = Vec::from_iter(live.into_iter().filter_map(|row| self.adopt_topic(&known, row)));
+        drop(known);
+        if gone.is_empty() && changed.is_empty() {
+            return;
+        }
+        self.publish(|topics| {
+            // A new topic may have the name of a deleted one.
+            gone.iter().for_each(|topic| topics.remove(topic.id));
+            topics.insert(changed);
+        });
+        // In a cluster, this only drops the logs from memory.
+        gone.iter().flat_map(|topic| &topic.partitions).for_each(|log| drop(self.storage().delete_log(log)));
+    }
+
+    /// The topic of a row, unless the known one is the same.
+    fn adopt_topic(&self, known: &Topics<S>, row: TopicRow) -> Option<Arc<Topic<S>>> {
+        // A newer broker may have stored a setting that this one does not know. The others must still count.
+        let stored = row.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+        let valid = stored.filter(|setting| TopicSettings::validate([*setting]).is_ok());
+        let given = TopicSettings::validate(valid)
+            .inspect_err(|error| self.notices().failed("reading the settings of a topic", error))
+            .ok()?;
+        let Some(topic) = known.with_id(row.id) else {
+            return Some(Arc::new(Topic::open(self.storage(), &self.settings(), row, given)));
+        };
+        if given == topic.given && row.logs.len() == topic.partitions.len() {
+            return None;
+        }
+        let settings = given.resolve(&self.settings());
+        let partition = |(index, id)| {
+            let own = settings.log_settings(&topic.name, index, id);
+            match topic.partitions.get(index) {
+                Some(log) => {
+                    log.set_settings(own);
+                    log.clone()
+                }
+                None => self.storage().open_log(id, own),
+            }
+        };
+        let partitions = row.logs.into_iter().enumerate().map(partition).collect();
+        Some(Arc::new(Topic { given, settings, partitions, ..topic.clone_parts() }))
+    }
+}

@@ -1,0 +1,36 @@
+//! The settings of a broker in a cluster.
+
+use std::time::Duration;
+
+use super::value::Values;
+
+/// `broker.rack`, and the settings that begin with `cluster.`, except the secret `cluster.database`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClusterSettings {
+    /// `cluster.bucket`.
+    pub bucket: Option<String>,
+    /// `cluster.bucket.instance.role`.
+    pub uses_instance_role: bool,
+    /// `broker.rack`.
+    pub zone: Option<String>,
+    /// `cluster.upload.interval.ms`.
+    pub upload_interval: Duration,
+    /// `cluster.inline.bytes.per.second`.
+    pub inline_bytes_per_second: usize,
+    /// `cluster.deletion.delay.ms`.
+    pub deletion_delay: Duration,
+}
+
+impl ClusterSettings {
+    pub(super) fn of(values: &impl Values) -> Self {
+        let text = |name| values.value(name).map(|value| value.to_string()).filter(|text| !text.is_empty());
+        Self {
+            bucket: text("cluster.bucket"),
+            uses_instance_role: values.boolean("cluster.bucket.instance.role"),
+            zone: text("broker.rack"),
+            upload_interval: Duration::from_millis(values.number("cluster.upload.interval.ms")),
+            inline_bytes_per_second: values.number("cluster.inline.bytes.per.second"),
+            deletion_delay: Duration::from_millis(values.number("cluster.deletion.delay.ms")),
+        }
+    }
+}

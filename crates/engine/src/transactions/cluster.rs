@@ -1,0 +1,109 @@
+//! The coordinator's part of transactions in a cluster. The leaders of the partitions verify the batches and write the
+//! markers, by the stored state alone.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use ottla_coordinator::transaction::{Refusal, State};
+use ottla_records::{ProducerId, ProducerInstance};
+use ottla_storage::{Admission, OffsetKey, PendingOffsets, Storage};
+use tokio::time::{Instant, sleep};
+
+use super::{OFFSETS_PARTITION, TransactionError, TransactionalOffsets, Turn, rows::Pages};
+use crate::{Broker, cluster::ShardWatch, groups::Groups};
+
+/// How long a request waits for the markers of its transaction. A leader that takes over needs less.
+const MARKERS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The pause between two looks at the markers. It grows with the time that they have taken.
+const MARKERS_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+
+impl<S: Storage> Broker<S> {
+    /// Drops the ids of lost shards, and loads the open transactions of gained ones, so that they can time out.
+    pub(crate) async fn follow_transactions(self: &Arc<Self>) {
+        let dropping = async {
+            let mut watch = ShardWatch::new(self);
+            loop {
+                watch.changed().await;
+                self.transactions.retain(|id| self.coordinates(id));
+            }
+        };
+        let loading = async {
+            let (mut watch, mut topics) = (ShardWatch::new(self), self.topic_changes());
+            loop {
+                tokio::select! {
+                    () = watch.changed() => {}
+                    Ok(()) = topics.changed() => {}
+                }
+                if let Some(is_gained) = watch.gained(self)
+                    && let Err(error) = self.load_open_transactions(is_gained).await
+                {
+                    self.notices().failed("loading transactions", &error);
+                }
+            }
+        };
+        tokio::join!(dropping, loading);
+    }
+
+    async fn load_open_transactions(
+        self: &Arc<Self>,
+        is_gained: impl Fn(&str) -> bool,
+    ) -> Result<(), TransactionError> {
+        let mut pages = Pages::default();
+        while let Some(page) = pages.next(self.storage().groups()).await? {
+            let open = page.iter().filter(|(id, record)| record.state() == State::Ongoing && is_gained(id));
+            join_all(open.map(|(id, _)| self.in_turn(id, |_| async { Ok(()) }))).await;
+        }
+        Ok(())
+    }
+
+    /// Stores offsets in a transaction that another broker may coordinate. This broker coordinates their group.
+    pub(super) async fn commit_in_any_transaction(
+        self: &Arc<Self>,
+        groups: Groups<S>,
+        id: &str,
+        sender: ProducerInstance,
+        TransactionalOffsets { group, claim, rows, .. }: TransactionalOffsets,
+    ) -> Result<(), TransactionError> {
+        let (broker, transaction) = (self.clone(), id.into());
+        let requires = OffsetKey { topic: OFFSETS_PARTITION.topic, partition: OFFSETS_PARTITION.partition };
+        let store = move |_: &S::Groups, group: &str, rows| {
+            let offsets = PendingOffsets { transaction, sender, requires, group: group.into(), rows };
+            broker.cluster().map(|cluster| cluster.add_pending_offsets(offsets))
+        };
+        let stored = groups.begin_commit(&group, claim, rows, store).await?.ok_or(TransactionError::Moved)?;
+        match stored.await? {
+            Admission::Admitted => Ok(()),
+            Admission::NotAdded => Err(Refusal::NotAdded.into()),
+            Admission::Fenced(_) => Err(Refusal::Fenced.into()),
+            Admission::UnknownProducer => Err(Refusal::UnknownProducer.into()),
+        }
+    }
+
+    /// Whether a stored transactional id has or had this producer. Its coordinator may be another broker.
+    pub(super) async fn is_stored_producer(&self, producer: ProducerId) -> Result<bool, TransactionError> {
+        let mut pages = Pages::default();
+        while let Some(page) = pages.next(self.storage().groups()).await? {
+            let mut producers =
+                page.iter().flat_map(|(_, it)| [Some(it.producer), it.previous.map(|it| it.producer)]);
+            if producers.any(|it| it.is_some_and(|it| it.id == producer)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl<S: Storage> Turn<S> {
+    /// Waits a while for the leaders to write the markers. The next transaction must not begin before that: a leader
+    /// would take its batches for those of the last one.
+    pub(super) async fn await_markers(&mut self) {
+        let (Some(cluster), began) = (self.broker.cluster(), Instant::now()) else { return };
+        while self.slot.awaits_markers && !self.slot.tenure.is_over() && began.elapsed() < MARKERS_WAIT_MAX {
+            match cluster.has_pending_markers(&self.id).await {
+                Ok(true) => sleep((began.elapsed() / 4).clamp(MARKERS_PAUSE.0, MARKERS_PAUSE.1)).await,
+                Ok(false) => self.slot.awaits_markers = false,
+                Err(_) => return,
+            }
+        }
+    }
+}

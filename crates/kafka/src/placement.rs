@@ -1,0 +1,148 @@
+//! Where things are, as clients see it: the brokers, the leader and the replicas of each partition, and the coordinators.
+//!
+//! A broker that runs alone has everything. In a cluster, the records are in a bucket, so replicas have no meaning. Each
+//! partition still lists up to three brokers as in sync, because tools and clients expect them.
+
+use std::sync::Arc;
+
+use ottla_protocol::{ErrorCode, Str};
+use ottla_records::{LeaderEpoch, LogId};
+use ottla_storage::{ClusterView, Leader, Shard, Storage};
+
+use crate::{context::Context, reply::RequestError};
+
+/// The most replicas that a partition shows.
+const REPLICAS_MAX: usize = 3;
+
+/// A broker, as the clients of one listener reach it.
+#[derive(Clone, Debug)]
+pub(crate) struct Reachable {
+    pub(crate) node_id: i32,
+    pub(crate) host: Str,
+    pub(crate) port: i32,
+    pub(crate) rack: Option<Str>,
+    /// The replicas of the partitions that it leads.
+    pub(crate) replicas: Vec<i32>,
+}
+
+/// The place of a partition.
+pub(crate) struct Place {
+    pub(crate) error_code: ErrorCode,
+    /// -1 if it has no leader.
+    pub(crate) leader: i32,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) replicas: Vec<i32>,
+}
+
+/// The places of everything at one moment.
+pub(crate) struct Placement {
+    /// The brokers that have the client's listener, sorted by id.
+    pub(crate) brokers: Vec<Reachable>,
+    /// `None` for a broker that runs alone.
+    view: Option<Arc<ClusterView>>,
+    alone: Leader,
+}
+
+impl<S: Storage> Context<S> {
+    pub(crate) fn placement(&self) -> Placement {
+        let (node_id, view) = (self.identity.node_id, self.broker().cluster().map(|cluster| cluster.view()));
+        let mut brokers = match &view {
+            Some(view) => reachable(view, self.session.listener_name()),
+            None => {
+                let ((host, port), rack) =
+                    (self.advertised(), self.broker().settings().cluster.zone.as_deref().map(Str::from));
+                vec![Reachable { node_id, host, port, rack, replicas: Vec::new() }]
+            }
+        };
+        for at in 0..brokers.len() {
+            brokers[at].replicas = replicas(&brokers, at);
+        }
+        Placement {
+            brokers,
+            view,
+            alone: Leader { node: Some(node_id), epoch: self.broker().leader_epoch() },
+        }
+    }
+
+    /// Fails if this broker has lost touch with its cluster. A client asks another one when the connection closes.
+    pub(crate) fn check_in_touch(&self) -> Result<(), RequestError> {
+        match self.broker().cluster() {
+            Some(cluster) if cluster.view().is_outdated => Err(RequestError::OutOfTouch),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Placement {
+    /// The broker to which clients send changes of topics. Any other one would take them too.
+    pub(crate) fn controller(&self) -> i32 {
+        self.brokers.first().map_or(-1, |broker| broker.node_id)
+    }
+
+    /// How many replicas each partition shows.
+    pub(crate) fn replication_factor(&self) -> i16 {
+        self.brokers.len().clamp(1, REPLICAS_MAX) as i16
+    }
+
+    pub(crate) fn partition(&self, log: LogId) -> Place {
+        let Leader { node, epoch } = self.leader(Shard::of_log(log));
+        match node.and_then(|node| self.broker(node)) {
+            Some(it) => Place {
+                error_code: ErrorCode::NONE,
+                leader: it.node_id,
+                epoch,
+                replicas: it.replicas.clone(),
+            },
+            None => {
+                let replicas = self.brokers.first().map(|broker| broker.replicas.clone()).unwrap_or_default();
+                Place { error_code: ErrorCode::LEADER_NOT_AVAILABLE, leader: -1, epoch, replicas }
+            }
+        }
+    }
+
+    /// The coordinator of a group or a transactional id.
+    pub(crate) fn coordinator(&self, name: &str) -> Option<&Reachable> {
+        self.broker(self.leader(Shard::of_name(name)).node?)
+    }
+
+    /// Whether a client may name these brokers as the replicas of a partition. That decides nothing.
+    pub(crate) fn accepts(&self, replicas: &[i32]) -> bool {
+        let is_first =
+            |(at, node): (usize, &i32)| self.broker(*node).is_some() && !replicas[..at].contains(node);
+        (1..=self.brokers.len()).contains(&replicas.len()) && replicas.iter().enumerate().all(is_first)
+    }
+
+    fn leader(&self, shard: Shard) -> Leader {
+        self.view.as_ref().map_or(self.alone, |view| view.leader(shard))
+    }
+
+    fn broker(&self, node: i32) -> Option<&Reachable> {
+        self.brokers.binary_search_by_key(&node, |broker| broker.node_id).ok().map(|at| &self.brokers[at])
+    }
+}
+
+fn reachable(view: &ClusterView, listener: &str) -> Vec<Reachable> {
+    let brokers = view.nodes.iter().filter_map(|node| {
+        let endpoint =
+            node.endpoints.iter().find(|endpoint| endpoint.listener.eq_ignore_ascii_case(listener))?;
+        Some(Reachable {
+            node_id: node.id,
+            host: endpoint.host.as_str().into(),
+            port: endpoint.port.into(),
+            rack: node.zone.as_deref().map(Str::from),
+            replicas: Vec::new(),
+        })
+    });
+    brokers.collect()
+}
+
+/// The leader at this index, and the brokers that follow it. Those in other zones come first.
+fn replicas(brokers: &[Reachable], leader: usize) -> Vec<i32> {
+    let mut rest = Vec::from_iter(brokers[leader..].iter().chain(&brokers[..leader]));
+    let mut chosen: Vec<&Reachable> = Vec::new();
+    while chosen.len() < REPLICAS_MAX && !rest.is_empty() {
+        let elsewhere = rest.iter().position(|broker| chosen.iter().all(|it| it.rack != broker.rack));
+        chosen.push(rest.remove(elsewhere.unwrap_or(0)));
+    }
+    chosen.iter().map(|broker| broker.node_id).collect()
+}

@@ -1,0 +1,51 @@
+//! `ottla cluster check`.
+
+use std::{collections::HashMap, process::ExitCode};
+
+use ottla_storage::TopicStore;
+use ottla_storage_cluster::{
+    CheckReport, JoinError, check,
+    meta::{Database, Lost},
+    objects::LifeId,
+};
+use tokio::runtime::Builder;
+
+use crate::{config::Config, serve::ServeError};
+
+/// Prints the report. The exit code is 1 if there is a problem.
+pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, ServeError> {
+    let (database, bucket) = (super::database(config, None)?, super::bucket(config)?);
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
+    let (report, topics) = runtime.block_on(async {
+        let report = check(&database, &bucket, reads_records).await?;
+        let _connected = database.connect(LifeId(0)).await?;
+        Ok::<_, JoinError>((report, database.load().await.map_err(|error| Lost(error.to_string().into()))?))
+    })?;
+    let partitions = topics
+        .iter()
+        .flat_map(|topic| (0..).zip(&topic.logs).map(move |(index, log)| (*log, (topic, index))));
+    let partitions: HashMap<_, (_, u32)> = partitions.collect();
+    let CheckReport { logs, segments, objects, bytes, problems } = report;
+    for (log, problem) in &problems {
+        match partitions.get(log) {
+            Some((topic, index)) => println!("{}-{index}: {problem}", topic.name),
+            None => println!("log {log}: {problem}"),
+        }
+    }
+    println!(
+        "Checked {logs} partitions: {segments} segments and {objects} other objects, with {bytes} bytes of records."
+    );
+    if problems.is_empty() {
+        println!(
+            "{}",
+            if reads_records {
+                "All records are intact."
+            } else {
+                "Nothing is missing. --records also checks each record."
+            }
+        );
+        return Ok(ExitCode::SUCCESS);
+    }
+    println!("{} partitions are damaged.", problems.len());
+    Ok(ExitCode::FAILURE)
+}

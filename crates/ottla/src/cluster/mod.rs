@@ -1,0 +1,158 @@
+//! The cluster in the binary: opening it for `ottla serve`, and the commands of `ottla cluster`.
+
+mod check;
+
+use std::{env, future::pending, io, net::SocketAddr, process::ExitCode, sync::Arc, thread};
+
+use clap::Subcommand;
+use ottla_storage::{Clock, Endpoint, Node, Random};
+use ottla_storage_cluster::{ClusterStorage, Options, Postgres, S3, S3Options, World};
+use tokio::runtime::{Builder, Handle};
+
+use crate::{
+    args::{ClusterPlace, ServeArgs},
+    config::{self, Config, ConfigError, Machine},
+    listener_security::Secured,
+    serve::ServeError,
+};
+
+/// The setting with the database's URL.
+const DATABASE: &str = "cluster.database";
+const BUCKET: &str = "cluster.bucket";
+/// File descriptors for the connections to the bucket and the database.
+pub const FILES: usize = 256;
+
+/// The subcommands of `ottla cluster`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Check that the bucket has every record that the database names. Brokers may be running.
+    Check {
+        #[command(flatten)]
+        place: ClusterPlace,
+        /// Also download all records and check their CRCs
+        #[arg(long)]
+        records: bool,
+    },
+}
+
+/// Runs a command.
+pub fn run(command: ClusterCommand) -> ExitCode {
+    let done = match command {
+        ClusterCommand::Check { place, records } => {
+            load(place).and_then(|config| check::run(&config, records))
+        }
+    };
+    done.unwrap_or_else(|error| {
+        eprintln!("ottla: {error}");
+        ExitCode::from(error.exit_code())
+    })
+}
+
+fn load(place: ClusterPlace) -> Result<Config, ServeError> {
+    let config = config::load(&ServeArgs::from(place), &Machine)?;
+    if !is_configured(&config)? {
+        return Err(config
+            .fault("", DATABASE, "name the cluster with --cluster URL and --bucket URL")
+            .into());
+    }
+    Ok(config)
+}
+
+/// Whether the configuration is for a cluster.
+///
+/// # Errors
+/// If it names only one of the database and the bucket.
+pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
+    match (database_url(config), &config.settings.cluster.bucket) {
+        (Some(_), None) => {
+            Err(config.fault("", DATABASE, "a cluster also needs a bucket: add --bucket s3://BUCKET/PREFIX"))
+        }
+        (None, Some(_)) => {
+            Err(config.fault("", BUCKET, "a cluster also needs a database: add --cluster postgres://…"))
+        }
+        (database, _) => Ok(database.is_some()),
+    }
+}
+
+fn database_url(config: &Config) -> Option<String> {
+    config.settings.given(DATABASE).map(ToString::to_string).filter(|url| !url.is_empty())
+}
+
+/// The database, for a broker with this node id or only for reading.
+fn database(config: &Config, node_id: Option<i32>) -> Result<Postgres, ConfigError> {
+    let (url, password) = (database_url(config).unwrap_or_default(), env::var("PGPASSWORD").ok());
+    let database = match node_id {
+        Some(node_id) => Postgres::new(&url, password.as_deref(), node_id),
+        None => Postgres::read_only(&url, password.as_deref()),
+    };
+    database.map_err(|error| config.fault("", DATABASE, error))
+}
+
+fn bucket(config: &Config) -> Result<S3, ConfigError> {
+    let settings = &config.settings.cluster;
+    let texts = env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let options = S3Options {
+        url: settings.bucket.clone().unwrap_or_default(),
+        variables: texts.collect(),
+        uses_instance_role: settings.uses_instance_role,
+    };
+    S3::new(&options).map_err(|error| config.fault("", BUCKET, error))
+}
+
+/// This broker as the others describe it to clients. They cannot see which address a client has dialled.
+pub fn node(config: &Config, listeners: &[(SocketAddr, &Secured)]) -> Result<Node, ConfigError> {
+    let for_all = config.advertise.iter().find(|advertised| advertised.listener.is_none());
+    let mut endpoints: Vec<Endpoint> = Vec::new();
+    for (address, secured) in listeners {
+        let listener = secured.security.name.clone();
+        if endpoints.iter().any(|endpoint| endpoint.listener == listener) {
+            continue;
+        }
+        let given = secured
+            .security
+            .advertise
+            .clone()
+            .or(for_all.map(|it| (it.address.host.clone(), it.address.port)));
+        let own = (!address.ip().is_unspecified()).then(|| (address.ip().to_string(), address.port()));
+        let why = format!("a broker of a cluster that listens on {address} needs --advertise HOST:PORT");
+        let (host, port) = given.or(own).ok_or_else(|| config.fault("", "advertise", why))?;
+        endpoints.push(Endpoint { listener, host, port });
+    }
+    Ok(Node { id: config.settings.node_id, zone: config.settings.cluster.zone.clone(), endpoints })
+}
+
+/// Joins the cluster. Also returns the database's address for people.
+///
+/// # Errors
+/// See [`ServeError`].
+pub async fn open(
+    config: &Config,
+    node: Node,
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Random>,
+    faults: Arc<dyn Fn(&str) + Send + Sync>,
+) -> Result<(ClusterStorage<Postgres>, String), ServeError> {
+    let (database, objects) = (database(config, Some(node.id))?, Arc::new(bucket(config)?));
+    let (settings, thread) = (&config.settings, start_thread().map_err(ServeError::System)?);
+    let options = Options {
+        memory_bytes: settings.memory_shares().arena,
+        upload_interval: settings.cluster.upload_interval,
+        inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
+        deletion_delay: settings.cluster.deletion_delay,
+        retention_interval: settings.retention_check_interval,
+        ..Options::new(node)
+    };
+    let spawn = Arc::new(move |task| drop(thread.spawn(task)));
+    let world = World { database: Arc::new(database.clone()), objects, clock, random, spawn, faults };
+    let address = database.to_string();
+    Ok((ClusterStorage::open(world, database, options).await?, address))
+}
+
+/// Starts the thread for all I/O with the database and the bucket. It ends with the process.
+fn start_thread() -> io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    thread::Builder::new().name("cluster".into()).spawn(move || runtime.block_on(pending::<()>()))?;
+    Ok(handle)
+}
