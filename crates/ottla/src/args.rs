@@ -8,6 +8,7 @@ use clap::{Parser, Subcommand};
 /// Event streaming that speaks the Kafka protocol, in one small binary.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", version, propagate_version = true)]
+#[command(mut_subcommand("cluster", crate::cluster::add_commands))]
 pub struct Args {
     /// The subcommand.
     #[command(subcommand)]
@@ -29,9 +30,6 @@ pub enum Command {
     /// Inspect, check, back up or repair a data directory, or convert it from or to Apache Kafka's.
     #[command(subcommand)]
     Storage(StorageCommand),
-    /// Check a cluster's database and bucket.
-    #[command(subcommand)]
-    Cluster(crate::cluster::ClusterCommand),
     /// Look inside a running broker.
     #[command(subcommand)]
     Debug(DebugCommand),

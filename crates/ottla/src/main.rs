@@ -29,19 +29,22 @@ use std::{
     process::ExitCode,
 };
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 
 use args::{Args, Command, DebugCommand, ServeArgs};
 use config::{Config, Machine};
 
 fn main() -> ExitCode {
     glibc::resolve_names_without_plugins();
-    match Args::try_parse().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit()).command {
+    let matches = Args::command().try_get_matches().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit());
+    if let Some(command) = cluster::find_command(&matches) {
+        return cluster::run(command);
+    }
+    match Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
         Command::Serve(args) => serve(&args),
         Command::Gateway(args) => gateway::run(&args),
         Command::Health(args) => health::run(&args.into()),
         Command::Debug(DebugCommand::Memory(args)) => debug::memory(args),
-        Command::Cluster(command) => cluster::run(command),
         Command::Storage(command) => storage::run(&command),
         Command::Client(ottla_cli::Command::User(ref it)) if let Some(data) = &it.flags.data => {
             user::run(&it.flags.command, data, it.options.output)

@@ -4,7 +4,7 @@ mod check;
 
 use std::{env, future::pending, io, net::SocketAddr, process::ExitCode, sync::Arc, thread};
 
-use clap::Subcommand;
+use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ottla_storage::{Clock, Endpoint, Node, Random};
 use ottla_storage_cluster::{ClusterStorage, Options, Postgres, S3, S3Options, World};
 use tokio::runtime::{Builder, Handle};
@@ -22,7 +22,7 @@ const BUCKET: &str = "cluster.bucket";
 /// File descriptors for the connections to the bucket and the database.
 pub const FILES: usize = 256;
 
-/// The subcommands of `ottla cluster`.
+/// The subcommands of `ottla cluster` that use the database and the bucket. The others work with any Kafka cluster.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ClusterCommand {
     /// Check that the bucket has every record that the database names. Brokers may be running.
@@ -33,6 +33,17 @@ pub enum ClusterCommand {
         #[arg(long)]
         records: bool,
     },
+}
+
+/// Adds the [`ClusterCommand`]s to those of the command line's crate.
+pub fn add_commands(cluster: clap::Command) -> clap::Command {
+    let own = ClusterCommand::augment_subcommands(clap::Command::new("cluster"));
+    own.get_subcommands().fold(cluster, |cluster, command| cluster.subcommand(command.clone().display_order(100)))
+}
+
+/// The [`ClusterCommand`] of a command line, if it has one.
+pub fn find_command(matches: &ArgMatches) -> Option<ClusterCommand> {
+    ClusterCommand::from_arg_matches(matches.subcommand_matches("cluster")?).ok()
 }
 
 /// Runs a command.
