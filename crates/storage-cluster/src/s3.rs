@@ -32,13 +32,14 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 32;
 /// The limit for the read buffer of each connection.
 const BUFFER_BYTES: usize = 128 << 10;
-/// The variables of which one must be set, unless the machine's own role may be used.
-const CREDENTIALS: [&str; 4] = [
-    "AWS_ACCESS_KEY_ID",
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+/// The sets of variables that give credentials. Without a complete one, `object_store` asks for the machine's own role.
+const CREDENTIALS: [&[&str]; 4] = [
+    &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+    &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+    &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
+const IN_HEADERS: [&str; 4] = ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"];
 
 /// Where a bucket is, and how to log in.
 #[derive(Clone, Default)]
@@ -94,7 +95,8 @@ impl S3 {
             Path::parse(prefix).ok().filter(|_| !bucket.is_empty() && is_plain(place)).ok_or(S3Error::Url)?;
         let variables =
             || options.variables.iter().filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty());
-        if !options.uses_instance_role && !variables().any(|(name, _)| CREDENTIALS.contains(&name.as_str())) {
+        let is_set = |wanted: &&str| variables().any(|(name, _)| name == wanted);
+        if !options.uses_instance_role && !CREDENTIALS.iter().any(|names| names.iter().all(is_set)) {
             return Err(S3Error::Credentials);
         }
         let backoff = BackoffConfig { init_backoff: Duration::from_millis(25), ..BackoffConfig::default() };
@@ -111,6 +113,12 @@ impl S3 {
             };
             if name.starts_with("AWS_ENDPOINT") && !is_url() {
                 return Err(S3Error::Endpoint);
+            }
+            // `object_store` panics if it cannot put one of these into a header.
+            if IN_HEADERS.contains(&name.as_str()) && !value.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err(S3Error::Variable(format!(
+                    "{name} has a space, a line break or another invalid character"
+                )));
             }
             if let Ok(key) = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>() {
                 builder = builder.with_config(key, value);
@@ -140,6 +148,10 @@ impl Objects for S3 {
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let len = (range.end - range.start) as usize;
+        // HTTP has no empty range.
+        if len == 0 {
+            return Ok(Bytes::new());
+        }
         let result =
             match self.store.get_opts(&self.path(key), GetOptions::new().with_range(Some(range))).await {
                 Err(object_store::Error::NotFound { source, .. })

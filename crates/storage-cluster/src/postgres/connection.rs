@@ -89,6 +89,9 @@ impl From<Error> for Lost {
     fn from(error: Error) -> Self {
         match (error.as_db_error(), error.source()) {
             (Some(refusal), _) if refusal.code().code() == "OT001" => Self::fenced(),
+            (Some(refusal), _) if refusal.constraint() == Some("id_length") => {
+                Self("in a cluster, an id or a name has at most 2048 bytes".into())
+            }
             (Some(refusal), _) => Self(refusal.message().into()),
             (None, Some(cause)) => Self(format!("{error}: {cause}").into()),
             (None, None) => Self(error.to_string().into()),

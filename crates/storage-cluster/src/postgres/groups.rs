@@ -32,8 +32,11 @@ impl GroupStore for Postgres {
         after: Option<&str>,
         max: usize,
     ) -> Result<Vec<StoredGroup>, StateStoreError> {
+        // Only the first row of each group has its state.
         let query = sql!(
-            "SELECT g.*, m.id, instance_id, client_id, client_host, m.state
+            "SELECT g.id, kind, epoch, protocol_type,
+                    CASE WHEN row_number() OVER (PARTITION BY g.id ORDER BY m.id) = 1 THEN g.state END,
+                    empty_since, m.id, instance_id, client_id, client_host, m.state
              FROM (SELECT * FROM consumer_group g WHERE id >= $1 AND EXISTS (SELECT FROM member WHERE group_id = g.id)
                    ORDER BY id LIMIT $2) g
              JOIN member m ON group_id = g.id ORDER BY g.id, m.id",

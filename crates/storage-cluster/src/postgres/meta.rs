@@ -6,7 +6,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, ProducerInstance, TimestampMs};
 use ottla_storage::{Admission, ClusterCall, Endpoint, Node, PendingOffsets, Shard, Versions};
-use tokio_postgres::Row;
+use tokio_postgres::{
+    Row,
+    error::{DbError, Severity},
+};
 
 use super::{
     connection::{Columns, Sql, bytea, column, sql},
@@ -51,7 +54,7 @@ impl Meta for Session {
 
     async fn beat(&self, condition: Condition) -> Result<(), Lost> {
         let beat = sql!(
-            "UPDATE broker SET beat = beat + 1, condition = $2 FROM broker old WHERE broker.life = $1 AND old.life = $1
+            "UPDATE broker SET beat = broker.beat + 1, condition = $2 FROM broker old WHERE broker.life = $1 AND old.life = $1
              RETURNING CASE WHEN old.condition <> $2 THEN pg_notify('ottla', '')::text END",
             self.life.0,
             condition.name(),
@@ -114,7 +117,9 @@ impl Meta for Session {
             is_deleted = match self.beats.query(statement).await {
                 Ok(rows) => !rows.is_empty(),
                 // The lock was not free in time, or the brokers have different roles. The next beat tries again.
-                Err(error) if error.as_db_error().is_some_and(|refusal| refusal.severity() != "FATAL") => {
+                Err(error)
+                    if error.as_db_error().and_then(DbError::parsed_severity) == Some(Severity::Error) =>
+                {
                     tracing::warn!("a broker cannot be fenced yet: {}", Lost::from(error));
                     false
                 }
@@ -281,10 +286,14 @@ impl Meta for Session {
             insert_objects(text, self.life, &[object])
         }));
         statements.extend(segment.into_iter().flat_map(add_segment));
+        // With a plain join, Postgres would read all segments of these logs, or of the cluster. OFFSET prevents that.
         statements.push(sql!(
-            "WITH gone AS (DELETE FROM segment USING log WHERE log.id = ANY($1) AND segment.log = log.id
-                           AND end_offset <= log.start RETURNING segment.log, life, seq, size),
-             buried AS (INSERT INTO dead SELECT life, seq FROM gone)
+            "WITH gone AS (DELETE FROM segment WHERE ctid = ANY(ARRAY(
+                     SELECT place FROM log, LATERAL (
+                         SELECT ctid AS place FROM segment WHERE segment.log = log.id AND end_offset <= log.start OFFSET 0) expired
+                     WHERE log.id = ANY($1)))
+                 RETURNING log, life, seq, size),
+             buried AS (INSERT INTO dead SELECT life, seq FROM gone ON CONFLICT DO NOTHING)
              UPDATE log SET segment_bytes = segment_bytes - freed.bytes
              FROM (SELECT log, sum(size) AS bytes FROM gone GROUP BY log) freed WHERE id = freed.log",
             ids(),
@@ -308,7 +317,7 @@ impl Meta for Session {
                 "WITH gone AS (DELETE FROM object USING unnest($1::bigint[], $2::bigint[]) old(life, seq)
                      WHERE object.life = old.life AND object.seq = old.seq AND bit_count(shards & ~$3::varbit) = 0
                      RETURNING object.life, object.seq, body IS NULL AS is_in_bucket)
-                 INSERT INTO dead SELECT life, seq FROM gone WHERE is_in_bucket",
+                 INSERT INTO dead SELECT life, seq FROM gone WHERE is_in_bucket ON CONFLICT DO NOTHING",
                 lives(),
                 seqs(),
                 shards,
@@ -370,7 +379,7 @@ impl Meta for Session {
                      SELECT log, end_offset FROM (SELECT id FROM deleted_log ORDER BY id LIMIT 2000) logs,
                      LATERAL (SELECT log, end_offset FROM segment WHERE log = logs.id LIMIT 2000) segments LIMIT 2000)
                  RETURNING life, seq)
-                 INSERT INTO dead SELECT life, seq FROM gone"
+                 INSERT INTO dead SELECT life, seq FROM gone ON CONFLICT DO NOTHING"
             ),
             sql!(
                 "DELETE FROM deleted_log WHERE id IN (SELECT id FROM deleted_log ORDER BY id LIMIT 2000)
@@ -442,7 +451,7 @@ fn add_segment(row: SegmentRow) -> [Sql; 3] {
     [
         sql!(
             "WITH gone AS (DELETE FROM segment WHERE log = $1 AND end_offset > $2 AND end_offset <= $3 RETURNING life, seq, size),
-             buried AS (INSERT INTO dead SELECT life, seq FROM gone)
+             buried AS (INSERT INTO dead SELECT life, seq FROM gone ON CONFLICT DO NOTHING)
              UPDATE log SET segment_bytes = segment_bytes + $4 - (SELECT coalesce(sum(size), 0) FROM gone) WHERE id = $1",
             log,
             row.base.0,

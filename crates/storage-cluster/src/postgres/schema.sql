@@ -1,5 +1,6 @@
 -- Version 1 of a cluster's tables. docs/formats/cluster.md describes them.
 -- Texts that clients choose are bytea: they may contain NUL, and must sort by their bytes.
+-- An entry of an index has at most 2704 bytes after compression. The checks of ids make the limit the same for all.
 
 CREATE TABLE fact (name text PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE counter (name text PRIMARY KEY, value bigint NOT NULL);
@@ -105,7 +106,7 @@ CREATE TABLE dead (
 CREATE INDEX ON dead (since);
 
 CREATE TABLE consumer_group (
-    id bytea PRIMARY KEY,
+    id bytea PRIMARY KEY CONSTRAINT id_length CHECK (length(id) <= 2048),
     kind text NOT NULL,
     epoch int NOT NULL,
     protocol_type bytea NOT NULL,
@@ -124,7 +125,7 @@ CREATE TABLE member (
 CREATE UNIQUE INDEX ON member (group_id, sha256(id));
 
 CREATE TABLE group_offset (
-    group_id bytea,
+    group_id bytea CONSTRAINT id_length CHECK (length(group_id) <= 2048),
     topic bytea,
     partition int CHECK (partition >= 0),
     topic_name bytea NOT NULL,
@@ -138,7 +139,7 @@ CREATE TABLE group_offset (
 CREATE INDEX ON group_offset (topic);
 
 CREATE TABLE txn (
-    id bytea PRIMARY KEY,
+    id bytea PRIMARY KEY CONSTRAINT id_length CHECK (length(id) <= 2048),
     producer_id bigint NOT NULL,
     producer_epoch smallint NOT NULL,
     previous_id bigint,
@@ -156,8 +157,9 @@ CREATE TABLE txn_partition (
     partition int,
     PRIMARY KEY (txn, topic, partition)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 2000);
+-- A row that group_offset refuses would make the decision of its transaction fail for ever.
 CREATE TABLE pending_offset (
-    LIKE group_offset,
+    LIKE group_offset INCLUDING CONSTRAINTS,
     txn bytea NOT NULL,
     arrival bigint GENERATED ALWAYS AS IDENTITY
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 2000);
@@ -175,13 +177,13 @@ CREATE INDEX ON marker (txn);
 
 CREATE TABLE setting (
     owner_kind text,
-    owner bytea,
+    owner bytea CONSTRAINT id_length CHECK (length(owner) <= 2048),
     names bytea[] NOT NULL,
     texts bytea[] NOT NULL,
     PRIMARY KEY (owner_kind, owner)
 );
 CREATE TABLE account (
-    name bytea,
+    name bytea CONSTRAINT id_length CHECK (length(name) <= 2048),
     mechanism text,
     number bigint GENERATED ALWAYS AS IDENTITY,
     salt bytea NOT NULL,

@@ -90,7 +90,7 @@ fn outcome(is_commit: bool) -> Outcome {
     if is_commit { Outcome::Commit } else { Outcome::Abort }
 }
 
-fn decide(row: &TransactionRow, outcome: Outcome) -> [Sql; 2] {
+fn decide(row: &TransactionRow, outcome: Outcome) -> [Sql; 3] {
     // If the decision has raised the epoch, its markers fence the producer that wrote the batches.
     let raised =
         |previous: ProducerInstance| ProducerInstance::new(previous.id.0, previous.epoch.0.saturating_add(1));
@@ -105,11 +105,16 @@ fn decide(row: &TransactionRow, outcome: Outcome) -> [Sql; 2] {
             producer.epoch.0,
             is_commit,
         ),
-        // Of two offsets of a partition, the one that arrived later counts.
+        // Of two offsets of a partition, the one that arrived later counts. All changes lock pending offsets before
+        // committed ones. In one statement with the next, this deletion would run last.
         sql!(
-            "WITH ended AS (DELETE FROM pending_offset WHERE txn = $1 RETURNING *),
-             older AS (DELETE FROM pending_offset p USING ended e WHERE $2 AND p.txn <> $1 AND p.arrival < e.arrival
-                       AND (p.group_id, p.topic, p.partition) = (e.group_id, e.topic, e.partition))
+            "DELETE FROM pending_offset p USING pending_offset own WHERE $2 AND own.txn = $1 AND p.txn <> $1
+             AND p.arrival < own.arrival AND (p.group_id, p.topic, p.partition) = (own.group_id, own.topic, own.partition)",
+            bytea(&row.id),
+            is_commit,
+        ),
+        sql!(
+            "WITH ended AS (DELETE FROM pending_offset WHERE txn = $1 RETURNING *)
              INSERT INTO group_offset
              SELECT group_id, topic, partition, topic_name, position, leader_epoch, metadata, committed_at, expires_at
              FROM ended WHERE $2 ON CONFLICT (group_id, topic, partition) DO UPDATE

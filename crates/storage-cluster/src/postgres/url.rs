@@ -38,6 +38,12 @@ impl Target {
             return Err(form());
         }
         let (place, query) = url.split_once('?').unwrap_or((url, ""));
+        // The rest of such a password would count as the host or the database, which messages show.
+        if place.matches('@').count() > 1 || query.contains('@') {
+            return Err(invalid(
+                "write each ? in the password as %3F, and each @ but the one before the host as %40",
+            ));
+        }
         let (mut mode, mut root, mut others) = ("prefer", None, Vec::new());
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             match parameter.split_once('=') {
@@ -160,6 +166,8 @@ mod tests {
         for (url, advice) in [
             ("host=a password=secret", "write it as"),
             ("postgres://a/db", "write it as"),
+            ("postgres://me:a@secret@a/db", "%40"),
+            ("postgres://me:a@b?secret=c@a/db", "%3F"),
             ("postgres://me:secret@a:x/db", "port"),
             ("postgres://me:secret@a/db?sslmode=yes", "sslmode must"),
             ("postgres://me:secret@a/db?sslrootcert=/no/file", "/no/file"),
