@@ -38,7 +38,8 @@ pub enum ClusterCommand {
 /// Adds the [`ClusterCommand`]s to those of the command line's crate.
 pub fn add_commands(cluster: clap::Command) -> clap::Command {
     let own = ClusterCommand::augment_subcommands(clap::Command::new("cluster"));
-    own.get_subcommands().fold(cluster, |cluster, command| cluster.subcommand(command.clone().display_order(100)))
+    own.get_subcommands()
+        .fold(cluster, |cluster, command| cluster.subcommand(command.clone().display_order(100)))
 }
 
 /// The [`ClusterCommand`] of a command line, if it has one.

@@ -1,0 +1,123 @@
+//! Whole storages: several over one database, a database that fails, and objects that leave the bucket.
+
+use std::sync::Arc;
+
+use ottla_records::Offset;
+use ottla_storage::{Log, LogSettings, Shard, Storage, TopicStore};
+use ottla_storage_cluster::{ClusterLog, JoinError, Postgres, check, objects::Objects};
+use ottla_storage_memory::conformance::topic;
+use ottla_testing_internal::servers::PostgresServer;
+
+use crate::site::{Site, Store, append, options, served, tiny, until, values};
+
+async fn new_log(store: &Store, number: u8) -> Arc<ClusterLog> {
+    store.open_log(store.topics().create(topic(number, 1)).await.unwrap().logs[0], LogSettings::default())
+}
+
+/// Waits until the broker serves the log in a later epoch than this one.
+async fn until_newer(store: &Store, log: &ClusterLog, epoch: i32) {
+    let current = || store.cluster().unwrap().epoch(Shard::of_log(log.id()));
+    until("a new epoch", async || current().is_some_and(|current| current.0 > epoch)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn three_first_starts_at_once_share_the_shards() {
+    let site = Site::new();
+    let stores =
+        <[Store; 3]>::from(tokio::join!(site.open(options(1)), site.open(options(2)), site.open(options(3))));
+    until("equal shares", async || stores.each_ref().map(served) == [342, 341, 341]).await;
+    assert!(matches!(site.try_open(options(2)).await, Err(JoinError::NodeId(2))));
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn records_survive_a_handover_and_a_takeover() {
+    let site = Site::new();
+    let first = site.open(options(1)).await;
+    let log = new_log(&first, 1).await;
+    append(&first, &log, "in a row").await.unwrap();
+    let second = site.open(tiny(2)).await;
+    first.close().await.unwrap();
+    until("the handover", async || served(&second) == 1024).await;
+    let log = second.open_log(log.id(), LogSettings::default());
+    assert_eq!(append(&second, &log, "in the bucket").await, Ok(1));
+
+    // A member that holds all shards loses its connections.
+    second.close().await.unwrap();
+    let dead = site.join(3).await;
+    assert_eq!(dead.meta.claim(crate::site::all()).await.unwrap().len(), 1024);
+    dead.meta.close();
+    let third = site.open(options(4)).await;
+    until("the takeover", async || served(&third) == 1024).await;
+    let log = third.open_log(log.id(), LogSettings::default());
+    assert_eq!(values(&log).await, ["in a row", "in the bucket"]);
+
+    let epoch = log.bounds().leader_epoch.0;
+    let cut = "SELECT pg_terminate_backend(min(pid)) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'ottla'";
+    site.observer().await.sql(cut).await;
+    until_newer(&third, &log, epoch).await;
+    assert_eq!(append(&third, &log, "in a new life").await, Ok(2));
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn records_survive_a_crash_and_a_failover_of_the_database() {
+    let mut primary = PostgresServer::start();
+    let mut site = Site::on(&primary);
+    let standby = primary.start_standby();
+    site.url = PostgresServer::url_at(&[standby.address(), primary.address()], &site.database);
+    let store = site.open(options(1)).await;
+    let log = new_log(&store, 1).await;
+    append(&store, &log, "a").await.unwrap();
+    primary.kill();
+    primary.start_again();
+    until_newer(&store, &log, 0).await;
+    append(&store, &log, "b").await.unwrap();
+    let epoch = log.bounds().leader_epoch.0;
+    primary.kill();
+    standby.promote();
+    until_newer(&store, &log, epoch).await;
+    append(&store, &log, "c").await.unwrap();
+    assert_eq!(values(&log).await, ["a", "b", "c"]);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn merged_expired_deleted_and_orphaned_objects_leave_the_bucket() {
+    let site = Site::new();
+    let (store, s3, observer) = (site.open(tiny(1)).await, site.s3(), site.observer().await);
+    let (kept, doomed) = (new_log(&store, 1).await, new_log(&store, 2).await);
+    let written = Vec::from_iter((0..12).map(|number| format!("{number:6000}")));
+    for value in &written {
+        tokio::try_join!(append(&store, &kept, value), append(&store, &doomed, value)).unwrap();
+    }
+    observer.until("SELECT count(*) FROM log WHERE cut >= 10", "2").await;
+    assert_eq!(values(&kept).await, written);
+    let reader = Postgres::read_only(&site.url, None).unwrap();
+    let report = check(&reader, &s3, true).await.unwrap();
+    assert!(report.logs == 2 && report.segments >= 10 && report.problems.is_empty(), "{report:?}");
+
+    let named = "SELECT 'o/' || lpad(to_hex(life), 16, '0') || '/' || lpad(to_hex(seq), 12, '0')";
+    let lost =
+        observer.sql(&format!("{named} FROM segment WHERE log = {} AND base = 0", doomed.id().0)).await;
+    s3.delete(vec![lost.clone()]).await.unwrap();
+    let problems = check(&reader, &s3, false).await.unwrap().problems;
+    assert_eq!(problems, [(doomed.id(), format!("object {lost} is missing"))].into());
+
+    let ended = site.join(2).await;
+    s3.put(&ended.id(1).key(), vec!["an orphan".into()]).await.unwrap();
+    ended.meta.fence(ended.life, 0).await.unwrap();
+    until("all shards", async || served(&store) == 1024).await;
+    store.topics().mark_deleting(topic(2, 1).id).await.unwrap();
+    store.delete_log(&doomed).await.unwrap();
+    kept.set_settings(LogSettings { retention_bytes: Some(0), ..LogSettings::default() });
+    until("an empty bucket", async || s3.list("o", None).await.unwrap().is_empty()).await;
+    assert_eq!(kept.bounds().log_start, Offset(12));
+    observer
+        .until(
+            "SELECT count(*) FROM object UNION SELECT count(*) FROM segment UNION SELECT count(*) FROM dead",
+            "0",
+        )
+        .await;
+}

@@ -1,0 +1,10 @@
+//! Tests with a real Postgres and a real S3 server. `.ci/check-cluster` installs both, and runs the tests.
+
+mod brokers;
+mod bucket;
+mod conformance;
+mod fence;
+mod refusals;
+mod rows;
+mod site;
+mod transactions;

@@ -1,0 +1,225 @@
+//! A database and a prefix for one test, on the servers that all tests share.
+
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ottla_records::{BatchBuilder, BatchHeader, Batches, LogId, NewRecord, Offset, TimestampMs};
+use ottla_storage::{
+    AppendError, Appender, Log, Node, Produced, ReadRequest, Shard, Stamp, Storage, SystemClock, SystemRandom,
+};
+use ottla_storage_cluster::{
+    ClusterLog, ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World,
+    meta::{Condition, Database, Meta, ObjectRow, ShardSet},
+    objects::{LifeId, ObjectId},
+};
+use ottla_storage_memory::conformance::{bytes, read};
+use ottla_testing_internal::{
+    Authority,
+    servers::{PostgresServer, S3Server},
+};
+use tokio::time::{sleep, timeout};
+use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+
+pub static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::new);
+pub static POSTGRES: LazyLock<PostgresServer> = LazyLock::new(|| PostgresServer::start_with_tls(&AUTHORITY));
+static MINIO: LazyLock<S3Server> = LazyLock::new(S3Server::start);
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+pub type Store = ClusterStorage<Postgres>;
+
+pub struct Site {
+    pub database: String,
+    pub url: String,
+    pub bucket: S3Options,
+}
+
+/// A life that has joined, without a storage around it.
+pub struct Member {
+    pub life: LifeId,
+    pub meta: Arc<dyn Meta>,
+    pub stores: Postgres,
+}
+
+/// A connection of the test itself.
+pub struct Observer(Client);
+
+impl Site {
+    pub fn new() -> Self {
+        Self::on(&POSTGRES)
+    }
+
+    pub fn on(server: &PostgresServer) -> Self {
+        let database = server.create_database();
+        let bucket =
+            S3Options { url: MINIO.new_url(), variables: MINIO.variables(), uses_instance_role: false };
+        Self { url: server.url(&database), database, bucket }
+    }
+
+    pub fn s3(&self) -> S3 {
+        S3::new(&self.bucket).unwrap()
+    }
+
+    pub async fn try_open(&self, options: Options) -> Result<Store, JoinError> {
+        let postgres = Postgres::new(&self.url, None, options.node.id).unwrap();
+        let world = World {
+            database: Arc::new(postgres.clone()),
+            objects: Arc::new(self.s3()),
+            clock: Arc::new(SystemClock::new()),
+            random: Arc::new(SystemRandom::open().unwrap()),
+            spawn: Arc::new(|task| drop(tokio::spawn(task))),
+            faults: Arc::new(|fault| panic!("{fault}")),
+        };
+        ClusterStorage::open(world, postgres, options).await
+    }
+
+    /// Opens a storage, and waits until it has its share of the shards.
+    pub async fn open(&self, options: Options) -> Store {
+        let store = self.try_open(options).await.unwrap();
+        let nodes = || store.cluster().unwrap().view().nodes.len().max(1);
+        until("the broker has its shards", async || served(&store) >= 1024 / nodes()).await;
+        store
+    }
+
+    /// Joins with this number as life and as node id.
+    pub async fn join(&self, number: i32) -> Member {
+        Member::join(&self.url, number).await
+    }
+
+    pub async fn observer(&self) -> Observer {
+        let (client, connection) = tokio_postgres::connect(&self.url, NoTls).await.unwrap();
+        tokio::spawn(connection);
+        client.batch_execute("SET search_path = ottla").await.unwrap();
+        Observer(client)
+    }
+}
+
+impl Member {
+    pub async fn join(url: &str, number: i32) -> Self {
+        // Both halves of the number matter for the advisory lock.
+        let life = LifeId(0x7fff_fff0_ffff_ff00 + i64::from(number));
+        let stores = Postgres::new(url, None, number).unwrap();
+        let meta = stores.connect(life).await.unwrap();
+        assert!(meta.join(&Node { id: number, ..Node::default() }, Condition::Normal).await.unwrap());
+        Self { life, meta, stores }
+    }
+
+    pub fn id(&self, seq: i64) -> ObjectId {
+        ObjectId { life: self.life, seq }
+    }
+
+    /// The row of an object in the bucket that all shards need.
+    pub fn object(&self, seq: i64) -> ObjectRow {
+        ObjectRow {
+            id: self.id(seq),
+            level: 0,
+            size: 100,
+            written_at: TimestampMs(7),
+            shards: all(),
+            directory_len: 9,
+            directory: None,
+            body: None,
+        }
+    }
+}
+
+impl Observer {
+    /// The first column of all rows, with spaces in between.
+    pub async fn sql(&self, sql: &str) -> String {
+        let messages = self.0.simple_query(sql).await.unwrap();
+        let values = messages.iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
+            _ => None,
+        });
+        Vec::from_iter(values).join(" ")
+    }
+
+    pub async fn until(&self, sql: &str, expected: &str) {
+        until(sql, async || self.sql(sql).await == expected).await;
+    }
+
+    /// Waits until this many statements wait for a lock.
+    pub async fn until_blocked(&self, count: usize) {
+        let blocked = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+        self.until(blocked, &count.to_string()).await;
+    }
+}
+
+pub fn options(node: i32) -> Options {
+    let node = Node { id: node, ..Node::default() };
+    Options { upload_interval: Duration::from_millis(1), ..Options::new(node) }
+}
+
+/// Options with which a few records cause uploads, merges, segments and deletions.
+pub fn tiny(node: i32) -> Options {
+    Options {
+        inline_bytes_per_second: 0,
+        segment_bytes: 16 << 10,
+        merge_objects: 4,
+        deletion_delay: Duration::from_secs(1),
+        retention_interval: Duration::from_millis(100),
+        ..options(node)
+    }
+}
+
+pub fn all() -> ShardSet {
+    Shard::all().collect()
+}
+
+pub fn shards(numbers: impl IntoIterator<Item = u64>) -> ShardSet {
+    numbers.into_iter().map(|number| Shard::of_log(LogId(number))).collect()
+}
+
+/// How many shards a broker serves.
+pub fn served(store: &Store) -> usize {
+    Shard::all().filter(|shard| store.cluster().unwrap().epoch(*shard).is_some()).count()
+}
+
+pub async fn in_time<T>(future: impl Future<Output = T>) -> T {
+    timeout(PATIENCE, future).await.expect("the test hangs")
+}
+
+pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let polls = async {
+        while !condition().await {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(PATIENCE, polls).await.unwrap_or_else(|_| panic!("waited in vain: {what}"));
+}
+
+/// Appends a batch with one record, and returns its offset.
+pub async fn append(store: &Store, log: &Arc<ClusterLog>, value: &str) -> Result<i64, AppendError> {
+    let mut builder = BatchBuilder::new();
+    builder.push(&NewRecord { value: Some(value.as_bytes()), ..NewRecord::default() }).unwrap();
+    let bytes: Bytes = builder.build().unwrap();
+    let header = BatchHeader::parse(&bytes).unwrap();
+    let (appender, mut deliveries) = store.appender();
+    let mut ticket = appender.append(log, Produced { bytes, header, stamp: Stamp::Keep });
+    loop {
+        tokio::select! {
+            result = &mut ticket => return result.map(|appended| appended.base_offset.0),
+            Some(delivery) = deliveries.recv() => {
+                delivery.answers.into_iter().for_each(|(ticket, answer)| drop(ticket.send(answer)));
+            }
+        }
+    }
+}
+
+/// The values of all records, which [`append`] wrote.
+pub async fn values(log: &Arc<ClusterLog>) -> Vec<String> {
+    let (bounds, mut values) = (log.bounds(), Vec::new());
+    loop {
+        let next = Offset(bounds.log_start.0 + values.len() as i64);
+        if next == bounds.high_watermark {
+            return values;
+        }
+        let batch = Batches::new(bytes(&read(log, ReadRequest::new(next, 1 << 20)).await.unwrap())).next();
+        let batch = batch.unwrap().unwrap();
+        let record = batch.records().unwrap().next().unwrap().unwrap();
+        values.push(String::from_utf8(record.value.unwrap().to_vec()).unwrap());
+    }
+}
