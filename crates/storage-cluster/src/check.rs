@@ -64,7 +64,7 @@ pub async fn check(
         checker.check(shards).await.map(|()| checker.report)
     };
     let checked = async {
-        let mut report = pass(Shard::all().collect()).await?;
+        let mut report = pass(ShardSet::ALL).await?;
         for _ in 1..PASSES {
             if !report.problems.is_empty() {
                 let mut again =

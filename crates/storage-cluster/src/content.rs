@@ -37,6 +37,8 @@ pub(crate) struct Placed {
 #[derive(Debug)]
 pub(crate) struct Content {
     pub(crate) start: Offset,
+    /// The start that is being stored. The database may have dropped the segments before it already.
+    pub(crate) next_start: Offset,
     pub(crate) cut: Offset,
     /// The high watermark.
     pub(crate) end: Offset,
@@ -63,6 +65,7 @@ impl Content {
     pub(crate) fn empty() -> Self {
         Self {
             start: Offset::ZERO,
+            next_start: Offset::ZERO,
             cut: Offset::ZERO,
             end: Offset::ZERO,
             next: Offset::ZERO,

@@ -36,6 +36,14 @@ impl ShardSet {
     /// The empty set.
     pub const EMPTY: Self = Self([0; SHARDS / 8]);
 
+    /// The set of all shards.
+    pub const ALL: Self = Self([u8::MAX; SHARDS / 8]);
+
+    /// Adds a shard.
+    pub fn insert(&mut self, shard: Shard) {
+        self.0[shard.index() / 8] |= 0x80 >> (shard.index() % 8);
+    }
+
     /// Whether it has this shard.
     pub fn contains(&self, shard: Shard) -> bool {
         self.0[shard.index() / 8] & (0x80 >> (shard.index() % 8)) != 0
@@ -53,7 +61,12 @@ impl ShardSet {
 
     /// Its shards, in order.
     pub fn iter(&self) -> impl Iterator<Item = Shard> {
-        Shard::all().filter(|shard| self.contains(*shard))
+        let bytes = (0_u64..).step_by(8).zip(self.0).filter(|(_, bits)| *bits != 0);
+        bytes.flat_map(|(first, bits)| {
+            (0..8)
+                .filter(move |bit| bits & (0x80 >> bit) != 0)
+                .map(move |bit| Shard::of_log(LogId(first + bit)))
+        })
     }
 
     /// Its shards that the other set lacks.
@@ -66,7 +79,7 @@ impl ShardSet {
 impl FromIterator<Shard> for ShardSet {
     fn from_iter<I: IntoIterator<Item = Shard>>(shards: I) -> Self {
         let mut set = Self::EMPTY;
-        shards.into_iter().for_each(|shard| set.0[shard.index() / 8] |= 0x80 >> (shard.index() % 8));
+        shards.into_iter().for_each(|shard| set.insert(shard));
         set
     }
 }

@@ -38,7 +38,7 @@ pub(crate) struct Shared {
     pub(crate) cache: Cache,
     pub(crate) state: Mutex<StorageState>,
     pub(crate) view: watch::Sender<Arc<ClusterView>>,
-    /// Signals that pending batches have ended, or that runs were merged.
+    /// Signals that pending batches have ended, that runs were merged, or that a beat has succeeded.
     pub(crate) progress: Notify,
     /// Wakes the task that uploads.
     pub(crate) to_upload: Notify,
@@ -69,8 +69,9 @@ pub(crate) struct Life {
     pub(crate) roster: watch::Sender<Arc<Roster>>,
     /// Changes to logs hold it for reading. A handover holds it for writing, so that no change follows the release.
     pub(crate) moving: RwLock<()>,
-    /// How many beats have begun, and how many have succeeded.
-    pub(crate) beats: watch::Sender<(u64, u64)>,
+    /// How many beats have begun, and how many have succeeded. [`Shared::progress`] signals a success.
+    pub(crate) beats_begun: AtomicU64,
+    pub(crate) beats_done: AtomicU64,
     /// How many commits have succeeded.
     pub(crate) commits: AtomicI64,
     next_seq: AtomicI64,
@@ -83,7 +84,8 @@ impl Life {
             meta,
             roster: watch::Sender::default(),
             moving: RwLock::default(),
-            beats: watch::Sender::default(),
+            beats_begun: AtomicU64::new(0),
+            beats_done: AtomicU64::new(0),
             commits: AtomicI64::new(0),
             next_seq: AtomicI64::new(1),
         }
@@ -128,6 +130,8 @@ pub(crate) struct Stored {
 pub(crate) struct StorageState {
     pub(crate) life: Option<Arc<Life>>,
     pub(crate) shards: Vec<Option<Hold>>,
+    /// The shards with a tenure that has not ended.
+    pub(crate) served: ShardSet,
     pub(crate) opened: HashMap<LogId, Arc<Opened>>,
     /// The logs of loaded shards. Empty ones may be missing.
     pub(crate) logs: BTreeMap<LogId, Content>,
@@ -150,6 +154,7 @@ impl Shared {
         let state = StorageState {
             life: None,
             shards: vec![None; SHARDS],
+            served: ShardSet::EMPTY,
             opened: HashMap::new(),
             logs: BTreeMap::new(),
             objects: BTreeMap::new(),
@@ -217,6 +222,7 @@ impl Shared {
         let state = &mut *guard;
         let holds = shards.iter().filter_map(|shard| state.shards[shard.index()].as_ref());
         holds.filter_map(|hold| hold.tenure.as_ref()).for_each(Tenure::end);
+        state.served = state.served.without(shards);
         for opened in state.opened.values().filter(|opened| shards.has_log(opened.id)) {
             state.outbox.wake_watchers(opened);
         }
@@ -240,18 +246,12 @@ impl Shared {
 impl StorageState {
     /// The hold on a shard that this broker serves.
     pub(crate) fn served(&self, shard: Shard) -> Option<&Hold> {
-        self.shards[shard.index()]
-            .as_ref()
-            .filter(|hold| hold.tenure.as_ref().is_some_and(|it| !it.is_over()))
+        self.shards[shard.index()].as_ref().filter(|_| self.served.contains(shard))
     }
 
     /// The leader epoch of a log that this broker serves.
     pub(crate) fn epoch(&self, log: LogId) -> Option<LeaderEpoch> {
         self.served(Shard::of_log(log)).map(|hold| hold.epoch)
-    }
-
-    pub(crate) fn served_shards(&self) -> ShardSet {
-        Shard::all().filter(|shard| self.served(*shard).is_some()).collect()
     }
 
     /// Registers an object, so that it is dropped when no run lies in it.
@@ -275,13 +275,23 @@ impl StorageState {
         }
     }
 
+    /// Drops a log whose row is gone. Without the mark, the next append would begin it again at offset 0.
+    pub(crate) fn delete_log(&mut self, log: LogId) {
+        if let Some(opened) = self.opened.remove(&log) {
+            opened.is_deleted.store(true, Ordering::SeqCst);
+            self.outbox.wake_watchers(&opened);
+        }
+        self.drop_log(log, &AppendError::Deleted);
+    }
+
     /// Drops a log from memory, and fails its appends.
-    pub(crate) fn drop_log(&mut self, log: LogId, error: &AppendError) {
+    fn drop_log(&mut self, log: LogId, error: &AppendError) {
         self.producers.forget_log(log);
         self.copies.forget(log);
         let Some(content) = self.logs.remove(&log) else { return };
         self.uncount_runs(content.runs);
         for (_, answer) in content.answers {
+            self.intake.note_refusal(log, answer.sender, error);
             self.outbox.answer(answer.reply, Err(error.clone()));
         }
         for append in content.parked {

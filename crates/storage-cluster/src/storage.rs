@@ -81,9 +81,9 @@ impl Shared {
     /// Whether the broker serves its share, and its view shows that.
     fn has_its_shards(&self) -> bool {
         let (view, me) = (self.view.borrow().clone(), self.options.node.id);
-        let state = self.state.lock();
-        let is_mine = |shard: &Shard| state.served(*shard).is_some() && view.leader(*shard).node == Some(me);
-        Shard::all().filter(is_mine).count() >= ottla_storage::SHARDS / view.nodes.len().max(1)
+        let served = self.state.lock().served;
+        served.iter().filter(|shard| view.leader(*shard).node == Some(me)).count()
+            >= ottla_storage::SHARDS / view.nodes.len().max(1)
     }
 
     /// Whether every shard has an owner, or no broker wants any.
@@ -244,9 +244,7 @@ impl<T: StateStores> Storage for ClusterStorage<T> {
     ) -> impl Future<Output = Result<(), StorageError>> + Send + 'static {
         let mut state = self.shared.state.lock();
         log.opened.is_deleted.store(true, Ordering::SeqCst);
-        state.opened.remove(&log.id());
-        state.drop_log(log.id(), &AppendError::Deleted);
-        state.outbox.wake_watchers(&log.opened);
+        state.delete_log(log.id());
         state.outbox.send();
         self.shared.progress.notify_waiters();
         async { Ok(()) }

@@ -52,7 +52,10 @@ fn version_1_keeps_its_bytes() {
     let documents = [directory().encode(), state().encode()];
     assert_eq!(Directory::decode(&documents[0]), Ok(directory()));
     assert_eq!(LogState::decode(&documents[1]), Ok(state()));
-    assert_eq!(documents.map(|bytes| (bytes.len(), crc32c(&bytes[..bytes.len() - 4]))), [(0, 0), (0, 0)]);
+    assert_eq!(
+        documents.map(|bytes| (bytes.len(), crc32c(&bytes[..bytes.len() - 4]))),
+        [(251, 1_339_258_245), (153, 34_870_910)]
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::ReadError;
 
 use crate::{
-    cache::Segment,
+    cache::{Block, Cache, Segment},
     content::Placed,
     format::Directory,
     meta::{Lost, SegmentQuery, SegmentRow},
@@ -44,6 +44,15 @@ impl FetchError {
 
     pub(crate) fn damaged(placed: &Placed) -> Self {
         Self::Invalid(placed.object, format!("has a damaged run at byte {}", placed.run.at))
+    }
+}
+
+/// Discards a block whose download fails or is dropped. The cache counts and evicts only loaded blocks.
+struct Unfinished<'a>(&'a Cache, Option<&'a Arc<Block>>);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        self.1.inspect(|block| self.0.discard(block));
     }
 }
 
@@ -102,6 +111,7 @@ impl Shared {
             None => start..end + ahead,
         };
         let block = self.cache.block(placed, range);
+        let mut unfinished = Unfinished(&self.cache, Some(&block));
         let mut memory = None;
         let load = async {
             memory = self.bucket.reserve(block.range.len()).await;
@@ -110,8 +120,9 @@ impl Shared {
             Ok(Rope::from_iter([bytes]))
         };
         let loaded = block.bytes.get_or_try_init(|| load).await;
-        let bytes = loaded.and_then(|_| block.run(placed).ok_or_else(|| FetchError::damaged(placed)));
-        bytes.inspect_err(|_| self.cache.discard(&block))
+        let bytes = loaded.and_then(|_| block.run(placed).ok_or_else(|| FetchError::damaged(placed)))?;
+        unfinished.1 = None;
+        Ok(bytes)
     }
 
     /// Gets the directory of a segment.

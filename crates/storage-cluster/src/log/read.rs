@@ -1,6 +1,6 @@
 //! Reads for consumers: finds the runs of a request, gets their bytes, and cuts out the batches.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -8,7 +8,10 @@ use ottla_records::{BatchHeader, Offset};
 use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest};
 
 use super::{ClusterLog, fetch::FetchError};
-use crate::{content::Placed, shared::Life};
+use crate::{
+    content::Placed,
+    shared::{Life, StorageState},
+};
 
 /// The most that one read returns, besides its first batch. Copying this takes less than a millisecond.
 const READ_BYTES_MAX: usize = 4 << 20;
@@ -95,7 +98,8 @@ impl ClusterLog {
             }
             Place::Runs(_) | Place::Segment => {
                 let segment = self.shared.segment_after(&life, self.id(), offset).await;
-                let segment = segment.map_err(|error| error.at(offset))?.ok_or_else(|| missing(offset))?;
+                let segment = segment.map_err(|error| error.at(offset))?.filter(|it| it.row.base <= offset);
+                let segment = segment.ok_or_else(|| missing(offset))?;
                 (
                     select(segment.runs_after(offset), request, end, DOWNLOADED_RUNS_MAX),
                     Some(segment.row.size as usize),
@@ -125,13 +129,12 @@ impl ClusterLog {
     /// Answers a request for an offset behind the end. A consumer resets its position after that error. So the broker
     /// first confirms that it is alive: otherwise, the consumer may have come from the log's next leader.
     async fn refuse_beyond(&self, life: &Life, request: ReadRequest) -> Result<Read, ReadError> {
-        let mut beats = life.beats.subscribe();
-        let begun = beats.borrow().0;
+        let begun = life.beats_begun.load(Ordering::SeqCst);
         self.shared.to_beat.notify_one();
-        beats.wait_for(|(_, succeeded)| *succeeded > begun).await.map_err(|_| ReadError::Moved)?;
-        let is_same_life = std::ptr::eq(&*self.life()?, life);
+        let is_over = |state: &StorageState| state.life.as_ref().is_none_or(|it| it.id != life.id);
+        self.shared.wait_for(|state| life.beats_done.load(Ordering::SeqCst) > begun || is_over(state)).await;
         match self.locate(request, 0)? {
-            Located { bounds, place: Place::Beyond, .. } if is_same_life => {
+            Located { bounds, place: Place::Beyond, .. } if !is_over(&self.shared.state.lock()) => {
                 Err(ReadError::OutOfRange { offset: request.offset, bounds })
             }
             _ => Err(ReadError::Moved),
@@ -196,6 +199,9 @@ impl ClusterLog {
             let (bounds, end) = (content.bounds(), request.end.min(content.end));
             let place = if offset < content.start {
                 return Err(ReadError::OutOfRange { offset, bounds });
+            } else if offset < content.next_start {
+                // A search may have missed the aborted transactions of these records. The client asks again.
+                return Err(ReadError::Moved);
             } else if offset > content.end {
                 Place::Beyond
             } else if offset >= end || (request.max_bytes == 0 && !request.at_least_one) {

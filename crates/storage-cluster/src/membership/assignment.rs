@@ -53,7 +53,7 @@ mod tests {
             let moved = before.iter().zip(&after).filter(|(old, new)| **old != 1 && old != new).count();
             assert!(moved < SHARDS / 10, "{moved} shards moved between {count} survivors");
         }
-        assert_eq!(assign(&[]), []);
+        assert!(assign(&[]).is_empty());
     }
 
     #[test]

@@ -2,14 +2,19 @@
 //!
 //! A wrong verdict costs a short stall and never data, because the database decides who may write.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use ottla_storage::{ClusterView, Leader, Versions};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::health::Health;
 use crate::{
-    meta::{Condition, Lost, Roster},
+    meta::{BrokerRow, Condition, Lost, Roster},
     objects::LifeId,
     shared::{Life, Shared},
 };
@@ -40,10 +45,11 @@ pub(super) async fn beat(
         let began = Instant::now();
         let too_slow = |_| Lost(format!("the database has not answered for {GIVE_UP_AFTER:?}").into());
         let condition = health.condition(shared);
-        life.beats.send_modify(|(begun, _)| *begun += 1);
+        life.beats_begun.fetch_add(1, Ordering::SeqCst);
         let calls = async { tokio::try_join!(life.meta.beat(condition), life.meta.roster()) };
         let ((), roster) = timeout_at(began + GIVE_UP_AFTER, calls).await.map_err(too_slow)??;
-        life.beats.send_modify(|(begun, succeeded)| *succeeded = *begun);
+        life.beats_done.fetch_add(1, Ordering::SeqCst);
+        shared.progress.notify_waiters();
         let watched = if began.elapsed() <= SLOW_BEAT {
             (began - *last_beat).min(BEAT_INTERVAL)
         } else {
@@ -93,6 +99,15 @@ pub(super) async fn fence_itself(life: &Life) -> Result<(), Lost> {
 }
 
 fn publish(shared: &Shared, life: &Life, roster: &Arc<Roster>) {
+    // Most beats change nothing that the view shows.
+    let old = life.roster.send_replace(roster.clone());
+    let is_same = |(old, new): (&BrokerRow, &BrokerRow)| old.life == new.life;
+    if (old.versions, old.brokers.len()) == (roster.versions, roster.brokers.len())
+        && old.brokers.iter().zip(&roster.brokers).all(is_same)
+        && old.shards == roster.shards
+    {
+        return;
+    }
     let node_of = |owner| roster.brokers.iter().find(|row| Some(row.life) == owner).map(|row| row.node.id);
     let view = ClusterView {
         nodes: roster.brokers.iter().map(|row| row.node.clone()).collect(),
@@ -104,8 +119,5 @@ fn publish(shared: &Shared, life: &Life, roster: &Arc<Roster>) {
         versions: Versions { life: life.id.0.cast_unsigned(), ..roster.versions },
         is_outdated: false,
     };
-    if **shared.view.borrow() != view {
-        shared.view.send_replace(Arc::new(view));
-    }
-    life.roster.send_replace(roster.clone());
+    shared.view.send_replace(Arc::new(view));
 }

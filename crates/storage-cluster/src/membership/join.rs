@@ -77,16 +77,20 @@ async fn take_node_id(
     previous: Option<LifeId>,
 ) -> Result<(), JoinError> {
     let node = &shared.options.node;
-    let mut watched = None;
+    let mut watched: Option<(LifeId, i64, Instant)> = None;
     while !meta.join(node, condition).await? {
         let Some(other) = meta.roster().await?.brokers.into_iter().find(|row| row.node.id == node.id) else {
             continue;
         };
-        let (life, beat, since) = *watched.get_or_insert((other.life, other.beat, Instant::now()));
-        if !other.is_connected || Some(other.life) == previous || since.elapsed() >= DEAD_AFTER {
-            meta.fence(other.life, other.beat).await?;
-        } else if (life, beat) != (other.life, other.beat) {
+        // The other life may be an earlier attempt of this broker, whose call has arrived late.
+        watched.take_if(|(life, ..)| *life != other.life);
+        let (_, beat, since) = *watched.get_or_insert((other.life, other.beat, Instant::now()));
+        let is_over = !other.is_connected || Some(other.life) == previous;
+        // The last beat of a dead broker may arrive late too, so only a second one counts.
+        if !is_over && other.beat > beat + 1 {
             return Err(JoinError::NodeId(node.id));
+        } else if is_over || since.elapsed() >= DEAD_AFTER {
+            meta.fence(other.life, other.beat).await?;
         } else {
             sleep(Duration::from_millis(100)).await;
         }

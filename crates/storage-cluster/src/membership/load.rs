@@ -29,8 +29,8 @@ struct Found {
     notes: Vec<(Note, TimestampMs)>,
 }
 
-/// Loads shards and begins to serve them. Returns `false` if some could not be read; the others are served.
-pub(super) async fn load(shared: &Shared, life: &Life, shards: ShardSet) -> Result<bool, Lost> {
+/// Loads shards and begins to serve them. Returns those that could not be read.
+pub(super) async fn load(shared: &Shared, life: &Life, shards: ShardSet) -> Result<ShardSet, Lost> {
     let (mut loaded, mut logs) = (shards, BTreeMap::new());
     let mut after = LogId(0);
     while let rows @ [.., last] = &life.meta.logs(shards, after).await?[..] {
@@ -76,12 +76,13 @@ pub(super) async fn load(shared: &Shared, life: &Life, shards: ShardSet) -> Resu
         .for_each(|found| install(&mut state, found, now));
     for shard in loaded.iter() {
         state.shards[shard.index()].iter_mut().for_each(|hold| hold.tenure = Some(Tenure::new()));
+        state.served.insert(shard);
     }
     drop(state);
     shared.view.send_modify(|_| ());
     shared.progress.notify_waiters();
     shared.to_verify.notify_one();
-    Ok(loaded == shards)
+    Ok(shards.without(&loaded))
 }
 
 async fn directory(shared: &Shared, life: &Life, row: &ObjectRow) -> Result<Directory, FetchError> {

@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{ClusterView, Shard};
+use ottla_storage::ClusterView;
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout},
@@ -105,8 +105,7 @@ async fn run(shared: &Arc<Shared>, life: Life, health: &Health) -> Previous {
     };
     tracing::warn!("this broker has left the cluster, and will join again: {lost}");
     end(shared, &life);
-    let all: ShardSet = Shard::all().collect();
-    shared.await_tenures(&all).await;
+    shared.await_tenures(&ShardSet::ALL).await;
     shared.state.lock().shards.fill(None);
     Previous { id: life.id, commits: life.commits.load(Ordering::Relaxed), last_beat }
 }
@@ -114,11 +113,9 @@ async fn run(shared: &Arc<Shared>, life: Life, health: &Health) -> Previous {
 /// Drops everything that the life had in memory, and fails its pending appends.
 fn end(shared: &Shared, life: &Life) {
     life.meta.close();
-    life.beats.send_modify(|(_, succeeded)| *succeeded = u64::MAX);
     shared.state.lock().life = None;
-    let all: ShardSet = Shard::all().collect();
-    shared.end_tenures(&all);
-    shared.unload(&all);
+    shared.end_tenures(&ShardSet::ALL);
+    shared.unload(&ShardSet::ALL);
     let mut state = shared.state.lock();
     state.intake.clear();
     state.objects.clear();

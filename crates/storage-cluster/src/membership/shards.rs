@@ -52,6 +52,8 @@ async fn next_roster(rosters: &mut watch::Receiver<std::sync::Arc<Roster>>) -> s
 /// Claims and loads shards.
 pub(super) async fn take(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
     let (mut rosters, mut wanted) = (life.roster.subscribe(), Wanted::default());
+    // The shards that are claimed, but not served yet.
+    let mut unloaded = ShardSet::EMPTY;
     rosters.mark_changed();
     loop {
         let roster = next_roster(&mut rosters).await;
@@ -60,22 +62,26 @@ pub(super) async fn take(shared: &Shared, life: &Life) -> Result<Infallible, Los
             |shard: &Shard| roster.shards.get(shard.index()).is_some_and(|(owner, _)| owner.is_none());
         let free: ShardSet = {
             let state = shared.state.lock();
-            wanted.iter().filter(is_free).filter(|shard| state.shards[shard.index()].is_none()).collect()
+            let lacking = wanted.without(&state.served);
+            lacking.iter().filter(is_free).filter(|shard| state.shards[shard.index()].is_none()).collect()
         };
         if !free.is_empty() && *shared.course.borrow() == Course::Serving {
             let claimed = life.meta.claim(free).await?;
             let mut state = shared.state.lock();
             for (shard, epoch) in claimed {
                 state.shards[shard.index()] = Some(Hold { epoch, tenure: None });
+                unloaded.insert(shard);
             }
         }
-        let unloaded = holds(shared, |hold| hold.tenure.is_none());
         let unwanted = unloaded.without(&wanted);
         if !unwanted.is_empty() {
             release(shared, life, unwanted).await?;
         }
-        let unloaded = unloaded.without(&unwanted);
-        if !unloaded.is_empty() && !load(shared, life, unloaded).await? {
+        unloaded = unloaded.without(&unwanted);
+        if !unloaded.is_empty() {
+            unloaded = load(shared, life, unloaded).await?;
+        }
+        if !unloaded.is_empty() {
             sleep(LOAD_PAUSE).await;
         }
     }
@@ -86,8 +92,8 @@ pub(super) async fn hand_over(shared: &Shared, life: &Life) -> Result<Infallible
     let (mut rosters, mut wanted) = (life.roster.subscribe(), Wanted::default());
     loop {
         let roster = next_roster(&mut rosters).await;
-        let leaving =
-            holds(shared, |hold| hold.tenure.is_some()).without(&wanted.of(&roster, shared.options.node.id));
+        let wanted = wanted.of(&roster, shared.options.node.id);
+        let leaving = shared.state.lock().served.without(&wanted);
         // Without the bucket, pending uploads would not end, and the next owner might not be able to load the shards.
         if leaving.is_empty() || (shared.bucket.is_failing() && *shared.course.borrow() == Course::Serving) {
             continue;
@@ -96,7 +102,7 @@ pub(super) async fn hand_over(shared: &Shared, life: &Life) -> Result<Infallible
         shared.state.lock().intake.is_hurried = true;
         shared.to_upload.notify_one();
         shared
-            .wait_for(|state| state.logs.iter().all(|(log, it)| it.end == it.next || !leaving.has_log(*log)))
+            .wait_for(|state| !state.intake.placed_bytes.keys().any(|shard| leaving.contains(*shard)))
             .await;
         shared.state.lock().intake.is_hurried = false;
         shared.await_tenures(&leaving).await;
@@ -115,9 +121,4 @@ async fn release(shared: &Shared, life: &Life, shards: ShardSet) -> Result<(), L
     shared.progress.notify_waiters();
     shared.to_beat.notify_one();
     Ok(())
-}
-
-fn holds(shared: &Shared, is_wanted: impl Fn(&Hold) -> bool) -> ShardSet {
-    let state = shared.state.lock();
-    Shard::all().filter(|shard| state.shards[shard.index()].as_ref().is_some_and(&is_wanted)).collect()
 }

@@ -105,6 +105,14 @@ async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchErro
             };
             state.epoch(*log).is_some() && state.logs.get(log).is_some_and(is_there)
         });
+        // If another owner has merged some of them meanwhile, a segment of the rest would have a gap.
+        if job.is_segment {
+            let first =
+                runs.first().and_then(|(log, _)| state.logs.get(log)).into_iter().flat_map(|it| &it.runs);
+            runs.truncate(
+                runs.iter().zip(first).take_while(|((_, planned), first)| planned == *first).count(),
+            );
+        }
         for (log, placed) in &runs {
             if logs.last().is_none_or(|last| last.row.id != *log) {
                 logs.extend(Snapshot::of(&state, *log));

@@ -3,7 +3,7 @@
 //! Each change stores the state of its logs, because it may drop the objects whose notes that state follows from.
 
 use ottla_records::{LeaderEpoch, LogId, Offset};
-use ottla_storage::{AppendError, Shard};
+use ottla_storage::Shard;
 
 use crate::{
     content::Placed,
@@ -62,9 +62,14 @@ pub(super) async fn save(
     };
     shared.wait_for(|state| logs.iter().all(|log| !log.is_current(state) || is_committed(state, log))).await;
     let _staying = life.moving.read().await;
-    let is_current = |log: &Snapshot| log.is_current(&shared.state.lock());
-    if !logs.iter().all(is_current) {
-        return Ok(false);
+    {
+        let mut state = shared.state.lock();
+        if !logs.iter().all(|log| log.is_current(&state)) {
+            return Ok(false);
+        }
+        for Snapshot { row, .. } in &logs {
+            state.logs.entry(row.id).and_modify(|it| it.next_start = it.next_start.max(row.start));
+        }
     }
     let mut change = Change { logs: logs.iter().map(|log| log.row.clone()).collect(), ..Change::default() };
     match &addition {
@@ -96,7 +101,7 @@ pub(super) async fn save(
     }
     for Snapshot { row, .. } in &logs {
         let Ok(found) = existing.binary_search_by_key(&row.id, |(log, _)| *log) else {
-            state.drop_log(row.id, &AppendError::Deleted);
+            state.delete_log(row.id);
             continue;
         };
         let Some(content) = state.logs.get_mut(&row.id) else { continue };
@@ -117,7 +122,7 @@ pub(super) async fn drop_unused(shared: &Shared, life: &Life) -> Result<(), Lost
         let (unused, shards) = {
             let mut state = shared.state.lock();
             let unused = state.objects.extract_if(.., |_, object| object.runs == 0).take(DROPS_AT_ONCE);
-            (Vec::from_iter(unused.map(|(id, _)| id)), state.served_shards())
+            (Vec::from_iter(unused.map(|(id, _)| id)), state.served)
         };
         if unused.is_empty() {
             return Ok(());

@@ -1,7 +1,7 @@
 //! Gives batches their offsets, and chooses their lane. This runs on the caller's thread, under the storage's lock.
 
 use std::{
-    collections::{BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     sync::atomic::Ordering,
     time::Duration,
 };
@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_records::{
     BatchHeader, BatchMut, LogId, Offset, ProducerEpoch, ProducerId, ProducerInstance, Sequence,
 };
-use ottla_storage::{AppendError, Appended, Produced, Sequenced, Stamp, Ticket};
+use ottla_storage::{AppendError, Appended, Produced, Sequenced, Shard, Stamp, Ticket};
 use tokio::time::Instant;
 
 use super::{outbox::Reply, writer::Sealed};
@@ -56,6 +56,18 @@ pub(super) struct Pending {
 pub(crate) struct Answer {
     pub(crate) reply: Reply,
     pub(super) appended: Appended,
+    pub(crate) sender: Option<Sender>,
+}
+
+/// The idempotent producer of a batch, and the batch's first sequence.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sender(ProducerInstance, Sequence);
+
+impl Sender {
+    fn of(header: &BatchHeader) -> Option<Self> {
+        let is_idempotent = header.has_producer_id() && !header.is_control();
+        is_idempotent.then(|| Self(ProducerInstance::of(header), header.base_sequence))
+    }
 }
 
 /// The batches for the next object of one kind.
@@ -79,6 +91,8 @@ impl Lane {
 pub(crate) struct Intake {
     /// The memory of all of them.
     pub(crate) pending_bytes: usize,
+    /// The length of those that have their offsets, for each shard that has any. Their logs may be deleted.
+    pub(crate) placed_bytes: BTreeMap<Shard, usize>,
     /// Whether a handover waits for the large lane.
     pub(crate) is_hurried: bool,
     pub(super) small: Lane,
@@ -112,22 +126,24 @@ impl Intake {
         left.is_some()
     }
 
-    fn note_refusal(&mut self, log: LogId, header: &BatchHeader) {
-        if self.refused_before(log, header).is_some() {
+    /// Remembers a failed batch if its producer will send it again.
+    pub(crate) fn note_refusal(&mut self, log: LogId, sender: Option<Sender>, error: &AppendError) {
+        let Some(sender @ Sender(producer, sequence)) = sender else { return };
+        if !matches!(error, AppendError::Moved | AppendError::Unavailable)
+            || self.refused_before(log, sender).is_some()
+        {
             return;
         }
         if self.refusals.len() >= REFUSALS_MAX {
             self.refusals.clear();
         }
-        let refusal = (header.producer_epoch, header.base_sequence, Instant::now());
-        self.refusals.insert((log, header.producer_id), refusal);
+        self.refusals.insert((log, producer.id), (producer.epoch, sequence, Instant::now()));
     }
 
     /// The sequence of an earlier batch of this producer that was refused a moment ago.
-    fn refused_before(&self, log: LogId, header: &BatchHeader) -> Option<Sequence> {
-        let (epoch, sequence, at) = *self.refusals.get(&(log, header.producer_id))?;
-        let is_earlier = epoch == header.producer_epoch && sequence < header.base_sequence;
-        (is_earlier && at.elapsed() < REFUSAL_AGE_MAX).then_some(sequence)
+    fn refused_before(&self, log: LogId, Sender(producer, later): Sender) -> Option<Sequence> {
+        let (epoch, sequence, at) = *self.refusals.get(&(log, producer.id))?;
+        (epoch == producer.epoch && sequence < later && at.elapsed() < REFUSAL_AGE_MAX).then_some(sequence)
     }
 }
 
@@ -171,8 +187,11 @@ impl Shared {
             Ok(placed) => placed,
             Err(error) => return state.refuse(append, error),
         };
+        let sender = Sender::of(&append.header);
         match state.logs.get_mut(&append.log).filter(|content| content.end < until) {
-            Some(content) => content.answers.push_back((until, Answer { reply: append.reply, appended })),
+            Some(content) => {
+                content.answers.push_back((until, Answer { reply: append.reply, appended, sender }))
+            }
             None => drop(append.reply.ticket.send(Ok(appended))),
         }
     }
@@ -190,13 +209,13 @@ impl Shared {
         })?;
         let content = state.logs.entry(log).or_insert_with(Content::empty);
         let (base_offset, log_start) = (content.next, content.start);
-        let is_idempotent = header.has_producer_id() && !header.is_control();
-        if is_idempotent {
+        let sender = Sender::of(&header);
+        if let Some(sender) = sender {
             if let Sequenced::Duplicate { base_offset, append_time } = state.producers.check(log, &header)? {
                 return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
             }
             if state.producers.epoch(log, header.producer_id).is_none()
-                && let Some(expected) = state.intake.refused_before(log, &header)
+                && let Some(expected) = state.intake.refused_before(log, sender)
             {
                 let (producer, got) = (header.producer_id.0, header.base_sequence);
                 return Err(AppendError::OutOfOrderSequence { producer, expected, got });
@@ -211,7 +230,7 @@ impl Shared {
 
         let append_time = append.stamp.append_time();
         let header = BatchHeader { base_offset, leader_epoch: epoch, ..header };
-        if is_idempotent {
+        if sender.is_some() {
             let _stays =
                 state.producers.apply(log, &header, base_offset, append_time, self.world.clock.wall());
         }
@@ -232,6 +251,7 @@ impl Shared {
     }
 
     fn enqueue(&self, intake: &mut Intake, is_small: bool, batch: Pending) {
+        *intake.placed_bytes.entry(Shard::of_log(batch.log)).or_default() += batch.bytes.len();
         let is_full = |lane: &Lane| lane.memory() >= self.limits.upload;
         if !is_small && intake.large.back().is_none_or(is_full) {
             intake.large.push_back(Lane::default());
@@ -265,9 +285,7 @@ impl StorageState {
 
     /// Answers an append with an error.
     pub(crate) fn refuse(&mut self, append: Append, error: AppendError) {
-        if append.header.has_producer_id() && matches!(error, AppendError::Moved | AppendError::Unavailable) {
-            self.intake.note_refusal(append.log, &append.header);
-        }
+        self.intake.note_refusal(append.log, Sender::of(&append.header), &error);
         // The connection may be gone.
         let _ = append.reply.ticket.send(Err(error));
     }

@@ -48,7 +48,7 @@ pub(crate) async fn follow_transactions(shared: &Shared, life: &Life) -> Result<
         }
         // A shard must not leave and return between the question and the append: the answer could be outdated.
         let _staying = life.moving.read().await;
-        let shards = shared.state.lock().served_shards();
+        let shards = shared.state.lock().served;
         for row in life.meta.markers(shards).await? {
             appending.entry(row.number).or_insert_with(|| append_marker(shared, &row));
         }
@@ -74,7 +74,8 @@ async fn admit_parked(shared: &Shared, life: &Life) -> Result<bool, Lost> {
             parked.flat_map(|(log, appends)| appends.iter().map(move |append| (log, append.header)));
         let transactional = headers.filter(|(_, header)| header.is_transactional());
         let writers = Vec::from_iter(transactional.map(|(log, header)| (log, ProducerInstance::of(&header))));
-        (logs, writers)
+        let count = |log| state.logs.get(&log).map_or(0, |content| content.parked.len());
+        (Vec::from_iter(logs.iter().map(|log| (*log, count(*log)))), writers)
     };
     if logs.is_empty() {
         return Ok(false);
@@ -86,15 +87,16 @@ async fn admit_parked(shared: &Shared, life: &Life) -> Result<bool, Lost> {
         writers.iter().map(key).zip(life.meta.admissions(&writers).await?).collect();
 
     let mut state = shared.state.lock();
-    for log in logs {
+    for (log, mut asked) in logs {
         while let Some(header) = state.logs.get(&log).and_then(|content| Some(content.parked.front()?.header))
         {
             let admission = match answers.get(&key(&(log, ProducerInstance::of(&header)))) {
                 _ if !state.needs_admission(log, &header) => Admission::Admitted,
-                Some(admission) => *admission,
+                Some(admission) if asked > 0 || *admission == Admission::Admitted => *admission,
                 // It came after the question, and has put its log on the list again.
-                None => break,
+                _ => break,
             };
+            asked = asked.saturating_sub(1);
             let Some(append) = state.logs.get_mut(&log).and_then(|content| content.parked.pop_front()) else {
                 break;
             };

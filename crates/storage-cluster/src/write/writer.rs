@@ -1,6 +1,12 @@
 //! Makes objects of the lanes, uploads the large ones, and commits their rows.
 
-use std::{collections::HashMap, convert::Infallible, mem, sync::atomic::Ordering, time::Duration};
+use std::{
+    collections::{HashMap, btree_map::Entry},
+    convert::Infallible,
+    mem,
+    sync::atomic::Ordering,
+    time::Duration,
+};
 
 use futures_util::{StreamExt, stream::FuturesOrdered};
 use ottla_records::Outcome;
@@ -173,6 +179,12 @@ fn acknowledge(state: &mut StorageState, sealed: &Sealed) {
         state.logs.entry(note.log).and_modify(|content| content.follow(note));
     }
     for ((log, run), (len, records)) in directory.runs.iter().zip(traffic) {
+        if let Entry::Occupied(mut placed) = state.intake.placed_bytes.entry(Shard::of_log(*log)) {
+            *placed.get_mut() -= run.len as usize;
+            if *placed.get() == 0 {
+                placed.remove();
+            }
+        }
         // The log may have been deleted.
         let Some(content) = state.logs.get_mut(log).filter(|content| content.end == run.base) else {
             continue;
