@@ -1,0 +1,8 @@
+//! The storage over a simulated database and bucket, on a paused runtime.
+
+mod broker;
+mod conformance;
+mod membership;
+mod races;
+mod random;
+mod upkeep;

@@ -1,0 +1,93 @@
+//! What happens to the brokers, besides the faults of single calls.
+
+use std::sync::Arc;
+
+use ottla_storage::{Node, Storage};
+use ottla_storage_cluster::{JoinError, Options};
+
+use super::{Run, history::Anomaly};
+use crate::broker::Broker;
+
+/// The longest outage. Dead objects wait longer than this and a late call together.
+const OUTAGE_MS: usize = 4500;
+/// Clocks are wrong by up to seven hours. That makes runs old enough for segments, but expires no producer.
+const CLOCK_ERROR_MS: usize = 7 * 3_600_000;
+
+/// Starts a broker, as often as that takes.
+pub(super) async fn start(run: &Run, place: usize) -> Arc<Broker> {
+    let options = Options { node: Node { id: place as i32, ..Node::default() }, ..run.options.clone() };
+    loop {
+        match Broker::on(run.cluster.host(), &run.topic, options.clone()).await {
+            Ok(broker) => return run.brokers.lock()[place].insert(Arc::new(broker)).clone(),
+            Err(JoinError::Database(_) | JoinError::Bucket(_)) => {}
+            Err(error) => run.report(Anomaly::FalseStop, error.to_string()),
+        }
+        run.pause(300).await;
+    }
+}
+
+pub(super) fn kill(run: &Run, place: usize) {
+    let Some(broker) = run.brokers.lock()[place].take() else { return };
+    broker.host.kill();
+    broker.host.stop_reason().into_iter().for_each(|reason| run.report(Anomaly::FalseStop, reason));
+}
+
+/// Starts a broker, and gives it one fault after another. It runs when this returns.
+pub(super) async fn afflict_broker(run: Arc<Run>, place: usize) {
+    let mut broker = start(&run, place).await;
+    loop {
+        run.pause(4000).await;
+        if !run.goes_on() {
+            return;
+        }
+        run.history.lock().faults += 1;
+        let (host, outage) = (broker.host.clone(), run.pick(&[200, OUTAGE_MS, OUTAGE_MS]));
+        match run.below(8) {
+            fault @ 0..3 => {
+                match fault {
+                    0 => broker.storage.close().await.unwrap(),
+                    1 => host.set_reaches_database(false),
+                    _ => {}
+                }
+                kill(&run, place);
+                run.pause(outage).await;
+                broker = start(&run, place).await;
+            }
+            3 | 4 => {
+                host.set_frozen(true);
+                run.pause(OUTAGE_MS).await;
+                host.set_frozen(false);
+            }
+            5 => {
+                host.set_reaches_database(false);
+                run.pause(outage).await;
+                host.set_reaches_database(true);
+            }
+            6 => {
+                host.set_reaches_bucket(false);
+                run.pause(outage * 2).await;
+                host.set_reaches_bucket(true);
+            }
+            _ => host.set_clock_error(run.below(2 * CLOCK_ERROR_MS) as i64 - CLOCK_ERROR_MS as i64),
+        }
+    }
+}
+
+/// Lets the database fail over, and the bucket fail for all.
+pub(super) async fn afflict_all(run: Arc<Run>) {
+    loop {
+        run.pause(6000).await;
+        if !run.goes_on() {
+            return;
+        }
+        run.history.lock().faults += 1;
+        if run.below(3) > 0 {
+            run.cluster.fail_over();
+        } else {
+            let brokers = run.brokers.lock().clone();
+            brokers.iter().flatten().for_each(|broker| broker.host.set_reaches_bucket(false));
+            run.pause(OUTAGE_MS).await;
+            brokers.iter().flatten().for_each(|broker| broker.host.set_reaches_bucket(true));
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Random runs from a seed: three brokers, their clients, and every kind of fault.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `clients` | producers, readers, and an administrator who deletes records |
+//! | `faults` | what happens to the brokers |
+//! | `history` | what the clients saw, and the rules for it |
+//!
+//! `OTTLA_CLUSTER_SEEDS` sets the number of seeds, and `OTTLA_CLUSTER_SEED` the first one.
+
+mod clients;
+mod faults;
+mod history;
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_storage::{Log, Random, SeededRandom, Storage, TopicRow, TopicStore};
+use ottla_storage_cluster::Options;
+use ottla_storage_memory::conformance::topic;
+use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
+use parking_lot::Mutex;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use self::history::{Anomaly, History};
+use crate::broker::{Broker, millis, seconds, tiny, within};
+
+const DEFAULT_SEEDS: u64 = 100;
+const BROKERS: usize = 3;
+const LOGS: u32 = 4;
+/// How long clients work while faults happen.
+const LOAD_TIME: Duration = seconds(6);
+/// How long anything may take after the last fault.
+const RECOVERY_MAX: Duration = seconds(60);
+
+/// What the tasks of a run share.
+struct Run {
+    cluster: SimCluster,
+    topic: TopicRow,
+    options: Options,
+    random: SeededRandom,
+    brokers: Mutex<[Option<Arc<Broker>>; BROKERS]>,
+    history: Mutex<History>,
+    is_ending: AtomicBool,
+}
+
+impl Run {
+    fn below(&self, limit: usize) -> usize {
+        (self.random.next_u64() % limit as u64) as usize
+    }
+
+    fn pick<T: Clone>(&self, choices: &[T]) -> T {
+        choices[self.below(choices.len())].clone()
+    }
+
+    async fn pause(&self, most_ms: usize) {
+        sleep(millis(1 + self.below(most_ms) as u64)).await;
+    }
+
+    fn goes_on(&self) -> bool {
+        !self.is_ending.load(Ordering::Relaxed)
+    }
+
+    fn report(&self, anomaly: Anomaly, detail: String) {
+        self.history.lock().report(anomaly, detail);
+    }
+}
+
+fn run(seed: u64, flaw: Option<Flaw>) -> History {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let (cluster, random) = (SimCluster::new(seed), SeededRandom::new(!seed));
+        let pick = |choices: [usize; 3]| choices[random.next_u64() as usize % 3];
+        let options = Options {
+            // With less, the logs would forget producers.
+            memory_bytes: pick([64 << 10, 64 << 10, 1 << 20]),
+            upload_interval: millis(pick([5, 30, 250]) as u64),
+            inline_bytes_per_second: pick([0, 1000, 1 << 20]),
+            segment_bytes: pick([500, 1500, 5000]),
+            merge_objects: pick([1, 2, 4]),
+            ..tiny(0)
+        };
+        let faults = Faults {
+            latency: millis(pick([1, 5, 30]) as u64),
+            lateness: seconds(3),
+            database: pick([0, 2, 15]) as f64 / 1000.0,
+            bucket: pick([0, 20, 150]) as f64 / 1000.0,
+        };
+        let topic = cluster.stores().create(topic(1, LOGS)).await.unwrap();
+        cluster.set_flaw(flaw);
+        let (brokers, history, is_ending) = Default::default();
+        let run = Arc::new(Run { cluster, topic, options, random, brokers, history, is_ending });
+        if timeout(LOAD_TIME + RECOVERY_MAX * 2, play(&run, faults)).await.is_err() {
+            run.report(Anomaly::Stall, "the run did not end".into());
+        }
+        let mut history = std::mem::take(&mut *run.history.lock());
+        history.faults += run.cluster.faulty_calls();
+        history
+    })
+}
+
+async fn play(run: &Arc<Run>, faults: Faults) {
+    let mut tasks = JoinSet::new();
+    for place in 0..BROKERS {
+        tasks.spawn(faults::afflict_broker(run.clone(), place));
+    }
+    tasks.spawn(faults::afflict_all(run.clone()));
+    for producer in 0..2 {
+        tasks.spawn(clients::produce(run.clone(), producer));
+        tasks.spawn(clients::transact(run.clone(), 2 + producer));
+        tasks.spawn(clients::consume(run.clone(), producer == 0));
+    }
+    if run.below(3) == 0 {
+        tasks.spawn(clients::delete_records(run.clone()));
+    }
+    run.cluster.set_faults(faults);
+    sleep(LOAD_TIME).await;
+    run.is_ending.store(true, Ordering::Relaxed);
+    run.cluster.set_faults(Faults::default());
+    tasks.join_all().await;
+    within(RECOVERY_MAX, || run.cluster.rows().markers == 0).await;
+
+    // A new process reads everything, so that only the rows and the bucket count.
+    (0..BROKERS).for_each(|place| faults::kill(run, place));
+    let broker = faults::start(run, 0).await;
+    within(RECOVERY_MAX, || broker.shards() == ottla_storage::SHARDS).await;
+    for log in &run.topic.logs {
+        clients::read_to_the_end(run, &broker, *log).await;
+    }
+    for (log, problem) in run.cluster.check().await.unwrap().problems {
+        run.report(Anomaly::Damage, format!("log {log}: {problem}"));
+    }
+    for log in broker.logs.values() {
+        let _ = broker.storage.delete_records(log, log.bounds().high_watermark).await;
+    }
+    let is_empty = || run.cluster.keys().is_empty() && run.cluster.rows() == RowCounts::default();
+    if !within(RECOVERY_MAX / 2, is_empty).await {
+        run.report(Anomaly::Leftover, format!("{:?}, {:?}", run.cluster.rows(), run.cluster.keys()));
+    }
+    faults::kill(run, 0);
+}
+
+#[test]
+fn random_runs_have_no_anomalies() {
+    let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let first = variable("OTTLA_CLUSTER_SEED");
+    let count = variable("OTTLA_CLUSTER_SEEDS").unwrap_or(if first.is_some() { 1 } else { DEFAULT_SEEDS });
+    let (mut batches, mut operations, mut faults, mut failed) = (0, 0, 0, Vec::new());
+    for seed in (first.unwrap_or(0)..).take(count as usize) {
+        let history = std::panic::catch_unwind(|| run(seed, None)).unwrap_or_else(|_| panic!("seed {seed}"));
+        batches += history.acknowledged();
+        operations += history.operations;
+        faults += history.faults;
+        if !history.anomalies.is_empty() {
+            println!("OTTLA_CLUSTER_SEED={seed}: {:?}", history.anomalies);
+            failed.push(seed);
+        }
+    }
+    println!("{count} seeds, {operations} operations, {batches} acknowledged batches, {faults} faults");
+    assert!(failed.is_empty(), "these seeds have anomalies: {failed:?}");
+    assert!(count < 10 || batches > count as usize * 20, "the producers hardly got through");
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    for seed in 0..5 {
+        assert_eq!(run(seed, None), run(seed, None));
+    }
+    assert_ne!(run(0, None), run(1, None));
+}
+
+#[test]
+fn the_checker_catches_a_broken_database() {
+    use Anomaly::{
+        AbortedRead, Damage, Disagreement, FalseOutOfRange, Hanging, LostWrite, OpenRead, Unwritten,
+    };
+    let expected: [(_, &[_]); _] = [
+        (Flaw::NoFence, &[LostWrite]),
+        (Flaw::EarlyAnswer, &[LostWrite, Disagreement, Unwritten, FalseOutOfRange]),
+        (Flaw::EarlyDeletion, &[Damage]),
+        (Flaw::MarkerTwice, &[AbortedRead, OpenRead]),
+        (Flaw::MarkerLate, &[AbortedRead]),
+        (Flaw::MarkerLost, &[Hanging]),
+    ];
+    for (flaw, anomalies) in expected {
+        let mut found = BTreeSet::new();
+        let is_caught = (0..300).any(|seed| {
+            found.extend(run(seed, Some(flaw)).anomalies.into_keys());
+            anomalies.iter().all(|anomaly| found.contains(anomaly))
+        });
+        println!("{flaw:?}: {found:?}");
+        assert!(is_caught, "{flaw:?} showed only {found:?}");
+    }
+}

@@ -1,0 +1,152 @@
+//! Merging, retention, the deletion of objects, and the check.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_records::{LogId, Offset};
+use ottla_storage::{AppendError, Log, LogSettings, ReadError, ReadRequest, Storage, TopicStore};
+use ottla_storage_cluster::Options;
+use ottla_storage_sim::{RowCounts, SimCluster};
+use tokio::time::sleep;
+
+use crate::broker::{Broker, LARGE, batch, cluster, millis, options, seconds, tiny, within};
+
+/// Writes 40 batches of about 500 bytes, and waits until most are in segments.
+pub async fn fill(broker: &Broker, log: LogId) {
+    for number in 0..40 {
+        broker.write(log, batch(number, 430)).await.unwrap();
+    }
+    sleep(seconds(3)).await;
+}
+
+pub async fn assert_becomes_empty(cluster: &SimCluster) {
+    let is_empty = || cluster.keys().is_empty() && cluster.rows() == RowCounts::default();
+    assert!(within(seconds(40), is_empty).await, "{:?}, {:?}", cluster.rows(), cluster.keys());
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_deletes_by_size_and_by_time() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    fill(&broker, log).await;
+    let retention_age = Some(Duration::from_secs(3600));
+    broker.logs[&log].set_settings(LogSettings {
+        retention_bytes: Some(5000),
+        retention_age,
+        ..Default::default()
+    });
+    sleep(seconds(2)).await;
+    let (size, kept) = (broker.logs[&log].size(), broker.numbers(log).await);
+    assert!((5000..7000).contains(&size), "{size}");
+    assert_eq!(kept, Vec::from_iter(40 - kept.len()..40));
+
+    broker.host.set_clock_error(3_600_000);
+    assert_becomes_empty(&cluster).await;
+    broker.host.kill();
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let next = broker.write(log, batch(40, 10)).await.unwrap();
+    assert_eq!((next.log_start, next.base_offset), (Offset(40), Offset(40)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_topic_leaves_the_bucket() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    fill(&broker, log).await;
+    broker.write(log, batch(40, 10)).await.unwrap();
+    assert!(cluster.rows().segments > 5);
+    let pending = broker.append(log, batch(41, LARGE));
+    broker.storage.topics().mark_deleting(topic.id).await.unwrap();
+    broker.storage.delete_log(&broker.logs[&log]).await.unwrap();
+    assert_eq!(pending.await, Err(AppendError::Deleted));
+    assert_becomes_empty(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn orphans_and_replaced_objects_leave_the_bucket_after_the_delay() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    fill(&broker, log).await;
+    broker.host.set_reaches_database(false);
+    let before = cluster.keys().len();
+    drop(broker.append(log, batch(40, LARGE)));
+    assert!(within(seconds(1), || cluster.keys().len() > before).await);
+    broker.host.kill();
+
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    assert!(cluster.keys().len() > before && cluster.rows().dead > 0);
+    sleep(seconds(25)).await;
+    let RowCounts { uploaded, merged, segments, dead, .. } = cluster.rows();
+    assert_eq!((cluster.keys().len(), dead), (uploaded + merged + segments, 0));
+    assert_eq!(broker.numbers(log).await, Vec::from_iter(0..40));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_check_and_readers_find_each_missing_or_damaged_object() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    fill(&broker, log).await;
+    broker.write(log, batch(40, 1100)).await.unwrap();
+    sleep(seconds(15)).await;
+    broker.storage.close().await.unwrap();
+    let report = cluster.check().await.unwrap();
+    assert_eq!((report.logs, report.problems.len(), cluster.rows().dead), (1, 0, 0));
+
+    for key in cluster.keys() {
+        let intact = cluster.replace_object(&key, None).unwrap();
+        let flipped = |at: usize| {
+            let mut bytes = intact.to_vec();
+            bytes[at] ^= 1;
+            Some(Bytes::from(bytes))
+        };
+        for bytes in [None, flipped(100), flipped(intact.len() - 20), Some(intact.slice(..100))] {
+            cluster.replace_object(&key, bytes);
+            assert!(cluster.check().await.unwrap().problems[&log].contains(&key));
+        }
+        let reader = Broker::start(&cluster, &topic, options(1)).await;
+        let mut damaged = 0;
+        for offset in 0..=40 {
+            match reader.read(log, ReadRequest::new(Offset(offset), 1)).await {
+                Ok(batches) => assert_eq!(batches[0].header().base_offset, Offset(offset)),
+                Err(ReadError::Damaged { .. }) => damaged += 1,
+                Err(error) => panic!("{error}"),
+            }
+        }
+        assert!((1..=4).contains(&damaged), "{damaged}");
+        reader.host.kill();
+        cluster.replace_object(&key, Some(intact));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn memory_stays_within_its_limit_with_many_slow_logs() {
+    const MEMORY: usize = 600 << 10;
+    const ROUNDS: usize = 30;
+    // The index of runs has a twelfth of the memory. The limit is soft: each log may have a batch pending.
+    const INDEX: usize = MEMORY / 12 + 200 * 96;
+    let (cluster, topic) = cluster(200).await;
+    let broker = Broker::start(&cluster, &topic, Options { memory_bytes: MEMORY, ..options(1) }).await;
+    let mut without_runs = None;
+    for round in 0..ROUNDS {
+        let mut tickets = Vec::new();
+        for log in &topic.logs {
+            ottla_storage::Appender::ready(&broker.appender, 200).await;
+            tickets.push(broker.append(*log, batch(round, 130)));
+        }
+        for ticket in tickets {
+            ticket.await.unwrap();
+        }
+        let memory = broker.storage.metrics().memory;
+        assert!(memory.records + memory.producers <= MEMORY * 2 / 3, "{memory:?}");
+        let states: usize = broker.logs.values().map(|log| log.memory().state).sum();
+        assert!(
+            states - *without_runs.get_or_insert(states - 200 * 96) <= INDEX,
+            "{states} in round {round}"
+        );
+        sleep(millis(100)).await;
+    }
+    for log in topic.logs.iter().step_by(20) {
+        assert_eq!(broker.numbers(*log).await, Vec::from_iter(0..ROUNDS));
+    }
+    assert_eq!(cluster.check().await.unwrap().problems, [].into());
+}

@@ -1,0 +1,84 @@
+//! The bucket, as one host reaches it.
+
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    ops::{Bound, Range},
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ottla_storage_cluster::objects::{ObjectError, Objects};
+
+use crate::{
+    SimHost,
+    faults::{Fate, pause},
+};
+
+/// The keys in one answer. It is small, so that listings have several pages.
+const PAGE: usize = 16;
+
+impl SimHost {
+    async fn call_bucket<T: Send + 'static>(
+        &self,
+        call: impl Fn(&mut BTreeMap<String, Bytes>) -> T + Send + 'static,
+    ) -> Result<T, ObjectError> {
+        let failed = || ObjectError::Failed("503 Service Unavailable".into());
+        let objects = self.cluster.objects.clone();
+        let apply = move || call(&mut objects.lock());
+        let is_cut_off = self.state.lock().lacks_bucket;
+        let fate = if is_cut_off { Fate::Refused } else { self.cluster.chance.fate(|faults| faults.bucket) };
+        match fate {
+            Fate::Answered(before, after) => {
+                pause(before).await;
+                let result = apply();
+                pause(after).await;
+                Ok(result)
+            }
+            Fate::Late(delay) => self.later(delay, apply).await.map_err(|_| failed()),
+            Fate::Refused => Err(failed()),
+            Fate::Unanswered(delay) => {
+                self.later(delay, apply);
+                Err(failed())
+            }
+            Fate::Dropped => pending().await,
+            Fate::Repeated(delay) => {
+                let result = apply();
+                self.later(delay, apply);
+                Ok(result)
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Objects for SimHost {
+    async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        let (key, bytes) = (key.to_owned(), Bytes::from(pieces.concat()));
+        self.call_bucket(move |objects| drop(objects.insert(key.clone(), bytes.clone()))).await
+    }
+
+    async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let key = key.to_owned();
+        self.call_bucket(move |objects| {
+            let bytes = objects.get(&key).ok_or_else(|| ObjectError::Missing(key.clone()))?;
+            let [start, end] = [range.start, range.end].map(|at| at.min(bytes.len() as u64) as usize);
+            Ok(bytes.slice(start..end))
+        })
+        .await?
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
+        self.call_bucket(move |objects| keys.iter().for_each(|key| drop(objects.remove(key)))).await
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
+        let prefix = format!("{prefix}/");
+        let after = after.unwrap_or(&prefix).to_owned();
+        self.call_bucket(move |objects| {
+            let later = objects.range((Bound::Excluded(after.clone()), Bound::Unbounded)).map(|(key, _)| key);
+            later.take_while(|key| key.starts_with(&prefix)).take(PAGE).cloned().collect()
+        })
+        .await
+    }
+}

@@ -1,0 +1,169 @@
+//! The process of one broker, which a test can kill, freeze or cut off.
+
+use std::{
+    future::poll_fn,
+    mem,
+    sync::Arc,
+    task::{Poll, Waker},
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use ottla_records::TimestampMs;
+use ottla_storage::{Clock, Random, SeededRandom};
+use ottla_storage_cluster::{ClusterStorage, JoinError, Options, World};
+use parking_lot::Mutex;
+use tokio::{
+    runtime::Handle,
+    task::{AbortHandle, JoinHandle},
+};
+
+use crate::{SimCluster, SimStorage, SimStores, faults::pause, session::Connections};
+
+/// The wall-clock time at which a cluster begins.
+const BEGINNING_MS: i64 = 1_700_000_000_000;
+
+/// One process in a [`SimCluster`]. It is the process's database, bucket and clock. Clones are the same process.
+#[derive(Clone, Debug)]
+pub struct SimHost {
+    pub(crate) cluster: SimCluster,
+    pub(crate) runtime: Handle,
+    pub(crate) state: Arc<Mutex<HostState>>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct HostState {
+    is_dead: bool,
+    is_frozen: bool,
+    pub(crate) lacks_database: bool,
+    pub(crate) lacks_bucket: bool,
+    pub(crate) answer_delay: Duration,
+    clock_error_ms: i64,
+    tasks: Vec<AbortHandle>,
+    /// The tasks that were woken while the process was frozen.
+    frozen: Vec<Waker>,
+    /// The connections that were opened last, and those of the life that has joined last.
+    pub(crate) opened: Option<Arc<Connections>>,
+    pub(crate) joined: Option<Arc<Connections>>,
+    stop_reason: Option<String>,
+}
+
+impl SimHost {
+    pub(crate) fn new(cluster: SimCluster) -> Self {
+        Self { cluster, runtime: Handle::current(), state: Arc::default() }
+    }
+
+    /// Starts the broker's storage.
+    ///
+    /// # Errors
+    /// See [`JoinError`].
+    pub async fn open(&self, options: Options) -> Result<SimStorage, JoinError> {
+        ClusterStorage::open(self.world(), self.stores(), options).await
+    }
+
+    /// What [`open`](Self::open) gives to the storage. A test can replace parts of it, such as the clock.
+    pub fn world(&self) -> World {
+        let (host, spawner, state) = (Arc::new(self.clone()), self.clone(), self.state.clone());
+        World {
+            database: host.clone(),
+            objects: host.clone(),
+            clock: host,
+            random: Arc::new(SeededRandom::new(self.cluster.chance.random.next_u64())),
+            spawn: Arc::new(move |task| spawner.spawn(task)),
+            faults: Arc::new(move |reason| state.lock().stop_reason = Some(reason.into())),
+        }
+    }
+
+    /// The stores of this process. They work only while it is a member of the cluster.
+    pub fn stores(&self) -> SimStores {
+        SimStores { host: Some(self.state.clone()), ..self.cluster.stores() }
+    }
+
+    /// Starts a task that freezes and dies with the process.
+    pub fn spawn(&self, mut task: BoxFuture<'static, ()>) {
+        if self.state.lock().is_dead {
+            return;
+        }
+        let state = self.state.clone();
+        let task = self.runtime.spawn(poll_fn(move |context| {
+            let mut state = state.lock();
+            if state.is_frozen {
+                state.frozen.push(context.waker().clone());
+                return Poll::Pending;
+            }
+            drop(state);
+            task.as_mut().poll(context)
+        }));
+        let tasks = &mut self.state.lock().tasks;
+        tasks.retain(|task| !task.is_finished());
+        tasks.push(task.abort_handle());
+    }
+
+    /// Ends all tasks, as `kill -9` does. The database notices at once, unless the process is cut off from it.
+    pub fn kill(&self) {
+        let mut state = self.state.lock();
+        state.is_dead = true;
+        let (tasks, opened, is_noticed) =
+            (mem::take(&mut state.tasks), state.opened.take(), !state.lacks_database);
+        drop(state);
+        tasks.iter().for_each(AbortHandle::abort);
+        opened.inspect(|connections| connections.close(is_noticed));
+    }
+
+    /// Stops or continues all tasks. The connections stay open.
+    pub fn set_frozen(&self, is_frozen: bool) {
+        let mut state = self.state.lock();
+        state.is_frozen = is_frozen;
+        let frozen = mem::take(&mut state.frozen);
+        drop(state);
+        frozen.into_iter().for_each(Waker::wake);
+    }
+
+    /// Whether calls reach the database. Otherwise they get no answer.
+    pub fn set_reaches_database(&self, reaches: bool) {
+        self.state.lock().lacks_database = !reaches;
+    }
+
+    /// Delays the database's answers to later calls.
+    pub fn set_answer_delay(&self, delay: Duration) {
+        self.state.lock().answer_delay = delay;
+    }
+
+    /// Whether calls reach the bucket. Otherwise they fail with the status 503.
+    pub fn set_reaches_bucket(&self, reaches: bool) {
+        self.state.lock().lacks_bucket = !reaches;
+    }
+
+    /// Sets the wall clock ahead of the true time, or behind it.
+    pub fn set_clock_error(&self, error_ms: i64) {
+        self.state.lock().clock_error_ms = error_ms;
+    }
+
+    /// The reason that the storage has given for stopping the broker.
+    pub fn stop_reason(&self) -> Option<String> {
+        self.state.lock().stop_reason.clone()
+    }
+
+    /// Lets a call take effect after a delay, whatever happens to the process until then.
+    pub(crate) fn later<T: Send + 'static>(
+        &self,
+        delay: Duration,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> JoinHandle<T> {
+        self.runtime.spawn(async move {
+            pause(delay).await;
+            call()
+        })
+    }
+}
+
+/// The wall clock begins in November 2023, and follows tokio's clock.
+impl Clock for SimHost {
+    fn wall(&self) -> TimestampMs {
+        TimestampMs(BEGINNING_MS + self.monotonic().as_millis() as i64 + self.state.lock().clock_error_ms)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.cluster.began.elapsed()
+    }
+}

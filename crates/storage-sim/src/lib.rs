@@ -1,0 +1,152 @@
+//! A cluster's database, bucket and hosts in memory. Only tests use this crate.
+//!
+//! [`SimCluster::open`] starts the storage of a broker on the current tokio runtime. Calls take no time and never fail,
+//! until a test sets [`Faults`] or uses the broker's [`SimHost`]. On a paused runtime, a seed repeats its run.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `tables` | the rows, and the changes that the statements in Postgres make |
+//! | `session` | the calls of one life, with their delays and losses |
+//! | `stores` | the stores of topics, groups, settings and users |
+//! | `bucket` | the objects |
+//! | `host` | the process of a broker: its tasks, its clock and its network |
+//! | `faults` | random faults, and flaws that a checker must catch |
+
+mod bucket;
+mod faults;
+mod host;
+mod session;
+mod stores;
+mod tables;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use ottla_storage::{Node, SeededRandom};
+use ottla_storage_cluster::{CheckReport, ClusterStorage, JoinError, Options, check};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use self::{faults::Chance, tables::Tables};
+pub use self::{
+    faults::{Faults, Flaw},
+    host::SimHost,
+    stores::SimStores,
+    tables::RowCounts,
+};
+
+/// The storage of a broker in a [`SimCluster`].
+pub type SimStorage = ClusterStorage<SimStores>;
+
+/// A database and a bucket. Clones share them.
+#[derive(Clone, Debug)]
+pub struct SimCluster {
+    tables: Arc<Mutex<Tables>>,
+    objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
+    chance: Arc<Chance>,
+    began: Instant,
+}
+
+/// The rows of brokers, logs and objects at one moment.
+#[derive(Debug)]
+pub struct Backup(Tables);
+
+impl Default for SimCluster {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
+impl SimCluster {
+    /// An empty cluster. The seed decides the faults, and the numbers of lives.
+    pub fn new(seed: u64) -> Self {
+        let chance = Arc::new(Chance::new(SeededRandom::new(seed)));
+        Self { tables: Arc::default(), objects: Arc::default(), chance, began: Instant::now() }
+    }
+
+    /// Starts a broker's storage with the default options.
+    ///
+    /// # Errors
+    /// See [`JoinError`].
+    pub async fn open(&self, node: Node) -> Result<SimStorage, JoinError> {
+        self.host().open(Options::new(node)).await
+    }
+
+    /// A new process for a broker. Its tasks run on the current runtime.
+    pub fn host(&self) -> SimHost {
+        SimHost::new(self.clone())
+    }
+
+    /// The stores, for a test that is no broker. No fence applies to them.
+    pub fn stores(&self) -> SimStores {
+        SimStores { tables: self.tables.clone(), host: None }
+    }
+
+    /// Sets the random faults of all later calls.
+    pub fn set_faults(&self, faults: Faults) {
+        *self.chance.faults.lock() = faults;
+    }
+
+    /// How many calls have met a random fault.
+    pub fn faulty_calls(&self) -> u64 {
+        self.chance.faulty_calls.get()
+    }
+
+    /// Breaks the database on purpose.
+    pub fn set_flaw(&self, flaw: Option<Flaw>) {
+        self.tables.lock().flaw = flaw;
+    }
+
+    /// Ends all connections to the database. It keeps its rows.
+    pub fn fail_over(&self) {
+        let connections = std::mem::take(&mut self.tables.lock().connections);
+        connections.values().for_each(|connections| connections.terminate());
+    }
+
+    /// Copies the rows. The copy shares the stores of topics, groups, settings and users.
+    pub fn backup(&self) -> Backup {
+        let mut tables = self.tables.lock().clone();
+        tables.connections.clear();
+        Backup(tables)
+    }
+
+    /// Fails over to a standby that has only these rows.
+    pub fn restore(&self, backup: Backup) {
+        self.fail_over();
+        *self.tables.lock() = backup.0;
+    }
+
+    /// The same database with the bucket of another cluster.
+    #[must_use]
+    pub fn with_bucket_of(&self, other: &Self) -> Self {
+        Self { objects: other.objects.clone(), ..self.clone() }
+    }
+
+    /// The number of rows in some tables.
+    pub fn rows(&self) -> RowCounts {
+        self.tables.lock().counts()
+    }
+
+    /// The keys of the objects with records, in order.
+    pub fn keys(&self) -> Vec<String> {
+        self.objects.lock().keys().filter(|key| key.starts_with("o/")).cloned().collect()
+    }
+
+    /// Stores or deletes an object behind the brokers' backs. Returns its previous bytes.
+    pub fn replace_object(&self, key: &str, bytes: Option<Bytes>) -> Option<Bytes> {
+        let mut objects = self.objects.lock();
+        match bytes {
+            Some(bytes) => objects.insert(key.into(), bytes),
+            None => objects.remove(key),
+        }
+    }
+
+    /// Runs [`check`], and reads all records for it.
+    ///
+    /// # Errors
+    /// If a call meets a fault.
+    pub async fn check(&self) -> Result<CheckReport, JoinError> {
+        let host = self.host();
+        check(&host, &host, true).await
+    }
+}

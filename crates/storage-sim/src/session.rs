@@ -1,0 +1,355 @@
+//! The calls of one life to the database. As with Postgres, its connections end together at the first failure.
+//!
+//! Calls that overlap may take effect in any order, which is less than Postgres promises.
+
+use std::{
+    future::{pending, ready},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ottla_records::{LeaderEpoch, LogId, ProducerInstance};
+use ottla_storage::{
+    Admission, ClusterCall, Node, PendingOffsets, Shard, TransactionChange, TransactionStore, Versions,
+};
+use ottla_storage_cluster::{
+    meta::{
+        Change, Condition, Database, LogRow, Lost, MarkerRow, Meta, ObjectRow, Roster, SegmentQuery,
+        SegmentRow, ShardSet,
+    },
+    objects::{LifeId, ObjectId},
+};
+use tokio::{sync::Notify, time::sleep};
+
+use crate::{
+    Flaw, SimHost,
+    faults::{Fate, pause},
+    stores::at_once,
+    tables::{Tables, judge},
+};
+
+/// The time limit for each call.
+const CALL_MAX: Duration = Duration::from_secs(20);
+/// How long a host without the database tries to connect.
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// How much too early [`Flaw::EarlyAnswer`] answers.
+const EARLINESS: Duration = Duration::from_millis(300);
+
+/// The connections of a life, as both sides see them.
+#[derive(Debug, Default)]
+pub(crate) struct Connections {
+    pub(crate) life: LifeId,
+    pub(crate) hints: Notify,
+    /// Whether the broker has closed them. Calls on their way may still take effect.
+    is_closed: AtomicBool,
+    /// Whether the server knows that they are closed.
+    is_noticed: AtomicBool,
+    /// Whether the server has ended them.
+    is_terminated: AtomicBool,
+    ending: Notify,
+}
+
+impl Connections {
+    pub(crate) fn close(&self, is_noticed: bool) {
+        if !self.is_closed.swap(true, Ordering::SeqCst) {
+            self.is_noticed.store(is_noticed, Ordering::SeqCst);
+        }
+        self.ending.notify_waiters();
+    }
+
+    pub(crate) fn terminate(&self) {
+        self.is_terminated.store(true, Ordering::SeqCst);
+        self.ending.notify_waiters();
+    }
+
+    /// Whether the server takes them to be open.
+    pub(crate) fn is_visible(&self) -> bool {
+        !self.is_noticed.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        !self.is_closed.load(Ordering::SeqCst) && !self.is_terminated.load(Ordering::SeqCst)
+    }
+}
+
+pub(crate) fn closed() -> Lost {
+    Lost("the connection is closed".into())
+}
+
+#[derive(Debug)]
+struct Session {
+    host: SimHost,
+    connections: Arc<Connections>,
+}
+
+#[async_trait]
+impl Database for SimHost {
+    async fn connect(&self, life: LifeId) -> Result<Arc<dyn Meta>, Lost> {
+        if self.state.lock().lacks_database {
+            sleep(CONNECT_MAX).await;
+            return Err(Lost("it cannot be reached".into()));
+        }
+        let connections = Arc::new(Connections { life, ..Connections::default() });
+        self.state.lock().opened = Some(connections.clone());
+        self.cluster.tables.lock().connections.insert(life, connections.clone());
+        Ok(Arc::new(Session { host: self.clone(), connections }))
+    }
+}
+
+impl Session {
+    fn is_cut_off(&self) -> bool {
+        self.host.state.lock().lacks_database
+    }
+
+    /// Waits until the broker learns that the connections have ended. While it is cut off, it misses the server's word.
+    async fn ended(&self) -> Lost {
+        let Connections { is_closed, ending, .. } = &*self.connections;
+        loop {
+            let ending = ending.notified();
+            if is_closed.load(Ordering::SeqCst) || !(self.connections.is_open() || self.is_cut_off()) {
+                return closed();
+            }
+            ending.await;
+        }
+    }
+
+    /// The server's side of a call.
+    fn statement<T, C: FnOnce(&mut Tables) -> Result<T, Lost>>(
+        &self,
+        call: C,
+    ) -> impl FnOnce() -> Result<T, Lost> + use<T, C> {
+        let (tables, connections) = (self.host.cluster.tables.clone(), self.connections.clone());
+        move || {
+            let mut tables = tables.lock();
+            if connections.is_terminated.load(Ordering::SeqCst) { Err(closed()) } else { call(&mut tables) }
+        }
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut Tables) -> Result<T, Lost> + Send + 'static,
+    ) -> Result<T, Lost> {
+        let apply = self.statement(call);
+        let answer = async {
+            let chance = &self.host.cluster.chance;
+            match if self.is_cut_off() { Fate::Dropped } else { chance.fate(|faults| faults.database) } {
+                Fate::Answered(before, after) => {
+                    pause(before).await;
+                    let (result, delay) = (apply(), self.host.state.lock().answer_delay);
+                    pause(after + delay).await;
+                    result
+                }
+                // No statement is ever sent twice.
+                Fate::Late(delay) | Fate::Repeated(delay) => {
+                    self.host.later(delay, apply).await.map_err(|_| closed())?
+                }
+                Fate::Refused => Err(closed()),
+                Fate::Unanswered(delay) => {
+                    self.host.later(delay, apply);
+                    Err(closed())
+                }
+                Fate::Dropped => {
+                    sleep(CALL_MAX).await;
+                    Err(Lost("it did not answer".into()))
+                }
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            lost = self.ended() => Err(lost),
+            result = answer => result,
+        };
+        result.inspect_err(|_| self.close())
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut Tables) -> T + Send + 'static,
+    ) -> Result<T, Lost> {
+        self.call(|tables| Ok(call(tables))).await
+    }
+
+    /// Makes a change behind the fence.
+    async fn write<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut Tables, LifeId) -> T + Send + 'static,
+    ) -> Result<T, Lost> {
+        let life = self.connections.life;
+        self.call(move |tables| tables.hold(life).map(|()| call(tables, life))).await
+    }
+}
+
+#[async_trait]
+impl Meta for Session {
+    async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
+        let (life, node) = (self.connections.life, node.clone());
+        let is_added = self.read(move |tables| tables.join(life, node, condition)).await?;
+        if is_added {
+            self.host.state.lock().joined = Some(self.connections.clone());
+        }
+        Ok(is_added)
+    }
+
+    async fn beat(&self, condition: Condition) -> Result<(), Lost> {
+        self.write(move |tables, life| tables.beat(life, condition)).await
+    }
+
+    async fn roster(&self) -> Result<Roster, Lost> {
+        self.read(|tables| tables.roster()).await
+    }
+
+    async fn hint(&self) -> Result<(), Lost> {
+        let hint = async {
+            self.connections.hints.notified().await;
+            if self.is_cut_off() {
+                pending().await
+            }
+        };
+        tokio::select! {
+            biased;
+            lost = self.ended() => Err(lost),
+            () = hint => Ok(()),
+        }
+    }
+
+    async fn fence(&self, life: LifeId, beat: i64) -> Result<bool, Lost> {
+        let me = self.connections.life;
+        self.read(move |tables| tables.fence(me, life, beat)).await
+    }
+
+    async fn commits(&self, life: LifeId) -> Result<i64, Lost> {
+        self.read(move |tables| tables.lives.get(&life).map_or(0, |row| row.commits)).await
+    }
+
+    fn close(&self) {
+        self.connections.close(!self.is_cut_off());
+    }
+
+    async fn bucket_token(&self, proposed: &str) -> Result<(String, bool), Lost> {
+        let proposed = proposed.to_owned();
+        self.read(|tables| tables.bucket_token.get_or_insert((proposed, false)).clone()).await
+    }
+
+    async fn confirm_bucket(&self) -> Result<(), Lost> {
+        self.read(|tables| tables.bucket_token.iter_mut().for_each(|(_, is_confirmed)| *is_confirmed = true))
+            .await
+    }
+
+    async fn claim(&self, shards: ShardSet) -> Result<Vec<(Shard, LeaderEpoch)>, Lost> {
+        self.write(move |tables, life| tables.claim(life, shards)).await
+    }
+
+    async fn release(&self, shards: ShardSet) -> Result<(), Lost> {
+        self.write(move |tables, life| tables.release(life, shards)).await
+    }
+
+    async fn logs(&self, shards: ShardSet, after: LogId) -> Result<Vec<LogRow>, Lost> {
+        self.read(move |tables| tables.logs(shards, after)).await
+    }
+
+    async fn objects(&self, shards: ShardSet, after: ObjectId) -> Result<Vec<ObjectRow>, Lost> {
+        self.read(move |tables| tables.objects(shards, after)).await
+    }
+
+    async fn body(&self, object: ObjectId) -> Result<Option<Bytes>, Lost> {
+        self.read(move |tables| tables.objects.get(&object)?.body.clone()).await
+    }
+
+    async fn segments(&self, queries: &[SegmentQuery], max: usize) -> Result<Vec<SegmentRow>, Lost> {
+        let queries = queries.to_vec();
+        self.read(move |tables| queries.iter().flat_map(|query| tables.segments(*query).take(max)).collect())
+            .await
+    }
+
+    async fn commit(&self, objects: &[ObjectRow]) -> Result<(), Lost> {
+        let (life, objects) = (self.connections.life, objects.to_vec());
+        if self.host.cluster.tables.lock().flaw == Some(Flaw::EarlyAnswer) {
+            let store = move |tables: &mut Tables| tables.hold(life).map(|()| tables.commit(life, objects));
+            self.host.later(EARLINESS, self.statement(store));
+            return Ok(());
+        }
+        self.write(|tables, life| tables.commit(life, objects)).await
+    }
+
+    async fn change(&self, change: Change) -> Result<Vec<(LogId, u64)>, Lost> {
+        self.write(|tables, _| tables.change(change)).await
+    }
+
+    async fn drop_objects(&self, objects: Vec<ObjectId>, shards: ShardSet) -> Result<(), Lost> {
+        self.write(move |tables, _| objects.into_iter().for_each(|object| tables.drop_object(object, shards)))
+            .await
+    }
+
+    async fn bury(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
+        self.write(|tables, _| objects.into_iter().for_each(|object| tables.bury(object))).await
+    }
+
+    async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost> {
+        self.read(move |tables| tables.dead_objects(age)).await
+    }
+
+    async fn forget_objects(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
+        self.write(move |tables, _| tables.dead.retain(|object, _| !objects.contains(object))).await
+    }
+
+    async fn unswept_life(&self, age: Duration) -> Result<Option<LifeId>, Lost> {
+        self.read(move |tables| tables.unswept_life(age)).await
+    }
+
+    async fn mark_swept(&self, life: LifeId) -> Result<(), Lost> {
+        self.write(move |tables, _| tables.lives.entry(life).or_default().is_swept = true).await
+    }
+
+    async fn purge(&self) -> Result<bool, Lost> {
+        self.write(|tables, _| tables.purge()).await
+    }
+
+    async fn markers(&self, shards: ShardSet) -> Result<Vec<MarkerRow>, Lost> {
+        self.read(move |tables| tables.markers(shards)).await
+    }
+
+    async fn markers_written(&self, numbers: Vec<i64>) -> Result<(), Lost> {
+        self.write(|tables, _| numbers.into_iter().for_each(|number| tables.marker_written(number))).await
+    }
+
+    async fn admissions(&self, writers: &[(LogId, ProducerInstance)]) -> Result<Vec<Admission>, Lost> {
+        let writers = writers.to_vec();
+        self.read(|tables| {
+            writers.into_iter().map(|(log, producer)| tables.admission(log, producer)).collect()
+        })
+        .await
+    }
+
+    async fn has_pending_markers(&self, transaction: &str) -> Result<bool, Lost> {
+        let transaction = transaction.to_owned();
+        self.read(move |tables| tables.pending_markers(&transaction).next().is_some()).await
+    }
+
+    fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission> {
+        let PendingOffsets { transaction, sender, requires, group, rows } = offsets;
+        Box::pin(ready(self.host.stores().change(|tables| {
+            let Some((row, partitions)) = tables.transactions.get(&transaction) else {
+                return Ok(Admission::UnknownProducer);
+            };
+            let admission = judge(row, sender, partitions.contains(&requires));
+            if admission == Admission::Admitted {
+                let change = TransactionChange {
+                    row: row.clone(),
+                    partitions: Vec::new(),
+                    offsets: Some((group, rows)),
+                };
+                at_once(tables.groups.change_transaction(change))?;
+            }
+            Ok(admission)
+        })))
+    }
+
+    async fn versions(&self) -> Result<Versions, Lost> {
+        self.read(|tables| tables.versions).await
+    }
+}

@@ -1,0 +1,264 @@
+//! The stores of `ottla-storage-memory` behind the fence. Their changes also raise the versions, and keep the rows of
+//! logs and markers. Each call takes effect when it is made, and meets no random faults.
+
+use std::{collections::BTreeMap, future::ready, sync::Arc};
+
+use futures_util::FutureExt;
+use ottla_records::{LogId, TopicId};
+use ottla_storage::{
+    CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing, GroupStore,
+    NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic, ProducerIdBlock,
+    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, StateStoreError, StoredGroup,
+    StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
+};
+use ottla_storage_cluster::StateStores;
+use parking_lot::Mutex;
+
+use crate::{host::HostState, session::closed, tables::Tables};
+
+type Stored<T> = Result<T, StateStoreError>;
+
+/// The stores of topics, groups, settings and users of a [`SimCluster`](crate::SimCluster).
+#[derive(Clone, Debug)]
+pub struct SimStores {
+    pub(crate) tables: Arc<Mutex<Tables>>,
+    /// The process whose membership the calls need.
+    pub(crate) host: Option<Arc<Mutex<HostState>>>,
+}
+
+/// The result of a store in memory, which never waits.
+pub(crate) fn at_once<T>(call: impl Future<Output = T>) -> T {
+    tokio::task::unconstrained(call).now_or_never().expect("a store in memory answers at once")
+}
+
+impl SimStores {
+    /// Runs a call if the process is a member.
+    pub(crate) fn change<T>(&self, call: impl FnOnce(&mut Tables) -> Stored<T>) -> Stored<T> {
+        let joined = self.host.as_ref().map(|host| {
+            let host = host.lock();
+            host.joined.clone().filter(|joined| joined.is_open() && !host.lacks_database).ok_or_else(closed)
+        });
+        let mut tables = self.tables.lock();
+        if let Some(joined) = joined {
+            tables.hold(joined?.life)?;
+        }
+        call(&mut tables)
+    }
+
+    fn read<T>(&self, call: impl AsyncFnOnce(&Tables) -> Stored<T>) -> Stored<T> {
+        self.change(|tables| at_once(call(tables)))
+    }
+
+    fn change_topics<T>(&self, call: impl FnOnce(&mut Tables) -> Stored<T>) -> Stored<T> {
+        self.change(|tables| {
+            tables.versions.topics += 1;
+            tables.hint();
+            call(tables)
+        })
+    }
+}
+
+impl StateStores for SimStores {
+    type Topics = Self;
+    type Groups = Self;
+    type Settings = Self;
+    type Security = Self;
+
+    fn stores(&self) -> (&Self, &Self, &Self, &Self) {
+        (self, self, self, self)
+    }
+}
+
+impl TopicStore for SimStores {
+    async fn load(&self) -> Stored<Vec<TopicRow>> {
+        self.read(async |tables| tables.topics.load().await)
+    }
+
+    async fn create(&self, topic: NewTopic) -> Result<TopicRow, CreateTopicError> {
+        self.change_topics(|tables| {
+            Ok(at_once(tables.topics.create(topic)).inspect(|row| tables.add_logs(row.id, &row.logs)))
+        })?
+    }
+
+    async fn set_settings(&self, id: TopicId, settings: BTreeMap<String, String>) -> Stored<bool> {
+        self.change_topics(|tables| at_once(tables.topics.set_settings(id, settings)))
+    }
+
+    async fn add_partitions(&self, id: TopicId, count: u32) -> Stored<Option<Vec<LogId>>> {
+        self.change_topics(|tables| {
+            Ok(at_once(tables.topics.add_partitions(id, count))?.inspect(|logs| tables.add_logs(id, logs)))
+        })
+    }
+
+    async fn mark_deleting(&self, id: TopicId) -> Stored<bool> {
+        self.change_topics(|tables| {
+            tables.delete_logs(id);
+            at_once(tables.topics.mark_deleting(id))
+        })
+    }
+
+    async fn drop_deleted(&self, id: TopicId) -> Stored<()> {
+        self.change(|tables| at_once(tables.topics.drop_deleted(id)))
+    }
+
+    async fn reserve_producer_ids(&self, count: u32) -> Stored<ProducerIdBlock> {
+        self.change(|tables| at_once(tables.topics.reserve_producer_ids(count)))
+    }
+
+    async fn cluster_id(&self, proposed: &str) -> Stored<String> {
+        self.change(|tables| at_once(tables.topics.cluster_id(proposed)))
+    }
+}
+
+impl GroupStore for SimStores {
+    async fn load_groups(&self, after: Option<&str>, max: usize) -> Stored<Vec<StoredGroup>> {
+        self.read(async |tables| tables.groups.load_groups(after, max).await)
+    }
+
+    async fn load_group(&self, group: &str) -> Stored<Option<StoredGroup>> {
+        self.read(async |tables| tables.groups.load_group(group).await)
+    }
+
+    fn change_groups(
+        &self,
+        changes: Vec<GroupChange>,
+    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
+        ready(self.change(|tables| at_once(tables.groups.change_groups(changes))))
+    }
+
+    async fn list_groups(&self, after: Option<&str>, max: usize) -> Stored<Vec<GroupListing>> {
+        self.read(async |tables| tables.groups.list_groups(after, max).await)
+    }
+}
+
+impl OffsetStore for SimStores {
+    fn commit_offsets(
+        &self,
+        group: &str,
+        offsets: Vec<OffsetRow>,
+    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
+        ready(self.change(|tables| at_once(tables.groups.commit_offsets(group, offsets))))
+    }
+
+    async fn read_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Stored<Vec<OffsetRow>> {
+        self.read(async |tables| tables.groups.read_offsets(group, keys).await)
+    }
+
+    async fn read_offset_page(
+        &self,
+        group: &str,
+        from: Option<OffsetCursor>,
+        max: usize,
+    ) -> Stored<OffsetPage> {
+        self.read(async |tables| tables.groups.read_offset_page(group, from, max).await)
+    }
+
+    async fn has_offsets(&self, group: &str) -> Stored<bool> {
+        self.read(async |tables| tables.groups.has_offsets(group).await)
+    }
+
+    async fn offset_topics(&self, group: Option<&str>) -> Stored<Vec<OffsetTopic>> {
+        self.read(async |tables| tables.groups.offset_topics(group).await)
+    }
+
+    fn delete_offsets(
+        &self,
+        group: &str,
+        keys: Vec<OffsetKey>,
+    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
+        ready(self.change(|tables| at_once(tables.groups.delete_offsets(group, keys))))
+    }
+
+    fn delete_offsets_of_group(
+        &self,
+        group: &str,
+    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
+        ready(self.change(|tables| at_once(tables.groups.delete_offsets_of_group(group))))
+    }
+
+    async fn delete_offsets_of_topic(&self, topic: TopicId) -> Stored<()> {
+        self.change(|tables| at_once(tables.groups.delete_offsets_of_topic(topic)))
+    }
+
+    async fn groups_with_expired_offsets(
+        &self,
+        expiry: Expiry,
+        after: Option<&str>,
+        max: usize,
+    ) -> Stored<ExpiringGroups> {
+        self.read(async |tables| tables.groups.groups_with_expired_offsets(expiry, after, max).await)
+    }
+
+    fn expire_offsets(
+        &self,
+        group: &str,
+        which: Expirable,
+        expiry: Expiry,
+        max: usize,
+    ) -> impl Future<Output = Stored<Expired>> + Send + 'static + use<> {
+        ready(self.change(|tables| at_once(tables.groups.expire_offsets(group, which, expiry, max))))
+    }
+}
+
+impl TransactionStore for SimStores {
+    async fn load_transactions(&self, first: &str, max: usize) -> Stored<Vec<TransactionRow>> {
+        self.read(async |tables| tables.groups.load_transactions(first, max).await)
+    }
+
+    async fn transaction_partitions(&self, id: &str) -> Stored<Vec<OffsetKey>> {
+        self.read(async |tables| tables.groups.transaction_partitions(id).await)
+    }
+
+    fn change_transaction(
+        &self,
+        change: TransactionChange,
+    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
+        ready(self.change(|tables| {
+            tables.change_transaction(change.row.clone(), &change.partitions);
+            at_once(tables.groups.change_transaction(change))
+        }))
+    }
+
+    async fn delete_transaction(&self, id: &str) -> Stored<()> {
+        self.change(|tables| {
+            tables.transactions.remove(id);
+            at_once(tables.groups.delete_transaction(id))
+        })
+    }
+
+    async fn pending_offsets(&self, group: &str) -> Stored<Vec<OffsetKey>> {
+        self.read(async |tables| tables.groups.pending_offsets(group).await)
+    }
+}
+
+impl SettingStore for SimStores {
+    async fn load_settings(&self) -> Stored<BTreeMap<SettingsOwner, StoredSettings>> {
+        self.read(async |tables| tables.settings.load_settings().await)
+    }
+
+    async fn replace_settings(&self, owner: SettingsOwner, settings: StoredSettings) -> Stored<()> {
+        self.change(|tables| {
+            tables.versions.settings += 1;
+            tables.hint();
+            at_once(tables.settings.replace_settings(owner, settings))
+        })
+    }
+}
+
+impl SecurityStore for SimStores {
+    async fn load_security(&self) -> Stored<SecurityRows> {
+        self.read(async |tables| tables.security.load_security().await)
+    }
+
+    async fn change_security(&self, changes: Vec<SecurityChange>) -> Stored<()> {
+        self.change(|tables| {
+            tables.versions.security += 1;
+            tables.hint();
+            at_once(tables.security.change_security(changes))
+        })
+    }
+
+    async fn decoy_secret(&self, proposed: Vec<u8>) -> Stored<Vec<u8>> {
+        self.change(|tables| at_once(tables.security.decoy_secret(proposed)))
+    }
+}

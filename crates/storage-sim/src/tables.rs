@@ -1,0 +1,347 @@
+//! The rows of `schema.sql`. Each method does what the statements of the same name do in Postgres.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ottla_records::{LeaderEpoch, LogId, Marker, Offset, Outcome, PartitionIndex, ProducerInstance, TopicId};
+use ottla_storage::{Admission, Node, OffsetKey, SHARDS, Shard, TransactionRow, Versions};
+use ottla_storage_cluster::{
+    meta::{
+        BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, ObjectRow, Roster, SegmentQuery, SegmentRow,
+        ShardSet,
+    },
+    objects::{LifeId, ObjectId},
+};
+use ottla_storage_memory::{MemoryGroups, MemorySecurity, MemorySettings, MemoryTopics};
+use tokio::time::Instant;
+
+use crate::{Flaw, session::Connections};
+
+/// The rows in one answer. It is small, so that queries have several pages.
+const PAGE: usize = 16;
+
+/// The number of rows in some tables.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct RowCounts {
+    /// Fresh objects whose batches are in their rows.
+    pub inline: usize,
+    /// Fresh objects in the bucket.
+    pub uploaded: usize,
+    /// Merged objects.
+    pub merged: usize,
+    /// Segments.
+    pub segments: usize,
+    /// Objects that wait for their deletion.
+    pub dead: usize,
+    /// Markers that wait for their leaders.
+    pub markers: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LifeRow {
+    pub(crate) commits: i64,
+    ended_at: Option<Instant>,
+    pub(crate) is_swept: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tables {
+    pub(crate) flaw: Option<Flaw>,
+    /// The connections that the server knows.
+    pub(crate) connections: BTreeMap<LifeId, Arc<Connections>>,
+    pub(crate) bucket_token: Option<(String, bool)>,
+    pub(crate) versions: Versions,
+    pub(crate) lives: BTreeMap<LifeId, LifeRow>,
+    brokers: BTreeMap<i32, BrokerRow>,
+    /// Empty until the first broker joins.
+    shards: Vec<(Option<LifeId>, LeaderEpoch)>,
+    logs: BTreeMap<LogId, (OffsetKey, LogRow)>,
+    pub(crate) objects: BTreeMap<ObjectId, ObjectRow>,
+    segments: BTreeMap<(LogId, Offset), SegmentRow>,
+    pub(crate) dead: BTreeMap<ObjectId, Instant>,
+    pub(crate) transactions: BTreeMap<Arc<str>, (TransactionRow, BTreeSet<OffsetKey>)>,
+    markers: BTreeMap<i64, (Arc<str>, MarkerRow)>,
+    last_marker: i64,
+    /// The written markers that [`Flaw::MarkerTwice`] brings back.
+    written_markers: Vec<(Arc<str>, MarkerRow)>,
+    pub(crate) topics: MemoryTopics,
+    pub(crate) groups: MemoryGroups,
+    pub(crate) settings: MemorySettings,
+    pub(crate) security: MemorySecurity,
+}
+
+impl Tables {
+    pub(crate) fn counts(&self) -> RowCounts {
+        let objects = |is_kind: fn(&&ObjectRow) -> bool| self.objects.values().filter(is_kind).count();
+        RowCounts {
+            inline: objects(|row| row.body.is_some()),
+            uploaded: objects(|row| row.body.is_none() && row.level == 0),
+            merged: objects(|row| row.level > 0),
+            segments: self.segments.len(),
+            dead: self.dead.len(),
+            markers: self.markers.len(),
+        }
+    }
+
+    /// Makes the brokers read the roster soon.
+    pub(crate) fn hint(&self) {
+        self.connections.values().for_each(|connections| connections.hints.notify_one());
+    }
+
+    /// The fence.
+    pub(crate) fn hold(&self, life: LifeId) -> Result<(), Lost> {
+        let is_member = self.brokers.values().any(|row| row.life == life);
+        if is_member || self.flaw == Some(Flaw::NoFence) { Ok(()) } else { Err(Lost::fenced()) }
+    }
+
+    pub(crate) fn join(&mut self, life: LifeId, node: Node, condition: Condition) -> bool {
+        if self.brokers.contains_key(&node.id) {
+            return false;
+        }
+        self.shards.resize(SHARDS, (None, LeaderEpoch(-1)));
+        self.brokers.insert(node.id, BrokerRow { life, node, beat: 0, condition, is_connected: true });
+        self.lives.insert(life, LifeRow::default());
+        self.hint();
+        true
+    }
+
+    pub(crate) fn beat(&mut self, life: LifeId, condition: Condition) {
+        let Some(row) = self.brokers.values_mut().find(|row| row.life == life) else { return };
+        row.beat += 1;
+        if std::mem::replace(&mut row.condition, condition) != condition {
+            self.hint();
+        }
+    }
+
+    pub(crate) fn roster(&self) -> Roster {
+        if self.brokers.is_empty() {
+            return Roster::default();
+        }
+        let is_connected = |life| self.connections.get(&life).is_some_and(|it| it.is_visible());
+        let broker = |row: &BrokerRow| BrokerRow { is_connected: is_connected(row.life), ..row.clone() };
+        let brokers = self.brokers.values().map(broker).collect();
+        Roster { brokers, shards: self.shards.clone(), versions: self.versions }
+    }
+
+    pub(crate) fn fence(&mut self, me: LifeId, life: LifeId, beat: i64) -> bool {
+        if self.brokers.extract_if(.., |_, row| (row.life, row.beat) == (life, beat)).count() == 0 {
+            return false;
+        }
+        if life != me && self.flaw != Some(Flaw::NoFence) {
+            self.connections.remove(&life).inspect(|connections| connections.terminate());
+        }
+        self.shards.iter_mut().filter(|(owner, _)| *owner == Some(life)).for_each(|(owner, _)| *owner = None);
+        self.lives.entry(life).or_default().ended_at = Some(Instant::now());
+        self.hint();
+        true
+    }
+
+    pub(crate) fn claim(&mut self, life: LifeId, shards: ShardSet) -> Vec<(Shard, LeaderEpoch)> {
+        self.hint();
+        let claim = |shard: Shard| {
+            let row = self.shards.get_mut(shard.index()).filter(|(owner, _)| owner.is_none())?;
+            *row = (Some(life), LeaderEpoch(row.1.0 + 1));
+            Some((shard, row.1))
+        };
+        shards.iter().filter_map(claim).collect()
+    }
+
+    pub(crate) fn release(&mut self, life: LifeId, shards: ShardSet) {
+        for shard in shards.iter() {
+            self.shards[shard.index()].0.take_if(|owner| *owner == life);
+        }
+        self.hint();
+    }
+
+    pub(crate) fn add_logs(&mut self, topic: TopicId, logs: &[LogId]) {
+        let first = self.logs.values().filter(|(key, _)| key.topic == topic).count() as i32;
+        for (partition, &id) in (first..).zip(logs) {
+            let zero = Offset::ZERO;
+            let row =
+                LogRow { id, start: zero, cut: zero, segment_bytes: 0, state_end: zero, state: Bytes::new() };
+            self.logs.insert(id, (OffsetKey { topic, partition: PartitionIndex(partition) }, row));
+        }
+    }
+
+    pub(crate) fn delete_logs(&mut self, topic: TopicId) {
+        self.logs.retain(|_, (key, _)| key.topic != topic);
+    }
+
+    pub(crate) fn logs(&self, shards: ShardSet, after: LogId) -> Vec<LogRow> {
+        let later = self.logs.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, (_, row))| row);
+        later.filter(|row| shards.has_log(row.id)).take(PAGE).cloned().collect()
+    }
+
+    pub(crate) fn objects(&self, shards: ShardSet, after: ObjectId) -> Vec<ObjectRow> {
+        let later = self.objects.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, row)| row);
+        let without_body =
+            |row: &ObjectRow| ObjectRow { body: row.body.as_ref().map(|_| Bytes::new()), ..row.clone() };
+        later.filter(|row| row.shards.without(&shards) != row.shards).take(PAGE).map(without_body).collect()
+    }
+
+    pub(crate) fn segments(&self, query: SegmentQuery) -> impl Iterator<Item = SegmentRow> {
+        let later =
+            (Bound::Excluded((query.log, query.after)), Bound::Included((query.log, Offset(i64::MAX))));
+        let rows = self.segments.range(later).map(|(_, row)| *row);
+        rows.filter(move |row| row.max_time >= query.time && (row.has_aborted || !query.with_aborted))
+    }
+
+    pub(crate) fn commit(&mut self, life: LifeId, objects: Vec<ObjectRow>) {
+        self.lives.entry(life).or_default().commits += 1;
+        objects.into_iter().for_each(|row| self.add_object(row));
+    }
+
+    pub(crate) fn change(&mut self, Change { logs, object, segment }: Change) -> Vec<(LogId, u64)> {
+        for new in &logs {
+            let Some((_, row)) = self.logs.get_mut(&new.id) else { continue };
+            (row.start, row.cut) = (row.start.max(new.start), row.cut.max(new.cut));
+            if new.state_end >= row.state_end {
+                (row.state_end, row.state) = (new.state_end, new.state.clone());
+            }
+        }
+        object.into_iter().for_each(|row| self.add_object(row));
+        if let Some(segment) = segment {
+            self.delete_segments(segment.log, segment.base, segment.end);
+            if let Some((_, log)) = self.logs.get_mut(&segment.log) {
+                log.segment_bytes += u64::from(segment.size);
+                self.segments.insert((segment.log, segment.end), segment);
+            }
+            self.bury(segment.object);
+        }
+        let trim = |new: &LogRow| {
+            self.delete_segments(new.id, Offset::ZERO, self.logs.get(&new.id)?.1.start);
+            Some((new.id, self.logs[&new.id].1.segment_bytes))
+        };
+        logs.iter().filter_map(trim).collect()
+    }
+
+    pub(crate) fn drop_object(&mut self, object: ObjectId, shards: ShardSet) {
+        let Some(row) = self.objects.get_mut(&object) else { return };
+        row.shards = row.shards.without(&shards);
+        if row.shards.is_empty() && self.objects.remove(&object).is_some_and(|row| row.body.is_none()) {
+            self.add_dead(object);
+        }
+    }
+
+    pub(crate) fn bury(&mut self, object: ObjectId) {
+        let is_named =
+            self.objects.contains_key(&object) || self.segments.values().any(|row| row.object == object);
+        if !is_named || self.flaw == Some(Flaw::EarlyDeletion) {
+            self.dead.entry(object).or_insert_with(Instant::now);
+        }
+    }
+
+    pub(crate) fn dead_objects(&self, age: Duration) -> Vec<ObjectId> {
+        let age = if self.flaw == Some(Flaw::EarlyDeletion) { Duration::ZERO } else { age };
+        let dead = self.dead.iter().filter(|(_, since)| since.elapsed() >= age).map(|(object, _)| *object);
+        dead.take(PAGE).collect()
+    }
+
+    pub(crate) fn unswept_life(&self, age: Duration) -> Option<LifeId> {
+        let is_due = |row: &LifeRow| !row.is_swept && row.ended_at.is_some_and(|at| at.elapsed() >= age);
+        self.lives.iter().find(|(_, row)| is_due(row)).map(|(life, _)| *life)
+    }
+
+    pub(crate) fn purge(&mut self) -> bool {
+        self.markers.retain(|_, (_, row)| self.logs.contains_key(&row.log));
+        let gone = self.segments.extract_if(.., |(log, _), _| !self.logs.contains_key(log)).take(PAGE);
+        let gone = Vec::from_iter(gone.map(|(_, row)| row.object));
+        gone.iter().for_each(|object| self.add_dead(*object));
+        gone.len() == PAGE
+    }
+
+    /// Stores a transactional id. A decision turns its partitions into rows of markers.
+    pub(crate) fn change_transaction(&mut self, row: TransactionRow, added: &[OffsetKey]) {
+        let mut partitions = self.transactions.remove(&row.id).map(|(_, keys)| keys).unwrap_or_default();
+        partitions.extend(added);
+        if let Some(outcome) = row.outcome {
+            let raised = |it: ProducerInstance| ProducerInstance::new(it.id.0, it.epoch.0.saturating_add(1));
+            let marker = Marker { producer: row.previous.map_or(row.producer, raised), outcome };
+            if self.flaw == Some(Flaw::MarkerLost) && outcome == Outcome::Abort {
+                partitions.clear();
+            }
+            let logs = self.logs.iter().filter(|(_, (key, _))| partitions.contains(key));
+            for log in Vec::from_iter(logs.map(|(log, _)| *log)) {
+                self.add_marker(row.id.clone(), log, marker);
+            }
+            partitions.clear();
+        }
+        self.transactions.insert(row.id.clone(), (row, partitions));
+    }
+
+    pub(crate) fn markers(&self, shards: ShardSet) -> Vec<MarkerRow> {
+        let rows = self.markers.values().map(|(_, row)| *row);
+        rows.filter(|row| shards.has_log(row.log) && self.logs.contains_key(&row.log)).collect()
+    }
+
+    pub(crate) fn marker_written(&mut self, number: i64) {
+        let written = self.markers.remove(&number);
+        self.written_markers.extend(written.filter(|_| self.flaw == Some(Flaw::MarkerTwice)));
+    }
+
+    pub(crate) fn admission(&mut self, log: LogId, producer: ProducerInstance) -> Admission {
+        let Some((row, partitions)) =
+            self.transactions.values().find(|(row, _)| row.producer.id == producer.id)
+        else {
+            return Admission::UnknownProducer;
+        };
+        let is_added = self.logs.get(&log).is_some_and(|(key, _)| partitions.contains(key));
+        let admission = judge(row, producer, is_added && self.pending_markers(&row.id).all(|it| it != log));
+        let is_same = |(_, old): &mut (_, MarkerRow)| old.log == log && old.marker.producer.id == producer.id;
+        if admission == Admission::Admitted
+            && let Some((id, old)) = self.written_markers.extract_if(.., is_same).last()
+        {
+            self.add_marker(id, log, old.marker);
+        }
+        admission
+    }
+
+    /// The logs that still need a marker of this transactional id.
+    pub(crate) fn pending_markers(&self, transaction: &str) -> impl Iterator<Item = LogId> {
+        let rows = self.markers.values().filter(move |(id, _)| **id == *transaction);
+        let logs = rows.map(|(_, row)| row.log).filter(|log| self.logs.contains_key(log));
+        logs.filter(|_| self.flaw != Some(Flaw::MarkerLate))
+    }
+
+    fn add_marker(&mut self, transaction: Arc<str>, log: LogId, marker: Marker) {
+        self.last_marker += 1;
+        self.markers
+            .insert(self.last_marker, (transaction, MarkerRow { number: self.last_marker, log, marker }));
+    }
+
+    fn add_object(&mut self, row: ObjectRow) {
+        assert!(self.objects.insert(row.id, row).is_none(), "an object got a second row");
+    }
+
+    fn add_dead(&mut self, object: ObjectId) {
+        let is_new = self.dead.insert(object, Instant::now()).is_none();
+        assert!(is_new || self.flaw.is_some(), "object {object} was dead while a row named it");
+    }
+
+    /// Deletes the segments that end after the first offset, up to the second.
+    fn delete_segments(&mut self, log: LogId, after: Offset, until: Offset) {
+        let ends = (Bound::Excluded((log, after)), Bound::Included((log, until)));
+        for (_, gone) in Vec::from_iter(self.segments.extract_if(ends, |_, _| true)) {
+            self.logs.entry(log).and_modify(|(_, row)| row.segment_bytes -= u64::from(gone.size));
+            self.add_dead(gone.object);
+        }
+    }
+}
+
+/// Judges a producer by the epoch of its transactional id, and by whether the transaction has the partition.
+pub(crate) fn judge(row: &TransactionRow, producer: ProducerInstance, is_added: bool) -> Admission {
+    if row.producer.id != producer.id {
+        Admission::UnknownProducer
+    } else if row.producer.epoch != producer.epoch {
+        Admission::Fenced(row.producer.epoch)
+    } else if is_added {
+        Admission::Admitted
+    } else {
+        Admission::NotAdded
+    }
+}
