@@ -34,7 +34,8 @@ use tokio::{
 use self::history::{Anomaly, History};
 use crate::broker::{Broker, millis, seconds, tiny, within};
 
-const DEFAULT_SEEDS: u64 = 100;
+/// These take about 25 seconds of one core.
+const DEFAULT_SEEDS: u64 = 750;
 const BROKERS: usize = 3;
 const LOGS: u32 = 4;
 /// How long clients work while faults happen.
