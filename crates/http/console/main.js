@@ -32,7 +32,7 @@ function Page({ parts: [section, name, tab], query, broker }) {
     case "topics":
       return name ? h(TopicPage, { name, tab, query }) : h(TopicsPage, {});
     case "groups":
-      return name ? h(GroupPage, { id: name }) : h(GroupsPage, {});
+      return name ? h(GroupPage, { id: name }) : h(GroupsPage, { broker });
     case "connections":
       return h(ConnectionsPage, {});
     case "memory":

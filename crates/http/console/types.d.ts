@@ -6,6 +6,9 @@ type List<T> = { total: number; items: T[] };
 type Broker = {
   version: string;
   cluster_id: string;
+  node_id: number;
+  /** Only in a cluster. */
+  brokers?: number | null;
   user: string | null;
   topics: number;
   partitions: number;
@@ -24,17 +27,26 @@ type Setting = {
 type Topic = {
   name: string;
   partitions: number;
-  records: number;
-  bytes: number;
-  bytes_in_rate: number;
-  bytes_out_rate: number;
+  records: number | null;
+  bytes: number | null;
+  bytes_in_rate: number | null;
+  bytes_out_rate: number | null;
+  /** In a cluster: this broker's share. */
+  led?: { partitions: number; records: number; bytes: number };
   compacted: boolean;
-  lag: number;
-  groups: { id: string; lag: number }[];
+  lag: number | null;
+  groups: { id: string; lag: number | null }[];
   group_count: number;
 };
 type TopicDetail = Topic & { settings: Setting[] };
-type Partition = { partition: number; start: number; end: number; stable: number; bytes: number };
+type Partition = {
+  partition: number;
+  leader?: number | null;
+  start: number | null;
+  end: number | null;
+  stable: number | null;
+  bytes: number | null;
+};
 
 /** A key, a value, or the value of a header. */
 type Data = {
@@ -61,7 +73,7 @@ type SearchLine =
   | (Progress & { type: "progress" })
   | (Progress & { type: "end"; reason: "limit" | "complete" | "error"; error?: string });
 
-type Group = { id: string; type: string; state: string; members: number; topics: number; lag: number };
+type Group = { id: string; type: string; state: string; members: number; topics: number; lag: number | null };
 type Member = {
   id: string;
   client_id: string;
@@ -73,8 +85,9 @@ type GroupOffset = {
   topic: string;
   partition: number;
   offset: number;
-  end: number;
-  lag: number;
+  leader?: number | null;
+  end: number | null;
+  lag: number | null;
   lag_ms: number | null;
 };
 type OffsetChange = { topic: string; partition: number; old: number | null; new: number };

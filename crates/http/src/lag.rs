@@ -4,9 +4,13 @@
 //! once, and a large one spends little of its time here.
 //!
 //! Stored groups have no limit, so a snapshot ends at the group that would take it beyond its share of memory.
+//!
+//! In a cluster, a broker reads the offsets of all groups, but knows only the ends of its own partitions. So the lag that the
+//! brokers find adds up to the whole.
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     pin::Pin,
     rc::Rc,
     sync::Arc,
@@ -18,7 +22,7 @@ use ottla_engine::{
     groups::{GroupDescription, GroupError, GroupOverview, Groups},
 };
 use ottla_records::Offset;
-use ottla_storage::{GroupKind, GroupListing, GroupStore, Log, OffsetRow, Storage};
+use ottla_storage::{GroupKind, GroupListing, GroupStore, Log, OffsetRow, OffsetStore, Storage};
 use tokio::{
     sync::Mutex,
     task::spawn_local,
@@ -69,8 +73,21 @@ pub(crate) struct LagSnapshot {
 
 /// A group, and its lag in each topic for which it has offsets.
 pub(crate) struct GroupLag {
+    /// Of another broker's group, only the id and whether it has members are right.
     pub(crate) overview: GroupOverview,
-    pub(crate) topics: Vec<(Arc<str>, i64)>,
+    /// Whether this broker coordinates it.
+    pub(crate) is_own: bool,
+    pub(crate) topics: Vec<TopicLag>,
+}
+
+/// The lag of a group in one topic.
+pub(crate) struct TopicLag {
+    pub(crate) name: Arc<str>,
+    /// The sum over the partitions that this broker leads.
+    led: i64,
+    /// Whether the group has offsets in partitions of this broker, and in those of others.
+    has_own: bool,
+    has_others: bool,
 }
 
 /// A committed offset, and the end of its partition.
@@ -78,7 +95,8 @@ pub(crate) struct Position {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: usize,
     pub(crate) offset: Offset,
-    pub(crate) end: Offset,
+    /// `None` if another broker leads the partition.
+    pub(crate) end: Option<Offset>,
 }
 
 type Measuring = Pin<Box<dyn Future<Output = Result<LagSnapshot, GroupError>>>>;
@@ -119,11 +137,11 @@ impl Lag {
 }
 
 impl LagSnapshot {
-    /// Each group with each of its topics, and the lag in records.
+    /// Each group with each of its topics, and the lag in records on this broker's partitions.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str, i64)> {
-        self.groups
-            .iter()
-            .flat_map(|group| group.topics.iter().map(|(topic, lag)| (&*group.overview.id, &**topic, *lag)))
+        self.groups.iter().flat_map(|group| {
+            group.topics.iter().filter(|it| it.has_own).map(|it| (&*group.overview.id, &*it.name, it.led))
+        })
     }
 
     pub(crate) fn has_members(&self, group: &str) -> bool {
@@ -132,9 +150,16 @@ impl LagSnapshot {
     }
 }
 
+impl TopicLag {
+    /// The lag, unless other brokers know a part of it.
+    pub(crate) fn whole(&self) -> Option<i64> {
+        (!self.has_others).then_some(self.led)
+    }
+}
+
 impl Position {
-    pub(crate) fn lag(&self) -> i64 {
-        (self.end.0 - self.offset.0).max(0)
+    pub(crate) fn lag(&self) -> Option<i64> {
+        self.end.map(|end| (end.0 - self.offset.0).max(0))
     }
 
     /// A negative offset stands for none.
@@ -145,7 +170,7 @@ impl Position {
             topic: topic.name.clone(),
             partition: row.key.partition.0 as usize,
             offset: row.offset,
-            end,
+            end: (end.0 >= 0).then_some(end),
         })
     }
 }
@@ -158,7 +183,10 @@ pub(crate) async fn positions<S: Storage>(
 ) -> Result<Vec<Position>, GroupError> {
     let (mut positions, mut from) = (Vec::new(), None);
     loop {
-        let page = groups.fetch_offset_page(group, None, from, PAGE).await?;
+        let page = match broker.cluster() {
+            Some(_) => broker.storage().groups().read_offset_page(group, from, PAGE).await?,
+            None => groups.fetch_offset_page(group, None, from, PAGE).await?,
+        };
         let topics = broker.topics();
         positions.extend(page.rows.iter().filter_map(|row| Position::of(row, &topics)));
         from = page.next;
@@ -169,19 +197,37 @@ pub(crate) async fn positions<S: Storage>(
 }
 
 /// Adds up the lag of each topic.
-pub(crate) fn by_topic(positions: &[Position]) -> Vec<(Arc<str>, i64)> {
+pub(crate) fn by_topic(positions: &[Position]) -> Vec<TopicLag> {
     let topics = positions.chunk_by(|one, other| one.topic == other.topic);
-    topics.map(|it| (it[0].topic.clone(), it.iter().map(Position::lag).sum())).collect()
+    let lag = |positions: &[Position]| TopicLag {
+        name: positions[0].topic.clone(),
+        led: positions.iter().filter_map(Position::lag).sum(),
+        has_own: positions.iter().any(|it| it.end.is_some()),
+        has_others: positions.iter().any(|it| it.end.is_none()),
+    };
+    topics.map(lag).collect()
 }
 
 async fn measure<S: Storage>(broker: Arc<Broker<S>>, groups: Groups<S>) -> Result<LagSnapshot, GroupError> {
     let mut room = broker.settings().memory_shares().stored;
-    let (overviews, is_incomplete) = match stored_if_too_many(&broker, room).await? {
-        Some(first) => (overviews_of(&groups, first).await?, true),
-        None => (groups.list().await?, false),
+    let (stored, is_incomplete) = first_stored(&broker, room).await?;
+    let (own, others): (Vec<_>, Vec<_>) = stored.into_iter().partition(|it| broker.coordinates(&it.id));
+    let own = if is_incomplete {
+        overviews_of(&groups, own).await?
+    } else {
+        drop(own);
+        groups.list().await?
     };
+    let mut overviews = BTreeMap::new();
+    for GroupListing { id, kind, protocol_type, has_members } in others {
+        let (kind, members) = (kind.unwrap_or(GroupKind::Classic), has_members.into());
+        overviews.insert(id.clone(), (GroupOverview { id, kind, protocol_type, state: "", members }, false));
+    }
+    for overview in own {
+        overviews.insert(overview.id.clone(), (overview, true));
+    }
     let mut snapshot = LagSnapshot { is_incomplete, ..LagSnapshot::default() };
-    for overview in overviews {
+    for (overview, is_own) in overviews.into_values() {
         let positions = positions(&broker, &groups, &overview.id).await?;
         let topics = by_topic(&positions);
         let Some(rest) =
@@ -192,25 +238,25 @@ async fn measure<S: Storage>(broker: Arc<Broker<S>>, groups: Groups<S>) -> Resul
         };
         room = rest;
         snapshot.lifetime += LIFETIME_PER_GROUP + LIFETIME_PER_OFFSET * positions.len() as u32;
-        snapshot.groups.push(GroupLag { overview, topics });
+        snapshot.groups.push(GroupLag { overview, is_own, topics });
     }
     Ok(snapshot)
 }
 
-/// The first stored groups that fit into `room` bytes, or `None` if all do. Only then is it safe to list all groups at once.
-async fn stored_if_too_many<S: Storage>(
+/// The first stored groups that fit into `room` bytes, and whether there are more. If so, it is not safe to list all groups at once.
+async fn first_stored<S: Storage>(
     broker: &Broker<S>,
     mut room: usize,
-) -> Result<Option<Vec<GroupListing>>, GroupError> {
+) -> Result<(Vec<GroupListing>, bool), GroupError> {
     let mut first = Vec::<GroupListing>::new();
     loop {
         let page = broker.storage().groups().list_groups(first.last().map(|it| &*it.id), GROUP_PAGE).await?;
         if page.is_empty() {
-            return Ok(None);
+            return Ok((first, false));
         }
         for group in page {
             let Some(rest) = room.checked_sub(group_bytes(&group.id, &group.protocol_type)) else {
-                return Ok(Some(first));
+                return Ok((first, true));
             };
             room = rest;
             first.push(group);

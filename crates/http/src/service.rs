@@ -53,7 +53,7 @@ impl<S: Storage> Service<S> {
             ("/healthz", Ok(services)) => return status::check_threads(services).await.map(|()| ok()),
             // A long recovery is no reason for a restart.
             ("/healthz", Err(_)) => return Ok(ok()),
-            ("/readyz", _) => return services.map(|_| ok()),
+            ("/readyz", _) => return status::check_cluster(&*services?).map(|()| ok()),
             _ => {}
         }
 

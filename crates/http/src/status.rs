@@ -28,11 +28,21 @@ pub(crate) async fn check_threads<S: Storage>(services: &Services<S>) -> Result<
     }
 }
 
+/// Checks that a broker of a cluster is in touch with it.
+pub(crate) fn check_cluster<S: Storage>(services: &Services<S>) -> Result<(), Error> {
+    match services.broker().cluster() {
+        Some(cluster) if cluster.view().is_outdated => {
+            Err(Error::unavailable("the broker is out of touch with its cluster"))
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(crate) async fn broker<S: Storage>(request: Request<S>) -> Answer {
     let (broker, settings, topics) =
         (request.broker(), request.broker().settings(), request.broker().topics());
     let visible = Vec::from_iter(topics.all().filter(|it| request.sees(ResourceKind::Topic, &it.name)));
-    Ok(Reply::json(&json!({
+    let mut item = json!({
         "version": env!("CARGO_PKG_VERSION"),
         "cluster_id": broker.cluster_id(),
         "node_id": settings.node_id,
@@ -41,5 +51,10 @@ pub(crate) async fn broker<S: Storage>(request: Request<S>) -> Answer {
         "partitions": visible.iter().map(|it| it.partitions.len()).sum::<usize>(),
         "durability": settings.durability.to_string(),
         "schema_registry": settings.given("schema.registry.url").is_some(),
-    })))
+    });
+    if let Some(view) = broker.cluster().map(|cluster| cluster.view()) {
+        item["brokers"] = (!view.is_outdated).then_some(view.nodes.len()).into();
+        item["durability"] = "cluster".into();
+    }
+    Ok(Reply::json(&item))
 }

@@ -20,8 +20,8 @@ const OFFSETS = {
   columns: [
     { title: "Topic", sort: "topic", kind: "name", cell: (it) => topicLink(it.topic) },
     { title: "Partition", kind: "number", cell: (it) => it.partition },
-    { title: "Offset", kind: "number", cell: (it) => (it.lag > 0 ? unreadLink(it) : it.offset) },
-    { title: "End offset", kind: "number", cell: (it) => it.end },
+    { title: "Offset", kind: "number", cell: (it) => (it.lag ? unreadLink(it) : it.offset) },
+    { title: "End offset", kind: "number", cell: (it) => it.end ?? `at broker ${it.leader ?? "–"}` },
     { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.lag) },
     { title: "Lag in time", kind: "number", cell: (it) => duration(it.lag ? it.lag_ms : null) },
   ],

@@ -33,11 +33,13 @@ const GROUPS = {
   ],
 };
 
-export function GroupsPage() {
+/** @param {{broker?: Broker}} props */
+export function GroupsPage({ broker }) {
   const dialog = useDialog();
   const create = () => dialog.open("New group", h(CreateGroup, {}));
   return html`
     <${Heading} title="Groups"><button onClick=${create}>Create group</button><//>
+    ${broker?.brokers !== undefined && html`<p class="notice">Only the groups that this broker coordinates are listed.</p>`}
     <${PagedTable} url="groups" layout=${GROUPS} searchLabel="Search groups">
       <${Empty} title="No groups yet">
         <p>A group remembers how far its consumers have read. It appears when a consumer joins it.

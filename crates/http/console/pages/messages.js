@@ -61,7 +61,7 @@ export function MessagesTab({ topic, query }) {
     ${problem(search.error)}
     ${search.warning && html`<p class="notice warning" role="alert">Warning: ${search.warning}</p>`}
     ${rows.length > 0 && html`<${Table} layout=${layout} rows=${rows} />`}
-    ${!rows.length && search.phase === "complete" && (filtered ? noMatch(here) : unfiltered)}
+    ${!rows.length && search.phase === "complete" && (filtered || topic.records === null ? noMatch(here) : unfiltered)}
     ${dialog.view}`;
 }
 

@@ -27,6 +27,7 @@ export function OverviewPage({ broker }) {
   const well = html`<p class="notice good"><b>All is well.</b> The broker has found no problems.</p>`;
   return html`
     <${Heading} title="Overview" />
+    ${broker?.brokers !== undefined && share(broker)}
     ${loaded(findings, ({ items }) => (items.length ? items.map(finding) : !findings.error && well))}
     ${broker && (broker.topics ? summary(broker) : noTopics(dialog))}
     ${h(Plots, { plots: PLOTS })}
@@ -41,6 +42,11 @@ const summary = (broker) =>
     Durability: broker.durability,
     Cluster: broker.cluster_id,
   });
+
+/** @param {Broker} broker */
+const share = (broker) => html`
+  <p class="notice"><b>This is broker ${broker.node_id}, one of ${broker.brokers ?? "several"}.</b> Findings, plots,
+    groups and messages cover its share of the cluster. A dash stands for a figure that needs other brokers.</p>`;
 
 /** @param {Finding} it */
 const finding = (it) => html`

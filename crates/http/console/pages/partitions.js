@@ -8,6 +8,9 @@ import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { useFields } from "../widgets/form.js";
 import { PagedTable } from "../widgets/table.js";
 
+/** @type {import("../widgets/table.js").Layout<Partition>["columns"][0]} */
+const LEADER = { title: "Leader", kind: "number", cell: (it) => it.leader ?? "–" };
+
 /** @param {{topic: Topic}} props */
 export function PartitionsTab({ topic }) {
   const dialog = useDialog();
@@ -20,9 +23,10 @@ export function PartitionsTab({ topic }) {
     key: (it) => it.partition,
     columns: [
       { title: "Partition", cell: link },
-      { title: "First offset", kind: "number", cell: (it) => it.start },
-      { title: "Stable offset", kind: "number", cell: (it) => it.stable },
-      { title: "End offset", kind: "number", cell: (it) => it.end },
+      ...(topic.led ? [LEADER] : []),
+      { title: "First offset", kind: "number", cell: (it) => it.start ?? "–" },
+      { title: "Stable offset", kind: "number", cell: (it) => it.stable ?? "–" },
+      { title: "End offset", kind: "number", cell: (it) => it.end ?? "–" },
       { title: "Size", kind: "number", cell: (it) => size(it.bytes) },
     ],
   };

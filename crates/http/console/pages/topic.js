@@ -1,7 +1,7 @@
 // One topic: its figures, its tabs, and the dialog that deletes it.
 
 import { call, path } from "../lib/api.js";
-import { count, rate, size } from "../lib/format.js";
+import { count, plural, rate, size } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { go } from "../lib/route.js";
@@ -49,7 +49,11 @@ const summary = (topic) =>
     In: rate(topic.bytes_in_rate),
     Out: rate(topic.bytes_out_rate),
     "Groups (lag)": groupLinks(topic),
+    ...(topic.led && { "On this broker": share(topic.led) }),
   });
+
+/** @param {NonNullable<Topic["led"]>} led */
+const share = (led) => `${plural(led.partitions, "partition")}, ${plural(led.records, "message")}, ${size(led.bytes)}`;
 
 /** @param {{name: string}} props */
 function DeleteTopic({ name }) {

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use ottla_engine::Topic;
 use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
-    AbortedSearch, FoundRecord, Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest, Storage, TimeQuery,
+    AbortedSearch, FoundRecord, Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest, Shard, Storage,
+    TimeQuery,
 };
 
 use crate::reply::Error;
@@ -20,10 +21,21 @@ pub(super) trait AnyTopic: Send + Sync {
     fn is_compacted(&self) -> bool;
     fn partitions(&self) -> Range<usize>;
     fn bounds(&self, partition: usize) -> LogBounds;
+    fn shard(&self, partition: usize) -> Shard;
     fn size(&self, partition: usize) -> u64;
     fn read(&self, partition: usize, request: ReadRequest) -> Reading<Read>;
     fn find_aborted(&self, partition: usize, search: AbortedSearch) -> Reading<AbortedSearch>;
     fn find_from(&self, partition: usize, time: TimestampMs) -> Reading<Option<FoundRecord>>;
+
+    /// The bounds, unless another broker leads the partition.
+    fn led_bounds(&self, partition: usize) -> Option<LogBounds> {
+        Some(self.bounds(partition)).filter(|bounds| bounds.high_watermark.0 >= 0)
+    }
+
+    /// The partitions that this broker leads.
+    fn led(&self) -> Vec<usize> {
+        self.partitions().filter(|partition| self.led_bounds(*partition).is_some()).collect()
+    }
 }
 
 impl dyn AnyTopic {
@@ -56,6 +68,10 @@ impl<S: Storage> AnyTopic for Topic<S> {
 
     fn bounds(&self, partition: usize) -> LogBounds {
         self.partitions[partition].bounds()
+    }
+
+    fn shard(&self, partition: usize) -> Shard {
+        Shard::of_log(self.partitions[partition].id())
     }
 
     fn size(&self, partition: usize) -> u64 {

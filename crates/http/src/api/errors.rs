@@ -49,10 +49,11 @@ statuses! {
     }
     ReadError {
         ReadError::Deleted => NOT_FOUND,
+        ReadError::Moved => SERVICE_UNAVAILABLE,
         _ => INTERNAL_SERVER_ERROR,
     }
     AppendError {
-        AppendError::DiskFull | AppendError::Failed(_) => SERVICE_UNAVAILABLE,
+        AppendError::DiskFull | AppendError::Failed(_) | AppendError::Moved => SERVICE_UNAVAILABLE,
         _ => BAD_REQUEST,
     }
 }

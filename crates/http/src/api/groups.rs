@@ -1,7 +1,5 @@
 //! Lists, describes and deletes groups.
 
-use std::sync::Arc;
-
 use ottla_engine::{
     coordinator::{
         InstanceId, MemberId,
@@ -13,9 +11,9 @@ use ottla_engine::{
 use ottla_storage::{GroupKind, Storage};
 use serde_json::{Value, json};
 
-use super::{Sees, complete, done, ranked_list};
+use super::{Sees, complete, done, peers::Peers, ranked_list};
 use crate::{
-    lag::{GroupLag, LagSnapshot, Position, by_topic, positions},
+    lag::{GroupLag, LagSnapshot, Position, TopicLag, by_topic, positions},
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Query, Request},
 };
@@ -35,6 +33,7 @@ pub(crate) async fn delete<S: Storage>(request: Request<S>) -> Answer {
     complete(Box::pin(async move {
         let (services, id) = (&request.services, &request.names[0]);
         request.check(Operation::Delete, ResourceKind::Group, id)?;
+        check_coordinates(&request, id)?;
         services.groups.delete(id).await?;
         request.audit("deleted a group", id);
         services.lag.renew(services).await;
@@ -49,9 +48,15 @@ pub(super) async fn find<S: Storage>(
 ) -> Result<(Option<GroupDescription>, Vec<Position>), Error> {
     let (groups, id) = (&request.services.groups, &request.names[0]);
     request.check(Operation::Describe, ResourceKind::Group, id)?;
+    check_coordinates(request, id)?;
     let mut positions = positions(request.broker(), groups, id).await?;
     positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
     Ok((groups.describe(id).await?, positions))
+}
+
+fn check_coordinates<S: Storage>(request: &Request<S>, id: &str) -> Result<(), Error> {
+    let broker = request.broker();
+    if broker.coordinates(id) { Ok(()) } else { Err(Peers::of(broker).not_coordinator(id)) }
 }
 
 fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Answer {
@@ -64,17 +69,17 @@ fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Answer 
     let is_visible = |group: &GroupLag| sees(ResourceKind::Group, &group.overview.id);
     let counts = |group: &GroupLag| match is_visible(group) {
         true => Counts::of(group.overview.members, &group.topics, sees),
-        false => Counts::default(),
+        false => Counts::of(0, &[], sees),
     };
     let found = snapshot
         .groups
         .iter()
         .enumerate()
-        .filter(|(_, it)| query.finds(&it.overview.id) && (sees_all || is_visible(it)));
+        .filter(|(_, it)| it.is_own && query.finds(&it.overview.id) && (sees_all || is_visible(it)));
     let ranks = found.map(|(at, group)| match sort {
         "state" => (0, group.overview.state, at),
         "members" => (counts(group).members as i64, "", at),
-        "lag" => (counts(group).lag, "", at),
+        "lag" => (counts(group).lag.unwrap_or(-1), "", at),
         _ => (0, "", at),
     });
     ranked_list(query, ranks.collect(), &|at| {
@@ -136,17 +141,17 @@ fn describe(
     Reply::json(&item)
 }
 
-#[derive(Default)]
 struct Counts {
     members: usize,
     topics: usize,
-    lag: i64,
+    /// `None` if other brokers know a part of it.
+    lag: Option<i64>,
 }
 
 impl Counts {
-    fn of(members: usize, topics: &[(Arc<str>, i64)], sees: Sees<'_>) -> Self {
-        let visible = topics.iter().filter(|(topic, _)| sees(ResourceKind::Topic, topic));
-        let (topics, lag) = visible.fold((0, 0), |(count, sum), (_, lag)| (count + 1, sum + lag));
+    fn of(members: usize, topics: &[TopicLag], sees: Sees<'_>) -> Self {
+        let visible = Vec::from_iter(topics.iter().filter(|it| sees(ResourceKind::Topic, &it.name)));
+        let (topics, lag) = (visible.len(), visible.into_iter().map(TopicLag::whole).sum());
         Self { members, topics, lag }
     }
 }

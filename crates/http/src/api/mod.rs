@@ -8,6 +8,7 @@ mod any_topic;
 mod errors;
 pub(crate) mod groups;
 pub(crate) mod offsets;
+mod peers;
 pub(crate) mod produce;
 pub(crate) mod records;
 pub(crate) mod settings;

@@ -9,7 +9,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, PartitionIndex, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{OffsetKey, OffsetRow, ReadRequest, Storage};
+use ottla_storage::{LogBounds, OffsetKey, OffsetRow, ReadRequest, Storage};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -17,7 +17,9 @@ use tokio::time::Instant;
 use super::{
     Rank, UNCOUNTED_BYTES,
     any_topic::{AnyTopic, load},
-    complete, groups, topics, try_reserve,
+    complete, groups,
+    peers::Peers,
+    topics, try_reserve,
 };
 use crate::{
     lag::Position,
@@ -40,7 +42,8 @@ pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
     let (group, positions) = groups::find(&request).await?;
     group.ok_or(GroupError::NotFound)?;
     let find: FindTopic<'_> = &|name| Ok(topics::find(&request, Operation::Describe, name)?);
-    page(&positions, &request.query, find, request.broker().clock().wall()).await
+    page(&positions, &request.query, find, &Peers::of(request.broker()), request.broker().clock().wall())
+        .await
 }
 
 pub(crate) async fn reset<S: Storage>(request: Request<S>) -> Answer {
@@ -51,7 +54,9 @@ pub(crate) async fn reset<S: Storage>(request: Request<S>) -> Answer {
         let (group, positions) = groups::find(&request).await?;
         reset.check(id, group.as_ref())?;
         let find: FindTopic<'_> = &|name| Ok(topics::find(&request, operation, name)?);
-        let (rows, reply) = reset.plan(&positions, find, request.broker().clock().wall()).await?;
+        let (rows, reply) = reset
+            .plan(&positions, find, &Peers::of(request.broker()), request.broker().clock().wall())
+            .await?;
         let held = try_reserve(request.broker().memory(), reply.len().saturating_sub(UNCOUNTED_BYTES))?;
         if !reset.dry_run {
             // The group refuses this claim if a member has joined in the meantime.
@@ -70,29 +75,36 @@ fn page<'a>(
     positions: &'a [Position],
     query: &'a Query,
     find: FindTopic<'a>,
+    peers: &'a Peers,
     now: TimestampMs,
 ) -> Pending<'a, Reply> {
     Box::pin(async move {
         let by_lag = query.choice("sort", &["topic", "lag"])? == "lag";
         let found = positions.iter().enumerate().filter(|(_, it)| query.finds(&it.topic));
         let mut ranks: Vec<Rank<'_>> =
-            found.map(|(at, it)| (if by_lag { it.lag() } else { 0 }, &*it.topic, at)).collect();
+            found.map(|(at, it)| (if by_lag { it.lag().unwrap_or(-1) } else { 0 }, &*it.topic, at)).collect();
         ranks.sort_unstable();
         let (mut items, deadline) = (Vec::new(), Instant::now() + TIMES_PATIENCE);
         for position in query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]) {
             let time = match position.lag() {
-                0 => Some(now),
-                _ if Instant::now() < deadline => first_unread_time(position, find).await,
+                Some(0) => Some(now),
+                Some(_) if Instant::now() < deadline => first_unread_time(position, find).await,
                 _ => None,
             };
-            items.push(json!({
+            let mut item = json!({
                 "topic": position.topic,
                 "partition": position.partition,
                 "offset": position.offset.0,
-                "end": position.end.0,
+                "end": position.end.map(Offset::get),
                 "lag": position.lag(),
                 "lag_ms": time.map(|time| now.0.saturating_sub(time.0).max(0)),
-            }));
+            });
+            if peers.is_cluster() {
+                let topic =
+                    find(&position.topic).ok().filter(|it| it.partitions().contains(&position.partition));
+                item["leader"] = topic.and_then(|it| peers.leader(it.shard(position.partition))).into();
+            }
+            items.push(item);
         }
         Ok(Reply::json(&json!({ "total": ranks.len(), "items": items })))
     })
@@ -158,6 +170,7 @@ impl Reset {
         &'a self,
         positions: &'a [Position],
         find: FindTopic<'a>,
+        peers: &'a Peers,
         now: TimestampMs,
     ) -> Pending<'a, (Vec<OffsetRow>, Reply)> {
         Box::pin(async move {
@@ -166,7 +179,13 @@ impl Reset {
             for (name, partition, old) in self.partitions(positions, find)? {
                 let topic = find(name)?;
                 topic.select(Some(partition))?;
-                let new = self.to.resolve(&*topic, partition, old).await?;
+                let bounds = peers.bounds(&*topic, partition).map_err(|error| {
+                    Error::new(
+                        error.status,
+                        format!("{}. `ottla group reset-offsets` works across brokers", error.message),
+                    )
+                })?;
+                let new = self.to.resolve(&*topic, partition, bounds, old).await?;
                 let old = Value::from(old.map(Offset::get));
                 changes.push(
                     json!({ "topic": name, "partition": partition, "old": old, "new": new.0 }).to_string(),
@@ -211,9 +230,9 @@ impl Target {
         self,
         topic: &dyn AnyTopic,
         partition: usize,
+        bounds: LogBounds,
         old: Option<Offset>,
     ) -> Result<Offset, Error> {
-        let bounds = topic.bounds(partition);
         let wanted = match (self, old) {
             (Self::Earliest, _) => bounds.log_start,
             (Self::Latest, _) => bounds.high_watermark,

@@ -16,7 +16,9 @@ use serde_json::{Value, json};
 use super::{
     Rank, Sees,
     any_topic::AnyTopic,
-    complete, done, ranked_list,
+    complete, done,
+    peers::Peers,
+    ranked_list,
     settings::{self, NewSettings},
 };
 use crate::{
@@ -35,7 +37,8 @@ pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
     let topics = request.broker().topics();
     let all = Vec::from_iter(topics.all().map(|it| &**it as &dyn AnyTopic));
     let sees = |kind, name: &str| request.sees(kind, name);
-    Usage::new(&lag, &sees, &|id| request.services.rates.of_topic(id)).list(&all, &sees, &request.query)
+    Usage::new(&lag, &sees, request.broker().cluster().is_some(), &|id| request.services.rates.of_topic(id))
+        .list(&all, &sees, &request.query)
 }
 
 pub(crate) async fn get<S: Storage>(request: Request<S>) -> Answer {
@@ -44,7 +47,11 @@ pub(crate) async fn get<S: Storage>(request: Request<S>) -> Answer {
 }
 
 pub(crate) async fn partitions<S: Storage>(request: Request<S>) -> Answer {
-    list_partitions(&*find(&request, Operation::Describe, &request.names[0])?, &request.query)
+    list_partitions(
+        &*find(&request, Operation::Describe, &request.names[0])?,
+        &Peers::of(request.broker()),
+        &request.query,
+    )
 }
 
 pub(crate) async fn create<S: Storage>(request: Request<S>) -> Answer {
@@ -133,8 +140,10 @@ pub(super) fn not_created<S: Storage>(request: &Request<S>, error: CreateError) 
 fn describe<S: Storage>(request: &Request<S>, topic: &Topic<S>, lag: &LagSnapshot) -> Reply {
     let given =
         request.allows(Operation::DescribeConfigs, ResourceKind::Topic, &topic.name).then_some(&topic.given);
-    Usage::new(lag, &|kind, name| request.sees(kind, name), &|id| request.services.rates.of_topic(id))
-        .describe(topic, given, &request.broker().settings())
+    Usage::new(lag, &|kind, name| request.sees(kind, name), request.broker().cluster().is_some(), &|id| {
+        request.services.rates.of_topic(id)
+    })
+    .describe(topic, given, &request.broker().settings())
 }
 
 #[derive(Deserialize)]
@@ -155,19 +164,25 @@ impl TopicBody {
 /// How clients use the topics.
 struct Usage<'a> {
     /// The lag and the id of each group that the user sees, by topic.
-    groups: HashMap<&'a str, Vec<(i64, &'a str)>>,
+    groups: HashMap<&'a str, Vec<(Option<i64>, &'a str)>>,
+    is_cluster: bool,
     rates: &'a dyn Fn(TopicId) -> (f64, f64),
 }
 
 impl<'a> Usage<'a> {
-    fn new(lag: &'a LagSnapshot, sees: Sees<'_>, rates: &'a dyn Fn(TopicId) -> (f64, f64)) -> Self {
+    fn new(
+        lag: &'a LagSnapshot,
+        sees: Sees<'_>,
+        is_cluster: bool,
+        rates: &'a dyn Fn(TopicId) -> (f64, f64),
+    ) -> Self {
         let mut groups = HashMap::<_, Vec<_>>::new();
         for group in lag.groups.iter().filter(|it| sees(ResourceKind::Group, &it.overview.id)) {
-            for (topic, lag) in &group.topics {
-                groups.entry(&**topic).or_default().push((*lag, &*group.overview.id));
+            for topic in &group.topics {
+                groups.entry(&*topic.name).or_default().push((topic.whole(), &*group.overview.id));
             }
         }
-        Self { groups, rates }
+        Self { groups, is_cluster, rates }
     }
 
     fn list(&self, all: &[&dyn AnyTopic], sees: Sees<'_>, query: &Query) -> Answer {
@@ -179,7 +194,7 @@ impl<'a> Usage<'a> {
             "bytes" => bytes(topic) as i64,
             "bytes_in_rate" => (self.rates)(topic.id()).0.ceil() as i64,
             "bytes_out_rate" => (self.rates)(topic.id()).1.ceil() as i64,
-            "lag" => self.lag(topic),
+            "lag" => self.lag(topic).unwrap_or(-1),
             _ => 0,
         };
         let found = all
@@ -204,11 +219,14 @@ impl<'a> Usage<'a> {
     }
 
     fn item(&self, topic: &dyn AnyTopic) -> Value {
-        let mut groups: Vec<Rank<'_>> = self.groups(topic).iter().map(|(lag, id)| (-lag, *id, 0)).collect();
+        // An unknown lag ranks last, as -1.
+        let ranks = self.groups(topic).iter().map(|(lag, id)| (-lag.unwrap_or(-1), *id, 0));
+        let mut groups: Vec<Rank<'_>> = ranks.collect();
         groups.sort_unstable();
-        let shown = groups.iter().take(GROUPS_SHOWN).map(|(lag, id, _)| json!({ "id": id, "lag": -lag }));
+        let group = |(rank, id, _): &Rank<'_>| json!({ "id": id, "lag": (*rank <= 0).then_some(-rank) });
+        let shown = groups.iter().take(GROUPS_SHOWN).map(group);
         let (bytes_in, bytes_out) = (self.rates)(topic.id());
-        json!({
+        let mut item = json!({
             "name": topic.name(),
             "id": topic.id().to_string(),
             "partitions": topic.partitions().len(),
@@ -220,38 +238,56 @@ impl<'a> Usage<'a> {
             "lag": self.lag(topic),
             "groups": Value::from_iter(shown),
             "group_count": groups.len(),
-        })
+        });
+        if self.is_cluster {
+            let led = topic.led().len();
+            item["led"] = json!({ "partitions": led });
+            for name in ["records", "bytes", "bytes_in_rate", "bytes_out_rate"] {
+                let is_whole = led == topic.partitions().len();
+                item["led"][name] = if is_whole { item[name].clone() } else { item[name].take() };
+            }
+        }
+        item
     }
 
-    fn groups(&self, topic: &dyn AnyTopic) -> &[(i64, &'a str)] {
+    fn groups(&self, topic: &dyn AnyTopic) -> &[(Option<i64>, &'a str)] {
         self.groups.get(topic.name()).map_or(&[], Vec::as_slice)
     }
 
-    fn lag(&self, topic: &dyn AnyTopic) -> i64 {
-        self.groups(topic).iter().map(|(lag, _)| lag).sum()
+    fn lag(&self, topic: &dyn AnyTopic) -> Option<i64> {
+        self.groups(topic).iter().map(|(lag, _)| *lag).sum()
     }
 }
 
+/// This and [`bytes`] count the partitions that this broker leads.
 fn records(topic: &dyn AnyTopic) -> i64 {
-    topic.partitions().map(|it| topic.bounds(it)).map(|it| it.high_watermark.0 - it.log_start.0).sum()
+    topic
+        .partitions()
+        .filter_map(|it| topic.led_bounds(it))
+        .map(|it| it.high_watermark.0 - it.log_start.0)
+        .sum()
 }
 
 fn bytes(topic: &dyn AnyTopic) -> u64 {
     topic.partitions().map(|it| topic.size(it)).sum()
 }
 
-fn list_partitions(topic: &dyn AnyTopic, query: &Query) -> Answer {
+fn list_partitions(topic: &dyn AnyTopic, peers: &Peers, query: &Query) -> Answer {
     let by_size = query.choice("sort", &["partition", "bytes"])? == "bytes";
     let ranks = topic.partitions().map(|at| (if by_size { topic.size(at) as i64 } else { 0 }, "", at));
     ranked_list(query, ranks.collect(), &|partition| {
-        let bounds = topic.bounds(partition);
-        json!({
+        let (size, bounds) = (topic.size(partition), topic.led_bounds(partition));
+        let mut item = json!({
             "partition": partition,
-            "start": bounds.log_start.0,
-            "end": bounds.high_watermark.0,
-            "stable": bounds.last_stable.0,
-            "bytes": topic.size(partition),
-        })
+            "start": bounds.map(|it| it.log_start.0),
+            "end": bounds.map(|it| it.high_watermark.0),
+            "stable": bounds.map(|it| it.last_stable.0),
+            "bytes": bounds.map(|_| size),
+        });
+        if peers.is_cluster() {
+            item["leader"] = peers.leader(topic.shard(partition)).into();
+        }
+        item
     })
 }
 

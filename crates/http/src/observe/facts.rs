@@ -9,7 +9,7 @@ use ottla_engine::{
     transactions::TransactionMetrics,
 };
 use ottla_records::TimestampMs;
-use ottla_storage::{DataDir, Log, LogMemory, Storage, StorageMetrics};
+use ottla_storage::{DataDir, Log, LogMemory, Shard, Storage, StorageMetrics};
 use tokio::time::timeout;
 
 use crate::{lag::LagSnapshot, services::Services};
@@ -53,6 +53,18 @@ pub(super) struct Facts<'a> {
     pub(super) group_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
     pub(super) partitions: usize,
+    /// `None` if the broker runs alone.
+    pub(super) cluster: Option<ClusterFacts>,
+}
+
+/// The broker's share of its cluster.
+pub(super) struct ClusterFacts {
+    /// `None` while the broker is out of touch with the cluster.
+    pub(super) brokers: Option<usize>,
+    pub(super) shards: usize,
+    /// The topics whose first partition it leads.
+    pub(super) topics: usize,
+    pub(super) partitions: usize,
 }
 
 impl<'a> Facts<'a> {
@@ -61,6 +73,19 @@ impl<'a> Facts<'a> {
         Self {
             topics: topics.all().map(|topic| TopicFacts::of(topic)).collect(),
             partitions: topics.partitions(),
+            cluster: broker.cluster().map(|cluster| ClusterFacts {
+                brokers: Some(cluster.view()).filter(|view| !view.is_outdated).map(|view| view.nodes.len()),
+                shards: Shard::all().filter(|shard| cluster.epoch(*shard).is_some()).count(),
+                topics: topics
+                    .all()
+                    .filter(|it| it.partitions.first().is_some_and(|log| broker.leads(log)))
+                    .count(),
+                partitions: topics
+                    .all()
+                    .flat_map(|it| &it.partitions)
+                    .filter(|log| broker.leads(log))
+                    .count(),
+            }),
             now: broker.clock().wall(),
             uptime: broker.clock().monotonic(),
             settings: broker.settings(),
@@ -79,7 +104,7 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Sums over the partitions of a topic.
+/// Sums over the partitions of a topic. Those of other brokers add only their memory.
 pub(super) struct TopicFacts {
     pub(super) name: Arc<str>,
     pub(super) size: u64,

@@ -21,11 +21,20 @@ pub(super) fn report(
     visible: Visible<'_>,
 ) -> Reply {
     let mut findings = Findings { items: Vec::new(), visible };
-    findings.disk(facts);
+    match &facts.cluster {
+        Some(cluster) if cluster.brokers.is_none() => findings.add(
+            "error",
+            "This broker is out of touch with its cluster",
+            "It serves no partitions and no groups until it reaches the database again. Its log has the reason.",
+            None,
+        ),
+        Some(_) => {}
+        None => findings.disk(facts),
+    }
     findings.limits(facts, history);
     findings.transactions(facts);
     if let Some(lag) = lag {
-        findings.groups(lag);
+        findings.groups(lag, if facts.cluster.is_some() { " on this broker's partitions" } else { "" });
     }
     findings.notes(facts, history);
     Reply::json(&json!({ "items": findings.items }))
@@ -121,7 +130,7 @@ impl Findings<'_> {
         }
     }
 
-    fn groups(&mut self, lag: &LagSnapshot) {
+    fn groups(&mut self, lag: &LagSnapshot, scope: &str) {
         if lag.is_incomplete {
             let detail = format!(
                 "Lists and metrics cover only the first {} groups. Delete unused groups, or restart the broker with a larger budget.",
@@ -154,7 +163,7 @@ impl Findings<'_> {
             };
             self.add(
                 "warning",
-                &format!("Group {group:?} is {sum} records behind"),
+                &format!("Group {group:?} is {sum} records behind{scope}"),
                 detail,
                 about(words, group),
             );
@@ -166,7 +175,7 @@ impl Findings<'_> {
             let detail = format!("{count} failed in the last ten minutes. The broker's log has addresses.");
             self.add("note", "Logins fail", &detail, Some("ottla user list".into()));
         }
-        if facts.settings.durability == Durability::Os {
+        if facts.settings.durability == Durability::Os && facts.cluster.is_none() {
             self.add(
                 "note",
                 "A power failure can lose acknowledged records",

@@ -5,7 +5,7 @@ use std::{collections::HashSet, hash::BuildHasher};
 use super::{
     Observed,
     exposition::Exposition,
-    facts::Facts,
+    facts::{ClusterFacts, Facts},
     memory, process,
     rates::{OTHER, Rates},
 };
@@ -33,7 +33,15 @@ pub(super) fn write(
     if let Some(lag) = lag {
         observed.lag_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.pairs()));
     }
-    storage(&mut out, facts);
+    match &facts.cluster {
+        Some(share) => cluster(&mut out, facts, share),
+        None => disk(&mut out, facts),
+    }
+    out.counter(
+        "ottla_producers_forgotten_total",
+        "Idempotent producers that were forgotten for lack of memory.",
+    )
+    .value(&facts.gauges.storage.forgotten_producers);
     resources(&mut out, facts);
     out.text
 }
@@ -74,8 +82,12 @@ fn clients(out: &mut Exposition, facts: &Facts<'_>) {
 }
 
 fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {
-    out.gauge("ottla_topics", "The number of topics.").value(&facts.topics.len());
-    out.gauge("ottla_partitions", "The number of partitions.").value(&facts.partitions);
+    let (topics, partitions) = facts
+        .cluster
+        .as_ref()
+        .map_or((facts.topics.len(), facts.partitions), |it| (it.topics, it.partitions));
+    out.gauge("ottla_topics", "The number of topics.").value(&topics);
+    out.gauge("ottla_partitions", "The number of partitions.").value(&partitions);
     let series = rates.series();
     out.counter(
         "ottla_topic_bytes_total",
@@ -111,7 +123,17 @@ fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {
     .value(&facts.topics.iter().map(|topic| topic.unstable).sum::<i64>());
 }
 
-fn storage(out: &mut Exposition, facts: &Facts<'_>) {
+fn cluster(out: &mut Exposition, facts: &Facts<'_>, share: &ClusterFacts) {
+    out.gauge("ottla_cluster_brokers", "The living brokers, as this one sees them.")
+        .known(share.brokers.map(|it| it as u64));
+    out.gauge("ottla_cluster_shards", "The shards that this broker serves, of 1,024.").value(&share.shards);
+    out.gauge("ottla_cluster_out_of_touch", "1 while the broker is out of touch with its cluster, else 0.")
+        .value(&u8::from(share.brokers.is_none()));
+    out.histogram("ottla_cluster_commit_seconds", "The time of one commit of batches to the database.")
+        .buckets(&[], &facts.gauges.storage.wal_commits);
+}
+
+fn disk(out: &mut Exposition, facts: &Facts<'_>) {
     let (storage, disk) = (&facts.gauges.storage, facts.disk.as_ref());
     out.gauge("ottla_disk_size_bytes", "The size of the data directory's file system.")
         .known(disk.map(|it| it.total_bytes));
@@ -131,11 +153,6 @@ fn storage(out: &mut Exposition, facts: &Facts<'_>) {
         .value(&storage.compaction_removed_bytes);
     out.gauge("ottla_compaction_failing_partitions", "Partitions whose latest compaction failed.")
         .value(&storage.compaction_failing);
-    out.counter(
-        "ottla_producers_forgotten_total",
-        "Idempotent producers that were forgotten for lack of memory.",
-    )
-    .value(&storage.forgotten_producers);
 }
 
 fn resources(out: &mut Exposition, facts: &Facts<'_>) {

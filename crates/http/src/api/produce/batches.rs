@@ -27,6 +27,8 @@ pub(super) struct Rules {
     pub(super) partitions: usize,
     /// Records without a key go to the partitions in turn. This one had the last turn.
     pub(super) keyless: usize,
+    /// In a cluster, only these partitions take turns, if there are any. This broker leads them.
+    pub(super) led: Vec<usize>,
     pub(super) limits: ProduceLimits,
     pub(super) codec: Option<Level>,
     pub(super) now: TimestampMs,
@@ -118,6 +120,10 @@ impl Rules {
             (Some(index), _) if index < self.partitions => Ok(index),
             (Some(index), _) => Err(Error::not_found(format!("the topic has no partition {index}"))),
             (None, Some(key)) => Ok(java_hash(key) as usize % self.partitions),
+            (None, None) if !self.led.is_empty() => {
+                self.keyless = (self.keyless + 1) % self.led.len();
+                Ok(self.led[self.keyless])
+            }
             (None, None) => {
                 self.keyless = (self.keyless + 1) % self.partitions;
                 Ok(self.keyless)

@@ -16,13 +16,13 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_records::Offset;
-use ottla_storage::Storage;
+use ottla_storage::{AppendError, Storage};
 
 use self::{
     batches::{Batch, Rules},
     input::Parser,
 };
-use super::{complete, topics};
+use super::{any_topic::AnyTopic, complete, peers::Peers, topics};
 use crate::{
     reply::{Answer, Error, Reply},
     request::Request,
@@ -65,6 +65,7 @@ async fn append<S: Storage>(
     let rules = Rules {
         partitions: topic.partitions.len(),
         keyless: broker.random().next_u64() as usize % topic.partitions.len(),
+        led: if broker.cluster().is_some() { AnyTopic::led(topic) } else { Vec::new() },
         limits,
         codec: topic.settings.compression,
         now: now.max(limits.earliest),
@@ -75,7 +76,10 @@ async fn append<S: Storage>(
     let start = |batch: &Batch| handle.append(topic, batch.partition as i32, &batch.bytes, &limits, None);
     for (ticket, batch) in Vec::from_iter(batches.iter().map(start)).into_iter().zip(batches) {
         let base = match ticket {
-            Ok(ticket) => ticket.await.map(|it| it.base_offset).map_err(Error::from),
+            Ok(ticket) => ticket.await.map(|it| it.base_offset).map_err(|error| match error {
+                AppendError::Moved => Peers::of(broker).not_leader(topic, batch.partition),
+                error => error.into(),
+            }),
             Err(error) => Err(Error::invalid(error)),
         };
         batch.report(&base, &mut outcomes);

@@ -19,7 +19,7 @@ mod reader;
 mod scan;
 mod search;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{rules::Operation, settings::BrokerSettings};
@@ -36,7 +36,7 @@ use self::{
     options::Options,
     search::{Search, Status},
 };
-use super::{any_topic::AnyTopic, topics};
+use super::{any_topic::AnyTopic, peers::Peers, topics};
 use crate::{
     reply::{Answer, Error, Lines, Reply},
     request::Request,
@@ -64,8 +64,36 @@ pub(crate) struct Searches {
 
 pub(crate) async fn read<S: Storage>(request: Request<S>) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
-    let (searches, options) = (request.services.searches.clone(), Options::parse(&request.query, &*topic)?);
-    searches.start(options, Box::new(move || Ok(topics::find(&request, Operation::Read, &request.names[0])?)))
+    let (searches, mut options) =
+        (request.services.searches.clone(), Options::parse(&request.query, &*topic)?);
+    let (peers, selected) =
+        (Peers::of(request.broker()), <dyn AnyTopic>::select(&*topic, options.partition)?);
+    let led = peers.is_cluster().then(|| led_among(&*topic, &selected));
+    if let Some(led) = &led {
+        if led.is_empty() {
+            return Err(peers.not_leader(&*topic, selected.start));
+        }
+        options.warning = (led.len() < selected.len()).then(|| {
+            format!(
+                "this broker leads {} of the {} partitions, and searches only those",
+                led.len(),
+                selected.len()
+            )
+        });
+    }
+    let find = move || {
+        let topic: Arc<dyn AnyTopic> = topics::find(&request, Operation::Read, &request.names[0])?;
+        // A search that went on would miss records without a word, or follow a partition from its start.
+        if led.as_ref().is_some_and(|led| *led != led_among(&*topic, &selected)) {
+            return Err(Error::unavailable("a partition has moved to another broker; search again"));
+        }
+        Ok(topic)
+    };
+    searches.start(options, Box::new(find))
+}
+
+fn led_among(topic: &dyn AnyTopic, selected: &Range<usize>) -> Vec<usize> {
+    topic.led().into_iter().filter(|partition| selected.contains(partition)).collect()
 }
 
 impl Searches {

@@ -21,6 +21,8 @@ pub(super) struct Options {
     pub(super) full: bool,
     pub(super) limit: usize,
     pub(super) filter: Filter,
+    /// Says which partitions are left out, because other brokers lead them.
+    pub(super) warning: Option<String>,
 }
 
 /// Where a search starts.
@@ -63,6 +65,7 @@ impl Options {
             full: flag("full")?,
             limit: if follows { usize::MAX } else { query.value("limit")?.unwrap_or(USUAL_LIMIT) },
             filter: Filter::parse(query),
+            warning: None,
         };
         // The record at the start belongs to the result in both orders.
         let including = |start: i64| start.saturating_add(options.newest_first.into());

@@ -127,8 +127,12 @@ impl Search {
             "fraction": 1.0 - left as f64 / self.offsets.max(1) as f64,
             "cursor": (self.unplaced == 0).then(|| self.options.cursor(&starts)),
         });
-        if let Some(error) = &self.decoder.failure {
-            line["warning"] = format!("some records were searched without their schema: {error}").into();
+        let failure = self.decoder.failure.as_ref();
+        let failure =
+            failure.map(|error| format!("some records were searched without their schema: {error}"));
+        let warnings = Vec::from_iter(self.options.warning.iter().chain(&failure).map(String::as_str));
+        if !warnings.is_empty() {
+            line["warning"] = warnings.join("; ").into();
         }
         line
     }
@@ -139,8 +143,11 @@ impl Search {
             && let Some(scan) = self.scans[..self.unplaced].last_mut()
             && Instant::now() < deadline
         {
-            let found = Handle::current().block_on(topic.find_from(scan.partition, time))?;
-            scan.rest = starting_at(found.map_or(i64::MAX, |it| it.offset.0), &scan.rest, &self.options);
+            // The range of another broker's partition is empty.
+            if !scan.rest.is_empty() {
+                let found = Handle::current().block_on(topic.find_from(scan.partition, time))?;
+                scan.rest = starting_at(found.map_or(i64::MAX, |it| it.offset.0), &scan.rest, &self.options);
+            }
             self.unplaced -= 1;
         }
         Ok(self.unplaced == 0)
@@ -225,7 +232,7 @@ impl Search {
 }
 
 fn readable(topic: &dyn AnyTopic, partition: usize, options: &Options) -> Range<i64> {
-    let bounds = topic.bounds(partition);
+    let Some(bounds) = topic.led_bounds(partition) else { return 0..0 };
     bounds.log_start.0..if options.uncommitted { bounds.high_watermark.0 } else { bounds.last_stable.0 }
 }
 
