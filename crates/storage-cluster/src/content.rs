@@ -21,7 +21,7 @@ use crate::{
 /// The memory for a run in the index, with room for its list to grow.
 pub(crate) const RUN_BYTES: usize = size_of::<Placed>() * 3 / 2;
 /// How many leader epochs a log remembers.
-const EPOCHS_MAX: usize = 256;
+pub(crate) const EPOCHS_MAX: usize = 256;
 
 /// A run with its object.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -12,6 +12,7 @@
 //! | `log` | reads and searches |
 //! | `upkeep` | merging, retention, and the deletion of objects |
 //! | [`format`](mod@format) | the bytes of objects and of a log's state |
+//! | `import` | [`Import`]: fills an empty cluster with existing logs |
 //! | `check` | [`check`](check()): compares the rows with the bucket |
 //!
 //! Invariants:
@@ -24,6 +25,7 @@ mod cache;
 mod check;
 mod content;
 pub mod format;
+mod import;
 mod log;
 mod membership;
 pub mod meta;
@@ -38,6 +40,7 @@ mod upkeep;
 mod write;
 
 pub use check::{CheckReport, check};
+pub use import::{Identity, Import, ImportError, ImportedLog};
 pub use log::ClusterLog;
 pub use membership::JoinError;
 pub use options::{Options, World};

@@ -1,8 +1,9 @@
 //! The cluster in the binary: opening it for `ottla serve`, and the commands of `ottla cluster`.
 
 mod check;
+mod import;
 
-use std::{env, future::pending, io, net::SocketAddr, process::ExitCode, sync::Arc, thread};
+use std::{env, future::pending, io, net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, thread};
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ottla_storage::{Clock, Endpoint, Node, Random};
@@ -33,6 +34,13 @@ pub enum ClusterCommand {
         #[arg(long)]
         records: bool,
     },
+    /// Copy the data directory of a stopped broker into an empty cluster. The directory stays unchanged.
+    Import {
+        /// The data directory
+        dir: PathBuf,
+        #[command(flatten)]
+        place: ClusterPlace,
+    },
 }
 
 /// Adds the [`ClusterCommand`]s to those of the command line's crate.
@@ -53,6 +61,7 @@ pub fn run(command: ClusterCommand) -> ExitCode {
         ClusterCommand::Check { place, records } => {
             load(place).and_then(|config| check::run(&config, records))
         }
+        ClusterCommand::Import { dir, place } => load(place).and_then(|config| import::run(&config, &dir)),
     };
     done.unwrap_or_else(|error| {
         eprintln!("ottla: {error}");

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_storage::Random;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Previous, beats::DEAD_AFTER};
 use crate::{
+    bucket::Bucket,
     meta::{Condition, Lost, Meta},
     objects::{LifeId, ObjectError},
     shared::{Life, Shared},
@@ -54,7 +56,7 @@ pub(super) async fn join(
     let meta = shared.world.database.connect(id).await?;
     let steps = async {
         match previous {
-            None => check_bucket(shared, &*meta).await?,
+            None => check_bucket(&shared.bucket, &*shared.world.random, &*meta).await?,
             Some(previous) if meta.commits(previous.id).await? < previous.commits => {
                 return Err(JoinError::Rollback);
             }
@@ -100,16 +102,20 @@ async fn take_node_id(
 
 /// Checks that the bucket and the database have the same token. With different buckets, brokers would write records that
 /// the others cannot read.
-async fn check_bucket(shared: &Shared, meta: &dyn Meta) -> Result<(), JoinError> {
-    let proposed = format!("{:032x}", u128::from_le_bytes(shared.world.random.next_16()));
+pub(crate) async fn check_bucket(
+    bucket: &Bucket,
+    random: &dyn Random,
+    meta: &dyn Meta,
+) -> Result<(), JoinError> {
+    let proposed = format!("{:032x}", u128::from_le_bytes(random.next_16()));
     let (token, is_confirmed) = meta.bucket_token(&proposed).await?;
-    let objects = &shared.bucket.objects;
-    match shared.bucket.call(2, || objects.get(TOKEN_KEY, 0..64)).await {
+    let objects = &bucket.objects;
+    match bucket.call(2, || objects.get(TOKEN_KEY, 0..64)).await {
         Ok(stored) if stored == token => {}
         Ok(_) if !is_confirmed => return Err(JoinError::OtherDatabase),
         Ok(_) | Err(ObjectError::Missing(_)) if is_confirmed => return Err(JoinError::OtherBucket),
         Ok(_) | Err(ObjectError::Missing(_)) => {
-            shared.bucket.call(2, || objects.put(TOKEN_KEY, vec![Bytes::from(token.clone())])).await?;
+            bucket.call(2, || objects.put(TOKEN_KEY, vec![Bytes::from(token.clone())])).await?;
         }
         Err(error) => return Err(error.into()),
     }

@@ -31,6 +31,7 @@ use tokio::{
 pub(crate) use self::assignment::{assign, log_shards};
 use self::health::Health;
 pub use self::join::JoinError;
+pub(crate) use self::join::check_bucket;
 use crate::{
     meta::{Condition, Lost, ShardSet},
     objects::LifeId,

@@ -7,10 +7,12 @@
 //! | `session` | the four connections of a life |
 //! | `writer` | the ordered, fenced changes of a life |
 //! | `meta` | brokers, shards, logs and objects |
+//! | `import` | the first and the last change of an import |
 //! | `topics`, `groups`, `offsets`, `transactions`, `settings`, `security` | the stores |
 
 mod connection;
 mod groups;
+mod import;
 mod meta;
 mod offsets;
 mod security;

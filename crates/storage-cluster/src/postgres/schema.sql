@@ -38,6 +38,16 @@ BEGIN
     END IF;
 END $$;
 
+-- An import has the node id -1. No broker joins until it is complete.
+CREATE FUNCTION refuse_during_import() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    IF EXISTS (SELECT FROM fact WHERE name = 'import') THEN
+        RAISE 'an import is running or was interrupted; wait for it, or run `ottla cluster import` again';
+    END IF;
+    RETURN NEW;
+END $$;
+CREATE TRIGGER importing BEFORE INSERT ON broker FOR EACH ROW WHEN (NEW.node <> -1) EXECUTE FUNCTION refuse_during_import();
+
 CREATE TABLE topic (
     id bytea PRIMARY KEY,
     name text NOT NULL,

@@ -17,7 +17,7 @@ use thiserror::Error;
 pub use self::{
     adoption::{AdoptedState, Adoption},
     log_writer::{LogWriter, WrittenLog},
-    stored::{GroupOffsets, StoredData},
+    stored::{GroupOffsets, StoredBatch, StoredData},
 };
 use crate::{CheckpointError, LocalStorageError, RecoveryError, StateError, inspect::InspectError};
 

@@ -3,14 +3,15 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    io,
+    io, mem,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
-    Access, Disk, FileKind, OffsetRow, SecurityRows, SettingsOwner, StoredSettings, TopicRow, TopicState,
+    Access, Disk, FileKind, OffsetRow, ProducerEntry, Producers, SecurityRows, SettingsOwner, StoredGroup,
+    StoredSettings, TopicRow, TopicState, TransactionRow,
 };
 
 use super::{LogWriter, OfflineError, failed};
@@ -20,7 +21,7 @@ use crate::{
     data_dir_parts::DataDirParts,
     inspect::{InspectError, ReadOnlyDisk, data_dir},
     local::{known_logs, state_file},
-    log::{read_batch, view::LogView},
+    log::read_batch,
     recovery::{RecoveringLog, replay},
     segment::{
         files::Part,
@@ -32,6 +33,19 @@ use crate::{
 
 /// Committed offsets, by group.
 pub type GroupOffsets = BTreeMap<String, Vec<OffsetRow>>;
+
+/// An intact batch of a log.
+#[derive(Clone, Copy, Debug)]
+pub struct StoredBatch<'a> {
+    /// Its header.
+    pub header: BatchHeader,
+    /// All its bytes.
+    pub bytes: &'a [u8],
+    /// Whether a segment has begun since the previous batch.
+    pub begins_segment: bool,
+    /// Whether compaction has kept it. It is then committed, and offsets may be missing before it.
+    pub is_cleaned: bool,
+}
 
 /// The content of a data directory. No broker can start while this exists.
 pub struct StoredData {
@@ -53,6 +67,7 @@ pub struct StoredData {
     disk: Arc<dyn Disk>,
     db: ReadOnlyStateDb,
     logs: BTreeMap<LogId, RecoveringLog>,
+    producers: Producers,
     _lock: Option<File>,
 }
 
@@ -100,6 +115,7 @@ impl StoredData {
             disk,
             db,
             logs: replayed.logs,
+            producers: replayed.producers,
             _lock: lock,
         })
     }
@@ -121,58 +137,145 @@ impl StoredData {
         Ok(offsets)
     }
 
+    /// Calls `each` with the id of every group, its row and members if it has a row, and its offsets.
+    ///
+    /// # Errors
+    /// If `each` fails, or the state database cannot be read.
+    pub fn groups<E: From<StateError>>(
+        &self,
+        mut each: impl FnMut(&str, Option<StoredGroup>, Vec<OffsetRow>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (mut id, mut group, mut offsets) = (None::<String>, None::<StoredGroup>, Vec::new());
+        self.db.groups::<E>(|part| {
+            match part {
+                GroupPart::Group(next, row) => {
+                    if let Some(id) = id.replace(next.into()) {
+                        each(&id, group.take(), mem::take(&mut offsets))?;
+                    }
+                    group = row.map(|row| StoredGroup { row: row.clone(), members: Vec::new() });
+                }
+                GroupPart::Member(row) => group.iter_mut().for_each(|group| group.members.push(row.clone())),
+                GroupPart::Offset(row) => offsets.push(row.clone()),
+            }
+            Ok(())
+        })?;
+        id.map_or(Ok(()), |id| each(&id, group, offsets))
+    }
+
+    /// Calls `each` with every transactional id.
+    ///
+    /// # Errors
+    /// If `each` fails, or the state database cannot be read.
+    pub fn transactions<E: From<StateError>>(
+        &self,
+        mut each: impl FnMut(&TransactionRow) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.db.transactions(|part| if let TransactionPart::Id(row) = part { each(row) } else { Ok(()) })
+    }
+
+    /// See [`SecurityStore::decoy_secret`](ottla_storage::SecurityStore::decoy_secret).
+    ///
+    /// # Errors
+    /// If the state database cannot be read.
+    pub fn decoy_secret(&self) -> Result<Option<Vec<u8>>, OfflineError> {
+        Ok(self.db.decoy_secret()?)
+    }
+
+    /// The first readable offset of a log.
+    pub fn log_start(&self, id: LogId) -> Offset {
+        self.logs.get(&id).map_or(Offset::ZERO, |log| log.view.log_start)
+    }
+
+    /// The leader epochs of a log, with the offsets at which they begin.
+    pub fn epochs(&self, id: LogId) -> Vec<(LeaderEpoch, Offset)> {
+        self.logs.get(&id).map(|log| log.view.epochs.entries().to_vec()).unwrap_or_default()
+    }
+
+    /// The idempotent producers of a log. As at a start, those in the write-ahead log count as active at `now`.
+    pub fn producers(&self, id: LogId, now: TimestampMs) -> Vec<ProducerEntry> {
+        let mut entries = self.producers.entries(id, None, usize::MAX);
+        let replayed = entries.iter_mut().filter(|entry| entry.last_timestamp == TimestampMs::NONE);
+        replayed.for_each(|entry| entry.last_timestamp = now);
+        entries
+    }
+
     /// Copies a log into the new directory `to`. The caller finishes the copy.
     ///
     /// # Errors
     /// If the log is damaged, or a disk fails.
     pub fn copy_log(&self, id: LogId, to: PathBuf) -> Result<LogWriter, OfflineError> {
-        let Some(RecoveringLog { view, .. }) = self.logs.get(&id) else {
-            return LogWriter::create(to, Offset::ZERO, None);
-        };
-        let mut copy = LogWriter::create(to, view.log_start, None)?;
+        let mut copy = LogWriter::create(to, self.log_start(id), None)?;
         // Compaction may have removed all batches of an epoch.
-        copy.log.epochs = view.epochs.clone();
-        self.copy_segments(&self.dir.join("logs").join(id.to_string()), view, &mut copy)?;
-        let wal = self.dir.join("wal");
-        for entry in &view.tail {
-            let batch = read_batch(entry).map_err(failed(&wal))?;
-            copy.append(
-                &BatchHeader::parse(&batch).map_err(io::Error::other).map_err(failed(&wal))?,
-                &batch,
-            )?;
-        }
+        copy.log.epochs = self.logs.get(&id).map(|log| log.view.epochs.clone()).unwrap_or_default();
+        self.read_log(id, |batch| {
+            if batch.begins_segment {
+                copy.roll();
+            }
+            let append = if batch.is_cleaned { LogWriter::append_committed } else { LogWriter::append };
+            append(&mut copy, &batch.header, batch.bytes)
+        })?;
         Ok(copy)
     }
 
-    fn copy_segments(&self, dir: &Path, view: &LogView, copy: &mut LogWriter) -> Result<(), OfflineError> {
-        let Some(active) = view.active.filter(|_| view.log_start < view.flushed_end) else { return Ok(()) };
-        let damaged =
-            |path: &Path, copy: &LogWriter| OfflineError::Damaged { path: path.into(), offset: copy.end().0 };
-        let disk = self.disk.as_ref();
-        let segments = swap::names(disk, dir).and_then(|names| swap::paths_after(disk, dir, &names));
-        let segments = segments.map_err(failed(dir))?;
-        let mut segments = segments.range(..=active.base).peekable();
-        let mut batch = Vec::new();
-        while let Some((&base, parts)) = segments.next() {
-            if segments.peek().is_some_and(|(next, _)| **next <= view.log_start) {
-                continue;
+    /// Calls `each` with the batches of a log that end after its start, in order. The last one ends where the log ends.
+    ///
+    /// # Errors
+    /// If `each` fails, the log is damaged, or the disk fails.
+    pub fn read_log<E: From<OfflineError>>(
+        &self,
+        id: LogId,
+        mut each: impl FnMut(StoredBatch<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(RecoveringLog { view, .. }) = self.logs.get(&id) else { return Ok(()) };
+        let (dir, disk) = (&self.dir.join("logs").join(id.to_string()), self.disk.as_ref());
+        let damaged = |path: &Path, end: Offset| OfflineError::Damaged { path: path.into(), offset: end.0 };
+        let (mut end, mut begins_segment) = (view.log_start, false);
+        if let Some(active) = view.active.filter(|_| view.log_start < view.flushed_end) {
+            let segments = swap::names(disk, dir).and_then(|names| swap::paths_after(disk, dir, &names));
+            let segments = segments.map_err(failed(dir))?;
+            let mut segments = segments.range(..=active.base).peekable();
+            let mut bytes = Vec::new();
+            while let Some((&base, parts)) = segments.next() {
+                if segments.peek().is_some_and(|(next, _)| **next <= view.log_start) {
+                    continue;
+                }
+                let path = parts.get(&Part::Log).filter(|_| base <= end).ok_or_else(|| damaged(dir, end))?;
+                let file = disk.open(path, Access::Read, FileKind::Cached).map_err(failed(path))?;
+                let len = if base == active.base { active.len } else { file.len().map_err(failed(path))? };
+                let is_cleaned = parts.contains_key(&Part::Cleaned);
+                let mut walk = Walk::new(file.as_ref(), len, Some(base)).with_gaps(is_cleaned);
+                begins_segment = true;
+                while let Some(found) = walk.next().map_err(failed(path))? {
+                    let Found::Batch { at, header, fault: None } = found else {
+                        return Err(damaged(path, end).into());
+                    };
+                    if header.next_offset() <= view.log_start {
+                        continue;
+                    }
+                    if header.base_offset < end && end > view.log_start {
+                        return Err(damaged(path, end).into());
+                    }
+                    // The CRC has confirmed the length.
+                    bytes.resize(header.length, 0);
+                    file.read_at(&mut bytes, at).map_err(failed(path))?;
+                    let begins_segment = mem::take(&mut begins_segment);
+                    each(StoredBatch { header, bytes: &bytes, begins_segment, is_cleaned })?;
+                    end = header.next_offset();
+                }
             }
-            let path =
-                parts.get(&Part::Log).filter(|_| base <= copy.end()).ok_or_else(|| damaged(dir, copy))?;
-            let file = disk.open(path, Access::Read, FileKind::Cached).map_err(failed(path))?;
-            let len = if base == active.base { active.len } else { file.len().map_err(failed(path))? };
-            let is_cleaned = parts.contains_key(&Part::Cleaned);
-            let append = if is_cleaned { LogWriter::append_committed } else { LogWriter::append };
-            let mut walk = Walk::new(file.as_ref(), len, Some(base)).with_gaps(is_cleaned);
-            copy.roll();
-            while let Some(found) = walk.next().map_err(failed(path))? {
-                let Found::Batch { at, header, fault: None } = found else { return Err(damaged(path, copy)) };
-                // The CRC has confirmed the length.
-                batch.resize(header.length, 0);
-                file.read_at(&mut batch, at).map_err(failed(path))?;
-                append(copy, &header, &batch)?;
+            if end != view.flushed_end {
+                return Err(damaged(dir, end).into());
             }
         }
-        if copy.end() == view.flushed_end { Ok(()) } else { Err(damaged(dir, copy)) }
+        let wal = self.dir.join("wal");
+        for entry in &view.tail {
+            let bytes = read_batch(entry).map_err(failed(&wal))?;
+            let header = BatchHeader::parse(&bytes).map_err(io::Error::other).map_err(failed(&wal))?;
+            if header.next_offset() > view.log_start {
+                let begins_segment = mem::take(&mut begins_segment);
+                each(StoredBatch { header, bytes: &bytes, begins_segment, is_cleaned: false })?;
+            }
+        }
+        Ok(())
     }
 }

@@ -174,6 +174,13 @@ impl ReadOnlyStateDb {
         security::load(&self.db).map_err(|failure| self.failed(failure))
     }
 
+    /// Reads the secret from which the broker derives the salts of unknown users, if it has chosen one.
+    pub(crate) fn decoy_secret(&self) -> Result<Option<Vec<u8>>, StateError> {
+        let read =
+            self.db.query_row("SELECT value FROM meta WHERE key = 'decoy_secret'", [], |row| row.get(0));
+        read.optional().map_err(|error| self.failed(error.into()))
+    }
+
     /// Calls `show` with all groups and their parts, until it fails.
     pub(crate) fn groups<E: From<StateError>>(
         &self,

@@ -1,0 +1,275 @@
+//! `ottla cluster import`: copies the data directory of a stopped broker into an empty cluster.
+//!
+//! An open transaction ends as after its time-out: it is aborted, and its producer gets a new epoch. A transaction that was
+//! decided gets its missing markers.
+
+use std::{
+    collections::{HashMap, HashSet},
+    error::Error,
+    io::{self, Write},
+    path::Path,
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_records::{LogId, Marker, Outcome, ProducerInstance, TimestampMs};
+use ottla_storage::{
+    Clock, GroupChange, GroupStore, NewTopic, OffsetStore, SecurityChange, SecurityRows, SecurityStore,
+    SettingStore, SettingsOwner, SystemClock, SystemRandom, TopicRow, TopicStore, TransactionChange,
+    TransactionRow, TransactionStore,
+};
+use ottla_storage_cluster::{Identity, Import, ImportedLog};
+use ottla_storage_local::offline::StoredData;
+use tokio::runtime::Handle;
+
+use crate::{config::Config, serve::ServeError};
+
+/// The exit code if the directory or the cluster cannot be used, as for a broker.
+const UNUSABLE: u8 = 4;
+/// The time between two lines about a long topic.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// How many rows one change of the database has.
+const ROWS_AT_ONCE: usize = 1000;
+
+type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
+
+/// Imports the directory, and prints a line for each topic.
+pub(super) fn run(config: &Config, dir: &Path) -> Result<ExitCode, ServeError> {
+    let (database, bucket) = (super::database(config, Some(Import::NODE_ID))?, super::bucket(config)?);
+    let (runtime, clock) = (super::start_thread().map_err(ServeError::System)?, SystemClock::new());
+    let (random, now) = (SystemRandom::open().map_err(ServeError::System)?, clock.wall());
+    let copy = || -> Result {
+        let source = &StoredData::open(dir)?;
+        let import = runtime.block_on(Import::begin(database, Arc::new(bucket), &random, now))?;
+        let (decided, aborted, bytes, reported_at) = Default::default();
+        let copy = Copier { source, import, runtime, clock, now, decided, aborted, bytes, reported_at };
+        Ok(copy.run().map_err(|error| {
+            format!(
+                "{error}. The import is incomplete, and brokers refuse the cluster until you run it again"
+            )
+        })?)
+    };
+    Ok(copy().map_or_else(
+        |error| {
+            eprintln!("ottla: {error}");
+            ExitCode::from(UNUSABLE)
+        },
+        |()| ExitCode::SUCCESS,
+    ))
+}
+
+/// Reads on the calling thread, while the runtime's thread uploads.
+struct Copier<'a> {
+    source: &'a StoredData,
+    import: Import,
+    runtime: Handle,
+    clock: SystemClock,
+    now: TimestampMs,
+    /// The marker of each transactional id's last decision, by the producer that wrote the transaction.
+    decided: HashMap<(i64, i16), Marker>,
+    /// The producers whose transactions this import has aborted in a log.
+    aborted: HashSet<(i64, i16)>,
+    /// The length of the batches so far.
+    bytes: u64,
+    reported_at: Duration,
+}
+
+impl Copier<'_> {
+    fn run(mut self) -> Result {
+        let source = self.source;
+        source.transactions(|row| -> Result {
+            if let Some(outcome) = row.outcome {
+                let marker = Marker { producer: row.previous.map_or(row.producer, raised), outcome };
+                self.decided.insert(key(row.previous.unwrap_or(row.producer)), marker);
+            }
+            Ok(())
+        })?;
+        for (done, topic) in source.topics.iter().enumerate() {
+            let before = self.bytes;
+            self.copy_topic(topic)?;
+            let (name, partitions, bytes) = (&topic.name, topic.logs.len(), self.bytes - before);
+            say(&format!(
+                "[{}/{}] {name}: {}, {bytes} bytes",
+                done + 1,
+                source.topics.len(),
+                counted(partitions, "partition")
+            ));
+            if topic.settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+                say(&format!("note: a cluster does not compact {name} any further"));
+            }
+        }
+        let groups = self.copy_groups()?;
+        let next_producer_id = self.copy_transactions()?;
+        self.copy_settings_and_security()?;
+        let (cluster_id, decoy_secret) = (source.cluster_id.clone(), source.decoy_secret()?);
+        let identity = Identity { cluster_id, decoy_secret, next_producer_id, epoch: source.epoch };
+        self.runtime.block_on(self.import.finish(identity))?;
+        say(
+            "note: the broker's configuration is not in its directory. Give the brokers the same settings, above all for retention",
+        );
+        say(&format!(
+            "imported {} with {} bytes, {}, {} and {}",
+            counted(source.topics.len(), "topic"),
+            self.bytes,
+            counted(groups, "group"),
+            counted(source.security.users.len(), "password"),
+            counted(source.security.acls.len(), "ACL"),
+        ));
+        Ok(())
+    }
+
+    fn copy_topic(&mut self, topic: &TopicRow) -> Result {
+        let TopicRow { id, name, settings, logs, .. } = topic.clone();
+        let new = NewTopic { id, name, partitions: logs.len() as u32, settings };
+        let created = self.runtime.block_on(self.import.stores().create(new))?;
+        for (index, (from, to)) in logs.into_iter().zip(created.logs).enumerate() {
+            self.copy_log(&format!("{}-{index}", topic.name), from, to)?;
+        }
+        Ok(())
+    }
+
+    fn copy_log(&mut self, partition: &str, from: LogId, to: LogId) -> Result {
+        let source = self.source;
+        let (start, producers) = (source.log_start(from), source.producers(from, self.now));
+        let mut log = ImportedLog::new(to, start, source.epochs(from), producers);
+        source.read_log(from, |batch| -> Result {
+            if batch.begins_segment {
+                log.roll();
+            }
+            self.runtime.block_on(self.import.append(
+                &mut log,
+                &batch.header,
+                batch.bytes,
+                batch.is_cleaned,
+            ))?;
+            self.bytes += batch.bytes.len() as u64;
+            if self.clock.monotonic() >= self.reported_at + PROGRESS_INTERVAL {
+                self.reported_at = self.clock.monotonic();
+                say(&format!(
+                    "{partition}: at offset {}; {} MiB in all",
+                    batch.header.base_offset,
+                    self.bytes >> 20
+                ));
+            }
+            Ok(())
+        })?;
+        for producer in log.open_transactions() {
+            let marker = self.decided.get(&key(producer)).copied().unwrap_or_else(|| {
+                self.aborted.insert(key(producer));
+                Marker { producer: raised(producer), outcome: Outcome::Abort }
+            });
+            self.runtime.block_on(self.import.end_transaction(&mut log, marker))?;
+            let what = match marker.outcome {
+                Outcome::Commit => "completed the commit",
+                Outcome::Abort => "aborted the open transaction",
+            };
+            say(&format!("note: {partition}: {what} of producer {}", producer.id));
+        }
+        Ok(self.runtime.block_on(self.import.end_log(log))?)
+    }
+
+    /// Returns the number of groups.
+    fn copy_groups(&mut self) -> Result<usize> {
+        let (source, mut count) = (self.source, 0);
+        let topics: HashSet<_> = source.topics.iter().map(|topic| topic.id).collect();
+        source.groups(|id, group, mut offsets| -> Result {
+            count += 1;
+            if let Some(group) = group {
+                let bytes =
+                    group.row.state.len() + group.members.iter().map(|it| it.state.len()).sum::<usize>();
+                let members = GroupChange::ReplaceMembers { group: id.into(), members: group.members };
+                let stored =
+                    self.import.stores().change_groups(vec![GroupChange::PutGroup(group.row), members]);
+                self.runtime.block_on(self.import.queue(bytes, stored))?;
+            }
+            offsets.retain(|row| topics.contains(&row.key.topic));
+            for rows in offsets.chunks(ROWS_AT_ONCE) {
+                let bytes = size_of_val(rows) + rows.iter().map(|row| row.metadata.len()).sum::<usize>();
+                let stored = self.import.stores().commit_offsets(id, rows.to_vec());
+                self.runtime.block_on(self.import.queue(bytes, stored))?;
+            }
+            Ok(())
+        })?;
+        Ok(count)
+    }
+
+    /// Returns the first unused producer id.
+    fn copy_transactions(&mut self) -> Result<i64> {
+        let source = self.source;
+        let mut next_producer_id = source.next_producer_id;
+        source.transactions(|row| -> Result {
+            let mut row = row.clone();
+            // A young transaction may be known only from its records.
+            if (row.started_at.is_some() && row.outcome.is_none())
+                || self.aborted.contains(&key(row.producer))
+            {
+                say(&format!("note: aborted the open transaction of {:?}", row.id));
+                row = aborted(row, &mut next_producer_id, self.now);
+            }
+            let (bytes, change) =
+                (row.id.len(), TransactionChange { row, partitions: Vec::new(), offsets: None });
+            let stored = self.import.stores().change_transaction(change);
+            Ok(self.runtime.block_on(self.import.queue(bytes, stored))?)
+        })?;
+        Ok(next_producer_id)
+    }
+
+    fn copy_settings_and_security(&self) -> Result {
+        let (stores, mut settings) = (self.import.stores(), self.source.settings.clone());
+        // They applied to all partitions. Otherwise, a partition's retention would depend on its leader.
+        if let Some(own) = settings.remove(&SettingsOwner::ThisBroker) {
+            let names = Vec::from_iter(own.keys().map(String::as_str)).join(", ");
+            say(&format!("note: these settings of the broker now apply to all brokers: {names}"));
+            settings.entry(SettingsOwner::AllBrokers).or_default().extend(own);
+        }
+        for (owner, settings) in settings {
+            self.runtime.block_on(stores.replace_settings(owner, settings))?;
+        }
+        let SecurityRows { users, acls, quotas } = self.source.security.clone();
+        let mut changes = (users.into_iter().map(SecurityChange::SetUser))
+            .chain(acls.into_iter().map(SecurityChange::AddAcl))
+            .chain(quotas.into_iter().map(SecurityChange::SetQuota))
+            .peekable();
+        while changes.peek().is_some() {
+            self.runtime.block_on(stores.change_security(changes.by_ref().take(ROWS_AT_ONCE).collect()))?;
+        }
+        Ok(())
+    }
+}
+
+/// The row after a time-out. With its old epoch, the producer could commit the rest of the transaction.
+fn aborted(row: TransactionRow, next_producer_id: &mut i64, now: TimestampMs) -> TransactionRow {
+    let mut producer = raised(row.producer);
+    // The last epoch is only for markers.
+    if producer.epoch.0 == i16::MAX {
+        producer = ProducerInstance::new(*next_producer_id, 0);
+        *next_producer_id += 1;
+    }
+    TransactionRow {
+        producer,
+        previous: Some(row.producer),
+        is_previous_fenced: false,
+        started_at: row.started_at.filter(|_| row.outcome.is_none()).or(Some(now)),
+        outcome: Some(Outcome::Abort),
+        updated_at: now,
+        ..row
+    }
+}
+
+fn raised(producer: ProducerInstance) -> ProducerInstance {
+    ProducerInstance::new(producer.id.0, producer.epoch.0.saturating_add(1))
+}
+
+fn key(producer: ProducerInstance) -> (i64, i16) {
+    (producer.id.0, producer.epoch.0)
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Prints a line. A closed pipe must not interrupt the work.
+fn say(line: &str) {
+    let _ = writeln!(io::stdout(), "{line}");
+}

@@ -1,0 +1,98 @@
+//! The first and the last change of an import. In between, the fact `import` makes a trigger refuse brokers.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_storage::StateStoreError;
+use tokio::time::timeout;
+
+use super::{
+    Postgres,
+    connection::{bytea, sql},
+    session::{Session, too_slow},
+};
+use crate::{
+    import::{Identity, Import, ImportError},
+    meta::{Lost, Meta},
+    objects::LifeId,
+};
+
+/// The time for the first change. It may have to delete millions of rows.
+const BEGIN_MAX: Duration = Duration::from_secs(600);
+/// The error code of a refusal.
+const REFUSED: &str = "OT002";
+
+impl Postgres {
+    /// Makes this life the only one, if the cluster is empty or has an interrupted import. The stores then use it.
+    pub(crate) async fn begin_import(&self, life: LifeId) -> Result<Arc<dyn Meta>, ImportError> {
+        let session = Session::open(self.0.clone(), life).await?;
+        let (me, node) = (life.0, Import::NODE_ID);
+        // The lock makes a joining broker wait until it can see the fact. A life without connections is over.
+        let begin = format!(
+            "DO $$ DECLARE other int; content text; BEGIN
+                 LOCK TABLE broker IN SHARE ROW EXCLUSIVE MODE;
+                 SELECT node INTO other FROM broker WHERE NOT pg_try_advisory_xact_lock(life) LIMIT 1;
+                 IF other = {node} THEN
+                     RAISE 'another import into this cluster is running' USING ERRCODE = '{REFUSED}';
+                 ELSIF other IS NOT NULL THEN
+                     RAISE 'broker % of this cluster is running: stop all brokers first', other USING ERRCODE = '{REFUSED}';
+                 END IF;
+                 IF NOT EXISTS (SELECT FROM fact WHERE name = 'import') THEN
+                     content = CASE
+                         WHEN EXISTS (SELECT FROM topic WHERE deleted_at IS NULL) THEN 'topics'
+                         WHEN EXISTS (SELECT FROM consumer_group) OR EXISTS (SELECT FROM group_offset) THEN 'groups'
+                         WHEN EXISTS (SELECT FROM txn) THEN 'transactional ids'
+                         WHEN EXISTS (SELECT FROM account) THEN 'users'
+                         WHEN EXISTS (SELECT FROM acl) THEN 'ACLs'
+                         WHEN EXISTS (SELECT FROM quota) THEN 'quotas'
+                         WHEN EXISTS (SELECT FROM setting) THEN 'settings' END;
+                     IF content IS NOT NULL THEN
+                         RAISE 'this cluster is not empty: it has %. Use a new database and a new prefix', content
+                         USING ERRCODE = '{REFUSED}';
+                     END IF;
+                     INSERT INTO fact VALUES ('import', '');
+                 END IF;
+                 DELETE FROM segment USING log WHERE segment.log = log.id;
+                 DELETE FROM log; DELETE FROM topic; DELETE FROM consumer_group; DELETE FROM group_offset; DELETE FROM txn;
+                 DELETE FROM account; DELETE FROM acl; DELETE FROM quota; DELETE FROM setting; DELETE FROM broker;
+                 UPDATE life SET ended_at = now() WHERE ended_at IS NULL;
+                 INSERT INTO life (life) VALUES ({me});
+                 INSERT INTO broker (life, node, listeners, hosts, ports, condition)
+                 VALUES ({me}, {node}, '{{}}', '{{}}', '{{}}', 'stopping');
+             END $$"
+        );
+        let begun = timeout(BEGIN_MAX, session.commits.client.batch_execute(&begin)).await;
+        begun.map_err(|_| too_slow(BEGIN_MAX))?.map_err(|error| match error.as_db_error() {
+            Some(refusal) if refusal.code().code() == REFUSED => {
+                ImportError::Refused(refusal.message().into())
+            }
+            _ => Lost::from(error).into(),
+        })?;
+        *self.0.session.lock() = Arc::downgrade(&session);
+        Ok(session)
+    }
+
+    /// Stores the identity, ends the life, and admits brokers.
+    pub(crate) async fn finish_import(
+        &self,
+        life: LifeId,
+        identity: Identity,
+    ) -> Result<(), StateStoreError> {
+        let Identity { cluster_id, decoy_secret, next_producer_id, epoch } = identity;
+        self.change(vec![
+            // A broker that has run on the empty cluster has chosen its own.
+            sql!("DELETE FROM fact WHERE name IN ('import', 'cluster_id', 'decoy_secret')"),
+            sql!(
+                "INSERT INTO fact SELECT * FROM (VALUES ('cluster_id', $1::bytea), ('decoy_secret', $2::bytea)) new(name, value)
+                 WHERE value IS NOT NULL",
+                cluster_id.as_deref().map(bytea),
+                decoy_secret,
+            ),
+            sql!("UPDATE counter SET value = greatest(value, $1) WHERE name = 'producer_ids'", next_producer_id),
+            // The first claim of a shard adds one.
+            sql!("UPDATE shard SET epoch = greatest(epoch, $1)", epoch.0),
+            sql!("DELETE FROM broker WHERE life = $1", life.0),
+            sql!("UPDATE life SET ended_at = now() WHERE life = $1", life.0),
+        ])
+        .await
+    }
+}
