@@ -62,8 +62,29 @@ impl Block {
 #[derive(Debug)]
 pub(crate) struct Cache {
     blocks: Mutex<Blocks>,
+    segments: Mutex<Segments>,
+}
+
+/// The cache never has a segment that compaction has replaced. A search may already have missed its aborted transactions.
+#[derive(Debug, Default)]
+struct Segments {
     /// The segment that each log has read last.
-    segments: Mutex<HashMap<LogId, Arc<Segment>>>,
+    by_log: HashMap<LogId, Arc<Segment>>,
+    /// The log whose segments are being replaced.
+    swapping: Option<LogId>,
+    /// Rises when rows that were read earlier may have been replaced.
+    generation: u64,
+}
+
+/// While this exists, the cache has no segment of a log.
+pub(crate) struct Swap<'a>(&'a Cache);
+
+impl Drop for Swap<'_> {
+    fn drop(&mut self) {
+        let mut segments = self.0.segments.lock();
+        segments.swapping = None;
+        segments.generation += 1;
+    }
 }
 
 #[derive(Debug, Default)]
@@ -146,23 +167,50 @@ impl Cache {
 
     /// The log's last segment, if it has this offset.
     pub(crate) fn segment(&self, log: LogId, offset: Offset) -> Option<Arc<Segment>> {
-        self.segments.lock().get(&log).filter(|it| (it.row.base..it.row.end).contains(&offset)).cloned()
+        self.segments
+            .lock()
+            .by_log
+            .get(&log)
+            .filter(|it| (it.row.base..it.row.end).contains(&offset))
+            .cloned()
     }
 
-    pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
+    pub(crate) fn generation(&self) -> u64 {
+        self.segments.lock().generation
+    }
+
+    /// Keeps a segment, unless it may have been replaced. `generation` is from before its row was read.
+    pub(crate) fn add_segment(&self, segment: Arc<Segment>, generation: u64) {
         let mut segments = self.segments.lock();
-        if segments.len() >= SEGMENTS_MAX {
-            segments.clear();
+        if segments.generation != generation || segments.swapping == Some(segment.row.log) {
+            return;
         }
-        segments.insert(segment.row.log, segment);
+        if segments.by_log.len() >= SEGMENTS_MAX {
+            segments.by_log.clear();
+        }
+        segments.by_log.insert(segment.row.log, segment);
+    }
+
+    /// Announces that segments of a log are replaced. Only one swap runs at a time.
+    pub(crate) fn begin_swap(&self, log: LogId) -> Swap<'_> {
+        let mut segments = self.segments.lock();
+        segments.swapping = Some(log);
+        segments.by_log.remove(&log);
+        Swap(self)
+    }
+
+    pub(crate) fn is_swapping(&self, log: LogId) -> bool {
+        self.segments.lock().swapping == Some(log)
     }
 
     pub(crate) fn forget_segment(&self, log: LogId) {
-        self.segments.lock().remove(&log);
+        self.segments.lock().by_log.remove(&log);
     }
 
     pub(crate) fn forget_segments(&self) {
-        self.segments.lock().clear();
+        let mut segments = self.segments.lock();
+        segments.by_log.clear();
+        segments.generation += 1;
     }
 }
 

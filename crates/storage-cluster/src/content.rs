@@ -44,6 +44,10 @@ pub(crate) struct Content {
     pub(crate) end: Offset,
     pub(crate) next: Offset,
     pub(crate) segment_bytes: u64,
+    /// The number of the change that has reported `segment_bytes`. Answers may be handled out of order.
+    pub(crate) measured_by: u64,
+    /// Compaction waits for segments up to this offset.
+    pub(crate) wanted_cut: Offset,
     /// The runs between `cut` and `end`, in order. The first one may begin before `start`.
     pub(crate) runs: VecDeque<Placed>,
     pub(crate) run_bytes: u64,
@@ -70,6 +74,8 @@ impl Content {
             end: Offset::ZERO,
             next: Offset::ZERO,
             segment_bytes: 0,
+            measured_by: 0,
+            wanted_cut: Offset::ZERO,
             runs: VecDeque::new(),
             run_bytes: 0,
             epochs: Vec::new(),
@@ -88,6 +94,11 @@ impl Content {
             last_stable: self.open.first().unwrap_or(self.end).max(self.start),
             leader_epoch: self.epochs.last().map_or(LeaderEpoch::NONE, |(epoch, _)| *epoch),
         }
+    }
+
+    /// Whether compaction waits for a segment.
+    pub(crate) fn awaits_cut(&self) -> bool {
+        self.cut.max(self.start) < self.wanted_cut
     }
 
     /// The runs that end after this offset.

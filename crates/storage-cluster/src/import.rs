@@ -234,6 +234,9 @@ impl Import {
             max_time: directory.runs.iter().map(|(_, run)| run.max_time).max().unwrap_or(TimestampMs::NONE),
             written_at: self.now,
             has_aborted: !directory.aborted.is_empty(),
+            oldest_at: self.now,
+            clean_end: None,
+            horizon: None,
         };
         let (meta, bucket) = (self.meta.clone(), self.bucket.clone());
         self.spawn(batches.len(), async move {
@@ -241,7 +244,7 @@ impl Import {
             let pieces = vec![batches, encoded, tail];
             let put = || bucket.objects.put(&key, pieces.clone());
             bucket.call(ATTEMPTS, put).await.map_err(JoinError::from)?;
-            meta.change(Change { segment: Some(row), ..Change::default() }).await?;
+            meta.change(Change { segments: vec![row], ..Change::default() }).await?;
             Ok(())
         })
         .await

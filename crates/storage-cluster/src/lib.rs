@@ -10,7 +10,7 @@
 //! | `membership` | lives, beats, fencing, and the movement of shards |
 //! | `write` | from an append to its acknowledgement; the markers of transactions |
 //! | `log` | reads and searches |
-//! | `upkeep` | merging, retention, and the deletion of objects |
+//! | `upkeep` | merging, compaction, retention, and the deletion of objects |
 //! | [`format`](mod@format) | the bytes of objects and of a log's state |
 //! | `import` | [`Import`]: fills an empty cluster with existing logs |
 //! | `check` | [`check`](check()): compares the rows with the bucket |

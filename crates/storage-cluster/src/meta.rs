@@ -179,10 +179,16 @@ pub struct SegmentRow {
     pub directory_len: u32,
     /// Its greatest timestamp, or -1.
     pub max_time: TimestampMs,
-    /// When it was written.
+    /// When it was written. Compaction keeps the time of the segments that it replaces.
     pub written_at: TimestampMs,
     /// Whether it has the marker of an aborted transaction.
     pub has_aborted: bool,
+    /// When its oldest batch was written, or earlier.
+    pub oldest_at: TimestampMs,
+    /// Set if compaction wrote it. Its records before this offset have removed the earlier ones with their keys.
+    pub clean_end: Option<Offset>,
+    /// When the first of its tombstones or markers may go.
+    pub horizon: Option<TimestampMs>,
 }
 
 /// Selects segments of a log.
@@ -229,8 +235,8 @@ pub struct Change {
     pub logs: Vec<LogRow>,
     /// A new merged object.
     pub object: Option<ObjectRow>,
-    /// A new segment of one of the `logs`. It replaces those that end within it.
-    pub segment: Option<SegmentRow>,
+    /// New segments of the `logs`. Each replaces those that end within it.
+    pub segments: Vec<SegmentRow>,
 }
 
 /// A marker that the leader of its log must write.

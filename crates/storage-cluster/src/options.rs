@@ -18,7 +18,7 @@ pub struct World {
     pub objects: Arc<dyn Objects>,
     /// The wall clock. Waits use tokio's clock.
     pub clock: Arc<dyn Clock>,
-    /// Chooses the numbers of lives.
+    /// Chooses the numbers of lives, and the keys of hashes.
     pub random: Arc<dyn Random>,
     /// Starts a task. All I/O runs in such tasks.
     pub spawn: Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>,
@@ -69,13 +69,14 @@ impl Options {
     }
 
     /// The limits that follow from the memory. It has three equal parts: for batches until they are acknowledged, for
-    /// merging, and for reading. The index of runs and the producers take their memory from the cache.
+    /// merging and compaction, and for reading. The index of runs and the producers take their memory from the cache.
     pub(crate) fn limits(&self) -> Limits {
         let third = self.memory_bytes / 3;
         let merged = self.segment_bytes.min(third);
         Limits {
             pending: third,
             upload: (third / 4).min(8 * MIB),
+            merging: third,
             merged,
             merges: (third / merged).clamp(1, 8),
             loading: third / 4,
@@ -95,6 +96,8 @@ pub(crate) struct Limits {
     pub(crate) pending: usize,
     /// An object is uploaded when it has this size.
     pub(crate) upload: usize,
+    /// For merging and compaction together.
+    pub(crate) merging: usize,
     /// The size of a segment, or of another merged object.
     pub(crate) merged: usize,
     /// How many merged objects are made at a time.

@@ -11,7 +11,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
-    AppendError, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers, SHARDS, Shard, Tenure,
+    AppendError, Budget, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers, SHARDS, Shard,
+    Tenure,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -26,6 +27,7 @@ use crate::{
     meta::{Meta, ObjectRow, Roster, ShardSet},
     objects::{LifeId, ObjectId},
     options::{Limits, Options, World},
+    upkeep::Cleaning,
     write::{Intake, Outbox},
 };
 
@@ -36,6 +38,9 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) bucket: Bucket,
     pub(crate) cache: Cache,
+    /// The memory that merges and compaction share.
+    pub(crate) merging: Budget,
+    pub(crate) cleaning: Cleaning,
     pub(crate) state: Mutex<StorageState>,
     pub(crate) view: watch::Sender<Arc<ClusterView>>,
     /// Signals that pending batches have ended, that runs were merged, or that a beat has succeeded.
@@ -138,6 +143,8 @@ pub(crate) struct StorageState {
     pub(crate) objects: BTreeMap<ObjectId, Stored>,
     /// The number of runs in all logs.
     pub(crate) runs: usize,
+    /// How many changes of logs have begun.
+    pub(crate) changes: u64,
     /// The producers, including their pending batches.
     pub(crate) producers: Producers,
     pub(crate) producer_expiration: Duration,
@@ -159,6 +166,7 @@ impl Shared {
             logs: BTreeMap::new(),
             objects: BTreeMap::new(),
             runs: 0,
+            changes: 0,
             producers: Producers::new(limits.producers),
             producer_expiration: Duration::from_secs(24 * 3600),
             forgotten_producers: 0,
@@ -170,6 +178,8 @@ impl Shared {
         Self {
             bucket: Bucket::new(world.objects.clone(), limits.loading),
             cache: Cache::new(limits.cache),
+            merging: Budget::new(limits.merging),
+            cleaning: Cleaning::default(),
             state: Mutex::new(state),
             view: watch::Sender::default(),
             progress: Notify::new(),

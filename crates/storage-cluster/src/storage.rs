@@ -203,16 +203,17 @@ impl<T: StateStores> Storage for ClusterStorage<T> {
     }
 
     fn metrics(&self) -> StorageMetrics {
+        let cleaning = self.shared.cleaning.metrics();
         let (cached, state) = (self.shared.cache.bytes(), self.shared.state.lock());
         StorageMetrics {
             memory: StorageMemory {
                 records: state.intake.pending_bytes + cached + state.runs * RUN_BYTES,
                 producers: state.producers.len() * PRODUCER_BYTES / 2,
-                ..StorageMemory::default()
+                ..cleaning.memory
             },
             wal_commits: state.commit_times.clone(),
             forgotten_producers: state.forgotten_producers,
-            ..StorageMetrics::default()
+            ..cleaning
         }
     }
 
@@ -258,8 +259,9 @@ impl<T: StateStores> Storage for ClusterStorage<T> {
         self.shared.state.lock().producer_expiration = age;
     }
 
-    /// Logs are not compacted in a cluster.
-    fn set_cleaner_pace(&self, _pace: CleanerPace) {}
+    fn set_cleaner_pace(&self, pace: CleanerPace) {
+        self.shared.cleaning.set_pace(pace);
+    }
 
     fn delete_records(
         &self,

@@ -196,7 +196,7 @@ impl Tables {
         objects.into_iter().for_each(|row| self.add_object(row));
     }
 
-    pub(crate) fn change(&mut self, Change { logs, object, segment }: Change) -> Vec<(LogId, u64)> {
+    pub(crate) fn change(&mut self, Change { logs, object, segments }: Change) -> Vec<(LogId, u64)> {
         for new in &logs {
             let Some((_, row)) = self.logs.get_mut(&new.id) else { continue };
             (row.start, row.cut) = (row.start.max(new.start), row.cut.max(new.cut));
@@ -205,7 +205,7 @@ impl Tables {
             }
         }
         object.into_iter().for_each(|row| self.add_object(row));
-        if let Some(segment) = segment {
+        for segment in segments {
             self.delete_segments(segment.log, segment.base, segment.end);
             if let Some((_, log)) = self.logs.get_mut(&segment.log) {
                 log.segment_bytes += u64::from(segment.size);

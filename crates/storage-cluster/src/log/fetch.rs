@@ -28,6 +28,9 @@ pub(crate) enum FetchError {
     /// The bucket does not answer.
     #[error("{0}")]
     Bucket(Arc<str>),
+    /// The object is gone, and compaction has changed its batches.
+    #[error("the records were compacted while they were read")]
+    Compacted,
     /// The database does not answer.
     #[error(transparent)]
     Lost(#[from] Lost),
@@ -38,6 +41,7 @@ impl FetchError {
         match self {
             Self::Invalid(..) => ReadError::Damaged { offset, detail: self.to_string().into() },
             Self::Bucket(why) => ReadError::Failed(why),
+            Self::Compacted => ReadError::Failed(self.to_string().into()),
             Self::Lost(_) => ReadError::Moved,
         }
     }
@@ -141,11 +145,12 @@ impl Shared {
         if let Some(segment) = self.cache.segment(log, offset) {
             return Ok(Some(segment));
         }
+        let generation = self.cache.generation();
         let Some(row) = life.meta.segments(&[SegmentQuery::after(log, offset)], 1).await?.pop() else {
             return Ok(None);
         };
         let segment = Arc::new(self.open_segment(life, row).await?);
-        self.cache.add_segment(segment.clone());
+        self.cache.add_segment(segment.clone(), generation);
         Ok(Some(segment))
     }
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use ottla_records::{BatchHeader, Offset};
+use ottla_records::{BatchHeader, Batches, Offset};
 use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest};
 
 use super::{ClusterLog, fetch::FetchError};
@@ -64,7 +64,7 @@ impl ClusterLog {
                 _ => break,
             }
         }
-        Ok(Some(collector.finish()))
+        Ok(Some(collector.finish()).filter(|read| after_empty(read).is_none()))
     }
 
     /// Whether a read would need a download that has not begun.
@@ -78,6 +78,18 @@ impl ClusterLog {
 
     /// Reads from wherever the batches are.
     pub(super) async fn read_stored(&self, request: ReadRequest) -> Result<Read, ReadError> {
+        let mut read = self.read_one_place(request).await?;
+        // A read ends with its segment, and some consumers fail on a response that has batches but no records.
+        while let Some(offset) = after_empty(&read) {
+            match self.read_one_place(ReadRequest { offset, ..request }).await {
+                Ok(later) if !later.pieces.is_empty() => read = later,
+                _ => break,
+            }
+        }
+        Ok(read)
+    }
+
+    async fn read_one_place(&self, request: ReadRequest) -> Result<Read, ReadError> {
         match self.try_read(request).await {
             // A merge or retention may have removed an object after the run was located.
             Err(ReadError::Damaged { .. }) => {
@@ -167,18 +179,23 @@ impl ClusterLog {
     /// Gets a run that may have been merged since it was located. The bucket keeps replaced objects for a while, but the
     /// database does not.
     pub(super) async fn fetch_moved(&self, life: &Life, placed: &Placed) -> Result<Bytes, FetchError> {
-        let error = match self.shared.fetch_run(life, placed, 0).await {
+        let mut error = match self.shared.fetch_run(life, placed, 0).await {
             Err(error @ FetchError::Invalid(..)) => error,
             result => return result,
         };
         let base = placed.run.base;
         let merged = match self.look(|it| (base >= it.cut).then(|| it.runs_after(base).next().copied())) {
             Ok(Some(merged)) => merged,
-            Ok(None) => self
-                .shared
-                .segment_after(life, self.id(), base)
-                .await?
-                .and_then(|it| it.runs_after(base).next()),
+            Ok(None) => {
+                let segment = self.shared.segment_after(life, self.id(), base).await?;
+                if segment
+                    .as_ref()
+                    .is_some_and(|it| it.row.clean_end.is_some() && it.row.object != placed.object)
+                {
+                    error = FetchError::Compacted;
+                }
+                segment.and_then(|it| it.runs_after(base).next())
+            }
             Err(_) => None,
         };
         let bytes = self.shared.fetch_run(life, &merged.ok_or_else(|| error.clone())?, 0).await?;
@@ -219,6 +236,18 @@ impl ClusterLog {
             Ok(Located { bounds, end, place })
         })?
     }
+}
+
+/// The offset after a read that has only batches without records, if the log goes on.
+fn after_empty(read: &Read) -> Option<Offset> {
+    let mut next = None;
+    for piece in read.pieces.iter().filter(|_| read.more) {
+        let ReadPiece::Memory(bytes) = piece else { return None };
+        for batch in Batches::new(bytes.clone()) {
+            next = Some(batch.ok().filter(|batch| batch.header().record_count == 0)?.header().next_offset());
+        }
+    }
+    next
 }
 
 fn missing(offset: Offset) -> ReadError {

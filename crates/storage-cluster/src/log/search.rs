@@ -2,6 +2,9 @@
 //!
 //! Each search first copies what is in memory, and then reads the segments before that. So a segment that is cut
 //! meanwhile is neither missed nor seen twice.
+//!
+//! Compaction drops the entry of an aborted transaction only after its records, and its marker in a later round. A
+//! reader searches first, and then reads segments that are at least as new. So it never gets records without their entry.
 
 use std::ops::ControlFlow;
 
@@ -51,7 +54,15 @@ impl ClusterLog {
         let (cut, recent) = self.look(|content| (content.cut, content.aborted.clone()))?;
         let mut query = SegmentQuery { with_aborted: true, ..SegmentQuery::after(self.id(), from) };
         let mut flow = ControlFlow::Continue(());
-        if let Some(segment) = self.shared.cache.segment(self.id(), from) {
+        // The read that follows needs this segment too.
+        let first =
+            self.shared.segment_after(&life, self.id(), from).await.map_err(|error| error.at(from))?;
+        if let Some(segment) = first.filter(|it| it.row.base < cut) {
+            // Otherwise the range could end in a gap, before the first batch.
+            if let Some(placed) = segment.runs_after(from).next().filter(|_| segment.row.clean_end.is_some())
+            {
+                search.reach(placed.run.next);
+            }
             flow = search.consider(segment.directory.aborted.iter().copied());
             query.after = segment.row.end;
         }

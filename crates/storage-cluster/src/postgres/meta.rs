@@ -220,7 +220,8 @@ impl Meta for Session {
     async fn segments(&self, queries: &[SegmentQuery], max: usize) -> Result<Vec<SegmentRow>, Lost> {
         // Each branch can use its own index.
         let query = sql!(
-            "SELECT s.log, base, end_offset, life, seq, size, directory_len, max_time, written_at, has_aborted
+            "SELECT s.log, base, end_offset, life, seq, size, directory_len, max_time, written_at, has_aborted,
+                    oldest_at, clean_end, horizon
              FROM unnest($1::bigint[], $2::bigint[], $3::bigint[], $4::boolean[]) WITH ORDINALITY q(log, after, time, aborted, place),
              LATERAL (
                  (SELECT * FROM segment WHERE NOT q.aborted AND log = q.log AND end_offset > q.after AND max_time >= q.time
@@ -245,6 +246,9 @@ impl Meta for Session {
             max_time: TimestampMs(row.get(7)),
             written_at: TimestampMs(row.get(8)),
             has_aborted: row.get(9),
+            oldest_at: TimestampMs(row.get(10)),
+            clean_end: row.get::<_, Option<i64>>(11).map(Offset),
+            horizon: row.get::<_, Option<i64>>(12).map(TimestampMs),
         }))
     }
 
@@ -265,7 +269,7 @@ impl Meta for Session {
         }
     }
 
-    async fn change(&self, Change { logs, object, segment }: Change) -> Result<Vec<(LogId, u64)>, Lost> {
+    async fn change(&self, Change { logs, object, segments }: Change) -> Result<Vec<(LogId, u64)>, Lost> {
         let ids = || column(&logs, |it| it.id.0.cast_signed());
         let mut statements = vec![sql!(
             "UPDATE log SET start = greatest(log.start, new.start), cut = greatest(log.cut, new.cut),
@@ -285,7 +289,7 @@ impl Meta for Session {
                         $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new";
             insert_objects(text, self.life, &[object])
         }));
-        statements.extend(segment.into_iter().flat_map(add_segment));
+        statements.extend(segments.into_iter().flat_map(add_segment));
         // With a plain join, Postgres would read all segments of these logs, or of the cluster. OFFSET prevents that.
         statements.push(sql!(
             "WITH gone AS (DELETE FROM segment WHERE ctid = ANY(ARRAY(
@@ -459,7 +463,7 @@ fn add_segment(row: SegmentRow) -> [Sql; 3] {
             size,
         ),
         sql!(
-            "INSERT INTO segment SELECT id, $2, $3, $4, $5, $6, $7, $8, $9, $10 FROM log WHERE id = $1",
+            "INSERT INTO segment SELECT id, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13 FROM log WHERE id = $1",
             log,
             row.end.0,
             row.base.0,
@@ -470,6 +474,9 @@ fn add_segment(row: SegmentRow) -> [Sql; 3] {
             row.max_time.0,
             row.written_at.0,
             row.has_aborted,
+            row.oldest_at.0,
+            row.clean_end.map(|end| end.0),
+            row.horizon.map(|time| time.0),
         ),
         bury(&[row.object]),
     ]

@@ -102,6 +102,9 @@ CREATE TABLE segment (
     max_time bigint NOT NULL,
     written_at bigint NOT NULL,
     has_aborted boolean NOT NULL,
+    oldest_at bigint NOT NULL DEFAULT 0,
+    clean_end bigint,
+    horizon bigint,
     PRIMARY KEY (log, end_offset),
     UNIQUE (life, seq)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 50000);

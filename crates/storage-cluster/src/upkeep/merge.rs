@@ -60,7 +60,9 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
             let age_max = i64::try_from(state.producer_expiration.as_millis()).unwrap_or(i64::MAX);
             state.producers.expire(shared.world.clock.wall(), age_max);
             let index_bytes = state.runs * RUN_BYTES + state.producers.len() * PRODUCER_BYTES / 2;
-            shared.cache.set_size(shared.limits.cache.saturating_sub(index_bytes));
+            shared
+                .cache
+                .set_size(shared.limits.cache.saturating_sub(index_bytes + shared.cleaning.borrowed()));
             let jobs = if shared.bucket.is_failing() { Vec::new() } else { planner.plan(shared, &state) };
             (jobs, state.runs > shared.limits.runs / 4)
         };
@@ -83,7 +85,7 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
                     damaged.insert(object);
                     damaged_at = Instant::now();
                 }
-                Err(FetchError::Bucket(_)) => {}
+                Err(FetchError::Bucket(_) | FetchError::Compacted) => {}
             }
         }
         if !has_merged {
@@ -95,6 +97,14 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
 /// Runs a job. Returns whether its object was saved.
 async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchError> {
     let (mut runs, mut logs, mut written_at) = (job.runs, Vec::<Snapshot>::new(), shared.world.clock.wall());
+    // A round of compaction can take long. So a job does not wait for its memory, and gets smaller instead.
+    let (room, mut wanted) = (shared.merging.total().saturating_sub(shared.cleaning.reserved()), 0);
+    let fits = |(_, placed): &&(LogId, Placed)| {
+        wanted += placed.run.len as usize;
+        wanted <= room
+    };
+    runs.truncate(runs.iter().take_while(fits).count().max(1));
+    let _memory = shared.merging.reserve(wanted.min(room)).await;
     let mut directory = Directory::default();
     {
         // Earlier jobs of the plan took time. Meanwhile, logs may have moved, or have dropped runs.
@@ -147,6 +157,9 @@ async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchErro
             max_time: runs.iter().map(|(_, placed)| placed.run.max_time).max().unwrap_or(TimestampMs::NONE),
             written_at: shared.world.clock.wall(),
             has_aborted: !directory.aborted.is_empty(),
+            oldest_at: written_at,
+            clean_end: None,
+            horizon: None,
         })
     } else {
         let level = first.level.saturating_add(1);

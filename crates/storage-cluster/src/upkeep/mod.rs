@@ -5,29 +5,32 @@
 //! | `plan` | which runs to merge |
 //! | `merge` | makes new objects and segments of them |
 //! | `save` | stores a change of logs, and applies it in memory |
+//! | `compact` | removes records that later ones have replaced |
 //! | `retention` | deletes old records |
 //! | `sweep` | deletes objects that no row names |
 
+mod compact;
 mod merge;
 mod plan;
 mod retention;
 mod save;
 mod sweep;
 
-use std::convert::Infallible;
+use std::{convert::Infallible, sync::Arc};
 
-pub(crate) use self::retention::delete_records;
+pub(crate) use self::{compact::Cleaning, retention::delete_records};
 use crate::{
     meta::Lost,
     shared::{Life, Shared},
 };
 
 /// Runs all upkeep until the life ends.
-pub(crate) async fn run(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+pub(crate) async fn run(shared: &Arc<Shared>, life: &Life) -> Result<Infallible, Lost> {
     tokio::select! {
         biased;
         lost = merge::keep_merging(shared, life) => lost,
         lost = retention::keep_retention(shared, life) => lost,
+        lost = compact::keep_compacting(shared, life) => lost,
         lost = sweep::keep_sweeping(shared, life) => lost,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | rule | takes | so that |
 //! |---|---|---|
-//! | cut | a log's first runs, when they are large or old | its records are in objects of their own, and not in memory's index |
+//! | cut | a log's first runs, when they are large or old, or compaction waits for them | its records are in objects of their own, and not in memory's index |
 //! | sort | the short runs of the oldest fresh objects | rows with batches leave the database, and readers need few downloads |
 //! | join | short runs of one higher level | slow logs need few entries in the index |
 
@@ -100,7 +100,7 @@ impl Planner {
                 || scene.is_older(first.object, CUT_AGE)
                 || (is_forced && content.runs.len() >= average);
             // A gap means that rows were lost. A segment would hide that.
-            if !is_due || first.run.base > content.cut.max(content.start) {
+            if !(is_due || content.awaits_cut()) || first.run.base > content.cut.max(content.start) {
                 continue;
             }
             if jobs.len() == JOBS_MAX {
@@ -108,7 +108,9 @@ impl Planner {
                 break;
             }
             let mut job = Job { is_segment: true, ..Job::default() };
-            for placed in &content.runs {
+            for placed in
+                content.runs.iter().take_while(|placed| is_due || placed.run.base < content.wanted_cut)
+            {
                 let follows = job.runs.last().is_none_or(|(_, last)| last.run.next == placed.run.base);
                 if !follows || !job.add(log, placed, size) {
                     break;

@@ -23,6 +23,8 @@ struct Limit {
     time: Option<TimestampMs>,
     /// So many bytes may go.
     excess: Option<u64>,
+    /// The length of the segments from which that follows.
+    segment_bytes: u64,
     start: Offset,
 }
 
@@ -34,6 +36,7 @@ impl Limit {
             excess: settings
                 .retention_bytes
                 .and_then(|kept| (content.segment_bytes + content.run_bytes).checked_sub(kept)),
+            segment_bytes: content.segment_bytes,
             start: content.start,
         }
     }
@@ -84,6 +87,12 @@ async fn expire(shared: &Shared, life: &Life, logs: &[LogId]) -> Result<Vec<LogI
         let state = shared.state.lock();
         for (log, mut limit) in limits {
             let Some(content) = state.logs.get(&log) else { continue };
+            // Compaction may have shrunk the segments since the excess was computed.
+            let removed = limit.segment_bytes.saturating_sub(content.segment_bytes);
+            limit.excess = limit
+                .excess
+                .and_then(|it| it.checked_sub(removed))
+                .filter(|_| !shared.cache.is_swapping(log));
             // Records without a timestamp expire by the time of their segment.
             let newest = |time: TimestampMs| (time.0 >= 0).then_some(time);
             let _ = (segments.iter().filter(|row| row.log == log))

@@ -44,10 +44,12 @@ impl Snapshot {
     }
 }
 
-/// An object that a change adds.
+/// The objects that a change adds.
 pub(super) enum Addition {
     Merged(ObjectRow, Directory),
     Segment(SegmentRow),
+    /// Segments that replace others of one log, with fewer records.
+    Cleaned(LogId, Vec<SegmentRow>),
 }
 
 /// Stores logs, and an object with some of their runs. Returns `false`, and changes nothing, if one of them has moved.
@@ -62,7 +64,7 @@ pub(super) async fn save(
     };
     shared.wait_for(|state| logs.iter().all(|log| !log.is_current(state) || is_committed(state, log))).await;
     let _staying = life.moving.read().await;
-    {
+    let number = {
         let mut state = shared.state.lock();
         if !logs.iter().all(|log| log.is_current(&state)) {
             return Ok(false);
@@ -70,11 +72,18 @@ pub(super) async fn save(
         for Snapshot { row, .. } in &logs {
             state.logs.entry(row.id).and_modify(|it| it.next_start = it.next_start.max(row.start));
         }
-    }
+        state.changes += 1;
+        state.changes
+    };
+    let mut _swap = None;
     let mut change = Change { logs: logs.iter().map(|log| log.row.clone()).collect(), ..Change::default() };
     match &addition {
         Some(Addition::Merged(row, _)) => change.object = Some(row.clone()),
-        Some(Addition::Segment(row)) => change.segment = Some(*row),
+        Some(Addition::Segment(row)) => change.segments.push(*row),
+        Some(Addition::Cleaned(log, rows)) => {
+            _swap = Some(shared.cache.begin_swap(*log));
+            change.segments.clone_from(rows);
+        }
         None => {}
     }
     let mut existing = life.meta.change(change).await?;
@@ -105,7 +114,9 @@ pub(super) async fn save(
             continue;
         };
         let Some(content) = state.logs.get_mut(&row.id) else { continue };
-        content.segment_bytes = existing[found].1;
+        if content.measured_by < number {
+            (content.segment_bytes, content.measured_by) = (existing[found].1, number);
+        }
         let dropped = content.trim(row.start, row.cut);
         state.uncount_runs(dropped);
     }

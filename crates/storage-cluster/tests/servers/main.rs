@@ -2,6 +2,7 @@
 
 mod brokers;
 mod bucket;
+mod compaction;
 mod conformance;
 mod fence;
 mod refusals;

@@ -32,11 +32,14 @@ fn segment(log: LogId, base: i64, end: i64, object: ObjectId) -> SegmentRow {
         max_time: TimestampMs(end * 10),
         written_at: TimestampMs(4),
         has_aborted: base == 10,
+        oldest_at: TimestampMs(2),
+        clean_end: (base == 0).then_some(Offset(end)),
+        horizon: (base == 0).then_some(TimestampMs(6)),
     }
 }
 
 async fn add(member: &Member, row: SegmentRow) -> Vec<(LogId, u64)> {
-    let change = Change { logs: vec![log(row.log, 0, row.end.0, "new")], object: None, segment: Some(row) };
+    let change = Change { logs: vec![log(row.log, 0, row.end.0, "new")], object: None, segments: vec![row] };
     member.meta.change(change).await.unwrap()
 }
 
@@ -168,7 +171,8 @@ async fn segments_are_added_replaced_expired_and_purged() {
     assert_eq!(meta.segments(&queries, 2).await.unwrap(), [3, 0, 1, 4, 4, 1].map(|at| rows[at]));
 
     let merged = ObjectRow { level: 1, ..member.object(6) };
-    let change = Change { logs: vec![log(a, 20, 25, "older")], object: Some(merged.clone()), segment: None };
+    let change =
+        Change { logs: vec![log(a, 20, 25, "older")], object: Some(merged.clone()), segments: Vec::new() };
     assert_eq!(meta.change(change).await.unwrap(), [(a, 10)]);
     assert_eq!(dead(&member).await, [1, 2, 3]);
     assert_eq!(meta.objects(all(), ObjectId::default()).await.unwrap(), [merged]);

@@ -193,8 +193,16 @@ pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 
 /// Appends a batch with one record, and returns its offset.
 pub async fn append(store: &Store, log: &Arc<ClusterLog>, value: &str) -> Result<i64, AppendError> {
+    append_record(store, log, &NewRecord { value: Some(value.as_bytes()), ..NewRecord::default() }).await
+}
+
+pub async fn append_record(
+    store: &Store,
+    log: &Arc<ClusterLog>,
+    record: &NewRecord<'_>,
+) -> Result<i64, AppendError> {
     let mut builder = BatchBuilder::new();
-    builder.push(&NewRecord { value: Some(value.as_bytes()), ..NewRecord::default() }).unwrap();
+    builder.push(record).unwrap();
     let bytes: Bytes = builder.build().unwrap();
     let header = BatchHeader::parse(&bytes).unwrap();
     let (appender, mut deliveries) = store.appender();

@@ -1,6 +1,7 @@
 //! The storage over a simulated database and bucket, on a paused runtime.
 
 mod broker;
+mod compaction;
 mod conformance;
 mod membership;
 mod races;

@@ -4,22 +4,18 @@
 //! |---|---|
 //! | `plan` | whether a log needs a round, and which segments it may change |
 //! | `round` | one round: maps the keys of the new records, then rewrites the segments in order |
-//! | `key_map` | the last offset of each key |
-//! | `filter` | reads and removes the records of a batch, within the memory budget |
-//! | `rules` | which records and markers stay |
 //! | `source`, `output` | read the old segments, and write a new one |
 //! | `pacer` | pauses, the limit of bytes per second, and the stop |
+//!
+//! [`CompactionRules`](ottla_storage::CompactionRules) decides which records and markers stay.
 //!
 //! An error before a [swap](crate::segment::swap) changes nothing, and the log is tried again later. So does a full disk at
 //! its commit. Any other error during a swap stops the store.
 
-mod filter;
-mod key_map;
 mod output;
 mod pacer;
 mod plan;
 mod round;
-mod rules;
 mod source;
 
 use std::{

@@ -10,16 +10,12 @@ use std::{
 };
 
 use ottla_records::{ConvertError, LeaderEpoch, Offset, RecordBatch, TimestampMs};
-use ottla_storage::{Log, LogSettings};
+use ottla_storage::{CompactionRules, KeptBatch, KeyMap, Log, LogSettings, RecordFilter};
 
 use super::{
-    Cleaner,
-    filter::Filter,
-    key_map::KeyMap,
-    millis,
+    Cleaner, millis,
     output::Output,
     plan::{Closed, Plan},
-    rules::{Kept, Rules},
     source::Source,
 };
 use crate::{
@@ -40,7 +36,7 @@ struct Rewrite<'a> {
     cleaner: &'a Cleaner,
     log: &'a Arc<LocalLog>,
     settings: LogSettings,
-    rules: Rules,
+    rules: CompactionRules,
     mapped_end: Offset,
     /// The segments that are left to do.
     segments: VecDeque<Closed>,
@@ -57,8 +53,11 @@ impl Cleaner {
         let began = self.clock.monotonic();
         let mut keys = KeyMap::new(&plan.dirty, self.map_bytes, &self.random.next_16());
         let loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
+        let arena = self.arena.clone();
         // A producer's batch was checked within the same limit.
-        let mut filter = Filter::new(self.arena.clone(), BUFFER_BYTES, self.map_bytes + 2 * BUFFER_BYTES);
+        let mut filter = RecordFilter::new(BUFFER_BYTES, self.map_bytes + 2 * BUFFER_BYTES, move |bytes| {
+            arena.loan(bytes)
+        });
         let start = plan.dirty.start;
         for closed in plan.segments.iter().filter(|it| start < it.end) {
             let base = closed.segment.base();
@@ -78,8 +77,13 @@ impl Cleaner {
         let mapped_end = keys.end();
         segments.retain(|it| it.segment.base() < mapped_end);
         let (bytes_before, mut bytes_after) = (segments.iter().map(|it| it.segment.len()).sum::<u64>(), 0);
-        let rules =
-            Rules::new(keys, filter, now, compaction.delete_retention, log.bounds().high_watermark.plus(-1));
+        let rules = CompactionRules::new(
+            keys,
+            filter,
+            now,
+            compaction.delete_retention,
+            log.bounds().high_watermark.plus(-1),
+        );
         let mut rewrite =
             Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
@@ -110,7 +114,7 @@ impl Cleaner {
         closed: &Closed,
         start: Offset,
         keys: &mut KeyMap,
-        filter: &mut Filter,
+        filter: &mut RecordFilter,
     ) -> io::Result<()> {
         let mut source = Source::open(self, log, closed)?;
         while let Some(batch) = source.next()?.filter(|batch| batch.header().base_offset < keys.end()) {
@@ -179,7 +183,7 @@ impl Rewrite<'_> {
         }) {
             let mut source = Source::open(self.cleaner, self.log, &closed)?;
             while let Some(batch) = source.next()? {
-                if let Some(Kept { batch, horizon }) =
+                if let Some(KeptBatch { batch, horizon }) =
                     self.rules.apply(&batch).map_err(|error| unreadable(&batch, &error))?
                 {
                     output.append(batch.header(), batch.bytes())?;

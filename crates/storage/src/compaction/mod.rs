@@ -1,6 +1,22 @@
-//! The settings of compaction, which keeps the last record of each key.
+//! Compaction keeps the last record of each key. These are its settings, and the parts that all storages share.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `key_map` | the last offset of each key |
+//! | `filter` | reads and removes the records of a batch, within the memory budget |
+//! | `rules` | which records and markers stay |
+
+mod filter;
+mod key_map;
+mod rules;
 
 use std::time::Duration;
+
+pub use self::{
+    filter::RecordFilter,
+    key_map::KeyMap,
+    rules::{CompactionRules, KeptBatch},
+};
 
 /// The settings of a compacted topic.
 #[derive(Clone, Copy, Debug, PartialEq)]

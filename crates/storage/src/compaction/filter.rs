@@ -1,28 +1,36 @@
 //! Reads and removes the records of batches. Few batches need much memory for that, so it is borrowed only when one does.
 
+use std::fmt;
+
 use bytes::Bytes;
 use ottla_records::{ConvertError, Record, RecordBatch, TimestampMs, convert::BatchFilter};
 
-use crate::arena::{Arena, Loan};
-
 /// A [`BatchFilter`] whose memory counts against the budget.
-pub(super) struct Filter {
+pub struct RecordFilter {
     batches: BatchFilter,
-    arena: Arena,
+    borrow: Box<dyn Fn(usize) -> Box<dyn Send> + Send>,
     usual_bytes: usize,
     bytes_max: usize,
     /// The memory beyond `usual_bytes`. It is kept, because the other batches of the log are probably alike.
-    loan: Option<Loan>,
+    loan: Option<Box<dyn Send>>,
 }
 
-impl Filter {
-    /// The caller has borrowed `usual_bytes` already.
-    pub(super) fn new(arena: Arena, usual_bytes: usize, bytes_max: usize) -> Self {
-        Self { batches: BatchFilter::new(usual_bytes), arena, usual_bytes, bytes_max, loan: None }
+impl RecordFilter {
+    /// The caller has borrowed `usual_bytes` already. `borrow` takes more bytes, until its result is dropped.
+    pub fn new<L: Send + 'static>(
+        usual_bytes: usize,
+        bytes_max: usize,
+        borrow: impl Fn(usize) -> L + Send + 'static,
+    ) -> Self {
+        let borrow = Box::new(move |bytes| Box::new(borrow(bytes)) as Box<dyn Send>);
+        Self { batches: BatchFilter::new(usual_bytes), borrow, usual_bytes, bytes_max, loan: None }
     }
 
     /// Calls `each` once with every record.
-    pub(super) fn for_each(
+    ///
+    /// # Errors
+    /// See [`BatchFilter::for_each`].
+    pub fn for_each(
         &mut self,
         batch: &RecordBatch,
         each: &mut dyn FnMut(&Record<'_>),
@@ -56,7 +64,7 @@ impl Filter {
     ) -> Result<T, ConvertError> {
         match work(&mut self.batches) {
             Err(ConvertError::Memory) if self.loan.is_none() => {
-                self.loan = Some(self.arena.loan(self.bytes_max - self.usual_bytes));
+                self.loan = Some((self.borrow)(self.bytes_max - self.usual_bytes));
                 self.batches = BatchFilter::new(self.bytes_max);
                 work(&mut self.batches)
             }
@@ -65,15 +73,22 @@ impl Filter {
     }
 }
 
+impl fmt::Debug for RecordFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RecordFilter").finish_non_exhaustive()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_records::{BatchBuilder, Compression, NewRecord, recompress};
 
     use super::*;
+    use crate::Budget;
 
     #[test]
     fn a_large_record_borrows_memory_and_no_record_is_seen_twice() {
-        let arena = Arena::new(16 << 20);
+        let budget = Budget::new(16 << 20);
         for (len, left) in [(1, 16 << 20), (2 << 20, 9 << 20)] {
             let mut builder = BatchBuilder::new();
             for value in [vec![1], vec![2; len], vec![3]] {
@@ -81,12 +96,15 @@ mod tests {
             }
             let plain = RecordBatch::parse(builder.build().unwrap()).unwrap();
             let batch = RecordBatch::parse(recompress(&plain, Compression::Lz4, 16 << 20).unwrap()).unwrap();
-            let new = || Filter::new(arena.clone(), 1 << 20, 8 << 20);
+            let new = || {
+                let budget = budget.clone();
+                RecordFilter::new(1 << 20, 8 << 20, move |bytes| budget.try_reserve(bytes))
+            };
             let (mut filter, mut seen) = (new(), Vec::new());
             filter.for_each(&batch, &mut |record| seen.push(record.offset.0)).unwrap();
-            assert_eq!((seen, arena.limit()), (vec![0, 1, 2], left));
+            assert_eq!((seen, budget.free()), (vec![0, 1, 2], left));
             drop(filter);
-            assert_eq!(arena.limit(), 16 << 20);
+            assert_eq!(budget.free(), 16 << 20);
             let kept = RecordBatch::parse(new().retain(&batch, &[false, true, true], None).unwrap()).unwrap();
             assert_eq!(kept.header().record_count, 2);
         }

@@ -3,7 +3,7 @@
 //! A key is stored as its SipHash of 128 bits. The hash has a new random key in each round. So nobody can choose a key that
 //! collides with another one, and so removes its value.
 
-use std::{hint::black_box, ops::Range};
+use std::{fmt, hint::black_box, ops::Range};
 
 use ottla_records::Offset;
 use siphasher::sip128::SipHasher13;
@@ -17,7 +17,7 @@ const LOAD: usize = 85;
 const QUEUE: usize = 64;
 
 /// The keys of the records from an offset on.
-pub(super) struct KeyMap {
+pub struct KeyMap {
     hasher: SipHasher13,
     slots: Vec<Slot>,
     /// Keys that are not yet in their slots.
@@ -35,7 +35,7 @@ pub(super) struct KeyMap {
 
 impl KeyMap {
     /// A map for these offsets that takes at most about `bytes`.
-    pub(super) fn new(offsets: &Range<Offset>, bytes: usize, secret: &[u8; 16]) -> Self {
+    pub fn new(offsets: &Range<Offset>, bytes: usize, secret: &[u8; 16]) -> Self {
         let records = u32::try_from(offsets.end.0 - offsets.start.0).unwrap_or(u32::MAX) as usize;
         let replaced = vec![0; (records / 8).min(bytes / 8) + 1];
         let slots = (2 * records).min((bytes - bytes / 8) / size_of::<Slot>()) + 2;
@@ -51,17 +51,17 @@ impl KeyMap {
     }
 
     /// The memory that it takes.
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         size_of_val(&self.slots[..]) + self.replaced.len()
     }
 
     /// The end of the mapped offsets. It moves to the first record that does not fit.
-    pub(super) fn end(&self) -> Offset {
+    pub fn end(&self) -> Offset {
         self.end
     }
 
     /// Adds the next record. It counts after [`flush`](Self::flush).
-    pub(super) fn insert(&mut self, key: &[u8], offset: Offset) {
+    pub fn insert(&mut self, key: &[u8], offset: Offset) {
         let number = u32::try_from(offset.0 - self.first.get_or_insert(offset).0 + 1).ok();
         let Some(number) = number.filter(|_| offset < self.end && self.room > 0) else {
             self.end = self.end.min(offset);
@@ -74,7 +74,7 @@ impl KeyMap {
     }
 
     /// Puts the queued keys into their slots.
-    pub(super) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         // These reads do not depend on each other, so their cache misses overlap.
         black_box(self.queue.iter().fold(0, |all, new| all ^ self.slots[self.home(new)][4]));
         for new in &self.queue {
@@ -92,7 +92,7 @@ impl KeyMap {
     }
 
     /// Whether a later mapped record has the same key.
-    pub(super) fn is_replaced(&self, key: &[u8], offset: Offset) -> bool {
+    pub fn is_replaced(&self, key: &[u8], offset: Offset) -> bool {
         let Some(first) = self.first.filter(|_| offset < self.end) else { return false };
         let number = (offset.0 - first.0 + 1).max(0);
         if number > 0 && number / 8 < self.replaced.len() as i64 {
@@ -102,7 +102,7 @@ impl KeyMap {
     }
 
     /// Whether the offset alone tells that a later record has the same key.
-    pub(super) fn is_known_replaced(&self, offset: Offset) -> bool {
+    pub fn is_known_replaced(&self, offset: Offset) -> bool {
         let number = self.first.and_then(|first| usize::try_from(offset.0 - first.0 + 1).ok()).unwrap_or(0);
         self.replaced.get(number / 8).is_some_and(|bits| bits & 1 << (number % 8) != 0)
     }
@@ -124,6 +124,12 @@ impl KeyMap {
             at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
         }
         at
+    }
+}
+
+impl fmt::Debug for KeyMap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyMap").finish_non_exhaustive()
     }
 }
 

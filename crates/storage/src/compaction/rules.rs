@@ -9,22 +9,25 @@ use std::{collections::HashSet, time::Duration};
 
 use ottla_records::{ConvertError, Offset, ProducerId, RecordBatch, TimestampMs};
 
-use super::{filter::Filter, key_map::KeyMap, millis};
+use super::{filter::RecordFilter, key_map::KeyMap};
 
 /// A marker stays at least this long. A fetch that has just listed an aborted transaction must still find its end.
 const MARKER_RETENTION: Duration = Duration::from_secs(60);
 
 /// A batch that stays.
-pub(super) struct Kept {
-    pub(super) batch: RecordBatch,
+#[derive(Debug)]
+pub struct KeptBatch {
+    /// The batch with the records that stay.
+    pub batch: RecordBatch,
     /// Its delete horizon.
-    pub(super) horizon: Option<TimestampMs>,
+    pub horizon: Option<TimestampMs>,
 }
 
 /// The rules of one round.
-pub(super) struct Rules {
+#[derive(Debug)]
+pub struct CompactionRules {
     keys: KeyMap,
-    filter: Filter,
+    filter: RecordFilter,
     /// `None` while the clock cannot be trusted. Tombstones and markers then stay.
     now: Option<TimestampMs>,
     delete_retention: Duration,
@@ -36,10 +39,11 @@ pub(super) struct Rules {
     kept: Vec<bool>,
 }
 
-impl Rules {
-    pub(super) fn new(
+impl CompactionRules {
+    /// `now` is `None` if the clock cannot be trusted. `last` is the last offset of the log.
+    pub fn new(
         keys: KeyMap,
-        filter: Filter,
+        filter: RecordFilter,
         now: Option<TimestampMs>,
         delete_retention: Duration,
         last: Offset,
@@ -48,7 +52,10 @@ impl Rules {
     }
 
     /// What stays of a batch that is not aborted.
-    pub(super) fn apply(&mut self, batch: &RecordBatch) -> Result<Option<Kept>, ConvertError> {
+    ///
+    /// # Errors
+    /// If its records cannot be read or compressed.
+    pub fn apply(&mut self, batch: &RecordBatch) -> Result<Option<KeptBatch>, ConvertError> {
         let header = batch.header();
         let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
         // A mirrored batch can bring a horizon, although the earlier values of its keys are still here.
@@ -68,17 +75,16 @@ impl Rules {
         if header.is_transactional() && !header.is_control() {
             self.with_records.insert(header.producer_id);
         }
-        let new_horizon = self
-            .now
-            .zip(retention)
-            .filter(|_| horizon.is_none() && is_mapped)
-            .map(|(now, retention)| TimestampMs(now.0.saturating_add(millis(retention))));
+        let new_horizon =
+            self.now.zip(retention).filter(|_| horizon.is_none() && is_mapped).map(|(now, retention)| {
+                TimestampMs(now.0.saturating_add(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX)))
+            });
         let batch = if new_horizon.is_some() || self.kept.contains(&false) {
             RecordBatch::parse(self.filter.retain(batch, &self.kept, new_horizon)?)?
         } else {
             batch.clone()
         };
-        Ok(Some(Kept { batch, horizon: retention.and(horizon.or(new_horizon)).filter(|_| !is_expired) }))
+        Ok(Some(KeptBatch { batch, horizon: retention.and(horizon.or(new_horizon)).filter(|_| !is_expired) }))
     }
 
     /// Fills `kept`. Returns whether a tombstone stays.
@@ -106,20 +112,19 @@ mod tests {
     use ottla_records::{BatchBuilder, NewRecord};
 
     use super::*;
-    use crate::arena::Arena;
 
     #[test]
     fn a_mirrored_tombstone_stays_until_its_key_is_mapped() {
         let mut builder = BatchBuilder::new().base_offset(Offset(5));
         builder.push(&NewRecord { key: Some(b"k"), ..NewRecord::default() }).unwrap();
         let (batch, filter) = (RecordBatch::parse(builder.build().unwrap()).unwrap(), || {
-            Filter::new(Arena::new(1 << 20), 1 << 20, 1 << 20)
+            RecordFilter::new(1 << 20, 1 << 20, drop)
         });
         let expired =
             RecordBatch::parse(filter().retain(&batch, &[true], Some(TimestampMs(1))).unwrap()).unwrap();
         let stays = [5, 6].map(|end| {
             let keys = KeyMap::new(&(Offset(0)..Offset(end)), 1000, &[0; 16]);
-            Rules::new(keys, filter(), Some(TimestampMs(2)), Duration::ZERO, Offset(9))
+            CompactionRules::new(keys, filter(), Some(TimestampMs(2)), Duration::ZERO, Offset(9))
                 .apply(&expired)
                 .unwrap()
                 .is_some()

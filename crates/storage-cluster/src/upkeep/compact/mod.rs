@@ -1,0 +1,306 @@
+//! The cleaner: removes the records of compacted logs that have a later record with the same key.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `plan` | whether a log needs a new segment or a round |
+//! | `round` | one round: maps the keys of the new records, then replaces the segments in order |
+//! | `source`, `output` | read the old segments, and write the new ones |
+//!
+//! It cleans only segments, and one log at a time. The rows of the segments have all its progress.
+
+mod output;
+mod plan;
+mod round;
+mod source;
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_records::{LeaderEpoch, LogId, Offset};
+use ottla_storage::{CleanerPace, Log, ReadError, StorageMetrics};
+use parking_lot::Mutex;
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
+
+use self::plan::Scene;
+use crate::{
+    content::Content,
+    log::{ClusterLog, fetch::FetchError},
+    meta::{Lost, SegmentQuery, SegmentRow},
+    shared::{Life, Shared},
+};
+
+/// The shortest pause without work, so that a setting of 0 does not take a whole core.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+/// The longest pause while a log waits for a segment or for its next round.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
+/// After an error, a log waits for this many times `log.cleaner.backoff.ms`.
+const BACKOFFS_AFTER_ERROR: u32 = 20;
+/// How many segments one query returns.
+const PAGE: usize = 1000;
+
+/// The cleaner's pace, memory and metrics. They outlast a life.
+#[derive(Default)]
+pub(crate) struct Cleaning {
+    /// The cleaner waits until this is set.
+    pace: watch::Sender<Option<CleanerPace>>,
+    reserved: Arc<AtomicUsize>,
+    borrowed: Arc<AtomicUsize>,
+    metrics: Mutex<StorageMetrics>,
+}
+
+impl Cleaning {
+    pub(crate) fn set_pace(&self, pace: CleanerPace) {
+        self.pace.send_if_modified(|old| old.replace(pace) != Some(pace));
+    }
+
+    /// The memory for merging that the current round has, or waits for.
+    pub(super) fn reserved(&self) -> usize {
+        self.reserved.load(Ordering::Relaxed)
+    }
+
+    /// The memory that the current round takes from the cache, to decompress large batches.
+    pub(super) fn borrowed(&self) -> usize {
+        self.borrowed.load(Ordering::Relaxed)
+    }
+
+    /// Metrics in which only the fields of compaction are set.
+    pub(crate) fn metrics(&self) -> StorageMetrics {
+        let mut metrics = self.metrics.lock().clone();
+        metrics.memory.compaction = self.reserved() + self.borrowed();
+        metrics
+    }
+
+    /// Waits for a time that depends on the pace, or until the pace changes. Returns the pace.
+    async fn pause(&self, time: impl FnOnce(CleanerPace) -> Duration) -> CleanerPace {
+        let mut changes = self.pace.subscribe();
+        let pace = loop {
+            if let Some(pace) = *changes.borrow_and_update() {
+                break pace;
+            }
+            let _ = changes.changed().await;
+        };
+        let time = time(pace);
+        if !time.is_zero() {
+            let _ = timeout(time, changes.changed()).await;
+        }
+        self.pace.borrow().unwrap_or(pace)
+    }
+}
+
+/// Cleans the compacted logs that this broker serves. Each pass gives every log one round.
+pub(super) async fn keep_compacting(shared: &Arc<Shared>, life: &Life) -> Result<Infallible, Lost> {
+    let (mut watched, mut passed_at) = (BTreeMap::<LogId, Watched>::new(), Instant::now());
+    loop {
+        let is_busy = watched.values().any(|it| it.next != Next::Pass);
+        let pause = |pace: CleanerPace| {
+            let left = pace.backoff.saturating_sub(passed_at.elapsed());
+            if is_busy { left.min(BUSY_PAUSE) } else { left }.max(BACKOFF_MIN)
+        };
+        let backoff = shared.cleaning.pause(pause).await.backoff.max(BACKOFF_MIN);
+        let is_pass = passed_at.elapsed() >= backoff;
+        if is_pass {
+            watched = compacted_logs(shared, watched);
+        }
+        for log in watched.values_mut().filter(|it| is_pass || it.next != Next::Pass) {
+            let wait = backoff.saturating_mul(BACKOFFS_AFTER_ERROR);
+            if shared.bucket.is_failing() || log.failure.as_ref().is_some_and(|(at, _)| at.elapsed() < wait) {
+                continue;
+            }
+            log.failure = None;
+            let Err(stop) = log.visit(life, backoff, is_pass).await else { continue };
+            log.next = Next::Pass;
+            match stop {
+                Stop::Lost(lost) => return Err(lost),
+                Stop::Failed(why) if !log.served.log.is_deleted() => {
+                    let name = log.served.log.name();
+                    tracing::warn!("{name}: compaction failed, and will be tried again: {why}");
+                    log.failure = Some((Instant::now(), format!("{name}: {why}").into()));
+                }
+                Stop::Failed(_) | Stop::Interrupted => {}
+            }
+        }
+        if is_pass {
+            passed_at = Instant::now();
+        }
+        let failures = || watched.values().filter_map(|it| it.failure.as_ref());
+        let mut metrics = shared.cleaning.metrics.lock();
+        metrics.compaction_failing = failures().count();
+        metrics.compaction_failure = failures().max().map(|(_, why)| why.clone());
+    }
+}
+
+/// Why the work on a log has ended early.
+#[derive(Clone, Debug)]
+enum Stop {
+    /// The log has moved, is deleted, or is no longer compacted.
+    Interrupted,
+    Failed(String),
+    Lost(Lost),
+}
+
+impl From<Lost> for Stop {
+    fn from(lost: Lost) -> Self {
+        Self::Lost(lost)
+    }
+}
+
+impl From<FetchError> for Stop {
+    fn from(error: FetchError) -> Self {
+        match error {
+            FetchError::Lost(lost) => Self::Lost(lost),
+            error => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+impl From<ReadError> for Stop {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Moved | ReadError::Deleted => Self::Interrupted,
+            error => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+/// Adds bytes to a counter until it is dropped.
+struct Counted(Arc<AtomicUsize>, usize);
+
+impl Counted {
+    fn new(counter: &Arc<AtomicUsize>, bytes: usize) -> Self {
+        counter.fetch_add(bytes, Ordering::Relaxed);
+        Self(counter.clone(), bytes)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+/// A log in one leader epoch. No other broker changes its segments within that.
+struct Served {
+    log: Arc<ClusterLog>,
+    epoch: LeaderEpoch,
+}
+
+impl Served {
+    /// Looks at the content, unless the cleaner must leave the log alone.
+    fn look<T>(&self, look: impl FnOnce(&mut Content) -> T) -> Result<T, Stop> {
+        let (id, mut state) = (self.log.id(), self.log.shared.state.lock());
+        let is_wanted =
+            state.epoch(id) == Some(self.epoch) && self.log.opened.settings.lock().compaction.is_some();
+        state.logs.get_mut(&id).filter(|_| is_wanted).map(look).ok_or(Stop::Interrupted)
+    }
+}
+
+/// What a log waits for.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Next {
+    Pass,
+    /// The segment that it has asked for.
+    Cut,
+    /// Another round, because some keys did not fit into memory.
+    Round,
+}
+
+/// What the cleaner remembers about a log.
+struct Watched {
+    served: Served,
+    next: Next,
+    /// Its segments, and the start and cut for which they were read. So a pass over quiet logs makes no queries.
+    segments: Vec<SegmentRow>,
+    listed: Option<(Offset, Offset)>,
+    /// The time and the error of the latest visit, if it failed.
+    failure: Option<(Instant, Arc<str>)>,
+}
+
+impl Watched {
+    /// Does what the log needs.
+    async fn visit(&mut self, life: &Life, backoff: Duration, is_pass: bool) -> Result<(), Stop> {
+        let (start, cut, awaits_cut) = self.served.look(|it| (it.start, it.cut, it.awaits_cut()))?;
+        if awaits_cut && !is_pass {
+            return Ok(());
+        }
+        self.list_segments(life, start, cut).await?;
+        let scene = Scene::of(&self.served, &self.segments)?;
+        // A round follows each cut. Otherwise a busy log could ask for one cut after the other.
+        if self.next == Next::Pass
+            && let Some(end) = scene.wanted_cut(&self.served, backoff)
+        {
+            self.next = Next::Cut;
+            return self.served.look(|content| content.wanted_cut = end);
+        }
+        self.next = if awaits_cut { Next::Cut } else { Next::Pass };
+        if let Some(plan) = scene.round() {
+            self.listed = None;
+            if round::clean(&self.served, life, plan).await? {
+                self.next = Next::Round;
+            }
+        }
+        Ok(())
+    }
+
+    async fn list_segments(&mut self, life: &Life, start: Offset, cut: Offset) -> Result<(), Stop> {
+        if self.listed.take() != Some((start, cut)) {
+            self.segments = Vec::new();
+            let mut next = start;
+            while next < cut {
+                let rows =
+                    life.meta.segments(&[SegmentQuery::after(self.served.log.id(), next)], PAGE).await?;
+                let before = next;
+                for row in rows.into_iter().take_while(|row| row.end <= cut) {
+                    if row.base > next {
+                        break;
+                    }
+                    next = row.end;
+                    self.segments.push(row);
+                }
+                if next == before {
+                    // Unless retention has taken them, rows were lost. A new segment would hide that.
+                    let is_deleted = self.served.look(|content| content.next_start > next)?;
+                    let lost = || Stop::Failed(format!("no row of the database has offset {next}"));
+                    return Err(if is_deleted { Stop::Interrupted } else { lost() });
+                }
+            }
+        }
+        self.listed = Some((start, cut));
+        Ok(())
+    }
+}
+
+/// The compacted logs that this broker serves, with what is known about them.
+fn compacted_logs(shared: &Arc<Shared>, mut known: BTreeMap<LogId, Watched>) -> BTreeMap<LogId, Watched> {
+    let state = shared.state.lock();
+    let watch = |id: &LogId| {
+        let (epoch, opened) = (state.epoch(*id)?, state.opened.get(id)?);
+        opened.settings.lock().compaction?;
+        let new = || {
+            let log = Arc::new(ClusterLog { shared: shared.clone(), opened: opened.clone() });
+            Watched {
+                served: Served { log, epoch },
+                next: Next::Pass,
+                segments: Vec::new(),
+                listed: None,
+                failure: None,
+            }
+        };
+        let is_same = |it: &Watched| it.served.epoch == epoch && Arc::ptr_eq(&it.served.log.opened, opened);
+        Some((*id, known.remove(id).filter(is_same).unwrap_or_else(new)))
+    };
+    state.logs.keys().filter_map(watch).collect()
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}

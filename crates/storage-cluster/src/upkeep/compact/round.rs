@@ -1,0 +1,295 @@
+//! One round: maps the keys of the new records, and then rewrites all segments up to the last mapped record.
+//!
+//! Each step replaces some neighbours in one commit, from the oldest on. So a tombstone, a marker or the entry of an aborted
+//! transaction never goes before the records that it hides, wherever the round is interrupted.
+
+use std::{mem, ops::Range, time::Duration};
+
+use ottla_records::{ConvertError, LeaderEpoch, Offset, RecordBatch, TimestampMs};
+use ottla_storage::{
+    CleanerPace, CompactionRules, KeptBatch, KeyMap, Log, LogSettings, RecordFilter, Reservation,
+};
+use tokio::{task::spawn_blocking, time::Instant};
+
+use super::{
+    Counted, Served, Stop, millis,
+    output::Output,
+    plan::{Plan, time_of},
+    source::Source,
+};
+use crate::{
+    meta::SegmentRow,
+    options::Limits,
+    shared::{Life, Shared},
+    upkeep::save::{Addition, Snapshot, save},
+};
+
+/// Joining delays retention by at most `retention.ms` divided by this.
+const RETENTION_PERIODS: i64 = 16;
+/// Even with very little memory, a batch may take this much to be decompressed.
+const CODEC_BYTES_MIN: usize = 8 << 20;
+
+/// The memory of a round, in bytes. It leaves at least an eighth of the memory for merging to the merges.
+#[derive(Clone, Copy)]
+pub(super) struct Sizes {
+    keys: usize,
+    /// A new segment ends at this size. The rest of its last chunk goes into the next one.
+    output: usize,
+    /// One download, unless a run is larger.
+    pub(super) chunk: usize,
+    /// For decompression. A batch that needs more borrows it from the cache.
+    codecs: usize,
+}
+
+impl Sizes {
+    fn new(limits: &Limits) -> Self {
+        let part = limits.merging / 16;
+        Self { keys: 6 * part, output: limits.merged.min(4 * part), chunk: part, codecs: 2 * part }
+    }
+
+    /// All but the keys.
+    fn buffers(self) -> usize {
+        self.output + 2 * self.chunk + self.codecs
+    }
+}
+
+/// What all steps of a round need.
+pub(super) struct Round<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) life: &'a Life,
+    pub(super) served: &'a Served,
+    pub(super) sizes: Sizes,
+    /// When the last download or upload was allowed.
+    allowed_at: Instant,
+}
+
+/// The keys of the new records, with the memory of their round.
+struct Mapped {
+    keys: KeyMap,
+    filter: RecordFilter,
+    memory: (Counted, Option<Reservation>),
+}
+
+/// The second half of a round.
+struct Rewrite<'a> {
+    settings: &'a LogSettings,
+    mapped_end: Offset,
+    /// The segments that are left to do.
+    old: &'a [SegmentRow],
+    /// The segments that are uploaded, but have no rows yet.
+    new: Vec<SegmentRow>,
+}
+
+/// Runs a round. Returns whether some keys did not fit into memory, and need another one.
+pub(super) async fn clean(served: &Served, life: &Life, plan: Plan<'_>) -> Result<bool, Stop> {
+    let (shared, began) = (&*served.log.shared, Instant::now());
+    let mut round = Round { shared, life, served, sizes: Sizes::new(&shared.limits), allowed_at: began };
+    let (mut dirty, mut failure) = (plan.dirty.clone(), None);
+    let Mapped { keys, filter, memory: _memory } = loop {
+        match round.map_keys(plan.segments, &dirty).await {
+            Ok(mapped) => break mapped,
+            // The segments before an unreadable one can still be cleaned.
+            Err((base, stop @ Stop::Failed(_))) if dirty.start < base => {
+                (dirty.end, failure) = (base, Some(stop))
+            }
+            Err((_, stop)) => return Err(stop),
+        }
+    };
+
+    let (mapped_end, last) = (keys.end(), served.look(|content| content.end.plus(-1))?);
+    let old = &plan.segments[..plan.segments.partition_point(|row| row.base < mapped_end)];
+    let now = Some(shared.world.clock.wall());
+    let mut rules = CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last);
+    let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new() };
+    let (bytes_before, mut bytes_after) = (bytes_of(old), 0);
+    while !rewrite.old.is_empty() {
+        match rewrite.replace_next(&mut round, rules).await {
+            Ok(returned) => rules = returned,
+            Err(stop) => {
+                if !rewrite.new.is_empty() && !matches!(stop, Stop::Lost(_)) {
+                    life.meta.bury(rewrite.new.iter().map(|row| row.object).collect()).await?;
+                }
+                return Err(stop);
+            }
+        }
+        bytes_after += bytes_of(&mem::take(&mut rewrite.new));
+    }
+    let mut metrics = shared.cleaning.metrics.lock();
+    metrics.compacted_bytes += bytes_before;
+    metrics.compaction_removed_bytes += bytes_before.saturating_sub(bytes_after);
+    drop(metrics);
+    let (name, ms) = (served.log.name(), began.elapsed().as_millis());
+    tracing::info!(bytes_before, bytes_after, ms, "{name}: compacted the records before offset {mapped_end}");
+    failure.map_or(Ok(mapped_end < dirty.end), Err)
+}
+
+impl Round<'_> {
+    /// Waits until this many bytes may be read or written.
+    pub(super) async fn allow(&mut self, bytes: usize) -> Result<(), Stop> {
+        let wait = |pace: CleanerPace| {
+            Duration::from_secs_f64(bytes as f64 / pace.bytes_per_second.max(1.0))
+                .saturating_sub(self.allowed_at.elapsed())
+        };
+        self.shared.cleaning.pause(wait).await;
+        self.allowed_at = Instant::now();
+        self.served.look(|_| ())
+    }
+
+    /// Maps the keys of these offsets, as far as they fit. An error comes with the base of its segment.
+    async fn map_keys(
+        &mut self,
+        segments: &[SegmentRow],
+        dirty: &Range<Offset>,
+    ) -> Result<Mapped, (Offset, Stop)> {
+        let Shared { world, cleaning, merging, limits, .. } = self.shared;
+        let keys = KeyMap::new(dirty, self.sizes.keys, &world.random.next_16());
+        // The budget rounds up. A merge that takes all the rest must not wait for that remainder.
+        let bytes = (keys.bytes() + self.sizes.buffers()).next_multiple_of(1024);
+        let memory = (Counted::new(&cleaning.reserved, bytes), merging.reserve(bytes).await);
+        let (borrowed, most) = (cleaning.borrowed.clone(), limits.pending.max(CODEC_BYTES_MIN));
+        let filter = RecordFilter::new(self.sizes.codecs, most, move |bytes| Counted::new(&borrowed, bytes));
+        let mut mapped = Mapped { keys, filter, memory };
+        for row in segments.iter().filter(|row| dirty.start < row.end) {
+            if row.base.max(dirty.start) < mapped.keys.end() {
+                mapped = self.map_segment(row, dirty.start, mapped).await.map_err(|stop| (row.base, stop))?;
+            }
+        }
+        Ok(mapped)
+    }
+
+    /// Maps the keys of a segment, from the offset `start` on.
+    async fn map_segment(
+        &mut self,
+        row: &SegmentRow,
+        start: Offset,
+        mut mapped: Mapped,
+    ) -> Result<Mapped, Stop> {
+        let (mut source, mut visibility) = Source::open(self, row, start).await?;
+        while let Some(chunk) = source.next(self, mapped.keys.end()).await? {
+            (mapped, visibility) = compute(move || {
+                let Mapped { keys, filter, .. } = &mut mapped;
+                chunk.for_each(&mut visibility, |batch| {
+                    let header = batch.header();
+                    if header.is_control()
+                        || header.next_offset() <= start
+                        || header.base_offset >= keys.end()
+                    {
+                        return Ok(());
+                    }
+                    let inserted = filter.for_each(batch, &mut |record| {
+                        if let Some(key) = record.key.filter(|_| record.offset >= start) {
+                            keys.insert(key, record.offset);
+                        }
+                    });
+                    inserted.map_err(|error| unreadable(batch, &error))
+                })?;
+                keys.flush();
+                Ok((mapped, visibility))
+            })
+            .await?;
+        }
+        Ok(mapped)
+    }
+}
+
+impl Rewrite<'_> {
+    /// Replaces the next segments: several small ones by one, or a large one by several.
+    async fn replace_next(
+        &mut self,
+        round: &mut Round<'_>,
+        mut rules: CompactionRules,
+    ) -> Result<CompactionRules, Stop> {
+        let (log, first, size) = (round.served.log.id(), self.old[0], round.sizes.output);
+        let (mut output, mut last, mut epoch) = (Output::new(log, first.base), first, LeaderEpoch(0));
+        // Retention goes by the newest record of a segment. So only segments of the same period are joined.
+        let retention = self.settings.retention_age;
+        let period =
+            |row: &SegmentRow| Some(time_of(row).0 / (millis(retention?) / RETENTION_PERIODS).max(1));
+        let joined_max = size.min(self.settings.segment_bytes as usize);
+        while let Some((row, rest)) = self.old.split_first()
+            && (*row == first
+                || (period(row) == period(&first) && output.size() + row.size as usize <= joined_max))
+        {
+            let (mut source, mut visibility) = Source::open(round, row, row.base).await?;
+            self.old = rest;
+            last = SegmentRow { written_at: last.written_at.max(row.written_at), ..*row };
+            while let Some(chunk) = source.next(round, row.end).await? {
+                let full;
+                (rules, visibility, output, full) = compute(move || {
+                    let mut full = Vec::new();
+                    chunk.for_each(&mut visibility, |batch| {
+                        let kept = rules.apply(batch).map_err(|error| unreadable(batch, &error))?;
+                        let Some(KeptBatch { batch, horizon }) = kept else { return Ok(()) };
+                        if output.size() > 0 && output.size() + batch.bytes().len() > size {
+                            let next = output.successor();
+                            full.push(mem::replace(&mut output, next));
+                        }
+                        output.append(batch.header(), batch.bytes(), horizon);
+                        Ok(())
+                    })?;
+                    Ok((rules, visibility, output, full))
+                })
+                .await?;
+                for output in full {
+                    self.upload(round, output, &last).await?;
+                }
+            }
+            epoch = source.epoch;
+        }
+        output.extend_to(last.end, epoch);
+        self.upload(round, output, &last).await?;
+
+        let snapshot = {
+            let state = round.shared.state.lock();
+            Snapshot::of(&state, log).filter(|_| state.epoch(log) == Some(round.served.epoch))
+        };
+        round.served.look(|_| ())?;
+        let (logs, addition) =
+            (vec![snapshot.ok_or(Stop::Interrupted)?], Addition::Cleaned(log, self.new.clone()));
+        if save(round.shared, round.life, logs, Some(addition)).await? {
+            Ok(rules)
+        } else {
+            Err(Stop::Interrupted)
+        }
+    }
+
+    /// Uploads a new segment. It inherits the times of the last one that went into it.
+    async fn upload(&mut self, round: &mut Round<'_>, output: Output, last: &SegmentRow) -> Result<(), Stop> {
+        round.allow(output.size()).await?;
+        let (directory, runs) = (output.directory.encode(), &output.directory.runs);
+        let row = SegmentRow {
+            base: output.base,
+            end: output.next,
+            object: round.life.new_object(),
+            size: output.directory.size(),
+            directory_len: directory.len() as u32,
+            max_time: runs.iter().map(|(_, run)| run.max_time).max().unwrap_or(TimestampMs::NONE),
+            has_aborted: false,
+            clean_end: Some(self.mapped_end.clamp(output.base, output.next)),
+            horizon: output.horizon,
+            ..*last
+        };
+        round.shared.bucket.put(row.object, output.into_batches().into_iter(), &directory).await;
+        self.new.push(row);
+        Ok(())
+    }
+}
+
+/// Runs work that decompresses and hashes on another thread than the beats.
+async fn compute<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Stop> + Send + 'static,
+) -> Result<T, Stop> {
+    spawn_blocking(work).await.map_err(|error| Stop::Failed(error.to_string()))?
+}
+
+fn bytes_of(segments: &[SegmentRow]) -> u64 {
+    segments.iter().map(|row| u64::from(row.size)).sum()
+}
+
+fn unreadable(batch: &RecordBatch, error: &ConvertError) -> Stop {
+    let advice = if *error == ConvertError::Memory { "; raise memory.budget" } else { "" };
+    Stop::Failed(format!(
+        "the batch at offset {} cannot be read: {error}{advice}",
+        batch.header().base_offset
+    ))
+}

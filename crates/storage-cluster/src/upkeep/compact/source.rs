@@ -1,0 +1,113 @@
+//! Downloads the batches of a segment, checks them, and leaves out those that are aborted or deleted.
+
+use std::collections::{HashSet, VecDeque};
+
+use bytes::Bytes;
+use ottla_records::{BatchHeader, Batches, LeaderEpoch, Offset, ProducerId, RecordBatch, crc::crc32c};
+use ottla_storage::{AbortedSearch, Log};
+
+use super::{Stop, round::Round};
+use crate::{format::Run, log::fetch::FetchError, meta::SegmentRow, objects::ObjectId};
+
+/// The runs of a segment that are left to download.
+pub(super) struct Source {
+    object: ObjectId,
+    runs: VecDeque<Run>,
+    /// The leader epoch of the segment's last batch.
+    pub(super) epoch: LeaderEpoch,
+}
+
+/// Consecutive runs with their bytes, which are not checked yet.
+pub(super) struct Chunk {
+    object: ObjectId,
+    runs: Vec<Run>,
+    bytes: Bytes,
+}
+
+/// Follows the transactions over the chunks of a segment, as a consumer does.
+pub(super) struct Visibility {
+    log_start: Offset,
+    /// The producers whose current transaction is aborted.
+    aborting: HashSet<ProducerId>,
+    /// The aborted transactions that begin later.
+    ahead: VecDeque<(Offset, ProducerId)>,
+}
+
+impl Source {
+    /// Opens a segment at the run that has this offset.
+    pub(super) async fn open(
+        round: &Round<'_>,
+        row: &SegmentRow,
+        from: Offset,
+    ) -> Result<(Self, Visibility), Stop> {
+        let log_start = round.served.look(|content| content.start)?;
+        let directory = round.shared.open_segment(round.life, *row).await?.directory;
+        let epoch = directory.runs.last().map_or(LeaderEpoch(0), |(_, run)| run.epoch);
+        let runs = directory.runs.into_iter().map(|(_, run)| run);
+        let runs = VecDeque::from_iter(runs.filter(|run| run.next > from.max(log_start)));
+        let mut ahead = VecDeque::new();
+        // A segment that compaction wrote has no aborted records.
+        if let Some(first) = runs.front().filter(|_| row.clean_end.is_none()) {
+            let search = AbortedSearch::new(first.base.max(log_start)..row.end, usize::MAX);
+            ahead = round.served.log.find_aborted(search).await?.into_found().into();
+        }
+        let visibility = Visibility { log_start, aborting: HashSet::new(), ahead };
+        Ok((Self { object: row.object, runs, epoch }, visibility))
+    }
+
+    /// Downloads the next runs, unless they begin at `end` or later.
+    pub(super) async fn next(&mut self, round: &mut Round<'_>, end: Offset) -> Result<Option<Chunk>, Stop> {
+        let Some(first) = self.runs.pop_front_if(|run| run.base < end) else { return Ok(None) };
+        let (mut runs, mut range) = (vec![first], first.range());
+        while let Some(run) =
+            self.runs.pop_front_if(|run| range.len() + run.len as usize <= round.sizes.chunk)
+        {
+            range.end = run.range().end;
+            runs.push(run);
+        }
+        round.allow(range.len()).await?;
+        let bytes = round.shared.download(round.life, self.object, false, range).await?;
+        Ok(Some(Chunk { object: self.object, runs, bytes }))
+    }
+}
+
+impl Chunk {
+    /// Calls `each` with the batches that a consumer of committed records gets, and with the markers.
+    pub(super) fn for_each(
+        mut self,
+        visibility: &mut Visibility,
+        mut each: impl FnMut(&RecordBatch) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        for run in self.runs {
+            let damaged =
+                || FetchError::Invalid(self.object, format!("has a damaged run at byte {}", run.at));
+            let bytes = self.bytes.split_to(run.len as usize);
+            if crc32c(&bytes) != run.crc {
+                return Err(damaged().into());
+            }
+            for batch in Batches::new(bytes) {
+                // A rewritten batch gets a new CRC, which would hide damage.
+                let batch = batch.ok().filter(|batch| batch.check_crc().is_ok()).ok_or_else(damaged)?;
+                if visibility.shows(batch.header()) {
+                    each(&batch)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Visibility {
+    fn shows(&mut self, header: &BatchHeader) -> bool {
+        if header.next_offset() <= self.log_start {
+            return false;
+        }
+        while let Some((_, producer)) = self.ahead.pop_front_if(|(first, _)| *first <= header.base_offset) {
+            self.aborting.insert(producer);
+        }
+        if header.is_control() {
+            self.aborting.remove(&header.producer_id);
+        }
+        header.record_count > 0 && !(header.is_transactional() && self.aborting.contains(&header.producer_id))
+    }
+}

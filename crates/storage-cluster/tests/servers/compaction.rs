@@ -1,0 +1,52 @@
+//! Compaction over the real tables.
+
+use std::time::Duration;
+
+use ottla_records::{Batches, NewRecord, Offset};
+use ottla_storage::{CleanerPace, Compaction, Log, LogSettings, ReadRequest, Storage, TopicStore};
+use ottla_storage_cluster::{Options, Postgres, check, objects::Objects};
+use ottla_storage_memory::conformance::{bytes, read, topic};
+
+use crate::site::{Site, append_record, tiny, until};
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn the_next_owner_continues_the_compaction_of_a_log() {
+    let site = Site::new();
+    let (s3, observer) = (site.s3(), site.observer().await);
+    let compaction = Compaction {
+        dirty_ratio: 0.0,
+        min_lag: Duration::ZERO,
+        max_lag: None,
+        delete_retention: Duration::from_secs(3600),
+    };
+    let settings = LogSettings { compaction: Some(compaction), ..LogSettings::default() };
+    let pace = CleanerPace { backoff: Duration::from_millis(20), bytes_per_second: f64::MAX };
+    let first = site.open(tiny(1)).await;
+    let id = first.topics().create(topic(1, 1)).await.unwrap().logs[0];
+    let (log, value) = (first.open_log(id, settings.clone()), [7; 6000]);
+    for (key, is_tombstone) in
+        [("a", false), ("b", false), ("c", false), ("a", false), ("b", true), ("c", false)]
+    {
+        let (key, value) = (Some(key.as_bytes()), (!is_tombstone).then_some(&value[..]));
+        append_record(&first, &log, &NewRecord { key, value, ..NewRecord::default() }).await.unwrap();
+    }
+    first.set_cleaner_pace(pace);
+    observer.until("SELECT max(clean_end) FROM segment HAVING count(horizon) = 1", "6").await;
+    first.close().await.unwrap();
+
+    // The horizon in the row starts a round, but the one in the batch decides.
+    observer.sql("UPDATE segment SET horizon = 1 WHERE horizon IS NOT NULL").await;
+    let second = site.open(Options { segment_bytes: 8 << 10, ..tiny(2) }).await;
+    let log = second.open_log(id, settings);
+    second.set_cleaner_pace(pace);
+    observer.until("SELECT count(*) FROM segment WHERE horizon > 1", "1").await;
+    assert_eq!(observer.sql("SELECT base || '-' || end_offset FROM segment ORDER BY base").await, "0-5 5-6");
+    let size = observer.sql("SELECT segment_bytes FROM log UNION SELECT sum(size) FROM segment").await;
+    until("the size", async || size == log.size().to_string()).await;
+    let batches = Batches::new(bytes(&read(&log, ReadRequest::new(Offset(1), 1 << 20)).await.unwrap()));
+    assert_eq!(Vec::from_iter(batches.map(|batch| batch.unwrap().header().base_offset.0)), [3, 4]);
+    let report = check(&Postgres::read_only(&site.url, None).unwrap(), &s3, true).await.unwrap();
+    assert!(report.problems.is_empty(), "{report:?}");
+    until("only the segments", async || s3.list("o", None).await.unwrap().len() == 2).await;
+}
