@@ -22,7 +22,7 @@ use crate::{
 /// cannot use its data directory.
 const UNUSABLE: u8 = 4;
 /// The exit code if the check found a problem, or if nobody confirmed a repair.
-const DAMAGED: u8 = 6;
+pub const DAMAGED: u8 = 6;
 
 /// Runs the command and returns the exit code, as documented in `docs/operating.md`.
 pub fn run(command: &StorageCommand) -> ExitCode {

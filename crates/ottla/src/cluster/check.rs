@@ -10,9 +10,9 @@ use ottla_storage_cluster::{
 };
 use tokio::runtime::Builder;
 
-use crate::{config::Config, serve::ServeError};
+use crate::{config::Config, serve::ServeError, storage::DAMAGED};
 
-/// Prints the report. The exit code is 1 if there is a problem.
+/// Prints the report. The exit code is that of `ottla storage check`.
 pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, ServeError> {
     let (database, bucket) = (super::database(config, None)?, super::bucket(config)?);
     let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
@@ -47,5 +47,5 @@ pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, Serv
         return Ok(ExitCode::SUCCESS);
     }
     println!("{} partitions are damaged.", problems.len());
-    Ok(ExitCode::FAILURE)
+    Ok(ExitCode::from(DAMAGED))
 }

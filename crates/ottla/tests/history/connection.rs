@@ -22,6 +22,8 @@ pub type Layer<'a> = &'a (dyn Fn(&mut dyn Any) + Sync);
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     pub address: SocketAddr,
+    /// In a cluster, all brokers. A connection tries them in turn until one is responsible for its request.
+    pub cluster: &'a [SocketAddr],
     pub layer: Layer<'a>,
     /// How long to wait for the end of a transaction.
     pub patience: Duration,
@@ -29,17 +31,12 @@ pub struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub fn new(address: SocketAddr) -> Self {
-        Self { address, layer: &|_| {}, patience: PATIENCE }
+        Self { address, cluster: &[], layer: &|_| {}, patience: PATIENCE }
     }
 
     /// The broker must be alive: after its death, another program may have the port.
     pub fn connect(self) -> Connection<'a> {
-        let open = || {
-            let stream = TcpStream::connect(self.address).unwrap();
-            stream.set_nodelay(true).unwrap();
-            stream.set_read_timeout(Some(PATIENCE)).unwrap();
-            stream
-        };
+        let open = || open(self.address).unwrap();
         Connection {
             target: self,
             stream: open(),
@@ -48,6 +45,13 @@ impl<'a> Target<'a> {
             delivery: Delivery::Once,
         }
     }
+}
+
+fn open(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address)?;
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    Ok(stream)
 }
 
 /// Why a request did not succeed.
@@ -98,14 +102,46 @@ impl Connection<'_> {
         mut request: R,
         read: impl Fn(R::Response) -> (ErrorCode, T),
     ) -> Outcome<T> {
+        const ELSEWHERE: [ErrorCode; 3] = [
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            ErrorCode::NOT_COORDINATOR,
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ];
+        (self.target.layer)(&mut request);
+        let (frame, clock) = (request_frame(0, version, &request), SystemClock::new());
+        loop {
+            match self.exchange::<R, T>(version, &frame, &read) {
+                outcome if self.target.cluster.is_empty() => return outcome,
+                Err(Failure::Refused(code)) if ELSEWHERE.contains(&code) => {}
+                Err(Failure::Disconnected) => {}
+                outcome => return outcome,
+            }
+            assert!(clock.monotonic() < PATIENCE, "no broker is responsible");
+            thread::park_timeout(clock.monotonic() / 8);
+            self.try_next_broker();
+        }
+    }
+
+    fn try_next_broker(&mut self) {
+        let Target { address, cluster, .. } = &mut self.target;
+        *address = cluster[(cluster.iter().position(|it| it == address).unwrap() + 1) % cluster.len()];
+        if let (Ok(stream), Ok(side)) = (open(*address), open(*address)) {
+            (self.stream, self.side, self.side_is_pending) = (stream, side, false);
+        }
+    }
+
+    fn exchange<R: Request<Response: 'static>, T>(
+        &mut self,
+        version: i16,
+        frame: &[u8],
+        read: impl Fn(R::Response) -> (ErrorCode, T),
+    ) -> Outcome<T> {
         const BUSY: [ErrorCode; 2] =
             [ErrorCode::CONCURRENT_TRANSACTIONS, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];
-        (self.target.layer)(&mut request);
-        let frame = request_frame(0, version, &request);
-        self.send_lost_attempt(&frame)?;
+        self.send_lost_attempt(frame)?;
         let mut outcome = Err(Failure::Disconnected);
         self.wait_until(|this| {
-            this.stream.write_all(&frame)?;
+            this.stream.write_all(frame)?;
             let (_, mut response) =
                 decode_response::<R::Response>(&receive(&this.stream)?.into(), version).unwrap();
             (this.target.layer)(&mut response);

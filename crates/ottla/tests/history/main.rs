@@ -3,6 +3,7 @@
 //! `docs/internals/history-checker.md` has the rules, and the variables that make a run longer.
 
 mod check;
+mod cluster;
 mod connection;
 mod consumer;
 mod each_step;

@@ -1,0 +1,264 @@
+//! Brokers and servers fail under load. No record is lost or doubled, and no group rebalances.
+
+use std::{
+    env, thread,
+    time::{Duration, Instant},
+};
+
+use ottla_protocol::{
+    ErrorCode, Str,
+    messages::{
+        find_coordinator::FindCoordinatorRequest,
+        heartbeat::HeartbeatRequest,
+        join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
+        list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+        produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
+        sync_group::SyncGroupRequest,
+    },
+};
+use ottla_records::{BatchBuilder, NewRecord};
+use ottla_testing::Direction;
+use ottla_testing_internal::TestClient;
+use rustix::process::Signal;
+
+use crate::{
+    load::{Load, Stall},
+    world::{World, wait_until},
+};
+
+/// The limit for a single stall on a machine that may be busy with other tests.
+const STALL_MAX: Duration = Duration::from_secs(20);
+
+fn rounds() -> usize {
+    env::var("OTTLA_CLUSTER_ROUNDS").map_or(1, |rounds| rounds.parse().unwrap())
+}
+
+/// Prints the median of some times. With several rounds, it must be within the limit.
+fn report(what: &str, mut times: Vec<Duration>, limit: Duration) {
+    times.sort();
+    let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
+    println!("{what}: median {median:.2?}, longest {longest:.2?}, {} rounds", times.len());
+    assert!(longest < STALL_MAX && (times.len() == 1 || median <= limit), "{what}: {times:?}");
+}
+
+/// The only member of a classic group.
+struct Member(HeartbeatRequest);
+
+impl Member {
+    fn join(world: &World, group_id: Str) -> Self {
+        let mut client = coordinator(world, &group_id).unwrap();
+        let join = JoinGroupRequest {
+            group_id: group_id.clone(),
+            session_timeout_ms: 600_000,
+            rebalance_timeout_ms: 10_000,
+            protocol_type: "test".into(),
+            protocols: vec![JoinGroupRequestProtocol { name: "test".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        let joined = client.call(3, &join);
+        let (generation_id, member_id) = (joined.generation_id, joined.member_id);
+        let sync = SyncGroupRequest {
+            group_id: group_id.clone(),
+            generation_id,
+            member_id: member_id.clone(),
+            ..Default::default()
+        };
+        assert_eq!(client.call(2, &sync).error_code, ErrorCode::NONE);
+        Self(HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() })
+    }
+
+    /// Checks that the member is still in its first generation.
+    fn check(&self, world: &World) {
+        wait_until("a group has a coordinator", || {
+            let answer =
+                coordinator(world, &self.0.group_id).map(|mut client| client.call(2, &self.0).error_code);
+            assert!(
+                matches!(answer, None | Some(ErrorCode::NONE | ErrorCode::NOT_COORDINATOR)),
+                "{answer:?}"
+            );
+            answer == Some(ErrorCode::NONE)
+        });
+    }
+}
+
+fn coordinator(world: &World, group: &Str) -> Option<TestClient> {
+    let request = FindCoordinatorRequest { key: group.clone(), ..Default::default() };
+    let found = TestClient::connect(world.brokers[0].address).call(2, &request).node_id;
+    world.brokers.iter().find(|broker| broker.id == found).map(|broker| TestClient::connect(broker.address))
+}
+
+/// A cluster under load, with groups on all brokers.
+struct Trial {
+    load: Load,
+    members: Vec<Member>,
+    world: World,
+}
+
+impl Trial {
+    fn start() -> Self {
+        let world = World::start(3);
+        let load = Load::start(&world);
+        let members = (0..9).map(|number| Member::join(&world, format!("group-{number}").into())).collect();
+        Self { load, members, world }
+    }
+
+    /// Causes a fault, waits until all partitions work in spite of it, and mends it. Returns the stall of the fault.
+    fn survive(&mut self, cause: impl FnOnce(&mut World), mend: impl FnOnce(&mut World)) -> Stall {
+        self.load.await_progress();
+        cause(&mut self.world);
+        let stall = self.load.await_progress();
+        mend(&mut self.world);
+        self.world.start_missing();
+        self.load.await_progress();
+        self.members.iter().for_each(|member| member.check(&self.world));
+        stall
+    }
+
+    /// Repeats a fault of one broker, with each broker in turn.
+    fn measure(
+        &mut self,
+        what: &str,
+        rounds: usize,
+        cause: fn(&mut World, usize),
+        mend: fn(&mut World, usize),
+    ) {
+        let stall = |round| self.survive(|world| cause(world, round % 3), |world| mend(world, round % 3)).all;
+        report(what, (1..=rounds).map(stall).collect(), Duration::from_secs(5));
+    }
+
+    fn finish(self) {
+        println!("{} records were acknowledged and read", self.load.finish());
+        self.world.check_storage();
+    }
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn brokers_fail() {
+    let mut trial = Trial::start();
+    trial.measure("SIGKILL", rounds(), |it, at| _ = it.brokers[at].end(Signal::KILL), |_, _| {});
+    trial.measure(
+        "SIGTERM",
+        rounds(),
+        |it, at| assert_eq!(it.brokers[at].end(Signal::TERM), Some(0)),
+        |_, _| {},
+    );
+    trial.measure(
+        "SIGSTOP",
+        rounds(),
+        |it, at| it.brokers[at].signal(Signal::STOP),
+        |it, at| it.brokers[at].signal(Signal::CONT),
+    );
+    let stall = trial
+        .survive(|it| it.brokers[1].to_postgres.swallow(true), |it| it.brokers[1].to_postgres.swallow(false));
+    report("one broker is cut off from Postgres", vec![stall.all], STALL_MAX);
+    let stall =
+        trial.survive(|it| it.brokers[2].to_s3.swallow(true), |it| it.brokers[2].to_s3.swallow(false));
+    report("one broker is cut off from S3", vec![stall.all], STALL_MAX);
+    trial.finish();
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn servers_fail() {
+    let mut trial = Trial::start();
+    let delay = |ms| {
+        move |it: &mut World| {
+            it.brokers.iter().for_each(|it| it.to_s3.delay(Direction::ToClient, Duration::from_millis(ms)))
+        }
+    };
+    report("S3 answers 1.2 s late", vec![trial.survive(delay(1200), delay(0)).all], STALL_MAX);
+
+    let outage = Duration::from_secs(5);
+    let without_s3 = |it: &mut World| {
+        it.s3.kill();
+        thread::sleep(outage);
+        it.s3.start_again();
+    };
+    let stall = trial.survive(without_s3, |_| {});
+    println!("S3 is away for {outage:?}: {stall:.2?}");
+    assert!(
+        stall.all >= outage - Duration::from_secs(1) && stall.small < stall.all - Duration::from_secs(2),
+        "{stall:?}"
+    );
+
+    let restart = |it: &mut World| {
+        it.postgres.kill();
+        it.postgres.start_again();
+    };
+    report("Postgres crashes and restarts", vec![trial.survive(restart, |_| {}).all], STALL_MAX);
+
+    let standby = trial.world.postgres.start_standby();
+    let fail_over = |it: &mut World| {
+        it.postgres.kill();
+        standby.promote();
+        it.brokers.iter().for_each(|broker| broker.to_postgres.set_server(standby.address()));
+        it.postgres = standby;
+    };
+    report("Postgres fails over", vec![trial.survive(fail_over, |_| {}).all], STALL_MAX);
+    trial.finish();
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn the_others_take_over_a_thousand_partitions() {
+    const PARTITIONS: i32 = 3000;
+    let mut world = World::start(3);
+    world.ask(0, &format!("topic create many --partitions {PARTITIONS}"));
+    let mut batch = BatchBuilder::new();
+    batch.push(&NewRecord { value: Some(&[b'v'; 500]), ..NewRecord::default() }).unwrap();
+    let records = batch.build().unwrap();
+    let data = |index| PartitionProduceData { index, records: records.clone().into(), ..Default::default() };
+    let topic = TopicProduceData {
+        name: "many".into(),
+        partition_data: (0..PARTITIONS).map(data).collect(),
+        ..Default::default()
+    };
+    let produce =
+        ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
+    let end = |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
+    let topic = ListOffsetsTopic {
+        name: "many".into(),
+        partitions: (0..PARTITIONS).map(end).collect(),
+        ..Default::default()
+    };
+    let list = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+
+    let mut times = Vec::new();
+    for round in 1..=rounds() {
+        // Each broker takes the batches of its own partitions.
+        for address in world.addresses() {
+            let mut client = TestClient::connect(address);
+            let count =
+                |offsets: &mut dyn Iterator<Item = ErrorCode>| offsets.filter(|code| code.is_none()).count();
+            wait_until("a broker leads its partitions", || {
+                count(&mut client.call(7, &list).topics[0].partitions.iter().map(|it| it.error_code)) == 1000
+            });
+            assert_eq!(
+                count(
+                    &mut client.call(9, &produce).responses[0]
+                        .partition_responses
+                        .iter()
+                        .map(|it| it.error_code)
+                ),
+                1000
+            );
+        }
+        let mut survivors =
+            Vec::from_iter([1, 2].map(|step| TestClient::connect(world.brokers[(round + step) % 3].address)));
+        let killed = Instant::now();
+        world.brokers[round % 3].end(Signal::KILL);
+        wait_until("the survivors lead all partitions", || {
+            let ends =
+                survivors.iter_mut().flat_map(|client| client.call(7, &list).topics.remove(0).partitions);
+            let led = ends
+                .filter(|end| end.error_code.is_none())
+                .inspect(|end| assert_eq!(end.offset, round as i64));
+            led.map(|end| end.partition_index).collect::<std::collections::BTreeSet<_>>().len()
+                == PARTITIONS as usize
+        });
+        times.push(killed.elapsed());
+        world.start_missing();
+    }
+    report("the takeover of 1,000 partitions", times, Duration::from_secs(2));
+}

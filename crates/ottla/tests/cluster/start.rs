@@ -1,0 +1,61 @@
+//! The mistakes of a first start, and what `ottla cluster check` finds.
+
+use std::process::Output;
+
+use ottla_testing_internal::servers::{PostgresServer, S3Server};
+
+use crate::world::{World, ottla};
+
+#[track_caller]
+fn check_refused(output: &Output, code: i32, advice: &str) {
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(code) && error.contains(advice) && !error.contains("secret"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn an_incomplete_configuration_is_refused_before_any_connection() {
+    let (database, bucket) = ("--cluster=postgres://me:secret@127.0.0.1:1/db", "--bucket=s3://bucket/prefix");
+    let keys = S3Server::variables_at(([127, 0, 0, 1], 1).into());
+    for (arguments, keys, advice) in [
+        (&[database][..], &keys[..], "add --bucket"),
+        (&[bucket], &keys, "add --cluster"),
+        (&[database, "--bucket=https://bucket"], &keys, "s3://BUCKET/PREFIX"),
+        (&["--cluster=mysql://me:secret@host", bucket], &keys, "postgres://USER"),
+        (&[database, bucket], &[], "AWS_ACCESS_KEY_ID"),
+        (&[database, bucket, "--data=here"], &keys, "cannot be used with"),
+    ] {
+        let mut command = ottla(&["serve", "--listen=127.0.0.1:0", "--set=http.listen=off"]);
+        check_refused(&command.args(arguments).envs(keys.iter().cloned()).output().unwrap(), 2, advice);
+    }
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_broker_refuses_to_join_the_wrong_cluster() {
+    let world = World::start(1);
+    let serve = |database: &str, bucket: &str, node: &str| {
+        let mut command =
+            ottla(&["serve", "--listen=127.0.0.1:0", "--set=http.listen=off", "--node-id", node]);
+        command.args(["--cluster", database, "--bucket", bucket]).envs(world.s3.variables()).output().unwrap()
+    };
+    let (database, other) = (world.postgres.url(&world.database), world.postgres.create_database());
+    check_refused(&serve(&database, &world.bucket, "1"), 4, "a running broker has the node id 1");
+    check_refused(&serve(&database, &world.s3.new_url(), "2"), 4, "belongs to another bucket");
+    check_refused(&serve(&world.postgres.url(&other), &world.bucket, "2"), 4, "belong to another database");
+    let closed = PostgresServer::url_at(&[([127, 0, 0, 1], 1).into()], "db");
+    check_refused(&serve(&closed, &world.bucket, "2"), 4, "cannot use the cluster's database");
+    assert_eq!(world.brokers[0].metadata().brokers.len(), 1);
+
+    world.ask(0, "topic create orders");
+    world.check_storage();
+    world.sql("UPDATE ottla.log SET state_end = 5");
+    let output = world.run_on_storage(&["cluster", "check"]);
+    assert!(
+        String::from_utf8_lossy(&output.stdout).starts_with("orders-0: no row has the offsets from 0 to 4\n"),
+        "{output:?}"
+    );
+    assert_eq!(output.status.code(), Some(6));
+}

@@ -1,0 +1,192 @@
+//! The servers of a cluster, and its brokers. Each broker reaches each server through a proxy of its own.
+
+use std::{
+    env,
+    fs::{self, File},
+    net::SocketAddr,
+    path::PathBuf,
+    process::{Child, Command, Output, Stdio},
+    sync::{Mutex, MutexGuard, PoisonError},
+    thread,
+    time::{Duration, Instant},
+};
+
+use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use ottla_testing::Proxy;
+use ottla_testing_internal::{
+    TestClient,
+    servers::{PostgresServer, S3Server},
+};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+/// Only something that hangs takes this long.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Waits for a condition, and returns how long that took.
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) -> Duration {
+    let began = Instant::now();
+    while !condition() {
+        assert!(began.elapsed() < PATIENCE, "waited in vain until {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
+    began.elapsed()
+}
+
+pub struct Broker {
+    pub id: i32,
+    /// It keeps its port when it starts again.
+    pub address: SocketAddr,
+    pub to_postgres: Proxy,
+    pub to_s3: Proxy,
+    process: Option<Child>,
+    output: PathBuf,
+}
+
+pub struct World {
+    pub brokers: Vec<Broker>,
+    pub postgres: PostgresServer,
+    pub s3: S3Server,
+    pub database: String,
+    pub bucket: String,
+    memory: &'static str,
+    _logs: TempDir,
+    /// The tests measure pauses, so they take turns.
+    _alone: MutexGuard<'static, ()>,
+}
+
+impl World {
+    /// Starts the servers, and this many brokers at the same time. Their little memory makes segments small.
+    pub fn start(brokers: i32) -> Self {
+        Self::start_with(brokers, "64MiB")
+    }
+
+    pub fn start_with(brokers: i32, memory: &'static str) -> Self {
+        static TURNS: Mutex<()> = Mutex::new(());
+        let _alone = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+        let (postgres, s3, logs) = (PostgresServer::start(), S3Server::start(), tempfile::tempdir().unwrap());
+        let broker = |id| Broker {
+            id,
+            address: ([127, 0, 0, 1], 0).into(),
+            to_postgres: Proxy::to(postgres.address()),
+            to_s3: Proxy::to(s3.address()),
+            process: None,
+            output: logs.path().join(format!("broker-{id}")),
+        };
+        let (brokers, database, bucket) =
+            ((1..=brokers).map(broker).collect(), postgres.create_database(), s3.new_url());
+        let mut world = Self { brokers, postgres, s3, database, bucket, memory, _logs: logs, _alone };
+        world.start_missing();
+        world
+    }
+
+    /// Starts the brokers that do not run, and waits until all know each other.
+    pub fn start_missing(&mut self) {
+        for broker in self.brokers.iter_mut().filter(|broker| broker.process.is_none()) {
+            let url = PostgresServer::url_at(&[broker.to_postgres.address()], &self.database);
+            let output = File::create(&broker.output).unwrap();
+            let mut command = ottla(&["serve", "--cluster", &url, "--bucket", &self.bucket]);
+            command.args(["--memory", self.memory]);
+            command.args(["--node-id", &broker.id.to_string(), "--zone", &format!("zone-{}", broker.id)]);
+            command.args(["--listen", &broker.address.to_string(), "--set", "http.listen=off"]);
+            command.args([
+                "--set",
+                "cluster.deletion.delay.ms=5000",
+                "--set",
+                "group.initial.rebalance.delay.ms=0",
+            ]);
+            command.envs(S3Server::variables_at(broker.to_s3.address()));
+            broker.process =
+                Some(command.stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap());
+        }
+        for broker in &mut self.brokers {
+            wait_until("a broker listens", || {
+                assert_eq!(broker.process.as_mut().unwrap().try_wait().unwrap(), None, "a broker has ended");
+                let output = broker.output();
+                let address =
+                    output.lines().find_map(|line| line.trim().strip_prefix("listening on ")?.parse().ok());
+                address.map(|address| broker.address = address).is_some()
+            });
+        }
+        self.await_balance();
+    }
+
+    /// Waits until every broker has its share of the shards.
+    pub fn await_balance(&self) {
+        let share = 1024 / self.brokers.len();
+        let query = format!(
+            "SELECT count(*) FROM (SELECT FROM ottla.shard GROUP BY owner HAVING count(owner) >= {share}) even"
+        );
+        wait_until("the shards are even", || self.sql(&query).trim() == self.brokers.len().to_string());
+    }
+
+    pub fn sql(&self, sql: &str) -> String {
+        self.postgres.sql(&self.database, sql)
+    }
+
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.brokers.iter().map(|broker| broker.address).collect()
+    }
+
+    /// Runs `ottla` with these arguments, and with the cluster's database and bucket.
+    pub fn run_on_storage(&self, arguments: &[&str]) -> Output {
+        let mut command = ottla(arguments);
+        command.args(["--cluster", &self.postgres.url(&self.database), "--bucket", &self.bucket]);
+        command.envs(self.s3.variables()).output().unwrap()
+    }
+
+    /// Runs a command of `ottla` against one broker, and returns its output.
+    pub fn ask(&self, broker: usize, command: &str) -> String {
+        let mut command = ottla(&Vec::from_iter(command.split(' ')));
+        let output = command.args(["-b", &self.brokers[broker].address.to_string()]).output().unwrap();
+        assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    pub fn check_storage(&self) {
+        let output = self.run_on_storage(&["cluster", "check", "--records"]);
+        assert!(String::from_utf8_lossy(&output.stdout).ends_with("All records are intact.\n"), "{output:?}");
+    }
+}
+
+/// The binary, without the credentials of the machine.
+pub fn ottla(arguments: &[&str]) -> Command {
+    let mut command = Command::new(env::var("OTTLA_BINARY").unwrap_or(env!("CARGO_BIN_EXE_ottla").into()));
+    command.args(arguments).env_clear().stdin(Stdio::null());
+    command
+}
+
+impl Broker {
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().unwrap().id()
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(self.process.as_ref().unwrap()), signal).unwrap();
+    }
+
+    /// Sends a signal that ends the broker, and returns its exit code.
+    pub fn end(&mut self, signal: Signal) -> Option<i32> {
+        self.signal(signal);
+        self.process.take().unwrap().wait().unwrap().code()
+    }
+
+    pub fn output(&self) -> String {
+        fs::read_to_string(&self.output).unwrap_or_default()
+    }
+
+    pub fn metadata(&self) -> MetadataResponse {
+        TestClient::connect(self.address).call(12, &MetadataRequest { topics: None, ..Default::default() })
+    }
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        if self.process.is_some() {
+            self.end(Signal::KILL);
+        }
+        if thread::panicking() {
+            eprintln!("broker {}:\n{}", self.id, self.output());
+        }
+    }
+}

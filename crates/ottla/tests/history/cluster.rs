@@ -1,0 +1,49 @@
+//! Three brokers over Postgres and S3. They are killed, stopped and cut off while all clients run.
+
+#[expect(dead_code, reason = "the tests of the cluster use the rest")]
+#[path = "../cluster/world.rs"]
+#[allow(clippy::disallowed_methods, reason = "it waits for other processes")]
+mod world;
+
+use rustix::process::Signal;
+
+use self::world::World;
+use crate::{
+    connection::Target,
+    history::{Event, History},
+    requests::Protocol::{Idempotent, V1},
+    run::Run,
+    workload::{conclude, load, prepare_with},
+};
+
+/// The faults in one history.
+const FAULTS: usize = 4;
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn brokers_fail() {
+    Run::each_seed(|run, dice| {
+        let (mut world, history) = (World::start(3), History::default());
+        let addresses = world.addresses();
+        let target = Target { cluster: &addresses, ..Target::new(addresses[0]) };
+        // A cluster has only the older protocol of transactions.
+        prepare_with(&[V1, V1, V1, V1, Idempotent], target, &history);
+        for _ in 0..FAULTS {
+            load(target, &history, dice, 50 + dice.below(300), || {
+                let broker = &mut world.brokers[dice.below(3)];
+                match dice.below(4) {
+                    0 => _ = broker.end(Signal::TERM),
+                    1 => broker.to_postgres.cut(),
+                    _ => _ = broker.end(Signal::KILL),
+                }
+                let goal = history.len() + 100;
+                world::wait_until("the clients go on", || history.len() >= goal);
+                world.start_missing();
+            });
+            history.record(Event::Crashed { may_lose: false });
+        }
+        conclude(&mut target.connect(), &history);
+        run.check("cluster", &history.into_events());
+        world.check_storage();
+    });
+}

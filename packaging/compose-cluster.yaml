@@ -1,0 +1,64 @@
+# Three brokers over Postgres and an S3 server, to try a cluster on one machine. docs/cluster.md explains it.
+# Programs on the host connect to localhost:9092, and other services to ottla-1:19092.
+# Postgres and the S3 server exist once here, and the passwords are public. Do not keep real data in it.
+x-broker: &broker
+  image: ottla
+  restart: on-failure
+  environment:
+    OTTLA_SET_CLUSTER_DATABASE: postgres://ottla:example@postgres/ottla
+    OTTLA_SET_CLUSTER_BUCKET: s3://ottla/example
+    AWS_ENDPOINT_URL: http://s3:9000
+    AWS_ACCESS_KEY_ID: example
+    AWS_SECRET_ACCESS_KEY: example-secret
+  depends_on:
+    postgres:
+      condition: service_healthy
+    s3:
+      condition: service_started
+
+services:
+  ottla-1:
+    <<: *broker
+    command: >-
+      serve --node-id 1 --zone a --set listeners=HOST://:9092,SERVICES://:19092
+      --set listener.security.protocol.map=HOST:PLAINTEXT,SERVICES:PLAINTEXT
+      --advertise HOST://localhost:9092,SERVICES://ottla-1:19092
+    ports: ["127.0.0.1:9092:9092"]
+  ottla-2:
+    <<: *broker
+    command: >-
+      serve --node-id 2 --zone b --set listeners=HOST://:9093,SERVICES://:19092
+      --set listener.security.protocol.map=HOST:PLAINTEXT,SERVICES:PLAINTEXT
+      --advertise HOST://localhost:9093,SERVICES://ottla-2:19092
+    ports: ["127.0.0.1:9093:9093"]
+  ottla-3:
+    <<: *broker
+    command: >-
+      serve --node-id 3 --zone c --set listeners=HOST://:9094,SERVICES://:19092
+      --set listener.security.protocol.map=HOST:PLAINTEXT,SERVICES:PLAINTEXT
+      --advertise HOST://localhost:9094,SERVICES://ottla-3:19092
+    ports: ["127.0.0.1:9094:9094"]
+
+  postgres:
+    image: postgres:17
+    environment:
+      POSTGRES_USER: ottla
+      POSTGRES_PASSWORD: example
+    healthcheck:
+      test: pg_isready --host 127.0.0.1
+      interval: 1s
+      retries: 60
+    volumes: ["postgres:/var/lib/postgresql/data"]
+
+  s3:
+    image: quay.io/minio/minio:RELEASE.2025-01-20T14-49-07Z
+    # MinIO takes a directory for a bucket.
+    entrypoint: sh -c 'mkdir -p /data/ottla && exec minio server /data'
+    environment:
+      MINIO_ROOT_USER: example
+      MINIO_ROOT_PASSWORD: example-secret
+    volumes: ["s3:/data"]
+
+volumes:
+  postgres:
+  s3:
