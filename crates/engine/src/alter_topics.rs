@@ -107,6 +107,10 @@ impl<S: Storage> Broker<S> {
             }
             let logs = broker.storage().topics().add_partitions(topic.id, count).await?;
             let logs = logs.ok_or(AddPartitionsError::Unknown)?;
+            if broker.cluster().is_some() {
+                // Another broker may have added some of the partitions.
+                return Ok(broker.follow().await?);
+            }
             let mut partitions = topic.partitions.clone();
             for log in logs {
                 let settings = topic.settings.log_settings(&topic.name, partitions.len(), log);

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use ottla_records::LeaderEpoch;
 use ottla_storage::{
-    Cluster, ClusterView, Log, Shard, StateStoreError, Storage, Tenure, TopicRow, TopicState, TopicStore,
+    Cluster, ClusterView, Log, SecurityStore, Shard, StateStoreError, Storage, Tenure, TopicRow, TopicState,
+    TopicStore,
 };
 use tokio::sync::watch;
 
@@ -88,6 +89,11 @@ impl<S: Storage> Broker<S> {
         }
     }
 
+    /// Whether the broker knows the current leaders, topics and permissions. Otherwise it must not answer clients.
+    pub fn is_in_touch(&self) -> bool {
+        self.cluster().is_none_or(|cluster| !cluster.view().is_outdated && self.is_in_step(cluster))
+    }
+
     /// Whether the broker has read all topics since it last joined. Until then, it could deny offsets that a group has.
     fn is_in_step(&self, cluster: &dyn Cluster) -> bool {
         self.followed.lock().life == cluster.view().versions.life
@@ -132,7 +138,9 @@ impl<S: Storage> Broker<S> {
             self.reload_settings().await?;
         }
         if is_new_life || current.security != seen.security {
-            self.security.reload(self.storage()).await?;
+            // A broker that cannot read the rows would go on with permissions that were taken away.
+            let rows = self.storage().security().load_security().await?;
+            self.security.replace(rows).inspect_err(|error| cluster.fail(&error.to_string()))?;
             self.announce_topic_change();
         }
         if is_new_life {
@@ -183,13 +191,13 @@ impl<S: Storage> Broker<S> {
         let Some(topic) = known.with_id(row.id) else {
             return Some(Arc::new(Topic::open(self.storage(), &self.settings(), row, given)));
         };
-        if given == topic.given && row.logs.len() == topic.partitions.len() {
+        if given == topic.given && row.logs.iter().copied().eq(topic.partitions.iter().map(|log| log.id())) {
             return None;
         }
         let settings = given.resolve(&self.settings());
         let partition = |(index, id)| {
             let own = settings.log_settings(&topic.name, index, id);
-            match topic.partitions.get(index) {
+            match topic.partitions.get(index).filter(|log| log.id() == id) {
                 Some(log) => {
                     log.set_settings(own);
                     log.clone()

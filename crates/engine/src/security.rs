@@ -16,7 +16,9 @@ use std::{
 use ottla_security::{
     Acl, AclFilter, Acls, Client, Credential, Mechanism, Operation, Pattern, Permission, Policy, ResourceKind,
 };
-use ottla_storage::{AclRow, Random, SecurityChange, SecurityStore, StateStoreError, Storage, UserRow};
+use ottla_storage::{
+    AclRow, Random, SecurityChange, SecurityRows, SecurityStore, StateStoreError, Storage, UserRow,
+};
 use parking_lot::RwLock;
 use thiserror::Error;
 use tokio::task::yield_now;
@@ -77,13 +79,12 @@ impl Security {
             secret,
             quotas: ClientQuotas::default(),
         };
-        security.reload(storage).await?;
+        security.replace(storage.security().load_security().await?)?;
         Ok(security)
     }
 
-    /// Replaces the users, permissions and quotas by the stored ones.
-    pub(crate) async fn reload<S: Storage>(&self, storage: &S) -> Result<(), StateStoreError> {
-        let rows = storage.security().load_security().await?;
+    /// Replaces the users, permissions and quotas by these stored ones.
+    pub(crate) fn replace(&self, rows: SecurityRows) -> Result<(), StateStoreError> {
         let mut users = Users::new();
         for row in rows.users {
             let mechanism = mechanism(&row.mechanism).ok_or_else(|| invalid_row("users", &row))?;

@@ -234,6 +234,10 @@ pub(crate) fn dispatch<S: Storage>(
     request: &RequestFrame,
 ) -> Result<Reply, RequestError> {
     let (key, call) = (request.header.api_key, Call::from(&request.header));
+    // Its leaders, topics and permissions may be outdated. A client asks another broker when the connection closes.
+    if key != ApiKey::API_VERSIONS && !context.broker().is_in_touch() {
+        return Err(RequestError::OutOfTouch);
+    }
     match Api::TABLE.iter().find(|api| api.key == key) {
         Some(api) if api.versions().contains(&call.version) => {
             throttle::start(context, request, |context, request| (api.handler)(context, call, request))

@@ -9,7 +9,7 @@ use ottla_protocol::{ErrorCode, Str};
 use ottla_records::{LeaderEpoch, LogId};
 use ottla_storage::{ClusterView, Leader, Shard, Storage};
 
-use crate::{context::Context, reply::RequestError};
+use crate::context::Context;
 
 /// The most replicas that a partition shows.
 const REPLICAS_MAX: usize = 3;
@@ -64,12 +64,13 @@ impl<S: Storage> Context<S> {
         }
     }
 
-    /// Fails if this broker has lost touch with its cluster. A client asks another one when the connection closes.
-    pub(crate) fn check_in_touch(&self) -> Result<(), RequestError> {
-        match self.broker().cluster() {
-            Some(cluster) if cluster.view().is_outdated => Err(RequestError::OutOfTouch),
-            _ => Ok(()),
-        }
+    /// Whether clients take this broker for the coordinator of shards that it does not serve yet. Its lists are
+    /// incomplete then.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.broker().cluster().is_some_and(|cluster| {
+            let (view, me) = (cluster.view(), Some(self.identity.node_id));
+            Shard::all().any(|shard| view.leader(shard).node == me && cluster.epoch(shard).is_none())
+        })
     }
 }
 

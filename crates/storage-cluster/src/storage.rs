@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_records::{LeaderEpoch, LogId, Offset};
+use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     Admission, AppendError, Appender, CleanerPace, Cluster, ClusterCall, ClusterView, DataDir,
     DeliveryReceiver, GroupStore, Log, LogSettings, OffsetStore, PRODUCER_BYTES, PendingOffsets, Produced,
@@ -146,6 +146,14 @@ impl Cluster for Shared {
 
     fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission> {
         self.call(|life| life.meta.add_pending_offsets(offsets))
+    }
+
+    fn note_refused(&self, log: LogId, header: &BatchHeader) {
+        self.state.lock().intake.note_refused_early(log, header);
+    }
+
+    fn fail(&self, reason: &str) {
+        (self.world.faults)(reason);
     }
 
     fn leave(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {

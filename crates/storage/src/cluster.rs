@@ -11,7 +11,7 @@ use std::{
     },
 };
 
-use ottla_records::{LeaderEpoch, LogId, ProducerEpoch, ProducerInstance, crc::crc32c};
+use ottla_records::{BatchHeader, LeaderEpoch, LogId, ProducerEpoch, ProducerInstance, crc::crc32c};
 use tokio::sync::watch;
 
 use crate::{OffsetKey, OffsetRow, StateStoreError};
@@ -200,6 +200,12 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
 
     /// Stores offsets in an open transaction, if it admits them. Takes effect in order, like a commit of offsets.
     fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission>;
+
+    /// Records that the broker has refused a batch before it reached its log. The batches behind it cannot overtake it then.
+    fn note_refused(&self, log: LogId, header: &BatchHeader);
+
+    /// Stops the broker, because it cannot follow the others.
+    fn fail(&self, reason: &str);
 
     /// Hands all shards to other brokers, before this one stops.
     fn leave(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;

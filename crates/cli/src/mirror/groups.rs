@@ -118,18 +118,16 @@ pub async fn copy(
             }
             None => Decision::Write,
         };
-        let command = || format!("`ottla mirror switch-group {}`", quoted(group));
         match decision {
             Decision::Write => changes.push((copy, new)),
             Decision::Keep => {}
             Decision::Warn => mirror.notes.warn(format!(
-                "group {group} has run in the target, and keeps its offsets there; {} replaces them",
-                command()
+                "group {group} has run in the target, and keeps its offsets there, which is right if it has moved"
             )),
             Decision::Ask => {
                 return Err(Failure::other(format!("group {group} is ahead in the target")).hint(format!(
-                    "If it has moved, leave it out with --exclude-groups. Otherwise run {}.",
-                    command()
+                    "If it has moved, leave it out with --exclude-groups. Otherwise run `ottla mirror switch-group {}`.",
+                    quoted(group)
                 )));
             }
         }

@@ -16,6 +16,8 @@ use crate::{Broker, cluster::ShardWatch, groups::Groups};
 const MARKERS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause between two looks at the markers. It grows with the time that they have taken.
 const MARKERS_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+/// The pause before the next attempt to load the open transactions.
+const LOAD_PAUSE: Duration = Duration::from_secs(1);
 
 impl<S: Storage> Broker<S> {
     /// Drops the ids of lost shards, and loads the open transactions of gained ones, so that they can time out.
@@ -38,6 +40,9 @@ impl<S: Storage> Broker<S> {
                     && let Err(error) = self.load_open_transactions(is_gained).await
                 {
                     self.notices().failed("loading transactions", &error);
+                    // A transaction that is not in memory would never time out.
+                    sleep(LOAD_PAUSE).await;
+                    watch = ShardWatch::new(self);
                 }
             }
         };
@@ -51,7 +56,12 @@ impl<S: Storage> Broker<S> {
         let mut pages = Pages::default();
         while let Some(page) = pages.next(self.storage().groups()).await? {
             let open = page.iter().filter(|(id, record)| record.state() == State::Ongoing && is_gained(id));
-            join_all(open.map(|(id, _)| self.in_turn(id, |_| async { Ok(()) }))).await;
+            let loaded = join_all(open.map(|(id, _)| self.in_turn(id, |_| async { Ok(()) }))).await;
+            // The next owner loads the transactions of a shard that has moved on.
+            loaded
+                .into_iter()
+                .filter(|it| !matches!(it, Err(TransactionError::Moved)))
+                .collect::<Result<(), _>>()?;
         }
         Ok(())
     }

@@ -33,7 +33,6 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: FindCoordinatorRequest,
 ) -> Result<Reply, RequestError> {
-    context.check_in_touch()?;
     let placement = &context.placement();
     let response = if call.version >= BATCHED_FROM {
         let keys = each_once(request.coordinator_keys);

@@ -29,7 +29,12 @@ async fn answer<S: Storage>(
     call: Call,
     request: ListGroupsRequest,
 ) -> Result<Frame, EncodeError> {
+    let was_loading = context.is_loading();
     let response = match context.groups.list().await {
+        Ok(_) if was_loading => ListGroupsResponse {
+            error_code: ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ..ListGroupsResponse::default()
+        },
         Ok(groups) => {
             // A client that may describe the cluster sees every group.
             let sees_all = context.allows_silently(Operation::Describe, ResourceKind::Cluster, CLUSTER);

@@ -30,6 +30,12 @@ pub(crate) async fn answer<S: Storage>(
     _: Call,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
+    if context.is_loading() {
+        return ListTransactionsResponse {
+            error_code: ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ..Default::default()
+        };
+    }
     let is_known =
         |name: &str| UNUSED_STATES.contains(&name) || State::ALL.iter().any(|state| state.name() == name);
     let has_states = !request.state_filters.is_empty();

@@ -34,7 +34,6 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: MetadataRequest,
 ) -> Result<Reply, RequestError> {
-    context.check_in_touch()?;
     Ok(Reply::Later(Box::pin(answer(context.clone(), call, request))))
 }
 

@@ -28,7 +28,7 @@ use ottla_records::{
     BatchError, BatchHeader, Compression, ProduceLimits, RecordBatch, RecordFault, TopicId,
     convert::ConvertError, invalid_records,
 };
-use ottla_storage::{AppendError, Appended, Storage, Ticket};
+use ottla_storage::{AppendError, Appended, Log, Storage, Ticket};
 
 use self::convert::Conversion;
 use super::storage_error_known_from;
@@ -83,14 +83,18 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: ProduceRequest,
 ) -> Result<Reply, RequestError> {
-    let is_unknown = |data: &TopicProduceData| match call.version {
-        BY_ID_FROM.. => context.broker().topics().with_id(TopicId(data.topic_id.into())).is_none(),
-        _ => context.broker().topics().named(&data.name).is_none(),
+    let is_unknown = |data: &TopicProduceData| {
+        let topics = context.broker().topics();
+        let topic = match call.version {
+            BY_ID_FROM.. => topics.with_id(TopicId(data.topic_id.into())),
+            _ => topics.named(&data.name),
+        };
+        topic.is_none_or(|topic| data.partition_data.iter().any(|it| topic.partition(it.index).is_none()))
     };
     if context.broker().cluster().is_none() || !request.topic_data.iter().any(is_unknown) {
         return handle_known(context, call, request);
     }
-    // Another broker may have just created the topic. If only this batch were refused, the next one could overtake it.
+    // Another broker may have just created the partition. If only this batch were refused, the next could overtake it.
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
         context.look_for_new_topics().await;
@@ -201,7 +205,7 @@ async fn convert_and_append<S: Storage>(
                 }
                 (_, Some(conversion)) => {
                     let outcome = producing.convert_and_start(&context, topic, partition, conversion).await?;
-                    outcome.inspect_err(|_| producing.note_refused(topic, partition))
+                    outcome.inspect_err(|_| producing.note_refused(&context, topic, partition))
                 }
                 (_, None) => producing.start(&context, topic, partition),
             };
@@ -235,16 +239,23 @@ impl<S: Storage> Producing<S> {
             let limits = context.broker_handle.limits(topic);
             self.append(context, topic, partition.index, batch, &limits)
         });
-        outcome.inspect_err(|_| self.note_refused(topic, partition))
+        outcome.inspect_err(|_| self.note_refused(context, topic, partition))
     }
 
-    /// Keeps the later batches of a transaction from overtaking a refused one.
-    fn note_refused(&mut self, topic: Result<&Arc<Topic<S>>, ErrorCode>, partition: &PartitionProduceData) {
-        if let (Ok(Some(turn)), Ok(topic), Records::Bytes(records)) =
-            (&mut self.turn, topic, &partition.records)
-            && let Ok(header) = BatchHeader::parse(records)
-        {
+    /// Keeps the later batches of a producer from overtaking a refused one.
+    fn note_refused(
+        &mut self,
+        context: &Context<S>,
+        topic: Result<&Arc<Topic<S>>, ErrorCode>,
+        partition: &PartitionProduceData,
+    ) {
+        let (Ok(topic), Records::Bytes(records)) = (topic, &partition.records) else { return };
+        let Ok(header) = BatchHeader::parse(records) else { return };
+        if let Ok(Some(turn)) = &mut self.turn {
             turn.note_refused(&header, partition_of(topic, partition.index));
+        }
+        if let (Some(cluster), Some(log)) = (context.broker().cluster(), topic.partition(partition.index)) {
+            cluster.note_refused(log.id(), &header);
         }
     }
 

@@ -78,10 +78,14 @@ fn three_brokers_act_as_one_cluster() {
     await_setting(&world, "retention.ms", "123456789");
     world.ask(1, "config set --all-brokers message.max.bytes=5000");
     await_setting(&world, "max.message.bytes", "5000");
-    world.ask(1, "acl add --user shop --producer --topic orders");
+    world.ask(1, "quota set --user shop producer_byte_rate=1000000");
     for broker in 0..3 {
-        wait_until("a broker knows the permission", || world.ask(broker, "acl list").contains("User:shop"));
+        wait_until("a broker knows the quota", || world.ask(broker, "quota list").contains("shop"));
     }
+    world.ask(1, "topic add-partitions orders 2");
+    wait_until("a broker knows the new partitions", || {
+        world.brokers[2].metadata().topics.iter().any(|it| it.partitions.len() == 8)
+    });
 
     // The brokers have no state of their own.
     world.brokers.iter_mut().for_each(|broker| _ = broker.end(Signal::KILL));

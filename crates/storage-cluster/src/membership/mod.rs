@@ -41,6 +41,8 @@ use crate::{
 
 /// The pause between two attempts to join again.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
+/// The shortest time between the starts of two lives.
+const LIFE_MIN: Duration = Duration::from_secs(1);
 /// A broker without a life sends clients away after this long without a beat.
 const OUTDATED_AFTER: Duration = Duration::from_secs(3);
 /// How long a closing broker tries to delete its row. Otherwise, the others do it.
@@ -66,7 +68,10 @@ pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<()
         };
         let _ = started.send(Ok(()));
         loop {
+            let began = Instant::now();
             let previous = run(&shared, life, &health).await;
+            // A fault that ends each life at once must not flood the database and the log.
+            tokio::time::sleep_until(began + LIFE_MIN).await;
             life = match join_again(&shared, previous, &health).await {
                 Ok(life) => life,
                 Err(error) => return (shared.world.faults)(&error.to_string()),

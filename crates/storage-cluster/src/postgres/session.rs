@@ -160,14 +160,16 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
     if facts.get::<_, i32>(1) < POSTGRES_MIN {
         return Err(Lost("Ottla needs Postgres 14 or later".into()));
     }
-    if may_create {
-        if !facts.get::<_, bool>(3) {
-            tracing::warn!("Postgres runs with fsync = off, so its crash can lose acknowledged records");
-        } else if !facts.get::<_, bool>(2) {
-            tracing::warn!(
-                "Postgres has no synchronous standby, so a failover can lose acknowledged records"
-            );
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    let risk = match (facts.get(3), facts.get(2)) {
+        (false, _) => Some("Postgres runs with fsync = off, so its crash can lose acknowledged records"),
+        (_, false) => {
+            Some("Postgres has no synchronous standby, so a failover can lose acknowledged records")
         }
+        _ => None,
+    };
+    if let Some(risk) = risk.filter(|_| may_create) {
+        WARNED.call_once(|| tracing::warn!("{risk}"));
     }
     if !facts.get::<_, bool>(0) {
         if !may_create {

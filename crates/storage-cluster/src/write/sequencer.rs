@@ -140,6 +140,11 @@ impl Intake {
         self.refusals.insert((log, producer.id), (producer.epoch, sequence, Instant::now()));
     }
 
+    /// Remembers a batch that the broker has refused before it reached its log.
+    pub(crate) fn note_refused_early(&mut self, log: LogId, header: &BatchHeader) {
+        self.note_refusal(log, Sender::of(header), &AppendError::Unavailable);
+    }
+
     /// The sequence of an earlier batch of this producer that was refused a moment ago.
     fn refused_before(&self, log: LogId, Sender(producer, later): Sender) -> Option<Sequence> {
         let (epoch, sequence, at) = *self.refusals.get(&(log, producer.id))?;
