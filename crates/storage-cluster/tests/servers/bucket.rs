@@ -24,7 +24,7 @@ async fn a_listing_has_pages() {
     let s3 = Site::new().s3();
     let keys = Vec::from_iter((0..1002).map(|number| format!("o/1/{number:04}")));
     let put = async |key: &String| s3.put(key, vec!["x".into()]).await.unwrap();
-    stream::iter(&keys).for_each_concurrent(16, |key| put(key)).await;
+    stream::iter(&keys).for_each_concurrent(16, &put).await;
     put(&"o/10/0".into()).await;
     assert_eq!(s3.list("o/1", None).await.unwrap(), keys[..1000]);
     assert_eq!(s3.list("o/1", Some(&keys[999])).await.unwrap(), keys[1000..]);

@@ -195,7 +195,8 @@ async fn fetch(
         }
         Ok::<_, ReadError>((broker.read(log, ReadRequest { end, ..request }).await?, aborted))
     };
-    let read: Result<(Vec<RecordBatch>, Option<Vec<(Offset, ProducerId)>>), _> = read.await;
+    type Aborted = Option<Vec<(Offset, ProducerId)>>;
+    let read: Result<(Vec<RecordBatch>, Aborted), _> = read.await;
     let mut history = run.history.lock();
     match read {
         Ok((batches, aborted)) => {
