@@ -269,14 +269,9 @@ async fn read<S: Storage>(
             let (from, epoch) = (&wanted.from, slot.epoch);
             slot.result = match diverging(&**log, epoch, from) {
                 Ok(None) => {
-                    read_one(
-                        context,
-                        readable,
-                        request.isolation_level,
-                        log,
-                        read_request(from, room, at_least_one),
-                    )
-                    .await
+                    let asked = read_request(from, room, at_least_one);
+                    let asked = ReadRequest { offset: slot.skipped_to.unwrap_or(asked.offset), ..asked };
+                    read_one(context, readable, request.isolation_level, log, asked).await
                 }
                 Ok(diverging) => {
                     PartitionResult { bounds: Some(log.bounds()), diverging, ..PartitionResult::default() }
