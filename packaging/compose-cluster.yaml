@@ -7,6 +7,7 @@ x-broker: &broker
   environment:
     OTTLA_SET_CLUSTER_DATABASE: postgres://ottla:example@postgres/ottla
     OTTLA_SET_CLUSTER_BUCKET: s3://ottla/example
+    OTTLA_SET_DEFAULT_REPLICATION_FACTOR: "3"
     AWS_ENDPOINT_URL: http://s3:9000
     AWS_ACCESS_KEY_ID: example
     AWS_SECRET_ACCESS_KEY: example-secret
