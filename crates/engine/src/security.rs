@@ -304,13 +304,13 @@ impl<S: Storage> Broker<S> {
         self.security.users.read().get(user)?.iter().find(|it| it.mechanism == mechanism).cloned()
     }
 
-    /// What the broker knows about a password. For a user who does not exist, it is something that looks the same.
+    /// A user's stored credential. An unknown user gets a decoy that looks like a real one.
     pub fn credential(&self, user: &str, mechanism: Mechanism) -> Credential {
         let found = self.stored_credential(user, mechanism);
         found.unwrap_or_else(|| Credential::decoy(mechanism, user, &self.security.secret))
     }
 
-    /// What a password in clear text is compared with: the user's password that was set last.
+    /// The user's newest credential. The broker checks a password in clear text against it.
     pub fn password_credential(&self, user: &str) -> Credential {
         let found = self.security.users.read().get(user).and_then(|all| all.last().cloned());
         found.unwrap_or_else(|| Credential::decoy(Mechanism::Sha512, user, &self.security.secret))

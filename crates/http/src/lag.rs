@@ -31,7 +31,7 @@ use tokio::{
 
 use crate::services::Services;
 
-/// What each group and each offset add to the lifetime of a snapshot.
+/// Each group and each offset makes a snapshot last this much longer.
 const LIFETIME_PER_GROUP: Duration = Duration::from_millis(10);
 const LIFETIME_PER_OFFSET: Duration = Duration::from_micros(500);
 /// A snapshot of a few groups is cheap, so this much of the lifetime does not count.
@@ -43,7 +43,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 const PAGE: usize = 1000;
 /// The same for groups, whose ids can have 32 KiB.
 const GROUP_PAGE: usize = 64;
-/// What the allocations of a group take beyond their contents, in bytes.
+/// The overhead of a group's allocations, in bytes.
 const GROUP_OVERHEAD: usize = 48;
 
 /// A snapshot, and the time at which it expires.

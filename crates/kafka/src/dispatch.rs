@@ -63,7 +63,7 @@ impl<S: Storage> Api<S> {
             Ok(list_offsets::handle(context, call, frame.request()?))
         }),
         Self::new(ApiKey::METADATA, 0, 13, |context, call, frame| {
-            metadata::handle(context, call, frame.request()?)
+            Ok(metadata::handle(context, call, frame.request()?))
         }),
         Self::new(ApiKey::OFFSET_COMMIT, 0, 10, |context, call, frame| {
             offset_commit::handle(context, call, frame.request()?)

@@ -33,7 +33,7 @@ pub(crate) enum RequestError {
     /// A batch of an idempotent producer must be sent again, and the batches behind it must not overtake it.
     #[error("too little memory is free to convert a batch, so the client must send it again (memory.budget)")]
     ConversionBusy,
-    /// The broker's knowledge of leaders and coordinators is outdated.
+    /// The broker's leaders, topics and permissions may be outdated.
     #[error("this broker has no connection to its cluster's database, so the client must ask another one")]
     OutOfTouch,
     /// A transactional batch must be sent again, and the batches behind it must not overtake it.

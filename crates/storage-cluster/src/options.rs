@@ -9,7 +9,7 @@ use crate::{content::RUN_BYTES, meta::Database, objects::Objects};
 
 const MIB: usize = 1 << 20;
 
-/// What a storage takes from outside. A simulation replaces all of it.
+/// The storage's outside dependencies. A simulation replaces all of them.
 #[derive(Clone)]
 pub struct World {
     /// The database of the cluster.

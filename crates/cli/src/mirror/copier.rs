@@ -41,7 +41,7 @@ const SAVE_INTERVAL_WITH_OFFSETS: Duration = Duration::from_secs(5);
 /// Committed offsets expire, so those of idle partitions are renewed.
 const RENEW_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What the copier has done. Only the copier changes it.
+/// The copier's progress. Only the copier changes it.
 #[derive(Default)]
 pub struct Copied {
     pub progresses: RefCell<Progresses>,

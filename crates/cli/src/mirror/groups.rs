@@ -156,7 +156,7 @@ pub async fn copy(
     refused.into_values().next().map_or(Ok(()), |error| Err(in_target(error)))
 }
 
-/// What happens to an offset that differs in the target.
+/// How the mirror treats an offset that differs in the target.
 enum Decision {
     Write,
     Keep,

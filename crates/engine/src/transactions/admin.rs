@@ -1,4 +1,4 @@
-//! What operators do with transactions: list them, describe them, and end those that hang.
+//! Lets operators list and describe transactions, and end those that hang.
 
 use std::{ops::ControlFlow, sync::Arc};
 

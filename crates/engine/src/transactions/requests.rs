@@ -1,4 +1,4 @@
-//! What producers do with their transactional ids.
+//! The requests of transactional producers.
 
 use std::{sync::Arc, time::Duration};
 

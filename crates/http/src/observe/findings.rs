@@ -1,4 +1,4 @@
-//! What needs an operator's attention, each with a command that mends it or narrows it down. The limits are those of `ottla doctor`.
+//! Finds problems for the operator. Each comes with a command that fixes it or narrows it down. The limits are those of `ottla doctor`.
 
 use std::collections::{BinaryHeap, HashMap};
 

@@ -23,18 +23,14 @@ use crate::{
     errors,
     permissions::{CLUSTER, OPERATIONS_UNKNOWN},
     placement::{Place, Placement, Reachable},
-    reply::{Frame, Reply, RequestError, frame},
+    reply::{Frame, Reply, frame},
 };
 
 /// The first version in which topics can be requested by id.
 const BY_ID_FROM: i16 = 12;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: MetadataRequest,
-) -> Result<Reply, RequestError> {
-    Ok(Reply::Later(Box::pin(answer(context.clone(), call, request))))
+pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: MetadataRequest) -> Reply {
+    Reply::Later(Box::pin(answer(context.clone(), call, request)))
 }
 
 async fn answer<S: Storage>(

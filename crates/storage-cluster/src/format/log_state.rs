@@ -1,4 +1,4 @@
-//! What a log's owner knows from its batches. Merged objects have no notes, so the log's row keeps this instead.
+//! The state that a log's owner derives from its batches. Merged objects have no notes, so the log's row keeps it.
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_records::{

@@ -48,7 +48,7 @@ const OUTDATED_AFTER: Duration = Duration::from_secs(3);
 /// How long a closing broker tries to delete its row. Otherwise, the others do it.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 
-/// What a life leaves to the next one.
+/// The facts that the next life needs about this one.
 #[derive(Clone, Copy)]
 struct Previous {
     id: LifeId,

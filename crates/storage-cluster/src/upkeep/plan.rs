@@ -55,7 +55,7 @@ pub(super) struct Planner {
     turn: usize,
 }
 
-/// What the rules look at.
+/// The input of the rules.
 struct Scene<'a> {
     shared: &'a Shared,
     state: &'a StorageState,

@@ -22,7 +22,7 @@ use crate::{
 /// About how much memory the outcome of a record and its part of the response take.
 const OUTCOME_BYTES: usize = 256;
 
-/// What the batches of a request depend on.
+/// The rules for building the batches of a request.
 pub(super) struct Rules {
     pub(super) partitions: usize,
     /// Records without a key go to the partitions in turn. This one had the last turn.

@@ -52,7 +52,7 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
 /// Finds the topic again, and checks that the user may still read it.
 type FindTopic = Box<dyn Fn() -> Result<Arc<dyn AnyTopic>, Error>>;
 
-/// What all searches share.
+/// The state that all searches share.
 #[derive(Clone)]
 pub(crate) struct Searches {
     places: Arc<Semaphore>,

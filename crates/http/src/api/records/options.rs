@@ -9,7 +9,7 @@ use crate::{api::any_topic::AnyTopic, reply::Error, request::Query};
 
 const USUAL_LIMIT: usize = 50;
 
-/// What a client asks for.
+/// The options of a client's request.
 pub(super) struct Options {
     pub(super) topic: TopicId,
     pub(super) partition: Option<usize>,

@@ -214,7 +214,7 @@ enum Next {
     Round,
 }
 
-/// What the cleaner remembers about a log.
+/// The cleaner's state for one log.
 struct Watched {
     served: Served,
     next: Next,

@@ -22,7 +22,7 @@ pub(super) struct Plan<'a> {
     pub(super) dirty: Range<Offset>,
 }
 
-/// What the rules look at.
+/// The input of the rules.
 pub(super) struct Scene<'a> {
     settings: LogSettings,
     compaction: Compaction,

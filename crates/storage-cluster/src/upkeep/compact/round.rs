@@ -53,7 +53,7 @@ impl Sizes {
     }
 }
 
-/// What all steps of a round need.
+/// The state that the steps of a round share.
 pub(super) struct Round<'a> {
     pub(super) shared: &'a Shared,
     pub(super) life: &'a Life,
