@@ -14,10 +14,12 @@ async fn new_log(store: &Store, number: u8) -> Arc<ClusterLog> {
     store.open_log(store.topics().create(topic(number, 1)).await.unwrap().logs[0], LogSettings::default())
 }
 
-/// Waits until the broker serves the log in a later epoch than this one.
-async fn until_newer(store: &Store, log: &ClusterLog, epoch: i32) {
+/// Runs a fault, and waits until the broker serves the log in a new epoch.
+async fn survive(store: &Store, log: &ClusterLog, fault: impl AsyncFnOnce()) {
     let current = || store.cluster().unwrap().epoch(Shard::of_log(log.id()));
-    until("a new epoch", async || current().is_some_and(|current| current.0 > epoch)).await;
+    let before = current().expect("the broker serves the log");
+    fault().await;
+    until("a new epoch", async || current().is_some_and(|current| current > before)).await;
 }
 
 #[tokio::test]
@@ -53,10 +55,10 @@ async fn records_survive_a_handover_and_a_takeover() {
     let log = third.open_log(log.id(), LogSettings::default());
     assert_eq!(values(&log).await, ["in a row", "in the bucket"]);
 
-    let epoch = log.bounds().leader_epoch.0;
-    let cut = "SELECT pg_terminate_backend(min(pid)) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'ottla'";
-    site.observer().await.sql(cut).await;
-    until_newer(&third, &log, epoch).await;
+    // Backends of the earlier members may still be ending, so this picks the newest one.
+    let cut = "SELECT pg_terminate_backend((SELECT pid FROM pg_stat_activity
+               WHERE datname = current_database() AND application_name = 'ottla' ORDER BY backend_start DESC LIMIT 1))";
+    survive(&third, &log, async || drop(site.observer().await.sql(cut).await)).await;
     assert_eq!(append(&third, &log, "in a new life").await, Ok(2));
 }
 
@@ -70,14 +72,17 @@ async fn records_survive_a_crash_and_a_failover_of_the_database() {
     let store = site.open(options(1)).await;
     let log = new_log(&store, 1).await;
     append(&store, &log, "a").await.unwrap();
-    primary.kill();
-    primary.start_again();
-    until_newer(&store, &log, 0).await;
+    let crash = async || {
+        primary.kill();
+        primary.start_again();
+    };
+    survive(&store, &log, crash).await;
     append(&store, &log, "b").await.unwrap();
-    let epoch = log.bounds().leader_epoch.0;
-    primary.kill();
-    standby.promote();
-    until_newer(&store, &log, epoch).await;
+    let failover = async || {
+        primary.kill();
+        standby.promote();
+    };
+    survive(&store, &log, failover).await;
     append(&store, &log, "c").await.unwrap();
     assert_eq!(values(&log).await, ["a", "b", "c"]);
 }
