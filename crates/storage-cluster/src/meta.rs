@@ -84,7 +84,7 @@ impl FromIterator<Shard> for ShardSet {
     }
 }
 
-/// What a broker tells the others about itself.
+/// The state that a broker reports to the others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Condition {
     /// It has no reason to doubt the bucket.
@@ -179,7 +179,8 @@ pub struct SegmentRow {
     pub directory_len: u32,
     /// Its greatest timestamp, or -1.
     pub max_time: TimestampMs,
-    /// When it was written. Compaction keeps the time of the segments that it replaces.
+    /// When it was written. Compaction keeps the time of the segments that it replaces. If it removes all records, it
+    /// lowers the time to their greatest timestamp.
     pub written_at: TimestampMs,
     /// Whether it has the marker of an aborted transaction.
     pub has_aborted: bool,

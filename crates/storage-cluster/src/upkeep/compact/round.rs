@@ -102,7 +102,11 @@ pub(super) async fn clean(served: &Served, life: &Life, plan: Plan<'_>) -> Resul
     let mut rules = CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last);
     let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new() };
     let (bytes_before, mut bytes_after) = (bytes_of(old), 0);
-    while !rewrite.old.is_empty() {
+    while let Some((first, rest)) = rewrite.old.split_first() {
+        if round.is_deleted(first.end)? {
+            rewrite.old = rest;
+            continue;
+        }
         match rewrite.replace_next(&mut round, rules).await {
             Ok(returned) => rules = returned,
             Err(stop) => {
@@ -135,6 +139,11 @@ impl Round<'_> {
         self.served.look(|_| ())
     }
 
+    /// Whether the segment with this end is deleted. A round can take so long that its object is gone too.
+    pub(super) fn is_deleted(&self, end: Offset) -> Result<bool, Stop> {
+        self.served.look(|content| end <= content.start)
+    }
+
     /// Maps the keys of these offsets, as far as they fit. An error comes with the base of its segment.
     async fn map_keys(
         &mut self,
@@ -164,6 +173,9 @@ impl Round<'_> {
         start: Offset,
         mut mapped: Mapped,
     ) -> Result<Mapped, Stop> {
+        if self.is_deleted(row.end)? {
+            return Ok(mapped);
+        }
         let (mut source, mut visibility) = Source::open(self, row, start).await?;
         while let Some(chunk) = source.next(self, mapped.keys.end()).await? {
             (mapped, visibility) = compute(move || {
@@ -257,13 +269,17 @@ impl Rewrite<'_> {
     async fn upload(&mut self, round: &mut Round<'_>, output: Output, last: &SegmentRow) -> Result<(), Stop> {
         round.allow(output.size()).await?;
         let (directory, runs) = (output.directory.encode(), &output.directory.runs);
+        let max_time = runs.iter().map(|(_, run)| run.max_time).max().unwrap_or(TimestampMs::NONE);
+        // A segment that has lost all records expires by this time. A later one would keep the following segments too.
+        let written_at = if max_time.0 < 0 { last.written_at.min(time_of(last)) } else { last.written_at };
         let row = SegmentRow {
             base: output.base,
             end: output.next,
             object: round.life.new_object(),
             size: output.directory.size(),
             directory_len: directory.len() as u32,
-            max_time: runs.iter().map(|(_, run)| run.max_time).max().unwrap_or(TimestampMs::NONE),
+            max_time,
+            written_at,
             has_aborted: false,
             clean_end: Some(self.mapped_end.clamp(output.base, output.next)),
             horizon: output.horizon,

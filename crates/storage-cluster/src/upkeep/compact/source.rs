@@ -12,6 +12,8 @@ use crate::{format::Run, log::fetch::FetchError, meta::SegmentRow, objects::Obje
 /// The runs of a segment that are left to download.
 pub(super) struct Source {
     object: ObjectId,
+    /// The end of the segment.
+    end: Offset,
     runs: VecDeque<Run>,
     /// The leader epoch of the segment's last batch.
     pub(super) epoch: LeaderEpoch,
@@ -52,10 +54,10 @@ impl Source {
             ahead = round.served.log.find_aborted(search).await?.into_found().into();
         }
         let visibility = Visibility { log_start, aborting: HashSet::new(), ahead };
-        Ok((Self { object: row.object, runs, epoch }, visibility))
+        Ok((Self { object: row.object, end: row.end, runs, epoch }, visibility))
     }
 
-    /// Downloads the next runs, unless they begin at `end` or later.
+    /// Downloads the next runs, unless they begin at `end` or later, or the segment is deleted.
     pub(super) async fn next(&mut self, round: &mut Round<'_>, end: Offset) -> Result<Option<Chunk>, Stop> {
         let Some(first) = self.runs.pop_front_if(|run| run.base < end) else { return Ok(None) };
         let (mut runs, mut range) = (vec![first], first.range());
@@ -66,6 +68,9 @@ impl Source {
             runs.push(run);
         }
         round.allow(range.len()).await?;
+        if round.is_deleted(self.end)? {
+            return Ok(None);
+        }
         let bytes = round.shared.download(round.life, self.object, false, range).await?;
         Ok(Some(Chunk { object: self.object, runs, bytes }))
     }

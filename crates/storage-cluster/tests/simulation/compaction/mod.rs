@@ -1,13 +1,15 @@
-//! Compaction: when it happens, and what readers see meanwhile. `model` tests it against a map.
+//! Compaction: when it happens, and what readers see meanwhile. `model` tests it against a map, and
+//! `retention` together with the deletion of old records.
 
 mod model;
+mod retention;
 
 use std::{collections::HashSet, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{
     BatchBuilder, BatchHeader, Compression, LogId, NewRecord, Offset, Outcome, ProducerInstance, RecordBatch,
-    convert::BatchFilter, recompress,
+    TimestampMs, convert::BatchFilter, recompress,
 };
 use ottla_storage::{
     AbortedSearch, CleanerPace, Compaction, Log, LogSettings, Produced, ReadRequest, Stamp, Storage, TopicRow,
@@ -33,10 +35,19 @@ fn compact(broker: &Broker, compaction: Compaction) {
     broker.storage.set_cleaner_pace(PACE);
 }
 
-fn build(mut builder: BatchBuilder, entries: &[Entry], codec: Compression) -> Produced {
+fn build(builder: BatchBuilder, entries: &[Entry], codec: Compression) -> Produced {
+    build_at(CREATED, builder, entries, codec)
+}
+
+fn build_at(
+    timestamp: TimestampMs,
+    mut builder: BatchBuilder,
+    entries: &[Entry],
+    codec: Compression,
+) -> Produced {
     for (key, value) in entries {
         let (key, value) = (key.to_be_bytes(), value.map(|value| value.to_be_bytes().repeat(10)));
-        let record = NewRecord { timestamp: CREATED, key: Some(&key), value: value.as_deref(), headers: &[] };
+        let record = NewRecord { timestamp, key: Some(&key), value: value.as_deref(), headers: &[] };
         builder.push(&record).unwrap();
     }
     let bytes = recompress(&RecordBatch::parse(builder.build().unwrap()).unwrap(), codec, 64 << 20).unwrap();
