@@ -7,10 +7,13 @@ use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use harness::Store;
 use ottla_records::{
-    BatchBuilder, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
+    BatchBuilder, BatchHeader, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
-use ottla_storage::PRODUCER_BYTES;
-use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
+use ottla_storage::{
+    Appender, LogSettings, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock, TopicStore,
+};
+use ottla_storage_local::{KnownLogs, LocalLog, LocalStorage, Options, RealDisk, World, offline::StoredData};
+use ottla_storage_memory::conformance::topic;
 
 /// Creates a record of a producer. Its timestamp is from 1970, because timestamps from clients do not say
 /// when they wrote.
@@ -92,4 +95,34 @@ async fn the_longest_silent_of_all_logs_goes_when_memory_is_full() {
     assert_eq!(write(&mut store, &second, 0..6).await, [0, 1, 2, 3, 4, 5].map(|at| (Offset(at), true)));
     assert_eq!(write(&mut store, &first, 1..2).await, [(Offset(6), false)], "it was silent longest");
     store.close();
+}
+
+#[tokio::test]
+async fn an_offline_reader_finds_more_producers_than_the_default_memory_holds() {
+    let (dir, default) = (tempfile::tempdir().unwrap(), Options::default());
+    let count = default.producer_bytes / PRODUCER_BYTES + 1;
+    let options = Options { producer_bytes: count * PRODUCER_BYTES, wal_file_bytes: 1 << 20, ..default };
+    let world = World {
+        disk: Arc::new(RealDisk::new(false)),
+        clock: Arc::new(SystemClock::new()),
+        random: Arc::new(SeededRandom::new(1)),
+        faults: Arc::new(|fault: &str| panic!("{fault}")),
+    };
+    let storage = LocalStorage::open(world, dir.path(), &options).unwrap();
+    let id = storage.topics().create(topic(1, 1)).await.unwrap().logs[0];
+    let (log, (appender, mut deliveries)) =
+        (storage.open_log(id, LogSettings::default()), storage.appender());
+    for producer in 0..count {
+        let bytes = batch(producer as i64, 0, b"");
+        let header = BatchHeader::parse(&bytes).unwrap();
+        appender.ready(bytes.len()).await;
+        drop(appender.append(&log, Produced { bytes, header, stamp: Stamp::Keep }));
+    }
+    let mut answered = 0;
+    while answered < count {
+        answered += deliveries.recv().await.unwrap().answers.len();
+    }
+    storage.close().await.unwrap();
+    drop((log, appender, storage));
+    assert_eq!(StoredData::open(dir.path()).unwrap().producers(id, TimestampMs(0)).len(), count);
 }

@@ -95,9 +95,6 @@ impl Copier<'_> {
                 source.topics.len(),
                 counted(partitions, "partition")
             ));
-            if topic.settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
-                say(&format!("note: a cluster does not compact {name} any further"));
-            }
         }
         let groups = self.copy_groups()?;
         let next_producer_id = self.copy_transactions()?;

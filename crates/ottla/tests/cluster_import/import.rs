@@ -165,6 +165,67 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
     assert!(site.run(&["cluster", "check", "--records"], 0).contains("All records are intact."));
 }
 
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_cluster_goes_on_compacting_an_imported_log() {
+    const EAGER: &[&str] = &["--set", "log.cleaner.backoff.ms=20"];
+    let (site, dir) = (Site::new(), dir());
+    let offsets = |kafka: &Kafka, level| {
+        Vec::from_iter(block_on(read(kafka, "states", 1, level)).into_iter().map(|it| it.1))
+    };
+    let write = async |kafka: &Kafka, keys: &[&'static str]| {
+        let producer = kafka.producer().build().unwrap();
+        for key in keys {
+            producer.send(Record::new("states").key(*key).value("plain")).await.unwrap();
+        }
+    };
+
+    // The log begins with cleaned segments, which have gaps.
+    let broker =
+        Ottla::start(dir.path(), &[EAGER, &["--set", "log.cleaner.max.compaction.lag.ms=1"]].concat());
+    let kafka = connect(&broker);
+    let topic = NewTopic::new("states")
+        .partitions(1)
+        .setting("cleanup.policy", "compact")
+        .setting("min.cleanable.dirty.ratio", "0.01");
+    block_on(kafka.admin().create_topics([topic])).unwrap().remove(0).1.unwrap();
+    block_on(write(&kafka, &["a", "a", "b", "c", "c", "d"]));
+    until(|| offsets(&kafka, ReadCommitted) == [1, 2, 4, 5]);
+    drop(kafka);
+    broker.kill();
+
+    // The rest is not cleaned: a plain value, a committed one, an aborted one, and one whose transaction stays open.
+    let broker = Ottla::start(dir.path(), &["--set", "log.cleaner.min.compaction.lag.ms=86400000"]);
+    let kafka = connect(&broker);
+    block_on(async {
+        write(&kafka, &["a"]).await;
+        let mut producer = kafka.producer().transactional_id("writer").build_transactional().await.unwrap();
+        for (key, commits) in [("b", true), ("c", false)] {
+            let transaction = producer.begin().await.unwrap();
+            transaction.send(Record::new("states").key(key).value("ended")).await.unwrap();
+            if commits { transaction.commit().await.unwrap() } else { transaction.abort().await.unwrap() }
+        }
+        let transaction = producer.begin().await.unwrap();
+        transaction.send(Record::new("states").key("d").value("open")).await.unwrap();
+        let records = read(&kafka, "states", 1, ReadUncommitted).await;
+        assert_eq!(Vec::from_iter(records.iter().map(|it| it.1)), [1, 2, 4, 5, 6, 7, 9, 11]);
+        broker.kill();
+    });
+    drop(kafka);
+
+    let output = site.run(&["cluster", "import", dir.path().join("ottla-data").to_str().unwrap()], 0);
+    assert!(!output.contains("does not compact"), "{output}");
+    let [web] = site.start_with(EAGER);
+    let kafka = connect(&web.broker);
+    until(|| offsets(&kafka, ReadUncommitted) == [4, 5, 6, 7]);
+    assert_eq!(offsets(&kafka, ReadCommitted), [4, 5, 6, 7]);
+    // A new value replaces an imported one.
+    block_on(write(&kafka, &["c"]));
+    until(|| offsets(&kafka, ReadCommitted) == [5, 6, 7, 13]);
+    assert_eq!(site.sql("SELECT count(*) FROM segment WHERE has_aborted OR clean_end IS NULL"), "0");
+    assert!(site.run(&["cluster", "check", "--records"], 0).contains("All records are intact."));
+}
+
 async fn fill(kafka: &Kafka) {
     let (admin, producer) = (kafka.admin(), kafka.producer().build().unwrap());
     let topics = TOPICS.into_iter().chain([("open", 1)]).map(|(name, partitions)| {

@@ -54,10 +54,15 @@ impl Site {
 
     /// Starts brokers, and waits until each serves its share.
     pub fn start<const N: usize>(&self) -> [Web; N] {
+        self.start_with(AUTHORIZER)
+    }
+
+    /// Like [`start`](Self::start), with these arguments.
+    pub fn start_with<const N: usize>(&self, more: &[&str]) -> [Web; N] {
         let brokers = std::array::from_fn(|index| {
             let (dir, id) = (dir(), (index + 1).to_string());
             let args = ["--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0", "--node-id", &id];
-            let broker = Ottla::spawn(dir.path(), self.aim(command(dir.path(), &args).args(AUTHORIZER)));
+            let broker = Ottla::spawn(dir.path(), self.aim(command(dir.path(), &args).args(more)));
             let url = broker.line("console").unwrap().split(' ').next().unwrap().to_owned();
             let agent = Agent::config_builder().http_status_as_error(false).proxy(None).build().into();
             Web { broker, dir, url, headers: Vec::new(), agent }

@@ -91,8 +91,9 @@ impl StoredData {
         let mut contents = db.contents()?;
         let known = known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned()));
         let checkpoints = Checkpoints::load(disk.clone(), dir.join("checkpoint"))?;
-        let replayed =
-            replay(&disk, &checkpoints, &dir.join("wal"), &known, &Options::default(), TimestampMs::NONE)?;
+        // The broker may have had more memory for producers than the default. Its files limit their number.
+        let options = Options { arena_bytes: usize::MAX, producer_bytes: usize::MAX, ..Options::default() };
+        let replayed = replay(&disk, &checkpoints, &dir.join("wal"), &known, &options, TimestampMs::NONE)?;
         contents.topics.retain(|topic| topic.state == TopicState::Live);
         let mut committed = Vec::new();
         db.transactions::<StateError>(|part| {
