@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     future::pending,
     ops::{Bound, Range},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -17,8 +18,16 @@ use crate::{
 
 /// The keys in one answer. It is small, so that listings have several pages.
 const PAGE: usize = 16;
+/// How often a stalled call looks whether it may go on.
+const STALL_PAUSE: Duration = Duration::from_millis(10);
 
 impl SimHost {
+    async fn stall(&self, key: &str) {
+        while self.state.lock().stalled_prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix)) {
+            pause(STALL_PAUSE).await;
+        }
+    }
+
     async fn call_bucket<T: Send + 'static>(
         &self,
         call: impl Fn(&mut BTreeMap<String, Bytes>) -> T + Send + 'static,
@@ -54,11 +63,13 @@ impl SimHost {
 #[async_trait]
 impl Objects for SimHost {
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        self.stall(key).await;
         let (key, bytes) = (key.to_owned(), Bytes::from(pieces.concat()));
         self.call_bucket(move |objects| drop(objects.insert(key.clone(), bytes.clone()))).await
     }
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.stall(key).await;
         let key = key.to_owned();
         self.call_bucket(move |objects| {
             let bytes = objects.get(&key).ok_or_else(|| ObjectError::Missing(key.clone()))?;

@@ -35,7 +35,7 @@ pub enum Flaw {
     MarkerLost,
 }
 
-/// What happens to one call.
+/// The outcome of one call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fate {
     /// It takes effect after the first time, and is answered after the second.

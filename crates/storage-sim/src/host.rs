@@ -37,6 +37,7 @@ pub(crate) struct HostState {
     is_frozen: bool,
     pub(crate) lacks_database: bool,
     pub(crate) lacks_bucket: bool,
+    pub(crate) stalled_prefix: Option<String>,
     pub(crate) answer_delay: Duration,
     clock_error_ms: i64,
     tasks: Vec<AbortHandle>,
@@ -61,7 +62,7 @@ impl SimHost {
         ClusterStorage::open(self.world(), self.stores(), options).await
     }
 
-    /// What [`open`](Self::open) gives to the storage. A test can replace parts of it, such as the clock.
+    /// The dependencies that [`open`](Self::open) gives to the storage. A test can replace some, such as the clock.
     pub fn world(&self) -> World {
         let (host, spawner, state) = (Arc::new(self.clone()), self.clone(), self.state.clone());
         World {
@@ -132,6 +133,11 @@ impl SimHost {
     /// Whether calls reach the bucket. Otherwise they fail with the status 503.
     pub fn set_reaches_bucket(&self, reaches: bool) {
         self.state.lock().lacks_bucket = !reaches;
+    }
+
+    /// Holds back the uploads and downloads whose keys have this prefix, until it changes.
+    pub fn set_stalled_keys(&self, prefix: Option<&str>) {
+        self.state.lock().stalled_prefix = prefix.map(Into::into);
     }
 
     /// Sets the wall clock ahead of the true time, or behind it.

@@ -1,7 +1,7 @@
 //! Sequences of events that random runs meet too rarely.
 
-use ottla_records::{BatchHeader, Marker, Offset, Outcome, ProducerInstance};
-use ottla_storage::{AppendError, Produced, ReadError, ReadRequest, Stamp, Storage, TopicStore};
+use ottla_records::{BatchHeader, Marker, Offset, Outcome, ProducerInstance, Sequence};
+use ottla_storage::{AppendError, Log, Produced, ReadError, ReadRequest, SHARDS, Stamp, Storage, TopicStore};
 use ottla_storage_cluster::Options;
 use tokio::time::sleep;
 
@@ -43,6 +43,60 @@ async fn a_second_batch_does_not_overtake_a_first_one_that_was_lost_with_its_lif
     assert!(matches!(broker.write(log, idempotent(1)).await, Err(AppendError::OutOfOrderSequence { .. })));
     broker.write(log, idempotent(0)).await.unwrap();
     broker.write(log, idempotent(1)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_batch_does_not_overtake_one_that_was_refused_before_its_shard_came() {
+    let (cluster, topic) = cluster(8).await;
+    let (old, new) = (
+        Broker::start(&cluster, &topic, options(1)).await,
+        Broker::start(&cluster, &topic, options(2)).await,
+    );
+    let log = old.own_log();
+    let idempotent = |id, sequence| build(builder(ProducerInstance::new(id, 0), sequence), 0, 10, 1);
+    // The refusal of the second batch must not hide that of the first.
+    for (id, sequence) in [(1, 7), (1, 8), (2, 7)] {
+        assert_eq!(new.write(log, idempotent(id, sequence)).await, Err(AppendError::Moved));
+    }
+    // The handler of Produce can refuse a batch before it reaches its log.
+    new.cluster().note_refused(log, &idempotent(3, 7).header);
+    old.storage.close().await.unwrap();
+    assert!(within(seconds(1), || new.epoch(log).is_some()).await);
+
+    for id in [1, 3] {
+        let early = new.write(log, idempotent(id, 8)).await;
+        assert!(
+            matches!(early, Err(AppendError::OutOfOrderSequence { expected: Sequence(7), .. })),
+            "{early:?}"
+        );
+        for sequence in [7, 8] {
+            assert!(!new.write(log, idempotent(id, sequence)).await.unwrap().duplicate);
+        }
+    }
+    // Another producer may begin anywhere. So may one that has not repeated its batch in time.
+    new.write(log, idempotent(4, 8)).await.unwrap();
+    sleep(seconds(5)).await;
+    assert_eq!(new.write(log, idempotent(2, 8)).await.unwrap().base_offset, Offset(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_batch_does_not_overtake_a_large_one_that_was_refused_without_the_bucket() {
+    let (cluster, topic) = cluster(2).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let idempotent = |number, len| build(builder(ProducerInstance::new(1, 0), number as i32), number, len, 1);
+    broker.host.set_reaches_bucket(false);
+    drop(broker.append(topic.logs[1], batch(0, LARGE)));
+    sleep(seconds(4)).await;
+    assert_eq!(broker.write(log, idempotent(0, LARGE)).await, Err(AppendError::Unavailable));
+    assert!(matches!(
+        broker.write(log, idempotent(1, 10)).await,
+        Err(AppendError::OutOfOrderSequence { .. })
+    ));
+    broker.host.set_reaches_bucket(true);
+    sleep(seconds(2)).await;
+    broker.write(log, idempotent(0, LARGE)).await.unwrap();
+    broker.write(log, idempotent(1, 10)).await.unwrap();
+    assert_eq!(broker.numbers(log).await, [0, 1]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,4 +156,62 @@ async fn a_log_that_another_broker_has_deleted_does_not_begin_again() {
     sleep(seconds(1)).await;
     assert_eq!(broker.write(log, batch(1, 10)).await, Err(AppendError::Deleted));
     assert_becomes_empty(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_has_no_gap_if_its_shard_leaves_and_returns_during_a_merge() {
+    let (cluster, topic) = cluster(40).await;
+    let segment_bytes = 3 * batch(0, 100).bytes.len();
+    let cutting = Options { inline_bytes_per_second: 0, segment_bytes, ..options(1) };
+    let broker = Broker::start(&cluster, &topic, cutting).await;
+    for number in 0..3 {
+        for ticket in Vec::from_iter(topic.logs.iter().map(|log| broker.append(*log, batch(number, 100)))) {
+            ticket.await.unwrap();
+        }
+    }
+    // The plan has a segment for each log. Its first jobs hang in their uploads, and the others wait.
+    broker.host.set_stalled_keys(Some("o/"));
+    sleep(seconds(1)).await;
+    assert_eq!((cluster.rows().uploaded, cluster.rows().segments), (3, 0));
+
+    // Another owner joins the first two runs of its logs, and leaves the third in its place.
+    let other = Broker::start(&cluster, &topic, Options { merge_objects: 2, ..options(2) }).await;
+    assert!(within(seconds(5), || cluster.rows().merged > 0).await);
+    other.storage.close().await.unwrap();
+    assert!(within(seconds(1), || broker.shards() == SHARDS).await);
+    broker.host.set_stalled_keys(None);
+
+    assert!(within(seconds(5), || cluster.rows().segments == topic.logs.len()).await);
+    assert_eq!(cluster.check().await.unwrap().problems, [].into());
+    for log in &topic.logs {
+        assert_eq!(broker.numbers(*log).await, [0, 1, 2]);
+    }
+    // The segments that were uploaded for shards that had left are deleted.
+    assert!(within(seconds(30), || cluster.keys().len() == topic.logs.len()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_download_leaves_no_block_in_the_cache() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    for number in 0..2 {
+        broker.write(log, batch(number, LARGE)).await.unwrap();
+    }
+    broker.host.kill();
+    let (broker, keys) = (Broker::start(&cluster, &topic, options(1)).await, cluster.keys());
+    // The read downloads both objects. The first one fails after a while, and the read drops the other download.
+    cluster.replace_object(&keys[0], None);
+    broker.host.set_stalled_keys(Some("o/"));
+    let (read, ()) = tokio::join!(broker.read(log, ReadRequest::new(Offset(0), 1 << 20)), async {
+        sleep(millis(100)).await;
+        broker.host.set_stalled_keys(Some(&keys[1]));
+    });
+    assert!(matches!(read, Err(ReadError::Damaged { .. })), "{read:?}");
+    broker.host.set_stalled_keys(None);
+
+    // An empty block would look like a download under way, so no new one would begin.
+    let (log, second) = (&broker.logs[&log], ReadRequest::new(Offset(1), 1));
+    assert!(log.read_now(second).unwrap().is_none());
+    log.prepare_read(second);
+    assert!(within(seconds(1), || log.read_now(second).unwrap().is_some()).await);
 }

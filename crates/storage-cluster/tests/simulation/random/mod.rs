@@ -34,8 +34,8 @@ use tokio::{
 use self::history::{Anomaly, History};
 use crate::broker::{Broker, millis, seconds, tiny, within};
 
-/// These take about 25 seconds of one core.
-const DEFAULT_SEEDS: u64 = 750;
+/// These take about a minute of one core.
+const DEFAULT_SEEDS: u64 = 2000;
 const BROKERS: usize = 3;
 const LOGS: u32 = 4;
 /// How long clients work while faults happen.
@@ -43,7 +43,7 @@ const LOAD_TIME: Duration = seconds(6);
 /// How long anything may take after the last fault.
 const RECOVERY_MAX: Duration = seconds(60);
 
-/// What the tasks of a run share.
+/// The state that the tasks of a run share.
 struct Run {
     cluster: SimCluster,
     topic: TopicRow,
