@@ -57,7 +57,7 @@ impl From<StateStoreError> for ImportError {
     }
 }
 
-/// What a cluster takes over from a broker besides the rows of its stores.
+/// The values that a cluster takes over from a broker, besides the rows of its stores.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The cluster id.

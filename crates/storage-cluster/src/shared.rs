@@ -109,7 +109,7 @@ pub(crate) struct Hold {
     pub(crate) tenure: Option<Tenure>,
 }
 
-/// What every broker knows about a log, whether it leads it or not.
+/// The state that every broker has for a log, whether it leads it or not.
 #[derive(Debug)]
 pub(crate) struct Opened {
     pub(crate) id: LogId,

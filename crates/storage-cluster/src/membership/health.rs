@@ -28,7 +28,7 @@ impl Default for Health {
 }
 
 impl Health {
-    /// What the broker tells the others.
+    /// The condition that the broker reports to the others.
     pub(super) fn condition(&self, shared: &Shared) -> Condition {
         if *shared.course.borrow() == Course::Serving { *self.0.lock() } else { Condition::Stopping }
     }

@@ -20,7 +20,7 @@ use crate::{
 /// How many directories are downloaded at a time.
 const DOWNLOADS: usize = 64;
 
-/// What the database and the directories have of a log.
+/// A log's row, with its runs and notes from the directories.
 struct Found {
     row: LogRow,
     state: LogState,

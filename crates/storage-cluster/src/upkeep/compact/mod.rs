@@ -204,7 +204,7 @@ impl Served {
     }
 }
 
-/// What a log waits for.
+/// The event that a log waits for.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Next {
     Pass,

@@ -1,4 +1,4 @@
-//! What happens to the brokers, besides the faults of single calls.
+//! Faults of whole brokers and servers. The simulation itself injects those of single calls.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What the clients of a run have seen, and the rules for it.
+//! The observations of a run's clients, and the rules that they must follow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,7 @@ enum Entry {
 #[derive(Debug, Default, PartialEq)]
 struct LogHistory {
     acknowledged: Vec<(Offset, usize)>,
-    /// What reads have returned, and what they had returned before the last read.
+    /// The entries that reads have returned, and those from before the last read.
     read: BTreeMap<Offset, Entry>,
     read_earlier: BTreeMap<Offset, Entry>,
     /// The greatest offsets before which records may be deleted, and must be.
