@@ -11,6 +11,9 @@ use crate::{
     topics::{PARTITIONS_MAX, Topic},
 };
 
+/// How often a broker tries to change the settings of a topic. An attempt fails only if that of another broker succeeds.
+const ALTER_ATTEMPTS_MAX: usize = 32;
+
 /// The reasons why settings are not changed.
 #[derive(Debug, Error)]
 pub enum AlterError {
@@ -62,26 +65,46 @@ impl<S: Storage> Broker<S> {
     ) -> Result<(), AlterError> {
         let name = topic.to_owned();
         let changed = self.change_topics(async move |broker| {
-            let topic = broker.topics().named(&name).cloned().ok_or(AlterError::Unknown)?;
-            let given = topic.given.changed(&changes)?;
-            broker.check_topic_growth(&topic.given, &given).map_err(AlterError::Limit)?;
-            if validate_only || given == topic.given {
-                return Ok(());
+            for _ in 0..ALTER_ATTEMPTS_MAX {
+                if broker.try_alter_topic(&name, &changes, validate_only).await? {
+                    return Ok(());
+                }
+                broker.follow().await?;
             }
-            // Empty internal topics are stored nowhere.
-            if !broker.storage().topics().set_settings(topic.id, given.to_stored()).await? {
-                return Err(if topic.is_internal { AlterError::Internal } else { AlterError::Unknown });
-            }
-            broker.notices().without_effect(&topic.name, &given);
-            let settings = given.resolve(&broker.settings());
-            for (index, log) in topic.partitions.iter().enumerate() {
-                log.set_settings(settings.log_settings(&topic.name, index, log.id()));
-            }
-            let changed = Topic { given, settings, ..topic.clone_parts() };
-            broker.publish(|topics| topics.insert([Arc::new(changed)]));
-            Ok(())
+            Err(StateStoreError::Refused("other brokers keep changing the topic".into()).into())
         });
         changed.await?
+    }
+
+    /// Returns `false`, and changes nothing, if another broker has changed or deleted the topic in the meantime.
+    async fn try_alter_topic(
+        &self,
+        name: &str,
+        changes: &SettingChanges,
+        validate_only: bool,
+    ) -> Result<bool, AlterError> {
+        let topic = self.topics().named(name).cloned().ok_or(AlterError::Unknown)?;
+        let given = topic.given.changed(changes)?;
+        self.check_topic_growth(&topic.given, &given).map_err(AlterError::Limit)?;
+        if validate_only || given == topic.given {
+            return Ok(true);
+        }
+        // Empty internal topics are stored nowhere.
+        if self.topics().built_in(topic.id).is_some() {
+            return Err(AlterError::Internal);
+        }
+        let seen = self.followed.lock().topics;
+        if !self.storage().topics().set_settings(topic.id, given.to_stored(), seen).await? {
+            return if self.cluster().is_some() { Ok(false) } else { Err(AlterError::Unknown) };
+        }
+        self.notices().without_effect(&topic.name, &given);
+        let settings = given.resolve(&self.settings());
+        for (index, log) in topic.partitions.iter().enumerate() {
+            log.set_settings(settings.log_settings(&topic.name, index, log.id()));
+        }
+        let changed = Topic { given, settings, ..topic.clone_parts() };
+        self.publish(|topics| topics.insert([Arc::new(changed)]));
+        Ok(true)
     }
 
     /// Gives a topic more partitions, `count` in total, or only checks that if `validate_only` is set. The change

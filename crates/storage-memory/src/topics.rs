@@ -125,6 +125,7 @@ impl TopicStore for MemoryTopics {
         &self,
         id: TopicId,
         settings: BTreeMap<String, String>,
+        _seen: u64,
     ) -> Result<bool, StateStoreError> {
         self.change(|state| Ok(state.live(id).map(|row| row.settings = settings).is_some())).await
     }

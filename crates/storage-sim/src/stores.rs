@@ -80,8 +80,14 @@ impl TopicStore for SimStores {
         })?
     }
 
-    async fn set_settings(&self, id: TopicId, settings: BTreeMap<String, String>) -> Stored<bool> {
-        self.change_topics(|tables| at_once(tables.topics.set_settings(id, settings)))
+    async fn set_settings(&self, id: TopicId, settings: BTreeMap<String, String>, seen: u64) -> Stored<bool> {
+        self.change_topics(|tables| {
+            if tables.settings_changed.get(&id).is_some_and(|changed| *changed > seen) {
+                return Ok(false);
+            }
+            tables.settings_changed.insert(id, tables.versions.topics);
+            at_once(tables.topics.set_settings(id, settings, seen))
+        })
     }
 
     async fn add_partitions(&self, id: TopicId, count: u32) -> Stored<Option<Vec<LogId>>> {

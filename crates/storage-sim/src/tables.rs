@@ -70,6 +70,8 @@ pub(crate) struct Tables {
     /// The written markers that [`Flaw::MarkerTwice`] brings back.
     written_markers: Vec<(Arc<str>, MarkerRow)>,
     pub(crate) topics: MemoryTopics,
+    /// The version of topics at which the settings of a topic changed last.
+    pub(crate) settings_changed: BTreeMap<TopicId, u64>,
     pub(crate) groups: MemoryGroups,
     pub(crate) settings: MemorySettings,
     pub(crate) security: MemorySecurity,

@@ -85,11 +85,15 @@ pub trait TopicStore: Send + Sync + 'static {
     /// Stores a new topic, and assigns new log ids to its partitions.
     fn create(&self, topic: NewTopic) -> impl Future<Output = Result<TopicRow, CreateTopicError>> + Send;
 
-    /// Replaces the settings of a live topic. Returns whether it exists.
+    /// Replaces the settings of a live topic. Returns `false` if it does not exist.
+    ///
+    /// `seen` is the [version](crate::Versions::topics) at which the caller has read the old settings. The store of a
+    /// cluster also returns `false`, and keeps the settings, if the topic may have changed since. Other stores ignore it.
     fn set_settings(
         &self,
         id: TopicId,
         settings: BTreeMap<String, String>,
+        seen: u64,
     ) -> impl Future<Output = Result<bool, StateStoreError>> + Send;
 
     /// Adds partitions to a live topic until it has `count`. Returns the new logs; `None` if the topic does not

@@ -32,8 +32,9 @@ impl TopicStore for AnyStorage {
         &self,
         id: TopicId,
         settings: BTreeMap<String, String>,
+        seen: u64,
     ) -> impl Future<Output = Result<bool, StateStoreError>> + Send {
-        either_future!(self, it => it.topics().set_settings(id, settings))
+        either_future!(self, it => it.topics().set_settings(id, settings, seen))
     }
 
     fn add_partitions(

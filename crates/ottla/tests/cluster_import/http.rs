@@ -1,5 +1,7 @@
 //! Each broker shows its own share, and names the broker that has the rest.
 
+use std::thread;
+
 use ottla_client::{Record, admin::NewTopic, block_on};
 use serde_json::{Value, json};
 
@@ -86,4 +88,24 @@ fn figures_add_up_over_the_brokers_and_errors_name_the_right_one() {
     assert_eq!(brokers[0].get("/api/v1/findings")["items"][0]["severity"], "error");
     site.postgres.start_again();
     until(|| brokers[0].status("/readyz") == 200);
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn two_brokers_change_one_topic_at_once() {
+    let site = Site::new();
+    let brokers = site.start::<2>();
+    assert_eq!(brokers[0].call("POST", "/api/v1/topics", &json!({"name": "a"})).0, 201);
+    for round in 1..=30 {
+        let value = (round * 1_000_000).to_string();
+        thread::scope(|scope| {
+            for (web, name) in brokers.iter().zip(["retention.ms", "retention.bytes"]) {
+                let (agent, url) = (&web.agent, format!("{}/api/v1/topics/a", web.url));
+                let body = json!({"settings": {name: value}}).to_string();
+                scope.spawn(move || assert_eq!(agent.patch(url).send(body).unwrap().status(), 200));
+            }
+        });
+        let both = format!("SELECT setting_values = ARRAY['{value}', '{value}']::bytea[] FROM ottla.topic");
+        assert_eq!(site.sql(&both), "t", "a change was lost in round {round}");
+    }
 }

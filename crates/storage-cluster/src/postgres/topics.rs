@@ -93,14 +93,16 @@ impl TopicStore for Postgres {
         &self,
         id: TopicId,
         settings: BTreeMap<String, String>,
+        seen: u64,
     ) -> Result<bool, StateStoreError> {
         let (names, values) = to_arrays(&settings);
         let update = sql!(
             "UPDATE topic SET setting_names = $2, setting_values = $3, changed = (SELECT value FROM counter WHERE name = 'topics')
-             WHERE id = $1 AND deleted_at IS NULL RETURNING id",
+             WHERE id = $1 AND deleted_at IS NULL AND changed <= $4 RETURNING id",
             id.0.to_vec(),
             names,
             values,
+            i64::try_from(seen).unwrap_or(i64::MAX),
         );
         Ok(!self.change_topics(vec![update]).await?.is_empty())
     }

@@ -31,6 +31,7 @@ impl TopicStore for StateDb {
         &self,
         id: TopicId,
         settings: BTreeMap<String, String>,
+        _seen: u64,
     ) -> Result<bool, StateStoreError> {
         self.request(move |db| topics::set_settings(db, id, &settings)).await
     }

@@ -71,10 +71,10 @@ async fn names_of_live_topics_are_unique<T: TopicStore>(store: &T) {
 async fn topics_change<T: TopicStore>(store: &T, mut used: HashSet<LogId>) -> HashSet<LogId> {
     let (three, unknown) = (topic(3, 1).id, topic(7, 1).id);
     let settings: BTreeMap<String, String> = [("retention.ms".into(), "7".into())].into();
-    assert!(!store.set_settings(unknown, settings.clone()).await.unwrap());
+    assert!(!store.set_settings(unknown, settings.clone(), u64::MAX).await.unwrap());
     assert_eq!(store.add_partitions(unknown, 5).await.unwrap(), None);
     let mut expected = rows(store).await;
-    assert!(store.set_settings(three, settings.clone()).await.unwrap());
+    assert!(store.set_settings(three, settings.clone(), u64::MAX).await.unwrap());
     let added = store.add_partitions(three, 5).await.unwrap().unwrap();
     assert_eq!(added.len(), 2);
     assert!(added.iter().all(|log| used.insert(*log)), "a log id was used twice");
