@@ -100,6 +100,10 @@ pub fn replicas(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     let topics = &cluster.topics.known;
     let mut check = Check::new("replicas", format!("checked {}", counted(topics.len(), "topic")));
     check.skip(&cluster.topics.gaps);
+    if has_bucket(cluster) {
+        check.note("the records are in a bucket, so replicas have no meaning");
+        return check;
+    }
     check.skip(&cluster.in_sync_min.gaps);
     // A broker that is down appears only in the lists of replicas.
     let holders = topics.iter().flat_map(|it| &it.partitions).flat_map(|it| &it.replicas);
@@ -139,6 +143,12 @@ pub fn probe(cluster: &Cluster, topic: &str, ottla: Commands<'_>) -> Check {
             check
         }
     }
+}
+
+/// Whether the brokers form a cluster of Ottla. Apache Kafka has no such setting.
+fn has_bucket(cluster: &Cluster) -> bool {
+    let mut buckets = cluster.settings.known.iter().filter_map(|(_, it)| it.get("cluster.bucket"));
+    buckets.any(|it| it.value.as_deref().is_some_and(|url| !url.is_empty()))
 }
 
 fn copies(check: &mut Check, topic: &TopicDescription, minimum: usize, brokers: usize, ottla: Commands<'_>) {
