@@ -38,7 +38,7 @@ function Page({ parts: [section, name, tab], query, broker }) {
     case "memory":
       return h(MemoryPage, {});
     case "settings":
-      return h(SettingsPage, {});
+      return h(SettingsPage, { broker });
     default:
       return html`<${Heading} title="No such page" /><p><a href="#/">Go to the overview</a></p>`;
   }

@@ -61,7 +61,18 @@ impl<S: Storage> Endpoint<S> {
 
     /// Whether its body contains records.
     pub(crate) fn takes_records(&self) -> bool {
-        self.method == "POST" && self.path.contains("{topic}")
+        self.method == "POST" && self.names_topic()
+    }
+
+    /// Whether the first name in its path is a topic.
+    pub(crate) fn names_topic(&self) -> bool {
+        self.path.contains("{topic}")
+    }
+
+    /// Whether it only reports on the broker itself. An operator needs these reports most during an outage.
+    pub(crate) fn is_report(&self) -> bool {
+        self.method == "GET"
+            && !["/api/v1/topics", "/api/v1/groups"].iter().any(|it| self.path.starts_with(it))
     }
 
     /// The endpoint of a request, with the names in its path. `None` if no endpoint has the path.

@@ -89,7 +89,8 @@ async fn run<S: Storage>(
     config: HttpConfig,
     mut phases: mpsc::UnboundedReceiver<Phase<S>>,
 ) {
-    let services = RefCell::new(Err("the broker is starting: it reads its data directory"));
+    let services =
+        RefCell::new(Err("the broker is starting: it reads its data directory, or joins its cluster"));
     let service = Rc::new(Service { access: config.access, passwords: Passwords::default(), services });
     let shared = service.clone();
     let answering: Answering = Rc::new(move |request, peer| {

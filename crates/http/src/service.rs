@@ -33,6 +33,8 @@ const BODY_SHARE: usize = 16;
 const BODY_COPIES: usize = 3;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request waits for the news of a topic that another broker may have created.
+const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Answers requests.
 pub(crate) struct Service<S: Storage> {
@@ -99,6 +101,14 @@ impl<S: Storage> Service<S> {
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
         let reading = read(body, most, (!is_refused).then_some(&memory));
         request.body = timeout(BODY_TIMEOUT, reading).await.map_err(too_slow)??;
+        // As in the Kafka protocol, outdated topics and permissions must not decide a request.
+        if !endpoint.is_report() {
+            status::check_cluster(&request.services)?;
+        }
+        // Behind a load balancer, a client may have created the topic through another broker a moment ago.
+        if endpoint.names_topic() && request.broker().topics().named(&request.names[0]).is_none() {
+            let _ = timeout(NEW_TOPIC_WAIT_MAX, request.broker().catch_up()).await;
+        }
         if method != "GET" {
             // All work that goes on after its client has left keeps the body.
             let place = request.services.changes.clone().try_acquire_owned();

@@ -30,11 +30,10 @@ pub(crate) async fn check_threads<S: Storage>(services: &Services<S>) -> Result<
 
 /// Checks that a broker of a cluster is in touch with it.
 pub(crate) fn check_cluster<S: Storage>(services: &Services<S>) -> Result<(), Error> {
-    match services.broker().cluster() {
-        Some(cluster) if cluster.view().is_outdated => {
-            Err(Error::unavailable("the broker is out of touch with its cluster"))
-        }
-        _ => Ok(()),
+    if services.broker().is_in_touch() {
+        Ok(())
+    } else {
+        Err(Error::unavailable("the broker is out of touch with its cluster"))
     }
 }
 
@@ -53,7 +52,7 @@ pub(crate) async fn broker<S: Storage>(request: Request<S>) -> Answer {
         "schema_registry": settings.given("schema.registry.url").is_some(),
     });
     if let Some(view) = broker.cluster().map(|cluster| cluster.view()) {
-        item["brokers"] = (!view.is_outdated).then_some(view.nodes.len()).into();
+        item["brokers"] = broker.is_in_touch().then_some(view.nodes.len()).into();
         item["durability"] = "cluster".into();
     }
     Ok(Reply::json(&item))

@@ -34,7 +34,9 @@ pub(crate) enum RequestError {
     #[error("too little memory is free to convert a batch, so the client must send it again (memory.budget)")]
     ConversionBusy,
     /// The broker's leaders, topics and permissions may be outdated.
-    #[error("this broker has no connection to its cluster's database, so the client must ask another one")]
+    #[error(
+        "this broker has lost its cluster's database, or is still catching up with it, so the client must ask another one"
+    )]
     OutOfTouch,
     /// A transactional batch must be sent again, and the batches behind it must not overtake it.
     #[error("the client must send its batch again, because {0}")]

@@ -5,10 +5,15 @@ import { h, html } from "../lib/preact.js";
 import { Heading, loaded } from "../widgets/page.js";
 import { SettingsTable } from "../widgets/settings.js";
 
-export function SettingsPage() {
+/** @param {{broker?: Broker}} props */
+export function SettingsPage({ broker }) {
   /** @type {import("../lib/poll.js").Polled<{items: Setting[]}>} */
   const polled = usePoll("settings", 10_000);
   return html`
     <${Heading} title="Settings" />
+    ${broker?.brokers !== undefined && scope()}
     ${loaded(polled, ({ items }) => h(SettingsTable, { settings: items, url: "settings" }))}`;
 }
+
+const scope = () => html`
+  <p class="notice">A new value applies to this broker only. A reset also removes the value for all brokers.</p>`;

@@ -74,7 +74,7 @@ impl<'a> Facts<'a> {
             topics: topics.all().map(|topic| TopicFacts::of(topic)).collect(),
             partitions: topics.partitions(),
             cluster: broker.cluster().map(|cluster| ClusterFacts {
-                brokers: Some(cluster.view()).filter(|view| !view.is_outdated).map(|view| view.nodes.len()),
+                brokers: broker.is_in_touch().then(|| cluster.view().nodes.len()),
                 shards: Shard::all().filter(|shard| cluster.epoch(*shard).is_some()).count(),
                 topics: topics
                     .all()

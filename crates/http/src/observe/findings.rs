@@ -25,12 +25,13 @@ pub(super) fn report(
         Some(cluster) if cluster.brokers.is_none() => findings.add(
             "error",
             "This broker is out of touch with its cluster",
-            "It serves no partitions and no groups until it reaches the database again. Its log has the reason.",
+            "It serves no partitions and no groups until it has caught up with the database again. Its log has the reason.",
             None,
         ),
         Some(_) => {}
         None => findings.disk(facts),
     }
+    findings.compaction(facts);
     findings.limits(facts, history);
     findings.transactions(facts);
     if let Some(lag) = lag {
@@ -66,14 +67,26 @@ impl Findings<'_> {
                 format!("{} of {} MiB are free. {advice}", disk.free_bytes >> 20, disk.total_bytes >> 20);
             self.add("warning", "The disk is almost full", &detail, command);
         }
-        if let Some(failure) = &storage.compaction_failure {
-            let detail = format!(
-                "Partitions that keep growing: {}. The latest error: {failure}. To look for damage, stop the broker first.",
-                storage.compaction_failing
-            );
-            let command = facts.disk.as_ref().and_then(|disk| about("storage check", disk.path.to_str()?));
-            self.add("warning", "Compaction fails", &detail, command);
-        }
+    }
+
+    fn compaction(&mut self, facts: &Facts<'_>) {
+        let storage = &facts.gauges.storage;
+        let Some(failure) = &storage.compaction_failure else { return };
+        let (advice, command) = match facts.cluster {
+            Some(_) => (
+                "Look for damage in the bucket.",
+                Some("ottla cluster check --records --cluster URL --bucket URL".into()),
+            ),
+            None => (
+                "To look for damage, stop the broker first.",
+                facts.disk.as_ref().and_then(|disk| about("storage check", disk.path.to_str()?)),
+            ),
+        };
+        let detail = format!(
+            "Partitions that keep growing: {}. The latest error: {failure}. {advice}",
+            storage.compaction_failing
+        );
+        self.add("warning", "Compaction fails", &detail, command);
     }
 
     fn limits(&mut self, facts: &Facts<'_>, history: &History) {

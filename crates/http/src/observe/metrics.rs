@@ -37,6 +37,7 @@ pub(super) fn write(
         Some(share) => cluster(&mut out, facts, share),
         None => disk(&mut out, facts),
     }
+    compaction(&mut out, facts);
     out.counter(
         "ottla_producers_forgotten_total",
         "Idempotent producers that were forgotten for lack of memory.",
@@ -147,6 +148,10 @@ fn disk(out: &mut Exposition, facts: &Facts<'_>) {
         .value(&storage.wal_bytes);
     out.gauge("ottla_wal_limit_bytes", "The size of the write-ahead log at which producers wait.")
         .value(&storage.wal_bytes_max);
+}
+
+fn compaction(out: &mut Exposition, facts: &Facts<'_>) {
+    let storage = &facts.gauges.storage;
     out.counter("ottla_compaction_bytes_total", "The segments that finished compactions have worked on.")
         .value(&storage.compacted_bytes);
     out.counter("ottla_compaction_removed_bytes_total", "The bytes that finished compactions have removed.")
