@@ -30,6 +30,8 @@ use crate::TestClient;
 pub struct Setup<'a> {
     /// Broker settings, each as `name=value`.
     pub settings: &'a [&'a str],
+    /// The socket to listen on, if the test must know the port before the start. `None` means a free port.
+    pub socket: Option<&'a TcpListener>,
     /// The host and port to advertise. `None` means the address that the client connected to.
     pub advertise: Option<(&'a str, u16)>,
     /// The broker's clock.
@@ -53,6 +55,7 @@ impl Default for Setup<'_> {
     fn default() -> Self {
         Self {
             settings: &[],
+            socket: None,
             advertise: None,
             clock: Arc::new(SystemClock::new()),
             patience: Patience::default(),
@@ -122,11 +125,14 @@ impl<S: Storage> TestBroker<S> {
     /// Starts a broker with the given storage.
     pub fn over(storage: S, setup: &Setup<'_>) -> Self {
         let settings = parse(setup.settings);
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime starts");
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime starts");
         let random = Arc::new(SeededRandom::new(setup.seed));
         let broker = Broker::start(storage, settings, setup.clock.clone(), random);
         let broker = Arc::new(runtime.block_on(broker).expect("the broker starts"));
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
+        let listener =
+            setup.socket.map_or_else(|| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)), TcpListener::try_clone);
+        let listener = listener.expect("a port is free");
         let address = listener.local_addr().expect("a listener has an address");
         for (name, password) in setup.users {
             let changes = Mechanism::ALL.map(|mechanism| {
@@ -155,8 +161,13 @@ impl<S: Storage> TestBroker<S> {
     }
 
     /// The engine, with its topics and settings.
-    pub fn broker(&self) -> &Broker<S> {
+    pub fn broker(&self) -> &Arc<Broker<S>> {
         &self.broker
+    }
+
+    /// The groups. Drop all clones before the broker, which waits for them.
+    pub fn groups(&self) -> &Groups<S> {
+        self.groups.as_ref().expect("the broker is not dropped")
     }
 
     /// The storage.

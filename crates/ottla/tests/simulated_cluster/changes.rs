@@ -1,0 +1,75 @@
+//! Changes that come from other brokers.
+
+use std::time::Duration;
+
+use ottla_engine::{
+    AlterError, TopicRequest,
+    settings::{SettingChange, SettingChanges},
+};
+use ottla_storage::{AclRow, SecurityChange, SecurityStore, TopicStore};
+
+use crate::site::{Member, Site, until};
+
+#[test]
+fn a_broker_stops_if_it_cannot_read_a_permission() {
+    let site = Site::new();
+    let [member] = site.start();
+    let prohibit = |operation: &str| {
+        let row = AclRow {
+            resource_type: "TOPIC".into(),
+            pattern_type: "LITERAL".into(),
+            resource_name: "a".into(),
+            principal: "User:shop".into(),
+            host: "*".into(),
+            operation: operation.into(),
+            permission: "DENY".into(),
+        };
+        site.runtime
+            .block_on(site.cluster.stores().change_security(vec![SecurityChange::AddAcl(row)]))
+            .unwrap();
+    };
+    prohibit("READ");
+    site.runtime.block_on(member.kafka.broker().catch_up()).unwrap();
+    assert_eq!(member.host.stop_reason(), None);
+
+    prohibit("OF_A_LATER_VERSION");
+    until(|| member.host.stop_reason().is_some());
+    let reason = member.host.stop_reason().unwrap();
+    assert!(
+        reason.contains("table acls has an invalid row") && reason.contains("OF_A_LATER_VERSION"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn two_brokers_change_one_topic_at_once() {
+    let site = Site::new();
+    let members @ [one, other] = &site.start();
+    site.runtime.block_on(async {
+        one.kafka
+            .broker()
+            .create(TopicRequest { name: "a".into(), ..TopicRequest::default() })
+            .await
+            .unwrap();
+        for member in members {
+            member.kafka.broker().catch_up().await.unwrap();
+            // Both read the version before either writes.
+            member.host.set_answer_delay(Duration::from_millis(100));
+        }
+        tokio::try_join!(set(one, "a", "retention.ms"), set(other, "a", "retention.bytes")).unwrap();
+
+        let stored = site.cluster.stores().load().await.unwrap().remove(0).settings;
+        assert_eq!(Vec::from_iter(stored.keys()), ["retention.bytes", "retention.ms"]);
+        for member in members {
+            member.kafka.broker().catch_up().await.unwrap();
+            assert_eq!(member.kafka.broker().topics().named("a").unwrap().given.to_stored(), stored);
+        }
+        let refused = set(one, "__consumer_offsets", "retention.ms").await;
+        assert!(matches!(refused, Err(AlterError::Internal)), "{refused:?}");
+    });
+}
+
+async fn set(member: &Member, topic: &str, name: &str) -> Result<(), AlterError> {
+    let changes = SettingChanges::Some(vec![(name.into(), SettingChange::Set("5000000".into()))]);
+    member.kafka.broker().alter_topic(topic, changes, false).await
+}

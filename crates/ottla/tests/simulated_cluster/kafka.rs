@@ -1,0 +1,111 @@
+//! What Kafka clients see while a broker is out of touch or loads shards, and what the doctor says.
+
+use std::{sync::mpsc, time::Duration};
+
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        api_versions::ApiVersionsRequest, describe_acls::DescribeAclsRequest,
+        init_producer_id::InitProducerIdRequest, list_groups::ListGroupsRequest,
+        list_transactions::ListTransactionsRequest, metadata::MetadataRequest,
+    },
+};
+use ottla_storage::{SHARDS, Shard};
+
+use crate::{
+    shell::Shell,
+    site::{Member, Site, until},
+};
+
+#[test]
+fn a_broker_without_its_database_refuses_requests() {
+    let site = Site::new();
+    let [member] = site.start();
+    member.host.set_reaches_database(false);
+    until(|| member.cluster().view().is_outdated);
+    check_refuses(&member);
+
+    member.host.set_reaches_database(true);
+    check_recovers(&member);
+}
+
+#[test]
+fn a_broker_that_has_joined_again_refuses_requests_until_it_has_caught_up() {
+    let site = Site::new();
+    let [member] = site.start();
+    let behind = site.rejoin_slowly(&member);
+    check_refuses(&member);
+
+    drop(behind);
+    check_recovers(&member);
+}
+
+#[test]
+fn lists_ask_for_a_retry_while_shards_load() {
+    let site = Site::new();
+    let [heir, leaving] = site.start();
+    let name = (0..).map(|it| format!("n{it}")).find(|it| leaving.kafka.broker().coordinates(it)).unwrap();
+    let script =
+        format!("ottla topic create a && echo x | ottla produce a && ottla consume a --group {name} -n 1");
+    let output = Shell::new(leaving.kafka.address()).run(&script);
+    assert!(!output.contains("[exit"), "{output}");
+    let init = InitProducerIdRequest {
+        transactional_id: Some(name.as_str().into()),
+        transaction_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    assert_eq!(leaving.kafka.client().call(4, &init).error_code, ErrorCode::NONE);
+    let lists = || {
+        let mut client = heir.kafka.client();
+        let groups = client.call(4, &ListGroupsRequest::default());
+        let ids = client.call(0, &ListTransactionsRequest::default());
+        [(groups.error_code, groups.groups.len()), (ids.error_code, ids.transaction_states.len())]
+    };
+    assert_eq!(lists(), [(ErrorCode::NONE, 0); 2]);
+
+    // A load takes more calls than a beat. So the view names the heir first, and the storage freezes at that moment.
+    heir.host.set_answer_delay(Duration::from_millis(500));
+    let (host, mut views, shard) = (heir.host.clone(), heir.cluster().changes(), Shard::of_name(&name));
+    let (frozen, is_frozen) = mpsc::channel();
+    site.runtime.spawn(async move {
+        views.wait_for(|view| view.leader(shard).node == Some(1)).await.unwrap();
+        host.set_frozen(true);
+        frozen.send(()).unwrap();
+    });
+    drop(leaving);
+    is_frozen.recv_timeout(Duration::from_secs(30)).unwrap();
+    assert_eq!(lists(), [(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, 0); 2]);
+
+    heir.host.set_answer_delay(Duration::ZERO);
+    heir.host.set_frozen(false);
+    until(|| heir.shards() == SHARDS && heir.kafka.broker().is_in_touch());
+    assert_eq!(lists(), [(ErrorCode::NONE, 1); 2]);
+}
+
+#[test]
+fn the_doctor_does_not_judge_replicas() {
+    let site = Site::new();
+    let [member, _other] = site.start();
+    let shell = Shell::new(member.kafka.address());
+    shell.run("ottla topic create a; ottla config set --topic a min.insync.replicas=3");
+    shell.check(
+        "ottla doctor | grep -A1 -E '^[a-z]+ +replicas '",
+        "ok       replicas    checked [..]\n[..]the records are in a bucket, so replicas have no meaning",
+    );
+}
+
+fn check_refuses(member: &Member) {
+    let mut client = member.kafka.client();
+    assert_eq!(client.call(2, &ApiVersionsRequest::default()).error_code, ErrorCode::NONE);
+    let _ = client.send(12, &MetadataRequest::default());
+    client.expect_close();
+    // This answer would need nothing from the database.
+    let mut client = member.kafka.client();
+    let _ = client.send(3, &DescribeAclsRequest::default());
+    client.expect_close();
+}
+
+fn check_recovers(member: &Member) {
+    until(|| member.kafka.broker().is_in_touch());
+    assert_eq!(member.kafka.client().call(12, &MetadataRequest::default()).brokers.len(), 1);
+}
