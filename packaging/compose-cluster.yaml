@@ -1,10 +1,13 @@
 # Three brokers over Postgres and an S3 server, to try a cluster on one machine. docs/cluster.md explains it.
-# Programs on the host connect to localhost:9092, and other services to ottla-1:19092.
+# Programs on the host connect to localhost:9092 to 9094, and other services to ottla-1:19092 to ottla-3:19092.
 # Postgres and the S3 server exist once here, and the passwords are public. Do not keep real data in it.
 x-broker: &broker
   image: ottla
   restart: on-failure
   environment:
+    # The image's health check finds the listeners in these variables. It cannot see the flags of the command.
+    OTTLA_SET_LISTENERS: HOST://:9092,SERVICES://:19092
+    OTTLA_SET_LISTENER_SECURITY_PROTOCOL_MAP: HOST:PLAINTEXT,SERVICES:PLAINTEXT
     OTTLA_SET_CLUSTER_DATABASE: postgres://ottla:example@postgres/ottla
     OTTLA_SET_CLUSTER_BUCKET: s3://ottla/example
     OTTLA_SET_DEFAULT_REPLICATION_FACTOR: "3"
@@ -15,30 +18,21 @@ x-broker: &broker
     postgres:
       condition: service_healthy
     s3:
-      condition: service_started
+      condition: service_healthy
 
 services:
   ottla-1:
     <<: *broker
-    command: >-
-      serve --node-id 1 --zone a --set listeners=HOST://:9092,SERVICES://:19092
-      --set listener.security.protocol.map=HOST:PLAINTEXT,SERVICES:PLAINTEXT
-      --advertise HOST://localhost:9092,SERVICES://ottla-1:19092
+    command: serve --node-id 1 --zone a --advertise HOST://localhost:9092,SERVICES://ottla-1:19092
     ports: ["127.0.0.1:9092:9092"]
   ottla-2:
     <<: *broker
-    command: >-
-      serve --node-id 2 --zone b --set listeners=HOST://:9093,SERVICES://:19092
-      --set listener.security.protocol.map=HOST:PLAINTEXT,SERVICES:PLAINTEXT
-      --advertise HOST://localhost:9093,SERVICES://ottla-2:19092
-    ports: ["127.0.0.1:9093:9093"]
+    command: serve --node-id 2 --zone b --advertise HOST://localhost:9093,SERVICES://ottla-2:19092
+    ports: ["127.0.0.1:9093:9092"]
   ottla-3:
     <<: *broker
-    command: >-
-      serve --node-id 3 --zone c --set listeners=HOST://:9094,SERVICES://:19092
-      --set listener.security.protocol.map=HOST:PLAINTEXT,SERVICES:PLAINTEXT
-      --advertise HOST://localhost:9094,SERVICES://ottla-3:19092
-    ports: ["127.0.0.1:9094:9094"]
+    command: serve --node-id 3 --zone c --advertise HOST://localhost:9094,SERVICES://ottla-3:19092
+    ports: ["127.0.0.1:9094:9092"]
 
   postgres:
     image: postgres:17
@@ -58,6 +52,10 @@ services:
     environment:
       MINIO_ROOT_USER: example
       MINIO_ROOT_PASSWORD: example-secret
+    healthcheck:
+      test: mc ready local
+      interval: 1s
+      retries: 60
     volumes: ["s3:/data"]
 
 volumes:
