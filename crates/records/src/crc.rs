@@ -15,6 +15,12 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     ::crc32c::crc32c_append(crc, bytes)
 }
 
+/// The CRC-32C of two parts in a row, from their own CRCs and the length of the second one.
+#[must_use]
+pub fn crc32c_join(first: u32, second: u32, second_len: usize) -> u32 {
+    past_zeros(first, second_len) ^ second
+}
+
 /// The CRC-32C of a message after its head was overwritten. It is computed from the old CRC, the old and the
 /// new head, and the number of bytes after the head.
 ///
@@ -92,6 +98,7 @@ mod tests {
         fn a_stream_has_the_crc_of_the_whole(bytes: Vec<u8>, cut: prop::sample::Index) {
             let (head, tail) = bytes.split_at(cut.index(bytes.len() + 1));
             prop_assert_eq!(crc32c_append(crc32c(head), tail), crc32c(&bytes));
+            prop_assert_eq!(crc32c_join(crc32c(head), crc32c(tail), tail.len()), crc32c(&bytes));
         }
 
         #[test]

@@ -1,10 +1,18 @@
 //! The directory of an object: which batches of which logs it has, and where.
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, TimestampMs, batch::HEADER_SIZE};
+use ottla_records::{
+    BatchHeader, LeaderEpoch, LogId, Offset, Outcome, TimestampMs,
+    batch::ATTRIBUTES_AT,
+    batch::HEADER_SIZE,
+    crc::{crc32c_append, crc32c_join},
+};
 use ottla_storage::Aborted;
 
 use super::{FormatError, decode, encode, get_aborted, get_list, put_aborted, put_list};
+
+/// Below this length, computing a CRC is faster than joining a known one.
+const JOINED_CRC_MIN: usize = 8 << 10;
 
 /// Consecutive batches of one log in an object. Merging joins runs, but never splits one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -70,7 +78,28 @@ impl Directory {
 
     /// Adds a run behind the others. Its `at` and `crc` are ignored. It joins the previous run if it continues it.
     pub fn push(&mut self, log: LogId, run: Run, bytes: &[u8]) {
-        use ottla_records::crc::{crc32c, crc32c_append};
+        self.add(log, run, |before| crc32c_append(before, bytes));
+    }
+
+    /// The same for a run whose `crc` is known. The bytes of a long one are not read again.
+    pub(crate) fn push_checked(&mut self, log: LogId, run: Run, bytes: &[u8]) {
+        if bytes.len() < JOINED_CRC_MIN {
+            return self.push(log, run, bytes);
+        }
+        self.add(log, run, |before| crc32c_join(before, run.crc, bytes.len()));
+    }
+
+    /// The same for one batch, which has this CRC in its header.
+    pub(crate) fn push_batch(&mut self, log: LogId, run: Run, batch: &[u8], crc: u32) {
+        if batch.len() < JOINED_CRC_MIN {
+            return self.push(log, run, batch);
+        }
+        let (head, covered) = batch.split_at(ATTRIBUTES_AT);
+        self.add(log, run, |before| crc32c_join(crc32c_append(before, head), crc, covered.len()));
+    }
+
+    /// `crc` continues a CRC over the bytes of the run.
+    fn add(&mut self, log: LogId, run: Run, crc: impl FnOnce(u32) -> u32) {
         match self.runs.last_mut() {
             Some((last_log, last))
                 if *last_log == log && last.next == run.base && last.len + run.len <= Run::LEN_MAX =>
@@ -79,9 +108,9 @@ impl Directory {
                 last.max_time = last.max_time.max(run.max_time);
                 last.epoch = run.epoch;
                 last.len += run.len;
-                last.crc = crc32c_append(last.crc, bytes);
+                last.crc = crc(last.crc);
             }
-            _ => self.runs.push((log, Run { at: self.size(), crc: crc32c(bytes), ..run })),
+            _ => self.runs.push((log, Run { at: self.size(), crc: crc(0), ..run })),
         }
     }
 

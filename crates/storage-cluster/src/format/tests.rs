@@ -8,6 +8,23 @@ use super::*;
 const ABORTED: Aborted =
     Aborted { producer_id: ProducerId(7), first: Offset(1), last: Offset(4), last_stable: Offset(5) };
 
+#[test]
+fn known_crcs_give_the_crc_of_the_bytes() {
+    let (mut computed, mut of_batches, mut of_runs) = <(Directory, Directory, Directory)>::default();
+    for (base, len) in (0..).zip([10, 9000, 20, 600_000, 9000, 9000]) {
+        let mut builder = ottla_records::BatchBuilder::new().base_offset(Offset(base));
+        builder.push(&ottla_records::NewRecord { value: Some(&vec![7; len]), ..Default::default() }).unwrap();
+        let batch = builder.build().unwrap();
+        let (len, crc) = (batch.len() as u32, ottla_records::crc::crc32c(&batch));
+        let (max_time, epoch) = (TimestampMs(1), LeaderEpoch(2));
+        let run = Run { base: Offset(base), next: Offset(base + 1), max_time, epoch, at: 0, len, crc };
+        computed.push(LogId(1), run, &batch);
+        of_runs.push_checked(LogId(1), run, &batch);
+        of_batches.push_batch(LogId(1), run, &batch, BatchHeader::parse(&batch).unwrap().crc);
+    }
+    assert_eq!((computed.runs.len(), &of_runs.runs, &of_batches.runs), (3, &computed.runs, &computed.runs));
+}
+
 fn directory() -> Directory {
     let mut directory = Directory { aborted: vec![ABORTED], ..Directory::default() };
     for (log, base, next) in [(1, 0, 3), (1, 3, 5), (1, 9, 10), (2, 10, 11)] {

@@ -7,10 +7,11 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use ottla_records::{LogId, TimestampMs, crc::crc32c};
-use ottla_storage::{PRODUCER_BYTES, Shard};
+use ottla_storage::{PRODUCER_BYTES, Reservation, Shard};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -45,9 +46,12 @@ struct Download {
     runs: Vec<(Placed, usize)>,
 }
 
+/// The buffer of the last job, with its memory. The page faults of a new one cost more than the copy into it.
+type Spare = Mutex<Option<(BytesMut, Reservation)>>;
+
 /// Merges whatever is due.
 pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
-    let mut planner = Planner::default();
+    let (mut planner, spare) = (Planner::default(), Spare::default());
     // A damaged object must not keep the others from being merged.
     let (mut damaged, mut damaged_at) = (BTreeSet::new(), Instant::now());
     loop {
@@ -73,7 +77,7 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
             }
             job.runs.retain(is_intact);
         }
-        let merges = Vec::from_iter(jobs.into_iter().map(|job| merge(shared, life, job)));
+        let merges = Vec::from_iter(jobs.into_iter().map(|job| merge(shared, life, job, &spare)));
         let mut outcomes = stream::iter(merges).buffer_unordered(shared.limits.merges);
         let mut has_merged = false;
         while let Some(outcome) = outcomes.next().await {
@@ -89,13 +93,14 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
             }
         }
         if !has_merged {
+            spare.lock().take();
             sleep(if is_tight { TIGHT_PAUSE } else { IDLE_PAUSE }).await;
         }
     }
 }
 
 /// Runs a job. Returns whether its object was saved.
-async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchError> {
+async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<bool, FetchError> {
     let (mut runs, mut logs, mut written_at) = (job.runs, Vec::<Snapshot>::new(), shared.world.clock.wall());
     // A round of compaction can take long. So a job does not wait for its memory, and gets smaller instead.
     let (room, mut wanted) = (shared.merging.total().saturating_sub(shared.cleaning.reserved()), 0);
@@ -104,7 +109,17 @@ async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchErro
         wanted <= room
     };
     runs.truncate(runs.iter().take_while(fits).count().max(1));
-    let _memory = shared.merging.reserve(wanted.min(room)).await;
+    let size = runs.iter().map(|(_, placed)| placed.run.len as usize).sum();
+    // Several jobs at a time could wait for the memory of the spare buffer.
+    let may_keep = shared.limits.merges == 1 && shared.cleaning.reserved() == 0;
+    let kept = spare.lock().take().filter(|(buffer, _)| may_keep && buffer.capacity() >= size);
+    let (buffer, memory) = match kept {
+        Some((buffer, memory)) => (buffer, Some(memory)),
+        None => {
+            let memory = shared.merging.reserve(size.min(room)).await;
+            (BytesMut::zeroed(size), memory)
+        }
+    };
     let mut directory = Directory::default();
     {
         // Earlier jobs of the plan took time. Meanwhile, logs may have moved, or have dropped runs.
@@ -136,13 +151,13 @@ async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchErro
         }
     }
     let (Some(&(log, first)), Some(&(_, last))) = (runs.first(), runs.last()) else { return Ok(false) };
-    let bytes = gather(shared, life, &runs).await?;
+    let bytes = gather(shared, life, &runs, buffer).await?;
     for (log, placed) in &runs {
         let at = directory.size() as usize;
-        directory.push(*log, placed.run, &bytes[at..at + placed.run.len as usize]);
+        directory.push_checked(*log, placed.run, &bytes[at..at + placed.run.len as usize]);
     }
     let (id, encoded, size) = (life.new_object(), directory.encode(), directory.size());
-    shared.bucket.put(id, [bytes].into_iter(), &encoded).await;
+    shared.bucket.put(id, [bytes.clone()].into_iter(), &encoded).await;
 
     let directory_len = encoded.len() as u32;
     let addition = if job.is_segment {
@@ -177,6 +192,7 @@ async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchErro
         Addition::Merged(row, directory)
     };
     let is_saved = save(shared, life, logs, Some(addition)).await?;
+    *spare.lock() = bytes.try_into_mut().ok().zip(memory).filter(|_| may_keep);
     if !is_saved {
         life.meta.bury(vec![id]).await?;
     }
@@ -184,8 +200,13 @@ async fn merge(shared: &Shared, life: &Life, job: Job) -> Result<bool, FetchErro
 }
 
 /// The checked bytes of these runs, one after the other.
-async fn gather(shared: &Shared, life: &Life, runs: &[(LogId, Placed)]) -> Result<Bytes, FetchError> {
-    let mut bytes = vec![0; runs.iter().map(|(_, placed)| placed.run.len as usize).sum()];
+async fn gather(
+    shared: &Shared,
+    life: &Life,
+    runs: &[(LogId, Placed)],
+    mut bytes: BytesMut,
+) -> Result<Bytes, FetchError> {
+    bytes.resize(runs.iter().map(|(_, placed)| placed.run.len as usize).sum(), 0);
     let mut missing: BTreeMap<(ObjectId, u32), (Placed, usize)> = BTreeMap::new();
     let mut at = 0;
     for (_, placed) in runs {
@@ -227,5 +248,5 @@ async fn gather(shared: &Shared, life: &Life, runs: &[(LogId, Placed)]) -> Resul
             bytes[at..at + run.len()].copy_from_slice(run);
         }
     }
-    Ok(bytes.into())
+    Ok(bytes.freeze())
 }

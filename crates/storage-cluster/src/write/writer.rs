@@ -128,7 +128,7 @@ fn seal(shared: &Shared, life: &Life, mut lane: Lane) -> Sealed {
             len: bytes.len() as u32,
             crc: 0,
         };
-        directory.push(*log, run, bytes);
+        directory.push_batch(*log, run, bytes, header.crc);
         traffic.resize(directory.runs.len(), (0, 0));
         if let Some((len, records)) = traffic.last_mut().filter(|_| !header.is_control()) {
             *len += bytes.len() as u64;
