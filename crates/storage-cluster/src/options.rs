@@ -51,6 +51,8 @@ pub struct Options {
     pub deletion_delay: Duration,
     /// How often old records are deleted.
     pub retention_interval: Duration,
+    /// How long an idle producer is remembered, until the engine sets that. The first shards are loaded before.
+    pub producer_expiration: Duration,
 }
 
 impl Options {
@@ -65,6 +67,7 @@ impl Options {
             merge_objects: 64,
             deletion_delay: Duration::from_secs(15 * 60),
             retention_interval: Duration::from_secs(300),
+            producer_expiration: Duration::from_secs(24 * 3600),
         }
     }
 

@@ -168,7 +168,7 @@ impl Shared {
             runs: 0,
             changes: 0,
             producers: Producers::new(limits.producers),
-            producer_expiration: Duration::from_secs(24 * 3600),
+            producer_expiration: options.producer_expiration,
             forgotten_producers: 0,
             copies: Copies::default(),
             intake: Intake::default(),

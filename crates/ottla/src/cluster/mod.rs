@@ -162,6 +162,7 @@ pub async fn open(
         inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
         deletion_delay: settings.cluster.deletion_delay,
         retention_interval: settings.retention_check_interval,
+        producer_expiration: settings.producer_id_expiration,
         ..Options::new(node)
     };
     let spawn = Arc::new(move |task| drop(thread.spawn(task)));

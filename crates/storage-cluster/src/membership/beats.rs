@@ -77,7 +77,10 @@ pub(super) async fn beat(
                     .await
                     .map_err(too_slow)??
             {
-                tracing::warn!("broker {} does not answer, and has lost its partitions", row.node.id);
+                tracing::warn!(
+                    "broker {} has lost touch with the database, so others take over its partitions",
+                    row.node.id
+                );
             }
         }
         tokio::select! {
