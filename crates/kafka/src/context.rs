@@ -73,6 +73,14 @@ impl<S: Storage> Context<S> {
         let _ = timeout(NEW_TOPICS_WAIT_MAX, self.broker().catch_up()).await;
     }
 
+    /// The same, if one of these topics is unknown.
+    pub(crate) async fn look_for_topics<'a>(&self, mut names: impl Iterator<Item = &'a Str>) {
+        if self.broker().cluster().is_some() && names.any(|name| self.broker().topics().named(name).is_none())
+        {
+            self.look_for_new_topics().await;
+        }
+    }
+
     /// The host and port under which clients reach this broker.
     pub(crate) fn advertised(&self) -> (Str, i32) {
         match self.session.advertised().or(self.identity.advertise.as_ref()) {

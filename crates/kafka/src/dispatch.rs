@@ -223,7 +223,11 @@ impl<S: Storage> Api<S> {
             Ok(in_turn(context, call, frame.request()?, list_config_resources::handle))
         }),
         Self::new(ApiKey::DESCRIBE_TOPIC_PARTITIONS, 0, 0, |context, call, frame| {
-            Ok(in_turn(context, call, frame.request()?, describe_topic_partitions::handle))
+            Ok(Reply::Later(Box::pin(describe_topic_partitions::answer(
+                context.clone(),
+                call,
+                frame.request()?,
+            ))))
         }),
     ];
 }

@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs (34), versions 0 to 2: there is one data directory, so every partition is already where it
+//! AlterReplicaLogDirs (34), versions 0 to 2: there is one data directory or bucket, so every partition is already where it
 //! can be.
 
 use std::collections::BTreeMap;
@@ -23,12 +23,15 @@ pub(crate) fn handle<S: Storage>(
     call: Call,
     request: &AlterReplicaLogDirsRequest,
 ) -> Result<Reply, RequestError> {
-    let data_dir = context.broker().storage().data_dir();
+    let here = match context.broker().cluster() {
+        Some(_) => Ok(context.broker().settings().cluster.bucket.clone()),
+        None => context.broker().storage().data_dir().map(|dir| dir.path.to_str().map(String::from)),
+    };
     let topics = context.broker().topics();
     let allowed = context.check_cluster(Operation::Alter);
     let mut results: BTreeMap<&Str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for dir in &request.dirs {
-        let is_here = data_dir.as_ref().map(|here| here.path.to_str() == Some(&*dir.path));
+        let is_here = here.as_ref().map(|here| here.as_deref() == Some(&*dir.path));
         for topic in &dir.topics {
             let found = topics.named(&topic.name);
             let move_there = |partition_index: &i32| {

@@ -23,7 +23,7 @@ use ottla_protocol::{
 use ottla_storage::Storage;
 use tokio::task::yield_now;
 
-use super::config_resource::{ConfigResource, Refusal};
+use super::config_resource::{ConfigResource, Refusal, TOPIC};
 use crate::{
     context::{Call, Context},
     reply::{Frame, Part, Reply},
@@ -50,6 +50,8 @@ async fn answer<S: Storage>(
     let mut named = HashSet::new();
     request.resources.retain(|it| named.insert((it.resource_type, it.resource_name.clone())));
     drop(named);
+    let topics = request.resources.iter().filter(|it| it.resource_type == TOPIC);
+    context.look_for_topics(topics.map(|it| &it.resource_name)).await;
     let flexible = call.version >= DescribeConfigsResponse::FLEXIBLE_FROM;
     let version = Version { number: call.version, flexible };
     let mut body = Encoder::new();

@@ -1,4 +1,4 @@
-//! DescribeQuorum (55), versions 0 to 2: describes the quorum of controllers, which is this broker alone.
+//! DescribeQuorum (55), versions 0 to 2: describes the quorum of controllers, which is the broker that Metadata names as the controller.
 //!
 //! There is no metadata log, so all offsets are 0.
 
@@ -15,6 +15,7 @@ use ottla_storage::Storage;
 use crate::{
     context::{Call, Context},
     permissions::DENIED,
+    placement::Reachable,
     reply::{Reply, RequestError, frame},
 };
 
@@ -39,8 +40,9 @@ pub(crate) fn handle<S: Storage>(
         }
         _ => false,
     };
+    let placement = context.placement();
     let partition = |wanted: &PartitionRequest| match is_metadata {
-        true => quorum(context),
+        true => quorum(context, placement.controller()),
         false => PartitionResponse {
             partition_index: wanted.partition_index,
             error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -56,37 +58,41 @@ pub(crate) fn handle<S: Storage>(
     let response = DescribeQuorumResponse {
         error_message: None,
         topics: topics.collect(),
-        nodes: if call.version >= 2 { vec![node(context)] } else { Vec::new() },
+        nodes: placement
+            .brokers
+            .iter()
+            .take(usize::from(call.version >= 2))
+            .map(|it| node(context, it))
+            .collect(),
         ..DescribeQuorumResponse::default()
     };
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }
 
-fn quorum<S: Storage>(context: &Context<S>) -> PartitionResponse {
+fn quorum<S: Storage>(context: &Context<S>, controller: i32) -> PartitionResponse {
     let broker = context.broker();
     let now = broker.clock().wall().0;
     let voter = ReplicaState {
-        replica_id: context.identity.node_id,
+        replica_id: controller,
         last_fetch_timestamp: now,
         last_caught_up_timestamp: now,
         ..ReplicaState::default()
     };
     PartitionResponse {
         error_message: None,
-        leader_id: context.identity.node_id,
+        leader_id: controller,
         leader_epoch: broker.leader_epoch().0,
         current_voters: vec![voter],
         ..PartitionResponse::default()
     }
 }
 
-fn node<S: Storage>(context: &Context<S>) -> Node {
-    let (host, port) = context.advertised();
+fn node<S: Storage>(context: &Context<S>, broker: &Reachable) -> Node {
     let listener = Listener {
         name: context.session.listener_name().into(),
-        host,
-        port: u16::try_from(port).unwrap_or_default(),
+        host: broker.host.clone(),
+        port: u16::try_from(broker.port).unwrap_or_default(),
         ..Listener::default()
     };
-    Node { node_id: context.identity.node_id, listeners: vec![listener], ..Node::default() }
+    Node { node_id: broker.node_id, listeners: vec![listener], ..Node::default() }
 }

@@ -25,13 +25,14 @@ use crate::{
 /// The most partitions in a page: Kafka's default of `max.request.partition.size.limit`.
 const PAGE_MAX: i32 = 2000;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) async fn answer<S: Storage>(
+    context: Context<S>,
     call: Call,
     request: DescribeTopicPartitionsRequest,
 ) -> Result<Frame, EncodeError> {
+    context.look_for_topics(request.topics.iter().map(|topic| &topic.name)).await;
     let topics = context.broker().topics();
-    let response = page(context, &topics, &request);
+    let response = page(&context, &topics, &request);
     frame(call.correlation_id, call.version, &response)
 }
 
