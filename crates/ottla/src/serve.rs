@@ -68,7 +68,7 @@ pub enum ServeError {
     #[error("{0}")]
     Open(#[from] LocalStorageError),
     /// The broker cannot join its cluster.
-    #[error("{0}")]
+    #[error("{0}{advice}", advice = cluster::advice(.0))]
     Join(#[from] JoinError),
     /// The topics cannot be loaded.
     #[error("{0}")]

@@ -7,7 +7,7 @@ use std::{env, future::pending, io, net::SocketAddr, path::PathBuf, process::Exi
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ottla_storage::{Clock, Endpoint, Node, Random};
-use ottla_storage_cluster::{ClusterStorage, Options, Postgres, S3, S3Options, World};
+use ottla_storage_cluster::{ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World};
 use tokio::runtime::{Builder, Handle};
 
 use crate::{
@@ -92,6 +92,17 @@ pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
             Err(config.fault("", BUCKET, "a cluster also needs a database: add --cluster postgres://…"))
         }
         (database, _) => Ok(database.is_some()),
+    }
+}
+
+/// Where to look if the broker cannot join.
+pub fn advice(error: &JoinError) -> &'static str {
+    match error {
+        JoinError::Database(_) => {
+            "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
+        }
+        JoinError::Bucket(_) => "; check --bucket, AWS_ENDPOINT_URL and the credentials",
+        _ => "",
     }
 }
 

@@ -53,8 +53,9 @@ fn each_broker_describes_a_topic_that_another_has_just_created() {
     let [creator, other] = site.start();
     // Its beats are late, so it knows only what it asks for.
     other.host.set_answer_delay(Duration::from_millis(100));
-    let (mut client, create) =
-        (other.kafka.client(), |name| site.runtime.block_on(creator.kafka.broker().get_or_create(name)).unwrap());
+    let (mut client, create) = (other.kafka.client(), |name| {
+        site.runtime.block_on(creator.kafka.broker().get_or_create(name)).unwrap()
+    });
     create("a");
     let resources =
         vec![DescribeConfigsResource { resource_type: 2, resource_name: "a".into(), ..Default::default() }];
