@@ -17,7 +17,8 @@ use std::{
 };
 
 use ottla_engine::rules::NameRules;
-use ottla_kafka::{ListenerSecurity, SaslMechanism, Tls};
+use ottla_kafka::{ListenerSecurity, SaslMechanism};
+use ottla_network::Tls;
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Authority, Setup, TestBroker, TlsClient};
 

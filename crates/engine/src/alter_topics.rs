@@ -20,8 +20,8 @@ pub enum AlterError {
     /// The topic does not exist.
     #[error("there is no such topic")]
     Unknown,
-    /// The topic is internal, and always empty.
-    #[error("this internal topic is always empty here, so its settings cannot change")]
+    /// The topic is internal.
+    #[error("the settings of this internal topic cannot change")]
     Internal,
     /// A setting is invalid.
     #[error(transparent)]
@@ -89,8 +89,7 @@ impl<S: Storage> Broker<S> {
         if validate_only || given == topic.given {
             return Ok(true);
         }
-        // Empty internal topics are stored nowhere.
-        if self.topics().built_in(topic.id).is_some() {
+        if self.is_protected(topic.id) {
             return Err(AlterError::Internal);
         }
         let seen = self.followed.lock().topics;

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use ottla_records::{LeaderEpoch, ProducerId};
+use ottla_records::{LeaderEpoch, ProducerId, TopicId};
 use ottla_storage::{
     Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, TopicStore, Versions,
 };
@@ -55,6 +55,8 @@ pub struct Broker<S: Storage> {
     topics: RwLock<Arc<Topics<S>>>,
     /// Counts the changes to topics.
     topic_changes: watch::Sender<u64>,
+    /// The topics that the broker itself writes to.
+    pub(crate) own_topics: Mutex<Vec<TopicId>>,
     memory: Budget,
     /// Held while topics are changed.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
@@ -111,6 +113,7 @@ impl<S: Storage> Broker<S> {
             cluster_id,
             topics: RwLock::new(Arc::new(topics)),
             topic_changes: watch::Sender::new(0),
+            own_topics: Mutex::default(),
             memory,
             changing: Arc::default(),
             followed: Mutex::new(followed),

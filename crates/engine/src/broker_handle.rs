@@ -9,7 +9,7 @@ use std::{cell::RefCell, collections::HashMap, rc::Rc, sync::Arc};
 use bytes::Bytes;
 use ottla_coordinator::transaction::Refusal;
 use ottla_records::{
-    BatchError, LogId, ProduceLimits, ProducerInstance, RecordBatch, TimestampMs, TimestampType,
+    BatchError, BatchHeader, LogId, ProduceLimits, ProducerInstance, RecordBatch, TimestampMs, TimestampType,
     check_produced, copied::check_copied,
 };
 use ottla_storage::{Appender, DeliveryReceiver, Log, Produced, Stamp, Storage, Ticket};
@@ -131,6 +131,15 @@ impl<S: Storage> BrokerHandle<S> {
             Some(turn) => turn.track(ticket),
             None => ticket,
         })
+    }
+
+    /// Appends a batch that the broker has built to [its own topic](Broker::own_topic).
+    ///
+    /// # Errors
+    /// If the bytes are no batch.
+    pub fn append_own(&self, topic: &Topic<S>, bytes: Bytes) -> Result<Ticket, BatchError> {
+        let header = BatchHeader::parse(&bytes)?;
+        Ok(self.appender.append(&topic.partitions[0], Produced { bytes, header, stamp: Stamp::Keep }))
     }
 
     /// Appends batches of another log with their offsets. The topic's limits and codec do not apply, because the other

@@ -1,5 +1,7 @@
-//! The internal topics in which Kafka stores groups and transactions. Ottla stores this state in its
-//! database, so these topics are always empty. They exist for tools that look for them.
+//! The internal topics. Clients cannot write to them. The broker itself writes to [`MQTT_STATE_TOPIC`].
+//!
+//! Kafka stores groups and transactions in the other two. Ottla stores this state in its
+//! database, so those are always empty. They exist for tools that look for them.
 //!
 //! They have no rows, and nothing is written to their logs. An earlier version may have stored a real topic
 //! under such a name. Until that topic is deleted, it replaces the empty one: clients can read and delete it,
@@ -9,11 +11,16 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{Storage, TopicRow, TopicState};
+use thiserror::Error;
 
 use crate::{
-    settings::{BrokerSettings, SettingError, TopicSettings},
-    topics::Topic,
+    AlterError, Broker, CreateError,
+    settings::{BrokerSettings, SettingChanges, SettingError, TopicSettings},
+    topics::{Topic, TopicRequest},
 };
+
+/// The topic with the sessions and retained messages of MQTT.
+pub const MQTT_STATE_TOPIC: &str = "__mqtt_state";
 
 /// The id of `__consumer_offsets`.
 pub(crate) const OFFSETS_TOPIC: TopicId = TopicId(*b"consumer_offsets");
@@ -25,8 +32,54 @@ const INTERNAL: [(&str, TopicId, LogId); 2] = [
 ];
 
 /// Whether this is the name of an internal topic.
-pub(crate) fn is_internal(name: &str) -> bool {
-    INTERNAL.iter().any(|(internal, ..)| *internal == name)
+pub fn is_internal(name: &str) -> bool {
+    name == MQTT_STATE_TOPIC || INTERNAL.iter().any(|(internal, ..)| *internal == name)
+}
+
+/// The reasons why the broker cannot take a topic for itself.
+#[derive(Debug, Error)]
+pub enum OwnTopicError {
+    /// It cannot be created.
+    #[error(transparent)]
+    Create(#[from] CreateError),
+    /// Its settings cannot be changed.
+    #[error(transparent)]
+    Alter(#[from] AlterError),
+}
+
+impl<S: Storage> Broker<S> {
+    /// Creates an internal topic with one partition, or gives an existing one these settings. Until the broker stops, clients
+    /// can neither change nor delete it.
+    ///
+    /// # Errors
+    /// See [`OwnTopicError`].
+    pub async fn own_topic(
+        self: &Arc<Self>,
+        name: &str,
+        settings: &[(&str, &str)],
+    ) -> Result<Arc<Topic<S>>, OwnTopicError> {
+        let settings =
+            settings.iter().map(|(name, value)| (String::from(*name), Some(String::from(*value)))).collect();
+        if self.topics().named(name).is_some() {
+            self.alter_topic(name, SettingChanges::All(settings), false).await?;
+        } else {
+            self.create(TopicRequest {
+                name: name.into(),
+                partitions: Some(1),
+                replication_factor: Some(1),
+                settings,
+            })
+            .await?;
+        }
+        let topic = self.topics().named(name).cloned().ok_or(AlterError::Unknown)?;
+        self.own_topics.lock().push(topic.id);
+        Ok(topic)
+    }
+
+    /// Whether clients must leave this topic as it is.
+    pub(crate) fn is_protected(&self, topic: TopicId) -> bool {
+        self.topics().built_in(topic).is_some() || self.own_topics.lock().contains(&topic)
+    }
 }
 
 /// Opens the empty internal topics.

@@ -17,6 +17,7 @@ mod log_levels;
 pub mod metrics;
 mod names;
 mod notices;
+mod partitioner;
 mod security;
 pub mod settings;
 mod stored_limit;
@@ -30,6 +31,7 @@ pub use broker_handle::{Advances, BrokerHandle, ProduceError, Watch};
 /// The state machines of groups, with the types of their requests and answers.
 pub use ottla_coordinator as coordinator;
 
+pub use internal::{MQTT_STATE_TOPIC, OwnTopicError, is_internal};
 pub use log_levels::{LogLevel, LogLevels};
 /// The rules of users and permissions.
 pub use ottla_security as rules;
@@ -37,5 +39,6 @@ pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, user
 
 pub use names::{InvalidName, NAME_LEN_MAX, collides, metric_name, validate};
 pub use notices::Notices;
+pub use partitioner::partition_for;
 pub use topic_batches::{TOPICS_PER_BATCH, TopicBatch, TopicOutcome};
 pub use topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics};

@@ -192,6 +192,21 @@ impl<S: Storage> Broker<S> {
         self.security.acls.read().allows(&policy, client, operation, kind, name)
     }
 
+    /// The same for a resource that has several names. See [`Acls::allows_by_any_name`].
+    pub fn allows_by_any_name(
+        &self,
+        client: Client<'_>,
+        operation: Operation,
+        kind: ResourceKind,
+        names: &[String],
+    ) -> bool {
+        if !self.checks_permissions() {
+            return true;
+        }
+        let policy = self.security.policy.read().clone();
+        self.security.acls.read().allows_by_any_name(&policy, client, operation, kind, names)
+    }
+
     /// Whether a client may do something with at least one resource of a kind, which need not exist.
     pub fn allows_any(&self, client: Client<'_>, operation: Operation, kind: ResourceKind) -> bool {
         if !self.checks_permissions() {

@@ -135,7 +135,7 @@ impl<S: Storage> Broker<S> {
             return Err(DeleteError::SwitchedOff);
         }
         let topics = self.topics();
-        if topics.built_in(id).is_some() {
+        if self.is_protected(id) {
             return Err(DeleteError::Internal);
         }
         topics.with_id(id).cloned().ok_or(DeleteError::Unknown)

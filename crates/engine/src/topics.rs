@@ -44,7 +44,7 @@ pub struct Topic<S: Storage> {
     pub id: TopicId,
     /// Its name.
     pub name: Arc<str>,
-    /// Whether this is an internal topic of Kafka. Clients cannot write to it.
+    /// Whether this is an internal topic. Clients cannot write to it.
     pub is_internal: bool,
     /// The topic's own settings.
     pub given: TopicSettings,
@@ -248,7 +248,7 @@ pub enum DeleteError {
     /// The topic does not exist.
     #[error("there is no such topic")]
     Unknown,
-    /// The topic is an empty internal one.
+    /// The topic is internal, and is empty or in use.
     #[error("internal topics cannot be deleted")]
     Internal,
     /// `delete.topic.enable` is off.

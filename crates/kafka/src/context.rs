@@ -3,12 +3,13 @@
 use std::{net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
+use ottla_network::Passwords;
 use ottla_protocol::{RequestHeader, Str};
 use ottla_storage::Storage;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
-    conversion::Conversions, fetch_session::FetchSessions, memory::Memory, sasl::Checks, session::Session,
+    conversion::Conversions, fetch_session::FetchSessions, memory::Memory, session::Session,
     throttle::Throttle,
 };
 
@@ -30,7 +31,7 @@ pub(crate) struct Context<S: Storage> {
     pub(crate) identity: Arc<Identity>,
     /// The client's identity.
     pub(crate) session: Rc<Session>,
-    pub(crate) authentication: Checks,
+    pub(crate) authentication: Passwords,
     pub(crate) sessions: Arc<FetchSessions>,
     pub(crate) memory: Memory,
     pub(crate) conversions: Conversions,

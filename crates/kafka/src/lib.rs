@@ -1,7 +1,7 @@
 //! The Kafka protocol server: turns the bytes of a socket into calls of the engine, and back.
 //!
-//! `socket ─ frame ─ request ─ handler ─ engine`: [`Server`] accepts connections and distributes them over
-//! network threads. A connection reads frames and keeps the responses in order. `dispatch` finds the handler
+//! `socket ─ frame ─ request ─ handler ─ engine`: [`serve`] runs the protocol on the network
+//! threads. A connection reads frames and keeps the responses in order. `dispatch` finds the handler
 //! of a request. `handlers/<api>.rs` decodes requests into domain types and encodes the engine's results.
 //!
 //! Architecture invariants: a handler returns a response and never touches the socket. Wire types and Kafka's
@@ -9,7 +9,6 @@
 
 mod audit;
 mod connection;
-mod connection_limits;
 mod context;
 mod conversion;
 mod dispatch;
@@ -22,20 +21,17 @@ mod metrics;
 mod page;
 mod permissions;
 mod placement;
-mod probation;
 mod reply;
 mod sasl;
 mod server;
 mod session;
 mod subscription;
 mod throttle;
-mod tls;
 
 pub use connection::Patience;
 pub use context::Identity;
 pub use dispatch::Api;
 pub use sasl::{SaslMechanism, TokenCheck, TokenUser};
-pub use server::{Listener, Server, ServerConfig};
+pub use server::{Listener, ServerConfig, serve};
 pub use session::ListenerSecurity;
 pub use subscription::{EMBEDDED_PROTOCOL, subscription_topics};
-pub use tls::Tls;

@@ -1,33 +1,13 @@
 //! SASL: the messages that a client and the broker exchange until the broker knows the user.
 
-use std::{
-    fmt,
-    hash::{BuildHasher, RandomState},
-    net::IpAddr,
-    sync::Arc,
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use ottla_engine::{
     Broker,
     rules::{ClientFirst, Exchange, Mechanism, PlainMessage, ScramError},
 };
+use ottla_network::Passwords;
 use ottla_storage::Storage;
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    task::spawn_blocking,
-};
-
-use crate::probation::site;
-
-/// How many passwords are checked at once. Each check takes a few milliseconds of a core, and whoever can connect can
-/// cause one.
-const CHECKS_AT_ONCE: usize = 1;
-/// How many attempts of one address run at once. A failed one keeps its turn during its delay, so more connections do not
-/// speed up guessing.
-const ATTEMPTS_AT_ONCE: usize = 8;
-/// Addresses share this many queues, so that their number takes no memory.
-const QUEUES: usize = 256;
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -75,29 +55,6 @@ pub trait TokenCheck: fmt::Debug + Send + Sync {
     fn check(&self, token: &str) -> Option<TokenUser>;
 }
 
-/// Limits the work on passwords. All connections share one.
-#[derive(Clone)]
-pub(crate) struct Checks {
-    passwords: Arc<Semaphore>,
-    attempts: Arc<[Semaphore]>,
-    hasher: RandomState,
-}
-
-impl Checks {
-    pub(crate) fn new() -> Self {
-        Self {
-            passwords: Arc::new(Semaphore::new(CHECKS_AT_ONCE)),
-            attempts: (0..QUEUES).map(|_| Semaphore::new(ATTEMPTS_AT_ONCE)).collect(),
-            hasher: RandomState::new(),
-        }
-    }
-
-    /// Waits until an address may make another attempt.
-    pub(crate) async fn turn(&self, peer: IpAddr) -> Option<SemaphorePermit<'_>> {
-        self.attempts[self.hasher.hash_one(site(peer)) as usize % QUEUES].acquire().await.ok()
-    }
-}
-
 /// An exchange of messages in one mechanism.
 pub(crate) enum Dialogue {
     /// The client begins.
@@ -135,7 +92,7 @@ impl Dialogue {
         self,
         message: &[u8],
         broker: &Arc<Broker<S>>,
-        checks: &Checks,
+        checks: &Passwords,
         tokens: Option<&dyn TokenCheck>,
     ) -> Step {
         match self {
@@ -168,18 +125,11 @@ impl Dialogue {
     }
 }
 
-async fn plain<S: Storage>(message: &[u8], broker: &Arc<Broker<S>>, checks: &Checks) -> Step {
+async fn plain<S: Storage>(message: &[u8], broker: &Arc<Broker<S>>, checks: &Passwords) -> Step {
     let Ok(PlainMessage { user, password }) = PlainMessage::parse(message) else { return Step::Refused };
-    let Ok(turn) = checks.passwords.clone().acquire_owned().await else { return Step::Refused };
-    let (credential, password) = (broker.password_credential(user), password.to_owned());
-    let check = move || {
-        // The check keeps its turn even if the connection closes.
-        let _turn = turn;
-        credential.has_password(&password)
-    };
-    match spawn_blocking(check).await {
-        Ok(true) => Step::Done { user: user.into(), answer: Vec::new(), expires_in: None },
-        _ => Step::Refused,
+    match checks.check(broker.password_credential(user), password).await {
+        true => Step::Done { user: user.into(), answer: Vec::new(), expires_in: None },
+        false => Step::Refused,
     }
 }
 

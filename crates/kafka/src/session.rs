@@ -18,14 +18,14 @@ use ottla_engine::{
     metrics::{ClientNames, Connection},
     rules::{ANONYMOUS, Client},
 };
+use ottla_network::{Passwords, Probation};
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_storage::Storage;
 use tokio::time::{Instant, sleep};
 
 use crate::{
     context::Context,
-    probation::Probation,
-    sasl::{Checks, Dialogue, SaslMechanism, Step, TokenCheck},
+    sasl::{Dialogue, SaslMechanism, Step, TokenCheck},
 };
 
 /// The maximum number of requests before the client has authenticated. Clients need five.
@@ -268,7 +268,7 @@ impl Session {
         &self,
         message: &[u8],
         broker: &Arc<Broker<S>>,
-        checks: &Checks,
+        checks: &Passwords,
     ) -> Result<Authenticated, ErrorCode> {
         let state = self.state.replace(State::Failed);
         let State::Dialogue { dialogue, mechanism, is_bare } = state else {

@@ -61,6 +61,9 @@ pub struct ServeArgs {
     /// Address that clients are told to connect to [default: the address they connected to]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
+    /// Also take MQTT clients, at this address. SASL_SSL://HOST:PORT has TLS and passwords [default: 127.0.0.1:1883]
+    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:1883")]
+    pub mqtt: Vec<String>,
     /// Memory budget, at least 32MiB [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<String>,

@@ -41,8 +41,13 @@ pub fn addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
     })
 }
 
-/// Starts the server. `files` is the process's limit of open files.
-pub fn start(config: &Config, listeners: &[Secured], files: usize) -> Result<Http, ServeError> {
+/// Starts the server. `authenticates` tells whether any listener does. `files` is the process's limit of open files.
+pub fn start(
+    config: &Config,
+    listeners: &[Secured],
+    authenticates: bool,
+    files: usize,
+) -> Result<Http, ServeError> {
     let (settings, addresses) = (&config.settings.http, addresses(config)?);
     let listener = match TcpListener::bind(&addresses[..]) {
         Ok(listener) => listener,
@@ -63,7 +68,7 @@ pub fn start(config: &Config, listeners: &[Secured], files: usize) -> Result<Htt
             "password" => RemoteAccess::Password,
             _ => RemoteAccess::Tls,
         },
-        authenticates: listeners.iter().any(|listener| listener.authenticates),
+        authenticates,
     };
     let note = match access.remote {
         _ if address.ip().is_loopback() && access.authenticates => " (asks for a user and a password)",

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_engine::{rules::NameRules, settings::BrokerSettings};
-use ottla_kafka::{ListenerSecurity, SaslMechanism, Tls};
+use ottla_kafka::{ListenerSecurity, SaslMechanism};
+use ottla_network::Tls;
 use ottla_storage::Clock;
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -43,7 +44,8 @@ pub fn secure_all(config: &Config, clock: &Arc<dyn Clock>) -> Result<Vec<Secured
     Ok(all)
 }
 
-fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Result<Secured, ConfigError> {
+/// The settings that count for a listener.
+pub fn own_settings(config: &Config, listener: &Listener) -> Result<BrokerSettings, ConfigError> {
     let Listener { name, protocol, .. } = listener;
     let mut settings = config.settings_of(name)?;
     // KIP-684: otherwise a setting that is meant for an SSL listener would lock out the clients with passwords.
@@ -58,6 +60,26 @@ fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Resul
         );
         settings.apply(CLIENT_AUTH, "none").map_err(|error| config.fault(name, CLIENT_AUTH, error))?;
     }
+    Ok(settings)
+}
+
+/// The TLS of a listener, if it has any. `settings` are its own.
+pub fn tls(
+    config: &Config,
+    listener: &Listener,
+    settings: &BrokerSettings,
+) -> Result<Option<Arc<Tls>>, ConfigError> {
+    let tls = listener.protocol.tls.then(|| start_tls(&listener.name, settings));
+    tls.transpose().map_err(|Fault { setting, why }| config.fault(&listener.name, setting, why))
+}
+
+/// Whether the clients of a listener must authenticate. `settings` are its own.
+pub fn authenticates(Listener { protocol, .. }: &Listener, settings: &BrokerSettings) -> bool {
+    protocol.sasl || (protocol.tls && settings.client_certificates == "required")
+}
+
+fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Result<Secured, ConfigError> {
+    let (Listener { name, protocol, .. }, settings) = (listener, own_settings(config, listener)?);
     let advertised = config.advertise.iter().find(|advertised| {
         advertised.listener.as_ref().is_some_and(|other| other.eq_ignore_ascii_case(name))
     });
@@ -74,9 +96,8 @@ fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Resul
     }
     let tokens =
         mechanisms.contains(&SaslMechanism::OAuthBearer).then(|| tokens::checker(&settings, clock.clone()));
-    let tls = protocol.tls.then(|| start_tls(name, &settings));
     Ok(Secured {
-        authenticates: protocol.sasl || (protocol.tls && settings.client_certificates == "required"),
+        authenticates: authenticates(listener, &settings),
         security: Arc::new(ListenerSecurity {
             name: name.clone(),
             mechanisms,
@@ -86,7 +107,7 @@ fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Resul
             host_peers: config.host_peers(name),
             failure_delay: settings.failed_authentication_delay,
         }),
-        tls: tls.transpose().map_err(|Fault { setting, why }| config.fault(name, setting, why))?,
+        tls: tls(config, listener, &settings)?,
     })
 }
 

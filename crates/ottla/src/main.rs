@@ -17,6 +17,7 @@ mod listener_security;
 mod log;
 mod log_levels;
 mod manual;
+mod mqtt;
 mod repair;
 mod serve;
 mod start_output;

@@ -15,9 +15,8 @@ use ottla_engine::{
     groups::{GroupError, GroupSettings, Owner},
 };
 use ottla_http::HttpServer;
-use ottla_kafka::{
-    EMBEDDED_PROTOCOL, Identity, Listener, Patience, Server, ServerConfig, subscription_topics,
-};
+use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, Patience, ServerConfig, subscription_topics};
+use ottla_network::{Network, NetworkConfig};
 use ottla_storage::{Clock, Storage, SystemClock, SystemRandom, TopicStore};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_local::{LocalStorage, LocalStorageError, Options, RealDisk, World};
@@ -37,6 +36,7 @@ use crate::{
     http, listen,
     listener_security::{self, Secured},
     log,
+    mqtt::MqttListeners,
     start_output::{self, Kept},
 };
 
@@ -56,6 +56,14 @@ pub enum ServeError {
     /// The broker cannot listen on an address.
     #[error("cannot listen on {0}: {1}; {advice}", advice = listen::advice(.1))]
     Listen(SocketAddr, io::Error),
+    /// The same for an address of MQTT.
+    #[error(
+        "cannot listen for MQTT on {0}: {1}; stop the program that uses it, such as Mosquitto, or give --mqtt another address"
+    )]
+    ListenMqtt(SocketAddr, io::Error),
+    /// The state of MQTT cannot be loaded.
+    #[error("{0}")]
+    Mqtt(#[from] ottla_mqtt::StartError),
     /// The data directory cannot be created or written.
     #[error("cannot write to the data directory {}: {error}; {advice}", dir.display(), advice = data_advice(error))]
     Data {
@@ -99,13 +107,14 @@ impl ServeError {
         match self {
             Self::Declared(error) if !error.is_of_storage() => config::EXIT_CODE,
             Self::Config(_) => config::EXIT_CODE,
-            Self::Listen(..) => 3,
+            Self::Listen(..) | Self::ListenMqtt(..) => 3,
             Self::Data { .. }
             | Self::Open(_)
             | Self::Join(_)
             | Self::Start(_)
             | Self::Declared(_)
             | Self::Admin(_)
+            | Self::Mqtt(_)
             | Self::Groups(_) => 4,
             Self::Fault(_) | Self::Expelled(_) => 5,
             Self::System(_) => 1,
@@ -146,6 +155,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let secured = listener_security::secure_all(&config, &clock)?;
     let bound = listen::listen(&config.listeners)?;
+    let mut mqtt = MqttListeners::bind(&config)?;
     let mut addresses = Vec::new();
     for (index, socket) in &bound {
         addresses.push((socket.local_addr().map_err(ServeError::System)?, &secured[*index]));
@@ -156,7 +166,9 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let faults = Arc::new(move |what: &str| drop(faults.send(what.to_owned())));
     let settings = &config.settings;
     let files = raise_file_limit();
-    let http = http::start(&config, &secured, files)?;
+    let authenticates =
+        secured.iter().any(|it| it.authenticates) || mqtt.shown.iter().any(|it| it.authenticates);
+    let http = http::start(&config, &secured, authenticates, files)?;
     let (storage, kept, storage_files) = match node {
         Some(node) => {
             let (storage, database) =
@@ -189,7 +201,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     // The declarations are not needed any more.
     declared_topics::create(&broker, &mem::take(&mut config.topics)).await?;
     // With authentication, the broker denies everything that no permission allows. Groups must know that when they load.
-    if secured.iter().any(|listener| listener.authenticates) {
+    if authenticates {
         broker.check_permissions();
     }
     let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
@@ -205,25 +217,27 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
             node_id: settings.node_id,
             advertise: advertised.map(|it| (it.address.host.clone(), it.address.port)),
         },
-        threads,
-        sockets_max: files
-            .saturating_sub(storage_files + OTHER_FILES + http.files + THREAD_FILES * threads.min(64)),
         fetch_sessions_max: settings.fetch_sessions_max as usize,
-        request_bytes_max: settings.socket_request_max_bytes as usize,
         connections_max_idle: settings.connections_max_idle,
         patience: Patience::default(),
     };
+    let sockets_max =
+        files.saturating_sub(storage_files + OTHER_FILES + http.files + THREAD_FILES * threads.min(64));
+    let frame_bytes_max = settings.socket_request_max_bytes as usize;
+    let mut network = Network::new(&broker, NetworkConfig { threads, sockets_max, frame_bytes_max });
+    mqtt.serve(&config, &mut network).await?;
     // Register the signal handlers before the broker prints its addresses: a signal may follow at once.
     let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::System)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(ServeError::System)?;
     http.server.iter().for_each(|http| http.ready(&broker, &groups));
-    start_output::print(&config, &addresses, http.description.as_deref(), &kept, &broker);
+    start_output::print(&config, &addresses, &mqtt.shown, http.description.as_deref(), &kept, &broker);
     let listener = |(index, socket): (usize, TcpListener)| {
         let Secured { security, tls, .. } = &secured[index];
         Listener { socket, security: security.clone(), tls: tls.clone() }
     };
     let listeners: Vec<Listener> = bound.into_iter().map(listener).collect();
-    let server = Server::start(&broker, &groups, listeners, &server).map_err(ServeError::System)?;
+    ottla_kafka::serve(&mut network, &groups, listeners, &server).map_err(ServeError::System)?;
+    let server = network.start().map_err(ServeError::System)?;
     if config.image.as_ref().is_some_and(|image| image.replaces_kafka) {
         start_output::print_kafkas_lines(settings.node_id);
     }

@@ -13,7 +13,7 @@ use ottla_engine::{
 use ottla_kafka::SaslMechanism;
 use ottla_storage::Storage;
 
-use crate::{config::Config, listener_security::Secured};
+use crate::{config::Config, listener_security::Secured, mqtt::MqttAddress};
 
 /// Where the broker keeps its data.
 pub enum Kept {
@@ -35,6 +35,7 @@ pub enum Kept {
 pub fn print<S: Storage>(
     config: &Config,
     listeners: &[(SocketAddr, &Secured)],
+    mqtt: &[MqttAddress],
     console: Option<&str>,
     kept: &Kept,
     broker: &Broker<S>,
@@ -62,6 +63,16 @@ pub fn print<S: Storage>(
             println!("               ports, set --advertise HOST:PORT for clients outside");
         }
         [] => {}
+    }
+    for it in mqtt {
+        let way = match (it.has_tls, it.requires_password) {
+            (false, false) => "",
+            (true, false) if it.authenticates => " with TLS and client certificates",
+            (true, false) => " with TLS",
+            (false, true) => " with passwords",
+            (true, true) => " with TLS and passwords",
+        };
+        println!("  mqtt         {}{way}", it.address);
     }
     if let Some(console) = console {
         println!("  console      {console}");
@@ -91,7 +102,7 @@ pub fn print<S: Storage>(
     if let Kept::OnDisk { replayed: replayed @ 1.., .. } = kept {
         println!("  replayed     {replayed} batches from the write-ahead log");
     }
-    for warning in warnings(listeners, broker) {
+    for warning in warnings(listeners, broker).chain(mqtt_warnings(mqtt, broker)) {
         println!("  warning      {warning}");
     }
     for note in config.notes() {
@@ -111,6 +122,16 @@ pub fn print<S: Storage>(
         let address = dialled(*address);
         println!("  to try it    echo hello | kcat -b {address} -P -t greetings");
         println!("               kcat -b {address} -C -t greetings -o beginning -e");
+    }
+    let device = mqtt.iter().find(|it| !it.has_tls && !broker.checks_permissions());
+    if let Some((device, (kafka, _))) = device.zip(open).filter(|_| config.mqtt.declared.is_empty()) {
+        let (device, kafka) = (dialled(device.address), dialled(*kafka));
+        println!(
+            "  to try it    mosquitto_pub -h {} -p {} -t sensors/7/heat -m 21.5",
+            device.ip(),
+            device.port()
+        );
+        println!("               kcat -b {kafka} -C -t {} -K ' ' -e", config.settings.mqtt.topic);
     }
 }
 
@@ -160,6 +181,29 @@ fn warnings<S: Storage>(
         (
             checks && settings.super_users.is_empty() && !settings.allows_without_acl,
             "there is no super user, so clients may do only what stored permissions allow. Set super.users",
+        ),
+    ];
+    all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
+}
+
+/// The same for the listeners of MQTT.
+fn mqtt_warnings<S: Storage>(
+    addresses: &[MqttAddress],
+    broker: &Broker<S>,
+) -> impl Iterator<Item = &'static str> {
+    let public = || addresses.iter().filter(|it| !it.address.ip().to_canonical().is_loopback());
+    let all = [
+        (
+            public().next().is_some() && !broker.checks_permissions(),
+            "everyone who can reach this machine can publish and read all MQTT messages; see docs/mqtt.md",
+        ),
+        (
+            public().any(|it| !it.has_tls) && broker.checks_permissions(),
+            "MQTT passwords cross the network in clear text. Use --mqtt SASL_SSL://HOST:PORT",
+        ),
+        (
+            addresses.iter().any(|it| it.requires_password) && broker.users().is_empty(),
+            "MQTT clients need a password, but no user has one. Set admin.password",
         ),
     ];
     all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))

@@ -358,8 +358,20 @@ impl Acls {
         kind: ResourceKind,
         name: &str,
     ) -> bool {
+        self.allows_by_any_name(policy, client, operation, kind, &[name])
+    }
+
+    /// The same for a resource that has several names. The permissions for all of them count together.
+    pub fn allows_by_any_name(
+        &self,
+        policy: &Policy,
+        client: Client<'_>,
+        operation: Operation,
+        kind: ResourceKind,
+        names: &[impl AsRef<str>],
+    ) -> bool {
         // Few clients are super users, so this is the second question.
-        self.permits(policy, client, operation, kind, name) || policy.super_users.contains(client.principal)
+        self.permits(policy, client, operation, kind, names) || policy.super_users.contains(client.principal)
     }
 
     /// The decision for users who are no super users.
@@ -369,10 +381,10 @@ impl Acls {
         client: Client<'_>,
         operation: Operation,
         kind: ResourceKind,
-        name: &str,
+        names: &[impl AsRef<str>],
     ) -> bool {
         let (mut is_allowed, mut is_named) = (false, false);
-        for rules in self.kinds[kind as usize].of_name(name) {
+        for rules in names.iter().flat_map(|name| self.kinds[kind as usize].of_name(name.as_ref())) {
             is_named = true;
             for rule in rules {
                 match rule.decides(client, operation) {

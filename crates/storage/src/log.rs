@@ -295,6 +295,31 @@ impl Read {
     pub fn bytes(&self) -> usize {
         self.pieces.iter().map(ReadPiece::len).sum()
     }
+
+    /// Up to `most` bytes of the pieces, in one buffer. This blocks while it reads from files.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub fn load(&self, most: usize) -> Result<Bytes, ReadError> {
+        if let [ReadPiece::Memory(only)] = &self.pieces[..] {
+            return Ok(only.slice(..only.len().min(most)));
+        }
+        let (mut bytes, mut filled) = (vec![0; self.bytes().min(most)], 0);
+        for piece in &self.pieces {
+            let len = piece.len().min(bytes.len() - filled);
+            let part = &mut bytes[filled..filled + len];
+            match piece {
+                ReadPiece::Memory(piece) => part.copy_from_slice(&piece[..len]),
+                ReadPiece::File(range) => match range.file.read_at(part, range.at) {
+                    Ok(read) if read == len => {}
+                    Ok(_) => return Err(ReadError::Failed("a segment ends too early".into())),
+                    Err(error) => return Err(ReadError::Failed(error.to_string().into())),
+                },
+            }
+            filled += len;
+        }
+        Ok(bytes.into())
+    }
 }
 
 /// The reasons why a read failed.

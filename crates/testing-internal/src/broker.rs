@@ -16,9 +16,10 @@ use ottla_engine::{
     settings::BrokerSettings,
 };
 use ottla_kafka::{
-    EMBEDDED_PROTOCOL, Identity, Listener, ListenerSecurity, Patience, Server, ServerConfig, Tls,
-    subscription_topics,
+    EMBEDDED_PROTOCOL, Identity, Listener, ListenerSecurity, Patience, ServerConfig, subscription_topics,
 };
+use ottla_mqtt::{Mqtt, MqttConfig};
+use ottla_network::{Network, NetworkConfig, Server, Tls};
 use ottla_storage::{Clock, SeededRandom, Storage, SystemClock, SystemRandom};
 use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
@@ -49,6 +50,8 @@ pub struct Setup<'a> {
     pub users: &'a [(&'a str, &'a str)],
     /// Decides the ids of the cluster and its topics.
     pub seed: u64,
+    /// Adds a listener for MQTT. It has the same TLS, and requires a password if `security` has a mechanism.
+    pub mqtt: Option<MqttConfig>,
 }
 
 impl Default for Setup<'_> {
@@ -64,6 +67,7 @@ impl Default for Setup<'_> {
             tls: None,
             users: &[],
             seed: 1,
+            mqtt: None,
         }
     }
 }
@@ -84,6 +88,7 @@ impl fmt::Debug for Setup<'_> {
 pub struct TestBroker<S: Storage = MemoryStorage> {
     broker: Arc<Broker<S>>,
     address: SocketAddr,
+    mqtt_address: Option<SocketAddr>,
     /// Set until the broker is dropped.
     server: Option<Server>,
     groups: Option<Groups<S>>,
@@ -124,7 +129,9 @@ impl TestBroker<LocalStorage> {
 impl<S: Storage> TestBroker<S> {
     /// Starts a broker with the given storage.
     pub fn over(storage: S, setup: &Setup<'_>) -> Self {
-        let settings = parse(setup.settings);
+        let settings = parse(
+            &[setup.settings, setup.mqtt.as_ref().map_or(&[], |_| &["mqtt.listen=127.0.0.1:0"])].concat(),
+        );
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime starts");
         let random = Arc::new(SeededRandom::new(setup.seed));
@@ -146,13 +153,34 @@ impl<S: Storage> TestBroker<S> {
             Listener { socket: listener, tls: setup.tls.clone(), security: Arc::new(setup.security.clone()) };
         let config = config(&broker.settings(), setup);
         let (groups, owner) = start_groups(&broker);
-        let server = Server::start(&broker, &groups, vec![listener], &config).expect("the server starts");
-        Self { broker, address, server: Some(server), groups: Some(groups), owner: Some(owner), runtime }
+        let frame_bytes_max = broker.settings().socket_request_max_bytes as usize;
+        let mut network = Network::new(
+            &broker,
+            NetworkConfig { threads: setup.threads, sockets_max: usize::MAX, frame_bytes_max },
+        );
+        ottla_kafka::serve(&mut network, &groups, vec![listener], &config).expect("the listener works");
+        let mqtt_address =
+            setup.mqtt.clone().map(|mqtt| runtime.block_on(add_mqtt(&mut network, mqtt, setup)));
+        let server = network.start().expect("the server starts");
+        Self {
+            broker,
+            address,
+            mqtt_address,
+            server: Some(server),
+            groups: Some(groups),
+            owner: Some(owner),
+            runtime,
+        }
     }
 
     /// The address it listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The address for MQTT clients.
+    pub fn mqtt_address(&self) -> SocketAddr {
+        self.mqtt_address.expect("the setup has MQTT")
     }
 
     /// Opens a new connection to the broker.
@@ -218,6 +246,17 @@ fn start_groups<S: Storage>(broker: &Arc<Broker<S>>) -> (Groups<S>, JoinHandle<(
     (groups.recv().expect("groups are read"), owner)
 }
 
+async fn add_mqtt<S: Storage>(network: &mut Network<S>, config: MqttConfig, setup: &Setup<'_>) -> SocketAddr {
+    let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
+    let address = socket.local_addr().expect("a listener has an address");
+    let requires_password = !setup.security.mechanisms.is_empty();
+    let security = Arc::new(ottla_mqtt::ListenerSecurity { requires_password, ..Default::default() });
+    let mqtt = Mqtt::open(network.broker(), config).await.unwrap_or_else(|error| panic!("{error}"));
+    mqtt.serve(network, vec![ottla_mqtt::Listener { socket, tls: setup.tls.clone(), security }])
+        .expect("the listener works");
+    address
+}
+
 fn parse(given: &[&str]) -> BrokerSettings {
     let mut settings = BrokerSettings::default();
     for setting in given {
@@ -234,10 +273,7 @@ fn config(settings: &BrokerSettings, setup: &Setup<'_>) -> ServerConfig {
             node_id: settings.node_id,
             advertise: setup.advertise.map(|(host, port)| (host.to_owned(), port)),
         },
-        threads: setup.threads,
-        sockets_max: usize::MAX,
         fetch_sessions_max: settings.fetch_sessions_max as usize,
-        request_bytes_max: settings.socket_request_max_bytes as usize,
         connections_max_idle: settings.connections_max_idle,
         patience: setup.patience,
     }

@@ -2,7 +2,8 @@
 
 use std::{net::SocketAddr, sync::Arc, thread, time::Duration};
 
-use ottla_kafka::{ListenerSecurity, SaslMechanism, Tls, TokenCheck, TokenUser};
+use ottla_kafka::{ListenerSecurity, SaslMechanism, TokenCheck, TokenUser};
+use ottla_network::Tls;
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use rustls::ServerConfig;
 

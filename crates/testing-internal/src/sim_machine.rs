@@ -85,6 +85,11 @@ impl SimMachine {
         self.broker.address()
     }
 
+    /// The broker.
+    pub fn broker(&self) -> &TestBroker<LocalStorage> {
+        &self.broker
+    }
+
     /// The disk of the logs. A test can set marks below 2^63 on it.
     pub fn disk(&self) -> &SimDisk {
         &self.disk

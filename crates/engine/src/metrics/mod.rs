@@ -3,6 +3,7 @@
 //! Invariant: a request writes only to the counters of its thread and its connection. So threads never wait for each other here.
 
 mod connections;
+mod mqtt;
 mod requests;
 
 use std::sync::{
@@ -16,6 +17,7 @@ use tokio::sync::Notify;
 
 pub use self::{
     connections::{ClientNames, Connection, ConnectionUsage, Connections, Listed},
+    mqtt::{Gauge, MqttMetrics},
     requests::{ApiCounts, RequestCounts},
 };
 
@@ -28,6 +30,8 @@ pub struct Metrics {
     pub refused_connections: Counter,
     /// The wrong passwords and tokens.
     pub failed_logins: Counter,
+    /// The counters of the MQTT server.
+    pub mqtt: Arc<MqttMetrics>,
     /// Measures the memory of the protocol adapter.
     pub adapter_memory: OnceLock<Box<dyn Fn() -> AdapterMemory + Send + Sync>>,
     threads: Mutex<Vec<Arc<Mutex<RequestCounts>>>>,

@@ -9,7 +9,7 @@ use ottla_coordinator::assignor::Assignor;
 use ottla_storage::CleanerPace;
 
 use super::{
-    ClusterSettings, HttpSettings,
+    ClusterSettings, HttpSettings, MqttSettings,
     change::{Given, SettingChange, SettingChanges, to_stored},
     describe::Source,
     error::{Scope, SettingError},
@@ -113,6 +113,8 @@ pub struct BrokerSettings {
     pub cluster: ClusterSettings,
     /// The settings that begin with `http.`.
     pub http: HttpSettings,
+    /// The settings that begin with `mqtt.`.
+    pub mqtt: MqttSettings,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration: Duration,
     /// `quota.window.num` and `quota.window.size.seconds`.
@@ -350,14 +352,17 @@ impl BrokerSettings {
 
     /// How the memory budget is divided.
     pub fn memory_shares(&self) -> MemoryShares {
-        MemoryShares::of(self.memory_budget)
+        MemoryShares::of(self.memory_budget, !self.mqtt.listen.is_empty())
     }
 
     fn of(given: Layers) -> Self {
         let values = GivenOrDefault(&given);
         let millis = |name| Duration::from_millis(values.number(name));
         let memory_budget: u64 = values.number("memory.budget");
-        let request_max = MemoryShares::of(memory_budget).largest_request.min(REQUEST_BYTES_MAX) as u32;
+        let mqtt = MqttSettings::of(&values);
+        let request_max = MemoryShares::of(memory_budget, !mqtt.listen.is_empty())
+            .largest_request
+            .min(REQUEST_BYTES_MAX) as u32;
         let socket_request_max_bytes = request_max.min(values.number("socket.request.max.bytes"));
         let idle_ms: i64 = values.number("connections.max.idle.ms");
         let session_ms: i64 = values.number("connections.max.reauth.ms");
@@ -424,6 +429,7 @@ impl BrokerSettings {
             },
             cluster: ClusterSettings::of(&values),
             http: HttpSettings::of(&values),
+            mqtt,
             producer_id_expiration: millis("producer.id.expiration.ms"),
             quota_windows: QuotaWindows {
                 count: values.number("quota.window.num"),

@@ -1,9 +1,11 @@
 //! How `memory.budget` is divided. Only conversions divide their share further, in `crates/kafka/src/conversion.rs`.
 
-/// The shares of `memory.budget`, in bytes. `arena`, `responses`, `frames` and `largest_request` add up to the
+/// The shares of `memory.budget`, in bytes. `mqtt`, `arena`, `responses`, `frames` and `largest_request` add up to the
 /// budget. `producers`, `cleaner` and `groups` are parts of them. The others are limits, whose memory is not reserved.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MemoryShares {
+    /// For the sessions and messages of MQTT. The other shares divide the rest.
+    pub mqtt: usize,
     /// For batches until they are in a segment.
     pub arena: usize,
     /// The part of `arena` that the state of idempotent producers may take.
@@ -31,10 +33,13 @@ pub struct MemoryShares {
 
 impl MemoryShares {
     /// Divides a budget.
-    pub fn of(budget_bytes: u64) -> Self {
+    pub fn of(budget_bytes: u64, serves_mqtt: bool) -> Self {
         let budget = usize::try_from(budget_bytes).unwrap_or(usize::MAX);
+        let mqtt = if serves_mqtt { budget / 4 } else { 0 };
+        let budget = budget - mqtt;
         let responses = budget / 4;
         Self {
+            mqtt,
             arena: budget / 8 * 3,
             producers: budget / 8,
             cleaner: budget / 8,
@@ -56,11 +61,15 @@ mod tests {
     #[test]
     fn the_shares_add_up_to_the_budget() {
         const MIB: usize = 1 << 20;
-        for budget in [32 * MIB, 256 * MIB, 1000 * MIB] {
-            let shares = MemoryShares::of(budget as u64);
-            assert_eq!(shares.arena + shares.responses + shares.frames + shares.largest_request, budget);
+        for (budget, serves_mqtt) in [(32 * MIB, true), (256 * MIB, false), (1000 * MIB, true)] {
+            let shares = MemoryShares::of(budget as u64, serves_mqtt);
+            assert_eq!(
+                shares.mqtt + shares.arena + shares.responses + shares.frames + shares.largest_request,
+                budget
+            );
         }
         let expected = MemoryShares {
+            mqtt: 0,
             cleaner: 32 << 20,
             arena: 96 * MIB,
             producers: 32 * MIB,
@@ -72,6 +81,6 @@ mod tests {
             session_partitions: 65_536,
             stored: 16 * MIB,
         };
-        assert_eq!(MemoryShares::of(256 << 20), expected);
+        assert_eq!(MemoryShares::of(256 << 20, false), expected);
     }
 }

@@ -18,6 +18,7 @@ mod error;
 mod group;
 mod http;
 mod memory_shares;
+mod mqtt;
 #[cfg(test)]
 mod page;
 mod table;
@@ -36,6 +37,7 @@ pub use error::{Scope, SettingError, nearest};
 pub use group::OwnGroupSettings;
 pub use http::HttpSettings;
 pub use memory_shares::MemoryShares;
+pub use mqtt::MqttSettings;
 pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC};
 pub use topic::{EffectiveTopicSettings, TopicSettings};
 pub use value::{Kind, Secret, Valid, Value};

@@ -2,12 +2,10 @@
 
 use std::{ops::Range, pin::Pin};
 
-use bytes::Bytes;
 use ottla_engine::Topic;
 use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
-    AbortedSearch, FoundRecord, Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest, Shard, Storage,
-    TimeQuery,
+    AbortedSearch, FoundRecord, Log, LogBounds, Read, ReadError, ReadRequest, Shard, Storage, TimeQuery,
 };
 
 use crate::reply::Error;
@@ -93,23 +91,4 @@ impl<S: Storage> AnyTopic for Topic<S> {
     fn find_from(&self, partition: usize, time: TimestampMs) -> Reading<Option<FoundRecord>> {
         Box::pin(self.partitions[partition].find_by_time(TimeQuery::AtOrAfter(time)))
     }
-}
-
-/// Copies the first `most` bytes of a read.
-pub(super) fn load(read: Read, most: usize) -> Result<Bytes, ReadError> {
-    let (mut bytes, mut filled) = (vec![0; read.bytes().min(most)], 0);
-    for piece in read.pieces {
-        let len = piece.len().min(bytes.len() - filled);
-        let part = &mut bytes[filled..filled + len];
-        match piece {
-            ReadPiece::Memory(piece) => part.copy_from_slice(&piece[..len]),
-            ReadPiece::File(range) => match range.file.read_at(part, range.at) {
-                Ok(read) if read == len => {}
-                Ok(_) => return Err(ReadError::Failed("a segment ends too early".into())),
-                Err(error) => return Err(ReadError::Failed(error.to_string().into())),
-            },
-        }
-        filled += len;
-    }
-    Ok(bytes.into())
 }

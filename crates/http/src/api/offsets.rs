@@ -15,11 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    Rank, UNCOUNTED_BYTES,
-    any_topic::{AnyTopic, load},
-    complete, groups,
-    peers::Peers,
-    topics, try_reserve,
+    Rank, UNCOUNTED_BYTES, any_topic::AnyTopic, complete, groups, peers::Peers, topics, try_reserve,
 };
 use crate::{
     lag::Position,
@@ -117,7 +113,7 @@ async fn first_unread_time(position: &Position, find: FindTopic<'_>) -> Option<T
     // Consumers of transactions usually commit the offset of a marker.
     for _ in 0..2 {
         let read = topic.read(position.partition, ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
-        let header = BatchHeader::parse(&load(read, HEADER_SIZE).ok()?).ok()?;
+        let header = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?).ok()?;
         if !header.is_control() && header.max_timestamp.0 >= 0 {
             return Some(header.max_timestamp);
         }

@@ -32,7 +32,13 @@ pub(super) struct Use {
 /// The sum of the uses that the budget covers.
 pub(super) fn of_budget(gauges: &Gauges<'_>) -> usize {
     let StorageMemory { records, spare, producers, compaction } = gauges.storage.memory;
-    records + spare + producers + compaction + gauges.adapter.requests + gauges.shared_bytes
+    records
+        + spare
+        + producers
+        + compaction
+        + gauges.adapter.requests
+        + gauges.shared_bytes
+        + gauges.counters.mqtt.memory_bytes.get()
 }
 
 /// The uses that the broker counts itself.
@@ -43,7 +49,13 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
     let responses = gauges.shared_bytes.saturating_sub(*group_bytes);
     let topics = facts.topics.iter().map(|topic| topic.memory.state).sum();
     let connections = gauges.connections.iter().map(|it| idle_bytes(it)).sum();
-    vec![
+    let mqtt = inside(
+        "mqtt",
+        gauges.counters.mqtt.memory_bytes.get(),
+        Some(shares.mqtt),
+        "MQTT's clients, sessions and messages",
+    );
+    let mut uses = vec![
         inside("records", storage.records, Some(shares.arena), "records that are not in a segment yet"),
         inside("spare", storage.spare, None, "kept for new records, and released after an idle minute"),
         inside("producers", storage.producers, Some(shares.producers), "the state of idempotent producers"),
@@ -63,7 +75,9 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
         outside("fetch_sessions", adapter.fetch_sessions, "the partitions that consumers follow (estimated)"),
         outside("topics", topics, "topics, partitions and lists of segments (estimated)"),
         outside("connections", connections, "connections without their buffers (estimated)"),
-    ]
+    ];
+    uses.extend((shares.mqtt > 0).then_some(mqtt));
+    uses
 }
 
 pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Reply {
@@ -106,7 +120,12 @@ fn outside(name: &'static str, bytes: usize, doc: &'static str) -> Use {
 }
 
 fn idle_bytes(connection: &Connection) -> usize {
-    CONNECTION_BYTES + if connection.protocol.ends_with("SSL") { TLS_BYTES } else { 0 }
+    match connection.protocol {
+        // MQTT counts its own.
+        "MQTT" | "MQTT_SSL" => 0,
+        "SSL" | "SASL_SSL" => CONNECTION_BYTES + TLS_BYTES,
+        _ => CONNECTION_BYTES,
+    }
 }
 
 /// The items for the greatest sizes. `item` gets a size and its position.

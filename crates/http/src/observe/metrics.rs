@@ -2,6 +2,8 @@
 
 use std::{collections::HashSet, hash::BuildHasher};
 
+use ottla_engine::metrics::MqttMetrics;
+
 use super::{
     Observed,
     exposition::Exposition,
@@ -43,6 +45,9 @@ pub(super) fn write(
         "Idempotent producers that were forgotten for lack of memory.",
     )
     .value(&facts.gauges.storage.forgotten_producers);
+    if !facts.settings.mqtt.listen.is_empty() {
+        mqtt(&mut out, &facts.gauges.counters.mqtt);
+    }
     resources(&mut out, facts);
     out.text
 }
@@ -69,17 +74,36 @@ fn clients(out: &mut Exposition, facts: &Facts<'_>) {
             out.sample(&[("api", api), ("code", code)], count);
         }
     }
-    out.gauge("ottla_connections", "Open Kafka connections.");
-    for protocol in ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"] {
+    out.gauge("ottla_connections", "Open connections of Kafka and MQTT clients.");
+    let mqtt = ["MQTT", "MQTT_SSL"].into_iter().filter(|_| !facts.settings.mqtt.listen.is_empty());
+    for protocol in ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"].into_iter().chain(mqtt) {
         let open = facts.gauges.connections.iter().filter(|it| it.protocol == protocol);
         out.sample(&[("protocol", protocol)], &open.count());
     }
-    out.counter("ottla_connections_opened_total", "Kafka connections that were accepted.")
+    out.counter("ottla_connections_opened_total", "Connections that were accepted.")
         .value(&counters.connections.opened());
-    out.counter("ottla_connections_refused_total", "Kafka connections that exceeded a limit or a quota.")
+    out.counter("ottla_connections_refused_total", "Connections that exceeded a limit or a quota.")
         .value(&counters.refused_connections.get());
     out.counter("ottla_failed_logins_total", "Wrong passwords and tokens.")
         .value(&counters.failed_logins.get());
+}
+
+fn mqtt(out: &mut Exposition, mqtt: &MqttMetrics) {
+    out.counter(
+        "ottla_mqtt_messages_total",
+        "MQTT messages that clients have published (in), or were sent (out).",
+    );
+    out.sample(&[("direction", "in")], &mqtt.received.get());
+    out.sample(&[("direction", "out")], &mqtt.sent.get());
+    out.counter("ottla_mqtt_dropped_total", "MQTT messages that a subscriber did not get.")
+        .value(&mqtt.dropped.get());
+    out.counter("ottla_mqtt_skipped_records_total", "Records of routed topics that are no MQTT messages.")
+        .value(&mqtt.skipped_records.get());
+    out.gauge("ottla_mqtt_sessions", "MQTT sessions, connected or not.").value(&mqtt.sessions.get());
+    out.gauge("ottla_mqtt_subscriptions", "The filters of all MQTT sessions.")
+        .value(&mqtt.subscriptions.get());
+    out.gauge("ottla_mqtt_retained_messages", "MQTT topics with a retained message.")
+        .value(&mqtt.retained.get());
 }
 
 fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {

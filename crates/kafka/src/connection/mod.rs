@@ -8,11 +8,11 @@
 
 mod queue;
 mod read;
-mod stream;
 mod write;
 
 use std::{future::Future, io, pin::pin, rc::Rc, time::Duration};
 
+use ottla_network::{HandshakeError, Held, Stream, Tls};
 use ottla_protocol::ApiKey;
 use ottla_storage::Storage;
 use tokio::{
@@ -20,14 +20,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use self::{queue::Queue, read::Requests, stream::Stream, write::Answers};
-use crate::{
-    context::Context,
-    conversion::Conversions,
-    memory::{Held, Memory},
-    reply::Answer,
-    tls::Tls,
-};
+use self::{queue::Queue, read::Requests, write::Answers};
+use crate::{context::Context, conversion::Conversions, memory::Memory, reply::Answer};
 
 /// How long the remaining responses may take after the connection has stopped reading.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
@@ -83,7 +77,7 @@ pub(crate) async fn serve<S: Storage>(
     tracing::debug!(%peer, "connection opened");
     let serving = async {
         let stream = match tls.zip(session.probation()) {
-            None => Stream::Plain(socket),
+            None => Stream::plain(socket),
             Some((tls, probation)) => {
                 // In a box, so that the state of the handshake does not enlarge the task of every connection.
                 let (stream, user) = tokio::select! {
@@ -91,7 +85,7 @@ pub(crate) async fn serve<S: Storage>(
                     () = &mut stopping => return Ok(()),
                 };
                 session.secured(user.as_deref());
-                Stream::Tls(stream)
+                stream
             }
         };
         exchange(stream, context, limits, stopping).await
@@ -117,7 +111,7 @@ async fn exchange<S: Storage>(
     limits: &Limits,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), Ended> {
-    let (reader, writer) = stream.split();
+    let Stream { reader, writer } = stream;
     let queue = Queue::default();
     let mut answers = Answers::new(writer, &queue, limits, &context.session.connection.usage);
     let mut writing = pin!(answers.write());
@@ -157,16 +151,16 @@ impl Ended {
         Self::Misbehaved(Fault { kind, what: what.into() })
     }
 
-    fn in_handshake(error: io::Error) -> Self {
-        use rustls::{Error, InvalidMessage};
-        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-            Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => Self::misbehaved(
+    fn in_handshake(error: HandshakeError) -> Self {
+        match error {
+            HandshakeError::Io(error) => Self::Io(error),
+            HandshakeError::NoTls => Self::misbehaved(
                 "no TLS",
                 "this port needs TLS: set the client's security.protocol to SSL or SASL_SSL",
             ),
-            // Health checks connect and close without a word.
-            None if error.kind() != io::ErrorKind::PermissionDenied => Self::Io(error),
-            _ => Self::misbehaved("a TLS handshake", format!("the TLS handshake failed: {error}")),
+            HandshakeError::Refused(why) => {
+                Self::misbehaved("a TLS handshake", format!("the TLS handshake failed: {why}"))
+            }
         }
     }
 }

@@ -6,6 +6,7 @@
 use std::{io, rc::Rc, sync::atomic::Ordering, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ottla_network::{Held, ReadSize, Reader};
 use ottla_protocol::{ApiKey, ELEMENT_BYTES_MIN, RequestFrame, RequestHeader};
 use ottla_storage::Storage;
 use tokio::{
@@ -13,11 +14,10 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{Ended, Limits, Pending, queue::Queue, stream::Reader};
+use super::{Ended, Limits, Pending, queue::Queue};
 use crate::{
     context::Context,
     dispatch::dispatch,
-    memory::{Held, ReadSize},
     metrics,
     reply::{Part, Reply, RequestError},
 };
@@ -74,7 +74,7 @@ impl<'a, S: Storage> Requests<'a, S> {
             limits,
             buffer: BytesMut::new(),
             held: Rc::default(),
-            read_size: ReadSize::new(),
+            read_size: ReadSize::default(),
             progress: None,
         }
     }

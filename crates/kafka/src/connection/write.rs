@@ -17,10 +17,11 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use ottla_engine::metrics::ConnectionUsage;
+use ottla_network::Writer;
 use ottla_storage::{FileRange, Reservation};
 use tokio::time::timeout;
 
-use super::{Ended, Limits, queue::Queue, stream::Writer};
+use super::{Ended, Limits, queue::Queue};
 use crate::{
     metrics,
     reply::{Frame, Part},

@@ -3,11 +3,12 @@
 use std::{collections::HashSet, fmt};
 
 use ottla_engine::{Broker, groups::GroupError};
+use ottla_network::Held;
 use ottla_protocol::{ErrorCode, Str};
 use ottla_storage::{Random, Storage};
 use tokio::sync::watch;
 
-use crate::{context::Context, errors, memory::Held};
+use crate::{context::Context, errors};
 
 /// The maximum length of a string in the protocol, in bytes.
 pub(super) const TEXT_MAX: usize = i16::MAX as usize;

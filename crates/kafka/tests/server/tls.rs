@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_engine::rules::NameRules;
-use ottla_kafka::Tls;
+use ottla_network::Tls;
 use ottla_protocol::{
     ErrorCode,
     messages::{

@@ -16,6 +16,7 @@ use toml::{
 use super::{
     ConfigError, Place,
     layer::{Layer, Placed},
+    mqtt::DeclaredRoute,
     topics::{self, DeclaredTopic},
 };
 
@@ -28,6 +29,19 @@ pub fn parse(path: &Path, text: &str) -> Result<Layer, ConfigError> {
     for (key, value) in in_order(table.get_ref()) {
         match key.get_ref().as_ref() {
             "topics" => layer.topics = reader.topics(reader.place(key), value.get_ref())?,
+            "mqtt" if let DeValue::Table(mqtt) = value.get_ref() => {
+                for (key, value) in in_order(mqtt) {
+                    match key.get_ref().as_ref() {
+                        "route" => layer.routes = reader.routes(reader.place(key), value.get_ref())?,
+                        name => reader.values(
+                            &format!("mqtt.{name}"),
+                            key,
+                            value,
+                            &mut |name, value, place| layer.give(name, value, place),
+                        )?,
+                    }
+                }
+            }
             name => {
                 reader.values(name, key, value, &mut |name, value, place| layer.give(name, value, place))?
             }
@@ -81,6 +95,10 @@ impl Reader<'_> {
                 }
                 Ok(())
             }
+            DeValue::Array(values) if name == super::mqtt::LISTEN => {
+                let addresses = values.iter().map(|value| single(name, value.get_ref(), &place));
+                give(name, addresses.collect::<Result<Vec<_>, _>>()?.join(","), place)
+            }
             value => give(name, single(name, value, &place)?, place),
         }
     }
@@ -115,6 +133,26 @@ impl Reader<'_> {
             declared.push(DeclaredTopic::check(name, place, values)?);
         }
         Ok(declared)
+    }
+
+    /// Reads the tables `[[mqtt.route]]`.
+    fn routes(&self, place: Place, routes: &DeValue<'_>) -> Result<Vec<DeclaredRoute>, ConfigError> {
+        let misplaced =
+            || ConfigError::new(place.clone(), "each route is a table with two brackets: [[mqtt.route]]");
+        let DeValue::Array(routes) = routes else { return Err(misplaced()) };
+        let route = |route: &Spanned<DeValue<'_>>| {
+            let DeValue::Table(table) = route.get_ref() else { return Err(misplaced()) };
+            let mut values = Vec::new();
+            for (key, value) in in_order(table) {
+                let (name, place) = (key.get_ref(), self.place(key));
+                values.push((
+                    name.to_string(),
+                    Placed { value: single(name, value.get_ref(), &place)?, place },
+                ));
+            }
+            DeclaredRoute::check(self.place(route), values)
+        };
+        routes.iter().map(route).collect()
     }
 
     fn place<T>(&self, item: &Spanned<T>) -> Place {

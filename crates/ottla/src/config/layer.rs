@@ -6,7 +6,11 @@ use std::{fmt, path::PathBuf};
 
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, SettingError, nearest};
 
-use super::{ConfigError, Place, topics::DeclaredTopic};
+use super::{
+    ConfigError, Place,
+    mqtt::{self, DeclaredRoute},
+    topics::DeclaredTopic,
+};
 use crate::args::ServeArgs;
 
 /// The names in the file that are not broker settings.
@@ -41,6 +45,8 @@ pub struct Layer {
     pub settings: Vec<(&'static str, Placed<String>)>,
     /// The declared topics.
     pub topics: Vec<DeclaredTopic>,
+    /// The routes of MQTT.
+    pub routes: Vec<DeclaredRoute>,
     /// Notes for the user.
     pub notes: Vec<String>,
     /// Settings that only one listener has: its name in lower case, the setting and the value.
@@ -59,7 +65,9 @@ pub fn of_flags(args: &ServeArgs) -> Result<Layer, ConfigError> {
     if let Some(address) = &args.advertise {
         layer.advertise = Some(Placed { value: address.clone(), place: Place::Flag("--advertise") });
     }
+    let mqtt = (!args.mqtt.is_empty()).then(|| args.mqtt.join(","));
     for (flag, name, value) in [
+        ("--mqtt", mqtt::LISTEN, &mqtt),
         ("--memory", "memory", &args.memory),
         ("--cluster", "cluster.database", &args.cluster),
         ("--bucket", "cluster.bucket", &args.bucket),
@@ -104,6 +112,10 @@ impl Layer {
                 self.listen.extend(listeners.map(placed));
                 Ok(())
             }
+            "mqtt" => Err(ConfigError::new(
+                given.place,
+                "write mqtt.listen, with an address such as 127.0.0.1:1883",
+            )),
             "memory" => self.give_setting("memory.budget", given),
             _ if let Some((listener, own)) = of_listener(name) => match Setting::find(BROKER, own) {
                 Some(setting) if !is_for_listeners(setting.name) => {

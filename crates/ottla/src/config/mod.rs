@@ -11,6 +11,7 @@ mod image;
 mod kafka;
 mod layer;
 mod listeners;
+mod mqtt;
 mod show;
 mod topics;
 mod variables;
@@ -32,6 +33,7 @@ use thiserror::Error;
 pub use address::HostPort;
 pub use image::Image;
 pub use listeners::{Advertised, Listener};
+pub use mqtt::MqttConfig;
 pub use ottla_cli::text::{Fallback, decode};
 pub use show::show;
 pub use topics::DeclaredTopic;
@@ -65,6 +67,8 @@ pub struct Config {
     overrides: BTreeMap<String, Vec<Override>>,
     /// The declared topics.
     pub topics: Vec<DeclaredTopic>,
+    /// The listeners and routes of MQTT.
+    pub mqtt: MqttConfig,
     /// The container image in which the broker runs, if any.
     pub image: Option<Image>,
     /// The addresses to listen on, as they were given.
@@ -274,6 +278,7 @@ impl Layered {
         let (mut listen, mut advertise) = (Vec::new(), None);
         let (mut topics, mut notes, mut overrides) =
             (Vec::new(), Vec::new(), BTreeMap::<_, Vec<Override>>::new());
+        let mut routes = Vec::new();
         for layer in self.layers {
             for (name, Placed { value, place }) in layer.settings {
                 settings.apply(name, &value).map_err(|error| ConfigError::new(place.clone(), error))?;
@@ -288,6 +293,7 @@ impl Layered {
             }
             advertise = layer.advertise.or(advertise);
             topics.extend(layer.topics);
+            routes.extend(layer.routes);
             notes.extend(layer.notes);
             for (listener, name, given) in layer.overrides {
                 overrides.entry(listener).or_default().push((name, given));
@@ -299,9 +305,16 @@ impl Layered {
             true => default_listeners(),
             false => listeners(&listen, &settings, world)?,
         };
+        let mqtt = MqttConfig::resolve(&settings, routes, &places, world)?;
+        if mqtt.listeners.is_empty() && !mqtt.declared.is_empty() {
+            notes.push("the routes have no effect, because MQTT is off: add --mqtt".into());
+        }
         for (name, own) in &overrides {
-            let protocol =
-                listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.protocol);
+            let protocol = listeners
+                .iter()
+                .chain(&mqtt.listeners)
+                .find(|it| it.name.eq_ignore_ascii_case(name))
+                .map(|it| it.protocol);
             for (setting, given) in own {
                 let why = match protocol {
                     // A misspelled name would leave the listener without its protection.
@@ -330,6 +343,7 @@ impl Layered {
             settings,
             overrides,
             topics,
+            mqtt,
             image: None,
             listen,
             notes,

@@ -45,6 +45,10 @@ pub fn show(config: &Config, out: &mut impl Write) -> io::Result<()> {
     for topic in &config.topics {
         show_topic(topic, config, out)?;
     }
+    for route in &config.mqtt.declared {
+        show_line(out, "[[mqtt.route]]", Some(&route.place))?;
+        route.values.iter().try_for_each(|(key, value)| writeln!(out, "{key} = {}", string(value)))?;
+    }
     for note in config.notes() {
         writeln!(out, "# note: {note}")?;
     }

@@ -23,7 +23,7 @@ const NUMBER_MAX: i64 = 1 << 62;
 /// The same for leader epochs.
 const EPOCH_MAX: i32 = 1 << 30;
 
-/// Whether Kafka keeps its own state in this topic.
+/// Whether a broker keeps its own state in this topic.
 pub(crate) fn is_internal(topic: &str) -> bool {
     [
         offsets::TOPIC,
@@ -31,6 +31,7 @@ pub(crate) fn is_internal(topic: &str) -> bool {
         "__cluster_metadata",
         "__share_group_state",
         "__remote_log_metadata",
+        ottla_engine::MQTT_STATE_TOPIC,
     ]
     .contains(&topic)
 }

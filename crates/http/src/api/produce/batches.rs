@@ -119,7 +119,7 @@ impl Rules {
         match (input.partition, &input.key) {
             (Some(index), _) if index < self.partitions => Ok(index),
             (Some(index), _) => Err(Error::not_found(format!("the topic has no partition {index}"))),
-            (None, Some(key)) => Ok(java_hash(key) as usize % self.partitions),
+            (None, Some(key)) => Ok(ottla_engine::partition_for(key, self.partitions)),
             (None, None) if !self.led.is_empty() => {
                 self.keyless = (self.keyless + 1) % self.led.len();
                 Ok(self.led[self.keyless])
@@ -140,15 +140,4 @@ impl Rules {
         let _held = reserve(&self.memory, room)?;
         recompress_produced(&batch, level, &self.limits, room).map_err(Error::invalid)
     }
-}
-
-/// The hash by which Kafka's Java client chooses a partition: Austin Appleby's MurmurHash2, without the sign bit.
-fn java_hash(key: &[u8]) -> u32 {
-    let mix = |number: u32| number.wrapping_mul(0x5bd1_e995);
-    let hash = key.chunks(4).fold(0x9747_b28c ^ key.len() as u32, |hash, bytes| {
-        let word = bytes.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte));
-        if bytes.len() == 4 { mix(hash) ^ mix(mix(word) ^ (mix(word) >> 24)) } else { mix(hash ^ word) }
-    });
-    let hash = mix(hash ^ (hash >> 13));
-    (hash ^ (hash >> 15)) & 0x7fff_ffff
 }

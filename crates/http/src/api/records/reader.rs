@@ -8,10 +8,7 @@ use ottla_storage::{AbortedSearch, Budget, ReadError, ReadRequest, Reservation};
 use tokio::runtime::Handle;
 
 use crate::{
-    api::{
-        any_topic::{AnyTopic, load},
-        reserve,
-    },
+    api::{any_topic::AnyTopic, reserve},
     reply::Error,
 };
 
@@ -86,7 +83,7 @@ impl<'a> Reader<'a> {
         let _held = reserve(self.memory, read.bytes())?;
         let (mut aborted, mut covered) =
             (search.into_found(), Covered { offsets: wanted.start..wanted.start, bytes: 0 });
-        for batch in Batches::new(load(read, usize::MAX)?) {
+        for batch in Batches::new(read.load(usize::MAX)?) {
             let batch = match batch {
                 Err(BatchError::Torn { .. }) if covered.offsets.end > wanted.start => break,
                 batch => batch.map_err(|error| unreadable(partition, covered.offsets.end, &error.into()))?,

@@ -1,6 +1,6 @@
 //! Limits what unauthenticated connections cost together.
 //!
-//! On a listener with TLS or SASL, a connection is on probation until its handshakes are complete. All such connections
+//! A connection is on probation until its handshakes are complete. All such connections
 //! share a fixed amount of memory. If they need more, the broker closes one of them. It chooses the address that holds
 //! the most, so a flood from one address does not displace the clients of others.
 
@@ -37,11 +37,11 @@ const CONNECTION_BYTES_MAX: usize = 512 << 10;
 
 /// All connections of a server that are on probation.
 #[derive(Clone, Debug)]
-pub(crate) struct Probations(Arc<Mutex<Ledger>>);
+pub struct Probations(Arc<Mutex<Ledger>>);
 
 /// The probation of one connection.
 #[derive(Debug)]
-pub(crate) struct Probation {
+pub struct Probation {
     all: Probations,
     id: u64,
     deadline: Instant,
@@ -74,7 +74,7 @@ impl Probations {
     }
 
     /// Begins the probation of a new connection.
-    pub(crate) fn begin(&self, peer: IpAddr) -> Probation {
+    pub fn begin(&self, peer: IpAddr) -> Probation {
         let (opened_at, evicted) = (Instant::now(), Arc::new(Notify::new()));
         let mut ledger = self.0.lock();
         let id = ledger.next_id;
@@ -88,26 +88,26 @@ impl Probations {
 
 impl Probation {
     /// Counts memory that the connection has taken.
-    pub(crate) fn charge(&self, bytes: usize) {
+    pub fn charge(&self, bytes: usize) {
         if !self.has_passed() {
             self.all.0.lock().charge(self.id, bytes);
         }
     }
 
     /// Ends the probation, because the client has authenticated.
-    pub(crate) fn pass(&self) {
+    pub fn pass(&self) {
         if !self.has_passed.swap(true, Ordering::Relaxed) {
             self.all.0.lock().remove(self.id);
         }
     }
 
     /// Whether the client has authenticated.
-    pub(crate) fn has_passed(&self) -> bool {
+    pub fn has_passed(&self) -> bool {
         self.has_passed.load(Ordering::Relaxed)
     }
 
     /// Completes if the connection must be closed, with the reason.
-    pub(crate) async fn failure(&self) -> &'static str {
+    pub async fn failure(&self) -> &'static str {
         match timeout_at(self.deadline, self.evicted.notified()).await {
             _ if self.has_passed() => pending().await,
             Ok(()) => "unauthenticated connections use too much memory",

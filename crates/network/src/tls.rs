@@ -16,9 +16,9 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::TlsAcceptor;
 
-use crate::probation::Probation;
+use crate::{probation::Probation, stream::Stream};
 
 /// How much is read from the socket at a time. By itself, rustls makes a system call for every 4 KiB.
 const READ_BYTES: usize = 64 << 10;
@@ -46,26 +46,48 @@ impl Tls {
     }
 
     /// Does the handshake. Returns the stream, and the user if the client has a certificate.
-    pub(crate) async fn accept(
+    ///
+    /// # Errors
+    /// See [`HandshakeError`].
+    pub async fn accept(
         &self,
         stream: TcpStream,
         probation: Arc<Probation>,
-    ) -> io::Result<(Box<TlsStream<TlsSocket>>, Option<String>)> {
+    ) -> Result<(Stream, Option<String>), HandshakeError> {
         let acceptor = TlsAcceptor::from(self.config());
         let stream =
             Box::new(acceptor.accept(TlsSocket { stream, probation, ahead: BytesMut::new() }).await?);
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let Some(certificate) = certificates.first() else { return Ok((stream, None)) };
+        let Some(certificate) = certificates.first() else { return Ok((Stream::tls(stream), None)) };
         let subject = distinguished_name(certificate);
         match subject.as_ref().and_then(|subject| self.names.apply(subject)) {
-            Some(name) => Ok((stream, Some(name))),
-            None => Err(io::Error::new(
-                io::ErrorKind::PermissionDenied,
-                format!(
-                    "no rule of ssl.principal.mapping.rules fits the subject {:?}",
-                    subject.unwrap_or_default()
-                ),
-            )),
+            Some(name) => Ok((Stream::tls(stream), Some(name))),
+            None => Err(HandshakeError::Refused(format!(
+                "no rule of ssl.principal.mapping.rules fits the subject {:?}",
+                subject.unwrap_or_default()
+            ))),
+        }
+    }
+}
+
+/// The reasons why a handshake fails.
+#[derive(Debug)]
+pub enum HandshakeError {
+    /// The connection has ended. Health checks connect and close without a word.
+    Io(io::Error),
+    /// The client does not speak TLS.
+    NoTls,
+    /// One side does not accept the other.
+    Refused(String),
+}
+
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> Self {
+        use rustls::{Error, InvalidMessage};
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => Self::NoTls,
+            Some(_) => Self::Refused(error.to_string()),
+            None => Self::Io(error),
         }
     }
 }
@@ -77,6 +99,7 @@ impl fmt::Debug for Tls {
 }
 
 /// The socket under TLS. It charges received bytes to the probation, because rustls keeps those of a handshake.
+#[derive(Debug)]
 pub(crate) struct TlsSocket {
     pub(crate) stream: TcpStream,
     probation: Arc<Probation>,

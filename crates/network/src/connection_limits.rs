@@ -39,7 +39,7 @@ struct Open {
 
 /// An open connection. It counts until this is dropped.
 #[derive(Debug)]
-pub(crate) struct OpenConnection {
+pub struct OpenConnection {
     open: Arc<Mutex<Open>>,
     ip: IpAddr,
 }

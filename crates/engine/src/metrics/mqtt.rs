@@ -1,0 +1,42 @@
+//! What the MQTT server counts.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use ottla_storage::Counter;
+
+/// The counters of the MQTT server.
+#[derive(Debug, Default)]
+pub struct MqttMetrics {
+    /// The messages that clients have published.
+    pub received: Counter,
+    /// The messages that were sent to subscribers.
+    pub sent: Counter,
+    /// The messages that a subscriber did not get.
+    pub dropped: Counter,
+    /// The records of routed topics that are no MQTT messages.
+    pub skipped_records: Counter,
+    /// The sessions, with those of shared subscriptions.
+    pub sessions: Gauge,
+    /// The subscriptions of clients.
+    pub subscriptions: Gauge,
+    /// The retained messages.
+    pub retained: Gauge,
+    /// Its memory, without packets that are arriving.
+    pub memory_bytes: Gauge,
+}
+
+/// A number that one thread sets and others read.
+#[derive(Debug, Default)]
+pub struct Gauge(AtomicUsize);
+
+impl Gauge {
+    /// Replaces it.
+    pub fn set(&self, value: usize) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    /// The last value.
+    pub fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}

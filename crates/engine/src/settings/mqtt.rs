@@ -1,0 +1,32 @@
+//! The settings of the MQTT server.
+
+use std::time::Duration;
+
+use super::value::Values;
+
+/// The settings that begin with `mqtt.`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MqttSettings {
+    /// `mqtt.listen`. It is empty if MQTT is off.
+    pub listen: Vec<String>,
+    /// `mqtt.topic`.
+    pub topic: String,
+    /// `mqtt.max.packet.bytes`.
+    pub packet_bytes_max: usize,
+    /// `mqtt.max.session.expiry.ms`.
+    pub session_expiry_max: Duration,
+}
+
+impl MqttSettings {
+    pub(super) fn of(values: &impl Values) -> Self {
+        let text = |name| values.value(name).map(|value| value.to_string()).unwrap_or_default();
+        let listen = text("mqtt.listen");
+        let listen = listen.split(',').map(str::trim).filter(|address| !matches!(*address, "" | "off"));
+        Self {
+            listen: listen.map(Into::into).collect(),
+            topic: text("mqtt.topic"),
+            packet_bytes_max: values.number("mqtt.max.packet.bytes"),
+            session_expiry_max: Duration::from_millis(values.number("mqtt.max.session.expiry.ms")),
+        }
+    }
+}

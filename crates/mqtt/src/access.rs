@@ -1,0 +1,138 @@
+//! Who a client is, and what it may do. Users and permissions are those of Kafka's side.
+
+use std::{
+    cell::RefCell,
+    collections::HashSet,
+    hash::{BuildHasher, RandomState},
+    net::SocketAddr,
+};
+
+use ottla_engine::rules::{Client, Operation, ResourceKind};
+use ottla_storage::Storage;
+use tokio::time::sleep;
+
+use crate::server::{ListenerSecurity, Server};
+
+/// The target of the audit log.
+const AUDIT: &str = "ottla_audit";
+/// Permissions name MQTT topics with this prefix.
+const PREFIX: &str = "mqtt:";
+/// In a permission, this level stands for the name of the user.
+const USER_LEVEL: &str = "{user}";
+/// How many of a name's levels are tried as [`USER_LEVEL`].
+const USER_LEVELS_MAX: usize = 4;
+/// How many correct passwords are remembered.
+const REMEMBERED_MAX: usize = 50_000;
+
+/// The keyed hashes of correct passwords. A check takes milliseconds, and thousands of devices may reconnect at once.
+#[derive(Default)]
+pub(crate) struct KnownPasswords {
+    hashes: RefCell<HashSet<[u64; 2]>>,
+    hasher: RandomState,
+}
+
+/// A client, as permissions name it.
+pub(crate) struct Identity {
+    principal: Box<str>,
+    host: Box<str>,
+}
+
+impl Identity {
+    pub(crate) fn new(user: &str, peer: SocketAddr) -> Self {
+        Self { principal: format!("User:{user}").into(), host: peer.ip().to_canonical().to_string().into() }
+    }
+
+    fn user(&self) -> &str {
+        &self.principal["User:".len()..]
+    }
+}
+
+impl<S: Storage> Server<S> {
+    /// Whether a user has this password. A failure is answered late.
+    pub(crate) async fn check_password(
+        &self,
+        user: &str,
+        password: &[u8],
+        peer: SocketAddr,
+        listener: &ListenerSecurity,
+    ) -> bool {
+        let (broker, KnownPasswords { hashes, hasher }) = (self.broker(), &self.passwords);
+        // Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.
+        let _turn = self.network.passwords.turn(peer.ip()).await;
+        let credential = broker.password_credential(user);
+        let hash = [0, 1].map(|half| hasher.hash_one((half, user, password, &credential.stored_key)));
+        if hashes.borrow().contains(&hash) {
+            return true;
+        }
+        let is_correct = match str::from_utf8(password) {
+            Ok(password) => self.network.passwords.check(credential, password).await,
+            Err(_) => false,
+        };
+        if is_correct {
+            let mut hashes = hashes.borrow_mut();
+            if hashes.len() >= REMEMBERED_MAX {
+                hashes.clear();
+            }
+            hashes.insert(hash);
+        } else {
+            tracing::info!(target: AUDIT, %peer, "authentication failed");
+            broker.metrics().failed_logins.add(1);
+            sleep(listener.failure_delay).await;
+        }
+        is_correct
+    }
+
+    /// Whether a client may publish to an MQTT topic.
+    pub(crate) fn may_publish(&self, client: &Identity, name: &str) -> bool {
+        !self.broker().checks_permissions()
+            || audit(
+                self.allows(client, Operation::Write, self.config.routes.topic_of(name), name),
+                client,
+                "WRITE",
+                name,
+            )
+    }
+
+    /// Whether a client may subscribe to a filter.
+    pub(crate) fn may_subscribe(&self, client: &Identity, filter: &str) -> bool {
+        let allows = |topic| self.allows(client, Operation::Read, topic, filter);
+        !self.broker().checks_permissions()
+            || audit(self.config.routes.topics_for(filter).into_iter().all(allows), client, "READ", filter)
+    }
+
+    /// Whether a client may get a message. Its permissions may have changed, or may deny a part of its filter.
+    pub(crate) fn may_receive(&self, client: &Identity, name: &str) -> bool {
+        !self.broker().checks_permissions()
+            || self.allows(client, Operation::Read, self.config.routes.topic_of(name), name)
+    }
+
+    /// The permissions of the Kafka topic and of the MQTT name count together.
+    fn allows(&self, client: &Identity, operation: Operation, topic: &str, name: &str) -> bool {
+        let mut names = vec![topic.to_owned()];
+        // This level is nobody's own.
+        let plain = name.replace(USER_LEVEL, "{user\0}");
+        names.push(format!("{PREFIX}{plain}"));
+        let mut start = 0;
+        for level in plain.split('/') {
+            if level == client.user() && !matches!(level, "+" | "#") && names.len() < 2 + USER_LEVELS_MAX {
+                names.push(format!(
+                    "{PREFIX}{}{USER_LEVEL}{}",
+                    &plain[..start],
+                    &plain[start + level.len()..]
+                ));
+            }
+            start += level.len() + 1;
+        }
+        let client = Client { principal: &client.principal, host: &client.host };
+        self.broker().allows_by_any_name(client, operation, ResourceKind::Topic, &names)
+    }
+}
+
+fn audit(is_allowed: bool, client: &Identity, operation: &str, name: &str) -> bool {
+    if !is_allowed {
+        let (user, name) =
+            (&client.principal, format!("{PREFIX}{}", &name[..name.floor_char_boundary(1000)]));
+        tracing::info!(target: AUDIT, ?user, peer = &*client.host, operation, resource = "TOPIC", ?name, "denied");
+    }
+    is_allowed
+}

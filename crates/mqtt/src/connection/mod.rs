@@ -1,0 +1,382 @@
+//! One client's connection. A single task reads its packets, takes messages from its session, and writes.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `connect` | TLS, CONNECT and CONNACK |
+//! | `publish` | the messages of the client |
+//! | `subscribe` | the messages for the client |
+//! | `input`, `output` | the bytes in each direction |
+
+mod connect;
+mod input;
+mod output;
+mod publish;
+mod subscribe;
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    io,
+    pin::{Pin, pin},
+    rc::Rc,
+    sync::atomic::Ordering,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use ottla_engine::metrics::Listed;
+use ottla_mqtt_protocol::{Ack, DecodeError, Packet, Property, Reason, Version, encode};
+use ottla_network::{Accepted, OpenConnection};
+use ottla_storage::Storage;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, Sleep, sleep, timeout},
+};
+
+use self::{input::Input, output::Output, publish::Answer};
+use crate::{
+    access::Identity,
+    hub::{Ending, Link, RetainedScan, SessionId},
+    memory::{Charge, Use},
+    server::{ListenerSecurity, Server},
+};
+
+/// The most messages of a client that wait for the disk. At this number, the connection stops reading.
+const ANSWERS_MAX: usize = 1024;
+/// It also stops while the answers for the client have this size.
+const OUTPUT_BYTES_MAX: usize = 256 << 10;
+/// The highest topic alias.
+const ALIASES_MAX: u16 = 32;
+/// How long the last packets may take after the end.
+const LAST_WORDS: Duration = Duration::from_secs(1);
+/// While memory is short, a connection that holds some must move this many bytes, or a whole packet, within the time.
+const PROGRESS_BYTES: usize = 64 << 10;
+const PROGRESS_TIME: Duration = Duration::from_secs(5);
+/// How often that is checked. The connection with the reserve for frames has only this time.
+const PROGRESS_CHECK: Duration = Duration::from_millis(500);
+/// The time to the next check if there is nothing to check.
+const NO_CHECK: Duration = Duration::from_secs(24 * 3600);
+
+struct Connection<S: Storage> {
+    input: Input,
+    output: Output,
+    client: Client<S>,
+    /// When the client last sent something, or the server last kept it from that.
+    heard_at: Instant,
+    reading: Progress,
+    writing: Progress,
+    _open: OpenConnection,
+}
+
+/// The state of a connection besides its bytes.
+struct Client<S: Storage> {
+    server: Rc<Server<S>>,
+    session: SessionId,
+    link: Rc<Link>,
+    version: Version,
+    identity: Identity,
+    /// One and a half times its keep alive.
+    silence_max: Option<Duration>,
+    /// The largest packet that it takes.
+    packet_bytes_max: usize,
+    /// Whether its CONNECT had a session expiry.
+    asked_for_expiry: bool,
+    has_no_local: bool,
+    has_identifiers: bool,
+    answers: VecDeque<Answer>,
+    /// The topic of each alias; empty if it has none.
+    aliases: Vec<Box<str>>,
+    scans: VecDeque<RetainedScan>,
+    /// The next packet waits for this.
+    pause: Option<Pause>,
+    /// Whether the next packet has waited already.
+    has_paused: bool,
+    connection_bytes: usize,
+    charge: Charge,
+    listed: Listed,
+}
+
+type Pause = Pin<Box<dyn Future<Output = ()>>>;
+
+/// What happens with a packet.
+enum Flow {
+    Done,
+    /// It is handled again after this.
+    Wait(Pause),
+}
+
+/// The bytes that have moved since a time.
+struct Progress {
+    since: Instant,
+    bytes: usize,
+}
+
+/// Serves a connection until it ends.
+pub(crate) async fn serve<S: Storage>(
+    server: Rc<Server<S>>,
+    accepted: Box<Accepted<ListenerSecurity>>,
+    _alive: mpsc::Sender<()>,
+) {
+    let peer = accepted.peer;
+    // The boxes keep the state of the start and of the end out of each idle connection's task.
+    let ending = match Box::pin(connect::connect(&server, *accepted)).await {
+        Ok(mut connection) => {
+            let ending = connection.run().await;
+            Box::pin(connection.close(&ending)).await;
+            ending
+        }
+        Err(ending) => ending,
+    };
+    match ending {
+        Ending::Left => tracing::debug!(%peer, "MQTT connection closed"),
+        Ending::Dismissed(_, why) => tracing::debug!(%peer, "MQTT connection closed: {why}"),
+        Ending::Refused(reason, why) => {
+            server.broker().notices().closed(kind(reason), peer, &format_args!("MQTT: {why}"))
+        }
+    }
+}
+
+impl<S: Storage> Connection<S> {
+    fn new(input: Input, output: Output, mut client: Client<S>, open: OpenConnection) -> Self {
+        let (now, server) = (Instant::now(), client.server.clone());
+        client.note_subscriptions(&server.hub.borrow());
+        let (reading, writing) = (Progress { since: now, bytes: 0 }, Progress { since: now, bytes: 0 });
+        Self { input, output, client, heard_at: now, reading, writing, _open: open }
+    }
+
+    async fn run(&mut self) -> Ending {
+        let listed = std::sync::Arc::clone(&self.client.listed);
+        let mut timer = pin!(sleep(self.client.silence_max.unwrap_or(NO_CHECK)));
+        let mut closed = pin!(listed.close.notified());
+        poll_fn(|context| match self.step(context, timer.as_mut()) {
+            Ok(()) => closed
+                .as_mut()
+                .poll(context)
+                .map(|()| Ending::Dismissed(Reason::ADMINISTRATIVE_ACTION, "an operator closed it")),
+            Err(ending) => Poll::Ready(ending),
+        })
+        .await
+    }
+
+    /// Does a limited amount of work, and arranges for the task to be woken when there is more.
+    fn step(&mut self, context: &mut Context<'_>, timer: Pin<&mut Sleep>) -> Result<(), Ending> {
+        self.client.link.ending.take().map_or(Ok(()), Err)?;
+        self.client.link.waker.set(Some(context.waker().clone()));
+        let now = Instant::now();
+        if self.input.bytes().is_empty() || self.input.waits_for_memory() || self.client.pause.is_some() {
+            self.reading = Progress { since: now, bytes: 0 };
+        }
+        if !self.output.is_blocked() {
+            self.writing = Progress { since: now, bytes: 0 };
+        }
+        let is_held_up = self.read(context, now)?.is_ready();
+        let _ = self.client.poll_answers(context, &mut self.output)?;
+        let has_more = !self.output.is_broken && self.client.deliver(&mut self.output);
+        let mut written = 0;
+        let is_written = self.output.poll_write(context, &mut written)?.is_ready();
+        self.writing.add(written, now);
+        if (has_more && is_written) || (is_held_up && self.has_room()) {
+            context.waker().wake_by_ref();
+        }
+        let usage = &self.client.listed.usage;
+        usage.bytes_out.add(written as u64);
+        usage.request_bytes.store(self.input.held().bytes(), Ordering::Relaxed);
+        usage.response_bytes.store(self.output.len(), Ordering::Relaxed);
+        self.watch_time(context, timer, now)
+    }
+
+    /// Reads once, and handles the complete packets. It is ready if nothing would wake the task for the next ones.
+    fn read(&mut self, context: &mut Context<'_>, now: Instant) -> Poll<Result<(), Ending>> {
+        let (server, mut has_read) = (self.client.server.clone(), false);
+        loop {
+            if let Some(pause) = &mut self.client.pause {
+                self.heard_at = now;
+                ready!(pause.as_mut().poll(context));
+                self.client.pause = None;
+            }
+            if !self.has_room() {
+                return Poll::Ready(Ok(()));
+            }
+            if let Some(packet) = self.input.packet(server.packet_bytes_max)? {
+                match self.client.handle(packet, &mut self.output)? {
+                    Flow::Wait(pause) => (self.client.pause, self.client.has_paused) = (Some(pause), true),
+                    Flow::Done => {
+                        self.input.consume(packet.len());
+                        self.client.has_paused = false;
+                        self.client.listed.usage.requests.add(1);
+                        self.reading = Progress { since: now, bytes: 0 };
+                    }
+                }
+            } else if has_read {
+                return self.input.poll_readable(context).map(|_| Ok(()));
+            } else {
+                let read = ready!(self.input.poll_fill(context, &server.network.frames))?;
+                (has_read, self.heard_at) = (true, now);
+                self.reading.add(read, now);
+                self.client.listed.usage.bytes_in.add(read as u64);
+                self.client.wait_for_storage(context, self.input.bytes().len());
+            }
+        }
+    }
+
+    /// Whether the answers to further packets have room.
+    fn has_room(&self) -> bool {
+        let limit =
+            if self.client.server.memory.has_room(Use::Messages, 0) { OUTPUT_BYTES_MAX } else { 4 << 10 };
+        self.client.answers.len() < ANSWERS_MAX
+            && (self.output.len() < limit || self.output.own_bytes() < limit)
+    }
+
+    /// Ends a connection that is silent, or that holds memory without progress while others need it.
+    fn watch_time(
+        &mut self,
+        context: &mut Context<'_>,
+        mut timer: Pin<&mut Sleep>,
+        now: Instant,
+    ) -> Result<(), Ending> {
+        let holds_memory = !self.input.bytes().is_empty() || self.output.is_blocked();
+        let soon = holds_memory.then(|| now + PROGRESS_CHECK);
+        if let Some(soon) = soon.filter(|soon| *soon < timer.deadline()) {
+            timer.as_mut().reset(soon);
+        }
+        while timer.as_mut().poll(context).is_ready() {
+            // The client is not silent if the server does not listen.
+            if self.input.waits_for_memory() || self.client.answers.len() >= ANSWERS_MAX {
+                self.heard_at = now;
+            }
+            let silent_at = self.client.silence_max.map_or(now + NO_CHECK, |max| self.heard_at + max);
+            if silent_at <= now {
+                return Err(Ending::Dismissed(
+                    Reason::KEEP_ALIVE_TIMEOUT,
+                    "the client was silent for too long",
+                ));
+            }
+            let server = &self.client.server;
+            let patience = if self.input.held().has_turn() { PROGRESS_CHECK } else { PROGRESS_TIME };
+            if (server.network.frames.is_short() && now - self.reading.since > patience)
+                || (!server.memory.has_room(Use::Messages, 0) && now - self.writing.since > PROGRESS_TIME)
+            {
+                return Err(Ending::Refused(
+                    Reason::SERVER_BUSY,
+                    "memory is short, and the client makes no progress".into(),
+                ));
+            }
+            let next = soon.map_or(silent_at, |soon| soon.min(silent_at));
+            timer.as_mut().reset(next.max(Instant::now() + Duration::from_millis(1)));
+        }
+        Ok(())
+    }
+
+    /// Leaves the session. Then acknowledges the messages that were stored, and tells the client the reason.
+    async fn close(&mut self, ending: &Ending) {
+        let Self { output, client, .. } = self;
+        client.server.hub.borrow_mut().detach(client.session, &client.link);
+        client.server.publish_wills();
+        let last_words = async {
+            let _ = poll_fn(|context| client.poll_answers(context, output)).await;
+            let told = match ending {
+                Ending::Left => None,
+                Ending::Dismissed(reason, why) => Some((*reason, *why)),
+                Ending::Refused(reason, why) => Some((*reason, &**why)),
+            };
+            if let Some((reason, why)) = told {
+                let explanation = explanation(why, client.packet_bytes_max);
+                encode::disconnect(output.after(None), client.version, reason, explanation.as_slice());
+            }
+            let _ = poll_fn(|context| output.poll_write(context, &mut 0)).await;
+            output.finish().await;
+        };
+        let _ = timeout(LAST_WORDS, last_words).await;
+    }
+}
+
+impl<S: Storage> Client<S> {
+    fn handle(&mut self, packet: &[u8], output: &mut Output) -> Result<Flow, Ending> {
+        match Packet::decode(packet, self.version)? {
+            Packet::Publish(message) => return self.publish(&message, packet.len()),
+            Packet::Ack(Ack::PubRel, id, _) => self.release(id, output),
+            Packet::Ack(kind, id, reason) => {
+                if let Some((reason, saved)) =
+                    self.server.hub.borrow_mut().acknowledge(self.session, kind, id, reason)
+                {
+                    encode::ack(output.after(saved), self.version, Ack::PubRel, id, reason);
+                }
+            }
+            Packet::Subscribe { id, subscription_id, filters } => {
+                return self.subscribe(id, subscription_id, filters, output);
+            }
+            Packet::Unsubscribe { id, filters } => self.unsubscribe(id, filters, output),
+            Packet::Ping => encode::pingresp(output.after(None)),
+            Packet::Disconnect { reason, session_expiry } => {
+                return Err(self.disconnect(reason, session_expiry));
+            }
+        }
+        Ok(Flow::Done)
+    }
+
+    fn disconnect(&self, reason: Reason, expiry: Option<u32>) -> Ending {
+        if expiry.is_some_and(|expiry| expiry > 0) && !self.asked_for_expiry {
+            return Ending::Refused(
+                Reason::PROTOCOL_ERROR,
+                "DISCONNECT has a session expiry, but CONNECT had none".into(),
+            );
+        }
+        let session = &mut self.server.hub.borrow_mut().sessions[self.session];
+        session.expiry = expiry.map_or(session.expiry, |expiry| expiry.min(self.server.expiry_max));
+        session.will.take_if(|_| reason == Reason::SUCCESS);
+        Ending::Left
+    }
+
+    /// Pauses until the storage has room for these bytes.
+    fn wait_for_storage(&mut self, context: &mut Context<'_>, bytes: usize) {
+        if pin!(self.server.network.handle.ready(bytes)).poll(context).is_pending() {
+            let handle = self.server.network.handle.clone();
+            self.pause = Some(Box::pin(async move { handle.ready(bytes).await }));
+        }
+    }
+
+    /// Counts its memory after a change.
+    fn recount(&mut self) {
+        let aliases: usize = self.aliases.iter().map(|topic| 32 + topic.len()).sum();
+        self.charge.set(self.connection_bytes + aliases + self.scans.len() * size_of::<RetainedScan>());
+    }
+}
+
+impl Progress {
+    fn add(&mut self, bytes: usize, now: Instant) {
+        self.bytes += bytes;
+        if self.bytes >= PROGRESS_BYTES {
+            *self = Self { since: now, bytes: 0 };
+        }
+    }
+}
+
+impl From<DecodeError> for Ending {
+    fn from(error: DecodeError) -> Self {
+        Self::Refused(error.reason, error.why.into())
+    }
+}
+
+impl From<io::Error> for Ending {
+    fn from(_: io::Error) -> Self {
+        Self::Left
+    }
+}
+
+/// The reason as a property, if it fits into a packet of this size.
+fn explanation(why: &str, packet_bytes_max: usize) -> Option<Property<'_>> {
+    let is_fit = why.len() + 16 <= packet_bytes_max && ottla_mqtt_protocol::names::is_text(why);
+    is_fit.then_some(Property::ReasonString(why))
+}
+
+/// The log has at most one line a minute for each kind.
+fn kind(reason: Reason) -> &'static str {
+    match reason {
+        Reason::BAD_USER_NAME_OR_PASSWORD => "an MQTT password",
+        Reason::NOT_AUTHORIZED => "an MQTT permission",
+        Reason::QUOTA_EXCEEDED | Reason::SERVER_BUSY => "an MQTT limit",
+        Reason::PACKET_TOO_LARGE => "an MQTT packet's length",
+        Reason::TOPIC_NAME_INVALID => "an MQTT topic",
+        _ => "an MQTT packet",
+    }
+}

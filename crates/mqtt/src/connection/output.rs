@@ -1,0 +1,146 @@
+//! The packets for a client, in order. A packet can wait for a commit; the later ones then wait too.
+
+use std::{
+    collections::VecDeque,
+    io::IoSlice,
+    task::{Context, Poll, ready},
+};
+
+use ottla_mqtt_protocol::Reason;
+use ottla_network::Writer;
+
+use crate::{
+    commit::Commit,
+    hub::Ending,
+    memory::{Charge, Memory, Use},
+    record::SharedMessage,
+};
+
+/// Longer bodies are sent from their message, so that many slow subscribers need no copies.
+const COPY_BYTES_MAX: usize = 4 << 10;
+
+/// The writing half of a connection.
+pub(super) struct Output {
+    writer: Writer,
+    chunks: VecDeque<Chunk>,
+    /// How many bytes of the first chunk were written.
+    written: usize,
+    /// The length of all chunks but the last one.
+    earlier_bytes: usize,
+    /// Whether a write has failed. The client may still have sent packets before it went.
+    pub(super) is_broken: bool,
+    charge: Charge,
+}
+
+#[derive(Default)]
+struct Chunk {
+    after: Option<Commit>,
+    bytes: Vec<u8>,
+    /// A message, with the position from which its body follows.
+    tail: Option<(SharedMessage, usize)>,
+}
+
+impl Output {
+    pub(super) fn new(writer: Writer, memory: &Memory) -> Self {
+        let charge = memory.charge(Use::Messages, 0);
+        Self { writer, chunks: VecDeque::new(), written: 0, earlier_bytes: 0, is_broken: false, charge }
+    }
+
+    /// The buffer for a packet that must wait for this commit.
+    pub(super) fn after(&mut self, commit: Option<Commit>) -> &mut Vec<u8> {
+        let is_open = |last: &Chunk| {
+            last.tail.is_none()
+                && commit.as_ref().is_none_or(|it| last.after.as_ref().is_some_and(|after| after.is(it)))
+        };
+        // A chunk that is being written must not grow for ever.
+        if !self.chunks.back().is_some_and(is_open) || (self.chunks.len() == 1 && self.written > 0) {
+            self.earlier_bytes += self.chunks.back().map_or(0, Chunk::len);
+            self.chunks.push_back(Chunk { after: commit, ..Chunk::default() });
+        }
+        let last = self.chunks.len() - 1;
+        &mut self.chunks[last].bytes
+    }
+
+    /// Adds the body of a message from this position on.
+    pub(super) fn add_body(&mut self, message: SharedMessage, from: usize) {
+        if message.body.len() - from <= COPY_BYTES_MAX {
+            self.after(None).extend_from_slice(&message.body[from..]);
+        } else if let Some(last) = self.chunks.back_mut() {
+            last.tail = Some((message, from));
+        }
+    }
+
+    /// How many bytes are not written yet.
+    pub(super) fn len(&self) -> usize {
+        self.earlier_bytes + self.chunks.back().map_or(0, Chunk::len) - self.written
+    }
+
+    /// Its length without the bodies that it shares.
+    pub(super) fn own_bytes(&self) -> usize {
+        self.chunks.iter().map(|chunk| size_of::<Chunk>() + chunk.bytes.capacity()).sum()
+    }
+
+    /// Whether it waits for the client, and not for a commit.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.chunks.front().is_some_and(|first| first.after.is_none())
+    }
+
+    /// Writes until everything is sent, and counts the bytes.
+    pub(super) fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        count: &mut usize,
+    ) -> Poll<Result<(), Ending>> {
+        let polled = self.poll_chunks(context, count);
+        self.charge.set(self.own_bytes());
+        polled
+    }
+
+    /// Tells the client that nothing follows.
+    pub(super) async fn finish(&mut self) {
+        self.writer.finish().await;
+    }
+
+    fn poll_chunks(&mut self, context: &mut Context<'_>, count: &mut usize) -> Poll<Result<(), Ending>> {
+        while let Some(first) = self.chunks.front_mut() {
+            if let Some(commit) = &first.after
+                && !ready!(commit.poll(context))
+            {
+                self.is_broken = true;
+                return Poll::Ready(Err(Ending::Refused(
+                    Reason::SERVER_BUSY,
+                    "the session cannot be saved".into(),
+                )));
+            }
+            first.after = None;
+            let mut slices = [IoSlice::new(&first.bytes), IoSlice::new(first.body())];
+            let mut slices = &mut slices[..];
+            IoSlice::advance_slices(&mut slices, self.written);
+            let written = match self.is_broken || slices.is_empty() {
+                true => None,
+                false => Some(ready!(self.writer.poll_write(context, slices)).unwrap_or(0)),
+            };
+            self.is_broken |= written == Some(0);
+            *count += written.unwrap_or(0);
+            self.written += written.unwrap_or(0);
+            if self.is_broken || self.written == first.len() {
+                let len = first.len();
+                self.chunks.pop_front();
+                (self.written, self.earlier_bytes) = (0, self.earlier_bytes.saturating_sub(len));
+            }
+        }
+        self.chunks = VecDeque::new();
+        self.is_broken = self.is_broken || ready!(self.writer.poll_flush(context)).is_err();
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Chunk {
+    fn body(&self) -> &[u8] {
+        self.tail.as_ref().map_or(&[], |(message, from)| &message.body[*from..])
+    }
+
+    fn len(&self) -> usize {
+        self.bytes.len() + self.body().len()
+    }
+}

@@ -1,0 +1,187 @@
+//! The messages that a client publishes, and their acknowledgements.
+
+use std::task::{Context, Poll};
+
+use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
+use ottla_storage::Storage;
+
+use super::{ALIASES_MAX, ANSWERS_MAX, Client, Flow, output::Output};
+use crate::{access::Identity, commit::Commit, hub::Ending, memory::Use, record::Origin, server::Server};
+
+/// A PUBACK or PUBREC. They are sent in the order of their messages.
+pub(super) struct Answer {
+    after: Option<Commit>,
+    kind: Ack,
+    id: u16,
+    reason: Reason,
+}
+
+/// Why one message is refused.
+pub(super) type Refusal = (Reason, String);
+
+pub(super) fn check_name(name: &str) -> Result<(), Ending> {
+    names::is_name(name).then_some(()).ok_or_else(|| {
+        let (bytes, levels) = (names::NAME_BYTES_MAX, names::LEVELS_MAX);
+        let why = format!("a topic name has 1 to {bytes} bytes, at most {levels} levels, and no wildcard");
+        Ending::Refused(Reason::TOPIC_NAME_INVALID, why.into())
+    })
+}
+
+impl<S: Storage> Server<S> {
+    pub(super) fn check_publish(&self, client: &Identity, name: &str) -> Result<(), Refusal> {
+        if name.starts_with("$SYS/") || name.starts_with("$share/") {
+            Err((Reason::NOT_AUTHORIZED, "clients cannot publish below $SYS/ and $share/".into()))
+        } else if !self.may_publish(client, name) {
+            Err((Reason::NOT_AUTHORIZED, format!("the client may not publish to {name:?}")))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl<S: Storage> Client<S> {
+    /// `len` is that of the packet.
+    pub(super) fn publish(&mut self, message: &Publish<'_>, len: usize) -> Result<Flow, Ending> {
+        let alias = self.follow_alias(message)?;
+        let topic = alias.map_or(message.topic, |at| &self.aliases[at]);
+        check_name(topic)?;
+        let (server, kind) =
+            (&self.server, if message.qos == QoS::ExactlyOnce { Ack::PubRec } else { Ack::PubAck });
+        let mut answer = Answer { after: None, kind, id: message.id, reason: Reason::SUCCESS };
+        let receipt = (kind == Ack::PubRec)
+            .then(|| server.hub.borrow().sessions[self.session].receipts.find(message.id));
+        let stored = match receipt.flatten() {
+            Some(commit) => Ok(Some(commit)),
+            None => self.store(&Publish { topic, ..*message }, len).map(|commit| commit.map(Some)),
+        };
+        match stored {
+            Ok(Some(commit)) => answer.after = commit,
+            Ok(None) => {
+                let (broker, name) = (server.broker().clone(), server.config.routes.topic_of(topic).clone());
+                return Ok(Flow::Wait(Box::pin(async move { drop(broker.get_or_create(&name).await) })));
+            }
+            Err((reason, why)) if self.version == Version::V5 && message.qos != QoS::AtMostOnce => {
+                server.broker().notices().failed("publishing an MQTT message", &why);
+                answer.reason = reason;
+            }
+            // The protocol has no other way to tell the client.
+            Err((reason, why)) => return Err(Ending::Refused(reason, why.into())),
+        }
+        if message.qos != QoS::AtMostOnce {
+            self.answers.push_back(answer);
+        }
+        Ok(Flow::Done)
+    }
+
+    /// Handles PUBREL.
+    pub(super) fn release(&mut self, id: u16, output: &mut Output) {
+        let hub = &mut *self.server.hub.borrow_mut();
+        let session = &mut hub.sessions[self.session];
+        let reason =
+            if session.receipts.release(id) { Reason::SUCCESS } else { Reason::PACKET_IDENTIFIER_NOT_FOUND };
+        session.recount();
+        // After PUBCOMP, the client uses the id again. A crash must not bring back its receipt.
+        encode::ack(
+            output.after(hub.save_if_persistent(self.session)),
+            self.version,
+            Ack::PubComp,
+            id,
+            reason,
+        );
+    }
+
+    /// Queues the answers whose records are durable. If one has failed, the connection ends, and the client sends it again.
+    pub(super) fn poll_answers(
+        &mut self,
+        context: &Context<'_>,
+        output: &mut Output,
+    ) -> Poll<Result<(), Ending>> {
+        while let Some(Answer { after, kind, id, reason }) = self.answers.front() {
+            if let Some(commit) = after
+                && !std::task::ready!(commit.poll(context))
+            {
+                self.answers.clear();
+                return Poll::Ready(Err(Ending::Refused(
+                    Reason::SERVER_BUSY,
+                    "a message cannot be stored".into(),
+                )));
+            }
+            encode::ack(output.after(None), self.version, *kind, *id, *reason);
+            self.answers.pop_front();
+        }
+        self.answers.shrink_to(4);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Puts a message into the outbox. `None` if its Kafka topic must be created first.
+    fn store(&self, message: &Publish<'_>, len: usize) -> Result<Option<Commit>, Refusal> {
+        let (server, hub) = (&self.server, &mut *self.server.hub.borrow_mut());
+        server.check_publish(&self.identity, message.topic)?;
+        let no_room = |what| {
+            Err((Reason::QUOTA_EXCEEDED, format!("there is no memory for {what}; raise memory.budget")))
+        };
+        let body_len =
+            if self.version == Version::V5 { len.saturating_sub(message.topic.len() + 7) } else { 0 };
+        let body_len = body_len.max(message.payload.len());
+        if message.retain && !message.payload.is_empty() && !hub.has_room_to_retain(message.topic, body_len) {
+            return no_room("another retained message");
+        }
+        let (session, has_receipt) = (&mut hub.sessions[self.session], message.qos == QoS::ExactlyOnce);
+        if has_receipt
+            && session.receipts.open.len() >= ANSWERS_MAX
+            && !server.memory.has_room(Use::Clients, 0)
+        {
+            return no_room("more unreleased messages");
+        }
+        let (name, key) = server.config.routes.place(message.topic);
+        let topics = server.broker().topics();
+        let Some(topic) = topics.named(name) else {
+            let why = format!("the topic {name} was deleted, and cannot be created again");
+            return if self.has_paused { Err((Reason::QUOTA_EXCEEDED, why)) } else { Ok(None) };
+        };
+        let packet = (has_receipt && session.is_persistent()).then_some((session.receipts.next, message.id));
+        let origin =
+            Origin { session: (packet.is_some() || self.has_no_local).then_some(session.token), packet };
+        let commit = server.outbox.publish(topic, &key, message, origin).map_err(|_| {
+            (
+                Reason::QUOTA_EXCEEDED,
+                format!("a message is larger than the max.message.bytes of the topic {name}"),
+            )
+        })?;
+        if has_receipt {
+            session.receipts.add(message.id, commit.clone());
+            session.recount();
+            hub.mark_dirty(self.session);
+        }
+        server.broker().metrics().mqtt.received.add(1);
+        Ok(Some(commit))
+    }
+
+    /// Notes the alias of a message. Returns its index if it stands for the topic.
+    fn follow_alias(&mut self, message: &Publish<'_>) -> Result<Option<usize>, Ending> {
+        let Some(alias) = message.properties.topic_alias else { return Ok(None) };
+        if !(1..=ALIASES_MAX).contains(&alias) {
+            let why = format!("a topic alias must be from 1 to {ALIASES_MAX}");
+            return Err(Ending::Refused(Reason::TOPIC_ALIAS_INVALID, why.into()));
+        }
+        let at = usize::from(alias - 1);
+        let known = self.aliases.get(at).map_or("", |topic| topic);
+        if message.topic.is_empty() {
+            let unknown = Ending::Refused(Reason::PROTOCOL_ERROR, "the topic alias is unknown".into());
+            return if known.is_empty() { Err(unknown) } else { Ok(Some(at)) };
+        }
+        if message.topic != known {
+            check_name(message.topic)?;
+            if message.topic.len() > known.len()
+                && !self.server.memory.has_room(Use::Clients, message.topic.len())
+            {
+                let why = "there is no memory for another topic alias; raise memory.budget";
+                return Err(Ending::Refused(Reason::QUOTA_EXCEEDED, why.into()));
+            }
+            self.aliases.resize(self.aliases.len().max(at + 1), Box::default());
+            self.aliases[at] = message.topic.into();
+            self.recount();
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,179 @@
+//! Sessions, subscriptions, queues and retained messages. The hub does no I/O: other tasks call it, and it wakes them.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `session` | a session, and the link to its connection |
+//! | `lifetime` | how sessions begin, change their connection and end; wills |
+//! | `subscriptions` | subscribing, and giving a new message to the subscribers |
+//! | `queue` | the messages that a session has not acknowledged yet |
+//! | `delivery` | sending those, and their acknowledgements |
+//! | `refills` | sessions that need old records |
+//! | `shared` | shared subscriptions |
+//! | `receipts` | the packet ids of the QoS 2 messages that a client has published |
+//! | `retained` | the retained messages |
+//! | `changes` | what the journal must save |
+
+mod changes;
+mod delivery;
+mod lifetime;
+mod queue;
+mod receipts;
+mod refills;
+mod retained;
+mod session;
+mod shared;
+mod subscriptions;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    ops::{Index, IndexMut},
+    sync::Arc,
+};
+
+use ottla_engine::metrics::MqttMetrics;
+use ottla_mqtt_protocol::{FilterTree, Options};
+use ottla_records::{LogId, Offset, TimestampMs};
+use ottla_storage::Clock;
+
+pub(crate) use self::{
+    changes::Changes,
+    lifetime::Arrival,
+    queue::{Entry, Queue, Stage},
+    receipts::{Proof, Receipt, Receipts},
+    refills::Refill,
+    retained::RetainedScan,
+    session::{Ending, Link, Session, SessionId, Subscription, Will},
+    subscriptions::Turn,
+};
+use self::{refills::Refills, retained::Retained};
+use crate::{memory::Memory, record::Place};
+
+/// The state of the MQTT server.
+pub(crate) struct Hub {
+    pub(crate) sessions: Sessions,
+    tree: FilterTree<SessionId, Options>,
+    /// Reused for the subscribers of each message.
+    matches: Vec<(SessionId, Options)>,
+    subscriptions: usize,
+    pub(crate) retained: Retained,
+    /// How far the follower has read each routed log.
+    pub(crate) positions: BTreeMap<LogId, Position>,
+    /// During the replay at a start: how far the follower was when each session was saved.
+    pub(crate) saved_at: HashMap<SessionId, Vec<Place>>,
+    /// When absent sessions end, or their wills are due.
+    deadlines: BTreeSet<(TimestampMs, SessionId)>,
+    /// The wills that must be published now.
+    pub(crate) due_wills: Vec<Will>,
+    pub(crate) changes: Changes,
+    pub(crate) refills: Refills,
+    /// When waiting messages were last dropped from memory.
+    shed_at: TimestampMs,
+    pub(crate) memory: Memory,
+    pub(crate) clock: Arc<dyn Clock>,
+    metrics: Arc<MqttMetrics>,
+}
+
+/// The follower's position in a log.
+#[derive(Debug)]
+pub(crate) struct Position {
+    pub(crate) topic: Arc<str>,
+    pub(crate) next: Offset,
+    /// The position of the last durable checkpoint.
+    pub(crate) saved: Option<Offset>,
+}
+
+impl Hub {
+    pub(crate) fn new(memory: Memory, clock: Arc<dyn Clock>, metrics: Arc<MqttMetrics>) -> Self {
+        Self {
+            sessions: Sessions::default(),
+            tree: FilterTree::default(),
+            matches: Vec::new(),
+            subscriptions: 0,
+            retained: Retained::default(),
+            positions: BTreeMap::new(),
+            saved_at: HashMap::new(),
+            deadlines: BTreeSet::new(),
+            due_wills: Vec::new(),
+            changes: Changes::default(),
+            refills: Refills::default(),
+            shed_at: TimestampMs(0),
+            memory,
+            clock,
+            metrics,
+        }
+    }
+
+    /// The time since an arbitrary start. Sessions must not end because somebody sets the clock.
+    pub(crate) fn now(&self) -> TimestampMs {
+        TimestampMs(i64::try_from(self.clock.monotonic().as_millis()).unwrap_or(i64::MAX))
+    }
+
+    /// Does the work that depends on time. Call it a few times a second.
+    pub(crate) fn tick(&mut self) {
+        self.meet_deadlines();
+        self.expire_retained();
+        self.retry_refills();
+        self.metrics.sessions.set(self.sessions.by_key.len());
+        self.metrics.subscriptions.set(self.subscriptions);
+        self.metrics.retained.set(self.retained.len());
+        self.metrics.memory_bytes.set(self.memory.used());
+    }
+}
+
+/// All sessions, with those of shared subscriptions. An id is used again after its session has ended.
+#[derive(Default)]
+pub(crate) struct Sessions {
+    slots: Vec<Option<Box<Session>>>,
+    free: Vec<SessionId>,
+    by_key: BTreeMap<Arc<str>, SessionId>,
+}
+
+impl Sessions {
+    pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
+        self.slots.get(id.0 as usize)?.as_deref()
+    }
+
+    pub(crate) fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
+        self.slots.get_mut(id.0 as usize)?.as_deref_mut()
+    }
+
+    pub(crate) fn find(&self, key: &str) -> Option<SessionId> {
+        self.by_key.get(key).copied()
+    }
+
+    pub(crate) fn ids(&self) -> Vec<SessionId> {
+        self.by_key.values().copied().collect()
+    }
+
+    pub(crate) fn insert(&mut self, mut session: Session) -> SessionId {
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            SessionId(self.slots.len() as u32 - 1)
+        });
+        session.recount();
+        self.by_key.insert(session.key.clone(), id);
+        self.slots[id.0 as usize] = Some(Box::new(session));
+        id
+    }
+
+    fn remove(&mut self, id: SessionId) -> Option<Box<Session>> {
+        let session = self.slots.get_mut(id.0 as usize)?.take()?;
+        self.by_key.remove(&session.key);
+        self.free.push(id);
+        Some(session)
+    }
+}
+
+impl Index<SessionId> for Sessions {
+    type Output = Session;
+
+    fn index(&self, id: SessionId) -> &Session {
+        self.get(id).expect("the hub forgets an id when its session ends")
+    }
+}
+
+impl IndexMut<SessionId> for Sessions {
+    fn index_mut(&mut self, id: SessionId) -> &mut Session {
+        self.get_mut(id).expect("the hub forgets an id when its session ends")
+    }
+}

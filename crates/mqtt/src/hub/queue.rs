@@ -1,0 +1,159 @@
+//! The messages that a session has not acknowledged yet.
+//!
+//! A queue holds the places of records, and their messages only while that saves a read. If it is full, it notes where the
+//! rest begins in each log, and the session is behind there.
+
+use std::collections::VecDeque;
+
+use ottla_mqtt_protocol::QoS;
+use ottla_records::LogId;
+
+use super::SessionId;
+use crate::{
+    memory::{Charge, Memory, Use},
+    record::{Place, SharedMessage},
+};
+
+/// The most entries that wait to be sent.
+pub(super) const WAITING_MAX: usize = 1000;
+/// A connected client always has room for this many, so that others cannot take all memory from it.
+pub(super) const WAITING_MIN: usize = 16;
+
+/// The entries of a session, in the order of sending.
+#[derive(Debug)]
+pub(crate) struct Queue {
+    pub(crate) entries: VecDeque<Entry>,
+    /// How many entries were sent on the current connection.
+    pub(super) sent: usize,
+    /// The first records of QoS 1 or 2 that had no room.
+    pub(crate) behind: Vec<Place>,
+    /// The packet id that was assigned last.
+    pub(crate) last_id: u16,
+    charge: Charge,
+}
+
+/// A message for one session.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) place: Place,
+    pub(crate) message: Option<SharedMessage>,
+    /// The shared subscription from which it is borrowed. That one saves it, and gets it back if the client leaves.
+    pub(crate) group: Option<SessionId>,
+    /// The packet id; 0 until it is sent.
+    pub(crate) id: u16,
+    pub(crate) qos: QoS,
+    pub(crate) retain: bool,
+    pub(crate) stage: Stage,
+}
+
+/// What the client needs next.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Stage {
+    /// A PUBLISH of a record.
+    Publish,
+    /// A PUBLISH of a retained message. Its record may be gone, so the entry keeps the message.
+    PublishRetained,
+    /// A PUBREL.
+    Release,
+}
+
+impl Entry {
+    pub(crate) fn new(place: Place, message: Option<SharedMessage>, qos: QoS, retain: bool) -> Self {
+        Self { place, message, group: None, id: 0, qos, retain, stage: Stage::Publish }
+    }
+
+    pub(super) fn needs_message(&self) -> bool {
+        self.message.is_none() && self.stage != Stage::Release
+    }
+
+    /// Drops the message, if it can be read again.
+    pub(super) fn unload(&mut self) {
+        self.message.take_if(|_| self.stage != Stage::PublishRetained);
+    }
+}
+
+impl Queue {
+    pub(crate) fn new(memory: &Memory) -> Self {
+        let charge = memory.charge(Use::Queues, 0);
+        Self { entries: VecDeque::new(), sent: 0, behind: Vec::new(), last_id: 0, charge }
+    }
+
+    /// How many entries wait to be sent.
+    pub(super) fn waiting(&self) -> usize {
+        self.entries.len() - self.sent
+    }
+
+    pub(super) fn has_room(&self, memory: &Memory, is_attended: bool) -> bool {
+        let (len, capacity) = (self.entries.len(), self.entries.capacity());
+        (is_attended && self.waiting() < WAITING_MIN)
+            || (self.waiting() < WAITING_MAX
+                && (len < capacity || memory.has_room(Use::Queues, len * size_of::<Entry>())))
+    }
+
+    pub(super) fn is_behind(&self, log: LogId) -> bool {
+        self.behind.iter().any(|place| place.log == log)
+    }
+
+    pub(crate) fn push(&mut self, entry: Entry) {
+        let capacity = self.entries.capacity();
+        self.entries.push_back(entry);
+        if self.entries.capacity() != capacity {
+            self.recount();
+        }
+    }
+
+    pub(super) fn remove(&mut self, at: usize) -> Option<Entry> {
+        let entry = self.entries.remove(at)?;
+        self.sent -= usize::from(at < self.sent);
+        Some(entry)
+    }
+
+    /// Removes the entries for which `keep` returns `false`. It also learns whether an entry was sent.
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&mut Entry, bool) -> bool) {
+        let (mut at, sent) = (0, self.sent);
+        self.entries.retain_mut(|entry| {
+            at += 1;
+            let is_kept = keep(entry, at <= sent);
+            self.sent -= usize::from(!is_kept && at <= sent);
+            is_kept
+        });
+    }
+
+    /// Prepares for the time without a connection. The next one sends everything again.
+    pub(super) fn pause(&mut self) {
+        self.sent = 0;
+        self.entries.retain(|entry| entry.qos != QoS::AtMostOnce);
+        self.entries.iter_mut().for_each(Entry::unload);
+        self.entries.shrink_to_fit();
+        self.recount();
+    }
+
+    /// Frees the memory of an empty queue.
+    pub(super) fn trim(&mut self) {
+        if self.entries.is_empty() && self.entries.capacity() > 4 {
+            self.entries = VecDeque::new();
+            self.recount();
+        }
+    }
+
+    /// Counts its memory after a change.
+    pub(crate) fn recount(&mut self) {
+        self.charge
+            .set(self.entries.capacity() * size_of::<Entry>() + self.behind.capacity() * size_of::<Place>());
+    }
+
+    /// A packet id that no entry has. Entries that have one come first, so all of them must have been sent.
+    pub(super) fn new_id(&mut self) -> u16 {
+        loop {
+            self.last_id = self.last_id.checked_add(1).unwrap_or(1);
+            if !self.entries.range(..self.sent).any(|entry| entry.id == self.last_id) {
+                return self.last_id;
+            }
+        }
+    }
+
+    /// The index of the entry with this packet id.
+    pub(super) fn find(&self, id: u16) -> Option<usize> {
+        self.entries.iter().take_while(|entry| entry.id != 0).position(|entry| entry.id == id)
+    }
+}

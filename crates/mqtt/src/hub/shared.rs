@@ -1,0 +1,156 @@
+//! Shared subscriptions. Each is a session without a connection, and its members borrow from its queue in turn.
+//!
+//! A borrowed entry is saved with the group until it is acknowledged. So it survives the member, and a crash. An entry of
+//! QoS 2 becomes the member's own when it is sent.
+
+use ottla_mqtt_protocol::{Options, QoS, RetainHandling};
+
+use super::{Entry, Hub, Session, SessionId, Subscription};
+
+/// The options of a group. Those of each member apply when it borrows.
+const GROUP_OPTIONS: Options = Options {
+    qos: QoS::ExactlyOnce,
+    no_local: false,
+    retain_as_published: true,
+    retain_handling: RetainHandling::DoNotSend,
+};
+
+impl Hub {
+    /// Adds a member to the group with this text, and returns the group.
+    pub(super) fn join(&mut self, text: &str, filter: &str, member: SessionId) -> SessionId {
+        let token = self.changes.new_token();
+        let group = self.sessions.find(text);
+        let group =
+            group.unwrap_or_else(|| self.sessions.insert(Session::new(text.into(), token, &self.memory)));
+        if self.sessions[group].subscriptions.is_empty() {
+            let subscription = Subscription {
+                text: filter.into(),
+                options: GROUP_OPTIONS,
+                identifier: None,
+                since: Box::new([]),
+                group: None,
+            };
+            self.install(group, subscription);
+        }
+        self.sessions[group].members.push_back(member);
+        if self.sessions[member].is_persistent() && !self.sessions[group].is_persistent() {
+            self.sessions[group].expiry = u32::MAX;
+            self.save_soon(group);
+        }
+        group
+    }
+
+    /// Removes a member. The group ends with its last one.
+    pub(super) fn leave(&mut self, group: SessionId, member: SessionId) {
+        self.sessions[group].members.retain(|other| *other != member);
+        self.return_borrowed(member, |entry| entry.group == Some(group) && entry.id == 0);
+        // The client has the others already, and may still acknowledge them.
+        self.sessions[member]
+            .queue
+            .entries
+            .iter_mut()
+            .for_each(|entry| _ = entry.group.take_if(|it| *it == group));
+        let members = &self.sessions[group].members;
+        if members.is_empty() {
+            return self.end_session(group);
+        }
+        if !members.iter().any(|other| self.sessions[*other].is_persistent()) {
+            self.sessions[group].expiry = 0;
+        }
+        self.save_soon(group);
+    }
+
+    /// Ends the groups that have no members. A crash cannot leave one, but a repair of the journal can.
+    pub(crate) fn end_empty_groups(&mut self) {
+        for id in self.sessions.ids() {
+            if self.sessions.get(id).is_some_and(|session| session.is_group() && session.members.is_empty()) {
+                self.end_session(id);
+            }
+        }
+    }
+
+    /// Whether a session is connected, or has a member that is.
+    pub(super) fn is_attended(&self, id: SessionId) -> bool {
+        let session = &self.sessions[id];
+        session.link.is_some() || session.members.iter().any(|member| self.sessions[*member].link.is_some())
+    }
+
+    /// Makes the receivers of a session look at its queue. The members of a group get its entries in turn.
+    pub(super) fn announce(&mut self, id: SessionId) {
+        self.sessions[id].wake();
+        let mut refusals = 0;
+        while refusals < self.sessions[id].members.len() && self.sessions[id].queue.waiting() > 0 {
+            let members = &mut self.sessions[id].members;
+            let member = members[0];
+            members.rotate_left(1);
+            refusals = if self.lend(id, member) { 0 } else { refusals + 1 };
+            self.sessions[member].wake();
+        }
+        if self.needs_refill(id) {
+            self.want_refill(id);
+        }
+    }
+
+    /// Fills the window of a member from its groups, in turn.
+    pub(super) fn borrow_from_groups(&mut self, member: SessionId) {
+        let session = &self.sessions[member];
+        let mut groups =
+            Vec::from_iter(session.subscriptions[session.shared()].iter().filter_map(|it| it.group));
+        // The first group must not take every free place.
+        let first = usize::from(session.queue.last_id) % groups.len().max(1);
+        groups.rotate_left(first);
+        while !groups.is_empty() {
+            groups.retain(|group| {
+                if self.needs_refill(*group) {
+                    self.want_refill(*group);
+                }
+                self.lend(*group, member)
+            });
+        }
+    }
+
+    /// Gives some borrowed entries back to their groups.
+    pub(super) fn return_borrowed(&mut self, member: SessionId, is_returned: impl Fn(&Entry) -> bool) {
+        let mut returned = Vec::new();
+        self.sessions[member].queue.retain(|entry, _| {
+            let group = entry.group.filter(|_| is_returned(entry));
+            returned.extend(group.map(|group| (group, Entry { group: None, id: 0, ..entry.clone() })));
+            group.is_none()
+        });
+        let mut groups = Vec::from_iter(returned.iter().map(|(group, _)| *group));
+        for (group, entry) in returned.into_iter().rev() {
+            self.sessions[group].queue.entries.push_front(entry);
+            self.sessions[group].queue.recount();
+        }
+        groups.dedup();
+        groups.into_iter().for_each(|group| self.announce(group));
+    }
+
+    /// The entries that the members of a group have borrowed, in the order of the logs.
+    pub(crate) fn lent(&self, group: SessionId) -> Vec<&Entry> {
+        let entries =
+            self.sessions[group].members.iter().flat_map(|member| &self.sessions[*member].queue.entries);
+        let mut lent = Vec::from_iter(entries.filter(|entry| entry.group == Some(group)));
+        lent.sort_by_key(|entry| entry.place);
+        lent
+    }
+
+    /// Moves the next entry of a group to a member, if that has room.
+    fn lend(&mut self, group: SessionId, member: SessionId) -> bool {
+        let session = &self.sessions[member];
+        let has_room = session.link.as_ref().is_some_and(|link| session.queue.entries.len() < link.window);
+        let Some(at) = has_room.then(|| session.find(&self.sessions[group].key).ok()).flatten() else {
+            return false;
+        };
+        let options = session.subscriptions[at].options;
+        let queue = &mut self.sessions[group].queue;
+        let Some(entry) = queue.remove(0) else { return false };
+        queue.trim();
+        if entry.qos != QoS::AtMostOnce {
+            self.mark_dirty(group);
+        }
+        let (qos, retain) = (entry.qos.min(options.qos), entry.retain && options.retain_as_published);
+        self.sessions[member].queue.push(Entry { group: Some(group), qos, retain, ..entry });
+        true
+    }
+}

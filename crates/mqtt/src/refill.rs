@@ -1,0 +1,45 @@
+//! Reads old records for one session at a time: the messages that its queue has only the places of, and the records that
+//! its queue had no room for. Sessions take turns, one page each.
+
+use std::time::Duration;
+
+use ottla_storage::{ReadError, Storage};
+use tokio::{task::yield_now, time::sleep};
+
+use crate::{hub::Refill, memory::Use, page::Page, server::Server};
+
+/// How often a refill looks whether memory has become free.
+const MEMORY_PAUSE: Duration = Duration::from_millis(10);
+
+impl<S: Storage> Server<S> {
+    /// Serves the sessions that need records, for ever.
+    pub(crate) async fn refill(&self) {
+        let wanted = self.hub.borrow().refills.wanted.clone();
+        loop {
+            while !self.memory.has_room(Use::Messages, 0) {
+                self.hub.borrow_mut().shed_messages();
+                sleep(MEMORY_PAUSE).await;
+            }
+            let Some(refill) = self.hub.borrow_mut().next_refill() else {
+                wanted.notified().await;
+                continue;
+            };
+            let Refill { from, end, .. } = refill;
+            let nothing = Page { items: Vec::new(), next: end, skipped: 0, deleted: 0 };
+            let page = if from.offset < end {
+                self.read(from.log, from.offset..end, true).await
+            } else {
+                Err(ReadError::Deleted)
+            };
+            match page {
+                Ok(page) => self.hub.borrow_mut().refill(&refill, page),
+                Err(ReadError::Deleted) => self.hub.borrow_mut().refill(&refill, nothing),
+                Err(error) => {
+                    self.broker().notices().failed("reading records for an MQTT session", &error);
+                    self.hub.borrow_mut().postpone_refill(&refill);
+                }
+            }
+            yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Routes decide the Kafka topic and the key for each MQTT topic.
+
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+
+use ottla_mqtt_protocol::names;
+use thiserror::Error;
+
+/// Sends the messages that match a filter to a Kafka topic.
+#[derive(Clone, Debug)]
+pub struct Route {
+    filter: String,
+    topic: Arc<str>,
+    /// `None` means the whole MQTT topic.
+    key: Option<Vec<KeyPart>>,
+}
+
+#[derive(Clone, Debug)]
+enum KeyPart {
+    Text(String),
+    Level(usize),
+}
+
+/// The reasons why a route is invalid.
+#[derive(Debug, Eq, Error, PartialEq)]
+pub enum RouteError {
+    /// The filter is invalid.
+    #[error("invalid filter: +, # and {{NAME}} must each be a whole level, and # must be the last one")]
+    Filter,
+    /// Two levels have the same name.
+    #[error("the filter has {{{0}}} twice")]
+    Twice(String),
+    /// The key names a level that the filter does not have.
+    #[error("the key has {{{0}}}, but the filter does not")]
+    UnknownLevel(String),
+    /// The key has an unmatched brace.
+    #[error("the key has a brace without its partner")]
+    Brace,
+    /// The Kafka topic is invalid.
+    #[error("invalid Kafka topic: {0}")]
+    Topic(String),
+}
+
+impl Route {
+    /// A route. A level of the filter may be `{NAME}`. That matches like `+`, and the key can use it.
+    ///
+    /// # Errors
+    /// See [`RouteError`].
+    pub fn new(filter: &str, topic: &str, key: Option<&str>) -> Result<Self, RouteError> {
+        let levels = Vec::from_iter(filter.split('/'));
+        let names = Vec::from_iter(levels.iter().map(|level| level.strip_prefix('{')?.strip_suffix('}')));
+        let filter =
+            Vec::from_iter(levels.iter().zip(&names).map(|(level, name)| name.map_or(*level, |_| "+")))
+                .join("/");
+        if !names::is_text(&filter) || !names::is_filter(&filter) || filter.contains(['{', '}']) {
+            return Err(RouteError::Filter);
+        }
+        let mut seen = BTreeSet::new();
+        if let Some(twice) = names.iter().flatten().find(|name| !seen.insert(**name)) {
+            return Err(RouteError::Twice(String::from(*twice)));
+        }
+        Ok(Self {
+            filter,
+            topic: kafka_topic(topic)?,
+            key: key.map(|key| key_parts(key, &names)).transpose()?,
+        })
+    }
+
+    fn key<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        let Some(parts) = &self.key else { return name.into() };
+        let mut key = String::new();
+        for part in parts {
+            key += match part {
+                KeyPart::Text(text) => text,
+                KeyPart::Level(index) => name.split('/').nth(*index).unwrap_or_default(),
+            };
+        }
+        key.into()
+    }
+}
+
+/// All routes. The first one that matches counts.
+#[derive(Clone, Debug)]
+pub struct Routes {
+    routes: Vec<Route>,
+    default_topic: Arc<str>,
+}
+
+impl Routes {
+    /// Routes, and the Kafka topic for the messages that match none.
+    ///
+    /// # Errors
+    /// If that topic is invalid.
+    pub fn new(routes: Vec<Route>, default_topic: &str) -> Result<Self, RouteError> {
+        Ok(Self { routes, default_topic: kafka_topic(default_topic)? })
+    }
+
+    /// The Kafka topics.
+    pub fn topics(&self) -> BTreeSet<&Arc<str>> {
+        self.routes.iter().map(|route| &route.topic).chain([&self.default_topic]).collect()
+    }
+
+    /// The Kafka topic for an MQTT topic.
+    pub(crate) fn topic_of(&self, name: &str) -> &Arc<str> {
+        self.find(name).map_or(&self.default_topic, |route| &route.topic)
+    }
+
+    /// The Kafka topic and the key for an MQTT topic.
+    pub(crate) fn place<'a>(&self, name: &'a str) -> (&Arc<str>, Cow<'a, str>) {
+        self.find(name).map_or((&self.default_topic, name.into()), |route| (&route.topic, route.key(name)))
+    }
+
+    /// The Kafka topics that can have messages for a filter.
+    pub(crate) fn topics_for(&self, filter: &str) -> Vec<&str> {
+        let mut topics = Vec::new();
+        for route in self.routes.iter().filter(|route| names::overlap(&route.filter, filter)) {
+            topics.push(&*route.topic);
+            if names::covers(&route.filter, filter) {
+                return topics;
+            }
+        }
+        topics.push(&self.default_topic);
+        topics
+    }
+
+    fn find(&self, name: &str) -> Option<&Route> {
+        self.routes.iter().find(|route| names::matches(&route.filter, name))
+    }
+}
+
+fn kafka_topic(name: &str) -> Result<Arc<str>, RouteError> {
+    ottla_engine::validate(name).map_err(|error| RouteError::Topic(error.to_string()))?;
+    match ottla_engine::is_internal(name) {
+        true => Err(RouteError::Topic(format!("{name} is internal"))),
+        false => Ok(name.into()),
+    }
+}
+
+/// `names` has the name of each level of the filter.
+fn key_parts(mut key: &str, names: &[Option<&str>]) -> Result<Vec<KeyPart>, RouteError> {
+    let mut parts = Vec::new();
+    loop {
+        let text = key.split('{').next().filter(|text| !text.contains('}')).ok_or(RouteError::Brace)?;
+        parts.push(KeyPart::Text(text.into()));
+        let Some(rest) = key.get(text.len() + 1..) else { return Ok(parts) };
+        let (name, rest) = rest.split_once('}').ok_or(RouteError::Brace)?;
+        let index = names.iter().position(|it| *it == Some(name));
+        parts.push(KeyPart::Level(index.ok_or_else(|| RouteError::UnknownLevel(name.into()))?));
+        key = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn routes() -> Routes {
+        let machines = Route::new("plants/{plant}/machines/{id}/#", "machines", Some("{id} in {plant}!"));
+        Routes::new(vec![machines.unwrap(), Route::new("plants/#", "plants", None).unwrap()], "mqtt").unwrap()
+    }
+
+    #[test]
+    fn the_first_match_decides_topic_and_key() {
+        for (name, topic, key) in [
+            ("plants/ulm/machines/7/heat", "machines", "7 in ulm!"),
+            ("plants/ulm/gate", "plants", "plants/ulm/gate"),
+            ("lamps/7", "mqtt", "lamps/7"),
+        ] {
+            assert_eq!(routes().place(name), (&topic.into(), key.into()));
+        }
+    }
+
+    #[test]
+    fn a_filter_touches_only_the_topics_that_can_have_its_messages() {
+        for (filter, topics) in [
+            ("plants/+/machines/7", &["machines"][..]),
+            ("plants/ulm/#", &["machines", "plants"]),
+            ("+/gate", &["plants", "mqtt"]),
+            ("lamps/#", &["mqtt"]),
+        ] {
+            assert_eq!(routes().topics_for(filter), topics);
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (filter, topic, key, error) in [
+            ("a/#/b", "t", None, RouteError::Filter),
+            ("a/x{b}", "t", None, RouteError::Filter),
+            ("{a}/{a}", "t", None, RouteError::Twice("a".into())),
+            ("{a}", "t", Some("{b}"), RouteError::UnknownLevel("b".into())),
+            ("{a}", "t", Some("{a"), RouteError::Brace),
+            ("{a}", "t", Some("a}"), RouteError::Brace),
+            ("a", "__mqtt_state", None, RouteError::Topic("__mqtt_state is internal".into())),
+        ] {
+            assert_eq!(Route::new(filter, topic, key).unwrap_err(), error);
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! The start of the MQTT server, and what its tasks share.
+
+use std::{cell::RefCell, collections::BTreeMap, fmt, io, rc::Rc, sync::Arc, time::Duration};
+
+use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic};
+use ottla_mqtt_protocol::Reason;
+use ottla_network::{Incoming, Network, NetworkThread, Threads};
+use ottla_records::LogId;
+use ottla_storage::{ReadError, Storage};
+use thiserror::Error;
+use tokio::{
+    sync::{Notify, mpsc, oneshot},
+    task::spawn_local,
+    time::sleep,
+};
+
+use crate::{
+    access::KnownPasswords, connection, hub::Hub, journal::Stored, memory::Memory, outbox::Outbox,
+    record::Origin, routes::Routes,
+};
+
+/// How often the hub looks at the time.
+const TICK: Duration = Duration::from_millis(250);
+/// The settings of the journal. Small segments are compacted soon, so that a start reads little.
+const JOURNAL_SETTINGS: [(&str, &str); 6] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "16777216"),
+    ("min.cleanable.dirty.ratio", "0.5"),
+    ("min.compaction.lag.ms", "0"),
+    ("delete.retention.ms", "60000"),
+    ("compression.type", "producer"),
+];
+
+/// A bound socket for MQTT clients.
+pub type Listener = ottla_network::Listener<ListenerSecurity>;
+
+/// How the clients of a listener authenticate.
+#[derive(Clone, Debug, Default)]
+pub struct ListenerSecurity {
+    /// The name of the listener.
+    pub name: String,
+    /// Whether each client must give the name and password of a user.
+    pub requires_password: bool,
+    /// How long a wrong password is answered late.
+    pub failure_delay: Duration,
+}
+
+/// The configuration of the MQTT server.
+#[derive(Clone, Debug)]
+pub struct MqttConfig {
+    /// Where messages go.
+    pub routes: Arc<Routes>,
+    /// The time between two checkpoints. After a crash, subscribers can get the QoS 1 messages of this time again.
+    pub checkpoint_interval: Duration,
+}
+
+impl MqttConfig {
+    /// The defaults with these routes.
+    pub fn new(routes: Routes) -> Self {
+        Self { routes: Arc::new(routes), checkpoint_interval: Duration::from_secs(10) }
+    }
+}
+
+/// The reasons why the MQTT server cannot start.
+#[derive(Debug, Error)]
+pub enum StartError {
+    /// A routed topic cannot be created.
+    #[error("cannot create the topic {0} for MQTT: {1}")]
+    Topic(Arc<str>, CreateError),
+    /// The journal cannot be prepared.
+    #[error("cannot prepare the topic {MQTT_STATE_TOPIC}: {0}")]
+    Journal(#[from] OwnTopicError),
+    /// The journal cannot be read.
+    #[error("cannot read the topic {MQTT_STATE_TOPIC}: {0}; run `ottla storage check`")]
+    Read(#[from] ReadError),
+    /// The journal has an unknown record.
+    #[error(
+        "the topic {MQTT_STATE_TOPIC} has a record {0} that this version does not know. Use a newer version, or start \
+         without MQTT and delete the topic; that ends all sessions and retained messages"
+    )]
+    Unreadable(String),
+}
+
+/// The MQTT server before its start.
+pub struct Mqtt<S: Storage> {
+    config: MqttConfig,
+    journal: Arc<Topic<S>>,
+    stored: Stored,
+}
+
+impl<S: Storage> Mqtt<S> {
+    /// Creates the missing topics, and reads the stored sessions. The broker must not be part of a cluster.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn open(broker: &Arc<Broker<S>>, config: MqttConfig) -> Result<Self, StartError> {
+        for name in config.routes.topics().into_iter().filter(|name| broker.topics().named(name).is_none()) {
+            broker.get_or_create(name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
+        }
+        let journal = broker.own_topic(MQTT_STATE_TOPIC, &JOURNAL_SETTINGS).await?;
+        Ok(Self { stored: Stored::read(&journal.partitions[0]).await?, config, journal })
+    }
+
+    /// Serves these listeners, on one of the network's threads.
+    ///
+    /// # Errors
+    /// A listener cannot be used.
+    pub fn serve(self, network: &mut Network<S>, listeners: Vec<Listener>) -> io::Result<()> {
+        let (config, journal, stored) = (self.config, self.journal, Arc::new(self.stored));
+        network.add(listeners, Threads::One, move |network, incoming| {
+            Rc::new(Server::new(network, config, journal)).run(Arc::unwrap_or_clone(stored), incoming)
+        })
+    }
+}
+
+impl<S: Storage> fmt::Debug for Mqtt<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Mqtt").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+/// What the tasks of the server share.
+pub(crate) struct Server<S: Storage> {
+    pub(crate) network: NetworkThread<S>,
+    pub(crate) config: MqttConfig,
+    pub(crate) journal: Arc<Topic<S>>,
+    pub(crate) hub: RefCell<Hub>,
+    pub(crate) outbox: Outbox<S>,
+    /// The partitions of the routed topics.
+    pub(crate) logs: RefCell<BTreeMap<LogId, Arc<S::Log>>>,
+    /// Signals that the follower has moved.
+    pub(crate) progress: Notify,
+    pub(crate) passwords: KnownPasswords,
+    pub(crate) memory: Memory,
+    /// MQTT's share of the budget.
+    pub(crate) memory_bytes: usize,
+    /// The largest packet of a client.
+    pub(crate) packet_bytes_max: usize,
+    /// The longest life of a session without a connection, in seconds.
+    pub(crate) expiry_max: u32,
+}
+
+impl<S: Storage> Server<S> {
+    fn new(network: NetworkThread<S>, config: MqttConfig, journal: Arc<Topic<S>>) -> Self {
+        let (broker, settings) = (network.handle.broker(), network.handle.broker().settings());
+        let memory_bytes = settings.memory_shares().mqtt;
+        let memory = Memory::new(memory_bytes);
+        Self {
+            config,
+            journal,
+            hub: Hub::new(memory.clone(), broker.clock().clone(), broker.metrics().mqtt.clone()).into(),
+            outbox: Outbox::new(network.handle.clone()),
+            logs: RefCell::default(),
+            progress: Notify::new(),
+            passwords: KnownPasswords::default(),
+            memory,
+            memory_bytes,
+            packet_bytes_max: settings
+                .mqtt
+                .packet_bytes_max
+                .min(network.frames.frame_bytes_max())
+                .min(memory_bytes / 8),
+            expiry_max: u32::try_from(settings.mqtt.session_expiry_max.as_secs()).unwrap_or(u32::MAX),
+            network,
+        }
+    }
+
+    pub(crate) fn broker(&self) -> &Arc<Broker<S>> {
+        self.network.handle.broker()
+    }
+
+    async fn run(self: Rc<Self>, stored: Stored, mut incoming: Incoming<ListenerSecurity>) {
+        self.spawn(async |server| server.outbox.run().await);
+        self.restore(stored).await;
+        let (stop, stopped) = oneshot::channel::<()>();
+        let journal = self.spawn(async |server| server.keep_journal(async { drop(stopped.await) }).await);
+        self.spawn(async |server| server.follow().await);
+        self.spawn(async |server| server.refill().await);
+        self.spawn(async |server| {
+            loop {
+                server.hub.borrow_mut().tick();
+                server.publish_wills();
+                sleep(TICK).await;
+            }
+        });
+        // Each connection holds a sender: the channel closes when the last connection has ended.
+        let (alive, mut ended) = mpsc::channel::<()>(1);
+        while let Some(accepted) = incoming.next().await {
+            spawn_local(connection::serve(self.clone(), Box::new(accepted), alive.clone()));
+        }
+        self.hub.borrow().dismiss_all(Reason::SERVER_SHUTTING_DOWN, "the broker is stopping");
+        drop(alive);
+        ended.recv().await;
+        drop(stop);
+        let _ = journal.await;
+    }
+
+    fn spawn(self: &Rc<Self>, work: impl AsyncFnOnce(&Self) + 'static) -> tokio::task::JoinHandle<()> {
+        let server = self.clone();
+        spawn_local(async move { work(&server).await })
+    }
+
+    /// Publishes the wills that are due. Call it after each change that can end a connection or a session, so that a will
+    /// comes before the messages of the client's next connection.
+    pub(crate) fn publish_wills(&self) {
+        let hub = &mut *self.hub.borrow_mut();
+        for will in std::mem::take(&mut hub.due_wills) {
+            let (name, key) = self.config.routes.place(&will.topic);
+            let topic = self.broker().topics().named(name).cloned();
+            match topic.and_then(|it| self.outbox.publish(&it, &key, &will.message(), Origin::default()).ok())
+            {
+                Some(commit) => {
+                    hub.changes.after.push(commit);
+                    hub.changes.wanted.notify_one();
+                }
+                None => {
+                    let why = format!("the topic {name} is deleted, or its max.message.bytes is too small");
+                    self.broker().notices().failed("publishing a will", &why);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Accepts connections, and hands them to the network threads in turn.
+
+use std::{
+    io,
+    net::{self, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_engine::Broker;
+use ottla_storage::Storage;
+use rustix::net::sockopt;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::{mpsc, watch},
+    time::sleep,
+};
+
+use crate::{
+    connection_limits::{ConnectionLimits, OpenConnection},
+    tls::Tls,
+};
+
+/// After this much silence, the operating system checks whether the client is still there.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+
+/// A bound socket. `A` says how the clients of its protocol authenticate.
+#[derive(Debug)]
+pub struct Listener<A> {
+    /// The socket.
+    pub socket: net::TcpListener,
+    /// TLS, if it has any.
+    pub tls: Option<Arc<Tls>>,
+    /// How clients authenticate.
+    pub security: Arc<A>,
+}
+
+/// A new connection.
+#[derive(Debug)]
+pub struct Accepted<A> {
+    /// The socket.
+    pub socket: TcpStream,
+    /// The broker's address.
+    pub local: SocketAddr,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// The TLS of its listener.
+    pub tls: Option<Arc<Tls>>,
+    /// The authentication of its listener.
+    pub security: Arc<A>,
+    /// Counts it against the limits.
+    pub open: OpenConnection,
+}
+
+/// A connection between the thread that has accepted it and its own.
+#[derive(Debug)]
+pub(crate) struct Handed<A> {
+    socket: net::TcpStream,
+    tls: Option<Arc<Tls>>,
+    security: Arc<A>,
+    open: OpenConnection,
+}
+
+/// The new connections of one protocol on one thread.
+#[derive(Debug)]
+pub struct Incoming<A> {
+    pub(crate) handed: mpsc::UnboundedReceiver<Handed<A>>,
+    pub(crate) stopping: watch::Receiver<bool>,
+}
+
+impl<A> Incoming<A> {
+    /// The next connection. `None` when the server stops.
+    pub async fn next(&mut self) -> Option<Accepted<A>> {
+        loop {
+            let handed = tokio::select! {
+                Some(handed) = self.handed.recv() => handed,
+                _ = self.stopping.wait_for(|stop| *stop) => return None,
+            };
+            match handed.register() {
+                Ok(accepted) => return Some(accepted),
+                Err(error) => tracing::debug!("a new connection cannot be served: {error}"),
+            }
+        }
+    }
+}
+
+impl<A> Handed<A> {
+    fn register(self) -> io::Result<Accepted<A>> {
+        let Self { socket, tls, security, open } = self;
+        let socket = TcpStream::from_std(socket)?;
+        socket.set_nodelay(true)?;
+        // Keepalive detects clients that vanished without closing the connection, even while a response waits
+        // for them.
+        sockopt::set_socket_keepalive(&socket, true)?;
+        sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+        Ok(Accepted { local: socket.local_addr()?, peer: socket.peer_addr()?, socket, tls, security, open })
+    }
+}
+
+pub(crate) async fn accept<S: Storage, A>(
+    broker: Arc<Broker<S>>,
+    listener: Listener<A>,
+    threads: Vec<mpsc::UnboundedSender<Handed<A>>>,
+    limits: ConnectionLimits<S>,
+) {
+    let Listener { socket, tls, security } = listener;
+    let listener = match TcpListener::from_std(socket) {
+        Ok(listener) => listener,
+        Err(error) => {
+            tracing::error!("a listener cannot be used: {error}");
+            return;
+        }
+    };
+    let mut turn = 0;
+    loop {
+        match listener.accept().await.and_then(|(socket, peer)| Ok((socket.into_std()?, peer))) {
+            Ok((socket, peer)) => {
+                let Some((socket, open)) = limits.admit(socket, peer).await else { continue };
+                turn = (turn + 1) % threads.len();
+                let handed = Handed { socket, tls: tls.clone(), security: security.clone(), open };
+                if threads[turn].send(handed).is_err() {
+                    return;
+                }
+            }
+            Err(error) => {
+                // Most likely the process has no free file descriptors, so an immediate retry would fail too.
+                broker.notices().failed("accepting a connection", &error);
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}

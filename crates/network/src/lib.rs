@@ -1,0 +1,29 @@
+//! The network threads, and everything about connections that does not depend on their protocol.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `threads` | [`Network`]: starts the threads, and runs each protocol on them |
+//! | `accept`, `connection_limits` | accept connections, within the limits |
+//! | `stream`, `tls` | a connection's bytes, with or without TLS |
+//! | `frame_memory` | the memory for the bytes that arrive |
+//! | `probation`, `passwords` | limit what clients cost before they have authenticated |
+//!
+//! Architecture invariant: this crate knows no protocol.
+
+mod accept;
+mod connection_limits;
+mod frame_memory;
+mod passwords;
+mod probation;
+mod stream;
+mod threads;
+mod tls;
+
+pub use accept::{Accepted, Incoming, Listener};
+pub use connection_limits::OpenConnection;
+pub use frame_memory::{FrameMemory, Held, ReadSize};
+pub use passwords::Passwords;
+pub use probation::{Probation, Probations};
+pub use stream::{Reader, Stream, Writer};
+pub use threads::{Network, NetworkConfig, NetworkThread, Server, Threads};
+pub use tls::{HandshakeError, Tls};

@@ -1,0 +1,214 @@
+//! The two halves of a connection's stream, with or without TLS.
+
+use std::{
+    cell::RefCell,
+    future::{Future, poll_fn},
+    io::{self, IoSlice},
+    pin::{Pin, pin},
+    rc::Rc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::BytesMut;
+use ottla_storage::FileRange;
+use rustix::buffer::spare_capacity;
+use tokio::{
+    io::{AsyncBufRead, AsyncReadExt, AsyncWrite, Interest},
+    net::{
+        TcpStream,
+        tcp::{OwnedReadHalf, OwnedWriteHalf},
+    },
+};
+use tokio_rustls::server::TlsStream;
+
+use crate::tls::TlsSocket;
+
+/// How much is encrypted and sent at a time. With the overhead of TLS, it fills two of the largest TCP segments.
+const TLS_BYTES: usize = 126 << 10;
+
+/// The stream of a connection. Both halves belong to one task.
+#[derive(Debug)]
+pub struct Stream {
+    /// The half that reads.
+    pub reader: Reader,
+    /// The half that writes.
+    pub writer: Writer,
+}
+
+/// The half of a stream that reads.
+#[derive(Debug)]
+pub struct Reader(Half<OwnedReadHalf>);
+
+/// The half of a stream that writes.
+#[derive(Debug)]
+pub struct Writer(Half<OwnedWriteHalf>);
+
+#[derive(Debug)]
+enum Half<T> {
+    Plain(T),
+    Tls(Shared),
+}
+
+/// The halves never borrow the stream at the same time.
+type Shared = Rc<RefCell<Box<TlsStream<TlsSocket>>>>;
+
+impl Stream {
+    /// A stream without TLS.
+    pub fn plain(socket: TcpStream) -> Self {
+        let (reader, writer) = socket.into_split();
+        Self { reader: Reader(Half::Plain(reader)), writer: Writer(Half::Plain(writer)) }
+    }
+
+    pub(crate) fn tls(mut stream: Box<TlsStream<TlsSocket>>) -> Self {
+        stream.get_mut().1.set_buffer_limit(Some(TLS_BYTES));
+        let shared = Rc::new(RefCell::new(stream));
+        Self { reader: Reader(Half::Tls(shared.clone())), writer: Writer(Half::Tls(shared)) }
+    }
+}
+
+impl Reader {
+    /// Waits until there is something to read, or the end.
+    pub async fn readable(&mut self) -> io::Result<()> {
+        match &self.0 {
+            Half::Plain(reader) => reader.readable().await,
+            Half::Tls(_) => poll_fn(|context| self.poll_readable(context)).await,
+        }
+    }
+
+    /// Polls [`readable`](Self::readable).
+    pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &self.0 {
+            Half::Plain(reader) => reader.as_ref().poll_read_ready(context),
+            Half::Tls(stream) => poll_decrypted(stream, context, None).map_ok(|_| ()),
+        }
+    }
+
+    /// Whether the client has closed its side. There may still be something to read.
+    pub async fn has_closed(&self) -> bool {
+        poll_fn(|context| {
+            let polled = match &self.0 {
+                Half::Plain(reader) => pin!(reader.ready(Interest::READABLE)).poll(context),
+                Half::Tls(stream) => {
+                    pin!(stream.borrow().get_ref().0.stream.ready(Interest::READABLE)).poll(context)
+                }
+            };
+            Poll::Ready(match polled {
+                Poll::Pending => false,
+                Poll::Ready(ready) => ready.is_ok_and(|ready| ready.is_read_closed()),
+            })
+        })
+        .await
+    }
+
+    /// Reads into the free capacity of a buffer, without waiting. Returns 0 at the end, and `None` if nothing has arrived.
+    pub async fn read_now(&mut self, buffer: &mut BytesMut) -> io::Result<Option<usize>> {
+        match poll_fn(|context| Poll::Ready(self.poll_read(context, buffer))).await {
+            Poll::Ready(read) => read.map(Some),
+            Poll::Pending => Ok(None),
+        }
+    }
+
+    /// Reads into the free capacity of a buffer. Returns 0 at the end.
+    pub fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
+        match &mut self.0 {
+            Half::Plain(reader) => pin!(reader.read_buf(buffer)).poll(context),
+            Half::Tls(stream) => poll_decrypted(stream, context, Some(buffer)),
+        }
+    }
+}
+
+/// Waits for decrypted bytes, and moves as many to the buffer as fit into its capacity.
+fn poll_decrypted(
+    stream: &Shared,
+    context: &mut Context<'_>,
+    buffer: Option<&mut BytesMut>,
+) -> Poll<io::Result<usize>> {
+    let mut stream = stream.borrow_mut();
+    let mut stream = Pin::new(&mut **stream);
+    let decrypted = match ready!(stream.as_mut().poll_fill_buf(context)) {
+        Ok(decrypted) => decrypted,
+        // Many clients close the connection without saying so in TLS.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => &[],
+        Err(error) => return Poll::Ready(Err(error)),
+    };
+    let Some(buffer) = buffer else { return Poll::Ready(Ok(0)) };
+    let len = decrypted.len().min(buffer.capacity() - buffer.len());
+    buffer.extend_from_slice(&decrypted[..len]);
+    stream.consume(len);
+    Poll::Ready(Ok(len))
+}
+
+impl Writer {
+    /// Writes some of these bytes, and returns how many.
+    pub async fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        poll_fn(|context| self.poll_write(context, slices)).await
+    }
+
+    /// Polls [`write_vectored`](Self::write_vectored).
+    pub fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match &mut self.0 {
+            Half::Plain(writer) => Pin::new(writer).poll_write_vectored(context, slices),
+            Half::Tls(stream) => Pin::new(&mut **stream.borrow_mut()).poll_write_vectored(context, slices),
+        }
+    }
+
+    /// Sends the bytes that TLS still holds.
+    pub fn poll_flush(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &self.0 {
+            Half::Plain(_) => Poll::Ready(Ok(())),
+            Half::Tls(stream) => Pin::new(&mut **stream.borrow_mut()).poll_flush(context),
+        }
+    }
+
+    /// Writes some of these bytes, and returns how many.
+    pub async fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)]).await
+    }
+
+    /// Waits until the client accepts more. With TLS, everything that was written before has then been sent.
+    pub async fn writable(&self) -> io::Result<()> {
+        match &self.0 {
+            Half::Plain(writer) => writer.writable().await,
+            Half::Tls(_) => poll_fn(|context| self.poll_flush(context)).await,
+        }
+    }
+
+    /// Whether written bytes may still wait to be sent.
+    pub fn needs_flush(&self) -> bool {
+        matches!(self.0, Half::Tls(_))
+    }
+
+    /// Sends some bytes of a file, beginning at `at`. Returns how many.
+    pub async fn send_file(&mut self, range: &FileRange, at: u64, len: usize) -> io::Result<usize> {
+        let file = range.file.as_fd().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
+        match &self.0 {
+            #[cfg(target_os = "linux")]
+            Half::Plain(writer) => {
+                let (stream, mut at): (&TcpStream, u64) = (writer.as_ref(), at);
+                let sending = stream.async_io(Interest::WRITABLE, || {
+                    Ok(rustix::fs::sendfile(stream, file, Some(&mut at), len)?)
+                });
+                sending.await
+            }
+            _ => {
+                // Once TLS has sent everything, it takes the bytes at once. So a slow client holds them only once.
+                self.writable().await?;
+                let mut bytes = Vec::with_capacity(len.min(TLS_BYTES));
+                rustix::io::pread(file, spare_capacity(&mut bytes), at)?;
+                bytes.truncate(len);
+                self.write(&bytes).await
+            }
+        }
+    }
+
+    /// Tells the client that nothing follows.
+    pub async fn finish(&mut self) {
+        if let Half::Tls(stream) = &self.0 {
+            let _ = poll_fn(|context| Pin::new(&mut **stream.borrow_mut()).poll_shutdown(context)).await;
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The network threads.
+//!
+//! Each one has its own tokio runtime, which runs the tasks of its connections, and its own [`BrokerHandle`]. The
+//! listeners and the upkeep of transactions run on the first thread.
+
+use std::{
+    fmt, io,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use ottla_engine::{Broker, BrokerHandle};
+use ottla_storage::Storage;
+use tokio::{
+    runtime::Builder,
+    sync::{mpsc, watch},
+    task::{JoinSet, LocalSet, spawn_local},
+    time::timeout,
+};
+
+use crate::{
+    accept::{Incoming, Listener, accept},
+    connection_limits::ConnectionLimits,
+    frame_memory::FrameMemory,
+    passwords::Passwords,
+    probation::Probations,
+};
+
+/// When the server stops, how long pending requests may take to be answered.
+const LAST_ANSWERS: Duration = Duration::from_secs(3);
+
+/// The maximum number of network threads. A storage supports no more appenders, and would not wake fetches on
+/// further threads.
+const THREADS_MAX: usize = 62;
+
+/// The limits of the network.
+#[derive(Clone, Copy, Debug)]
+pub struct NetworkConfig {
+    /// The number of network threads. Values outside 1 to 62 are set to the nearest limit.
+    pub threads: usize,
+    /// How many file descriptors connections may use. Storage fails if it gets none.
+    pub sockets_max: usize,
+    /// The maximum size of a frame in bytes.
+    pub frame_bytes_max: usize,
+}
+
+/// The threads on which a protocol runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Threads {
+    /// Its connections are spread over all of them.
+    All,
+    /// All its connections are on the last one.
+    One,
+}
+
+/// What a protocol gets on each of its threads.
+#[derive(Debug)]
+pub struct NetworkThread<S: Storage> {
+    /// The thread's handle on the broker.
+    pub handle: Rc<BrokerHandle<S>>,
+    /// The memory for the bytes that arrive.
+    pub frames: FrameMemory,
+    /// The connections whose clients have not authenticated yet.
+    pub probations: Probations,
+    /// Checks passwords.
+    pub passwords: Passwords,
+    /// Becomes true when the server stops.
+    pub stopping: watch::Receiver<bool>,
+}
+
+type Task<S> = Box<dyn FnOnce(NetworkThread<S>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+
+/// The tasks of one thread.
+struct Tasks<S: Storage> {
+    /// They are dropped at the end.
+    listeners: Vec<Task<S>>,
+    /// The end waits for them.
+    protocols: Vec<Task<S>>,
+}
+
+/// The network threads before their start. Protocols add their listeners here.
+pub struct Network<S: Storage> {
+    broker: Arc<Broker<S>>,
+    limits: ConnectionLimits<S>,
+    frames: FrameMemory,
+    threads: Vec<Tasks<S>>,
+}
+
+/// The running network threads.
+#[derive(Debug)]
+pub struct Server {
+    threads: Vec<JoinHandle<()>>,
+    stop: watch::Sender<bool>,
+}
+
+impl<S: Storage> Network<S> {
+    /// Prepares the threads of a broker.
+    pub fn new(broker: &Arc<Broker<S>>, config: NetworkConfig) -> Self {
+        let idle = |_| Tasks { listeners: Vec::new(), protocols: Vec::new() };
+        Self {
+            broker: broker.clone(),
+            limits: ConnectionLimits::new(broker.clone(), config.sockets_max),
+            frames: FrameMemory::new(broker.settings().memory_shares().frames, config.frame_bytes_max),
+            threads: (0..config.threads.clamp(1, THREADS_MAX)).map(idle).collect(),
+        }
+    }
+
+    /// The broker.
+    pub fn broker(&self) -> &Arc<Broker<S>> {
+        &self.broker
+    }
+
+    /// The memory for the bytes that arrive.
+    pub fn frames(&self) -> &FrameMemory {
+        &self.frames
+    }
+
+    /// Adds a protocol. `serve` runs once on each of its threads. It must return soon after the last connection.
+    ///
+    /// # Errors
+    /// A listener cannot be used.
+    pub fn add<A: Send + Sync + 'static, F: Future<Output = ()> + 'static>(
+        &mut self,
+        listeners: Vec<Listener<A>>,
+        threads: Threads,
+        serve: impl FnOnce(NetworkThread<S>, Incoming<A>) -> F + Clone + Send + 'static,
+    ) -> io::Result<()> {
+        let first = if threads == Threads::One { self.threads.len() - 1 } else { 0 };
+        let mut senders = Vec::new();
+        for tasks in &mut self.threads[first..] {
+            let ((sender, handed), serve) = (mpsc::unbounded_channel(), serve.clone());
+            senders.push(sender);
+            tasks.protocols.push(Box::new(move |thread| {
+                let incoming = Incoming { handed, stopping: thread.stopping.clone() };
+                Box::pin(serve(thread, incoming))
+            }));
+        }
+        for listener in listeners {
+            listener.socket.set_nonblocking(true)?;
+            let (broker, senders, limits) = (self.broker.clone(), senders.clone(), self.limits.clone());
+            self.threads[0].listeners.push(Box::new(|_| Box::pin(accept(broker, listener, senders, limits))));
+        }
+        Ok(())
+    }
+
+    /// Starts the threads.
+    ///
+    /// # Errors
+    /// A thread cannot be started.
+    pub fn start(self) -> io::Result<Server> {
+        let (stop, stopping) = watch::channel(false);
+        let probations = Probations::new(self.broker.settings().memory_shares().frames);
+        let passwords = Passwords::new();
+        let mut threads = Vec::new();
+        for (number, tasks) in self.threads.into_iter().enumerate() {
+            let (broker, frames, stopping) = (self.broker.clone(), self.frames.clone(), stopping.clone());
+            let (probations, passwords) = (probations.clone(), passwords.clone());
+            // Without one of its threads, the broker would lose a part of the connections.
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let run = move || {
+                LocalSet::new().block_on(&runtime, async {
+                    if number == 0 {
+                        spawn_local(broker.clone().keep_transactions());
+                        spawn_local(broker.clone().follow_cluster());
+                    }
+                    let (handle, advances) = BrokerHandle::open(broker);
+                    spawn_local(advances.run());
+                    let handle = Rc::new(handle);
+                    tasks.run(NetworkThread { handle, frames, probations, passwords, stopping }).await;
+                });
+            };
+            threads.push(thread::Builder::new().name(format!("network-{number}")).spawn(run)?);
+        }
+        Ok(Server { threads, stop })
+    }
+}
+
+impl Server {
+    /// Stops accepting and reading, answers pending requests, and ends the threads. This blocks until they have ended.
+    /// So do not call it on a network thread, or on the thread that runs the owner of the groups.
+    pub fn shutdown(self) {
+        let _ = self.stop.send(true);
+        for thread in self.threads {
+            // A thread that panicked has already reported the panic.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl<S: Storage> Tasks<S> {
+    async fn run(self, mut thread: NetworkThread<S>) {
+        let mut protocols = JoinSet::new();
+        for task in self.protocols {
+            protocols.spawn_local(task(thread.clone()));
+        }
+        for task in self.listeners {
+            spawn_local(task(thread.clone()));
+        }
+        let _ = thread.stopping.wait_for(|stop| *stop).await;
+        let last = async {
+            while protocols.join_next().await.is_some() {}
+            // Topic changes that requests started run on this thread, even if their connection is closed.
+            thread.handle.broker().finish_topic_changes().await;
+        };
+        let _ = timeout(LAST_ANSWERS, last).await;
+    }
+}
+
+impl<S: Storage> Clone for NetworkThread<S> {
+    fn clone(&self) -> Self {
+        Self {
+            handle: self.handle.clone(),
+            frames: self.frames.clone(),
+            probations: self.probations.clone(),
+            passwords: self.passwords.clone(),
+            stopping: self.stopping.clone(),
+        }
+    }
+}
+
+impl<S: Storage> fmt::Debug for Network<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Network").field("threads", &self.threads.len()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,92 @@
+//! The listeners and routes of MQTT.
+
+use std::collections::BTreeMap;
+
+use ottla_engine::settings::BrokerSettings;
+use ottla_mqtt::{Route, Routes};
+
+use super::{ConfigError, Listener, Place, World, layer::Placed, listeners};
+
+/// The setting with the addresses.
+pub const LISTEN: &str = "mqtt.listen";
+/// The most routes. Each message is compared with all that come before its own.
+const ROUTES_MAX: usize = 1000;
+
+/// A table `[[mqtt.route]]` of the configuration file.
+#[derive(Debug)]
+pub struct DeclaredRoute {
+    /// Its place.
+    pub place: Place,
+    /// Its keys, with their values.
+    pub values: BTreeMap<String, String>,
+    route: Route,
+}
+
+/// The configuration of MQTT.
+#[derive(Debug)]
+pub struct MqttConfig {
+    /// The addresses to listen on. MQTT is off if there is none.
+    pub listeners: Vec<Listener>,
+    /// Where messages go.
+    pub routes: Routes,
+    /// The routes as they were given.
+    pub declared: Vec<DeclaredRoute>,
+}
+
+impl DeclaredRoute {
+    /// Checks a table.
+    pub fn check(place: Place, values: Vec<(String, Placed<String>)>) -> Result<Self, ConfigError> {
+        if let Some((key, given)) =
+            values.iter().find(|(key, _)| !["filter", "topic", "key"].contains(&key.as_str()))
+        {
+            let fault = format!(
+                "a route has filter, topic and key, but no {key:?}; settings belong above the first [table]"
+            );
+            return Err(ConfigError::new(given.place.clone(), fault));
+        }
+        let values = BTreeMap::from_iter(values.into_iter().map(|(key, given)| (key, given.value)));
+        let Some((filter, topic)) = values.get("filter").zip(values.get("topic")) else {
+            return Err(ConfigError::new(place, "a route needs a filter and a topic"));
+        };
+        match Route::new(filter, topic, values.get("key").map(String::as_str)) {
+            Ok(route) => Ok(Self { place, values, route }),
+            Err(error) => Err(ConfigError::new(place, error)),
+        }
+    }
+}
+
+impl MqttConfig {
+    /// Resolves the addresses, and checks the settings. `places` tells where each setting was given.
+    pub(super) fn resolve(
+        settings: &BrokerSettings,
+        declared: Vec<DeclaredRoute>,
+        places: &BTreeMap<&'static str, Place>,
+        world: &impl World,
+    ) -> Result<Self, ConfigError> {
+        let place = |name| places.get(name).cloned().unwrap_or(Place::Flag("--mqtt"));
+        let addresses = settings
+            .mqtt
+            .listen
+            .iter()
+            .map(|address| Placed { value: address.clone(), place: place(LISTEN) });
+        let listeners = listeners::listeners(&Vec::from_iter(addresses), settings, world)?;
+        if !listeners.is_empty()
+            && settings.given("cluster.database").is_some_and(|url| !url.to_string().is_empty())
+        {
+            return Err(ConfigError::new(
+                place(LISTEN),
+                "MQTT needs a single broker, and does not work in a cluster",
+            ));
+        }
+        if let Some(excess) = declared.get(ROUTES_MAX) {
+            return Err(ConfigError::new(
+                excess.place.clone(),
+                format!("there may be at most {ROUTES_MAX} routes"),
+            ));
+        }
+        let routes = Routes::new(declared.iter().map(|it| it.route.clone()).collect(), &settings.mqtt.topic);
+        let routes =
+            routes.map_err(|error| ConfigError::new(place("mqtt.topic"), format!("mqtt.topic: {error}")))?;
+        Ok(Self { listeners, routes, declared })
+    }
+}
