@@ -36,7 +36,7 @@ metadata_json() {
   kc -L -J -t "$t" | python3 -c 'import json, sys
 m = json.load(sys.stdin)
 t = m["topics"][0]
-assert t["topic"] == sys.argv[1] and t["partitions"][0]["leader"] == m["brokers"][0]["id"] and m["brokers"][0]["name"], m' "$t"
+assert t["topic"] == sys.argv[1] and {b["id"]: b["name"] for b in m["brokers"]}.get(t["partitions"][0]["leader"]), m' "$t"
 }
 metadata_all() { kc -L | grep -q "topic \"$t\" with"; }
 end_offsets() { same "$(kc -Q -t "$t:0:-1")" "$t [0] offset 100" && same "$(kc -Q -t "$t:0:-2")" "$t [0] offset 0"; }

@@ -1,6 +1,7 @@
 # Sourced by the suites: which checks to run, how one is reported, and where what they need comes from.
 # From compat/run: $1 the broker's address; CACHE where downloads stay; ONLY a pattern of names (may be empty);
-# BROKER_DATA the broker's data directory (may be empty).
+# BROKER_DATA the broker's data directory (may be empty); BROKER_COUNT the number of brokers. With --cluster, the variables
+# OTTLA_SET_CLUSTER_* make each broker that a suite starts a member of an empty cluster.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 addr=${1:?broker address}
 CACHE=${CACHE:-$here/../.cache}; mkdir -p "$CACHE"; CACHE=$(cd "$CACHE" && pwd)

@@ -18,7 +18,9 @@ own_directory
 if [ -n "${ROLLING_BROKER:-}" ]; then
   printf '#!/bin/sh\nexec %s "$1" "$2"%s\n' "$ROLLING_BROKER" "$(printf ' %s' "${settings[@]}" "${kafka_settings[@]}")"
 else
-  printf '#!/bin/sh\nexec "%s" serve --data "$1/data" --listen "127.0.0.1:$2"%s\n' "$OTTLA" "$(printf ' --set %s' "${settings[@]}")"
+  place='--data "$1/data"'
+  if [ "${BROKER_COUNT:-1}" != 1 ]; then place='--node-id "$2"'; options+=(-brokers "$BROKER_COUNT"); fi
+  printf '#!/bin/sh\nexec "%s" serve %s --listen "127.0.0.1:$2"%s\n' "$OTTLA" "$place" "$(printf ' --set %s' "${settings[@]}")"
 fi > serve
 chmod +x serve
 "$CACHE/rolling" -serve "$dir/serve" -dir "$dir" -session ${seconds}s "${options[@]}" ${ROLLING:-}; code=$?

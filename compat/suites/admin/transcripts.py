@@ -10,6 +10,9 @@ exit code is not 0, the last line is `exit CODE`.
 `| grep PATTERN…` keeps the lines that match one of the patterns, `| without PATTERN…` drops them, `| sort` sorts all lines, and
 `> FILE` writes them to a file for later commands.
 
+The transcripts come from a single broker. If BROKER_COUNT is above 1, leaders, replicas and coordinators become broker 1 before the
+comparison, and a command is skipped if the line above it is `# Not in a cluster: REASON`.
+
 COMMAND_CONFIG names a file for the option `--command-config` of all commands that do not have this option.
 
 With RECORD=1, output that does not match replaces the output in the transcript. Use this with an Apache Kafka broker only.
@@ -53,6 +56,17 @@ VARIABLE = [
     (re.compile(r'"log_dirs":\["/[^"]+"\]'), '"log_dirs":["DIRECTORY"]'),
     (re.compile(r"(SCRAM-SHA-512=iterations=\d+), (SCRAM-SHA-256=iterations=\d+)"), r"\2, \1"),
 ]
+# The brokers that a cluster has chosen, and what a single broker shows instead.
+PLACEMENT = [
+    (re.compile(r"ReplicationFactor: 3 "), "ReplicationFactor: 1 "),
+    (re.compile(r"Leader: (\d) Replicas: (\1,\d,\d) Isr: \2 "), "Leader: 1 Replicas: 1 Isr: 1 "),
+    (re.compile(r"127\.0\.0\.1:\d+ \(\d\)"), "BROKER (1)"),
+    (re.compile(r"^(compat-\w+) \d (\d+ [A-Z]\w+)$"), r"\1 1 \2"),
+    (re.compile(r"^\d (compat-\w+ \d+ \d+ [A-Z])"), r"1 \1"),
+    (re.compile(r"sent to broker \d "), "sent to broker 1 "),
+]
+NOT_IN_A_CLUSTER = "# Not in a cluster: "
+IS_CLUSTER = os.environ.get("BROKER_COUNT", "1") != "1"
 ADDRESS, JARS, TRANSCRIPTS = sys.argv[1], sys.argv[2], sys.argv[3:]
 ONLY = re.compile(os.environ.get("ONLY") or "")
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -114,7 +128,7 @@ def run(java, line):
             out.writelines(line + "\n" for line in lines)
         lines = []
     lines = [line.replace(ADDRESS, "BROKER") for line in lines]
-    for pattern, name in VARIABLE:
+    for pattern, name in VARIABLE + (PLACEMENT if IS_CLUSTER else []):
         lines = [pattern.sub(name, line) for line in lines]
     return lines + ([f"exit {code}"] if code else [])
 
@@ -168,6 +182,11 @@ def main():
         java = java or Java()
         for i, part in enumerate(parts):
             if not isinstance(part, tuple):
+                continue
+            above = parts[i - 1]
+            if IS_CLUSTER and isinstance(above, str) and above.startswith(NOT_IN_A_CLUSTER):
+                if ONLY.search(name(part)):
+                    print(f"SKIP 0 {name(part)}: {above.removeprefix(NOT_IN_A_CLUSTER)}", flush=True)
                 continue
             start, wanted = time.time(), part[1]
             while True:

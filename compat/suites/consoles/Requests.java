@@ -22,12 +22,17 @@ public class Requests {
 
     static Admin admin;
     static Node node;
+    static List<Integer> ids;
+    /** Of a topic with the default of one replica. An Ottla cluster shows up to three. */
+    static int replicas;
     static ConfigResource brokerSettings;
 
     public static void main(String[] args) throws Exception {
         String broker = args[0];
         admin = Admin.create(Map.of("bootstrap.servers", broker));
         node = admin.describeCluster().controller().get();
+        ids = admin.describeCluster().nodes().get().stream().map(Node::id).collect(Collectors.toList());
+        replicas = Math.min(ids.size(), 3);
         brokerSettings = new ConfigResource(ConfigResource.Type.BROKER, node.idString());
         clean();
         topics(broker);
@@ -62,7 +67,7 @@ public class Requests {
     }
 
     static void topics(String broker) throws Exception {
-        check("create a topic: partitions, replicas and settings", "2 1 -1", () -> {
+        check("create a topic: partitions, replicas and settings", "2 " + replicas + " -1", () -> {
             var topic = new NewTopic(TOPIC, Optional.of(2), Optional.empty()).configs(Map.of("retention.ms", "-1"));
             var created = admin.createTopics(List.of(topic));
             return created.numPartitions(TOPIC).get() + " " + created.replicationFactor(TOPIC).get() + " "
@@ -72,9 +77,9 @@ public class Requests {
         try (var producer = new KafkaProducer<>(Map.of("bootstrap.servers", broker), new StringSerializer(), new StringSerializer())) {
             for (int i = 0; i < 10; i++) producer.send(new ProducerRecord<>(TOPIC, 0, 1000000000000L + i, "key", "value")).get();
         }
-        check("leader and replicas of a partition", node.id() + " 1 1", () -> {
-            var partition = admin.describeTopics(List.of(TOPIC)).allTopicNames().get().get(TOPIC).partitions().get(1);
-            return partition.leader().id() + " " + partition.replicas().size() + " " + partition.isr().size();
+        check("leader and replicas of a partition", "true " + replicas + " " + replicas, () -> {
+            var partition = describe(SECOND);
+            return ids.contains(partition.leader().id()) + " " + partition.replicas().size() + " " + partition.isr().size();
         });
         check("offsets of a topic", "0 10", () -> admin.listOffsets(Map.of(FIRST, OffsetSpec.earliest())).partitionResult(FIRST).get().offset()
             + " " + admin.listOffsets(Map.of(FIRST, OffsetSpec.latest())).partitionResult(FIRST).get().offset());
@@ -83,6 +88,15 @@ public class Requests {
             var producer = producers.get(FIRST).activeProducers().get(0);
             return producer.lastSequence() + " " + producer.producerEpoch() + " " + producers.get(SECOND).activeProducers();
         });
+    }
+
+    static TopicPartitionInfo describe(TopicPartition partition) throws Exception {
+        return admin.describeTopics(List.of(TOPIC)).allTopicNames().get().get(TOPIC).partitions().get(partition.partition());
+    }
+
+    static LogDirDescription directory(TopicPartition partition) throws Exception {
+        int leader = describe(partition).leader().id();
+        return admin.describeLogDirs(List.of(leader)).allDescriptions().get().get(leader).values().iterator().next();
     }
 
     static void brokers() {
@@ -94,10 +108,11 @@ public class Requests {
             var quorum = admin.describeMetadataQuorum().quorumInfo().get();
             return quorum.leaderId() + " " + quorum.voters().size() + " " + quorum.observers().size();
         });
-        check("log directories: space, and size of partitions", "true true true 0", () -> {
-            var directory = admin.describeLogDirs(List.of(node.id())).allDescriptions().get().get(node.id()).values().iterator().next();
-            return (directory.totalBytes().getAsLong() > 0) + " " + (directory.usableBytes().getAsLong() > 0) + " "
-                + (directory.replicaInfos().get(FIRST).size() > 0) + " " + directory.replicaInfos().get(SECOND).size();
+        boolean hasDisk = ids.size() == 1;  // The bucket of a cluster has no size.
+        check("log directories: space, and size of partitions", hasDisk + " " + hasDisk + " true 0", () -> {
+            var directory = directory(FIRST);
+            return (directory.totalBytes().orElse(0) > 0) + " " + (directory.usableBytes().orElse(0) > 0) + " "
+                + (directory.replicaInfos().get(FIRST).size() > 0) + " " + directory(SECOND).replicaInfos().get(SECOND).size();
         });
         check("move a partition to another directory", "LogDirNotFoundException",
             () -> admin.alterReplicaLogDirs(Map.of(new TopicPartitionReplica(TOPIC, 0, node.id()), "/no/such")).all().get());
@@ -152,9 +167,9 @@ public class Requests {
             done("set offsets with a consumer that did not join", () -> { consumer.commitSync(Map.of(FIRST, new OffsetAndMetadata(3))); return null; });
         }
         check("list groups", 1L, () -> admin.listConsumerGroups().all().get().stream().filter(group -> group.groupId().equals(GROUP)).count());
-        check("describe a group", "Empty 0 " + node.id(), () -> {
+        check("describe a group", "Empty 0 true", () -> {
             var group = admin.describeConsumerGroups(List.of(GROUP)).all().get().get(GROUP);
-            return group.state() + " " + group.members().size() + " " + group.coordinator().id();
+            return group.state() + " " + group.members().size() + " " + ids.contains(group.coordinator().id());
         });
         done("set offsets", () -> admin.alterConsumerGroupOffsets(GROUP, Map.of(SECOND, new OffsetAndMetadata(0))).all().get());
         check("offsets of a group", "3 0", () -> {
@@ -166,7 +181,10 @@ public class Requests {
     }
 
     static void changes() {
-        done("reassign a partition", () -> admin.alterPartitionReassignments(Map.of(FIRST, Optional.of(new NewPartitionReassignment(List.of(node.id()))))).all().get());
+        done("reassign a partition", () -> {
+            var same = describe(FIRST).replicas().stream().map(Node::id).collect(Collectors.toList());
+            return admin.alterPartitionReassignments(Map.of(FIRST, Optional.of(new NewPartitionReassignment(same)))).all().get();
+        });
         done("add partitions", () -> admin.createPartitions(Map.of(TOPIC, NewPartitions.increaseTo(3))).all().get());
         check("delete records", 5L, () -> admin.deleteRecords(Map.of(FIRST, RecordsToDelete.beforeOffset(5))).lowWatermarks().get(FIRST).get().lowWatermark());
         done("delete a topic", () -> admin.deleteTopics(List.of(TOPIC)).all().get());

@@ -70,7 +70,12 @@ func check(name string, want any, call func() (any, error)) {
 }
 
 func topics() {
-	check("create a topic: partitions, replicas and settings", "0 2 1 true", func() (any, error) {
+	all, err := admin.ListBrokers(ctx)
+	if err != nil {
+		panic(err)
+	}
+	// The default is one replica. An Ottla cluster shows up to three.
+	check("create a topic: partitions, replicas and settings", fmt.Sprint(0, 2, min(len(all), 3), true), func() (any, error) {
 		request, wanted := kmsg.NewPtrCreateTopicsRequest(), kmsg.NewCreateTopicsRequestTopic()
 		wanted.Topic, wanted.NumPartitions, wanted.ReplicationFactor = topic, 2, -1
 		request.Topics = append(request.Topics, wanted)

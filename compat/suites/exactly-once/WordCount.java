@@ -3,12 +3,12 @@ import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.*;
 
-/** WordCount ADDR: counts the words in the topic "input", and writes each new count to the topic "output". */
+/** WordCount ADDR GROUP INPUT OUTPUT: counts the words in the topic INPUT, and writes each new count to the topic OUTPUT. */
 public class WordCount {
     public static void main(String[] args) {
         var settings = new Properties();
         settings.put("bootstrap.servers", args[0]);
-        settings.put("application.id", "program");
+        settings.put("application.id", args[1]);
         settings.put("processing.guarantee", "exactly_once_v2");
         settings.put("state.dir", "state");
         settings.put("default.key.serde", Serdes.StringSerde.class);
@@ -23,14 +23,14 @@ public class WordCount {
         settings.put("fetch.max.wait.ms", 20);
 
         var builder = new StreamsBuilder();
-        builder.<String, String>stream("input")
+        builder.<String, String>stream(args[2])
             .peek((key, line) -> LockSupport.parkNanos(2_000_000)) // The input must last for all kills.
             .flatMapValues(line -> List.of(line.split(" ")))
             .groupBy((key, word) -> word)
             .count()
             .toStream()
             .mapValues(count -> count.toString())
-            .to("output");
+            .to(args[3]);
         new KafkaStreams(builder.build(), settings).start();
     }
 }

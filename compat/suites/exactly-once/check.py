@@ -1,7 +1,8 @@
-"""check.py copier|word-count JARS: runs a Java program that transforms the topic "input" into the topic "output".
+"""check.py copier|word-count JARS: runs a Java program that transforms an input topic into an output topic.
 
-While a transaction is open, SIGKILL hits the program, then the broker, then both. Afterwards, librdkafka reads the output with
-read_committed. It must find exactly the expected values for each key, in order. Data and logs go to the working directory.
+While a transaction is open, SIGKILL hits the program, then the broker, then both. In a cluster, it hits the first broker and then
+the other two. Afterwards, librdkafka reads the output with read_committed. It must find exactly the expected values for each key, in
+order. Data and logs go to the working directory.
 """
 import os
 import random
@@ -18,6 +19,9 @@ from typing import Callable
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 HERE = Path(__file__).parent
+BROKERS = int(os.environ.get("BROKER_COUNT", 1))
+# In a cluster, all checks share the database, so each needs names of its own.
+INPUT, OUTPUT, GROUP = (f"{name}-{os.getpid()}" for name in ("input", "output", "program"))
 PARTITIONS = 4
 RECORDS = 12_000
 PATIENCE_SECONDS = 180
@@ -54,20 +58,20 @@ class Topics:
         self.stable_watcher = self.consumer("read_committed")
 
     def consumer(self, isolation: str) -> Consumer:
-        return Consumer({**self.settings, "group.id": "program", "enable.auto.commit": False, "isolation.level": isolation,
+        return Consumer({**self.settings, "group.id": GROUP, "enable.auto.commit": False, "isolation.level": isolation,
                          "enable.partition.eof": True, "check.crcs": True})
 
     def fill(self, lines: Values) -> None:
         producer = Producer({**self.settings, "enable.idempotence": True, "batch.num.messages": 100})
-        producer.list_topics("output", PATIENCE_SECONDS)  # creates the topic
+        producer.list_topics(OUTPUT, PATIENCE_SECONDS)  # creates the topic
         for key, values in lines.items():
             for value in values:
-                producer.produce("input", value, key, partition=int(key))
+                producer.produce(INPUT, value, key, partition=int(key))
         assert producer.flush(PATIENCE_SECONDS) == 0, "the input was not acknowledged"
 
     def processed(self) -> int:
         """The sum of the program's committed offsets. Waits for a broker that is starting."""
-        partitions = [TopicPartition("input", number) for number in range(PARTITIONS)]
+        partitions = [TopicPartition(INPUT, number) for number in range(PARTITIONS)]
         for _ in range(PATIENCE_SECONDS):
             with suppress(KafkaException):
                 offsets = self.watcher.committed(partitions, 1)
@@ -78,7 +82,7 @@ class Topics:
 
     def output(self, isolation: str) -> Values:
         consumer = self.consumer(isolation)
-        consumer.assign([TopicPartition("output", number, OFFSET_BEGINNING) for number in range(PARTITIONS)])
+        consumer.assign([TopicPartition(OUTPUT, number, OFFSET_BEGINNING) for number in range(PARTITIONS)])
         found: Values = {}
         unfinished = set(range(PARTITIONS))
         while unfinished:
@@ -95,7 +99,7 @@ class Topics:
     def stable(self) -> bool:
         """Whether the output has no open transaction."""
         for number in range(PARTITIONS):
-            (_, end), (_, stable) = (it.get_watermark_offsets(TopicPartition("output", number), PATIENCE_SECONDS)
+            (_, end), (_, stable) = (it.get_watermark_offsets(TopicPartition(OUTPUT, number), PATIENCE_SECONDS)
                                      for it in (self.watcher, self.stable_watcher))
             if stable < end:
                 return False
@@ -104,15 +108,16 @@ class Topics:
 
 def copier(address: str, lines: Values) -> tuple[list[str], Values]:
     """Java's arguments, and the expected output."""
-    return f"""org.apache.kafka.tools.TransactionalMessageCopier --broker-list {address} --input-topic input --input-partition 0
-        --output-topic output --consumer-group program --transactional-id copier --transaction-size 50 --enable-random-aborts
+    return f"""org.apache.kafka.tools.TransactionalMessageCopier --broker-list {address} --input-topic {INPUT} --input-partition 0
+        --output-topic {OUTPUT} --consumer-group {GROUP} --transactional-id {GROUP} --transaction-size 50 --enable-random-aborts
         --group-mode --use-group-metadata""".split(), lines
 
 
 def word_count(address: str, lines: Values) -> tuple[list[str], Values]:
     """Java's arguments, and the expected output: the counts 1, 2, 3 and so on for each word."""
     totals = Counter(word for values in lines.values() for line in values for word in line.split())
-    return [str(HERE / "WordCount.java"), address], {word: [str(n + 1) for n in range(total)] for word, total in totals.items()}
+    counts = {word: [str(n + 1) for n in range(total)] for word, total in totals.items()}
+    return [str(HERE / "WordCount.java"), address, GROUP, INPUT, OUTPUT], counts
 
 
 def free_port() -> int:
@@ -126,7 +131,8 @@ def free_port() -> int:
 def broker_command(port: int) -> list[str]:
     partitions = f"num.partitions={PARTITIONS}"
     if ottla := os.environ.get("OTTLA"):
-        return [ottla, "serve", "--data", "data", "--listen", f"127.0.0.1:{port}", "--set", partitions]
+        place = ["--node-id", str(port)] if BROKERS > 1 else ["--data", "data"]
+        return [ottla, "serve", *place, "--listen", f"127.0.0.1:{port}", "--set", partitions]
     libs = f"LIBS={os.environ['CACHE']}/kafka/libs-{os.environ['KAFKA_VERSION']}"
     return ["env", "STAY=1", libs, str(HERE / "../../kafka/start.sh"), "data", str(port), partitions]
 
@@ -135,19 +141,19 @@ def size(values: Values) -> int:
     return sum(map(len, values.values()))
 
 
-def disturb(broker: Process, program: Process, topics: Topics, outputs: int) -> None:
+def disturb(brokers: list[Process], program: Process, topics: Topics, outputs: int) -> None:
     """Kills the processes while the program works, and waits until it has finished."""
 
     def until(what: str, reached: Callable[[], bool]) -> None:
         end = time.monotonic() + PATIENCE_SECONDS
         while not reached():
-            assert not broker.ended(), "the broker ended"
+            assert not any(broker.ended() for broker in brokers), "a broker ended"
             assert not program.ended() or program.child.returncode == 0, f"the program failed: {program.log.read_text()[-300:]}"
             assert time.monotonic() < end, f"timed out waiting for {what}"
             time.sleep(0.05)
 
     done = 0
-    for victims in ([program], [broker], [program, broker]):
+    for victims in ([program], brokers[:1], [program, *brokers[-2:]]):
         until("progress", lambda: topics.processed() >= done + RECORDS // 12)
         time.sleep(0.1)  # The transaction that made this progress may still lack its markers.
         until("an open transaction", lambda: not topics.stable())
@@ -163,27 +169,31 @@ def disturb(broker: Process, program: Process, topics: Topics, outputs: int) -> 
 
 
 def main(name: str, jars: str) -> None:
-    port = free_port()
-    address = f"127.0.0.1:{port}"
+    ports: set[int] = set()
+    while len(ports) < BROKERS:
+        ports.add(free_port())
+    address = ",".join(f"127.0.0.1:{port}" for port in ports)
     # All lines differ, because the two moduli are coprime and their product exceeds RECORDS.
     lines = {str(key): [f"a{n % 101} b{n % 127}" for n in range(key, RECORDS, PARTITIONS)] for key in range(PARTITIONS)}
     arguments, expected = {"copier": copier, "word-count": word_count}[name](address, lines)
     java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Djava.io.tmpdir={Path.cwd()}", "-cp", f"{jars}/*"]
     with ExitStack() as cleanup:
-        broker = Process("broker", broker_command(port))
-        cleanup.callback(broker.kill)
+        brokers = [Process("broker", broker_command(port)) for port in ports]  # They share one log.
+        for broker in brokers:
+            cleanup.callback(broker.kill)
         topics = Topics(address)
         topics.fill(lines)
         program = Process("program", java + arguments)
         cleanup.callback(program.kill)
-        disturb(broker, program, topics, size(expected))
+        disturb(brokers, program, topics, size(expected))
         found = topics.output("read_committed")
         aborted = size(topics.output("read_uncommitted")) - size(found)
     wrong = sorted(key for key in {*found, *expected} if found.get(key) != expected.get(key))
     assert not wrong, f"{size(found)} records for {size(expected)} expected; {len(wrong)} keys differ, such as {wrong[0]}"
     assert aborted, "no kill interrupted a transaction"
-    assert "panicked at" not in broker.log.read_text(), "the broker panicked"
-    print(f"{size(found)} records committed, {aborted} aborted; {program.starts - 1} kills of the program, {broker.starts - 1} of the broker")
+    assert "panicked at" not in brokers[0].log.read_text(), "a broker panicked"
+    kills = sum(broker.starts - 1 for broker in brokers)
+    print(f"{size(found)} records committed, {aborted} aborted; {program.starts - 1} kills of the program, {kills} of a broker")
 
 
 signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -27,6 +27,6 @@ for listener in SASL_PLAINTEXT REAUTH; do
   port=$(free_ports 4)
   LISTEN=127.0.0.1:$port replace $listener
   "$OTTLA" topic list -b "$addr" -F login -X security.protocol=SASL_PLAINTEXT > /dev/null
-  export "SECURED_$listener=127.0.0.1:$((port + 1))"
+  export SECURED_{,ALL_}"$listener=127.0.0.1:$((port + 1))"
 done
 through "" security/clients '^security: (sarama|confluent-kafka)'

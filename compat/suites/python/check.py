@@ -297,7 +297,7 @@ async def ck_admin_topics():
     d = ck_admin.describe_topics(ck.TopicCollection([t]))[t].result(30)
     assert len(d.partitions) == 3 and str(d.topic_id), d
     cluster = ck_admin.describe_cluster().result(30)
-    assert cluster.cluster_id and cluster.controller.id == cluster.nodes[0].id, cluster
+    assert cluster.cluster_id and cluster.controller.id in [node.id for node in cluster.nodes], cluster
     r = ConfigResource(ConfigResource.Type.TOPIC, t)
     assert ck_admin.describe_configs([r])[r].result(30)["cleanup.policy"].value == "delete"
     offsets = ck_admin.list_offsets({ck.TopicPartition(t, 0): OffsetSpec.latest()})

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -22,11 +23,41 @@ type Broker struct {
 	log              *os.File
 }
 
-func newBroker(serve, directory string) *Broker {
+// Brokers are a single broker, or the members of a cluster. They share one log.
+type Brokers []*Broker
+
+func newBrokers(serve, directory string, count int) (brokers Brokers) {
 	check(os.MkdirAll(directory, 0o755))
 	log, err := os.Create(directory + "/broker.log")
 	check(err)
-	return &Broker{serve: serve, directory: directory, port: freePort(), log: log}
+	for len(brokers) < count {
+		if port := freePort(); !slices.ContainsFunc(brokers, func(b *Broker) bool { return b.port == port }) {
+			brokers = append(brokers, &Broker{serve: serve, directory: directory, port: port, log: log})
+		}
+	}
+	return brokers
+}
+
+// address is that of the first broker. Clients learn the others from it.
+func (all Brokers) address() string { return all[0].address() }
+
+func (all Brokers) start() {
+	for _, b := range all {
+		b.start()
+	}
+}
+
+func (all Brokers) kill() {
+	for _, b := range all {
+		b.kill()
+	}
+}
+
+func (all Brokers) starts() (sum int) {
+	for _, b := range all {
+		sum += b.starts
+	}
+	return sum
 }
 
 // freePort is one below the range from which connections take theirs: while the broker is down, none of them may get it.

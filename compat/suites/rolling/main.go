@@ -1,7 +1,7 @@
 // A rolling test of consumer groups: processes join, leave and are killed at random while records are produced and the broker is
 // killed and started again on the same data and port.
 //
-//	rolling -serve PROGRAM [-seed N] [-duration 5m] [-members 20] [-restarts 10] [-modes range,consumer] [-ours MEMBER]
+//	rolling -serve PROGRAM [-seed N] [-duration 5m] [-members 20] [-restarts 10] [-brokers 1] [-modes range,consumer] [-ours MEMBER]
 //
 // PROGRAM is given a directory and a port, and is a broker there until it is killed. Two phases, each with a group per protocol:
 //
@@ -37,6 +37,7 @@ type Options struct {
 	duration  time.Duration
 	members   int
 	restarts  int
+	brokers   int
 	rate      int
 	session   time.Duration
 	ours      string
@@ -64,6 +65,7 @@ func main() {
 	flag.DurationVar(&o.duration, "duration", 5*time.Minute, "of each phase, without its end")
 	flag.IntVar(&o.members, "members", 20, "of a group, at most")
 	flag.IntVar(&o.restarts, "restarts", 10, "of the broker, in the phase with kills")
+	flag.IntVar(&o.brokers, "brokers", 1, "how many; several must form a cluster")
 	flag.IntVar(&o.rate, "rate", 500, "records a second")
 	flag.DurationVar(&o.session, "session", 6*time.Second, "time-out of members that are gone, as in the broker's settings")
 	flag.StringVar(&modes, "modes", "", "of the groups: some of range, cooperative-sticky and consumer")
@@ -92,27 +94,27 @@ func main() {
 	}
 }
 
-// runPhase starts a broker for the phase and ends it whatever happens.
+// runPhase starts the brokers of the phase and ends them whatever happens.
 func runPhase(o Options, phase Phase) (passed bool) {
 	random := rand.New(rand.NewPCG(o.seed, uint64(len(phase.name))))
-	broker := newBroker(o.serve, o.directory+"/"+phase.name)
+	brokers := newBrokers(o.serve, o.directory+"/"+phase.name, o.brokers)
 	interrupted := make(chan os.Signal, 1)
 	signal.Notify(interrupted, syscall.SIGINT, syscall.SIGTERM)
 	defer signal.Stop(interrupted)
 	go func() {
 		if _, stop := <-interrupted; stop {
-			broker.kill()
+			brokers.kill()
 			os.Exit(130)
 		}
 	}()
-	defer broker.kill()
+	defer brokers.kill()
 	defer func() {
 		if p := recover(); p != nil {
 			fmt.Printf("FAIL 0 %s: %s: %v\n", suite, phase.name, p)
 			passed = false
 		}
 	}()
-	return phase.run(o, random, broker)
+	return phase.run(o, random, brokers)
 }
 
 // wanted tells whether the pattern in ONLY selects the checks that start with this name.

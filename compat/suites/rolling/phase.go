@@ -18,10 +18,10 @@ type Phase struct {
 	modes []string // one group for each
 }
 
-func (p Phase) run(o Options, random *rand.Rand, broker *Broker) bool {
+func (p Phase) run(o Options, random *rand.Rand, brokers Brokers) bool {
 	start := time.Now()
-	broker.start()
-	client, err := kgo.NewClient(kgo.SeedBrokers(broker.address()))
+	brokers.start()
+	client, err := kgo.NewClient(kgo.SeedBrokers(brokers.address()))
 	check(err)
 	defer client.Close()
 	admin, topic := kadm.NewClient(client), "rolling-"+p.name
@@ -29,7 +29,7 @@ func (p Phase) run(o Options, random *rand.Rand, broker *Broker) bool {
 
 	var groups []*Group
 	for _, mode := range p.modes {
-		groups = append(groups, newGroup(o, p.name+"-"+mode, mode, topic, broker.address()))
+		groups = append(groups, newGroup(o, p.name+"-"+mode, mode, topic, brokers.address()))
 	}
 	memories := map[*Group]*Memory{}
 	for _, g := range groups {
@@ -39,9 +39,9 @@ func (p Phase) run(o Options, random *rand.Rand, broker *Broker) bool {
 			memories[g] = watchMemory(g.slots[len(g.slots)-1])
 		}
 	}
-	producer := newProducer(broker.address(), topic)
+	producer := newProducer(brokers.address(), topic)
 	producer.start(o.rate)
-	p.roll(o, random, broker, groups)
+	p.roll(o, random, brokers, groups)
 	for _, g := range groups {
 		g.fill()
 	}
@@ -64,10 +64,10 @@ func (p Phase) run(o Options, random *rand.Rand, broker *Broker) bool {
 		g.end()
 	}
 	if p.kills {
-		broker.kill()
-		broker.start()
+		brokers.kill()
+		brokers.start()
 	}
-	note("%s: the broker was started %d times", p.name, broker.starts)
+	note("%s: a broker was started %d times", p.name, brokers.starts())
 	for i, g := range groups {
 		if lags[i] == "" {
 			lags[i] = settle(admin, g.name, topic, len(producer.acks), 30*time.Second)
@@ -83,12 +83,12 @@ func (p Phase) run(o Options, random *rand.Rand, broker *Broker) bool {
 }
 
 // roll lets members come and go, and the broker too, for the phase's duration.
-func (p Phase) roll(o Options, random *rand.Rand, broker *Broker, groups []*Group) {
+func (p Phase) roll(o Options, random *rand.Rand, brokers Brokers, groups []*Group) {
 	end := time.After(o.duration)
 	var restarting sync.WaitGroup
 	if p.kills {
 		forBroker := rand.New(rand.NewPCG(random.Uint64(), 0))
-		restarting.Go(func() { rollBroker(o, forBroker, broker) })
+		restarting.Go(func() { rollBroker(o, forBroker, brokers) })
 	}
 	for {
 		wait := time.Duration(random.Int64N(int64(o.session / 2)))
@@ -102,10 +102,11 @@ func (p Phase) roll(o Options, random *rand.Rand, broker *Broker, groups []*Grou
 	}
 }
 
-// rollBroker kills the broker and starts it again, so often that it is over within the duration.
-func rollBroker(o Options, random *rand.Rand, broker *Broker) {
+// rollBroker kills the brokers in turn and starts them again, so often that it is over within the duration.
+func rollBroker(o Options, random *rand.Rand, brokers Brokers) {
 	each := o.duration / time.Duration(o.restarts+1)
-	for range o.restarts {
+	for restart := range o.restarts {
+		broker := brokers[restart%len(brokers)]
 		time.Sleep(each/2 + time.Duration(random.Int64N(int64(each/2))))
 		broker.kill()
 		time.Sleep(time.Duration(random.Int64N(int64(each / 8))))

@@ -136,9 +136,16 @@ func config() *sarama.Config {
 
 func admin() sarama.ClusterAdmin { return must(sarama.NewClusterAdmin(addrs, config())) }
 
+// replicas is the number of replicas that a topic shows if it asked for one. An Ottla cluster shows up to three.
+func replicas() int {
+	client := must(sarama.NewClient(addrs, config()))
+	defer client.Close()
+	return min(len(client.Brokers()), 3)
+}
+
 var topics int
 
-// topic creates a topic and waits until it has leaders.
+// topic creates a topic and waits until it has leaders, and all brokers list it.
 func topic(partitions int32, configs map[string]string) string {
 	topics++
 	name := fmt.Sprintf("sarama-%s-%d", run, topics)
@@ -152,12 +159,27 @@ func topic(partitions int32, configs map[string]string) string {
 		panic(err)
 	}
 	for range 100 {
-		if m := must(a.DescribeTopics([]string{name})); len(m) == 1 && m[0].Err == sarama.ErrNoError && len(m[0].Partitions) == int(partitions) {
+		if m := must(a.DescribeTopics([]string{name})); len(m) == 1 && m[0].Err == sarama.ErrNoError && len(m[0].Partitions) == int(partitions) && listedByAll(name) {
 			return name
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
 	panic("topic " + name + " did not appear")
+}
+
+// listedByAll tells whether each broker has heard of a topic. The brokers of a cluster learn of a change at different times.
+func listedByAll(name string) bool {
+	c := config()
+	client := must(sarama.NewClient(addrs, c))
+	defer client.Close()
+	for _, broker := range client.Brokers() {
+		_ = broker.Open(c) // It may be open already.
+		all := must(broker.GetMetadata(sarama.NewMetadataRequest(version, nil))).Topics
+		if !slices.ContainsFunc(all, func(t *sarama.TopicMetadata) bool { return t.Name == name }) {
+			return false
+		}
+	}
+	return true
 }
 
 // send produces messages with values prefix0, prefix1, … to one partition.
@@ -396,7 +418,7 @@ func clientQueries() error {
 	need(slices.Equal(must(client.WritablePartitions(t)), []int32{0, 1}), "writable partitions")
 	need(must(client.Leader(t, 1)).Addr() != "" && must(client.Controller()).Addr() != "", "leader, controller")
 	need(slices.Contains(must(client.Topics()), t), "topics")
-	need(len(must(client.InSyncReplicas(t, 0))) == 1, "in-sync replicas")
+	need(len(must(client.InSyncReplicas(t, 0))) == replicas(), "in-sync replicas")
 	return nil
 }
 
@@ -601,10 +623,10 @@ func adminTopics() error {
 	t, a := topic(3, map[string]string{"retention.ms": "60000"}), admin()
 	defer a.Close()
 	d, ok := must(a.ListTopics())[t]
-	need(ok && d.NumPartitions == 3 && d.ReplicationFactor == 1, "listed: %+v", d)
+	need(ok && d.NumPartitions == 3 && int(d.ReplicationFactor) == replicas(), "listed: %+v", d)
 	need(d.ConfigEntries["retention.ms"] != nil && *d.ConfigEntries["retention.ms"] == "60000", "listed config: %v", d.ConfigEntries)
 	m := must(a.DescribeTopics([]string{t, "no-such-" + t}))
-	need(len(m[0].Partitions) == 3 && len(m[0].Partitions[0].Replicas) == 1, "described: %+v", m[0])
+	need(len(m[0].Partitions) == 3 && len(m[0].Partitions[0].Replicas) == replicas(), "described: %+v", m[0])
 	need(m[1].Err == sarama.ErrUnknownTopicOrPartition, "unknown topic: %v", m[1].Err)
 	if err := a.DeleteTopic(t); err != nil {
 		return err
@@ -758,12 +780,9 @@ func adminCluster() error {
 func adminLogDirs() error {
 	t, a := topic(1, nil), admin()
 	defer a.Close()
-	brokers, _, err := a.DescribeCluster()
-	if err != nil {
-		return err
-	}
+	leader := must(a.DescribeTopics([]string{t}))[0].Partitions[0].Leader
 	send(t, 0, "m", 10)
-	for _, dirs := range must(a.DescribeLogDirs([]int32{brokers[0].ID()})) {
+	for _, dirs := range must(a.DescribeLogDirs([]int32{leader})) {
 		for _, d := range dirs {
 			for _, tt := range d.Topics {
 				if tt.Topic == t {

@@ -133,7 +133,7 @@ def refused(task: Task, error: str, action: str = "produce") -> None:
 
 
 def without_tls(task: Task) -> None:
-    with closing(Relay(SECURED["SASL_PLAINTEXT"])) as relay:
+    with closing(Relay(SECURED["ALL_SASL_PLAINTEXT"])) as relay:
         round_trip(replace(task, address=relay.address, ca=""))
     versions = {version for connection in relay.connections for key, version in connection.requests if key == SASL_HANDSHAKE}
     assert versions == {task.handshake}, f"the client sent SaslHandshake {versions}"
@@ -155,14 +155,14 @@ def foreign_token(task: Task) -> None:
 
 
 def reauthenticates(task: Task) -> None:
-    with closing(Relay(SECURED["REAUTH"])) as relay:
+    with closing(Relay(SECURED["ALL_REAUTH"])) as relay:
         round_trip(for_several_sessions(task, relay))
     for name, key in (("Produce", PRODUCE), ("Fetch", FETCH)):
         assert any(connection.sessions_with(key) > 1 for connection in relay.connections), f"no connection had {name} in two sessions"
 
 
 def session_ends(task: Task) -> None:
-    with closing(Relay(SECURED["REAUTH"])) as relay:
+    with closing(Relay(SECURED["ALL_REAUTH"])) as relay:
         drive(with_new_topic(for_several_sessions(task, relay)), "produce")
     ends = [connection.ended_by for connection in relay.connections if connection.sessions_with(PRODUCE)]
     assert "broker" in ends, f"the connections that produced were ended by: {ends}"

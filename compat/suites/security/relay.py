@@ -26,33 +26,39 @@ class Connection:
 
 
 class Relay:
-    """Passes frames on. In responses, it replaces the broker's address with its own."""
+    """Passes frames on. In responses, it replaces the address of each broker with one of its own."""
 
-    def __init__(self, broker: str) -> None:
-        self.listener = socket.create_server((HOST, 0))
-        self.port, self.broker_port = self.listener.getsockname()[1], int(broker.split(":")[1])
-        self.address = f"{HOST}:{self.port}"
+    def __init__(self, brokers: str) -> None:
+        # Both are indexed by the broker's port.
+        self.listeners = {int(broker.split(":")[1]): socket.create_server((HOST, 0)) for broker in brokers.split(",")}
+        self.ports = {broker_port: listener.getsockname()[1] for broker_port, listener in self.listeners.items()}
+        self.address = f"{HOST}:{next(iter(self.ports.values()))}"
         self.connections: list[Connection] = []
-        threading.Thread(target=self.accept, daemon=True).start()
+        for broker_port in self.listeners:
+            threading.Thread(target=self.accept, args=(broker_port,), daemon=True).start()
 
     def close(self) -> None:
-        with self.listener, suppress(OSError):
-            self.listener.shutdown(socket.SHUT_RDWR)
+        for listener in self.listeners.values():
+            with listener, suppress(OSError):
+                listener.shutdown(socket.SHUT_RDWR)
 
-    def accept(self) -> None:
+    def accept(self, broker_port: int) -> None:
         with suppress(OSError):
             while True:
-                client, broker = self.listener.accept()[0], socket.create_connection((HOST, self.broker_port))
-                self.connections.append(Connection())
+                client, broker = self.listeners[broker_port].accept()[0], socket.create_connection((HOST, broker_port))
+                connection = Connection()
+                self.connections.append(connection)
                 for direction in (("client", client, broker), ("broker", broker, client)):
-                    threading.Thread(target=self.forward, args=(self.connections[-1], *direction), daemon=True).start()
+                    threading.Thread(target=self.forward, args=(connection, *direction), daemon=True).start()
 
     def forward(self, connection: Connection, side: str, source: socket.socket, target: socket.socket) -> None:
         with suppress(OSError):
             for frame in frames(source):
                 if side == "client":
                     connection.requests.append(struct.unpack_from(">hh", frame, 4))
-                target.sendall(frame.replace(encoded(self.broker_port), encoded(self.port)))
+                for broker_port, port in self.ports.items():
+                    frame = frame.replace(encoded(broker_port), encoded(port))
+                target.sendall(frame)
         connection.ended_by = connection.ended_by or side
         with suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)
