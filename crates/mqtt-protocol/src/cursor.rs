@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::{names::is_text, types::Reason};
+use crate::{encode::varint_len, names::is_text, types::Reason};
 
 /// A packet breaks the rules. The server must close the connection.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
@@ -60,8 +60,18 @@ impl<'a> Cursor<'a> {
         Err(malformed("a variable integer has more than four bytes"))
     }
 
-    pub(crate) fn varint(&mut self) -> Result<u32, DecodeError> {
+    /// A variable byte integer. It may have more bytes than it needs, as before MQTT 5.
+    pub(crate) fn padded_varint(&mut self) -> Result<u32, DecodeError> {
         self.partial_varint()?.ok_or(malformed("the packet ends too early"))
+    }
+
+    /// A variable byte integer of MQTT 5.
+    pub(crate) fn varint(&mut self) -> Result<u32, DecodeError> {
+        let (before, number) = (self.0.len(), self.padded_varint()?);
+        if before - self.0.len() > varint_len(number as usize) {
+            return Err(malformed("a variable integer has more bytes than it needs"));
+        }
+        Ok(number)
     }
 
     pub(crate) fn binary(&mut self) -> Result<&'a [u8], DecodeError> {

@@ -6,6 +6,14 @@ use crate::{
     types::{Ack, Options, QoS, Reason, Version},
 };
 
+const PUBACK_REASONS: &[u8] = &[0, 0x10, 0x80, 0x83, 0x87, 0x90, 0x91, 0x97, 0x99];
+const PUBREL_REASONS: &[u8] = &[0, 0x92];
+/// It includes the codes that are meant for servers, because the specification does not forbid them to clients.
+const DISCONNECT_REASONS: &[u8] = &[
+    0, 4, 0x80, 0x81, 0x82, 0x83, 0x87, 0x89, 0x8b, 0x8d, 0x8e, 0x8f, 0x90, 0x93, 0x94, 0x95, 0x96, 0x97,
+    0x98, 0x99, 0x9a, 0x9b, 0x9c, 0x9d, 0x9e, 0x9f, 0xa0, 0xa1, 0xa2,
+];
+
 /// The first packet of a connection. It has no `Debug`, because it holds a password.
 #[derive(Clone, Copy)]
 pub struct Connect<'a> {
@@ -119,6 +127,7 @@ impl<'a> Connect<'a> {
     /// If it is invalid, or no CONNECT.
     pub fn decode(packet: &'a [u8]) -> Result<Self, DecodeError> {
         let (version, mut rest) = Self::begin(packet)?;
+        check_length(packet, version)?;
         let (flags, keep_alive) = (rest.u8()?, rest.u16()?);
         let has = |bit: u8| flags & bit != 0;
         if has(1) || (has(0x38) && !has(4)) || (version != Version::V5 && has(0x40) && !has(0x80)) {
@@ -139,8 +148,10 @@ impl<'a> Connect<'a> {
             Ok(Will { message, encoded_properties: encoded.0 })
         });
         let will = will.transpose()?;
-        let user = has(0x80).then(|| rest.text()).transpose()?;
-        let password = has(0x40).then(|| rest.binary()).transpose()?;
+        // In MQTT 3.1, the packet may end before a name or a password that its flags announce.
+        let follows = |bit, rest: Cursor<'_>| has(bit) && !(version == Version::V31 && rest.is_empty());
+        let user = follows(0x80, rest).then(|| rest.text()).transpose()?;
+        let password = follows(0x40, rest).then(|| rest.binary()).transpose()?;
         rest.end()?;
         Ok(Self { version, clean_start: has(2), keep_alive, properties, client_id, will, user, password })
     }
@@ -170,13 +181,18 @@ impl<'a> Packet<'a> {
     /// If it is invalid, or if a client must not send it after CONNECT.
     pub fn decode(packet: &'a [u8], version: Version) -> Result<Self, DecodeError> {
         let (mut first, mut rest) = split(packet)?;
+        check_length(packet, version)?;
         // MQTT 3.1 also sets the flag for duplicates in PUBREL, SUBSCRIBE and UNSUBSCRIBE.
         if version == Version::V31 && matches!(first, 0x6a | 0x8a | 0xaa) {
             first &= !8;
         }
         let mut ack = |kind| {
             let id = rest.packet_id()?;
-            Ok(Self::Ack(kind, id, ending(rest, version, Allowed::ACK)?.0))
+            let reasons = match kind {
+                Ack::PubAck | Ack::PubRec => PUBACK_REASONS,
+                Ack::PubRel | Ack::PubComp => PUBREL_REASONS,
+            };
+            Ok(Self::Ack(kind, id, ending(rest, version, reasons, Allowed::ACK)?.0))
         };
         match first {
             0x30..0x40 => publish(first, rest, version).map(Self::Publish),
@@ -197,7 +213,7 @@ impl<'a> Packet<'a> {
             }
             0xc0 => rest.end().map(|()| Self::Ping),
             0xe0 => {
-                let (reason, properties) = ending(rest, version, Allowed::DISCONNECT)?;
+                let (reason, properties) = ending(rest, version, DISCONNECT_REASONS, Allowed::DISCONNECT)?;
                 Ok(Self::Disconnect { reason, session_expiry: properties.session_expiry })
             }
             0x10 | 0x20 | 0x90 | 0xb0 | 0xd0 | 0xf0 => {
@@ -223,8 +239,11 @@ impl<'a> Filters<'a> {
     fn read(&mut self) -> Result<(&'a str, Options), DecodeError> {
         let filter = self.rest.text()?;
         let byte = if self.option_bits == 0 { 0 } else { self.rest.u8()? };
-        let options = Options::from_byte(byte).filter(|_| byte & !self.option_bits == 0);
-        Ok((filter, options.ok_or(malformed("the options of a subscription are invalid"))?))
+        if byte & !self.option_bits != 0 {
+            return Err(malformed("the options of a subscription have a reserved bit"));
+        }
+        let options = Options::from_byte(byte);
+        Ok((filter, options.ok_or(forbidden("a subscription has QoS 3 or retain handling 3"))?))
     }
 }
 
@@ -239,9 +258,14 @@ impl<'a> Iterator for Filters<'a> {
 /// The first byte of a packet, and its body.
 fn split(packet: &[u8]) -> Result<(u8, Cursor<'_>), DecodeError> {
     let mut rest = Cursor(packet);
-    let (first, len) = (rest.u8()?, rest.varint()?);
+    let (first, len) = (rest.u8()?, rest.padded_varint()?);
     let body = rest.take(len as usize)?;
     rest.end().map(|()| (first, Cursor(body)))
+}
+
+/// MQTT 5 demands the shortest form of the length.
+fn check_length(packet: &[u8], version: Version) -> Result<(), DecodeError> {
+    if version == Version::V5 { Cursor(&packet[1..]).varint().map(drop) } else { Ok(()) }
 }
 
 fn publish(first: u8, mut rest: Cursor<'_>, version: Version) -> Result<Publish<'_>, DecodeError> {
@@ -249,14 +273,18 @@ fn publish(first: u8, mut rest: Cursor<'_>, version: Version) -> Result<Publish<
     if qos == QoS::AtMostOnce && first & 8 != 0 {
         return Err(malformed("a message of QoS 0 is marked as a duplicate"));
     }
-    Ok(Publish {
+    let message = Publish {
         topic: rest.text()?,
         id: if qos == QoS::AtMostOnce { 0 } else { rest.packet_id()? },
         properties: properties(&mut rest, version, Allowed::PUBLISH)?,
         payload: rest.0,
         qos,
         retain: first & 1 != 0,
-    })
+    };
+    if message.properties.subscription_id.is_some() {
+        return Err(forbidden("a client must not publish with a subscription identifier"));
+    }
+    Ok(message)
 }
 
 fn qos(bits: u8) -> Result<QoS, DecodeError> {
@@ -264,12 +292,16 @@ fn qos(bits: u8) -> Result<QoS, DecodeError> {
 }
 
 /// The end of a packet. In MQTT 5, it may have a reason, and then properties.
-fn ending(
-    mut rest: Cursor<'_>,
+fn ending<'a>(
+    mut rest: Cursor<'a>,
     version: Version,
+    reasons: &[u8],
     allowed: Allowed,
-) -> Result<(Reason, Properties<'_>), DecodeError> {
+) -> Result<(Reason, Properties<'a>), DecodeError> {
     let reason = if version == Version::V5 { Reason(rest.u8().unwrap_or(0)) } else { Reason::SUCCESS };
+    if !reasons.contains(&reason.0) {
+        return Err(forbidden("the reason code is not allowed in this packet"));
+    }
     let properties =
         if rest.is_empty() { Properties::default() } else { properties(&mut rest, version, allowed)? };
     rest.end().map(|()| (reason, properties))

@@ -14,7 +14,7 @@ pub struct PublishHead<'a> {
     pub qos: QoS,
     /// The retain flag.
     pub retain: bool,
-    /// Whether it may have been sent before.
+    /// Whether it may have been sent before. QoS 0 ignores it.
     pub is_duplicate: bool,
     /// The packet id. QoS 0 has none.
     pub id: u16,
@@ -35,7 +35,8 @@ impl PublishHead<'_> {
 
     /// Appends it.
     pub fn encode(&self, out: &mut Vec<u8>, version: Version) {
-        out.push(0x30 | u8::from(self.is_duplicate) << 3 | (self.qos as u8) << 1 | u8::from(self.retain));
+        let is_duplicate = self.is_duplicate && self.qos != QoS::AtMostOnce;
+        out.push(0x30 | u8::from(is_duplicate) << 3 | (self.qos as u8) << 1 | u8::from(self.retain));
         put_varint(out, self.body_len(version));
         put_binary(out, self.topic.as_bytes());
         if self.qos != QoS::AtMostOnce {
@@ -55,7 +56,7 @@ impl PublishHead<'_> {
     }
 }
 
-/// CONNACK.
+/// CONNACK. A refusal never reports a session.
 pub fn connack(
     out: &mut Vec<u8>,
     version: Version,
@@ -72,7 +73,7 @@ pub fn connack(
         Reason::NOT_AUTHORIZED => 5,
         _ => 3,
     };
-    let flags = u8::from(has_session && version != Version::V31);
+    let flags = u8::from(has_session && reason == Reason::SUCCESS && version != Version::V31);
     put_packet(out, 0x20, &[&[flags, code], &property_list(version, properties)]);
 }
 
@@ -147,6 +148,6 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: usize) {
     out.push(number as u8);
 }
 
-fn varint_len(number: usize) -> usize {
+pub(crate) fn varint_len(number: usize) -> usize {
     1 + number.max(1).ilog2() as usize / 7
 }

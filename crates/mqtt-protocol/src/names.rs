@@ -41,7 +41,8 @@ pub fn matches(filter: &str, name: &str) -> bool {
     covers(filter, name)
 }
 
-/// Whether a filter matches every name that another one matches.
+/// Whether a filter matches every name that another one matches. It compares level by level, so it misses that `+/#`
+/// covers `#`.
 pub fn covers(filter: &str, other: &str) -> bool {
     let mut others = other.split('/');
     for level in filter.split('/') {

@@ -19,6 +19,7 @@ const AUTHENTICATION_DATA: u8 = 0x16;
 const REQUEST_PROBLEMS: u8 = 0x17;
 const WILL_DELAY: u8 = 0x18;
 const REQUEST_RESPONSE: u8 = 0x19;
+const SERVER_REFERENCE: u8 = 0x1c;
 const REASON_STRING: u8 = 0x1f;
 const RECEIVE_MAXIMUM: u8 = 0x21;
 const TOPIC_ALIAS_MAXIMUM: u8 = 0x22;
@@ -34,7 +35,7 @@ impl Allowed {
     pub(crate) const UNSUBSCRIBE: Self = Self(1 << USER_PROPERTY);
     pub(crate) const SUBSCRIBE: Self = Self::UNSUBSCRIBE.and(&[SUBSCRIPTION_ID]);
     pub(crate) const ACK: Self = Self::UNSUBSCRIBE.and(&[REASON_STRING]);
-    pub(crate) const DISCONNECT: Self = Self::ACK.and(&[SESSION_EXPIRY]);
+    pub(crate) const DISCONNECT: Self = Self::ACK.and(&[SESSION_EXPIRY, SERVER_REFERENCE]);
     const MESSAGE: Self = Self::UNSUBSCRIBE.and(&[
         PAYLOAD_FORMAT,
         MESSAGE_EXPIRY,
@@ -42,7 +43,7 @@ impl Allowed {
         RESPONSE_TOPIC,
         CORRELATION_DATA,
     ]);
-    pub(crate) const PUBLISH: Self = Self::MESSAGE.and(&[TOPIC_ALIAS]);
+    pub(crate) const PUBLISH: Self = Self::MESSAGE.and(&[TOPIC_ALIAS, SUBSCRIPTION_ID]);
     pub(crate) const WILL: Self = Self::MESSAGE.and(&[WILL_DELAY]);
     pub(crate) const CONNECT: Self = Self::UNSUBSCRIBE.and(&[
         SESSION_EXPIRY,
@@ -80,7 +81,7 @@ pub struct Properties<'a> {
     pub response_topic: Option<&'a str>,
     /// Ties a response to its request.
     pub correlation_data: Option<&'a [u8]>,
-    /// A number that stands for the topic.
+    /// A number that stands for the topic. The caller checks its range.
     pub topic_alias: Option<u16>,
     /// The identifier of new subscriptions. It is not 0.
     pub subscription_id: Option<u32>,
@@ -158,7 +159,7 @@ impl<'a> Properties<'a> {
             AUTHENTICATION_DATA => _ = rest.binary()?,
             REQUEST_PROBLEMS | REQUEST_RESPONSE => _ = flag(rest.u8()?)?,
             WILL_DELAY => self.will_delay = rest.u32()?,
-            REASON_STRING => _ = rest.text()?,
+            REASON_STRING | SERVER_REFERENCE => _ = rest.text()?,
             RECEIVE_MAXIMUM => self.receive_maximum = positive(rest.u16()?)?,
             TOPIC_ALIAS_MAXIMUM => _ = rest.u16()?,
             TOPIC_ALIAS => self.topic_alias = Some(rest.u16()?),
