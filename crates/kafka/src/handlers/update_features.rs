@@ -35,6 +35,10 @@ pub(crate) fn handle<S: Storage>(
             None => (ErrorCode::NONE, None),
             Some(why) => (ErrorCode::INVALID_UPDATE_VERSION, Some(Str::from(why))),
         };
+        // Since Kafka 4.0, one refusal fails the whole request in every version.
+        if response.error_code == ErrorCode::NONE {
+            (response.error_code, response.error_message) = (error_code, error_message.clone());
+        }
         if call.version < ONE_OUTCOME_FROM {
             let feature = update.feature;
             response.results.push(UpdatableFeatureResult {
@@ -43,9 +47,6 @@ pub(crate) fn handle<S: Storage>(
                 error_message,
                 ..UpdatableFeatureResult::default()
             });
-        } else if error_code != ErrorCode::NONE {
-            (response.error_code, response.error_message) = (error_code, error_message);
-            break;
         }
     }
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))

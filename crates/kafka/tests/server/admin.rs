@@ -111,8 +111,8 @@ fn features_keep_their_levels() {
             let answer = client.call(version, &request);
             let code = answer.results.first().map_or(answer.error_code, |result| result.error_code);
             assert_eq!(
-                (code, answer.results.len()),
-                (expected, usize::from(version < 2)),
+                (answer.error_code, code, answer.results.len()),
+                (expected, expected, usize::from(version < 2)),
                 "{feature} {level}"
             );
         }
