@@ -210,3 +210,75 @@ fn qos(rest: &mut &[u8]) -> Option<QoS> {
 fn flag(rest: &mut &[u8]) -> Option<bool> {
     rest.try_get_u8().ok().map(|byte| byte != 0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Values of version 1. Every later version must read them.
+    const SESSION_V1: &str = "01 00000000000000aa 0000003c  00000001 00000000000003e8  00000001 00000001 77 0101 00000000 00000002 6279
+        00000001 00000003 612f23 06 00000009 00000001 0000000000000002 0000000000000028
+        0007 00000002 0000000000000002 0000000000000005 0007 0a  0000000000000002 0000000000000006 0000 05
+        00000001 0000000000000002 0000000000000008  00000001 0000000000000002 0000000000000029
+        0000000000000004 00000001 0009 0000000000000003 01";
+    const RETAINED_V1: &str =
+        "01 0000000000000002 0000000000000005 01 00000001 00000000000003e8 00000002 0101 6f6e";
+    const CHECKPOINT_V1: &str = "01 00000001 00000001 74 00000001 0000000000000002 0000000000000005";
+
+    fn unhex(text: &str) -> Vec<u8> {
+        let digits = Vec::from_iter(text.chars().filter_map(|char| char.to_digit(16)));
+        digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect()
+    }
+
+    fn at(offset: i64) -> Place {
+        Place { log: LogId(2), offset: Offset(offset) }
+    }
+
+    #[test]
+    fn a_session_of_version_1_is_read_and_written_again() {
+        let saved = decode_session("u\0c", &unhex(SESSION_V1), &Memory::new(0)).unwrap();
+        let SavedSession { mut session, subscriptions, saved_at } = saved;
+        assert_eq!((session.token, session.expiry, session.left_at), (0xaa, 60, Some(TimestampMs(1000))));
+        assert_eq!(session.will.as_ref().map(|it| (&*it.topic, &*it.payload)), Some(("w", &b"by"[..])));
+        let Subscription { text, options, identifier, since, .. } = &subscriptions[0];
+        assert_eq!((&**text, options.no_local, *identifier, &**since), ("a/#", true, Some(9), &[at(40)][..]));
+        let entries =
+            Vec::from_iter(session.queue.entries.iter().map(|it| (it.place, it.id, it.stage, it.retain)));
+        assert_eq!(entries, [(at(5), 7, Stage::Release, false), (at(6), 0, Stage::Publish, true)]);
+        assert_eq!((&session.queue.behind, &saved_at), (&vec![at(8)], &vec![at(41)]));
+        assert_eq!((session.receipts.next, session.receipts.open[&9].number), (4, 3));
+        session.subscriptions = subscriptions;
+        let entries = Vec::from_iter(&session.queue.entries);
+        assert_eq!(encode_session(&session, session.left_at, &entries, &saved_at), unhex(SESSION_V1));
+    }
+
+    #[test]
+    fn a_retained_message_and_a_checkpoint_of_version_1_are_read_and_written_again() {
+        let message = decode_retained("a", &unhex(RETAINED_V1)).unwrap();
+        assert_eq!(
+            (message.place, message.expires, message.payload()),
+            (at(5), Some(TimestampMs(1000)), &b"on"[..])
+        );
+        assert_eq!(encode_retained(&message), unhex(RETAINED_V1));
+        let checkpoint = vec![("t".into(), at(5))];
+        assert_eq!(encode_checkpoint(&checkpoint), unhex(CHECKPOINT_V1));
+        assert_eq!(decode_checkpoint(&unhex(CHECKPOINT_V1)), Some(checkpoint));
+    }
+
+    #[test]
+    fn cut_values_are_refused_and_changed_ones_cause_no_panic() {
+        let session = |value: &[u8]| decode_session("u\0c", value, &Memory::new(0)).is_some();
+        for value in [SESSION_V1, RETAINED_V1, CHECKPOINT_V1].map(unhex) {
+            for at in 0..value.len() {
+                assert!(!session(&value[..at]) && decode_checkpoint(&value[..at]).is_none());
+                let changed = [&value[..at], &[0xff], &value[at + 1..]].concat();
+                let read = [
+                    session(&changed),
+                    decode_retained("a", &changed).is_some(),
+                    decode_checkpoint(&changed).is_some(),
+                ];
+                assert!(at > 0 || read == [false; 3], "another version is refused");
+            }
+        }
+    }
+}

@@ -50,7 +50,9 @@ fn run(web: &Web, command: &str) {
 
 #[test]
 fn traffic_errors_and_lag_are_counted() {
-    let web = Web::start(&[]);
+    let web = Web::start(&["--mqtt", "127.0.0.1:0"]);
+    // MQTT begins with a checkpoint.
+    until(|| scrape(&web)["ottla_wal_commit_seconds_count"] == 1.0);
     let mut client = web.broker.client();
     create(&mut client, "a", 2);
     let (request, length) = produce("a", BatchBuilder::new(), 10_005, b"");
@@ -76,21 +78,18 @@ fn traffic_errors_and_lag_are_counted() {
             (r#"topic_size_bytes{topic="a"}"#, length),
             (r#"topic_records_total{topic="a"}"#, 10_005.0),
             (r#"group_lag_records{group="a\"\\b",topic="a"}"#, 5.0),
-            ("wal_commit_seconds_count", 1.0),
-            ("partitions", 2.0),
+            ("wal_commit_seconds_count", 2.0),
+            // MQTT has two.
+            ("partitions", 4.0),
+            ("mqtt_sessions", 0.0),
             ("disk_full", 0.0),
         ],
     );
     until(|| {
         let history = web.get("/api/v1/history");
-        history["series"]["records_in"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter_map(Value::as_f64)
-            .sum::<f64>()
-            .round()
-            == 10_005.0
+        let rates = history["series"]["records_in"].as_array().unwrap().iter().filter_map(Value::as_f64);
+        // The checkpoint may come before the first sample.
+        [10_005.0, 10_006.0].contains(&rates.sum::<f64>().round())
     });
     web.call("POST", "/api/v1/topics/a/records", &json!({ "records": [{ "value": "v" }] }));
     check(&web, &[(r#"topic_records_total{topic="a"}"#, 10_006.0)]);

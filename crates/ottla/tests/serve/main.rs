@@ -1,10 +1,16 @@
 //! Runs `ottla serve` as a process and checks its output, its service, its exit and its data.
 
 mod backup;
+#[allow(dead_code, reason = "the tests of `ottla-mqtt` use the rest")]
+#[path = "../../../mqtt/tests/mqtt/client.rs"]
+mod client;
 mod configuration;
+#[path = "../../../mqtt/tests/mqtt/device.rs"]
+mod device;
 mod health;
 mod hostile_groups;
 mod hostile_peers;
+mod mqtt;
 mod process;
 mod released_data;
 mod security;
