@@ -1,0 +1,222 @@
+//! Starts a broker on loopback with fresh data, and reads its counters. Dropping it removes process and data.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+
+use crate::clients::{self, Session};
+use crate::generator::PAYLOAD_BYTES;
+use crate::{Options, PATIENCE, Result, system};
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+pub enum Product {
+    Mosquitto,
+    Ottla,
+}
+
+/// Mosquitto's treatment of the messages of a load. Ottla always stores them.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Storage {
+    /// It passes them to subscribers, which check them.
+    Forward,
+    /// It discards them, so only its statistics can prove their arrival.
+    Count,
+    /// It saves its database after each change.
+    Save,
+}
+
+pub struct Broker {
+    process: Process,
+    pub address: SocketAddr,
+    /// Ottla's binary and its address for Kafka's clients.
+    ottla: Option<(PathBuf, String)>,
+    storage: Storage,
+}
+
+impl Broker {
+    pub fn start(product: Product, storage: Storage, options: &Options) -> Result<Self> {
+        let directory = Directory::create(&options.dir)?;
+        match product {
+            Product::Ottla => {
+                let binary = options.ottla.clone().ok_or("give Ottla's binary with --ottla PATH")?;
+                let mut command = Command::new(&binary);
+                command.args(["serve", "--mqtt", "127.0.0.1:0", "--listen", "127.0.0.1:0"]);
+                command.args(["--set", "http.listen=off", "--data"]).arg(directory.0.join("data"));
+                let mut process = Process::start(command, directory)?;
+                let (kafka, address) = process.wait_for("the addresses", |process| {
+                    let output = process.output();
+                    let value = |label| {
+                        let mut lines = output.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+                        lines.find_map(|line| {
+                            line.trim().strip_prefix(label)?.trim().parse::<SocketAddr>().ok()
+                        })
+                    };
+                    Ok(value("listening on ").zip(value("mqtt ")))
+                })?;
+                Ok(Self { process, address, ottla: Some((binary, kafka.to_string())), storage })
+            }
+            Product::Mosquitto => {
+                let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+                let file = directory.0.join("mosquitto.conf");
+                fs::write(&file, mosquitto_config(address.port(), storage, &directory.0))?;
+                let mut command = Command::new(&options.mosquitto);
+                command.arg("-c").arg(file);
+                let mut process = Process::start(command, directory)?;
+                process
+                    .wait_for("the listener", |process| Ok(process.listens(address.port())?.then_some(())))?;
+                Ok(Self { process, address, ottla: None, storage })
+            }
+        }
+    }
+
+    pub fn cpu_time(&self) -> Result<Duration> {
+        Ok(system::cpu_time(self.process.child.id())?)
+    }
+
+    pub fn resident_kib(&self) -> Result<f64> {
+        let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", self.process.child.id()))?;
+        let value = text.lines().find_map(|line| line.strip_prefix("Rss:")?.split_whitespace().next());
+        Ok(value.ok_or("smaps_rollup has no Rss")?.parse()?)
+    }
+
+    /// Checks that the broker has taken exactly this many messages since its start.
+    pub fn check_taken(&mut self, acknowledged: u64) -> Result<()> {
+        let taken = match (&self.ottla, self.storage) {
+            (Some((binary, address)), _) => records(binary, address)?,
+            (None, Storage::Forward) => return Ok(()),
+            (None, Storage::Save) => {
+                return self.process.wait_for("a database with all messages", |process| {
+                    let bytes =
+                        fs::metadata(process.directory.0.join("mosquitto.db")).map_or(0, |file| file.len());
+                    Ok((bytes >= acknowledged * PAYLOAD_BYTES as u64).then_some(()))
+                });
+            }
+            (None, Storage::Count) => {
+                let sockets = clients::connect(self.address, "statistics", 1, Session::Clean)?;
+                clients::subscribe(&sockets, 0, |_| "$SYS/broker/publish/messages/received".into())?;
+                // The first values can be from before the end of the load.
+                self.process.wait_for("Mosquitto's count of all messages", |_| {
+                    let payload = clients::receive(&sockets[0]).map_err(|error| {
+                        format!("Mosquitto has not counted {acknowledged} messages: {error}")
+                    })?;
+                    Ok(Some(str::from_utf8(&payload)?.parse::<u64>()?).filter(|count| *count >= acknowledged))
+                })?
+            }
+        };
+        if taken != acknowledged {
+            return Err(format!("the broker acknowledged {acknowledged} messages, but has {taken}").into());
+        }
+        Ok(())
+    }
+
+    /// The text that the broker has printed.
+    pub fn output(&self) -> String {
+        self.process.output()
+    }
+}
+
+fn mosquitto_config(port: u16, storage: Storage, directory: &Path) -> String {
+    // `user root` only keeps a Mosquitto that root has started from losing access to the directory.
+    let mut config = format!(
+        "listener {port} 127.0.0.1\nallow_anonymous true\nuser root\nset_tcp_nodelay true\n\
+         max_inflight_messages 128\nmax_queued_messages 0\nmax_queued_bytes 0\n\
+         log_dest stderr\nlog_type error\nconnection_messages false\nsys_interval {}\n",
+        u8::from(storage == Storage::Count)
+    );
+    if storage == Storage::Save {
+        config += "persistence true\nautosave_on_changes true\nautosave_interval 1\n";
+        config += &format!("persistence_location {}/\n", directory.display());
+    }
+    config
+}
+
+/// The number of records in Ottla's topic `mqtt`, read through Kafka's protocol.
+fn records(binary: &Path, address: &str) -> Result<u64> {
+    let output = Command::new(binary).args(["topic", "describe", "mqtt", "-b", address]).output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut lines = text.lines().skip_while(|line| !line.starts_with("PARTITION"));
+    let column = lines.next().and_then(|heading| heading.split_whitespace().position(|name| name == "END"));
+    let column =
+        column.ok_or_else(|| format!("no offsets: {text}{}", String::from_utf8_lossy(&output.stderr)))?;
+    let ends = lines.map_while(|line| line.split_whitespace().nth(column));
+    ends.map(|end| Ok(end.replace(',', "").parse::<u64>()?)).sum()
+}
+
+struct Process {
+    child: Child,
+    directory: Directory,
+}
+
+impl Process {
+    fn start(mut command: Command, directory: Directory) -> Result<Self> {
+        let output = File::create(directory.0.join("output"))?;
+        let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn();
+        let child =
+            child.map_err(|error| format!("cannot run {}: {error}", command.get_program().display()))?;
+        Ok(Self { child, directory })
+    }
+
+    fn output(&self) -> String {
+        fs::read_to_string(self.directory.0.join("output")).unwrap_or_default()
+    }
+
+    fn wait_for<T>(&mut self, what: &str, probe: impl Fn(&Self) -> Result<Option<T>>) -> Result<T> {
+        let start = Instant::now();
+        while start.elapsed() < PATIENCE {
+            system::check_interrupt()?;
+            if let Some(status) = self.child.try_wait()? {
+                return Err(format!("the broker ended with {status}\n{}", self.output()).into());
+            }
+            if let Some(value) = probe(self)? {
+                return Ok(value);
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Err(format!("waited {PATIENCE:?} for {what}").into())
+    }
+
+    /// Whether this process listens on the port. A trial connection could reach another program that took the port first.
+    fn listens(&self, port: u16) -> Result<bool> {
+        const LISTEN: &str = "0A";
+        // The table has the listeners first.
+        for line in BufReader::new(File::open("/proc/net/tcp")?).lines().skip(1) {
+            let line = line?;
+            let fields: Vec<_> = line.split_whitespace().collect();
+            let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { break };
+            if local.ends_with(&format!(":{port:04X}")) {
+                let socket = PathBuf::from(format!("socket:[{inode}]"));
+                let mut files = fs::read_dir(format!("/proc/{}/fd", self.child.id()))?.flatten();
+                return Ok(files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == socket)));
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+struct Directory(PathBuf);
+
+impl Directory {
+    fn create(parent: &Path) -> Result<Self> {
+        let path = std::path::absolute(parent)?.join(format!("ottla-mqtt-bench-{}", std::process::id()));
+        fs::create_dir(&path).map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
