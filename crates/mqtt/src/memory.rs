@@ -55,12 +55,12 @@ impl Memory {
     /// Whether a retained message that is in the log already may be kept. This allows more than [`has_room`](Self::has_room),
     /// because many of them can be acknowledged before the first one counts.
     pub(crate) fn may_retain(&self, bytes: usize) -> bool {
-        self.0.used[Use::Retained as usize].get() + bytes <= 6 * self.0.sixteenth
+        bytes == 0 || self.0.used[Use::Retained as usize].get() + bytes <= 6 * self.0.sixteenth
     }
 
     /// Counts bytes, whether they fit or not.
     pub(crate) fn charge(&self, kind: Use, bytes: usize) -> Charge {
-        let mut charge = Charge { memory: self.clone(), kind, bytes: 0 };
+        let mut charge = Charge { memory: self.clone(), kind: kind.into(), bytes: 0 };
         charge.set(bytes);
         charge
     }
@@ -70,16 +70,20 @@ impl Memory {
 #[derive(Debug)]
 pub(crate) struct Charge {
     memory: Memory,
-    kind: Use,
+    kind: Cell<Use>,
     bytes: u32,
 }
 
 impl Charge {
     pub(crate) fn set(&mut self, bytes: usize) {
         let (used, bytes) =
-            (&self.memory.0.used[self.kind as usize], u32::try_from(bytes).unwrap_or(u32::MAX));
+            (&self.memory.0.used[self.kind.get() as usize], u32::try_from(bytes).unwrap_or(u32::MAX));
         used.set(used.get() + bytes as usize - self.bytes as usize);
         self.bytes = bytes;
+    }
+
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.set(self.bytes as usize + bytes);
     }
 }
 
@@ -93,12 +97,19 @@ impl Drop for Charge {
 #[derive(Debug)]
 pub(crate) struct Counted<T> {
     value: T,
-    _charge: Charge,
+    charge: Charge,
 }
 
 impl<T> Counted<T> {
     pub(crate) fn new(value: T, charge: Charge) -> Self {
-        Self { value, _charge: charge }
+        Self { value, charge }
+    }
+
+    /// Counts its memory for another use from now on.
+    pub(crate) fn count_as(&self, kind: Use) {
+        let (used, bytes) = (&self.charge.memory.0.used, self.charge.bytes as usize);
+        used[self.charge.kind.replace(kind) as usize].update(|used| used - bytes);
+        used[kind as usize].update(|used| used + bytes);
     }
 }
 

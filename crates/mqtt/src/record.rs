@@ -133,6 +133,15 @@ pub(crate) fn memory_of(kind: Use, topic: &str, body_len: usize) -> usize {
         + if kind == Use::Retained { RETAINED_BYTES + topic.len() } else { 0 }
 }
 
+/// The length that [`Message::body`] will have for this message.
+pub(crate) fn body_len(Publish { properties, payload, .. }: &Publish<'_>) -> usize {
+    let texts = [properties.content_type, properties.response_topic].map(|text| text.map(str::as_bytes));
+    let single =
+        texts.into_iter().chain([properties.correlation_data]).flatten().map(|value| 3 + value.len());
+    let user = properties.user().map(|(name, value)| 5 + name.len() + value.len());
+    2 * usize::from(properties.is_utf8) + single.chain(user).sum::<usize>() + payload.len()
+}
+
 /// Calls `write` with the record of a message.
 pub(crate) fn with_record<T>(
     message: &Publish<'_>,

@@ -33,7 +33,10 @@ impl<S: Storage> Server<S> {
             };
             match page {
                 Ok(page) => self.hub.borrow_mut().refill(&refill, page),
-                Err(ReadError::Deleted) => self.hub.borrow_mut().refill(&refill, nothing),
+                // A repair can shorten a log.
+                Err(ReadError::Deleted | ReadError::OutOfRange { .. }) => {
+                    self.hub.borrow_mut().refill(&refill, nothing)
+                }
                 Err(error) => {
                     self.broker().notices().failed("reading records for an MQTT session", &error);
                     self.hub.borrow_mut().postpone_refill(&refill);

@@ -88,8 +88,8 @@ async fn handshake<S: Storage>(
         Err(Ending::Refused(reason, why)) => {
             // Before MQTT 5, an invalid CONNECT gets no answer.
             let version = Connect::version(packet).unwrap_or(Version::V311);
-            if version == Version::V5 || ![Reason::MALFORMED_PACKET, Reason::PROTOCOL_ERROR].contains(&reason)
-            {
+            let invalid = [Reason::MALFORMED_PACKET, Reason::PROTOCOL_ERROR, Reason::TOPIC_NAME_INVALID];
+            if version == Version::V5 || !invalid.contains(&reason) {
                 let limit = Connect::decode(packet).ok().and_then(|it| it.properties.maximum_packet_size);
                 let explanation = explanation(&why, limit.map_or(usize::MAX, |limit| limit as usize));
                 encode::connack(output.after(None), version, false, reason, explanation.as_slice());
@@ -231,7 +231,6 @@ fn admit<S: Storage>(
         has_identifiers: false,
         answers: VecDeque::new(),
         aliases: Vec::new(),
-        scans: VecDeque::new(),
         pause: None,
         has_paused: false,
         connection_bytes,

@@ -36,7 +36,7 @@ use tokio::{
 use self::{input::Input, output::Output, publish::Answer};
 use crate::{
     access::Identity,
-    hub::{Ending, Link, RetainedScan, SessionId},
+    hub::{Ending, Link, SessionId},
     memory::{Charge, Use},
     server::{ListenerSecurity, Server},
 };
@@ -86,7 +86,6 @@ struct Client<S: Storage> {
     answers: VecDeque<Answer>,
     /// The topic of each alias; empty if it has none.
     aliases: Vec<Box<str>>,
-    scans: VecDeque<RetainedScan>,
     /// The next packet waits for this.
     pause: Option<Pause>,
     /// Whether the next packet has waited already.
@@ -163,7 +162,7 @@ impl<S: Storage> Connection<S> {
         self.client.link.ending.take().map_or(Ok(()), Err)?;
         self.client.link.waker.set(Some(context.waker().clone()));
         let now = Instant::now();
-        if self.input.bytes().is_empty() || self.input.waits_for_memory() || self.client.pause.is_some() {
+        if self.input.bytes().is_empty() || self.client.pause.is_some() || self.waits_for_server() {
             self.reading = Progress { since: now, bytes: 0 };
         }
         if !self.output.is_blocked() {
@@ -219,6 +218,11 @@ impl<S: Storage> Connection<S> {
         }
     }
 
+    /// Whether reading has stopped until the server has memory, or has stored the client's messages.
+    fn waits_for_server(&self) -> bool {
+        self.input.waits_for_memory() || self.client.answers.len() >= ANSWERS_MAX
+    }
+
     /// Whether the answers to further packets have room.
     fn has_room(&self) -> bool {
         let limit =
@@ -241,7 +245,7 @@ impl<S: Storage> Connection<S> {
         }
         while timer.as_mut().poll(context).is_ready() {
             // The client is not silent if the server does not listen.
-            if self.input.waits_for_memory() || self.client.answers.len() >= ANSWERS_MAX {
+            if self.waits_for_server() {
                 self.heard_at = now;
             }
             let silent_at = self.client.silence_max.map_or(now + NO_CHECK, |max| self.heard_at + max);
@@ -293,7 +297,7 @@ impl<S: Storage> Connection<S> {
 impl<S: Storage> Client<S> {
     fn handle(&mut self, packet: &[u8], output: &mut Output) -> Result<Flow, Ending> {
         match Packet::decode(packet, self.version)? {
-            Packet::Publish(message) => return self.publish(&message, packet.len()),
+            Packet::Publish(message) => return self.publish(&message),
             Packet::Ack(Ack::PubRel, id, _) => self.release(id, output),
             Packet::Ack(kind, id, reason) => {
                 if let Some((reason, saved)) =
@@ -338,7 +342,7 @@ impl<S: Storage> Client<S> {
     /// Counts its memory after a change.
     fn recount(&mut self) {
         let aliases: usize = self.aliases.iter().map(|topic| 32 + topic.len()).sum();
-        self.charge.set(self.connection_bytes + aliases + self.scans.len() * size_of::<RetainedScan>());
+        self.charge.set(self.connection_bytes + aliases);
     }
 }
 

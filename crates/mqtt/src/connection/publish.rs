@@ -6,7 +6,14 @@ use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
 use ottla_storage::Storage;
 
 use super::{ALIASES_MAX, ANSWERS_MAX, Client, Flow, output::Output};
-use crate::{access::Identity, commit::Commit, hub::Ending, memory::Use, record::Origin, server::Server};
+use crate::{
+    access::Identity,
+    commit::Commit,
+    hub::Ending,
+    memory::Use,
+    record::{Origin, body_len},
+    server::Server,
+};
 
 /// A PUBACK or PUBREC. They are sent in the order of their messages.
 pub(super) struct Answer {
@@ -40,8 +47,7 @@ impl<S: Storage> Server<S> {
 }
 
 impl<S: Storage> Client<S> {
-    /// `len` is that of the packet.
-    pub(super) fn publish(&mut self, message: &Publish<'_>, len: usize) -> Result<Flow, Ending> {
+    pub(super) fn publish(&mut self, message: &Publish<'_>) -> Result<Flow, Ending> {
         let alias = self.follow_alias(message)?;
         let topic = alias.map_or(message.topic, |at| &self.aliases[at]);
         check_name(topic)?;
@@ -52,7 +58,7 @@ impl<S: Storage> Client<S> {
             .then(|| server.hub.borrow().sessions[self.session].receipts.find(message.id));
         let stored = match receipt.flatten() {
             Some(commit) => Ok(Some(commit)),
-            None => self.store(&Publish { topic, ..*message }, len).map(|commit| commit.map(Some)),
+            None => self.store(&Publish { topic, ..*message }).map(|commit| commit.map(Some)),
         };
         match stored {
             Ok(Some(commit)) => answer.after = commit,
@@ -114,16 +120,16 @@ impl<S: Storage> Client<S> {
     }
 
     /// Puts a message into the outbox. `None` if its Kafka topic must be created first.
-    fn store(&self, message: &Publish<'_>, len: usize) -> Result<Option<Commit>, Refusal> {
+    fn store(&self, message: &Publish<'_>) -> Result<Option<Commit>, Refusal> {
         let (server, hub) = (&self.server, &mut *self.server.hub.borrow_mut());
         server.check_publish(&self.identity, message.topic)?;
         let no_room = |what| {
             Err((Reason::QUOTA_EXCEEDED, format!("there is no memory for {what}; raise memory.budget")))
         };
-        let body_len =
-            if self.version == Version::V5 { len.saturating_sub(message.topic.len() + 7) } else { 0 };
-        let body_len = body_len.max(message.payload.len());
-        if message.retain && !message.payload.is_empty() && !hub.has_room_to_retain(message.topic, body_len) {
+        if message.retain
+            && !message.payload.is_empty()
+            && !hub.has_room_to_retain(message.topic, body_len(message))
+        {
             return no_room("another retained message");
         }
         let (session, has_receipt) = (&mut hub.sessions[self.session], message.qos == QoS::ExactlyOnce);
@@ -159,7 +165,14 @@ impl<S: Storage> Client<S> {
 
     /// Notes the alias of a message. Returns its index if it stands for the topic.
     fn follow_alias(&mut self, message: &Publish<'_>) -> Result<Option<usize>, Ending> {
-        let Some(alias) = message.properties.topic_alias else { return Ok(None) };
+        let Some(alias) = message.properties.topic_alias else {
+            let why = "a message has neither a topic nor an alias";
+            return if message.topic.is_empty() {
+                Err(Ending::Refused(Reason::PROTOCOL_ERROR, why.into()))
+            } else {
+                Ok(None)
+            };
+        };
         if !(1..=ALIASES_MAX).contains(&alias) {
             let why = format!("a topic alias must be from 1 to {ALIASES_MAX}");
             return Err(Ending::Refused(Reason::TOPIC_ALIAS_INVALID, why.into()));

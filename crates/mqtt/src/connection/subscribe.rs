@@ -56,10 +56,7 @@ impl<S: Storage> Client<S> {
         let server = self.server.clone();
         let hub = &mut *server.hub.borrow_mut();
         let reasons = Vec::from_iter(filters.map(|(text, _)| match hub.unsubscribe(self.session, text) {
-            true => {
-                self.scans.retain(|scan| *scan.filter != *text);
-                Reason::SUCCESS
-            }
+            true => Reason::SUCCESS,
             false => Reason::NO_SUBSCRIPTION_EXISTED,
         }));
         encode::unsuback(output.after(hub.save_if_persistent(self.session)), self.version, id, &reasons);
@@ -71,24 +68,18 @@ impl<S: Storage> Client<S> {
         let subscriptions = &hub.sessions[self.session].subscriptions;
         self.has_no_local = subscriptions.iter().any(|it| it.options.no_local);
         self.has_identifiers = subscriptions.iter().any(|it| it.identifier.is_some());
-        self.recount();
     }
 
     /// Adds waiting messages to the output. Returns whether there may be more as soon as the output is written.
-    pub(super) fn deliver(&mut self, output: &mut Output) -> bool {
+    pub(super) fn deliver(&self, output: &mut Output) -> bool {
         let server = self.server.clone();
         let hub = &mut *server.hub.borrow_mut();
-        let scan = self.scans.front_mut().and_then(|scan| hub.continue_scan(self.session, scan));
-        if scan == Some(true) {
-            self.scans.pop_front();
-            self.scans.shrink_to(2 * self.scans.len());
-            self.recount();
-        }
+        let has_scanned = hub.continue_scan(self.session);
         let limit = if server.memory.has_room(Use::Messages, 0) { OUTPUT_BYTES } else { 1 };
         let (mut properties, mut handled) = (Vec::new(), 0);
         while output.len() < limit && handled < ENTRIES_AT_ONCE {
             let Some(entry) = hub.next_entry(self.session).cloned() else {
-                return !self.scans.is_empty() && (scan.is_some() || handled > 0);
+                return hub.sessions[self.session].has_scans() && (has_scanned || handled > 0);
             };
             self.send(hub, entry, &mut properties, output);
             handled += 1;
@@ -97,7 +88,7 @@ impl<S: Storage> Client<S> {
     }
 
     fn add_subscription(
-        &mut self,
+        &self,
         hub: &mut Hub,
         text: &str,
         options: Options,
@@ -114,8 +105,7 @@ impl<S: Storage> Client<S> {
         let is_wanted = options.retain_handling == RetainHandling::Send
             || (options.retain_handling == RetainHandling::SendIfNew && is_new);
         if is_wanted && group.is_none() {
-            self.scans.retain(|scan| *scan.filter != *filter);
-            self.scans.push_back(hub.retained.scan(filter, options.qos));
+            hub.begin_scan(self.session, filter, options.qos);
         }
         Ok(())
     }
@@ -163,10 +153,14 @@ impl<S: Storage> Client<S> {
     }
 
     fn add_identifiers(&self, hub: &Hub, entry: &Entry, message: &Message, properties: &mut Vec<u8>) {
-        let subscriptions =
-            hub.sessions[self.session].subscriptions.iter().take_while(|_| self.has_identifiers);
+        let session = &hub.sessions[self.session];
+        let subscriptions = session.subscriptions.iter().take_while(|_| self.has_identifiers);
+        // A new subscription gets retained messages whoever has published them.
+        let is_local = entry.stage == Stage::Publish && message.origin.session == Some(session.token);
         let matching = subscriptions.filter(|it| {
-            it.group == entry.group && (it.group.is_some() || names::matches(&it.text, &message.topic))
+            it.group == entry.group
+                && !(it.options.no_local && is_local)
+                && (it.group.is_some() || names::matches(&it.text, &message.topic))
         });
         matching
             .filter_map(|it| it.identifier)

@@ -20,10 +20,9 @@ impl Hub {
         let session = &mut self.sessions[id];
         session.queue.trim();
         let (queue, window) = (&session.queue, session.link.as_ref()?.window);
-        queue
-            .entries
-            .get(queue.sent)
-            .filter(|it| !it.needs_message() && (it.qos == QoS::AtMostOnce || queue.sent < window))
+        let fits =
+            |it: &Entry| queue.sent < window || it.qos == QoS::AtMostOnce || it.stage == Stage::Release;
+        queue.entries.get(queue.sent).filter(|it| !it.needs_message() && fits(it))
     }
 
     /// Notes that the next entry is sent. Returns its packet id, and the commit that the packet must wait for.

@@ -41,7 +41,6 @@ pub(crate) use self::{
     queue::{Entry, Queue, Stage},
     receipts::{Proof, Receipt, Receipts},
     refills::Refill,
-    retained::RetainedScan,
     session::{Ending, Link, Session, SessionId, Subscription, Will},
     subscriptions::Turn,
 };
@@ -89,7 +88,7 @@ impl Hub {
             tree: FilterTree::default(),
             matches: Vec::new(),
             subscriptions: 0,
-            retained: Retained::default(),
+            retained: Retained::new(&memory),
             positions: BTreeMap::new(),
             saved_at: HashMap::new(),
             deadlines: BTreeSet::new(),

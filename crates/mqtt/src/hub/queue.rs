@@ -44,6 +44,8 @@ pub(crate) struct Entry {
     pub(crate) qos: QoS,
     pub(crate) retain: bool,
     pub(crate) stage: Stage,
+    /// The QoS and the retain flag before the options of a group's member lowered them.
+    pub(crate) original: (QoS, bool),
 }
 
 /// What the client needs next.
@@ -59,7 +61,16 @@ pub(crate) enum Stage {
 
 impl Entry {
     pub(crate) fn new(place: Place, message: Option<SharedMessage>, qos: QoS, retain: bool) -> Self {
-        Self { place, message, group: None, id: 0, qos, retain, stage: Stage::Publish }
+        Self {
+            place,
+            message,
+            group: None,
+            id: 0,
+            qos,
+            retain,
+            stage: Stage::Publish,
+            original: (qos, retain),
+        }
     }
 
     pub(super) fn needs_message(&self) -> bool {

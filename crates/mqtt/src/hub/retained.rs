@@ -6,25 +6,29 @@ use ottla_mqtt_protocol::{QoS, names};
 
 use super::{Entry, Hub, SessionId, Stage, queue::WAITING_MAX};
 use crate::{
-    memory::Use,
+    memory::{Charge, Memory, Use},
     record::{Message, SharedMessage, memory_of},
 };
 
 /// How many topics a scan or a tick looks at in one step.
 const STEP: usize = 2000;
+/// The memory of a topic that waits for the journal, besides its name.
+const CHANGE_BYTES: usize = 48;
 
 /// The retained messages by topic, each with the count of changes at its time.
-#[derive(Default)]
 pub(crate) struct Retained {
     messages: BTreeMap<Arc<str>, (SharedMessage, u64)>,
     changes: u64,
     /// Where the search for expired messages continues.
     checked: Option<Arc<str>>,
+    /// The topics whose removal waits for the next checkpoint.
+    removals: Charge,
 }
 
 /// The retained messages that a new subscription has not got yet.
-pub(crate) struct RetainedScan {
-    pub(crate) filter: Box<str>,
+#[derive(Debug)]
+pub(super) struct RetainedScan {
+    pub(super) filter: Box<str>,
     qos: QoS,
     /// Later changes reach the subscription as ordinary messages.
     changes: u64,
@@ -32,6 +36,15 @@ pub(crate) struct RetainedScan {
 }
 
 impl Retained {
+    pub(super) fn new(memory: &Memory) -> Self {
+        Self {
+            messages: BTreeMap::new(),
+            changes: 0,
+            checked: None,
+            removals: memory.charge(Use::Retained, 0),
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.messages.len()
     }
@@ -56,13 +69,11 @@ impl Retained {
             .messages
             .get_key_value(&*message.topic)
             .map_or_else(|| (*message.topic).into(), |it| it.0.clone());
-        self.messages.insert(Arc::clone(&topic), (message, self.changes));
+        if let Some((replaced, _)) = self.messages.insert(Arc::clone(&topic), (message, self.changes)) {
+            // The queue of a slow client may still hold it.
+            replaced.count_as(Use::Messages);
+        }
         topic
-    }
-
-    /// Begins a scan for a new subscription.
-    pub(crate) fn scan(&self, filter: &str, qos: QoS) -> RetainedScan {
-        RetainedScan { filter: filter.into(), qos, changes: self.changes, after: None }
     }
 
     /// How much more memory a message of this size would need than the topic's current one.
@@ -86,20 +97,38 @@ impl Hub {
 
     pub(super) fn retain(&mut self, message: Message) -> SharedMessage {
         let message = message.share(&self.memory, Use::Retained);
+        self.forget_saved_removals();
         self.changes.retained.insert(self.retained.insert(message.clone()));
         message
     }
 
     pub(super) fn remove_retained(&mut self, topic: &str) {
-        self.changes.retained.extend(self.retained.messages.remove_entry(topic).map(|(topic, _)| topic));
+        let Some((topic, (removed, _))) = self.retained.messages.remove_entry(topic) else { return };
+        removed.count_as(Use::Messages);
+        self.forget_saved_removals();
+        self.retained.removals.add(CHANGE_BYTES + topic.len());
+        self.changes.retained.insert(topic);
     }
 
-    /// Adds the next matches of a scan to a queue. Returns whether the scan has ended; `None` if the queue has no room.
-    pub(crate) fn continue_scan(&mut self, id: SessionId, scan: &mut RetainedScan) -> Option<bool> {
-        let (queue, now) = (&mut self.sessions[id].queue, self.clock.wall());
+    /// Begins to give a subscription its retained messages. The scan outlives a connection, but not the broker.
+    pub(crate) fn begin_scan(&mut self, id: SessionId, filter: &str, qos: QoS) {
+        let (scans, changes) = (&mut self.sessions[id].scans, self.retained.changes);
+        scans.retain(|scan| *scan.filter != *filter);
+        scans.reserve_exact(1);
+        scans.push(RetainedScan { filter: filter.into(), qos, changes, after: None });
+        self.sessions[id].recount();
+    }
+
+    /// Adds the next matches of a session's first scan to its queue. Returns `false` if it has no scan, or no room.
+    pub(crate) fn continue_scan(&mut self, id: SessionId) -> bool {
+        let session = &mut self.sessions[id];
+        let (Some(scan), queue) = (session.scans.first_mut(), &mut session.queue) else { return false };
+        let now = self.clock.wall();
         let has_room =
             |queue: &super::Queue| queue.waiting() < WAITING_MAX / 2 && queue.has_room(&self.memory, true);
-        has_room(queue).then_some(())?;
+        if !has_room(queue) {
+            return false;
+        }
         let (after, prefix) = (scan.after.take(), names::prefix(&scan.filter));
         let start = after.as_deref().map_or(Bound::Included(prefix), Bound::Excluded);
         let end = if prefix == &*scan.filter { Bound::Included(prefix) } else { Bound::Unbounded };
@@ -115,11 +144,17 @@ impl Hub {
                 break;
             }
         }
+        if scan.after.is_none() {
+            session.scans.remove(0);
+            session.scans.shrink_to(2 * session.scans.len());
+            session.recount();
+        }
         self.mark_dirty(id);
-        Some(scan.after.is_none())
+        true
     }
 
     pub(super) fn expire_retained(&mut self) {
+        self.forget_saved_removals();
         let Retained { messages, checked, .. } = &mut self.retained;
         let (start, now, mut expired) =
             (checked.take().map_or(Bound::Unbounded, Bound::Excluded), self.clock.wall(), Vec::new());
@@ -127,7 +162,13 @@ impl Hub {
             expired.extend(message.has_expired(now).then(|| topic.clone()));
             *checked = Some(topic.clone());
         }
-        expired.iter().for_each(|topic| drop(messages.remove(topic)));
-        self.changes.retained.extend(expired);
+        expired.iter().for_each(|topic| self.remove_retained(topic));
+    }
+
+    /// Stops counting the removals if a checkpoint has taken them. Call it before each change.
+    fn forget_saved_removals(&mut self) {
+        if self.changes.retained.is_empty() {
+            self.retained.removals.set(0);
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::{borrow::Cow, cell::Cell, ops::Range, rc::Rc, sync::Arc, task::Waker};
 use ottla_mqtt_protocol::{Options, Properties, Publish, QoS, Reason};
 use ottla_records::TimestampMs;
 
-use super::{Queue, Receipts};
+use super::{Queue, Receipts, retained::RetainedScan};
 use crate::{
     memory::{Charge, Memory, Use},
     record::Place,
@@ -39,6 +39,8 @@ pub(crate) struct Session {
     /// Sorted by their text.
     pub(crate) subscriptions: Vec<Subscription>,
     pub(crate) queue: Queue,
+    /// The subscriptions that have not got all their retained messages yet.
+    pub(super) scans: Vec<RetainedScan>,
     pub(crate) receipts: Receipts,
     /// The members of a shared subscription. The first one has the next turn.
     pub(crate) members: std::collections::VecDeque<SessionId>,
@@ -108,6 +110,7 @@ impl Session {
             will: None,
             subscriptions: Vec::new(),
             queue: Queue::new(memory),
+            scans: Vec::new(),
             receipts: Receipts::default(),
             members: Default::default(),
             is_stored: false,
@@ -128,8 +131,16 @@ impl Session {
     /// Counts its memory after a change.
     pub(crate) fn recount(&mut self) {
         self.charge.set(
-            Self::bytes(&self.key, self.will.as_deref()) + self.subscription_bytes + self.receipts.bytes(),
+            Self::bytes(&self.key, self.will.as_deref())
+                + self.subscription_bytes
+                + self.scans.capacity() * size_of::<RetainedScan>()
+                + self.receipts.bytes(),
         );
+    }
+
+    /// Whether a subscription still waits for retained messages.
+    pub(crate) fn has_scans(&self) -> bool {
+        !self.scans.is_empty()
     }
 
     /// Whether its subscriptions and its queue must survive a restart.

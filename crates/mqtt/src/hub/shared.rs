@@ -114,7 +114,10 @@ impl Hub {
         let mut returned = Vec::new();
         self.sessions[member].queue.retain(|entry, _| {
             let group = entry.group.filter(|_| is_returned(entry));
-            returned.extend(group.map(|group| (group, Entry { group: None, id: 0, ..entry.clone() })));
+            let (qos, retain) = entry.original;
+            returned.extend(
+                group.map(|group| (group, Entry { group: None, id: 0, qos, retain, ..entry.clone() })),
+            );
             group.is_none()
         });
         let mut groups = Vec::from_iter(returned.iter().map(|(group, _)| *group));

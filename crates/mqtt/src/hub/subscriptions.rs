@@ -16,6 +16,7 @@ const SUBSCRIPTION_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Turn(usize);
 
 impl Turn {
+    /// In deliveries or in bytes. A connection writes this many bytes in one step.
     const WORK: usize = 32_768;
 
     pub(crate) fn is_over(&self) -> bool {
@@ -83,6 +84,7 @@ impl Hub {
         let Ok(at) = session.find(text) else { return false };
         let subscription = session.subscriptions.remove(at);
         session.subscriptions.shrink_to(2 * session.subscriptions.len());
+        session.scans.retain(|scan| *scan.filter != *text);
         session.subscription_bytes -= Subscription::bytes(text);
         session.recount();
         self.subscriptions -= usize::from(!session.is_group());
@@ -114,7 +116,8 @@ impl Hub {
             });
         }
         let least = if self.memory.has_room(Use::Queues, 0) { 64 } else { Turn::WORK / WAITING_MIN };
-        turn.0 += 8 + if matches.is_empty() { 0 } else { matches.len().max(least) };
+        let bytes = message.topic.len() + message.body.len();
+        turn.0 += 8 + if matches.is_empty() { 0 } else { matches.len().max(least).max(bytes) };
         if let Some(position) = self.positions.get_mut(&message.place.log) {
             position.next = message.place.offset.plus(1);
         }
@@ -131,19 +134,19 @@ impl Hub {
 
     /// Counts a message, and retains it if it asks for that. Also returns whether queues may keep it in memory.
     fn admit(&mut self, message: Message, outcome: &mut Result<(), NoRoom>) -> (SharedMessage, bool) {
+        if !self.memory.has_room(Use::Messages, 0) {
+            self.shed_messages();
+        }
+        let is_kept = self.memory.has_room(Use::Messages, 0);
         if message.retain && !self.retained.has_later(&message) {
             let is_removal = message.payload().is_empty();
             if !is_removal && self.may_retain(&message) {
-                return (self.retain(message), true);
+                return (self.retain(message), is_kept);
             }
             // Without room, an outdated message would be worse than none.
             self.remove_retained(&message.topic);
             *outcome = if is_removal { Ok(()) } else { Err(NoRoom) };
         }
-        if !self.memory.has_room(Use::Messages, 0) {
-            self.shed_messages();
-        }
-        let is_kept = self.memory.has_room(Use::Messages, 0);
         (message.share(&self.memory, Use::Messages), is_kept)
     }
 
