@@ -54,8 +54,13 @@ pub enum Got {
     Closed,
 }
 
+/// A socket, with or without TLS.
+pub trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
 pub struct Client {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Box<dyn Stream>>,
     is_v5: bool,
 }
 
@@ -90,6 +95,10 @@ impl Message {
         }
     }
 
+    pub fn retained(topic: &str, payload: impl AsRef<[u8]>, qos: u8) -> Self {
+        Self { retain: true, ..Self::new(topic, payload, qos) }
+    }
+
     pub fn text(&self) -> &str {
         str::from_utf8(&self.payload).unwrap()
     }
@@ -101,7 +110,12 @@ impl Client {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        let mut client = Self { stream: BufReader::new(stream), is_v5: hello.version == 5 };
+        Self::greet(stream, hello)
+    }
+
+    /// Sends CONNECT on this stream.
+    pub fn greet(stream: impl Stream + 'static, hello: &Hello) -> Self {
+        let mut client = Self { stream: BufReader::new(Box::new(stream)), is_v5: hello.version == 5 };
         let will = hello.will.as_ref().map_or(0, |will| 4 | will.qos << 3 | u8::from(will.retain) << 5);
         let flags = u8::from(hello.clean) << 1 | will | hello.login.map_or(0, |_| 0xc0);
         let mut body =
@@ -158,6 +172,54 @@ impl Client {
         if message.qos == 2 {
             self.ack(PUBREL, message.id);
             assert_eq!(self.receive(), Got::Ack(PUBCOMP, message.id, 0));
+        }
+    }
+
+    /// Publishes a message of QoS 1, and returns the reason in its PUBACK.
+    #[track_caller]
+    pub fn try_publish(&mut self, message: &Message) -> u8 {
+        self.send_message(message);
+        match self.receive() {
+            Got::Ack(PUBACK, _, reason) => reason,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Publishes messages of QoS 1, many at a time.
+    pub fn publish_all(&mut self, messages: impl IntoIterator<Item = Message>) {
+        for chunk in Vec::from_iter(messages).chunks(200) {
+            (1..).zip(chunk).for_each(|(id, message)| self.send_message(&Message { id, ..message.clone() }));
+            (1..).zip(chunk).for_each(|(id, _)| assert_eq!(self.receive(), Got::Ack(PUBACK, id, 0)));
+        }
+    }
+
+    /// Waits until the server has handled the earlier packets. No other packet may arrive meanwhile.
+    #[track_caller]
+    pub fn ping(&mut self) {
+        self.send(0xc0, &[]);
+        assert_eq!(self.receive(), Got::Pong);
+    }
+
+    #[track_caller]
+    pub fn unsubscribe(&mut self, filter: &str) -> Got {
+        self.send(0xa2, &[vec![0xff, 0xff], self.list(&[]), string(filter)].concat());
+        self.receive()
+    }
+
+    /// The code in the CONNACK, which must be the next packet.
+    #[track_caller]
+    pub fn code(&mut self) -> u8 {
+        match self.receive() {
+            Got::ConnAck { code, .. } => code,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Takes one message for each of these payloads.
+    #[track_caller]
+    pub fn expect(&mut self, payloads: &[&str]) {
+        for payload in payloads {
+            assert_eq!(self.take().text(), *payload);
         }
     }
 
@@ -257,6 +319,11 @@ impl Client {
         let len = if self.is_v5 { read_varint(rest) } else { 0 };
         take(rest, len)
     }
+}
+
+/// A property with a number of four bytes.
+pub fn property(id: u8, number: u32) -> Vec<u8> {
+    [&[id][..], &number.to_be_bytes()].concat()
 }
 
 /// Bytes with their length.

@@ -3,5 +3,13 @@
 mod client;
 mod device;
 mod faults;
+mod from_kafka;
+mod limits;
 mod messages;
+mod retained;
+mod security;
+mod sessions;
+mod shared;
 mod support;
+mod v5;
+mod wills;

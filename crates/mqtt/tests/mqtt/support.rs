@@ -1,9 +1,14 @@
 //! Brokers with MQTT, and their records.
 
+use std::{sync::Arc, time::Duration};
+
 use ottla_mqtt::{MqttConfig, Route, Routes};
 use ottla_records::{Batches, Offset};
-use ottla_storage::{Log, ReadRequest, Storage};
+use ottla_storage::{Log, ManualClock, ReadRequest, Storage};
+use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker};
+
+use crate::client::{Client, Hello, Message};
 
 /// A record with its key, value and headers as text.
 #[derive(Debug, Eq, PartialEq)]
@@ -21,6 +26,54 @@ pub fn config() -> MqttConfig {
 
 pub fn setup<'a>(settings: &'a [&'a str]) -> Setup<'a> {
     Setup { settings, mqtt: Some(config()), ..Setup::default() }
+}
+
+/// A broker that keeps its data in memory.
+pub fn start(setup: &Setup<'_>) -> TestBroker {
+    TestBroker::over(MemoryStorage::new(MemoryOptions::default()), setup)
+}
+
+/// A broker whose time stands still. Only keep alive follows the real time.
+pub fn start_with_clock(settings: &[&str]) -> (TestBroker, Arc<ManualClock>) {
+    let clock = Arc::new(ManualClock::at(1_800_000_000_000));
+    (start(&Setup { clock: clock.clone(), ..setup(settings) }), clock)
+}
+
+/// A client of MQTT 5 without a lasting session.
+pub fn connect<S: Storage>(broker: &TestBroker<S>, id: &str) -> Client {
+    Client::connect(broker.mqtt_address(), &Hello::new(id))
+}
+
+/// Such a client with one subscription.
+pub fn subscriber<S: Storage>(broker: &TestBroker<S>, id: &str, filter: &str, options: u8) -> Client {
+    let mut client = connect(broker, id);
+    client.subscribe(filter, options);
+    client
+}
+
+/// Publishes a message of QoS 1 from a new connection.
+pub fn publish<S: Storage>(broker: &TestBroker<S>, topic: &str, payload: &str) {
+    connect(broker, "").publish(&Message::new(topic, payload, 1));
+}
+
+/// Waits until the sessions have got all earlier messages. The topic `mqtt` must have one partition.
+pub fn settle<S: Storage>(broker: &TestBroker<S>) {
+    let mut observer = subscriber(broker, "", "$settled", 0);
+    publish(broker, "$settled", "");
+    observer.take();
+}
+
+#[expect(clippy::disallowed_methods, reason = "the broker updates its gauges in the background")]
+#[track_caller]
+pub fn until(mut is_done: impl FnMut() -> bool) {
+    assert!((0..6000).any(|_| is_done() || {
+        std::thread::sleep(Duration::from_millis(10));
+        false
+    }));
+}
+
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
 }
 
 /// All records of a topic, partition by partition. They must not be compressed.

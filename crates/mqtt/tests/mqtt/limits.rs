@@ -1,0 +1,133 @@
+//! Limits, slow clients and protocol errors.
+
+use ottla_testing_internal::TestBroker;
+
+use crate::{
+    client::{Client, Got, Hello, Message, PUBACK, property, string},
+    support::{connect, publish, records, settle, setup, start, subscriber},
+};
+
+#[test]
+fn an_invalid_packet_ends_the_connection_with_its_reason() {
+    let broker = start(&setup(&[]));
+    for (what, first, body, reason) in [
+        ("a reserved type", 0x00, &b""[..], 0x81),
+        ("a second CONNECT", 0x10, b"", 0x82),
+        ("a packet of servers", 0xd0, b"", 0x82),
+        ("AUTH", 0xf0, b"", 0x82),
+        ("QoS 3", 0x36, b"\0\x01a\0\x01\0", 0x81),
+        ("a wildcard in a topic", 0x30, b"\0\x01#\0", 0x90),
+        ("neither topic nor alias", 0x30, b"\0\0\0", 0x82),
+        ("invalid UTF-8", 0x30, b"\0\x01\xff\0", 0x81),
+        ("a NUL", 0x30, b"\0\x01\0\0", 0x81),
+        ("a property twice", 0x30, b"\0\x01a\x04\x01\0\x01\0", 0x82),
+        ("SUBSCRIBE with wrong flags", 0x80, b"\0\x01\0\0\x01a\0", 0x81),
+        ("SUBSCRIBE without a filter", 0x82, b"\0\x01\0", 0x82),
+        ("PINGREQ with a body", 0xc0, b"x", 0x81),
+    ] {
+        let mut client = connect(&broker, "c");
+        client.send(first, body);
+        assert_eq!([client.receive(), client.receive()], [Got::Disconnect(reason), Got::Closed], "{what}");
+    }
+    assert_eq!(records(&broker, "mqtt"), []);
+}
+
+#[test]
+fn an_unsupported_connect_is_refused() {
+    let broker = start(&setup(&[]));
+    for (hello, code) in [
+        (Hello { version: 6, ..Hello::new("c") }, 1),
+        (Hello { properties: [vec![0x15], string("SCRAM-SHA-1")].concat(), ..Hello::new("c") }, 0x8c),
+        (Hello { properties: vec![0x21, 0, 0], ..Hello::new("c") }, 0x82),
+    ] {
+        let mut client = Client::dial(broker.mqtt_address(), &hello);
+        assert_eq!((client.code(), client.receive()), (code, Got::Closed));
+    }
+}
+
+#[test]
+fn messages_before_an_invalid_packet_are_acknowledged() {
+    let broker = start(&setup(&[]));
+    let mut client = connect(&broker, "c");
+    client.send_message(&Message::new("a", "", 1));
+    client.send(0x00, &[]);
+    assert_eq!([client.receive(), client.receive()], [Got::Ack(PUBACK, 1, 0), Got::Disconnect(0x81)]);
+}
+
+#[test]
+fn a_packet_must_fit_the_announced_size_and_its_record_the_topic() {
+    let broker = start(&setup(&["mqtt.max.packet.bytes=2000", "message.max.bytes=1000"]));
+    let mut client = Client::dial(broker.mqtt_address(), &Hello::new("c"));
+    let Got::ConnAck { properties, .. } = client.receive() else { panic!("no CONNACK") };
+    assert!(properties.ends_with(&property(0x27, 2000)));
+    // The packet has 9 bytes besides its payload.
+    assert_eq!(client.try_publish(&Message::new("a", [0; 1991], 1)), 0x97);
+    assert_eq!(client.try_publish(&Message::new("a", [0; 800], 1)), 0);
+    client.send_message(&Message::new("a", [0; 1992], 1));
+    assert_eq!(client.receive(), Got::Disconnect(0x95));
+}
+
+#[test]
+fn invalid_filters_and_too_many_subscriptions_are_refused_one_by_one() {
+    let broker = start(&setup(&[]));
+    let mut client = connect(&broker, "c");
+    let (long, deep) = ("x".repeat(4097), "/".repeat(128));
+    let filters = ["a/#/b", "a+", "", &long, &deep, &long[1..], &deep[1..]].map(|filter| (filter, 1));
+    assert_eq!(client.subscribe_with(&[], &filters), [0x8f, 0x8f, 0x8f, 0x8f, 0x8f, 1, 1]);
+    let filters = Vec::from_iter((0..2000).map(|number| format!("devices/{number}/set")));
+    let codes = client.subscribe_with(&[], &Vec::from_iter(filters.iter().map(|filter| (&**filter, 0))));
+    assert_eq!((codes[1400], codes[1999]), (0, 0x97));
+    publish(&broker, "devices/1400/set", "on");
+    client.expect(&["on"]);
+}
+
+#[test]
+fn a_client_that_is_far_behind_loses_only_messages_of_qos_0() {
+    let broker = start(&setup(&[]));
+    let mut slow =
+        Client::connect(broker.mqtt_address(), &Hello { properties: vec![0x21, 0, 1], ..Hello::new("slow") });
+    slow.subscribe_with(&[], &[("reliable", 1), ("lossy", 0)]);
+    let topics = ["reliable"; 2].into_iter().chain(["lossy"; 1500]).chain(["reliable"]);
+    connect(&broker, "p").publish_all(topics.map(|topic| Message::new(topic, topic, 1)));
+    settle(&broker);
+    let dropped = broker.broker().metrics().mqtt.dropped.get() as usize;
+    assert!((501..=502).contains(&dropped), "{dropped}");
+    slow.expect(&[vec!["reliable"; 2], vec!["lossy"; 1500 - dropped], vec!["reliable"]].concat());
+}
+
+#[test]
+fn subscribers_that_do_not_acknowledge_stay_within_the_budget_and_lose_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory_with(dir.path(), &setup(&["memory.budget=32MiB"]));
+    let mut stalled = ["1", "2", "3"].map(|id| {
+        let hello = Hello { properties: vec![0x21, 0, 1], ..Hello::new(id) };
+        let mut client = Client::connect(broker.mqtt_address(), &hello);
+        client.subscribe("a", 1);
+        client
+    });
+    let (mut publisher, mut quick) = (connect(&broker, "p"), subscriber(&broker, "quick", "a", 1));
+    for number in 0..40 {
+        publisher.publish(&Message::new("a", vec![number; 500_000], 1));
+        assert_eq!(quick.take().payload[0], number);
+        assert!(broker.broker().metrics().mqtt.memory_bytes.get() <= 8 << 20);
+    }
+    for client in &mut stalled {
+        (0..40).for_each(|number| assert!(client.take().payload == vec![number; 500_000]));
+    }
+}
+
+#[test]
+fn subscribers_that_do_not_read_cannot_stop_the_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory_with(dir.path(), &setup(&["memory.budget=32MiB"]));
+    // Each gets more than its socket holds, and then keeps a message of its own in memory.
+    let _stalled = Vec::from_iter((0..9).map(|number| subscriber(&broker, "", &number.to_string(), 1)));
+    let mut publisher = connect(&broker, "p");
+    for number in 0..9 {
+        publisher.publish_all((0..6).map(|_| Message::new(&number.to_string(), vec![0; 990_000], 1)));
+    }
+    let mut quick = subscriber(&broker, "quick", "a", 1);
+    publish(&broker, "a", "through");
+    quick.expect(&["through"]);
+    assert!(broker.broker().metrics().mqtt.memory_bytes.get() <= 9 << 20);
+}

@@ -1,0 +1,163 @@
+//! Retained messages.
+
+use std::time::Duration;
+
+use ottla_mqtt::MqttConfig;
+use ottla_testing_internal::{Setup, TestBroker};
+
+use crate::{
+    client::{Client, Got, Hello, Message, property},
+    support::{config, connect, publish, records, settle, setup, start, start_with_clock, subscriber, until},
+};
+
+#[test]
+fn a_new_subscription_gets_the_last_message_of_each_topic_also_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut broker = TestBroker::in_directory_with(dir.path(), &setup(&[]));
+    let mut publisher = connect(&broker, "p");
+    for (topic, payload, qos) in [
+        ("a", "parent", 0),
+        ("a/1", "old", 1),
+        ("a/1", "new", 2),
+        ("a/2", "removed", 1),
+        ("a/2", "", 1),
+        ("ab", "other", 1),
+    ] {
+        publisher.publish(&Message::retained(topic, payload, qos));
+    }
+    publish(&broker, "a/1", "not retained");
+    assert_eq!(records(&broker, "mqtt")[4].value, None);
+    for _ in 0..2 {
+        settle(&broker);
+        let mut client = subscriber(&broker, "s", "a/#", 1);
+        assert_eq!(client.take(), Message::retained("a", "parent", 0));
+        assert_eq!(client.take(), Message::retained("a/1", "new", 1));
+        publish(&broker, "a/3", "end");
+        client.expect(&["end"]);
+        drop(broker);
+        broker = TestBroker::in_directory_with(dir.path(), &setup(&[]));
+    }
+}
+
+#[test]
+fn more_retained_messages_than_a_queue_holds_arrive_also_across_connections() {
+    let broker = start(&setup(&[]));
+    let names = Vec::from_iter((0..2500).map(|number| format!("{number:04}")));
+    connect(&broker, "p").publish_all(names.iter().map(|name| Message::retained(name, name, 1)));
+    settle(&broker);
+    let mut client = subscriber(&broker, "qos 0", "+", 0);
+    names.iter().for_each(|name| client.expect(&[name]));
+
+    let mut first = Client::connect(broker.mqtt_address(), &Hello::persistent("s"));
+    first.subscribe("+", 1);
+    first.message();
+    let mut second = Client::connect(broker.mqtt_address(), &Hello::persistent("s"));
+    names.iter().for_each(|name| second.expect(&[name]));
+}
+
+#[test]
+fn retain_handling_decides_whether_a_subscription_gets_them() {
+    let broker = start(&setup(&[]));
+    connect(&broker, "p").publish(&Message::retained("a", "kept", 1));
+    settle(&broker);
+    for (filter, handling, expected) in [
+        ("a", 0, [true, true]),
+        ("a", 1, [true, false]),
+        ("a", 2, [false, false]),
+        ("$share/g/a", 0, [false, false]),
+    ] {
+        let mut client = connect(&broker, "s");
+        for is_sent in expected {
+            client.subscribe(filter, handling << 4);
+            publish(&broker, "a", "end");
+            client.expect(if is_sent { &["kept", "end"] } else { &["end"] });
+        }
+    }
+}
+
+#[test]
+fn a_new_message_keeps_its_flag_only_with_retain_as_published() {
+    let broker = start(&setup(&[]));
+    let mut clients = [("a", 0), ("a", 8), ("$share/g/a", 0), ("$share/h/a", 8)]
+        .map(|(filter, options)| subscriber(&broker, "", filter, options));
+    for payload in ["set", ""] {
+        connect(&broker, "p").publish(&Message::retained("a", payload, 1));
+        assert_eq!(clients.each_mut().map(|client| client.take().retain), [false, true, false, true]);
+    }
+}
+
+#[test]
+fn a_retained_message_expires() {
+    let (broker, clock) = start_with_clock(&[]);
+    connect(&broker, "p")
+        .publish(&Message { properties: property(2, 60), ..Message::retained("a", "kept", 1) });
+    settle(&broker);
+    clock.advance(Duration::from_secs(59));
+    assert_eq!(subscriber(&broker, "s", "a", 0).take().properties, property(2, 1));
+    clock.advance(Duration::from_secs(1));
+    let mut late = subscriber(&broker, "s", "a", 0);
+    publish(&broker, "a", "end");
+    late.expect(&["end"]);
+}
+
+#[test]
+fn at_the_limit_new_topics_are_refused_but_old_ones_can_change() {
+    let broker = start(&setup(&["memory.budget=32MiB"]));
+    let mut publisher = connect(&broker, "p");
+    let message = |number: usize, len| Message {
+        properties: property(2, 3600),
+        ..Message::retained(&number.to_string(), vec![b'x'; len], 1)
+    };
+    publisher.publish_all((0..20).map(|number| message(number, 100_000)));
+    settle(&broker);
+    // The limit is 2 MiB. Wills can exceed it.
+    let will = Message::retained("will", vec![b'x'; 60_000], 1);
+    for topic in ["will/1", "will/2"] {
+        let hello = Hello { will: Some(Message { topic: topic.into(), ..will.clone() }), ..Hello::new("w") };
+        let mut client = Client::connect(broker.mqtt_address(), &hello);
+        client.send(0xe0, &[4]);
+        assert_eq!(client.receive(), Got::Closed);
+    }
+    settle(&broker);
+    assert_eq!(publisher.try_publish(&message(20, 1)), 0x97);
+    assert_eq!(publisher.try_publish(&message(0, 100_000)), 0);
+    publisher.publish(&message(0, 0));
+    settle(&broker);
+    assert_eq!(publisher.try_publish(&message(20, 1)), 0);
+}
+
+#[test]
+fn a_stalled_subscriber_does_not_use_up_the_room_for_retained_messages() {
+    let broker = start(&setup(&["memory.budget=32MiB"]));
+    let mut stalled = Client::connect(
+        broker.mqtt_address(),
+        &Hello { properties: vec![0x21, 0, 1], ..Hello::new("stalled") },
+    );
+    stalled.subscribe("camera", 1);
+    let mut publisher = connect(&broker, "p");
+    (0..50).for_each(|number| publisher.publish(&Message::retained("camera", vec![number; 200_000], 1)));
+    settle(&broker);
+    assert_eq!(publisher.try_publish(&Message::retained("lamp", "on", 1)), 0);
+    assert_eq!(subscriber(&broker, "s", "camera", 0).take().payload[0], 49);
+    (0..50).for_each(|number| assert_eq!(stalled.take().payload[0], number));
+}
+
+#[test]
+fn removed_topics_count_until_a_checkpoint_has_saved_them() {
+    let start = |checkpoint_interval| {
+        let mqtt = Some(MqttConfig { checkpoint_interval, ..config() });
+        start(&Setup { mqtt, ..setup(&["memory.budget=32MiB"]) })
+    };
+    // Sets and removes a message with a long topic. 600 of those exceed the limit.
+    let is_accepted = |client: &mut Client, number: usize| {
+        let mut publish =
+            |payload| client.try_publish(&Message::retained(&format!("{number:4000}"), payload, 1));
+        publish("set") == 0 && publish("") == 0
+    };
+    let broker = start(Duration::from_secs(3600));
+    let mut client = connect(&broker, "p");
+    assert!(!(0..1000).all(|number| is_accepted(&mut client, number)));
+    let broker = start(Duration::from_millis(20));
+    let mut client = connect(&broker, "p");
+    (0..600).for_each(|number| until(|| is_accepted(&mut client, number)));
+}

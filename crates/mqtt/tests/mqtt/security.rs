@@ -1,0 +1,158 @@
+//! Passwords, TLS and permissions.
+
+use std::sync::Arc;
+
+use ottla_engine::{
+    UserChange,
+    rules::{Acl, Credential, ITERATIONS_MIN, Mechanism, Operation, Pattern, Permission, ResourceKind},
+};
+use ottla_kafka::{ListenerSecurity, SaslMechanism};
+use ottla_network::Tls;
+use ottla_testing_internal::{Authority, Setup, TestBroker, TlsClient};
+
+use crate::{
+    client::{Client, Got, Hello, Message},
+    support::{block_on, records, setup, start},
+};
+
+const SETTINGS: &[&str] = &[
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users=User:admin",
+];
+
+fn start_with_users() -> TestBroker {
+    let security = ListenerSecurity { mechanisms: SaslMechanism::ALL.into(), ..ListenerSecurity::default() };
+    start(&Setup { security, users: &[("admin", "secret"), ("alice", "secret")], ..setup(SETTINGS) })
+}
+
+fn hello(user: &'static str) -> Hello {
+    Hello { login: Some((user, "secret")), ..Hello::persistent("c") }
+}
+
+/// Adds a permission for a Kafka topic, or for the MQTT topics that begin with `name`.
+fn add(broker: &TestBroker, permission: Permission, user: &str, operation: Operation, name: &str) {
+    let acl = Acl {
+        kind: ResourceKind::Topic,
+        pattern: if name.contains(':') { Pattern::Prefixed } else { Pattern::Literal },
+        name: name.into(),
+        principal: format!("User:{user}"),
+        host: "*".into(),
+        operation,
+        permission,
+    };
+    block_on(broker.broker().add_acls(vec![acl])).unwrap();
+}
+
+#[test]
+fn a_client_needs_the_current_password_of_a_user() {
+    let broker = start_with_users();
+    let codes = |login| {
+        [4, 5].map(|version| {
+            Client::dial(broker.mqtt_address(), &Hello { version, login, ..Hello::new("c") }).code()
+        })
+    };
+    assert_eq!(codes(Some(("alice", "secret"))), [0, 0]);
+    assert_eq!(codes(Some(("alice", "wrong"))), [4, 0x86]);
+    assert_eq!(codes(Some(("nobody", "secret"))), [4, 0x86]);
+    assert_eq!(codes(None), [5, 0x87]);
+    let changes = Mechanism::ALL.map(|mechanism| {
+        (
+            "alice".to_owned(),
+            UserChange::Set(Credential::new(mechanism, "new", b"salt".into(), ITERATIONS_MIN)),
+        )
+    });
+    block_on(broker.broker().alter_users(changes.into())).unwrap();
+    assert_eq!(codes(Some(("alice", "secret"))), [4, 0x86]);
+    assert_eq!(codes(Some(("alice", "new"))), [0, 0]);
+}
+
+#[test]
+fn an_open_broker_ignores_a_login() {
+    let broker = start(&setup(&[]));
+    assert_eq!(Client::dial(broker.mqtt_address(), &hello("anybody")).code(), 0);
+}
+
+#[test]
+fn each_user_has_its_own_client_ids() {
+    let broker = start_with_users();
+    let mut admin = Client::connect(broker.mqtt_address(), &hello("admin"));
+    assert!(!Client::resume(broker.mqtt_address(), &hello("alice")).1);
+    admin.ping();
+}
+
+#[test]
+fn permissions_for_kafka_topics_decide() {
+    let broker = start_with_users();
+    add(&broker, Permission::Allow, "alice", Operation::Write, "machines");
+    add(&broker, Permission::Allow, "alice", Operation::Read, "mqtt");
+    let mut alice = Client::connect(broker.mqtt_address(), &hello("alice"));
+    let filters = ["lamps/#", "#", "plants/+/machines/7", "$share/g/lamps/#", "$share/g/#"];
+    assert_eq!(alice.subscribe_with(&[], &filters.map(|it| (it, 0))), [0, 0x87, 0x87, 0, 0x87]);
+    assert_eq!(alice.try_publish(&Message::new("plants/ulm/machines/7", "", 1)), 0);
+    let forbidden = Message::new("lamps/7", "", 1);
+    assert_eq!(alice.try_publish(&forbidden), 0x87);
+    alice.send_message(&Message { qos: 0, ..forbidden.clone() });
+    assert_eq!(alice.receive(), Got::Disconnect(0x87));
+
+    let mut old = Client::connect(broker.mqtt_address(), &Hello { version: 4, ..hello("alice") });
+    assert_eq!(old.subscribe_with(&[], &[("#", 0)]), [0x80]);
+    old.send_message(&forbidden);
+    assert_eq!(old.receive(), Got::Closed);
+    assert_eq!(
+        Client::dial(broker.mqtt_address(), &Hello { will: Some(forbidden), ..hello("alice") }).code(),
+        0x87
+    );
+    assert_eq!(records(&broker, "mqtt"), []);
+}
+
+#[test]
+fn the_user_level_stands_only_for_the_own_name() {
+    let broker = start_with_users();
+    for operation in [Operation::Read, Operation::Write] {
+        add(&broker, Permission::Allow, "*", operation, "mqtt:devices/{user}/");
+    }
+    let mut alice = Client::connect(broker.mqtt_address(), &hello("alice"));
+    for (level, code) in
+        [("alice", 0), ("admin", 0x87), ("alice2", 0x87), ("{user}", 0x87), ("x/alice", 0x87)]
+    {
+        assert_eq!(alice.try_publish(&Message::new(&format!("devices/{level}/out"), "", 1)), code, "{level}");
+        assert_eq!(alice.subscribe_with(&[], &[(&format!("devices/{level}/in/#"), 0)]), [code], "{level}");
+    }
+    assert_eq!(alice.subscribe_with(&[], &[("devices/+/in", 0), ("devices/#", 0)]), [0x87; 2]);
+}
+
+#[test]
+fn a_denial_hides_new_and_retained_messages_at_once() {
+    let broker = start_with_users();
+    add(&broker, Permission::Allow, "alice", Operation::Read, "mqtt");
+    let [mut admin, mut alice] =
+        ["admin", "alice"].map(|user| Client::connect(broker.mqtt_address(), &hello(user)));
+    alice.subscribe("a/#", 1);
+    admin.publish(&Message::retained("a/secret", "before", 1));
+    alice.expect(&["before"]);
+    add(&broker, Permission::Deny, "alice", Operation::Read, "mqtt:a/secret");
+    alice.subscribe("a/#", 1);
+    admin.publish(&Message::new("a/secret", "after", 1));
+    admin.publish(&Message::new("a/open", "end", 1));
+    alice.expect(&["end"]);
+}
+
+#[test]
+fn tls_carries_large_messages_and_a_certificate_names_the_user() {
+    let authority = Authority::new();
+    let tls = Some(Arc::new(Tls::new(authority.server(), Default::default())));
+    let broker = start(&Setup { tls, ..setup(SETTINGS) });
+    add(&broker, Permission::Allow, "CN=lamp,O=Ottla\\, Inc", Operation::All, "mqtt");
+    let connect = |identity: Option<&str>| {
+        let stream = TlsClient::connect(broker.mqtt_address(), &authority, identity).into_stream();
+        let mut client = Client::greet(stream, &Hello::new(""));
+        assert_eq!(client.code(), 0);
+        client
+    };
+    let [mut publisher, mut subscriber] = [(); 2].map(|()| connect(Some(&authority.sign("lamp"))));
+    subscriber.subscribe("a", 1);
+    let message = Message::new("a", vec![7; 900_000], 1);
+    publisher.publish(&message);
+    assert!(subscriber.take() == message);
+    assert_eq!(connect(None).try_publish(&Message::new("a", "", 1)), 0x87);
+}
