@@ -42,7 +42,7 @@ impl Identity {
         Self { principal: format!("User:{user}").into(), host: peer.ip().to_canonical().to_string().into() }
     }
 
-    fn user(&self) -> &str {
+    pub(crate) fn user(&self) -> &str {
         &self.principal["User:".len()..]
     }
 }

@@ -26,6 +26,17 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for the follower. Beyond it, a new subscription can get older messages.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
+/// Why records are read.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Purpose {
+    /// To match them against filters.
+    Subscriptions,
+    /// For entries that exist already. The routes may have changed since.
+    Entries,
+    /// For the receipts of QoS 2, also behind an open transaction.
+    Receipts,
+}
+
 impl<S: Storage> Server<S> {
     /// Follows the routed topics for ever.
     pub(crate) async fn follow(&self) {
@@ -79,7 +90,9 @@ impl<S: Storage> Server<S> {
                 }
             }
         }
-        hub.positions.retain(|log, _| logs.contains_key(log));
+        // The checkpoint must go on naming a deleted topic. Otherwise a start would skip the records of its successor.
+        hub.positions
+            .retain(|log, position| logs.contains_key(log) || topics.named(&position.topic).is_none());
     }
 
     pub(crate) fn all_logs(&self) -> BTreeSet<LogId> {
@@ -91,16 +104,18 @@ impl<S: Storage> Server<S> {
         let Some((log, next)) = self.log(id).filter(|(log, next)| *next < log.bounds().last_stable) else {
             return Ok(false);
         };
-        let page = self.read(id, next..log.bounds().last_stable, true).await?;
+        let page = self.read(id, next..log.bounds().last_stable, Purpose::Subscriptions).await?;
         let counters = &self.broker().metrics().mqtt;
         counters.skipped_records.add(page.skipped);
         counters.dropped.add(page.deleted);
         if page.skipped > 0 {
             let why = format!(
-                "{} has a record that is too large, or whose key or header mqtt.topic is no MQTT topic of this Kafka topic",
-                log.name()
+                "it is in {}, from offset {next} to {}. Its key, or its header mqtt.topic, must be an MQTT topic that the \
+                 routes send to this Kafka topic",
+                log.name(),
+                page.next.plus(-1)
             );
-            self.broker().notices().failed("turning a record into an MQTT message", &why);
+            self.broker().notices().failed("sending a record to MQTT subscribers", &why);
         }
         for message in page.items {
             if turn.is_over() {
@@ -120,13 +135,19 @@ impl<S: Storage> Server<S> {
         &self,
         id: LogId,
         offsets: std::ops::Range<Offset>,
-        is_committed: bool,
+        purpose: Purpose,
     ) -> Result<Page<Message>, ReadError> {
         let (log, _) = self.log(id).ok_or(ReadError::Deleted)?;
         let (routes, topic) = (self.config.routes.clone(), self.hub.borrow().positions[&id].topic.clone());
-        let request = PageRequest { offsets, is_committed, bytes_max: self.memory_bytes / 32 };
+        let request = PageRequest {
+            offsets,
+            is_committed: purpose != Purpose::Receipts,
+            bytes_max: self.memory_bytes / 32,
+        };
         // Otherwise, a permission for one Kafka topic would reach the subscribers of another.
-        let is_routed_here = move |message: &Message| *routes.topic_of(&message.topic) == topic;
+        let is_routed_here = move |message: &Message| {
+            purpose != Purpose::Subscriptions || *routes.topic_of(&message.topic) == topic
+        };
         read_page(&log, request, move |record| Message::of(id, record).filter(&is_routed_here)).await
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_storage::{ReadError, Storage};
 use tokio::{task::yield_now, time::sleep};
 
-use crate::{hub::Refill, memory::Use, page::Page, server::Server};
+use crate::{follower::Purpose, hub::Refill, memory::Use, page::Page, server::Server};
 
 /// How often a refill looks whether memory has become free.
 const MEMORY_PAUSE: Duration = Duration::from_millis(10);
@@ -24,10 +24,11 @@ impl<S: Storage> Server<S> {
                 wanted.notified().await;
                 continue;
             };
-            let Refill { from, end, .. } = refill;
+            let Refill { from, end, catches_up, .. } = refill;
+            let purpose = if catches_up { Purpose::Subscriptions } else { Purpose::Entries };
             let nothing = Page { items: Vec::new(), next: end, skipped: 0, deleted: 0 };
             let page = if from.offset < end {
-                self.read(from.log, from.offset..end, true).await
+                self.read(from.log, from.offset..end, purpose).await
             } else {
                 Err(ReadError::Deleted)
             };

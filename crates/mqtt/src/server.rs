@@ -6,17 +6,23 @@ use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Incoming, Network, NetworkThread, Threads};
 use ottla_records::LogId;
-use ottla_storage::{ReadError, Storage};
+use ottla_storage::{Log, ReadError, Storage};
 use thiserror::Error;
 use tokio::{
     sync::{Notify, mpsc, oneshot},
-    task::spawn_local,
+    task::{JoinSet, spawn_local},
     time::sleep,
 };
 
 use crate::{
-    access::KnownPasswords, connection, hub::Hub, journal::Stored, memory::Memory, outbox::Outbox,
-    record::Origin, routes::Routes,
+    access::KnownPasswords,
+    connection,
+    hub::Hub,
+    journal::Stored,
+    memory::Memory,
+    outbox::{Outbox, TooLarge},
+    record::Origin,
+    routes::Routes,
 };
 
 /// How often the hub looks at the time.
@@ -98,7 +104,15 @@ impl<S: Storage> Mqtt<S> {
             broker.get_or_create(name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
         }
         let journal = broker.own_topic(MQTT_STATE_TOPIC, &JOURNAL_SETTINGS).await?;
-        Ok(Self { stored: Stored::read(&journal.partitions[0]).await?, config, journal })
+        let topics = broker.topics();
+        let logs = config
+            .routes
+            .topics()
+            .into_iter()
+            .filter_map(|name| topics.named(name))
+            .flat_map(|it| &it.partitions);
+        let ends = logs.map(|log| (log.id(), log.bounds().high_watermark)).collect();
+        Ok(Self { stored: Stored::read(&journal.partitions[0], ends).await?, config, journal })
     }
 
     /// Serves these listeners, on one of the network's threads.
@@ -169,20 +183,31 @@ impl<S: Storage> Server<S> {
         self.network.handle.broker()
     }
 
-    async fn run(self: Rc<Self>, stored: Stored, mut incoming: Incoming<ListenerSecurity>) {
-        self.spawn(async |server| server.outbox.run().await);
+    /// If one of the server's own tasks panics, this ends too. The broker's health check then fails.
+    async fn run(self: Rc<Self>, stored: Stored, incoming: Incoming<ListenerSecurity>) {
+        let mut tasks = JoinSet::new();
+        self.spawn(&mut tasks, async |server| server.outbox.run().await);
         self.restore(stored).await;
         let (stop, stopped) = oneshot::channel::<()>();
-        let journal = self.spawn(async |server| server.keep_journal(async { drop(stopped.await) }).await);
-        self.spawn(async |server| server.follow().await);
-        self.spawn(async |server| server.refill().await);
-        self.spawn(async |server| {
+        self.spawn(&mut tasks, async |server| server.keep_journal(async { drop(stopped.await) }).await);
+        self.spawn(&mut tasks, async |server| server.follow().await);
+        self.spawn(&mut tasks, async |server| server.refill().await);
+        self.spawn(&mut tasks, async |server| {
             loop {
                 server.hub.borrow_mut().tick();
                 server.publish_wills();
                 sleep(TICK).await;
             }
         });
+        tokio::select! {
+            () = self.serve_clients(incoming) => drop(stop),
+            _ = tasks.join_next() => return,
+        }
+        // Only the journal ends by itself.
+        tasks.join_next().await;
+    }
+
+    async fn serve_clients(self: &Rc<Self>, mut incoming: Incoming<ListenerSecurity>) {
         // Each connection holds a sender: the channel closes when the last connection has ended.
         let (alive, mut ended) = mpsc::channel::<()>(1);
         while let Some(accepted) = incoming.next().await {
@@ -191,33 +216,39 @@ impl<S: Storage> Server<S> {
         self.hub.borrow().dismiss_all(Reason::SERVER_SHUTTING_DOWN, "the broker is stopping");
         drop(alive);
         ended.recv().await;
-        drop(stop);
-        let _ = journal.await;
     }
 
-    fn spawn(self: &Rc<Self>, work: impl AsyncFnOnce(&Self) + 'static) -> tokio::task::JoinHandle<()> {
+    fn spawn(self: &Rc<Self>, tasks: &mut JoinSet<()>, work: impl AsyncFnOnce(&Self) + 'static) {
         let server = self.clone();
-        spawn_local(async move { work(&server).await })
+        tasks.spawn_local(async move { work(&server).await });
     }
 
     /// Publishes the wills that are due. Call it after each change that can end a connection or a session, so that a will
     /// comes before the messages of the client's next connection.
     pub(crate) fn publish_wills(&self) {
-        let hub = &mut *self.hub.borrow_mut();
+        let (hub, mut missing) = (&mut *self.hub.borrow_mut(), None);
         for will in std::mem::take(&mut hub.due_wills) {
             let (name, key) = self.config.routes.place(&will.topic);
-            let topic = self.broker().topics().named(name).cloned();
-            match topic.and_then(|it| self.outbox.publish(&it, &key, &will.message(), Origin::default()).ok())
-            {
-                Some(commit) => {
-                    hub.changes.after.push(commit);
+            let Some(topic) = self.broker().topics().named(name).cloned() else {
+                missing = Some(name.clone());
+                hub.due_wills.push(will);
+                continue;
+            };
+            match self.outbox.publish(&topic, &key, &will.message(), Origin::default()) {
+                Ok(commit) => {
+                    hub.changes.wills.push((will, commit));
                     hub.changes.wanted.notify_one();
                 }
-                None => {
-                    let why = format!("the topic {name} is deleted, or its max.message.bytes is too small");
+                Err(TooLarge) => {
+                    let why = format!("it is larger than the max.message.bytes of the topic {name}");
                     self.broker().notices().failed("publishing a will", &why);
                 }
             }
+        }
+        // The next tick tries again.
+        if let Some(name) = missing {
+            let broker = self.broker().clone();
+            spawn_local(async move { drop(broker.get_or_create(&name).await) });
         }
     }
 }

@@ -199,7 +199,12 @@ impl<S: Storage> Tasks<S> {
         for task in self.listeners {
             spawn_local(task(thread.clone()));
         }
-        let _ = thread.stopping.wait_for(|stop| *stop).await;
+        tokio::select! {
+            biased;
+            _ = thread.stopping.wait_for(|stop| *stop) => {}
+            // A protocol has failed. The end of its thread makes the broker's health check fail.
+            _ = protocols.join_next() => {}
+        }
         let last = async {
             while protocols.join_next().await.is_some() {}
             // Topic changes that requests started run on this thread, even if their connection is closed.

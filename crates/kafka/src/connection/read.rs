@@ -164,6 +164,12 @@ impl<'a, S: Storage> Requests<'a, S> {
             _ if self.buffer.starts_with(b"GET ") || self.buffer.starts_with(b"POST") => {
                 Err(Ended::misbehaved("HTTP", "the client speaks HTTP, not the Kafka protocol"))
             }
+            _ if self.buffer.starts_with(&[0x10]) && self.buffer.windows(2).take(8).any(|it| it == b"MQ") => {
+                Err(Ended::misbehaved(
+                    "MQTT",
+                    "the client speaks MQTT, which has a port of its own: see --mqtt",
+                ))
+            }
             // A TLS record: its type, such as a handshake or an alert, and the first byte of its version.
             _ if matches!(self.buffer[..], [0x14..=0x17, 3, ..]) => {
                 Err(Ended::misbehaved("TLS", "TLS is not supported on this port: connect without it"))

@@ -173,7 +173,14 @@ fn admit<S: Storage>(
             .check_publish(&identity, topic)
             .map_err(|(reason, why)| Ending::Refused(reason, format!("its will: {why}").into()))?;
         let (topic, properties, payload) = (topic.into(), will.encoded_properties.into(), payload.into());
-        Ok::<_, Ending>(Box::new(Will { topic, qos, retain, properties, payload }))
+        Ok::<_, Ending>(Box::new(Will {
+            topic,
+            qos,
+            retain,
+            properties,
+            payload,
+            saved: Some(server.hub.borrow().changes.next.clone()),
+        }))
     });
     let asked = match version {
         Version::V5 => properties.session_expiry.unwrap_or(0),

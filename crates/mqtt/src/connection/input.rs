@@ -40,7 +40,9 @@ impl Input {
     pub(super) fn packet(&self, bytes_max: usize) -> Result<Option<&[u8]>, Ending> {
         match packet_len(&self.buffer)? {
             Some(len) if len > bytes_max => {
-                let why = format!("the client announced a packet of {len} bytes; the limit is {bytes_max}");
+                let why = format!(
+                    "the client announced a packet of {len} bytes; the limit is {bytes_max} (mqtt.max.packet.bytes, or 64 KiB for CONNECT)"
+                );
                 Err(Ending::Refused(Reason::PACKET_TOO_LARGE, why.into()))
             }
             len => Ok(len.and_then(|len| self.buffer.get(..len))),

@@ -39,7 +39,7 @@ impl<S: Storage> Server<S> {
         if name.starts_with("$SYS/") || name.starts_with("$share/") {
             Err((Reason::NOT_AUTHORIZED, "clients cannot publish below $SYS/ and $share/".into()))
         } else if !self.may_publish(client, name) {
-            Err((Reason::NOT_AUTHORIZED, format!("the client may not publish to {name:?}")))
+            Err((Reason::NOT_AUTHORIZED, format!("the user {:?} may not publish to {name:?}", client.user())))
         } else {
             Ok(())
         }

@@ -4,21 +4,21 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use tokio::sync::Notify;
 
-use super::{Hub, SessionId};
+use super::{Hub, SessionId, Will};
 use crate::commit::Commit;
 
 /// The changes that the journal has not taken yet.
 #[derive(Default)]
 pub(crate) struct Changes {
-    /// The sessions for its next batch. They become durable together.
+    /// The sessions to save now.
     pub(crate) urgent: BTreeSet<SessionId>,
-    /// The keys of the stored sessions that have ended, also for the next batch.
+    /// The keys of the stored sessions that have ended, also to save now.
     pub(crate) ended: Vec<Arc<str>>,
-    /// That batch must wait for these. A will stays in the journal until its record is durable.
-    pub(crate) after: Vec<Commit>,
-    /// The commit of that batch.
+    /// The wills that were published. The journal waits for them, because it must keep a will until its record is durable.
+    pub(crate) wills: Vec<(Will, Commit)>,
+    /// Completes when all of that is durable.
     pub(crate) next: Commit,
-    /// Signals that the batch is wanted.
+    /// Signals that there is something to save now.
     pub(crate) wanted: Rc<Notify>,
     /// The sessions for the next checkpoint.
     pub(crate) dirty: BTreeSet<SessionId>,

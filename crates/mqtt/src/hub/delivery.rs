@@ -91,7 +91,7 @@ impl Hub {
 
 impl Entry {
     /// Gives up the message. Returns whether the entry must stay, because the client may wait for the release of its packet id.
-    pub(super) fn give_up(&mut self) -> bool {
+    pub(crate) fn give_up(&mut self) -> bool {
         (self.stage, self.message) = (Stage::Release, None);
         self.qos == QoS::ExactlyOnce && self.id != 0
     }

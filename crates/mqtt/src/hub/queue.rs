@@ -149,8 +149,7 @@ impl Queue {
 
     /// Counts its memory after a change.
     pub(crate) fn recount(&mut self) {
-        self.charge
-            .set(self.entries.capacity() * size_of::<Entry>() + self.behind.capacity() * size_of::<Place>());
+        self.charge.set(self.entries.capacity() * size_of::<Entry>());
     }
 
     /// A packet id that no entry has. Entries that have one come first, so all of them must have been sent.

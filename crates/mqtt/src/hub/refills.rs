@@ -36,7 +36,7 @@ pub(crate) struct Refill {
     id: SessionId,
     token: u64,
     /// Whether it continues where the session is behind. Otherwise, it loads the messages of entries.
-    catches_up: bool,
+    pub(crate) catches_up: bool,
     pub(crate) from: Place,
     pub(crate) end: Offset,
 }

@@ -7,6 +7,7 @@ use ottla_records::TimestampMs;
 
 use super::{Queue, Receipts, retained::RetainedScan};
 use crate::{
+    commit::Commit,
     memory::{Charge, Memory, Use},
     record::Place,
 };
@@ -52,6 +53,8 @@ pub(crate) struct Session {
     pub(super) wants_refill: bool,
     /// The memory of `subscriptions`.
     pub(super) subscription_bytes: usize,
+    /// The memory that is reserved for the places where it is behind.
+    pub(super) behind_reserve: usize,
     charge: Charge,
 }
 
@@ -69,7 +72,7 @@ pub(crate) struct Subscription {
 }
 
 /// The message that is published when a connection ends without DISCONNECT.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Will {
     pub(crate) topic: Box<str>,
     pub(crate) qos: QoS,
@@ -77,6 +80,8 @@ pub(crate) struct Will {
     /// Encoded.
     pub(crate) properties: Box<[u8]>,
     pub(crate) payload: Box<[u8]>,
+    /// The commit for which its CONNACK waits. `None` if it comes from the journal.
+    pub(crate) saved: Option<Commit>,
 }
 
 /// How the hub reaches a connection.
@@ -117,6 +122,7 @@ impl Session {
             is_dirty: false,
             wants_refill: false,
             subscription_bytes: 0,
+            behind_reserve: 0,
             charge: memory.charge(Use::Clients, 0),
         }
     }
@@ -133,6 +139,7 @@ impl Session {
         self.charge.set(
             Self::bytes(&self.key, self.will.as_deref())
                 + self.subscription_bytes
+                + self.behind_reserve
                 + self.scans.capacity() * size_of::<RetainedScan>()
                 + self.receipts.bytes(),
         );
@@ -164,14 +171,23 @@ impl Session {
         first..first + self.subscriptions[first..].partition_point(|it| it.text.starts_with(SHARED))
     }
 
+    /// The sessions of its shared subscriptions.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = SessionId> {
+        self.subscriptions[self.shared()].iter().filter_map(|subscription| subscription.group)
+    }
+
     pub(super) fn wake(&self) {
         self.link.iter().for_each(|link| link.wake());
     }
 }
 
 impl Subscription {
-    pub(super) fn bytes(text: &str) -> usize {
-        SUBSCRIPTION_BYTES + 2 * text.len() + LEVEL_BYTES * text.split('/').count()
+    /// `places` is the length of `since`.
+    pub(super) fn bytes(text: &str, places: usize) -> usize {
+        SUBSCRIPTION_BYTES
+            + places * size_of::<Place>()
+            + 2 * text.len()
+            + LEVEL_BYTES * text.split('/').count()
     }
 }
 
@@ -186,6 +202,11 @@ impl Will {
             properties,
             payload: &self.payload,
         }
+    }
+
+    /// Whether the client may have learnt that the broker has it.
+    pub(crate) fn is_promised(&self) -> bool {
+        self.saved.as_ref().is_none_or(|commit| commit.outcome() != Some(false))
     }
 
     /// In seconds.

@@ -94,8 +94,7 @@ impl Hub {
     /// Fills the window of a member from its groups, in turn.
     pub(super) fn borrow_from_groups(&mut self, member: SessionId) {
         let session = &self.sessions[member];
-        let mut groups =
-            Vec::from_iter(session.subscriptions[session.shared()].iter().filter_map(|it| it.group));
+        let mut groups = Vec::from_iter(session.groups());
         // The first group must not take every free place.
         let first = usize::from(session.queue.last_id) % groups.len().max(1);
         groups.rotate_left(first);

@@ -39,10 +39,11 @@ impl Hub {
         let session = &self.sessions[id];
         let found = session.find(text).ok().map(|at| &session.subscriptions[at]);
         // A shared subscription may need a session of its own.
-        let bytes = Subscription::bytes(text);
+        let bytes = Subscription::bytes(text, session.queue.behind.len());
+        let reserve = self.behind_reserve(text).saturating_sub(session.behind_reserve);
         if found.is_none()
             && (session.subscription_bytes + bytes > SUBSCRIPTION_BYTES_MAX
-                || !self.memory.has_room(Use::Clients, 3 * bytes))
+                || !self.memory.has_room(Use::Clients, 3 * bytes + reserve))
         {
             return Err(Reason::QUOTA_EXCEEDED);
         }
@@ -65,12 +66,14 @@ impl Hub {
             }
             _ => self.tree.insert(&subscription.text, id, subscription.options),
         }
-        let session = &mut self.sessions[id];
+        let (reserve, session) = (self.behind_reserve(&subscription.text), &mut self.sessions[id]);
+        session.behind_reserve = session.behind_reserve.max(reserve);
         match found {
             Ok(at) => session.subscriptions[at] = subscription,
             Err(at) => {
                 self.subscriptions += usize::from(!session.is_group());
-                session.subscription_bytes += Subscription::bytes(&subscription.text);
+                session.subscription_bytes +=
+                    Subscription::bytes(&subscription.text, subscription.since.len());
                 session.subscriptions.reserve_exact(1);
                 session.subscriptions.insert(at, subscription);
                 session.recount();
@@ -85,7 +88,7 @@ impl Hub {
         let subscription = session.subscriptions.remove(at);
         session.subscriptions.shrink_to(2 * session.subscriptions.len());
         session.scans.retain(|scan| *scan.filter != *text);
-        session.subscription_bytes -= Subscription::bytes(text);
+        session.subscription_bytes -= Subscription::bytes(text, subscription.since.len());
         session.recount();
         self.subscriptions -= usize::from(!session.is_group());
         match subscription.group {
@@ -132,6 +135,11 @@ impl Hub {
         outcome
     }
 
+    /// The memory for being behind in each log that a filter can touch. That must never fail, so it is reserved.
+    fn behind_reserve(&self, filter: &str) -> usize {
+        if filter.contains(['+', '#']) { self.positions.len() * size_of::<Place>() } else { 0 }
+    }
+
     /// Counts a message, and retains it if it asks for that. Also returns whether queues may keep it in memory.
     fn admit(&mut self, message: Message, outcome: &mut Result<(), NoRoom>) -> (SharedMessage, bool) {
         if !self.memory.has_room(Use::Messages, 0) {
@@ -166,8 +174,8 @@ impl Hub {
             entry.message.take_if(|_| !is_attended);
             queue.push(entry);
         } else if is_reliable {
+            queue.behind.reserve_exact(1);
             queue.behind.push(place);
-            queue.recount();
         } else {
             self.metrics.dropped.add(1);
         }

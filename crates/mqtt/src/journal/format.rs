@@ -56,10 +56,11 @@ pub(super) fn encode_session(
     out.put_u16(session.queue.last_id);
     put_list(&mut out, entries.iter(), |out, entry| {
         put_place(out, &entry.place);
-        out.put_u16(if entry.group.is_some() { 0 } else { entry.id });
-        out.put_u8(
-            entry.qos as u8 | u8::from(entry.retain) << 2 | u8::from(entry.stage == Stage::Release) << 3,
-        );
+        // A borrowed entry is saved as its group has it.
+        let (id, (qos, retain)) =
+            entry.group.map_or((entry.id, (entry.qos, entry.retain)), |_| (0, entry.original));
+        out.put_u16(id);
+        out.put_u8(qos as u8 | u8::from(retain) << 2 | u8::from(entry.stage == Stage::Release) << 3);
     });
     put_list(&mut out, session.queue.behind.iter(), put_place);
     put_list(&mut out, saved_at.iter(), put_place);
@@ -82,7 +83,7 @@ pub(super) fn decode_session(key: &str, value: &[u8], memory: &Memory) -> Option
         let (topic, qos, retain) =
             (text(rest).filter(|it| names::is_name(it))?.into(), qos(rest)?, flag(rest)?);
         let properties = bytes(rest).filter(|it| Properties::of_will(it).is_ok())?.into();
-        Some(Box::new(Will { topic, qos, retain, properties, payload: bytes(rest)?.into() }))
+        Some(Box::new(Will { topic, qos, retain, properties, payload: bytes(rest)?.into(), saved: None }))
     })?
     .pop();
     if !session.is_persistent() {

@@ -18,12 +18,12 @@ use self::format::{CHECKPOINT, RETAINED, SESSION};
 pub(crate) use self::restore::Stored;
 use crate::{
     commit::Commit,
-    hub::{Hub, SessionId},
+    hub::{Hub, SessionId, Will},
     record::Place,
     server::Server,
 };
 
-/// A checkpoint adds about this much to a batch.
+/// A batch ends when it has this size. A checkpoint adds as much again.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A checkpoint that is being written.
@@ -40,6 +40,10 @@ struct Batch {
     ended: Vec<Arc<str>>,
     sessions: Vec<SessionId>,
     retained: Vec<Arc<str>>,
+    /// It waits for these.
+    wills: Vec<(Will, Commit)>,
+    /// Whether it ends the urgent changes.
+    is_last: bool,
     /// Set if the batch ends a checkpoint.
     positions: Option<format::Checkpoint>,
 }
@@ -62,7 +66,7 @@ impl<S: Storage> Server<S> {
         }
     }
 
-    /// Writes a checkpoint. Urgent changes go into each of its batches.
+    /// Writes a checkpoint. Urgent changes do not wait for its end.
     pub(crate) async fn checkpoint(&self) {
         let mut unfinished = Some(self.hub.borrow_mut().begin_checkpoint());
         // A start does not look at the records before the checkpoint. So their receipts must not be saved as pending.
@@ -72,28 +76,40 @@ impl<S: Storage> Server<S> {
         }
     }
 
+    /// Saves the urgent changes, and the next part of the checkpoint.
     async fn write(&self, unfinished: &mut Option<Unfinished>) {
-        let (mut batch, after, commit) = {
-            let hub = &mut *self.hub.borrow_mut();
-            (hub.next_batch(unfinished), mem::take(&mut hub.changes.after), mem::take(&mut hub.changes.next))
+        let (mut urgent, commit) = {
+            let changes = &mut self.hub.borrow_mut().changes;
+            (mem::take(&mut changes.urgent), mem::take(&mut changes.next))
         };
-        Commit::all(after).await;
-        let appended = async {
-            if batch.builder.record_count() > 0 {
-                let bytes = mem::take(&mut batch.builder).build()?;
-                self.network.handle.ready(bytes.len()).await;
-                self.network.handle.append_own(&self.journal, bytes)?.await?;
+        loop {
+            self.publish_wills();
+            let mut batch = self.hub.borrow_mut().next_batch(&mut urgent, unfinished);
+            if let Err(error) = self.append(&mut batch).await {
+                self.broker().notices().failed("saving MQTT sessions", &error);
+                batch.sessions.extend(urgent);
+                self.hub.borrow_mut().save_again(batch, unfinished.take());
+                return commit.finish(false);
             }
-            Ok::<_, Box<dyn Error>>(())
-        };
-        let appended =
-            appended.await.inspect_err(|error| self.broker().notices().failed("saving MQTT sessions", error));
-        let hub = &mut *self.hub.borrow_mut();
-        match appended {
-            Ok(()) => hub.note_saved(batch),
-            Err(_) => hub.save_again(batch, unfinished.take()),
+            self.hub.borrow_mut().note_saved(&batch);
+            if batch.is_last {
+                return commit.finish(true);
+            }
         }
-        commit.finish(appended.is_ok());
+    }
+
+    async fn append(&self, batch: &mut Batch) -> Result<(), Box<dyn Error>> {
+        Commit::all(batch.wills.iter().map(|(_, commit)| commit.clone()).collect()).await;
+        batch.wills.retain(|(will, commit)| commit.outcome() == Some(false) && will.is_promised());
+        if !batch.wills.is_empty() {
+            return Err("a will cannot be stored".into());
+        }
+        if batch.builder.record_count() > 0 {
+            let bytes = mem::take(&mut batch.builder).build()?;
+            self.network.handle.ready(bytes.len()).await;
+            self.network.handle.append_own(&self.journal, bytes)?.await?;
+        }
+        Ok(())
     }
 }
 
@@ -108,24 +124,28 @@ impl Hub {
         }
     }
 
-    /// The urgent changes, and the next part of the checkpoint. After its last part, the checkpoint is `None`.
-    fn next_batch(&mut self, unfinished: &mut Option<Unfinished>) -> Batch {
-        let mut batch = Batch::new(self.clock.wall());
+    /// Some of the urgent changes. With the last of them comes the next part of the checkpoint, which is `None` after its end.
+    fn next_batch(&mut self, urgent: &mut BTreeSet<SessionId>, unfinished: &mut Option<Unfinished>) -> Batch {
+        let mut batch = Batch::new(self.clock.wall(), mem::take(&mut self.changes.wills));
         let moved = self.positions.iter().filter(|(_, it)| it.saved != Some(it.next));
         let moved = Vec::from_iter(moved.map(|(log, it)| Place { log: *log, offset: it.next }));
         // A new session may have the key of one that has ended, so the order matters.
-        for key in mem::take(&mut self.changes.ended) {
-            batch.push(SESSION, &key, None);
-            batch.ended.push(key);
+        while batch.builder.size() < BATCH_BYTES {
+            if let Some(key) = self.changes.ended.pop() {
+                batch.push(SESSION, &key, None);
+                batch.ended.push(key);
+            } else if let Some(id) = urgent.pop_first() {
+                self.add_with_partners(&mut batch, id, urgent, &moved);
+            } else {
+                batch.is_last = true;
+                break;
+            }
         }
-        mem::take(&mut self.changes.urgent)
-            .into_iter()
-            .for_each(|id| self.add_session(&mut batch, id, &moved));
         let limit = batch.builder.size() + BATCH_BYTES;
-        while let Some(rest) = unfinished.as_mut().filter(|_| batch.builder.size() < limit) {
+        while let Some(rest) = unfinished.as_mut().filter(|_| batch.is_last && batch.builder.size() < limit) {
             if let Some(id) = rest.sessions.pop_first() {
                 if self.sessions.get(id).is_some_and(|session| session.is_dirty) {
-                    self.add_session(&mut batch, id, &moved);
+                    self.add_with_partners(&mut batch, id, urgent, &moved);
                 }
             } else if let Some(topic) = rest.retained.pop_first() {
                 batch.push(RETAINED, &topic, self.retained.get(&topic).map(|it| format::encode_retained(it)));
@@ -137,6 +157,24 @@ impl Hub {
             }
         }
         batch
+    }
+
+    /// Adds a session, with its groups and members that are urgent too. An entry that has moved between them must be saved once.
+    fn add_with_partners(
+        &mut self,
+        batch: &mut Batch,
+        id: SessionId,
+        urgent: &mut BTreeSet<SessionId>,
+        moved: &[Place],
+    ) {
+        let mut due = vec![id];
+        while let Some(id) = due.pop() {
+            // It may have ended since the first batch.
+            let Some(session) = self.sessions.get(id) else { continue };
+            let partners = session.groups().chain(session.members.iter().copied());
+            due.extend(partners.filter(|other| urgent.remove(other) | self.changes.urgent.remove(other)));
+            self.add_session(batch, id, moved);
+        }
     }
 
     fn add_session(&mut self, batch: &mut Batch, id: SessionId, moved: &[Place]) {
@@ -154,7 +192,7 @@ impl Hub {
         entries.extend(session.queue.entries.iter().filter(|entry| entry.group.is_none()));
         entries.retain(|entry| entry.qos != QoS::AtMostOnce);
         let left_at = session.left_at.map(|left_at| TimestampMs(batch.now.0 - (now.0 - left_at.0)));
-        let moved = if session.subscriptions.is_empty() { &[] } else { moved };
+        let moved = if session.subscriptions.iter().all(|it| it.group.is_some()) { &[] } else { moved };
         batch.push(SESSION, &session.key, Some(format::encode_session(session, left_at, &entries, moved)));
         batch.sessions.push(id);
         if has_pending_receipts {
@@ -162,18 +200,18 @@ impl Hub {
         }
     }
 
-    fn note_saved(&mut self, batch: Batch) {
-        for (_, place) in batch.positions.into_iter().flatten() {
+    fn note_saved(&mut self, batch: &Batch) {
+        for (_, place) in batch.positions.iter().flatten() {
             self.positions.entry(place.log).and_modify(|position| position.saved = Some(place.offset));
         }
     }
 
     /// Leaves the changes of a failed batch, and the rest of the checkpoint, to the next batch or checkpoint.
     fn save_again(&mut self, batch: Batch, unfinished: Option<Unfinished>) {
+        self.due_wills.splice(..0, batch.wills.into_iter().map(|(will, _)| will));
         self.changes.ended.splice(..0, batch.ended);
         self.changes.retained.extend(batch.retained);
         let exists = |id: &SessionId| self.sessions.get(*id).is_some();
-        // They must still become durable together.
         self.changes.urgent.extend(batch.sessions.into_iter().filter(exists));
         if let Some(mut rest) = unfinished {
             self.changes.dirty.extend(rest.sessions.into_iter().filter(exists));
@@ -183,9 +221,9 @@ impl Hub {
 }
 
 impl Batch {
-    fn new(now: TimestampMs) -> Self {
+    fn new(now: TimestampMs, wills: Vec<(Will, Commit)>) -> Self {
         let (builder, ended, sessions, retained, positions) = Default::default();
-        Self { builder, now, ended, sessions, retained, positions }
+        Self { builder, now, ended, sessions, retained, positions, wills, is_last: false }
     }
 
     fn push(&mut self, kind: &str, name: &str, value: Option<Vec<u8>>) {

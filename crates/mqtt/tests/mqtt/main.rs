@@ -4,6 +4,7 @@ mod client;
 mod device;
 mod faults;
 mod from_kafka;
+mod journal;
 mod limits;
 mod messages;
 mod retained;

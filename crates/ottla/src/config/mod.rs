@@ -117,7 +117,10 @@ impl Config {
 
     /// An error about a setting of a listener. It has the place of the setting, or else that of the listeners.
     pub fn fault(&self, listener: &str, name: &'static str, fault: impl fmt::Display) -> ConfigError {
-        let place = self.own_place(listener, name).or(self.places.get(name)).or(self.places.get("listen"));
+        let has_it = |listeners: &[Listener]| listeners.iter().any(|it| it.name == listener);
+        let listen =
+            if has_it(&self.mqtt.listeners) && !has_it(&self.listeners) { mqtt::LISTEN } else { "listen" };
+        let place = self.own_place(listener, name).or(self.places.get(name)).or(self.places.get(listen));
         let place = place.cloned().unwrap_or(Place::Flag("--set"));
         ConfigError::new(place, format!("{name}: {fault}"))
     }

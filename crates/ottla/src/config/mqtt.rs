@@ -64,6 +64,16 @@ impl MqttConfig {
         world: &impl World,
     ) -> Result<Self, ConfigError> {
         let place = |name| places.get(name).cloned().unwrap_or(Place::Flag("--mqtt"));
+        let is_mistaken = |address: &&String| match address.split_once("://") {
+            Some((scheme, _)) => ["mqtt", "mqtts", "tcp", "ws", "wss"].contains(&scheme),
+            None => !address.contains(':'),
+        };
+        if let Some(address) = settings.mqtt.listen.iter().find(is_mistaken) {
+            let fault = format!(
+                "invalid address {address:?}: write HOST:PORT, as in 127.0.0.1:1883, or SSL://HOST:PORT for TLS. There is no WebSocket"
+            );
+            return Err(ConfigError::new(place(LISTEN), fault));
+        }
         let addresses = settings
             .mqtt
             .listen

@@ -24,6 +24,10 @@ fn the_routes_of_the_file_count_and_are_shown() {
     let dir = dir();
     let file = "\u{feff}[mqtt]\r\nlisten = [\"127.0.0.1:0\"]\r\n[[mqtt.route]]\r\nfilter = \"a/{x}\"\r\ntopic = \"t\"\r\nkey = \"{x}\"\r\n";
     fs::write(dir.path().join("first.toml"), file).unwrap();
+    fs::write(dir.path().join("off.toml"), file.replace("listen", "# listen")).unwrap();
+    assert!(
+        Ottla::start(dir.path(), &["--config", "off.toml"]).stop_and_read().contains("because MQTT is off")
+    );
     let shown = crate::command(dir.path(), &["--config", "first.toml", "--show-config"]).output().unwrap();
     fs::write(dir.path().join("shown.toml"), shown.stdout).unwrap();
     let broker = Ottla::start(dir.path(), &["--config", "shown.toml"]);
@@ -46,9 +50,16 @@ fn mistakes_in_the_configuration_are_named() {
         fs::write(dir.path().join("o.toml"), file).unwrap();
         check_refused(dir.path(), &["--config", "o.toml"], 2, &texts);
     }
+    for (given, text) in
+        [("1884", "1883"), ("mqtts://127.0.0.1:0", "SSL://"), ("SSL://127.0.0.1:0", "ssl.keystore")]
+    {
+        check_refused(dir.path(), &["--listen", "127.0.0.1:0", "--mqtt", given], 2, &["--mqtt", text]);
+    }
     let cluster = ["--mqtt", "--cluster", "postgres://127.0.0.1:1/none", "--bucket", "s3://none"];
     check_refused(dir.path(), &cluster, 2, &["--mqtt", "single broker"]);
     let running = Ottla::start(dir.path(), &MQTT);
+    assert_eq!(Client::dial(running.addresses[0], &Hello::new("c")).receive(), Got::Closed);
+    assert!(fs::read_to_string(dir.path().join("log")).unwrap().contains("the client speaks MQTT"));
     let taken = address(&running).to_string();
     check_refused(dir.path(), &["--listen", "127.0.0.1:0", "--mqtt", &taken], 3, &[&taken, "--mqtt"]);
 }

@@ -1,0 +1,130 @@
+//! The saved state under unusual conditions: very large changes, failed writes, and other routes or topics at the next start.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_mqtt::{MqttConfig, Route, Routes};
+use ottla_storage::{AppendError, Log, Storage};
+use ottla_storage_local::Options;
+use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
+use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker};
+
+use crate::{
+    client::{Client, Hello, Message, property},
+    support::{block_on, config, connect, publish, records, settle, setup, start, subscriber, until},
+};
+
+fn with_will(id: &str) -> Hello {
+    Hello { will: Some(Message::new("gone", id, 1)), ..Hello::persistent(id) }
+}
+
+fn delete<S: Storage>(broker: &TestBroker<S>, topic: &str) {
+    let id = broker.broker().topics().named(topic).unwrap().id;
+    block_on(broker.broker().delete(id)).unwrap();
+}
+
+#[test]
+fn sessions_that_exceed_the_largest_batch_together_are_saved() {
+    let storage = MemoryStorage::new(MemoryOptions { max_batch: 600 << 10, ..MemoryOptions::default() });
+    let broker = TestBroker::over(storage, &setup(&[]));
+    let ids = Vec::from_iter((0..40).map(|number| format!("c{number}")));
+    let will = Message { properties: property(0x18, 600), ..Message::new("gone", [7; 50_000], 1) };
+    let hello = |id: &str| Hello { will: Some(will.clone()), ..Hello::persistent(id) };
+    let _clients = Vec::from_iter(ids.iter().map(|id| Client::connect(broker.mqtt_address(), &hello(id))));
+    // The stop saves all sessions at once.
+    let (engine, before) = (broker.broker().clone(), journal_end(&broker));
+    drop(broker);
+    let next = TestBroker::over(engine.storage().restart(), &setup(&[]));
+    assert!(journal_end(&next) >= before.plus(40));
+    assert!(ids.iter().all(|id| Client::resume(next.mqtt_address(), &hello(id)).1));
+}
+
+#[test]
+fn a_will_that_finds_the_disk_full_is_published_later() {
+    let storage = MemoryStorage::new(MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() });
+    let broker = TestBroker::over(storage, &setup(&[]));
+    let storage = broker.storage();
+    let mut client = Client::dial(broker.mqtt_address(), &with_will("c"));
+    // The first checkpoint, and the session.
+    for _ in 0..2 {
+        until(|| storage.waiting() > 0);
+        storage.commit();
+    }
+    assert_eq!(client.code(), 0);
+    drop(client);
+    until(|| storage.waiting() > 0);
+    storage.fail(&AppendError::DiskFull);
+    until(|| {
+        storage.commit();
+        !records(&broker, "mqtt").is_empty()
+    });
+    assert_eq!(records(&broker, "mqtt")[0].value.as_deref(), Some("c"));
+}
+
+#[test]
+fn a_will_creates_its_deleted_topic_again() {
+    let broker = start(&setup(&[]));
+    let mut heir = subscriber(&broker, "heir", "gone", 1);
+    let client = Client::connect(broker.mqtt_address(), &with_will("c"));
+    delete(&broker, "mqtt");
+    drop(client);
+    heir.expect(&["c"]);
+}
+
+#[test]
+fn a_queued_message_survives_a_new_route() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory_with(dir.path(), &setup(&[]));
+    let mut client = Client::connect(broker.mqtt_address(), &Hello::persistent("s"));
+    client.subscribe("d/#", 1);
+    client.disconnect();
+    publish(&broker, "d/1", "old");
+    settle(&broker);
+    drop(broker);
+    let routes = Arc::new(Routes::new(vec![Route::new("d/#", "d", None).unwrap()], "mqtt").unwrap());
+    let broker = TestBroker::in_directory_with(
+        dir.path(),
+        &Setup { mqtt: Some(MqttConfig { routes, ..config() }), seed: 2, ..setup(&[]) },
+    );
+    publish(&broker, "d/1", "new");
+    Client::connect(broker.mqtt_address(), &Hello::persistent("s")).expect(&["old", "new"]);
+}
+
+#[test]
+fn a_topic_that_was_deleted_at_the_last_checkpoint_is_repeated_after_a_power_cut() {
+    const TOPIC: &str = "plants/ulm/machines/7";
+    let options = Options {
+        arena_bytes: 16 << 20,
+        wal_file_bytes: 64 << 10,
+        wal_max: Some(2 << 20),
+        ..Options::default()
+    };
+    let often = MqttConfig { checkpoint_interval: Duration::from_millis(1), ..config() };
+    let machine =
+        SimMachine::start(MachineImage::default(), &options, &Setup { mqtt: Some(often), ..setup(&[]) });
+    settle(machine.broker());
+    delete(machine.broker(), "machines");
+    publish(machine.broker(), "other", "causes a checkpoint");
+    let journal = || journal_end(machine.broker());
+    let before = journal();
+    until(|| {
+        publish(machine.broker(), "other", "causes another");
+        journal() > before
+    });
+    machine.disk().mark(1);
+    connect(machine.broker(), "p").publish(&Message::retained(TOPIC, "on", 1));
+    let recording = machine.stop();
+    let mut checked = 0;
+    for step in recording.steps().into_iter().filter(|step| recording.mark_before(*step).is_some()) {
+        let machine =
+            SimMachine::start(recording.cut(step, 0, NOTHING), &options, &Setup { seed: 2, ..setup(&[]) });
+        if !records(machine.broker(), "machines").is_empty() {
+            subscriber(machine.broker(), "s", TOPIC, 1).expect(&["on"]);
+            checked += 1;
+        }
+    }
+    assert!(checked > 0);
+}
+
+fn journal_end<S: Storage>(broker: &TestBroker<S>) -> ottla_records::Offset {
+    broker.broker().topics().named("__mqtt_state").unwrap().partitions[0].bounds().high_watermark
+}
