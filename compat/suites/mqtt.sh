@@ -1,0 +1,67 @@
+# Five MQTT clients: mosquitto_pub and mosquitto_sub, paho-mqtt, MQTT.js, HiveMQ's Java client and paho.golang. mqtt/check.py has the
+# checks, and starts a broker for each client: Ottla, or Debian's Mosquitto with MQTT_BROKER=mosquitto. Needs Python 3.9 with venv,
+# OpenSSL 3 and the clients' languages. Takes kcat and mosquitto-clients from apt if they are missing.
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+export MQTT_BROKER=${MQTT_BROKER:-ottla} PATH=$PATH:/usr/sbin PYTHONDONTWRITEBYTECODE=1
+case $MQTT_BROKER in
+  ottla) [ -n "${OTTLA:-}" ] || skip_suite "mqtt: it starts its own brokers"; install_kcat mqtt;;
+  mosquitto) command -v mosquitto >/dev/null || skip_suite "mqtt: mosquitto is not installed";;
+  *) echo "MQTT_BROKER must be ottla or mosquitto"; exit 2;;
+esac
+command -v openssl >/dev/null || skip_suite "mqtt: openssl is not installed"
+source=$here/mqtt cache=$CACHE/mqtt; mkdir -p "$cache"
+own_directory
+
+fetch() {  # COMMAND…: skips the client if the command fails
+  local why
+  why=$(timeout 600 "$@" 2>&1) || skip_suite "mqtt: $client: it cannot be fetched: $(tail -c 300 <<< "$why" | tr '\n' ' ')"
+}
+needs() { command -v "$1" >/dev/null || skip_suite "mqtt: $client: $1 is not installed"; }
+
+# Each of these gets a client, and leaves the command of its adapter in $adapter.
+with_mosquitto() {
+  command -v mosquitto_sub >/dev/null ||
+    fetch sh -c 'apt-get install -y -q mosquitto-clients || { apt-get update -q && apt-get install -y -q mosquitto-clients; }'
+  adapter=(python3 "$source/with_mosquitto.py")
+}
+with_paho() {
+  local venv=$cache/paho-mqtt-2.2.0
+  "$venv/bin/python" -c 'import paho.mqtt' 2>/dev/null || { fetch python3 -m venv "$venv"; fetch "$venv/bin/pip" install -q paho-mqtt==2.2.0; }
+  python=$venv/bin/python adapter=("$venv/bin/python" "$source/with_paho.py")
+}
+with_mqtt_js() {
+  local prefix=$cache/mqtt.js-5.17.0
+  needs node; needs npm
+  [ -d "$prefix/node_modules/mqtt" ] || fetch npm install --no-fund --no-audit --prefix "$prefix" mqtt@5.17.0
+  adapter=(env "NODE_PATH=$prefix/node_modules" node "$source/with_mqtt.js")
+}
+with_hivemq() {
+  local jars=$cache/hivemq-1.3.7
+  needs javac; needs mvn
+  if [ ! -d "$jars" ]; then
+    fetch mvn -q -B -f "$source/pom.xml" dependency:copy-dependencies -Drelease=1.3.7 -DoutputDirectory="$jars.part"
+    mv "$jars.part" "$jars"
+  fi
+  javac -cp "$jars/*" -d "$dir" "$source/WithHiveMq.java" || exit 1
+  adapter=(java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$dir:$jars/*" WithHiveMq)
+}
+with_paho_golang() {
+  needs go; fetch go -C "$source" mod download
+  go -C "$source" build -o "$cache/paho.golang" . || exit 1
+  adapter=("$cache/paho.golang")
+}
+
+client() (  # NAME FUNCTION: a subshell, so that a skip ends only this client
+  client=$1 python=python3
+  [ -n "$(python3 "$source/check.py" "$client")" ] || exit 0
+  "$2"
+  "$python" "$source/check.py" "$client" "${adapter[@]}"
+)
+
+code=0
+client mosquitto with_mosquitto || code=1
+client paho-mqtt with_paho || code=1
+client MQTT.js with_mqtt_js || code=1
+client HiveMQ with_hivemq || code=1
+client paho.golang with_paho_golang || code=1
+exit $code
