@@ -82,6 +82,13 @@ impl<S: Storage> Server<S> {
         is_correct
     }
 
+    /// Whether a client may read or write any topic.
+    pub(crate) fn has_any_permission(&self, Identity { principal, host }: &Identity) -> bool {
+        let allows =
+            |operation| self.broker().allows_any(Client { principal, host }, operation, ResourceKind::Topic);
+        allows(Operation::Read) || allows(Operation::Write)
+    }
+
     /// Whether a client may publish to an MQTT topic.
     pub(crate) fn may_publish(&self, client: &Identity, name: &str) -> bool {
         !self.broker().checks_permissions()
@@ -109,7 +116,7 @@ impl<S: Storage> Server<S> {
     /// The permissions of the Kafka topic and of the MQTT name count together.
     fn allows(&self, client: &Identity, operation: Operation, topic: &str, name: &str) -> bool {
         let mut names = vec![topic.to_owned()];
-        // This level is nobody's own.
+        // A literal `{user}` in a topic must not match the placeholder.
         let plain = name.replace(USER_LEVEL, "{user\0}");
         names.push(format!("{PREFIX}{plain}"));
         let mut start = 0;

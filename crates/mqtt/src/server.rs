@@ -17,7 +17,7 @@ use tokio::{
 use crate::{
     access::KnownPasswords,
     connection,
-    hub::Hub,
+    hub::{Hub, Will},
     journal::Stored,
     memory::Memory,
     outbox::{Outbox, TooLarge},
@@ -47,7 +47,7 @@ pub struct ListenerSecurity {
     pub name: String,
     /// Whether each client must give the name and password of a user.
     pub requires_password: bool,
-    /// How long a wrong password is answered late.
+    /// The delay before a wrong password is answered.
     pub failure_delay: Duration,
 }
 
@@ -196,6 +196,9 @@ impl<S: Storage> Server<S> {
             loop {
                 server.hub.borrow_mut().tick();
                 server.publish_wills();
+                if !server.hub.borrow().due_wills.is_empty() {
+                    server.hub.borrow().changes.wanted.notify_one();
+                }
                 sleep(TICK).await;
             }
         });
@@ -226,12 +229,11 @@ impl<S: Storage> Server<S> {
     /// Publishes the wills that are due. Call it after each change that can end a connection or a session, so that a will
     /// comes before the messages of the client's next connection.
     pub(crate) fn publish_wills(&self) {
-        let (hub, mut missing) = (&mut *self.hub.borrow_mut(), None);
+        let hub = &mut *self.hub.borrow_mut();
         for will in std::mem::take(&mut hub.due_wills) {
             let (name, key) = self.config.routes.place(&will.topic);
             let Some(topic) = self.broker().topics().named(name).cloned() else {
-                missing = Some(name.clone());
-                hub.due_wills.push(will);
+                hub.due_wills.extend(will.is_promised().then_some(will));
                 continue;
             };
             match self.outbox.publish(&topic, &key, &will.message(), Origin::default()) {
@@ -245,10 +247,22 @@ impl<S: Storage> Server<S> {
                 }
             }
         }
-        // The next tick tries again.
-        if let Some(name) = missing {
-            let broker = self.broker().clone();
-            spawn_local(async move { drop(broker.get_or_create(&name).await) });
+    }
+
+    /// The same, but first creates their topics again if those were deleted. It fails only if the storage does.
+    pub(crate) async fn publish_all_wills(&self) -> Result<(), CreateError> {
+        loop {
+            self.publish_wills();
+            let topic_of = |will: &Will| self.config.routes.topic_of(&will.topic);
+            let Some(name) = self.hub.borrow().due_wills.first().map(topic_of) else { return Ok(()) };
+            match self.broker().get_or_create(name).await {
+                Ok(_) => {}
+                Err(error @ CreateError::Store(_)) => return Err(error),
+                Err(error) => {
+                    self.broker().notices().failed("publishing a will", &error);
+                    self.hub.borrow_mut().due_wills.retain(|will| topic_of(will) != name);
+                }
+            }
         }
     }
 }

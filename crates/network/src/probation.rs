@@ -138,7 +138,7 @@ impl Ledger {
         }
     }
 
-    /// Of the address that holds the most: the slowest connection, or else the largest, or else the newest. So when
+    /// Chooses from the address with the most memory: the slowest connection, else the largest, else the newest. So when
     /// thousands of clients connect at once, the first ones complete their handshakes.
     fn next_to_evict(&self) -> Option<u64> {
         let now = Instant::now();

@@ -75,9 +75,9 @@ type Task<S> = Box<dyn FnOnce(NetworkThread<S>) -> Pin<Box<dyn Future<Output = (
 
 /// The tasks of one thread.
 struct Tasks<S: Storage> {
-    /// They are dropped at the end.
+    /// The tasks that a shutdown cancels.
     listeners: Vec<Task<S>>,
-    /// The end waits for them.
+    /// The tasks that a shutdown waits for.
     protocols: Vec<Task<S>>,
 }
 

@@ -22,13 +22,15 @@ const DEFAULT: &str = "info";
 const WITHOUT_AUDIT: &str = "ottla_audit=off";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The names of Ottla's crates in directives. A name also selects the crates whose names begin with it.
-const PARTS: [&str; 8] = [
+const PARTS: [&str; 10] = [
     "ottla",
     AUDIT,
     "ottla_engine",
     "ottla_gateway",
     "ottla_http",
     "ottla_kafka",
+    "ottla_mqtt",
+    "ottla_network",
     "ottla_storage",
     "ottla_storage_local",
 ];

@@ -188,7 +188,16 @@ fn admit<S: Storage>(
         _ => u32::MAX,
     };
     let link = Link::new(properties.receive_maximum.map_or(WINDOW_MAX, usize::from).min(WINDOW_MAX));
-    let (key, expiry) = (format!("{user}\0{client_id}"), asked.min(server.expiry_max));
+    let key = format!("{user}\0{client_id}");
+    // Otherwise, anybody could fill the memory with sessions for days.
+    let may_stay = server.has_any_permission(&identity)
+        || server
+            .hub
+            .borrow()
+            .sessions
+            .find(&key)
+            .is_some_and(|id| server.hub.borrow().sessions[id].is_persistent());
+    let expiry = if may_stay { asked.min(server.expiry_max) } else { 0 };
     let arrival =
         Arrival { key: &key, token, clean_start, expiry, will: will.transpose()?, link: link.clone() };
     let full = || {
@@ -234,6 +243,7 @@ fn admit<S: Storage>(
         silence_max: (keep_alive > 0).then(|| Duration::from_millis(1500 * u64::from(keep_alive))),
         packet_bytes_max: properties.maximum_packet_size.map_or(usize::MAX, |bytes| bytes as usize),
         asked_for_expiry: asked > 0,
+        may_stay,
         has_no_local: false,
         has_identifiers: false,
         answers: VecDeque::new(),

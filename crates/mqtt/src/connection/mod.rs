@@ -61,7 +61,7 @@ struct Connection<S: Storage> {
     input: Input,
     output: Output,
     client: Client<S>,
-    /// When the client last sent something, or the server last kept it from that.
+    /// When the client last sent bytes, or the server last paused reading.
     heard_at: Instant,
     reading: Progress,
     writing: Progress,
@@ -81,6 +81,8 @@ struct Client<S: Storage> {
     packet_bytes_max: usize,
     /// Whether its CONNECT had a session expiry.
     asked_for_expiry: bool,
+    /// Whether its session may outlive the connection.
+    may_stay: bool,
     has_no_local: bool,
     has_identifiers: bool,
     answers: VecDeque<Answer>,
@@ -326,7 +328,9 @@ impl<S: Storage> Client<S> {
             );
         }
         let session = &mut self.server.hub.borrow_mut().sessions[self.session];
-        session.expiry = expiry.map_or(session.expiry, |expiry| expiry.min(self.server.expiry_max));
+        session.expiry = expiry
+            .filter(|_| self.may_stay)
+            .map_or(session.expiry, |expiry| expiry.min(self.server.expiry_max));
         session.will.take_if(|_| reason == Reason::SUCCESS);
         Ending::Left
     }

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
 use ottla_storage::Storage;
 
-use super::{ALIASES_MAX, ANSWERS_MAX, Client, Flow, output::Output};
+use super::{ALIASES_MAX, Client, Flow, output::Output};
 use crate::{
     access::Identity,
     commit::Commit,
@@ -14,6 +14,9 @@ use crate::{
     record::{Origin, body_len},
     server::Server,
 };
+
+/// A client may have this many unreleased messages even if memory is short.
+const RECEIPTS_MIN: usize = 10;
 
 /// A PUBACK or PUBREC. They are sent in the order of their messages.
 pub(super) struct Answer {
@@ -121,6 +124,8 @@ impl<S: Storage> Client<S> {
 
     /// Puts a message into the outbox. `None` if its Kafka topic must be created first.
     fn store(&self, message: &Publish<'_>) -> Result<Option<Commit>, Refusal> {
+        // The will of an earlier connection may have waited for its topic or for the disk.
+        self.server.publish_wills();
         let (server, hub) = (&self.server, &mut *self.server.hub.borrow_mut());
         server.check_publish(&self.identity, message.topic)?;
         let no_room = |what| {
@@ -134,7 +139,7 @@ impl<S: Storage> Client<S> {
         }
         let (session, has_receipt) = (&mut hub.sessions[self.session], message.qos == QoS::ExactlyOnce);
         if has_receipt
-            && session.receipts.open.len() >= ANSWERS_MAX
+            && session.receipts.open.len() >= RECEIPTS_MIN
             && !server.memory.has_room(Use::Clients, 0)
         {
             return no_room("more unreleased messages");

@@ -138,9 +138,19 @@ impl<S: Storage> Client<S> {
             payload_len: message.payload().len(),
         };
         let counters = &self.server.broker().metrics().mqtt;
+        let is_allowed = self.server.may_receive(&self.identity, &message.topic);
+        if let Some(group) = entry.group.filter(|_| !is_allowed) {
+            let why = format!(
+                "the user {:?} may not read {:?}, so it has left the group",
+                self.identity.user(),
+                message.topic
+            );
+            self.server.broker().notices().failed("serving a member of a shared subscription", &why);
+            return hub.expel(group, self.session);
+        }
         if has_expired
+            || !is_allowed
             || head.packet_len(self.version) > self.packet_bytes_max.min(PACKET_BYTES_MAX)
-            || !self.server.may_receive(&self.identity, &message.topic)
         {
             counters.dropped.add(1);
             return hub.skip(self.session);

@@ -111,6 +111,7 @@ impl Hub {
         while let Some(text) = self.sessions[id].subscriptions.last().map(|it| it.text.clone()) {
             self.unsubscribe(id, &text);
         }
+        self.return_kept(id);
         self.saved_at.remove(&id);
         let Some(session) = self.sessions.remove(id) else { return };
         self.due_wills.extend(session.will.map(|will| *will));

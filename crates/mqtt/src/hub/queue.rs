@@ -37,7 +37,7 @@ pub(crate) struct Queue {
 pub(crate) struct Entry {
     pub(crate) place: Place,
     pub(crate) message: Option<SharedMessage>,
-    /// The shared subscription from which it is borrowed. That one saves it, and gets it back if the client leaves.
+    /// The group that lent this entry. The group saves it, and takes it back if the client leaves.
     pub(crate) group: Option<SessionId>,
     /// The packet id; 0 until it is sent.
     pub(crate) id: u16,

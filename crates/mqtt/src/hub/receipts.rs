@@ -38,7 +38,7 @@ pub(crate) enum Proof {
 }
 
 impl Receipts {
-    /// If the packet id is taken: the commit of its message, unless that is durable.
+    /// `None` if the id is free, `Some(None)` if its record is known to be durable, and otherwise its commit.
     pub(crate) fn find(&self, id: u16) -> Option<Option<Commit>> {
         match &self.open.get(&id)?.proof {
             Proof::Durable => Some(None),

@@ -1,4 +1,4 @@
-//! Sessions that need old records, and what happens with those.
+//! Chooses the reads for sessions that need old records, and queues the results.
 
 use std::{collections::VecDeque, rc::Rc};
 

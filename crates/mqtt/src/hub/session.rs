@@ -1,11 +1,11 @@
 //! A session, and the link to its connection.
 
-use std::{borrow::Cow, cell::Cell, ops::Range, rc::Rc, sync::Arc, task::Waker};
+use std::{borrow::Cow, cell::Cell, collections::VecDeque, ops::Range, rc::Rc, sync::Arc, task::Waker};
 
 use ottla_mqtt_protocol::{Options, Properties, Publish, QoS, Reason};
 use ottla_records::TimestampMs;
 
-use super::{Queue, Receipts, retained::RetainedScan};
+use super::{Entry, Queue, Receipts, retained::RetainedScan};
 use crate::{
     commit::Commit,
     memory::{Charge, Memory, Use},
@@ -43,8 +43,10 @@ pub(crate) struct Session {
     /// The subscriptions that have not got all their retained messages yet.
     pub(super) scans: Vec<RetainedScan>,
     pub(crate) receipts: Receipts,
+    /// The entries that it had been sent when it left a group, each with the key of that group.
+    pub(super) kept: Vec<(Arc<str>, Entry)>,
     /// The members of a shared subscription. The first one has the next turn.
-    pub(crate) members: std::collections::VecDeque<SessionId>,
+    pub(crate) members: VecDeque<SessionId>,
     /// Whether the journal has a record of it, or is writing one.
     pub(crate) is_stored: bool,
     /// Whether it has changed since then.
@@ -117,7 +119,8 @@ impl Session {
             queue: Queue::new(memory),
             scans: Vec::new(),
             receipts: Receipts::default(),
-            members: Default::default(),
+            kept: Vec::new(),
+            members: VecDeque::new(),
             is_stored: false,
             is_dirty: false,
             wants_refill: false,
@@ -141,6 +144,7 @@ impl Session {
                 + self.subscription_bytes
                 + self.behind_reserve
                 + self.scans.capacity() * size_of::<RetainedScan>()
+                + self.kept.capacity() * size_of::<(Arc<str>, Entry)>()
                 + self.receipts.bytes(),
         );
     }
@@ -204,7 +208,7 @@ impl Will {
         }
     }
 
-    /// Whether the client may have learnt that the broker has it.
+    /// Whether the client may have received the CONNACK that accepts this will.
     pub(crate) fn is_promised(&self) -> bool {
         self.saved.as_ref().is_none_or(|commit| commit.outcome() != Some(false))
     }

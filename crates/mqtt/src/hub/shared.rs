@@ -45,11 +45,16 @@ impl Hub {
         self.sessions[group].members.retain(|other| *other != member);
         self.return_borrowed(member, |entry| entry.group == Some(group) && entry.id == 0);
         // The client has the others already, and may still acknowledge them.
-        self.sessions[member]
-            .queue
-            .entries
-            .iter_mut()
-            .for_each(|entry| _ = entry.group.take_if(|it| *it == group));
+        let (key, session) = (self.sessions[group].key.clone(), &mut self.sessions[member]);
+        let entries = &mut session.queue.entries;
+        session
+            .kept
+            .retain(|(_, kept)| entries.iter().any(|entry| (entry.id, entry.place) == (kept.id, kept.place)));
+        for entry in entries.iter_mut().filter(|entry| entry.group == Some(group)) {
+            entry.group = None;
+            session.kept.push((key.clone(), entry.clone()));
+        }
+        session.recount();
         let members = &self.sessions[group].members;
         if members.is_empty() {
             return self.end_session(group);
@@ -58,6 +63,31 @@ impl Hub {
             self.sessions[group].expiry = 0;
         }
         self.save_soon(group);
+    }
+
+    /// At the end of a session, gives the groups that it has left the entries that it has never acknowledged.
+    pub(super) fn return_kept(&mut self, member: SessionId) {
+        for (key, kept) in std::mem::take(&mut self.sessions[member].kept).into_iter().rev() {
+            let is_open = self.sessions[member]
+                .queue
+                .entries
+                .iter()
+                .any(|it| (it.id, it.place) == (kept.id, kept.place));
+            if let Some(group) = self.sessions.find(&key).filter(|_| is_open) {
+                let (queue, (qos, retain)) = (&mut self.sessions[group].queue, kept.original);
+                queue.entries.push_front(Entry::new(kept.place, None, qos, retain));
+                queue.recount();
+                self.save_soon(group);
+                self.announce(group);
+            }
+        }
+    }
+
+    /// Removes a member that must not get the messages of a group. The others get its entries.
+    pub(crate) fn expel(&mut self, group: SessionId, member: SessionId) {
+        let text = self.sessions[group].key.clone();
+        self.unsubscribe(member, &text);
+        self.save_if_persistent(member);
     }
 
     /// Ends the groups that have no members. A crash cannot leave one, but a repair of the journal can.

@@ -9,6 +9,7 @@ mod restore;
 
 use std::{collections::BTreeSet, error::Error, mem, sync::Arc};
 
+use ottla_engine::CreateError;
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
 use ottla_storage::Storage;
@@ -40,7 +41,7 @@ struct Batch {
     ended: Vec<Arc<str>>,
     sessions: Vec<SessionId>,
     retained: Vec<Arc<str>>,
-    /// It waits for these.
+    /// The wills that must be durable before this batch is appended.
     wills: Vec<(Will, Commit)>,
     /// Whether it ends the urgent changes.
     is_last: bool,
@@ -83,9 +84,10 @@ impl<S: Storage> Server<S> {
             (mem::take(&mut changes.urgent), mem::take(&mut changes.next))
         };
         loop {
-            self.publish_wills();
+            let published = self.publish_all_wills().await;
             let mut batch = self.hub.borrow_mut().next_batch(&mut urgent, unfinished);
-            if let Err(error) = self.append(&mut batch).await {
+            let appended = self.append(&mut batch, published).await;
+            if let Err(error) = appended {
                 self.broker().notices().failed("saving MQTT sessions", &error);
                 batch.sessions.extend(urgent);
                 self.hub.borrow_mut().save_again(batch, unfinished.take());
@@ -98,9 +100,15 @@ impl<S: Storage> Server<S> {
         }
     }
 
-    async fn append(&self, batch: &mut Batch) -> Result<(), Box<dyn Error>> {
+    /// Waits for the wills, and then appends. `published` tells whether all of them could be published.
+    async fn append(
+        &self,
+        batch: &mut Batch,
+        published: Result<(), CreateError>,
+    ) -> Result<(), Box<dyn Error>> {
         Commit::all(batch.wills.iter().map(|(_, commit)| commit.clone()).collect()).await;
         batch.wills.retain(|(will, commit)| commit.outcome() == Some(false) && will.is_promised());
+        published?;
         if !batch.wills.is_empty() {
             return Err("a will cannot be stored".into());
         }

@@ -156,3 +156,32 @@ fn tls_carries_large_messages_and_a_certificate_names_the_user() {
     assert!(subscriber.take() == message);
     assert_eq!(connect(None).try_publish(&Message::new("a", "", 1)), 0x87);
 }
+
+#[test]
+fn a_member_that_loses_its_permission_takes_nothing_from_its_group() {
+    let broker = start_with_users();
+    add(&broker, Permission::Allow, "alice", Operation::Read, "mqtt");
+    let [mut alice, mut admin] =
+        ["alice", "admin"].map(|user| Client::connect(broker.mqtt_address(), &hello(user)));
+    [&mut alice, &mut admin].into_iter().for_each(|member| member.subscribe("$share/g/a", 1));
+    add(&broker, Permission::Deny, "alice", Operation::Read, "mqtt");
+    let mut publisher = Client::connect(broker.mqtt_address(), &Hello { id: "p".into(), ..hello("admin") });
+    for payload in ["1", "2", "3"] {
+        publisher.publish(&Message::new("a", payload, 1));
+        admin.expect(&[payload]);
+    }
+    alice.ping();
+}
+
+#[test]
+fn a_user_without_any_permission_leaves_no_session() {
+    let broker = start_with_users();
+    let has_session = || {
+        let (client, has_session) = Client::resume(broker.mqtt_address(), &hello("alice"));
+        client.disconnect();
+        has_session
+    };
+    assert_eq!([has_session(), has_session()], [false, false]);
+    add(&broker, Permission::Allow, "alice", Operation::Write, "mqtt:devices/");
+    assert_eq!([has_session(), has_session()], [false, true]);
+}

@@ -100,3 +100,17 @@ fn invalid_shared_subscriptions_are_refused() {
     client.send(0x82, b"\0\x01\0\0\x0a$share/g/a\x04");
     assert_eq!(client.receive(), Got::Disconnect(0x82));
 }
+
+#[test]
+fn a_member_that_unsubscribes_and_goes_returns_only_what_it_has_not_acknowledged() {
+    let broker = start(&setup(&[]));
+    let mut leaving = subscriber(&broker, "leaving", "$share/g/a", 1);
+    connect(&broker, "p").publish_all(["1", "2"].map(|payload| Message::new("a", payload, 1)));
+    let [first, _] = [(); 2].map(|()| leaving.message());
+    let mut staying = subscriber(&broker, "staying", "$share/g/a", 1);
+    leaving.unsubscribe("$share/g/a");
+    leaving.ack(crate::client::PUBACK, first.id);
+    leaving.disconnect();
+    publish(&broker, "a", "end");
+    staying.expect(&["2", "end"]);
+}
