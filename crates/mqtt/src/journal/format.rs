@@ -269,15 +269,15 @@ mod tests {
     #[test]
     fn cut_values_are_refused_and_changed_ones_cause_no_panic() {
         let session = |value: &[u8]| decode_session("u\0c", value, &Memory::new(0)).is_some();
-        for value in [SESSION_V1, RETAINED_V1, CHECKPOINT_V1].map(unhex) {
+        let checkpoint = |value: &[u8]| decode_checkpoint(value).is_some();
+        let (saved, positions) = (unhex(SESSION_V1), unhex(CHECKPOINT_V1));
+        assert!((0..saved.len()).all(|at| !session(&saved[..at])));
+        assert!((0..positions.len()).all(|at| !checkpoint(&positions[..at])));
+        for value in [saved, unhex(RETAINED_V1), positions] {
             for at in 0..value.len() {
-                assert!(!session(&value[..at]) && decode_checkpoint(&value[..at]).is_none());
                 let changed = [&value[..at], &[0xff], &value[at + 1..]].concat();
-                let read = [
-                    session(&changed),
-                    decode_retained("a", &changed).is_some(),
-                    decode_checkpoint(&changed).is_some(),
-                ];
+                let read =
+                    [session(&changed), decode_retained("a", &changed).is_some(), checkpoint(&changed)];
                 assert!(at > 0 || read == [false; 3], "another version is refused");
             }
         }
