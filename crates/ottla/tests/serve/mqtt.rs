@@ -59,9 +59,11 @@ fn mistakes_in_the_configuration_are_named() {
     check_refused(dir.path(), &cluster, 2, &["--mqtt", "single broker"]);
     let running = Ottla::start(dir.path(), &MQTT);
     assert_eq!(Client::dial(running.addresses[0], &Hello::new("c")).receive(), Got::Closed);
-    assert!(fs::read_to_string(dir.path().join("log")).unwrap().contains("the client speaks MQTT"));
     let taken = address(&running).to_string();
     check_refused(dir.path(), &["--listen", "127.0.0.1:0", "--mqtt", &taken], 3, &[&taken, "--mqtt"]);
+    // The log is complete only when the broker has stopped.
+    running.stop(Signal::TERM);
+    assert!(fs::read_to_string(dir.path().join("log")).unwrap().contains("the client speaks MQTT"));
 }
 
 /// Publishes until the broker is gone. Returns how many messages it has acknowledged.
