@@ -11,7 +11,7 @@ use crate::{
     topics::{PARTITIONS_MAX, Topic},
 };
 
-/// How often a broker tries to change the settings of a topic. An attempt fails only if that of another broker succeeds.
+/// The most attempts to change a topic's settings. An attempt fails only if another broker changes them first.
 const ALTER_ATTEMPTS_MAX: usize = 32;
 
 /// The reasons why settings are not changed.

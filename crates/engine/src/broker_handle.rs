@@ -136,7 +136,7 @@ impl<S: Storage> BrokerHandle<S> {
     /// Appends a batch that the broker has built to [its own topic](Broker::own_topic).
     ///
     /// # Errors
-    /// If the bytes are no batch.
+    /// If the bytes are not a batch.
     pub fn append_own(&self, topic: &Topic<S>, bytes: Bytes) -> Result<Ticket, BatchError> {
         let header = BatchHeader::parse(&bytes)?;
         Ok(self.appender.append(&topic.partitions[0], Produced { bytes, header, stamp: Stamp::Keep }))

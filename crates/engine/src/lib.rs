@@ -32,7 +32,7 @@ pub use broker_handle::{Advances, BrokerHandle, ProduceError, Watch};
 pub use ottla_coordinator as coordinator;
 
 pub use internal::{MQTT_STATE_TOPIC, OwnTopicError, is_internal};
-pub use log_levels::{LogLevel, LogLevels};
+pub use log_levels::{AUDIT, LogLevel, LogLevels};
 /// The rules of users and permissions.
 pub use ottla_security as rules;
 pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, user_row};

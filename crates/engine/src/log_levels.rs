@@ -1,5 +1,8 @@
 //! The levels of the broker's log, which clients can change while it runs (KIP-412).
 
+/// The target of the audit log. It ignores the root level, and stays off until it is enabled by name.
+pub const AUDIT: &str = "ottla_audit";
+
 /// How much is logged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LogLevel {

@@ -11,7 +11,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
-use ottla_engine::{Broker, rules::Credential};
+use ottla_engine::{AUDIT, Broker, rules::Credential};
 use ottla_storage::Storage;
 use tokio::{
     sync::Mutex,
@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{reply::Error, request::AUDIT};
+use crate::reply::Error;
 
 /// How many correct passwords are remembered.
 const REMEMBERED_MAX: usize = 256;

@@ -4,7 +4,7 @@ use std::{fmt::Debug, net::SocketAddr, rc::Rc, str::FromStr, sync::Arc};
 
 use bytes::Bytes;
 use ottla_engine::{
-    Broker,
+    AUDIT, Broker,
     rules::{ANONYMOUS, Client, Operation, ResourceKind},
 };
 use ottla_storage::Storage;
@@ -18,8 +18,6 @@ use crate::{
 
 /// The name of the cluster in permissions.
 pub(crate) const CLUSTER: &str = "kafka-cluster";
-/// The target of the audit log.
-pub(crate) const AUDIT: &str = "ottla_audit";
 /// The usual and the greatest number of items in a page of a list.
 const PAGE: (usize, usize) = (50, 1000);
 

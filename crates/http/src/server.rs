@@ -26,7 +26,7 @@ pub type CertificateSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + 
 
 /// The configuration of the server.
 pub struct HttpConfig {
-    /// Who may use it.
+    /// The access rules.
     pub access: Access,
     /// `None` if the broker has no certificate.
     pub tls: Option<CertificateSource>,

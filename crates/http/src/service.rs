@@ -33,7 +33,7 @@ const BODY_SHARE: usize = 16;
 const BODY_COPIES: usize = 3;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a request waits for the news of a topic that another broker may have created.
+/// How long a request waits to learn of a topic that another broker may have created.
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Answers requests.

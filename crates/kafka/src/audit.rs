@@ -5,13 +5,14 @@
 
 use std::fmt;
 
-use ottla_engine::rules::{Operation, ResourceKind};
+use ottla_engine::{
+    AUDIT,
+    rules::{Operation, ResourceKind},
+};
 use ottla_storage::Storage;
 
 use crate::context::Context;
 
-/// The target of the lines.
-const AUDIT: &str = "ottla_audit";
 /// The maximum length of the description of a resource, in bytes.
 const DESCRIPTION_MAX: usize = 1000;
 

@@ -63,7 +63,7 @@ pub(crate) enum Dialogue {
     Scram(Box<Exchange>),
 }
 
-/// What follows from a message of the client.
+/// The outcome of a client's message.
 pub(crate) enum Step {
     /// The broker answers and waits for the next message.
     Next(Dialogue, Vec<u8>),

@@ -72,7 +72,7 @@ pub fn serve<S: Storage>(
     })
 }
 
-/// What the connections of one thread share.
+/// The state that the connections of one thread share.
 struct KafkaThread<S: Storage> {
     network: NetworkThread<S>,
     groups: Rc<Groups<S>>,

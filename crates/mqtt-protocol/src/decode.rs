@@ -116,7 +116,7 @@ impl<'a> Connect<'a> {
     /// The version of a whole CONNECT, even if the rest is invalid.
     ///
     /// # Errors
-    /// If it is no CONNECT, or the version is unknown.
+    /// If it is not a CONNECT, or the version is unknown.
     pub fn version(packet: &[u8]) -> Result<Version, DecodeError> {
         Ok(Connect::begin(packet)?.0)
     }
@@ -124,7 +124,7 @@ impl<'a> Connect<'a> {
     /// Reads a whole packet.
     ///
     /// # Errors
-    /// If it is invalid, or no CONNECT.
+    /// If it is invalid, or not a CONNECT.
     pub fn decode(packet: &'a [u8]) -> Result<Self, DecodeError> {
         let (version, mut rest) = Self::begin(packet)?;
         check_length(packet, version)?;

@@ -1,5 +1,7 @@
 //! The rules for strings, topic names and filters.
 
+/// The prefix of a shared subscription.
+pub const SHARED: &str = "$share/";
 /// The longest name or filter, in bytes.
 pub const NAME_BYTES_MAX: usize = 4096;
 /// The most levels of a name or filter.
@@ -27,7 +29,7 @@ pub fn is_filter(filter: &str) -> bool {
 
 /// Splits `$share/GROUP/FILTER`. Another filter has no group. `None` if the text is neither.
 pub fn split_shared(text: &str) -> Option<(Option<&str>, &str)> {
-    let (group, filter) = match text.strip_prefix("$share/") {
+    let (group, filter) = match text.strip_prefix(SHARED) {
         Some(rest) => {
             rest.split_once('/').filter(|(group, _)| is_name(group)).map(|it| (Some(it.0), it.1))?
         }
@@ -70,7 +72,7 @@ pub fn overlap(one: &str, other: &str) -> bool {
     }
 }
 
-/// The start that all names have which a filter matches.
+/// The prefix that all names matching this filter share.
 pub fn prefix(filter: &str) -> &str {
     // `a/#` matches `a` too.
     filter

@@ -1,4 +1,4 @@
-//! Who a client is, and what it may do. Users and permissions are those of Kafka's side.
+//! Checks the passwords and permissions of MQTT clients. They share their users with Kafka clients.
 
 use std::{
     cell::RefCell,
@@ -7,14 +7,15 @@ use std::{
     net::SocketAddr,
 };
 
-use ottla_engine::rules::{Client, Operation, ResourceKind};
+use ottla_engine::{
+    AUDIT,
+    rules::{Client, Operation, ResourceKind},
+};
 use ottla_storage::Storage;
 use tokio::time::sleep;
 
 use crate::server::{ListenerSecurity, Server};
 
-/// The target of the audit log.
-const AUDIT: &str = "ottla_audit";
 /// Permissions name MQTT topics with this prefix.
 const PREFIX: &str = "mqtt:";
 /// In a permission, this level stands for the name of the user.
@@ -48,7 +49,7 @@ impl Identity {
 }
 
 impl<S: Storage> Server<S> {
-    /// Whether a user has this password. A failure is answered late.
+    /// Whether a user has this password. A failure returns after a delay.
     pub(crate) async fn check_password(
         &self,
         user: &str,

@@ -21,7 +21,7 @@ use crate::{
     server::Server,
 };
 
-/// The pause before a log is read again that could not be read.
+/// The pause after a failed read of a log.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for the follower. Beyond it, a new subscription can get older messages.
 const SETTLE_MAX: Duration = Duration::from_secs(1);

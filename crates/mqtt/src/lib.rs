@@ -2,10 +2,10 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `server` | the start, and what all tasks share |
+//! | `server` | the start, and the state that all tasks share |
 //! | `connection` | one client: from packets to calls of the hub, and back |
 //! | `access` | passwords and permissions |
-//! | `routes`, `record` | which record a message becomes, and which message a record becomes |
+//! | `routes`, `record` | convert messages to records, and back |
 //! | `outbox`, `commit` | gather the messages of all clients into batches, and report when those are durable |
 //! | `follower`, `refill`, `page` | read new records for everybody, and old ones for sessions that are behind |
 //! | `hub` | sessions, subscriptions, queues and retained messages, without I/O |

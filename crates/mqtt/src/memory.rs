@@ -52,6 +52,11 @@ impl Memory {
         }
     }
 
+    /// Whether the messages that wait to be sent exceed their limit.
+    pub(crate) fn is_short(&self) -> bool {
+        !self.has_room(Use::Messages, 0)
+    }
+
     /// Whether a retained message that is in the log already may be kept. This allows more than [`has_room`](Self::has_room),
     /// because many of them can be acknowledged before the first one counts.
     pub(crate) fn may_retain(&self, bytes: usize) -> bool {

@@ -15,10 +15,10 @@ const READ_BYTES: usize = 64 << 10;
 const INLINE_BYTES: usize = 2 * READ_BYTES;
 /// The most aborted transactions in one read.
 const ABORTED_MAX: usize = 256;
-/// What a record counts for, besides its own bytes.
+/// The overhead of a record, in bytes.
 const RECORD_BYTES: usize = 128;
 
-/// What to read.
+/// The offsets and limits of a read.
 #[derive(Clone, Debug)]
 pub(crate) struct PageRequest {
     /// It must not be empty.

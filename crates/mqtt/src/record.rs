@@ -1,4 +1,4 @@
-//! Which record a message becomes, and which message a record becomes. `docs/mqtt.md` has the table.
+//! Converts messages to records, and records to messages. `docs/mqtt.md` has the table.
 
 use std::rc::Rc;
 
@@ -24,7 +24,7 @@ const PACKET: &str = "mqtt.packet";
 
 /// The memory of a message, besides its topic, properties and payload.
 const MESSAGE_BYTES: usize = 192;
-/// What the table of retained messages adds to that, besides the topic.
+/// The extra memory of a retained message, besides the second copy of its topic.
 const RETAINED_BYTES: usize = 96;
 
 /// The place of a record.
@@ -34,7 +34,7 @@ pub(crate) struct Place {
     pub(crate) offset: Offset,
 }
 
-/// Who has published a message. A record has this only if its session needs to recognise it.
+/// The publisher of a message. A record has this only if its session needs to recognise it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Origin {
     /// The token of the session.

@@ -1,14 +1,14 @@
-//! Reads old records for one session at a time: the messages that its queue has only the places of, and the records that
-//! its queue had no room for. Sessions take turns, one page each.
+//! Reads old records for sessions. A session needs them if its queue has dropped a message from memory, or was full.
+//! Sessions take turns, one page each.
 
 use std::time::Duration;
 
 use ottla_storage::{ReadError, Storage};
 use tokio::{task::yield_now, time::sleep};
 
-use crate::{follower::Purpose, hub::Refill, memory::Use, page::Page, server::Server};
+use crate::{follower::Purpose, hub::Refill, page::Page, server::Server};
 
-/// How often a refill looks whether memory has become free.
+/// The pause between two checks for free memory.
 const MEMORY_PAUSE: Duration = Duration::from_millis(10);
 
 impl<S: Storage> Server<S> {
@@ -16,7 +16,7 @@ impl<S: Storage> Server<S> {
     pub(crate) async fn refill(&self) {
         let wanted = self.hub.borrow().refills.wanted.clone();
         loop {
-            while !self.memory.has_room(Use::Messages, 0) {
+            while self.memory.is_short() {
                 self.hub.borrow_mut().shed_messages();
                 sleep(MEMORY_PAUSE).await;
             }

@@ -1,4 +1,4 @@
-//! The start of the MQTT server, and what its tasks share.
+//! The start of the MQTT server, and the state that its tasks share.
 
 use std::{cell::RefCell, collections::BTreeMap, fmt, io, rc::Rc, sync::Arc, time::Duration};
 
@@ -25,7 +25,7 @@ use crate::{
     routes::Routes,
 };
 
-/// How often the hub looks at the time.
+/// The interval of the hub's timed work.
 const TICK: Duration = Duration::from_millis(250);
 /// The settings of the journal. Small segments are compacted soon, so that a start reads little.
 const JOURNAL_SETTINGS: [(&str, &str); 6] = [
@@ -54,7 +54,7 @@ pub struct ListenerSecurity {
 /// The configuration of the MQTT server.
 #[derive(Clone, Debug)]
 pub struct MqttConfig {
-    /// Where messages go.
+    /// The routes from MQTT topics to Kafka topics.
     pub routes: Arc<Routes>,
     /// The time between two checkpoints. After a crash, subscribers can get the QoS 1 messages of this time again.
     pub checkpoint_interval: Duration,
@@ -133,7 +133,7 @@ impl<S: Storage> fmt::Debug for Mqtt<S> {
     }
 }
 
-/// What the tasks of the server share.
+/// The state that the server's tasks share.
 pub(crate) struct Server<S: Storage> {
     pub(crate) network: NetworkThread<S>,
     pub(crate) config: MqttConfig,

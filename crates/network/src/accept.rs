@@ -52,7 +52,7 @@ pub struct Accepted<A> {
     pub open: OpenConnection,
 }
 
-/// A connection between the thread that has accepted it and its own.
+/// A connection that the accepting thread hands to the serving thread.
 #[derive(Debug)]
 pub(crate) struct Handed<A> {
     socket: net::TcpStream,

@@ -56,7 +56,7 @@ pub enum Threads {
     One,
 }
 
-/// What a protocol gets on each of its threads.
+/// The resources that a protocol gets on each of its threads.
 #[derive(Debug)]
 pub struct NetworkThread<S: Storage> {
     /// The thread's handle on the broker.

@@ -9,12 +9,12 @@ use std::{
     sync::Arc,
 };
 
-use ottla_engine::{LogLevels, settings::nearest};
+use ottla_engine::{AUDIT, LogLevels, settings::nearest};
 use tracing_subscriber::{
     EnvFilter, filter::LevelFilter, fmt, layer::SubscriberExt, reload, util::SubscriberInitExt,
 };
 
-use crate::log_levels::{AUDIT, Filter};
+use crate::log_levels::Filter;
 
 const VARIABLE: &str = "OTTLA_LOG";
 const DEFAULT: &str = "info";

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_engine::{LogLevel, LogLevels};
+use ottla_engine::{AUDIT, LogLevel, LogLevels};
 use parking_lot::Mutex;
 use tracing_subscriber::{EnvFilter, Registry, filter::LevelFilter, reload};
 
 /// The name of the logger whose level counts for all that have none, as in Kafka.
 const ROOT: &str = "root";
-/// The audit log. It has no part in the level of the root, because it is off unless it is turned on by its name.
-pub const AUDIT: &str = "ottla_audit";
 
 /// The filter of the log.
 pub struct Filter {

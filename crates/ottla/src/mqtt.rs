@@ -11,7 +11,7 @@ use crate::{config::Config, listen, listener_security, serve::ServeError};
 /// The bound sockets for MQTT.
 pub struct MqttListeners {
     listeners: Vec<Listener>,
-    /// What the start output says about each.
+    /// The addresses, for the start output.
     pub shown: Vec<MqttAddress>,
 }
 

@@ -51,7 +51,7 @@ pub struct Options {
     pub deletion_delay: Duration,
     /// How often old records are deleted.
     pub retention_interval: Duration,
-    /// How long an idle producer is remembered, until the engine sets that. The first shards are loaded before.
+    /// The initial expiration of idle producers. The first shards load before the engine sets its own value.
     pub producer_expiration: Duration,
 }
 

@@ -18,7 +18,7 @@ use crate::{
 
 /// The keys in one answer. It is small, so that listings have several pages.
 const PAGE: usize = 16;
-/// How often a stalled call looks whether it may go on.
+/// The pause before a stalled call checks again.
 const STALL_PAUSE: Duration = Duration::from_millis(10);
 
 impl SimHost {

@@ -1,4 +1,4 @@
-//! What protocol adapters count, for the HTTP server to show. The adapters name their APIs and errors.
+//! The counters of the protocol adapters. The HTTP server shows them. The adapters name their APIs and errors.
 //!
 //! Invariant: a request writes only to the counters of its thread and its connection. So threads never wait for each other here.
 

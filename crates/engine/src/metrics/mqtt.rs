@@ -1,4 +1,4 @@
-//! What the MQTT server counts.
+//! The metrics of the MQTT server.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,7 +13,7 @@ pub struct MqttMetrics {
     pub sent: Counter,
     /// The messages that a subscriber did not get.
     pub dropped: Counter,
-    /// The records of routed topics that are no MQTT messages.
+    /// The records of routed topics that are not valid MQTT messages.
     pub skipped_records: Counter,
     /// The sessions, with those of shared subscriptions.
     pub sessions: Gauge,

@@ -97,8 +97,11 @@ fn mqtt(out: &mut Exposition, mqtt: &MqttMetrics) {
     out.sample(&[("direction", "out")], &mqtt.sent.get());
     out.counter("ottla_mqtt_dropped_total", "MQTT messages that a subscriber did not get.")
         .value(&mqtt.dropped.get());
-    out.counter("ottla_mqtt_skipped_records_total", "Records of routed topics that are no MQTT messages.")
-        .value(&mqtt.skipped_records.get());
+    out.counter(
+        "ottla_mqtt_skipped_records_total",
+        "Records of routed topics that are not valid MQTT messages.",
+    )
+    .value(&mqtt.skipped_records.get());
     out.gauge("ottla_mqtt_sessions", "MQTT sessions, connected or not.").value(&mqtt.sessions.get());
     out.gauge("ottla_mqtt_subscriptions", "The filters of all MQTT sessions.")
         .value(&mqtt.subscriptions.get());

@@ -31,7 +31,7 @@ const WINDOW_MAX: usize = 128;
 const CONNECTION_BYTES: usize = 2200;
 const TLS_BYTES: usize = 8 << 10;
 
-/// Runs the handshakes. A client that is refused has got its answer when this returns.
+/// Runs the handshakes. If it refuses a client, it sends the answer before it returns.
 pub(super) async fn connect<S: Storage>(
     server: &Rc<Server<S>>,
     accepted: Accepted<ListenerSecurity>,
@@ -109,7 +109,7 @@ fn check_start(bytes: &[u8]) -> Result<(), Ending> {
         [0x16, ..] => "the client speaks TLS, but this port has none",
         [b'G', ..] => "the client speaks HTTP; MQTT over WebSocket is not supported",
         [0, ..] => "the client speaks the Kafka protocol, but this is the port for MQTT",
-        _ => "the first packet is no CONNECT of MQTT",
+        _ => "the first packet is not an MQTT CONNECT",
     };
     Err(Ending::Refused(Reason::PROTOCOL_ERROR, why.into()))
 }
@@ -190,13 +190,10 @@ fn admit<S: Storage>(
     let link = Link::new(properties.receive_maximum.map_or(WINDOW_MAX, usize::from).min(WINDOW_MAX));
     let key = format!("{user}\0{client_id}");
     // Otherwise, anybody could fill the memory with sessions for days.
-    let may_stay = server.has_any_permission(&identity)
-        || server
-            .hub
-            .borrow()
-            .sessions
-            .find(&key)
-            .is_some_and(|id| server.hub.borrow().sessions[id].is_persistent());
+    let may_stay = server.has_any_permission(&identity) || {
+        let sessions = &server.hub.borrow().sessions;
+        sessions.find(&key).is_some_and(|id| sessions[id].is_persistent())
+    };
     let expiry = if may_stay { asked.min(server.expiry_max) } else { 0 };
     let arrival =
         Arrival { key: &key, token, clean_start, expiry, will: will.transpose()?, link: link.clone() };

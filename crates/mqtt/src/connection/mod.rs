@@ -37,7 +37,7 @@ use self::{input::Input, output::Output, publish::Answer};
 use crate::{
     access::Identity,
     hub::{Ending, Link, SessionId},
-    memory::{Charge, Use},
+    memory::Charge,
     server::{ListenerSecurity, Server},
 };
 
@@ -47,12 +47,12 @@ const ANSWERS_MAX: usize = 1024;
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// The highest topic alias.
 const ALIASES_MAX: u16 = 32;
-/// How long the last packets may take after the end.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// The time limit for sending the last packets of a closing connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// While memory is short, a connection that holds some must move this many bytes, or a whole packet, within the time.
 const PROGRESS_BYTES: usize = 64 << 10;
 const PROGRESS_TIME: Duration = Duration::from_secs(5);
-/// How often that is checked. The connection with the reserve for frames has only this time.
+/// The interval of that check. It is also the time limit for the connection that holds the frame reserve.
 const PROGRESS_CHECK: Duration = Duration::from_millis(500);
 /// The time to the next check if there is nothing to check.
 const NO_CHECK: Duration = Duration::from_secs(24 * 3600);
@@ -99,10 +99,10 @@ struct Client<S: Storage> {
 
 type Pause = Pin<Box<dyn Future<Output = ()>>>;
 
-/// What happens with a packet.
+/// The outcome of handling a packet.
 enum Flow {
     Done,
-    /// It is handled again after this.
+    /// The packet is handled again after this pause.
     Wait(Pause),
 }
 
@@ -141,7 +141,7 @@ impl<S: Storage> Connection<S> {
     fn new(input: Input, output: Output, mut client: Client<S>, open: OpenConnection) -> Self {
         let (now, server) = (Instant::now(), client.server.clone());
         client.note_subscriptions(&server.hub.borrow());
-        let (reading, writing) = (Progress { since: now, bytes: 0 }, Progress { since: now, bytes: 0 });
+        let (reading, writing) = (Progress::new(now), Progress::new(now));
         Self { input, output, client, heard_at: now, reading, writing, _open: open }
     }
 
@@ -165,10 +165,10 @@ impl<S: Storage> Connection<S> {
         self.client.link.waker.set(Some(context.waker().clone()));
         let now = Instant::now();
         if self.input.bytes().is_empty() || self.client.pause.is_some() || self.waits_for_server() {
-            self.reading = Progress { since: now, bytes: 0 };
+            self.reading = Progress::new(now);
         }
         if !self.output.is_blocked() {
-            self.writing = Progress { since: now, bytes: 0 };
+            self.writing = Progress::new(now);
         }
         let is_held_up = self.read(context, now)?.is_ready();
         let _ = self.client.poll_answers(context, &mut self.output)?;
@@ -205,7 +205,7 @@ impl<S: Storage> Connection<S> {
                         self.input.consume(packet.len());
                         self.client.has_paused = false;
                         self.client.listed.usage.requests.add(1);
-                        self.reading = Progress { since: now, bytes: 0 };
+                        self.reading = Progress::new(now);
                     }
                 }
             } else if has_read {
@@ -227,8 +227,7 @@ impl<S: Storage> Connection<S> {
 
     /// Whether the answers to further packets have room.
     fn has_room(&self) -> bool {
-        let limit =
-            if self.client.server.memory.has_room(Use::Messages, 0) { OUTPUT_BYTES_MAX } else { 4 << 10 };
+        let limit = if self.client.server.memory.is_short() { 4 << 10 } else { OUTPUT_BYTES_MAX };
         self.client.answers.len() < ANSWERS_MAX
             && (self.output.len() < limit || self.output.own_bytes() < limit)
     }
@@ -260,7 +259,7 @@ impl<S: Storage> Connection<S> {
             let server = &self.client.server;
             let patience = if self.input.held().has_turn() { PROGRESS_CHECK } else { PROGRESS_TIME };
             if (server.network.frames.is_short() && now - self.reading.since > patience)
-                || (!server.memory.has_room(Use::Messages, 0) && now - self.writing.since > PROGRESS_TIME)
+                || (server.memory.is_short() && now - self.writing.since > PROGRESS_TIME)
             {
                 return Err(Ending::Refused(
                     Reason::SERVER_BUSY,
@@ -278,7 +277,7 @@ impl<S: Storage> Connection<S> {
         let Self { output, client, .. } = self;
         client.server.hub.borrow_mut().detach(client.session, &client.link);
         client.server.publish_wills();
-        let last_words = async {
+        let last_packets = async {
             let _ = poll_fn(|context| client.poll_answers(context, output)).await;
             let told = match ending {
                 Ending::Left => None,
@@ -292,7 +291,7 @@ impl<S: Storage> Connection<S> {
             let _ = poll_fn(|context| output.poll_write(context, &mut 0)).await;
             output.finish().await;
         };
-        let _ = timeout(LAST_WORDS, last_words).await;
+        let _ = timeout(CLOSE_TIMEOUT, last_packets).await;
     }
 }
 
@@ -351,10 +350,14 @@ impl<S: Storage> Client<S> {
 }
 
 impl Progress {
+    fn new(since: Instant) -> Self {
+        Self { since, bytes: 0 }
+    }
+
     fn add(&mut self, bytes: usize, now: Instant) {
         self.bytes += bytes;
         if self.bytes >= PROGRESS_BYTES {
-            *self = Self { since: now, bytes: 0 };
+            *self = Self::new(now);
         }
     }
 }

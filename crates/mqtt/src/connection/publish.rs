@@ -39,7 +39,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Ending> {
 
 impl<S: Storage> Server<S> {
     pub(super) fn check_publish(&self, client: &Identity, name: &str) -> Result<(), Refusal> {
-        if name.starts_with("$SYS/") || name.starts_with("$share/") {
+        if name.starts_with("$SYS/") || name.starts_with(names::SHARED) {
             Err((Reason::NOT_AUTHORIZED, "clients cannot publish below $SYS/ and $share/".into()))
         } else if !self.may_publish(client, name) {
             Err((Reason::NOT_AUTHORIZED, format!("the user {:?} may not publish to {name:?}", client.user())))

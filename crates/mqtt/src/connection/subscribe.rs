@@ -10,7 +10,6 @@ use ottla_storage::Storage;
 use super::{Client, Flow, output::Output};
 use crate::{
     hub::{Ending, Entry, Hub, Stage},
-    memory::Use,
     record::Message,
 };
 
@@ -29,7 +28,7 @@ impl<S: Storage> Client<S> {
         filters: Filters<'_>,
         output: &mut Output,
     ) -> Result<Flow, Ending> {
-        if filters.clone().any(|(text, options)| options.no_local && text.starts_with("$share/")) {
+        if filters.clone().any(|(text, options)| options.no_local && text.starts_with(names::SHARED)) {
             return Err(Ending::Refused(
                 Reason::PROTOCOL_ERROR,
                 "a shared subscription cannot have No Local".into(),
@@ -63,7 +62,7 @@ impl<S: Storage> Client<S> {
         self.note_subscriptions(hub);
     }
 
-    /// Notes what publishing and sending need to know about the subscriptions.
+    /// Caches whether any subscription has No Local or an identifier.
     pub(super) fn note_subscriptions(&mut self, hub: &Hub) {
         let subscriptions = &hub.sessions[self.session].subscriptions;
         self.has_no_local = subscriptions.iter().any(|it| it.options.no_local);
@@ -75,7 +74,7 @@ impl<S: Storage> Client<S> {
         let server = self.server.clone();
         let hub = &mut *server.hub.borrow_mut();
         let has_scanned = hub.continue_scan(self.session);
-        let limit = if server.memory.has_room(Use::Messages, 0) { OUTPUT_BYTES } else { 1 };
+        let limit = if server.memory.is_short() { 1 } else { OUTPUT_BYTES };
         let (mut properties, mut handled) = (Vec::new(), 0);
         while output.len() < limit && handled < ENTRIES_AT_ONCE {
             let Some(entry) = hub.next_entry(self.session).cloned() else {

@@ -1,4 +1,4 @@
-//! What the journal must save: some things at once, and the rest with the next checkpoint.
+//! Tracks unsaved changes. The journal saves urgent ones at once, and the rest with the next checkpoint.
 
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 

@@ -11,7 +11,7 @@
 //! | `shared` | shared subscriptions |
 //! | `receipts` | the packet ids of the QoS 2 messages that a client has published |
 //! | `retained` | the retained messages |
-//! | `changes` | what the journal must save |
+//! | `changes` | the changes that the journal must save |
 
 mod changes;
 mod delivery;

@@ -48,7 +48,7 @@ pub(crate) struct Entry {
     pub(crate) original: (QoS, bool),
 }
 
-/// What the client needs next.
+/// The next packet for an entry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Stage {
     /// A PUBLISH of a record.

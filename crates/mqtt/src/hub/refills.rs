@@ -108,7 +108,7 @@ impl Hub {
         }
     }
 
-    /// Where a session needs records, and whether it is behind there.
+    /// The place from which a session needs records, and whether it is behind in that log.
     fn wanted_read(&self, id: SessionId, session: &Session) -> Option<(Place, bool)> {
         let queue = &session.queue;
         if let Some(next) =

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, cell::Cell, collections::VecDeque, ops::Range, rc::Rc, sync::Arc, task::Waker};
 
-use ottla_mqtt_protocol::{Options, Properties, Publish, QoS, Reason};
+use ottla_mqtt_protocol::{Options, Properties, Publish, QoS, Reason, names::SHARED};
 use ottla_records::TimestampMs;
 
 use super::{Entry, Queue, Receipts, retained::RetainedScan};
@@ -17,8 +17,6 @@ const TABLE_BYTES: usize = 112;
 /// The memory of a subscription, and of each level of its filter in the tree. Levels that filters share count for each.
 const SUBSCRIPTION_BYTES: usize = 256;
 const LEVEL_BYTES: usize = 112;
-/// The text of a shared subscription begins with this.
-pub(super) const SHARED: &str = "$share/";
 
 /// The number of a session while it exists.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -86,7 +84,7 @@ pub(crate) struct Will {
     pub(crate) saved: Option<Commit>,
 }
 
-/// How the hub reaches a connection.
+/// The hub's handle on a connection.
 pub(crate) struct Link {
     /// How many unacknowledged messages the client takes.
     pub(crate) window: usize,

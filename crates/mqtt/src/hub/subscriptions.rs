@@ -135,17 +135,17 @@ impl Hub {
         outcome
     }
 
-    /// The memory for being behind in each log that a filter can touch. That must never fail, so it is reserved.
+    /// The memory to note a position in each log that a filter can touch. It is reserved, because falling behind must not fail.
     fn behind_reserve(&self, filter: &str) -> usize {
         if filter.contains(['+', '#']) { self.positions.len() * size_of::<Place>() } else { 0 }
     }
 
-    /// Counts a message, and retains it if it asks for that. Also returns whether queues may keep it in memory.
+    /// Charges the memory of a message, and retains it if its flag is set. Also returns whether queues may keep it in memory.
     fn admit(&mut self, message: Message, outcome: &mut Result<(), NoRoom>) -> (SharedMessage, bool) {
-        if !self.memory.has_room(Use::Messages, 0) {
+        if self.memory.is_short() {
             self.shed_messages();
         }
-        let is_kept = self.memory.has_room(Use::Messages, 0);
+        let is_kept = !self.memory.is_short();
         if message.retain && !self.retained.has_later(&message) {
             let is_removal = message.payload().is_empty();
             if !is_removal && self.may_retain(&message) {

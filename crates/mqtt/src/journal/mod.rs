@@ -34,7 +34,7 @@ struct Unfinished {
     retained: BTreeSet<Arc<str>>,
 }
 
-/// A batch, with what must be saved again if it fails.
+/// A batch, with the changes to save again if it fails.
 struct Batch {
     builder: BatchBuilder,
     now: TimestampMs,

@@ -1,4 +1,4 @@
-//! What Kafka's clients do to the routed topics.
+//! Tests in which Kafka clients use the routed topics.
 
 use bytes::Bytes;
 use ottla_protocol::{

@@ -95,7 +95,7 @@ pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
     }
 }
 
-/// Where to look if the broker cannot join.
+/// Advice for the operator of a broker that cannot join.
 pub fn advice(error: &JoinError) -> &'static str {
     match error {
         JoinError::Database(_) => {

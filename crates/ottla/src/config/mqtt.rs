@@ -27,7 +27,7 @@ pub struct DeclaredRoute {
 pub struct MqttConfig {
     /// The addresses to listen on. MQTT is off if there is none.
     pub listeners: Vec<Listener>,
-    /// Where messages go.
+    /// The routes from MQTT topics to Kafka topics.
     pub routes: Routes,
     /// The routes as they were given.
     pub declared: Vec<DeclaredRoute>,

@@ -1,4 +1,4 @@
-//! What Kafka clients see while a broker is out of touch or loads shards, and what the doctor says.
+//! Tests of Kafka clients while a broker is out of touch or loads shards, and of the doctor.
 
 use std::{sync::mpsc, time::Duration};
 

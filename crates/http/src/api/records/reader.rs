@@ -28,7 +28,7 @@ pub(super) struct Reader<'a> {
     codec_memory: Reservation,
 }
 
-/// What a read has covered.
+/// The offsets and bytes that a read has covered.
 pub(super) struct Covered {
     /// It starts with the first batch, which may be before the wanted offsets. It ends within them, and after their start.
     pub(super) offsets: Range<i64>,
