@@ -158,7 +158,7 @@ impl<'a> Connect<'a> {
 
     fn begin(packet: &'a [u8]) -> Result<(Version, Cursor<'a>), DecodeError> {
         let (0x10, mut rest) = split(packet)? else {
-            return Err(forbidden("the first packet is no CONNECT"));
+            return Err(forbidden("the first packet is not CONNECT"));
         };
         let version = match (rest.binary()?, rest.u8()?) {
             (b"MQIsdp", 3) => Version::V31,

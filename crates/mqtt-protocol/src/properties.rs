@@ -150,7 +150,7 @@ impl<'a> Properties<'a> {
             CONTENT_TYPE => self.content_type = Some(rest.text()?),
             RESPONSE_TOPIC => {
                 let name = Some(rest.text()?).filter(|name| is_name(name));
-                self.response_topic = Some(name.ok_or(forbidden("the response topic is no valid name"))?);
+                self.response_topic = Some(name.ok_or(forbidden("the response topic is not a valid name"))?);
             }
             CORRELATION_DATA => self.correlation_data = Some(rest.binary()?),
             SUBSCRIPTION_ID => self.subscription_id = positive(rest.varint()?)?,

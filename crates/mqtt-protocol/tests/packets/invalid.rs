@@ -150,7 +150,7 @@ fn invalid_packets_get_their_reason() {
         ),
         (
             FORBIDDEN,
-            "the response topic is no valid name",
+            "the response topic is not a valid name",
             &[(V5, "30 _ 0001 61 04 08 0001 23"), (V5, "30 _ 0001 61 03 08 0000")],
         ),
         (FORBIDDEN, NO_FLAG, &[(V5, "30 _ 0001 61 02 0102")]),
@@ -170,7 +170,7 @@ fn invalid_packets_get_their_reason() {
 #[test]
 fn invalid_connects_get_their_reason() {
     let table: &[Row<'_, &str>] = &[
-        (FORBIDDEN, "the first packet is no CONNECT", &["c0 _", "11 _ MQTT 04 02 0000 0000"]),
+        (FORBIDDEN, "the first packet is not CONNECT", &["c0 _", "11 _ MQTT 04 02 0000 0000"]),
         (MALFORMED, "the name of the protocol is not MQTT", &["10 _ 0004 6d717474 04 02 0000 0000"]),
         (
             Reason::UNSUPPORTED_PROTOCOL_VERSION,
