@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::ErrorKind;
 
-use super::{Commands, numbered};
+use super::{Commands, has_bucket, numbered};
 use crate::doctor::{
     facts::Cluster,
     report::{Check, Fault, Status, counted},
@@ -104,6 +104,9 @@ pub fn controller(cluster: &Cluster, ottla: Commands<'_>) -> Check {
 
 /// Checks that each data directory works and has space.
 pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
+    if has_bucket(cluster) {
+        return Check::new("disks", "none: the records are in a bucket");
+    }
     let disks: Vec<_> =
         cluster.disks.known.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))).collect();
     let mut check = Check::new("disks", format!("checked {}", counted(disks.len(), "disk")));

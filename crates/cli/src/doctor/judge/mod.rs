@@ -8,7 +8,7 @@ mod transactions;
 
 use super::{
     Flags,
-    facts::Facts,
+    facts::{Cluster, Facts},
     report::{Check, Report},
 };
 use crate::terminal::quoted;
@@ -67,6 +67,12 @@ impl Commands<'_> {
     fn set(self, topic: &str, setting: &str) -> String {
         self.run(&format!("config set --topic={} {setting}", quoted(topic)))
     }
+}
+
+/// Whether the brokers form a cluster of Ottla. Apache Kafka has no such setting.
+fn has_bucket(cluster: &Cluster) -> bool {
+    let mut buckets = cluster.settings.known.iter().filter_map(|(_, it)| it.get("cluster.bucket"));
+    buckets.any(|it| it.value.as_deref().is_some_and(|url| !url.is_empty()))
 }
 
 /// Names sorted numbers, and joins runs: `partitions 0-2, 5`.

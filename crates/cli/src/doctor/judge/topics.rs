@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use ottla_client::admin::{ConfigResource, PartitionDescription, TopicDescription};
 
-use super::{Commands, numbered};
+use super::{Commands, has_bucket, numbered};
 use crate::doctor::{
     facts::{Cluster, number, probe::Probe},
     report::{Check, Fault, Status, counted},
@@ -143,12 +143,6 @@ pub fn probe(cluster: &Cluster, topic: &str, ottla: Commands<'_>) -> Check {
             check
         }
     }
-}
-
-/// Whether the brokers form a cluster of Ottla. Apache Kafka has no such setting.
-fn has_bucket(cluster: &Cluster) -> bool {
-    let mut buckets = cluster.settings.known.iter().filter_map(|(_, it)| it.get("cluster.bucket"));
-    buckets.any(|it| it.value.as_deref().is_some_and(|url| !url.is_empty()))
 }
 
 fn copies(check: &mut Check, topic: &TopicDescription, minimum: usize, brokers: usize, ottla: Commands<'_>) {
