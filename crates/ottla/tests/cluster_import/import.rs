@@ -167,6 +167,23 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
 
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn users_arrive_from_a_directory_that_no_broker_has_used() {
+    let (site, dir) = (Site::new(), dir());
+    let data = dir.path().join("data");
+    let password = dir.path().join("password");
+    fs::write(&password, "a secret").unwrap();
+    let mut add = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    add.args(["user", "add", "alice", "--data"]).arg(&data).stdin(fs::File::open(password).unwrap());
+    assert!(add.env_clear().status().unwrap().success());
+    let output = site.run(&["cluster", "import", data.to_str().unwrap()], 0);
+    assert!(output.contains("imported 0 topics"), "{output}");
+    let [web] = site.start();
+    let users = block_on(connect(&web.broker).admin().list_users()).unwrap();
+    assert_eq!(Vec::from_iter(users.iter().map(|it| &*it.name)), ["alice"]);
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_cluster_goes_on_compacting_an_imported_log() {
     const EAGER: &[&str] = &["--set", "log.cleaner.backoff.ms=20"];
     let (site, dir) = (Site::new(), dir());

@@ -84,16 +84,23 @@ impl StoredData {
         let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new());
         data_dir::check_no_repair(disk.as_ref(), dir)?;
         let db = ReadOnlyStateDb::open(&state_file(dir)?)?;
-        let DataDirParts { missing, .. } = DataDirParts::find(dir)?;
-        if !missing.is_empty() {
-            return Err(LocalStorageError::PartsMissing { dir: dir.into(), missing }.into());
-        }
         let mut contents = db.contents()?;
-        let known = known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned()));
-        let checkpoints = Checkpoints::load(disk.clone(), dir.join("checkpoint"))?;
-        // The broker may have had more memory for producers than the default. Its files limit their number.
-        let options = Options { arena_bytes: usize::MAX, producer_bytes: usize::MAX, ..Options::default() };
-        let replayed = replay(&disk, &checkpoints, &dir.join("wal"), &known, &options, TimestampMs::NONE)?;
+        let DataDirParts { missing, has_data } = DataDirParts::find(dir)?;
+        let (epoch, logs, producers) = if missing.is_empty() {
+            let known = known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned()));
+            let checkpoints = Checkpoints::load(disk.clone(), dir.join("checkpoint"))?;
+            // The broker may have had more memory for producers than the default. Its files limit their number.
+            let options =
+                Options { arena_bytes: usize::MAX, producer_bytes: usize::MAX, ..Options::default() };
+            let replayed =
+                replay(&disk, &checkpoints, &dir.join("wal"), &known, &options, TimestampMs::NONE)?;
+            (checkpoints.current().epoch, replayed.logs, replayed.producers)
+        } else if has_data || !contents.topics.is_empty() {
+            return Err(LocalStorageError::PartsMissing { dir: dir.into(), missing }.into());
+        } else {
+            // No broker has started here yet, but there may be users.
+            (0, BTreeMap::new(), Producers::new(1))
+        };
         contents.topics.retain(|topic| topic.state == TopicState::Live);
         let mut committed = Vec::new();
         db.transactions::<StateError>(|part| {
@@ -108,15 +115,15 @@ impl StoredData {
             topics: contents.topics,
             cluster_id: contents.cluster_id,
             next_producer_id: contents.next_producer_id,
-            epoch: LeaderEpoch(checkpoints.current().epoch),
+            epoch: LeaderEpoch(epoch),
             security: db.security()?,
             settings: db.settings()?,
             committed,
             dir: dir.into(),
             disk,
             db,
-            logs: replayed.logs,
-            producers: replayed.producers,
+            logs,
+            producers,
             _lock: lock,
         })
     }
