@@ -16,11 +16,15 @@ fn replicas_are_reassigned_and_leaders_elected() {
     target.sort_by_key(|id| Some(*id) == leader);
     let moved = run(admin.alter_reassignments([(name, 1, vec![999]), (name, 0, target.clone())]));
     refused(&moved[0].2, ErrorKind::Broker, "INVALID_REPLICA_ASSIGNMENT");
-    moved[1].2.as_ref().unwrap();
+    // An Ottla cluster keeps the partition where it is.
+    if let Err(error) = &moved[1].2 {
+        assert!(error.to_string().contains("places partitions by itself"), "{error}");
+        target = Vec::from_iter(leader);
+    }
     becomes(false, || run(admin.list_reassignments()).iter().any(|it| *it.topic == *name));
     becomes(target.clone(), || partition().replicas);
     refused(&at(admin.cancel_reassignments([(name, 0)])), ErrorKind::Broker, "NO_REASSIGNMENT");
-    assert_eq!(at(admin.elect_leaders(Election::Preferred, [(name, 0)])).unwrap(), brokers.len() > 1);
+    assert_eq!(at(admin.elect_leaders(Election::Preferred, [(name, 0)])).unwrap(), target.len() > 1);
     becomes(Some(target[0]), || partition().leader);
     assert!(!at(admin.elect_leaders(Election::Unclean, [(name, 0)])).unwrap());
     refused(&at(admin.elect_leaders(Election::Preferred, [(name, 9)])), ErrorKind::UnknownTopic, name);

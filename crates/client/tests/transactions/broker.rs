@@ -235,9 +235,17 @@ async fn an_administrator_finds_and_aborts_a_transaction() {
         assert_eq!(end(IsolationLevel::ReadUncommitted).await, Some(1));
         assert_eq!(end(IsolationLevel::ReadCommitted).await, Some(0));
 
-        admin.abort_hanging_transaction(name, 0, &writer).await.unwrap();
-        until(async || end(IsolationLevel::ReadCommitted).await == Some(2)).await;
+        match admin.abort_hanging_transaction(name, 0, &writer).await {
+            Ok(()) => until(async || end(IsolationLevel::ReadCommitted).await == Some(2)).await,
+            // In an Ottla cluster, a leader does not abort what another broker coordinates.
+            Err(error) => {
+                assert!(admin.describe_cluster().await.unwrap().brokers.len() > 1, "{error}");
+                assert_eq!(error.code_name(), Some("INVALID_TXN_STATE"));
+                assert_eq!(end(IsolationLevel::ReadCommitted).await, Some(0));
+            }
+        }
         admin.abort_transaction(name).await.unwrap();
+        until(async || end(IsolationLevel::ReadCommitted).await >= Some(2)).await;
         assert!(matches!(transaction.commit().await, Err(CommitError::Fenced(_))));
         assert!(world.values(0).await.is_empty());
     })
