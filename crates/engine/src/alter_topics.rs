@@ -6,33 +6,11 @@ use ottla_storage::{Log, StateStoreError, Storage, TopicStore};
 use thiserror::Error;
 
 use crate::{
+    alter_settings::AlterError,
     broker::Broker,
-    settings::{SettingChanges, SettingError},
+    settings::SettingChanges,
     topics::{PARTITIONS_MAX, Topic},
 };
-
-/// The most attempts to change a topic's settings. An attempt fails only if another broker changes them first.
-const ALTER_ATTEMPTS_MAX: usize = 32;
-
-/// The reasons why settings are not changed.
-#[derive(Debug, Error)]
-pub enum AlterError {
-    /// The topic does not exist.
-    #[error("there is no such topic")]
-    Unknown,
-    /// The topic is internal.
-    #[error("the settings of this internal topic cannot change")]
-    Internal,
-    /// A setting is invalid.
-    #[error(transparent)]
-    Setting(#[from] SettingError),
-    /// The change would exceed a limit.
-    #[error("{0}")]
-    Limit(String),
-    /// Storage failed.
-    #[error(transparent)]
-    Store(#[from] StateStoreError),
-}
 
 /// The reasons why a topic gets no more partitions.
 #[derive(Debug, Error)]
@@ -52,32 +30,8 @@ pub enum AddPartitionsError {
 }
 
 impl<S: Storage> Broker<S> {
-    /// Changes settings of a topic, or only checks the changes if `validate_only` is set. They act at once. The
-    /// change completes even if the caller is dropped.
-    ///
-    /// # Errors
-    /// See [`AlterError`]. Then no setting changes.
-    pub async fn alter_topic(
-        self: &Arc<Self>,
-        topic: &str,
-        changes: SettingChanges,
-        validate_only: bool,
-    ) -> Result<(), AlterError> {
-        let name = topic.to_owned();
-        let changed = self.change_topics(async move |broker| {
-            for _ in 0..ALTER_ATTEMPTS_MAX {
-                if broker.try_alter_topic(&name, &changes, validate_only).await? {
-                    return Ok(());
-                }
-                broker.follow().await?;
-            }
-            Err(StateStoreError::Refused("other brokers keep changing the topic".into()).into())
-        });
-        changed.await?
-    }
-
     /// Returns `false`, and changes nothing, if another broker has changed or deleted the topic in the meantime.
-    async fn try_alter_topic(
+    pub(crate) async fn try_alter_topic(
         &self,
         name: &str,
         changes: &SettingChanges,

@@ -15,7 +15,7 @@ use ottla_storage::{Log, SettingStore, SettingsOwner, StateStoreError, Storage, 
 use parking_lot::RwLock;
 
 use crate::{
-    alter_topics::AlterError,
+    alter_settings::AlterError,
     broker::Broker,
     settings::{
         BrokerSettings, Brokers, ClientMetricsSettings, OwnGroupSettings, SettingChanges, SettingError,
@@ -125,31 +125,36 @@ impl<S: Storage> Broker<S> {
         self.client_settings.client_metrics.read().keys().cloned().collect()
     }
 
-    /// Changes settings of the broker, or only checks the changes if `validate_only` is set. They act at once. The
-    /// change completes even if the caller is dropped.
-    ///
-    /// # Errors
-    /// See [`AlterError`]. Then no setting changes.
-    pub async fn alter_broker(
-        self: &Arc<Self>,
+    /// Returns `false`, and changes nothing, if another broker has changed any settings in the meantime.
+    async fn store_settings(
+        &self,
+        owner: SettingsOwner,
+        settings: StoredSettings,
+    ) -> Result<bool, StateStoreError> {
+        let seen = self.followed.lock().settings;
+        self.storage().settings().replace_settings(owner, settings, seen).await
+    }
+
+    /// Returns `false` like [`store_settings`](Self::store_settings).
+    pub(crate) async fn try_alter_broker(
+        &self,
         whose: Brokers,
-        changes: SettingChanges,
+        changes: &SettingChanges,
         validate_only: bool,
-    ) -> Result<(), AlterError> {
-        let changed = self.change_topics(async move |broker| {
-            let settings = broker.settings().changed(whose, &changes)?;
-            if validate_only || settings == *broker.settings() {
-                return Ok(());
-            }
-            let owner = match whose {
-                Brokers::All => SettingsOwner::AllBrokers,
-                Brokers::This => SettingsOwner::ThisBroker,
-            };
-            broker.storage().settings().replace_settings(owner, settings.to_stored(whose)).await?;
-            broker.adopt_settings(settings);
-            Ok(())
-        });
-        changed.await?
+    ) -> Result<bool, AlterError> {
+        let settings = self.settings().changed(whose, changes)?;
+        if validate_only || settings == *self.settings() {
+            return Ok(true);
+        }
+        let owner = match whose {
+            Brokers::All => SettingsOwner::AllBrokers,
+            Brokers::This => SettingsOwner::ThisBroker,
+        };
+        if !self.store_settings(owner, settings.to_stored(whose)).await? {
+            return Ok(false);
+        }
+        self.adopt_settings(settings);
+        Ok(true)
     }
 
     /// Reads the stored settings again, because another broker has changed some.
@@ -178,72 +183,58 @@ impl<S: Storage> Broker<S> {
         }
     }
 
-    /// Changes settings of a group, which need not exist, like [`alter_broker`](Self::alter_broker).
-    ///
-    /// # Errors
-    /// See [`AlterError`]. Then no setting changes.
-    pub async fn alter_group(
-        self: &Arc<Self>,
-        group: &str,
-        changes: SettingChanges,
+    /// Returns `false` like [`store_settings`](Self::store_settings).
+    pub(crate) async fn try_alter_group(
+        &self,
+        group: &Arc<str>,
+        changes: &SettingChanges,
         validate_only: bool,
-    ) -> Result<(), AlterError> {
-        let group: Arc<str> = group.into();
-        let changed = self.change_topics(async move |broker| {
-            let settings = broker.group_settings(&group).changed(&changes, &broker.settings())?;
-            let stored = settings.to_stored();
-            let groups = &broker.client_settings.groups;
-            check_room(&groups.read(), GROUPS_MAX, &group, &stored)?;
-            let before: usize = groups.read().iter().map(|(id, own)| own.held_bytes(id)).sum();
-            let after =
-                before - broker.group_settings(&group).held_bytes(&group) + settings.held_bytes(&group);
-            broker.check_growth("settings of groups", before, after).map_err(AlterError::Limit)?;
-            if validate_only {
-                return Ok(());
-            }
-            let owner = SettingsOwner::Group(group.to_string());
-            broker.storage().settings().replace_settings(owner, stored.clone()).await?;
-            if stored.is_empty() {
-                groups.write().remove(&group);
-            } else {
-                groups.write().insert(group, settings);
-            }
-            broker.client_settings.version.fetch_add(1, Ordering::AcqRel);
-            Ok(())
-        });
-        changed.await?
+    ) -> Result<bool, AlterError> {
+        let settings = self.group_settings(group).changed(changes, &self.settings())?;
+        let stored = settings.to_stored();
+        let groups = &self.client_settings.groups;
+        check_room(&groups.read(), GROUPS_MAX, group, &stored)?;
+        let before: usize = groups.read().iter().map(|(id, own)| own.held_bytes(id)).sum();
+        let after = before - self.group_settings(group).held_bytes(group) + settings.held_bytes(group);
+        self.check_growth("settings of groups", before, after).map_err(AlterError::Limit)?;
+        if validate_only {
+            return Ok(true);
+        }
+        if !self.store_settings(SettingsOwner::Group(group.to_string()), stored.clone()).await? {
+            return Ok(false);
+        }
+        if stored.is_empty() {
+            groups.write().remove(group);
+        } else {
+            groups.write().insert(group.clone(), settings);
+        }
+        self.client_settings.version.fetch_add(1, Ordering::AcqRel);
+        Ok(true)
     }
 
-    /// Changes a subscription to metrics of clients, like [`alter_broker`](Self::alter_broker). One without settings
-    /// does not exist.
-    ///
-    /// # Errors
-    /// See [`AlterError`]. Then no setting changes.
-    pub async fn alter_client_metrics(
-        self: &Arc<Self>,
-        name: &str,
-        changes: SettingChanges,
+    /// Returns `false` like [`store_settings`](Self::store_settings).
+    pub(crate) async fn try_alter_client_metrics(
+        &self,
+        name: &Arc<str>,
+        changes: &SettingChanges,
         validate_only: bool,
-    ) -> Result<(), AlterError> {
-        let name: Arc<str> = name.into();
-        let changed = self.change_topics(async move |broker| {
-            let settings = broker.client_metrics(&name).changed(&changes)?;
-            let stored = settings.to_stored();
-            let subscriptions = &broker.client_settings.client_metrics;
-            check_room(&subscriptions.read(), SUBSCRIPTIONS_MAX, &name, &stored)?;
-            if validate_only {
-                return Ok(());
-            }
-            let owner = SettingsOwner::ClientMetrics(name.to_string());
-            broker.storage().settings().replace_settings(owner, stored).await?;
-            if settings.is_empty() {
-                subscriptions.write().remove(&name);
-            } else {
-                subscriptions.write().insert(name, settings);
-            }
-            Ok(())
-        });
-        changed.await?
+    ) -> Result<bool, AlterError> {
+        let settings = self.client_metrics(name).changed(changes)?;
+        let stored = settings.to_stored();
+        let subscriptions = &self.client_settings.client_metrics;
+        check_room(&subscriptions.read(), SUBSCRIPTIONS_MAX, name, &stored)?;
+        if validate_only {
+            return Ok(true);
+        }
+        if !self.store_settings(SettingsOwner::ClientMetrics(name.to_string()), stored).await? {
+            return Ok(false);
+        }
+        if settings.is_empty() {
+            subscriptions.write().remove(name);
+        } else {
+            subscriptions.write().insert(name.clone(), settings);
+        }
+        Ok(true)
     }
 }
 

@@ -90,7 +90,7 @@ pub(crate) fn open<S: Storage>(
     let open = |(name, id, log): (&str, TopicId, LogId)| {
         let settings = TopicSettings::validate([("cleanup.policy", Some("compact"))])?;
         let (logs, state) = (vec![log], TopicState::Live);
-        let row = TopicRow { id, name: name.into(), logs, settings: BTreeMap::new(), state };
+        let row = TopicRow { id, name: name.into(), logs, settings: BTreeMap::new(), replicas: None, state };
         Ok(Arc::new(Topic::open(storage, broker, row, settings)))
     };
     INTERNAL.into_iter().map(open).collect()

@@ -5,6 +5,7 @@
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O of
 //! its own: storage, clock and randomness are passed in.
 
+mod alter_settings;
 mod alter_topics;
 mod broker;
 mod broker_handle;
@@ -25,7 +26,8 @@ mod topic_batches;
 mod topics;
 pub mod transactions;
 
-pub use alter_topics::{AddPartitionsError, AlterError};
+pub use alter_settings::AlterError;
+pub use alter_topics::AddPartitionsError;
 pub use broker::{Broker, StartError};
 pub use broker_handle::{Advances, BrokerHandle, ProduceError, Watch};
 /// The state machines of groups, with the types of their requests and answers.

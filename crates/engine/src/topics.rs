@@ -50,6 +50,8 @@ pub struct Topic<S: Storage> {
     pub given: TopicSettings,
     /// The settings in effect: the topic's own, and the broker's defaults for all others.
     pub settings: EffectiveTopicSettings,
+    /// The replication factor that its creator has asked for. It only decides what the metadata of a cluster shows.
+    pub replicas: Option<i16>,
     /// The logs of its partitions, by partition index.
     pub partitions: Vec<Arc<S::Log>>,
 }
@@ -63,18 +65,27 @@ impl<S: Storage> Topic<S> {
         };
         let partitions = row.logs.iter().enumerate().map(open).collect();
         let is_internal = internal::is_internal(&row.name);
-        Self { id: row.id, name: row.name.into(), is_internal, given, settings, partitions }
+        Self {
+            id: row.id,
+            name: row.name.into(),
+            is_internal,
+            given,
+            settings,
+            replicas: row.replicas,
+            partitions,
+        }
     }
 
     /// A copy, for a change to some of its parts.
     pub(crate) fn clone_parts(&self) -> Self {
-        let Self { id, name, is_internal, given, settings, partitions } = self;
+        let Self { id, name, is_internal, given, settings, replicas, partitions } = self;
         Self {
             id: *id,
             name: name.clone(),
             is_internal: *is_internal,
             given: given.clone(),
             settings: settings.clone(),
+            replicas: *replicas,
             partitions: partitions.clone(),
         }
     }
@@ -312,6 +323,11 @@ impl<S: Storage> Broker<S> {
         request.replication_factor.unwrap_or(self.settings().default_replication_factor)
     }
 
+    /// The [replicas](Topic::replicas) of a new topic. Nobody has chosen the default of 1, so it does not count.
+    pub fn chosen_replicas(&self, asked: Option<i16>) -> Option<i16> {
+        asked.or(Some(self.settings().default_replication_factor).filter(|default| *default > 1))
+    }
+
     /// Creates a topic. Clients can write to it when this returns. Once the topic's row is being written, the
     /// creation completes even if the caller is dropped.
     ///
@@ -333,6 +349,7 @@ impl<S: Storage> Broker<S> {
             name: request.name.clone(),
             partitions,
             settings: settings.to_stored(),
+            replicas: self.chosen_replicas(request.replication_factor),
         };
         let row = self.storage().topics().create(new).await.map_err(|error| match error {
             CreateTopicError::Exists(name) => CreateError::Exists(name),

@@ -1,18 +1,21 @@
 //! Where things are, as clients see it: the brokers, the leader and the replicas of each partition, and the coordinators.
 //!
 //! A broker that runs alone has everything. In a cluster, the records are in a bucket, so replicas have no meaning. Each
-//! partition still lists up to three brokers as in sync, because tools and clients expect them.
+//! partition still lists as many as its topic has asked for, all in sync, because tools compare the two.
 
 use std::sync::Arc;
 
+use ottla_engine::Topic;
 use ottla_protocol::{ErrorCode, Str};
-use ottla_records::{LeaderEpoch, LogId};
-use ottla_storage::{ClusterView, Leader, Shard, Storage};
+use ottla_records::LeaderEpoch;
+use ottla_storage::{ClusterView, Leader, Log, Shard, Storage};
 
 use crate::context::Context;
 
 /// The most replicas that a partition shows.
-const REPLICAS_MAX: usize = 3;
+const REPLICAS_MAX: usize = 5;
+/// How many it shows if its topic has asked for no number. With fewer, tools would warn that records are in danger.
+const REPLICAS_USUAL: usize = 3;
 
 /// A broker, as the clients of one listener reach it.
 #[derive(Clone, Debug)]
@@ -21,8 +24,8 @@ pub(crate) struct Reachable {
     pub(crate) host: Str,
     pub(crate) port: i32,
     pub(crate) rack: Option<Str>,
-    /// The replicas of the partitions that it leads.
-    pub(crate) replicas: Vec<i32>,
+    /// The replicas of the partitions that it leads. Each partition shows the first ones.
+    replicas: Vec<i32>,
 }
 
 /// The place of a partition.
@@ -80,22 +83,19 @@ impl Placement {
         self.brokers.first().map_or(-1, |broker| broker.node_id)
     }
 
-    /// How many replicas each partition shows.
-    pub(crate) fn replication_factor(&self) -> i16 {
-        self.brokers.len().clamp(1, REPLICAS_MAX) as i16
+    /// How many replicas each partition shows, if its topic has asked for this number.
+    pub(crate) fn replication_factor(&self, asked: Option<i16>) -> usize {
+        let asked = asked.map_or(REPLICAS_USUAL, |it| it.unsigned_abs().into());
+        asked.min(self.brokers.len()).clamp(1, REPLICAS_MAX)
     }
 
-    pub(crate) fn partition(&self, log: LogId) -> Place {
-        let Leader { node, epoch } = self.leader(Shard::of_log(log));
+    pub(crate) fn partition<S: Storage>(&self, topic: &Topic<S>, log: &S::Log) -> Place {
+        let Leader { node, epoch } = self.leader(Shard::of_log(log.id()));
+        let shown = |leader: &Reachable| leader.replicas[..self.replication_factor(topic.replicas)].to_vec();
         match node.and_then(|node| self.broker(node)) {
-            Some(it) => Place {
-                error_code: ErrorCode::NONE,
-                leader: it.node_id,
-                epoch,
-                replicas: it.replicas.clone(),
-            },
+            Some(it) => Place { error_code: ErrorCode::NONE, leader: it.node_id, epoch, replicas: shown(it) },
             None => {
-                let replicas = self.brokers.first().map(|broker| broker.replicas.clone()).unwrap_or_default();
+                let replicas = self.brokers.first().map(shown).unwrap_or_default();
                 Place { error_code: ErrorCode::LEADER_NOT_AVAILABLE, leader: -1, epoch, replicas }
             }
         }

@@ -142,8 +142,13 @@ async fn check_and_repair_know_the_runs_that_no_checkpoint_records() {
         ..Options::default()
     };
     let store = fixture::try_open_with(running.path(), &options).unwrap();
-    let topic =
-        NewTopic { id: TopicId([9; 16]), name: "orders".into(), partitions: 1, settings: BTreeMap::new() };
+    let topic = NewTopic {
+        id: TopicId([9; 16]),
+        name: "orders".into(),
+        partitions: 1,
+        settings: BTreeMap::new(),
+        replicas: None,
+    };
     store.topics().create(topic).await.unwrap();
     let (log, mut writer) = (store.open_log(FIRST, fixture::settings()), Writer::new(&store));
     for number in 0..30 {

@@ -268,6 +268,7 @@ async fn write_another() {
             ("retention.ms".into(), "-1".into()),
             ("segment.bytes".into(), "8192".into()),
         ]),
+        replicas: None,
     };
     store.topics().create(topic).await.unwrap();
     store.topics().cluster_id("golden-cluster").await.unwrap();

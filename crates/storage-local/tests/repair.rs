@@ -690,7 +690,7 @@ async fn deleted_topics_are_not_listed_as_lost() {
 /// Creates a topic with one record and deletes it. Returns its log once the broker has forgotten it.
 async fn delete_a_topic(dir: &Path, id: TopicId) -> LogId {
     let store = open(dir);
-    let topic = NewTopic { id, name: "old".into(), partitions: 1, settings: BTreeMap::new() };
+    let topic = NewTopic { id, name: "old".into(), partitions: 1, settings: BTreeMap::new(), replicas: None };
     let row = store.topics().create(topic).await.unwrap();
     let mut writer = Writer::new(&store);
     let old = store.open_log(row.logs[0], settings());

@@ -18,13 +18,14 @@ impl SettingStore for MemorySettings {
         &self,
         owner: SettingsOwner,
         settings: StoredSettings,
-    ) -> Result<(), StateStoreError> {
+        _seen: u64,
+    ) -> Result<bool, StateStoreError> {
         let mut stored = self.0.lock();
         if settings.is_empty() {
             stored.remove(&owner);
         } else {
             stored.insert(owner, settings);
         }
-        Ok(())
+        Ok(true)
     }
 }

@@ -79,6 +79,7 @@ impl TopicsState {
             name: topic.name,
             logs: (first..=self.last_log_id).map(LogId).collect(),
             settings: topic.settings,
+            replicas: topic.replicas,
             state: TopicState::Live,
         };
         self.topics.insert(row.id, row.clone());

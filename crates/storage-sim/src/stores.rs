@@ -242,11 +242,19 @@ impl SettingStore for SimStores {
         self.read(async |tables| tables.settings.load_settings().await)
     }
 
-    async fn replace_settings(&self, owner: SettingsOwner, settings: StoredSettings) -> Stored<()> {
+    async fn replace_settings(
+        &self,
+        owner: SettingsOwner,
+        settings: StoredSettings,
+        seen: u64,
+    ) -> Stored<bool> {
         self.change(|tables| {
+            if tables.versions.settings > seen {
+                return Ok(false);
+            }
             tables.versions.settings += 1;
             tables.hint();
-            at_once(tables.settings.replace_settings(owner, settings))
+            at_once(tables.settings.replace_settings(owner, settings, seen))
         })
     }
 }

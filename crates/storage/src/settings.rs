@@ -28,9 +28,13 @@ pub trait SettingStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<BTreeMap<SettingsOwner, StoredSettings>, StateStoreError>> + Send;
 
     /// Replaces all settings of an owner. This is durable when the call returns.
+    ///
+    /// `seen` is the [version](crate::Versions::settings) at which the caller has read the old settings. The store of a
+    /// cluster returns `false`, and changes nothing, if any settings have changed since. Other stores return `true`.
     fn replace_settings(
         &self,
         owner: SettingsOwner,
         settings: StoredSettings,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send;
+        seen: u64,
+    ) -> impl Future<Output = Result<bool, StateStoreError>> + Send;
 }

@@ -32,6 +32,8 @@ pub struct TopicRow {
     pub logs: Vec<LogId>,
     /// The topic's own settings, by Kafka's names, with the values as given.
     pub settings: BTreeMap<String, String>,
+    /// The replication factor that its creator has asked for. Only the store of a cluster needs to keep it.
+    pub replicas: Option<i16>,
     /// Whether clients can see it.
     pub state: TopicState,
 }
@@ -47,6 +49,8 @@ pub struct NewTopic {
     pub partitions: u32,
     /// The topic's own settings, already checked.
     pub settings: BTreeMap<String, String>,
+    /// See [`TopicRow::replicas`].
+    pub replicas: Option<i16>,
 }
 
 /// The reasons why a topic is not created.

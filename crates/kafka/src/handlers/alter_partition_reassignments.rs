@@ -9,7 +9,7 @@ use ottla_protocol::{
         ReassignablePartitionResponse, ReassignableTopicResponse,
     },
 };
-use ottla_storage::{Log, Storage};
+use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -28,7 +28,7 @@ pub(crate) fn handle<S: Storage>(
         let topic = topics.named(&asked.name);
         let reassign = |asked: &ReassignablePartition| {
             let log = topic.and_then(|topic| topic.partition(asked.partition_index));
-            let current = log.map(|log| placement.partition(log.id()).replicas);
+            let current = topic.zip(log).map(|(topic, log)| placement.partition(topic, log).replicas);
             let (error_code, why) = match &asked.replicas {
                 _ if let Err(denied) = allowed => (denied, Some(DENIED)),
                 _ if log.is_none() => {

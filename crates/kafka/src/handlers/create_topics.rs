@@ -1,5 +1,5 @@
 //! CreateTopics (19), versions 0 to 7. Clients can write to a topic as soon as its creation is acknowledged.
-//! The response contains the replication factor that applies: 1, the number of brokers.
+//! The response contains the replication factor that Metadata will show.
 
 use ottla_engine::{
     CreateError, TOPICS_PER_BATCH, TopicRequest,
@@ -128,7 +128,10 @@ fn result<S: Storage>(
             name: topic.name.clone(),
             topic_id,
             num_partitions: partitions as i32,
-            replication_factor: context.placement().replication_factor(),
+            replication_factor: context
+                .placement()
+                .replication_factor(broker.chosen_replicas(replicas(topic)))
+                as i16,
             error_message: None,
             configs: Some(
                 describe_topic(&settings, &broker.settings())
@@ -190,11 +193,18 @@ fn domain_request<S: Storage>(
             return Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
         }
         let partitions = i32::try_from(indexes.len()).ok();
-        return Ok(TopicRequest { name, partitions, replication_factor: Some(1), settings });
+        return Ok(TopicRequest { name, partitions, replication_factor: replicas(topic), settings });
     }
     let partitions = (topic.num_partitions != -1).then_some(topic.num_partitions);
-    let replication_factor = (topic.replication_factor != -1).then_some(topic.replication_factor);
-    Ok(TopicRequest { name, partitions, replication_factor, settings })
+    Ok(TopicRequest { name, partitions, replication_factor: replicas(topic), settings })
+}
+
+/// The replication factor that the client asks for, as a number or with an assignment.
+fn replicas(topic: &CreatableTopic) -> Option<i16> {
+    match topic.assignments.first() {
+        Some(assignment) => i16::try_from(assignment.broker_ids.len()).ok(),
+        None => (topic.replication_factor != -1).then_some(topic.replication_factor),
+    }
 }
 
 fn failed(topic: &CreatableTopic, error_code: ErrorCode, why: &str) -> CreatableTopicResult {

@@ -13,7 +13,7 @@ use ottla_protocol::{
         DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     },
 };
-use ottla_storage::{Log, Storage};
+use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -107,7 +107,7 @@ fn describe<S: Storage>(
 ) -> DescribeTopicPartitionsResponseTopic {
     let placement = context.placement();
     let places =
-        partitions.filter_map(|index| Some((index, placement.partition(topic.partition(index)?.id()))));
+        partitions.filter_map(|index| Some((index, placement.partition(topic, topic.partition(index)?))));
     let partition = |(partition_index, place): (i32, Place)| DescribeTopicPartitionsResponsePartition {
         error_code: place.error_code,
         partition_index,

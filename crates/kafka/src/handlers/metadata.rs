@@ -16,7 +16,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::TopicId;
-use ottla_storage::{Log, Storage};
+use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -156,7 +156,7 @@ fn describe<S: Storage>(
     operations: bool,
 ) -> MetadataResponseTopic {
     let partition = |(partition_index, log): (i32, &Arc<S::Log>)| {
-        let Place { error_code, leader, epoch, replicas } = placement.partition(log.id());
+        let Place { error_code, leader, epoch, replicas } = placement.partition(topic, log);
         MetadataResponsePartition {
             error_code,
             partition_index,

@@ -222,8 +222,9 @@ impl SettingStore for AnyStorage {
         &self,
         owner: SettingsOwner,
         settings: StoredSettings,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send {
-        either_future!(self, it => it.settings().replace_settings(owner, settings))
+        seen: u64,
+    ) -> impl Future<Output = Result<bool, StateStoreError>> + Send {
+        either_future!(self, it => it.settings().replace_settings(owner, settings, seen))
     }
 }
 

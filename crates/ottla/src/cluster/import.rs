@@ -118,7 +118,7 @@ impl Copier<'_> {
 
     fn copy_topic(&mut self, topic: &TopicRow) -> Result {
         let TopicRow { id, name, settings, logs, .. } = topic.clone();
-        let new = NewTopic { id, name, partitions: logs.len() as u32, settings };
+        let new = NewTopic { id, name, partitions: logs.len() as u32, settings, replicas: None };
         let created = self.runtime.block_on(self.import.stores().create(new))?;
         for (index, (from, to)) in logs.into_iter().zip(created.logs).enumerate() {
             self.copy_log(&format!("{}-{index}", topic.name), from, to)?;
@@ -221,7 +221,7 @@ impl Copier<'_> {
             settings.entry(SettingsOwner::AllBrokers).or_default().extend(own);
         }
         for (owner, settings) in settings {
-            self.runtime.block_on(stores.replace_settings(owner, settings))?;
+            self.runtime.block_on(stores.replace_settings(owner, settings, u64::MAX))?;
         }
         let SecurityRows { users, acls, quotas } = self.source.security.clone();
         let mut changes = (users.into_iter().map(SecurityChange::SetUser))

@@ -44,7 +44,7 @@ fn await_setting(world: &World, name: &str, value: &str) {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn three_brokers_act_as_one_cluster() {
     let mut world = World::start(3);
-    world.ask(0, "topic create orders --partitions 6");
+    world.ask(0, "topic create orders --partitions 6 --replicas 2");
     wait_until("a broker knows the topic", || {
         world.brokers[2].metadata().topics.iter().any(|it| !it.is_internal)
     });
@@ -55,7 +55,7 @@ fn three_brokers_act_as_one_cluster() {
     assert_eq!(Vec::from_iter(brokers), Vec::from_iter(expected));
     let partitions = &metadata.topics[0].partitions;
     assert_eq!([1, 2, 3].map(|node| partitions.iter().filter(|it| it.leader_id == node).count()), [2, 2, 2]);
-    assert!(partitions.iter().all(|it| it.isr_nodes.len() == 3 && it.replica_nodes[0] == it.leader_id));
+    assert!(partitions.iter().all(|it| it.isr_nodes.len() == 2 && it.replica_nodes[0] == it.leader_id));
 
     // Records, a transaction and a group cross the brokers.
     produce(&world, &["orders"], "a\nb\n");

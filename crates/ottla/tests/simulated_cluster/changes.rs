@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use ottla_engine::{
     AlterError, TopicRequest,
-    settings::{SettingChange, SettingChanges},
+    settings::{Brokers, SettingChange, SettingChanges},
 };
-use ottla_storage::{AclRow, SecurityChange, SecurityStore, TopicStore};
+use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, TopicStore};
 
 use crate::site::{Member, Site, until};
 
@@ -69,7 +69,38 @@ fn two_brokers_change_one_topic_at_once() {
     });
 }
 
+#[test]
+fn two_brokers_change_the_settings_of_brokers_of_a_group_and_of_metrics_at_once() {
+    let site = Site::new();
+    let members @ [one, other] = &site.start();
+    // Both read the version before either writes.
+    members.iter().for_each(|member| member.host.set_answer_delay(Duration::from_millis(100)));
+    let (one, other) = (one.kafka.broker(), other.kafka.broker());
+    site.runtime.block_on(async {
+        tokio::try_join!(
+            one.alter_broker(Brokers::All, change("log.retention.ms", "7000"), false),
+            other.alter_broker(Brokers::All, change("log.retention.bytes", "7000"), false),
+        )
+        .unwrap();
+        tokio::try_join!(
+            one.alter_group("g", change("consumer.session.timeout.ms", "50000"), false),
+            other.alter_group("g", change("consumer.heartbeat.interval.ms", "7000"), false),
+        )
+        .unwrap();
+        tokio::try_join!(
+            one.alter_client_metrics("m", change("interval.ms", "7000"), false),
+            other.alter_client_metrics("m", change("metrics", "org"), false),
+        )
+        .unwrap();
+        let stored = site.cluster.stores().load_settings().await.unwrap();
+        assert_eq!(Vec::from_iter(stored.values().map(|it| it.len())), [2, 2, 2], "{stored:?}");
+    });
+}
+
+fn change(name: &str, value: &str) -> SettingChanges {
+    SettingChanges::Some(vec![(name.into(), SettingChange::Set(value.into()))])
+}
+
 async fn set(member: &Member, topic: &str, name: &str) -> Result<(), AlterError> {
-    let changes = SettingChanges::Some(vec![(name.into(), SettingChange::Set("5000000".into()))]);
-    member.kafka.broker().alter_topic(topic, changes, false).await
+    member.kafka.broker().alter_topic(topic, change(name, "5000000"), false).await
 }

@@ -7,6 +7,7 @@ use ottla_protocol::{
     messages::{
         alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest},
         api_versions::ApiVersionsRequest,
+        create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest},
         describe_acls::DescribeAclsRequest,
         describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
         describe_quorum::{self, DescribeQuorumRequest},
@@ -64,6 +65,36 @@ fn each_broker_describes_a_topic_that_another_has_just_created() {
     let topics = vec![describe_topic_partitions::TopicRequest { name: "b".into(), ..Default::default() }];
     let partitions = client.call(0, &DescribeTopicPartitionsRequest { topics, ..Default::default() });
     assert_eq!([settings.results[0].error_code, partitions.topics[0].error_code], [ErrorCode::NONE; 2]);
+}
+
+#[test]
+fn a_topic_shows_the_replicas_that_it_has_asked_for() {
+    let site = Site::new();
+    let [creator, other, _third, _fourth] = site.start();
+    let asking = |name: &str, replication_factor| CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor,
+        ..Default::default()
+    };
+    let assignments = vec![CreatableReplicaAssignment { broker_ids: vec![1, 2], ..Default::default() }];
+    let assigned = CreatableTopic { num_partitions: -1, assignments, ..asking("d", -1) };
+    let topics = vec![asking("a", -1), asking("b", 1), asking("c", 9), assigned];
+    let created = creator.kafka.client().call(7, &CreateTopicsRequest { topics, ..Default::default() });
+    assert_eq!(Vec::from_iter(created.topics.iter().map(|it| it.replication_factor)), [3, 1, 4, 2]);
+
+    site.runtime.block_on(other.kafka.broker().catch_up()).unwrap();
+    let described = other.kafka.client().call(12, &MetadataRequest { topics: None, ..Default::default() });
+    let partitions = Vec::from_iter(described.topics.iter().take(4).map(|it| &it.partitions[0]));
+    assert_eq!(Vec::from_iter(partitions.iter().map(|it| it.replica_nodes.len())), [3, 1, 4, 2]);
+    assert!(
+        partitions.iter().all(|it| it.replica_nodes[0] == it.leader_id && it.isr_nodes == it.replica_nodes)
+    );
+
+    let script = "ottla config set --all-brokers default.replication.factor=2 >/dev/null
+        eventually 'ottla config get --broker 1 default.replication.factor | grep 2'
+        ottla topic create e >/dev/null; eventually 'ottla topic describe e'; ottla topic list -o plain | grep ^e";
+    Shell::new(creator.kafka.address()).check(script, "e\t1\t2");
 }
 
 #[test]
@@ -133,7 +164,7 @@ fn lists_ask_for_a_retry_while_shards_load() {
 }
 
 #[test]
-fn the_doctor_does_not_judge_replicas() {
+fn the_doctor_judges_neither_replicas_nor_disks() {
     let site = Site::new();
     let [member, _other] = site.start();
     let shell = Shell::new(member.kafka.address());
@@ -142,6 +173,7 @@ fn the_doctor_does_not_judge_replicas() {
         "ottla doctor | grep -A1 -E '^[a-z]+ +replicas '",
         "ok       replicas    checked [..]\n[..]the records are in a bucket, so replicas have no meaning",
     );
+    shell.check("ottla doctor | tail -1", "All is well.");
 }
 
 fn check_refuses(member: &Member) {

@@ -53,6 +53,7 @@ CREATE TABLE topic (
     name text NOT NULL,
     setting_names bytea[] NOT NULL,
     setting_values bytea[] NOT NULL,
+    replicas smallint,
     changed bigint NOT NULL,
     deleted_at timestamptz
 );

@@ -49,25 +49,29 @@ impl SettingStore for Postgres {
         &self,
         owner: SettingsOwner,
         settings: StoredSettings,
-    ) -> Result<(), StateStoreError> {
+        seen: u64,
+    ) -> Result<bool, StateStoreError> {
         let (kind, owner) = match owner {
             SettingsOwner::AllBrokers => ("brokers", String::new()),
             SettingsOwner::ThisBroker => ("broker", self.0.node_id.to_string()),
             SettingsOwner::Group(id) => ("group", id),
             SettingsOwner::ClientMetrics(name) => ("client-metrics", name),
         };
-        let delete = sql!("DELETE FROM setting WHERE owner_kind = $1 AND owner = $2", kind, bytea(&owner));
-        let mut statements = vec![raise_version("settings"), hint(), delete];
-        if !settings.is_empty() {
-            let (names, texts) = to_arrays(&settings);
-            statements.push(sql!(
-                "INSERT INTO setting VALUES ($1, $2, $3, $4)",
-                kind,
-                bytea(&owner),
-                names,
-                texts
-            ));
-        }
-        self.change(statements).await
+        let (names, texts) = to_arrays(&settings);
+        // A refused change keeps the version. Otherwise two brokers could make each other fail for ever.
+        let replace = sql!(
+            "WITH raised AS (UPDATE counter SET value = value + 1 WHERE name = 'settings' AND value <= $5 RETURNING value),
+             removed AS (DELETE FROM setting USING raised WHERE owner_kind = $1 AND owner = $2 AND cardinality($3::bytea[]) = 0),
+             stored AS (
+                 INSERT INTO setting SELECT $1, $2, $3, $4 FROM raised WHERE cardinality($3) > 0
+                 ON CONFLICT (owner_kind, owner) DO UPDATE SET names = excluded.names, texts = excluded.texts)
+             SELECT value FROM raised",
+            kind,
+            bytea(&owner),
+            names,
+            texts,
+            i64::try_from(seen).unwrap_or(i64::MAX),
+        );
+        Ok(!self.write(vec![hint(), replace]).await?.is_empty())
     }
 }

@@ -50,7 +50,7 @@ impl TopicStore for Postgres {
     async fn changed_since(&self, version: u64) -> Result<Vec<TopicRow>, StateStoreError> {
         let query = sql!(
             "SELECT id, name, setting_names, setting_values, deleted_at IS NULL,
-                    ARRAY(SELECT id FROM log WHERE topic = topic.id ORDER BY partition)
+                    ARRAY(SELECT id FROM log WHERE topic = topic.id ORDER BY partition), replicas
              FROM topic WHERE changed > $1",
             version.cast_signed(),
         );
@@ -60,21 +60,23 @@ impl TopicStore for Postgres {
             settings: row.texts(2).into_iter().zip(row.texts(3)).collect(),
             state: if row.get(4) { TopicState::Live } else { TopicState::Deleting },
             logs: logs(row, 5),
+            replicas: row.get(6),
         }))
     }
 
     async fn create(
         &self,
-        NewTopic { id, name, partitions, settings }: NewTopic,
+        NewTopic { id, name, partitions, settings, replicas }: NewTopic,
     ) -> Result<TopicRow, CreateTopicError> {
         let (names, values) = to_arrays(&settings);
         let insert = sql!(
-            "INSERT INTO topic SELECT $1, $2, $3, $4, value FROM counter WHERE name = 'topics'
+            "INSERT INTO topic SELECT $1, $2, $3, $4, $5, value FROM counter WHERE name = 'topics'
              ON CONFLICT (name) WHERE deleted_at IS NULL DO NOTHING",
             id.0.to_vec(),
             name.clone(),
             names,
             values,
+            replicas,
         );
         match self
             .change_topics(vec![insert, self.add_logs(id, partitions)?])
@@ -83,7 +85,7 @@ impl TopicStore for Postgres {
             .map(|row| logs(row, 0))
         {
             Some(logs) if logs.len() == partitions as usize => {
-                Ok(TopicRow { id, name, logs, settings, state: TopicState::Live })
+                Ok(TopicRow { id, name, logs, settings, replicas, state: TopicState::Live })
             }
             _ => Err(CreateTopicError::Exists(name)),
         }

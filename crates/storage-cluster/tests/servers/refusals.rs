@@ -55,11 +55,15 @@ async fn a_long_id_is_refused_without_harm_to_other_changes() {
             store.commit_offsets(&id, vec![offset(0, 1)]),
             store.change_transaction(change(&id, None, &[0])),
             store.change_transaction(pending),
-            store.replace_settings(SettingsOwner::Group(id.clone()), [("\0".into(), "\0".into())].into()),
+            store.replace_settings(
+                SettingsOwner::Group(id.clone()),
+                [("\0".into(), "\0".into())].into(),
+                u64::MAX
+            ),
             store.commit_offsets("after", vec![offset(0, 1)]),
         );
         before.and(after).unwrap();
-        for result in [a, b, c, d, e] {
+        for result in [a, b, c, d, e.map(drop)] {
             match result {
                 Ok(()) => assert!(fits),
                 Err(StateStoreError::Refused(why)) => assert!(!fits && why.contains("2048 bytes"), "{why}"),

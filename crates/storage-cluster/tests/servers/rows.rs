@@ -77,7 +77,11 @@ async fn the_roster_shows_brokers_shards_and_versions() {
     for number in 1..=2 {
         first.stores.create(topic(number, 1)).await.unwrap();
     }
-    first.stores.replace_settings(SettingsOwner::AllBrokers, [].into()).await.unwrap();
+    // The second change is based on an old version, so it raises none.
+    for is_stored in [true, false] {
+        let stored = first.stores.replace_settings(SettingsOwner::AllBrokers, [].into(), 0).await;
+        assert_eq!(stored.unwrap(), is_stored);
+    }
 
     let roster = first.meta.roster().await.unwrap();
     let row =

@@ -41,7 +41,7 @@ impl AdoptingDb {
     pub(crate) fn add_placeholder(&self, partitions: u32) -> Result<Vec<LogId>, StateError> {
         // No real topic has a space in its name.
         let name = "unfinished import".into();
-        let topic = NewTopic { id: PLACEHOLDER, name, partitions, settings: BTreeMap::new() };
+        let topic = NewTopic { id: PLACEHOLDER, name, partitions, settings: BTreeMap::new(), replicas: None };
         self.transact(&|db| {
             let row = topics::create(db, &topic)?;
             topics::mark_deleting(db, PLACEHOLDER)?;

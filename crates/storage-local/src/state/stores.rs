@@ -219,11 +219,12 @@ impl SettingStore for StateDb {
         &self,
         owner: SettingsOwner,
         settings: StoredSettings,
-    ) -> Result<(), StateStoreError> {
+        _seen: u64,
+    ) -> Result<bool, StateStoreError> {
         // Settings of brokers may free space on a full disk.
         let frees_space =
             settings.is_empty() || matches!(owner, SettingsOwner::AllBrokers | SettingsOwner::ThisBroker);
-        let replace = move |db: &Connection| settings::replace(db, &owner, &settings);
+        let replace = move |db: &Connection| settings::replace(db, &owner, &settings).map(|()| true);
         if frees_space { self.request(replace).await } else { self.add(replace).await }
     }
 }

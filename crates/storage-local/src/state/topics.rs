@@ -42,6 +42,7 @@ pub(super) fn create(db: &Connection, topic: &NewTopic) -> Result<Option<TopicRo
         name: topic.name.clone(),
         logs,
         settings: topic.settings.clone(),
+        replicas: None,
         state: TopicState::Live,
     }))
 }
@@ -223,6 +224,7 @@ fn topics(db: &Connection) -> Result<Vec<TopicRow>, RequestError> {
             name: row.get(1)?,
             logs: Vec::new(),
             settings: BTreeMap::new(),
+            replicas: None,
             state,
         });
     }

@@ -22,7 +22,13 @@ pub(super) const CREATED: TimestampMs = TimestampMs(1_700_000_000_000);
 
 /// A topic to create, with an id and name made from `number`, and without settings.
 pub fn topic(number: u8, partitions: u32) -> NewTopic {
-    NewTopic { id: TopicId([number; 16]), name: format!("topic-{number}"), partitions, settings: [].into() }
+    NewTopic {
+        id: TopicId([number; 16]),
+        name: format!("topic-{number}"),
+        partitions,
+        settings: [].into(),
+        replicas: None,
+    }
 }
 
 /// Creates a topic with one partition and opens its log.

@@ -23,15 +23,15 @@ pub async fn settings<T: SettingStore>(store: &T) {
             ("number".to_owned(), number.to_string()),
             ("odd".to_owned(), "\u{1F9A6} '\n".into()),
         ]);
-        store.replace_settings(owner.clone(), settings.clone()).await.unwrap();
+        assert!(store.replace_settings(owner.clone(), settings.clone(), u64::MAX).await.unwrap());
         expected.insert(owner, settings);
     }
     assert_eq!(store.load_settings().await.unwrap(), expected);
 
     let replaced = BTreeMap::from([("other".to_owned(), String::new())]);
-    store.replace_settings(SettingsOwner::ThisBroker, replaced.clone()).await.unwrap();
+    assert!(store.replace_settings(SettingsOwner::ThisBroker, replaced.clone(), u64::MAX).await.unwrap());
     expected.insert(SettingsOwner::ThisBroker, replaced);
-    store.replace_settings(SettingsOwner::AllBrokers, BTreeMap::new()).await.unwrap();
+    assert!(store.replace_settings(SettingsOwner::AllBrokers, BTreeMap::new(), u64::MAX).await.unwrap());
     expected.remove(&SettingsOwner::AllBrokers);
     assert_eq!(store.load_settings().await.unwrap(), expected);
 }

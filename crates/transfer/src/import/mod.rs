@@ -46,7 +46,14 @@ pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<
     let mut topics = Vec::new();
     for (name, &id) in cluster.ids.iter().filter(|(name, _)| job.wants(name)) {
         let settings = settings::for_ottla(job, name, &cluster.settings(name));
-        let row = TopicRow { id, name: name.clone(), logs: Vec::new(), settings, state: TopicState::Live };
+        let row = TopicRow {
+            id,
+            name: name.clone(),
+            logs: Vec::new(),
+            settings,
+            replicas: None,
+            state: TopicState::Live,
+        };
         topics.push((row, cluster.logs(name)?));
     }
     let coordinators = Coordinators::new(cluster);

@@ -69,7 +69,8 @@ fn delete(client: &mut TestClient, topic: &Topic) -> ErrorCode {
 /// Stores a topic and its records directly in the storage, because the broker no longer allows this.
 fn store_as_before<S: Storage>(broker: &TestBroker<S>, id: TopicId, records: &Bytes) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let topic = NewTopic { id, name: NAMES[0].into(), partitions: 3, settings: BTreeMap::new() };
+    let topic =
+        NewTopic { id, name: NAMES[0].into(), partitions: 3, settings: BTreeMap::new(), replicas: None };
     let row = runtime.block_on(broker.storage().topics().create(topic)).unwrap();
     let log = broker.storage().open_log(row.logs[0], LogSettings::default());
     let (appender, mut deliveries) = broker.storage().appender();

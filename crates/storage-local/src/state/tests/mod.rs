@@ -82,7 +82,13 @@ fn run<T>(test: impl Future<Output = T>) -> T {
 fn numbered(number: u32, partitions: u32) -> NewTopic {
     let mut id = [0; 16];
     id[12..].copy_from_slice(&number.to_be_bytes());
-    NewTopic { id: TopicId(id), name: format!("topic-{number}"), partitions, settings: [].into() }
+    NewTopic {
+        id: TopicId(id),
+        name: format!("topic-{number}"),
+        partitions,
+        settings: [].into(),
+        replicas: None,
+    }
 }
 
 fn set(db: &Connection, pragma: &str, value: impl ToSql) -> Result<(), RequestError> {

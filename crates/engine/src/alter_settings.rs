@@ -1,0 +1,124 @@
+//! Changes of settings that clients ask for. In a cluster, a change is repeated if another broker's change came first.
+
+use std::sync::Arc;
+
+use ottla_storage::{StateStoreError, Storage};
+use thiserror::Error;
+
+use crate::{
+    broker::Broker,
+    settings::{Brokers, SettingChanges, SettingError},
+};
+
+/// The most attempts to change settings. An attempt fails only if another broker's succeeds.
+const ATTEMPTS_MAX: usize = 32;
+
+/// The reasons why settings are not changed.
+#[derive(Debug, Error)]
+pub enum AlterError {
+    /// The topic does not exist.
+    #[error("there is no such topic")]
+    Unknown,
+    /// The topic is internal.
+    #[error("the settings of this internal topic cannot change")]
+    Internal,
+    /// A setting is invalid.
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    /// The change would exceed a limit.
+    #[error("{0}")]
+    Limit(String),
+    /// Storage failed.
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
+}
+
+/// What the settings belong to.
+enum Owner {
+    Topic(String),
+    Brokers(Brokers),
+    Group(Arc<str>),
+    ClientMetrics(Arc<str>),
+}
+
+impl<S: Storage> Broker<S> {
+    /// Changes settings of a topic, or only checks the changes if `validate_only` is set. They act at once. The
+    /// change completes even if the caller is dropped.
+    ///
+    /// # Errors
+    /// See [`AlterError`]. Then no setting changes.
+    pub async fn alter_topic(
+        self: &Arc<Self>,
+        topic: &str,
+        changes: SettingChanges,
+        validate_only: bool,
+    ) -> Result<(), AlterError> {
+        self.alter(Owner::Topic(topic.into()), changes, validate_only).await
+    }
+
+    /// Changes settings of the broker, like [`alter_topic`](Self::alter_topic).
+    ///
+    /// # Errors
+    /// See [`AlterError`]. Then no setting changes.
+    pub async fn alter_broker(
+        self: &Arc<Self>,
+        whose: Brokers,
+        changes: SettingChanges,
+        validate_only: bool,
+    ) -> Result<(), AlterError> {
+        self.alter(Owner::Brokers(whose), changes, validate_only).await
+    }
+
+    /// Changes settings of a group, which need not exist, like [`alter_topic`](Self::alter_topic).
+    ///
+    /// # Errors
+    /// See [`AlterError`]. Then no setting changes.
+    pub async fn alter_group(
+        self: &Arc<Self>,
+        group: &str,
+        changes: SettingChanges,
+        validate_only: bool,
+    ) -> Result<(), AlterError> {
+        self.alter(Owner::Group(group.into()), changes, validate_only).await
+    }
+
+    /// Changes a subscription to metrics of clients, like [`alter_topic`](Self::alter_topic). One without settings
+    /// does not exist.
+    ///
+    /// # Errors
+    /// See [`AlterError`]. Then no setting changes.
+    pub async fn alter_client_metrics(
+        self: &Arc<Self>,
+        name: &str,
+        changes: SettingChanges,
+        validate_only: bool,
+    ) -> Result<(), AlterError> {
+        self.alter(Owner::ClientMetrics(name.into()), changes, validate_only).await
+    }
+
+    async fn alter(
+        self: &Arc<Self>,
+        owner: Owner,
+        changes: SettingChanges,
+        validate_only: bool,
+    ) -> Result<(), AlterError> {
+        let changed = self.change_topics(async move |broker| {
+            for _ in 0..ATTEMPTS_MAX {
+                let is_done = match &owner {
+                    Owner::Topic(name) => broker.try_alter_topic(name, &changes, validate_only).await,
+                    Owner::Brokers(whose) => broker.try_alter_broker(*whose, &changes, validate_only).await,
+                    Owner::Group(id) => broker.try_alter_group(id, &changes, validate_only).await,
+                    Owner::ClientMetrics(name) => {
+                        broker.try_alter_client_metrics(name, &changes, validate_only).await
+                    }
+                };
+                if is_done? {
+                    return Ok(());
+                }
+                broker.follow().await?;
+            }
+            Err(StateStoreError::Refused("other brokers keep changing the settings".into()).into())
+        });
+        changed.await?
+    }
+}
