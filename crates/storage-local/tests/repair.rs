@@ -15,6 +15,7 @@ use std::{
 use bytes::Bytes;
 use fixture::{
     BATCHES, FIRST, SECOND, Writer, batch, build, contents, copy, files_of, open, plain, settings, try_open,
+    try_open_with,
 };
 use ottla_records::{
     BatchBuilder, Batches, LeaderEpoch, LogId, NewRecord, Offset, PartitionIndex, TimestampMs, TopicId,
@@ -23,7 +24,7 @@ use ottla_storage::{
     Log, NewTopic, OffsetKey, OffsetRow, OffsetStore, Random, SeededRandom, Storage, TopicStore,
 };
 use ottla_storage_local::{
-    LocalLog, LocalStorage,
+    LocalLog, LocalStorage, Options,
     inspect::{self, Impact, InspectError, Problem},
     repair::{Repair, RepairError},
 };
@@ -626,6 +627,39 @@ async fn a_producer_goes_on_after_its_lost_batches() {
         assert_eq!(Writer::new(&store).write(&first, batch(next)).await.0, killed.ends[0]);
         store.close().await.unwrap();
     }
+}
+
+/// The checkpoint knows the first of two lost batches, but not the second.
+#[tokio::test]
+async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches() {
+    let dir = tempfile::tempdir().unwrap();
+    build(dir.path()).await;
+    let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
+    for number in [BATCHES, BATCHES + 1] {
+        let store = try_open_with(dir.path(), &options).unwrap();
+        let [first, second] = logs(&store);
+        let mut writer = Writer::new(&store);
+        writer.write(&first, batch(number)).await;
+        writer.write(&second, plain(number)).await;
+        if number == BATCHES {
+            // A checkpoint takes the producers of a log whose start has moved.
+            store.delete_records(&first, Offset(1)).await.unwrap();
+        }
+        store.close().await.unwrap();
+    }
+    let records = wal_records(dir.path());
+    for record in records.iter().rev().filter(|it| it.batches.iter().any(|batch| batch.0 == FIRST)).take(2) {
+        change(&record.path, |bytes| bytes[record.batches[0].2 + 100] ^= 1);
+    }
+    let repair = Repair::plan(dir.path()).unwrap();
+    let text = repair.to_string();
+    assert!(text.contains("orders-0: offsets 300 to 305 are lost (6)"), "{text}");
+    assert!(text.contains("orders-0: 1 idempotent producer is forgotten"), "{text}");
+    repair.apply().unwrap();
+    let store = open(dir.path());
+    let [first, _] = logs(&store);
+    assert_eq!(Writer::new(&store).write(&first, batch(BATCHES + 2)).await, Offset(306));
+    store.close().await.unwrap();
 }
 
 /// An interrupted write can stay in its file, while the next file begins with another record of the same number.

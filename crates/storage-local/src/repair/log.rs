@@ -342,7 +342,7 @@ impl LogPlan {
         let unknown = lost.iter().rfind(|range| range.next > self.state_end);
         self.producers_from = match unknown {
             _ if self.may_lack_end => Offset(i64::MAX),
-            Some(range) => range.from,
+            Some(range) => range.next,
             None => Offset::ZERO,
         };
         if !self.is_recorded && self.state_end < self.cleaned_end {
