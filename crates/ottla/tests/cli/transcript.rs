@@ -2,6 +2,8 @@
 //!
 //! A line that starts with `$ ` is a command, and `> ` continues it. The following lines are its output, as
 //! [`Shell::check`] compares it. A line that starts with `## ` is a comment. `UPDATE_DOCS=1` rewrites outputs that differ.
+//!
+//! If an Ottla cluster of three brokers prints something else, that follows after the line `--- in a cluster`.
 
 use std::{env, fs, thread, time::Duration};
 
@@ -11,6 +13,7 @@ use parking_lot::Mutex;
 use crate::shell::{Shell, matches};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const IN_A_CLUSTER: &str = "--- in a cluster\n";
 
 macro_rules! transcripts {
     ($($name:ident)*) => {$(
@@ -37,21 +40,40 @@ fn replay(name: &str) {
                 script += &line[2..];
             }
             let is_output = |it: &&str| !it.starts_with("$ ") && !it.starts_with("## ");
-            let expected: String = std::iter::from_fn(|| lines.next_if(is_output)).collect();
+            let outputs: String = std::iter::from_fn(|| lines.next_if(is_output)).collect();
+            let [before, expected, after] = split_outputs(&outputs);
             let actual = run(shell, &script);
-            if matches(&actual, &expected) {
-                updated += &expected;
+            updated += before;
+            if matches(&actual, expected) {
+                updated += expected;
             } else {
                 differences += &format!("$ {script}{actual}--- expected:\n{expected}\n");
                 updated.extend(actual.lines().map(|line| format!("{line}\n")));
                 updated += if expected == "\n" || expected.ends_with("\n\n") { "\n" } else { "" };
             }
+            updated += after;
         }
     });
     if env::var_os("UPDATE_DOCS").is_some() {
         return fs::write(path, updated).unwrap();
     }
     assert!(differences.is_empty(), "{differences}");
+}
+
+/// The output to expect now, between the text before it and the text after it.
+fn split_outputs(outputs: &str) -> [&str; 3] {
+    match outputs.find(IN_A_CLUSTER) {
+        None => ["", outputs, ""],
+        Some(at) if is_cluster() => {
+            let (before, expected) = outputs.split_at(at + IN_A_CLUSTER.len());
+            [before, expected, ""]
+        }
+        Some(at) => ["", &outputs[..at], &outputs[at..]],
+    }
+}
+
+fn is_cluster() -> bool {
+    env::var_os("OTTLA_SCRATCH_BROKER").is_some() && env::var("BROKER_COUNT").is_ok_and(|count| count != "1")
 }
 
 #[test]
@@ -75,7 +97,7 @@ fn the_counterparts_of_other_tools_run() {
             cells.filter(|it| it.contains("ottla ")).map(|it| it.replace(r"\|", "|")).collect();
         assert!(scripts.len() > 20, "{page}");
         on_empty_broker(|shell| {
-            shell.check("ottla topic create orders -p 3", "Created topic orders.");
+            shell.check("ottla topic create orders -p 3 -r 1", "Created topic orders.");
             for script in scripts {
                 let output = run(shell, &script);
                 assert!(!output.contains("[exit "), "$ {script}\n{output}");
