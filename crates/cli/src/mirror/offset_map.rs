@@ -10,8 +10,17 @@ const POINTS_MAX: usize = 32;
 pub struct Point {
     pub source: i64,
     pub target: i64,
-    /// Whether each offset since the previous point has exactly one in the target.
-    is_linear: bool,
+    before: Section,
+}
+
+/// What lies between a point and the previous one.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Section {
+    /// Each offset has exactly one in the target.
+    Linear,
+    /// The target has records twice, just before the point.
+    EndsWithDuplicates,
+    Other,
 }
 
 /// At least one point. Both offsets ascend.
@@ -30,7 +39,7 @@ pub struct Translation {
 impl OffsetMap {
     /// A copy that starts at these offsets.
     pub fn starting_at(source: i64, target: i64) -> Self {
-        Self(vec![Point { source, target, is_linear: false }])
+        Self(vec![Point { source, target, before: Section::Other }])
     }
 
     /// A copy with the same offsets, up to `end`.
@@ -49,12 +58,12 @@ impl OffsetMap {
     pub fn advance(&mut self, source_end: i64, target: i64, count: i64) {
         let end = self.end();
         if target != end.target {
-            self.push(Point { target, is_linear: false, ..end });
+            self.push(Point { target, before: Section::EndsWithDuplicates, ..end });
         }
         self.push(Point {
             source: source_end,
             target: target.saturating_add(count),
-            is_linear: source_end - end.source == count,
+            before: if source_end - end.source == count { Section::Linear } else { Section::Other },
         });
     }
 
@@ -63,21 +72,29 @@ impl OffsetMap {
         let after = self.0.partition_point(|it| it.source <= offset);
         let before = self.0[after.saturating_sub(1)];
         match self.0.get(after).filter(|_| before.source < offset) {
-            Some(next) if next.is_linear => {
+            Some(next) if next.before == Section::Linear => {
                 Translation { target: before.target + (offset - before.source), repeats_from: None }
             }
             next => Translation { target: before.target, repeats_from: next.map(|_| before.source) },
         }
     }
 
-    /// The distances between the points: `SOURCE:TARGET`, or one number if the section is linear.
+    /// The first point after an offset of the source.
+    pub fn after(&self, offset: i64) -> Option<Point> {
+        self.0.iter().find(|it| it.source > offset).copied()
+    }
+
+    /// The distances between the points: one number for a linear section, `SOURCE+TARGET` for one that ends with
+    /// duplicates, and `SOURCE:TARGET` for others.
     pub fn to_text(&self) -> String {
         let (mut text, mut last) = (String::new(), (0, 0));
         for point in &self.0 {
             let _ = write!(text, " {}", point.source - last.0);
-            if !point.is_linear {
-                let _ = write!(text, ":{}", point.target - last.1);
-            }
+            let _ = match point.before {
+                Section::Linear => Ok(()),
+                Section::EndsWithDuplicates => write!(text, "+{}", point.target - last.1),
+                Section::Other => write!(text, ":{}", point.target - last.1),
+            };
             last = (point.source, point.target);
         }
         text.trim_start().into()
@@ -87,22 +104,23 @@ impl OffsetMap {
     pub fn parse(text: &str) -> Option<Self> {
         let (mut points, mut last) = (Vec::new(), (0_i64, 0_i64));
         for word in text.splitn(POINTS_MAX, ' ') {
-            let (source, target) = word.split_once(':').unwrap_or((word, word));
+            let (source, target) = word.split_once([':', '+']).unwrap_or((word, word));
             last = (
                 last.0.checked_add_unsigned(source.parse().ok()?)?,
                 last.1.checked_add_unsigned(target.parse().ok()?)?,
             );
-            points.push(Point {
-                source: last.0,
-                target: last.1,
-                is_linear: !word.contains(':') && !points.is_empty(),
-            });
+            let before = match word.as_bytes().get(source.len()) {
+                Some(b'+') => Section::EndsWithDuplicates,
+                None if !points.is_empty() => Section::Linear,
+                _ => Section::Other,
+            };
+            points.push(Point { source: last.0, target: last.1, before });
         }
         Some(Self(points))
     }
 
     fn push(&mut self, point: Point) {
-        if point.is_linear && self.end().is_linear {
+        if point.before == Section::Linear && self.end().before == Section::Linear {
             self.0.pop();
         }
         self.0.push(point);
@@ -112,13 +130,16 @@ impl OffsetMap {
             let cost = |index: usize| {
                 let (before, after) = (all[index - 1].source, all[index + 1].source);
                 // Only this point tells how many duplicates lie before it.
-                let follows_duplicates = all[index].source == before;
+                let follows_duplicates = all[index].before == Section::EndsWithDuplicates;
                 (after - before) as f64 / ((point.source - before) as f64 + 1.0)
                     + f64::from(follows_duplicates) / 2.0
             };
             let cheapest = (1..POINTS_MAX).min_by(|a, b| cost(*a).total_cmp(&cost(*b))).unwrap_or(1);
             let removed = self.0.remove(cheapest);
-            self.0[cheapest].is_linear &= removed.is_linear;
+            let next = &mut self.0[cheapest];
+            if next.before == Section::Linear && removed.before != Section::Linear {
+                next.before = Section::Other;
+            }
         }
     }
 }
@@ -150,8 +171,19 @@ mod tests {
     #[test]
     fn a_topic_without_gaps_needs_points_only_for_duplicates() {
         let (map, _) = copy(&[(0, 5, 0), (0, 5, 0), (0, 4, 2), (0, 1, 0)]);
-        assert_eq!(map.to_text(), "70:3 10 0:2 5");
+        assert_eq!(map.to_text(), "70:3 10 0+2 5");
         assert_eq!([0, 70, 79, 80, 85, 99].map(|it| map.translate(it).target), [3, 3, 12, 15, 20, 20]);
+    }
+
+    #[test]
+    fn counting_finds_the_exact_record_long_after_a_few_crashes() {
+        let batches = (0..300).map(|index| (1, 2, if [20, 90, 200].contains(&index) { 7 } else { 0 }));
+        let (map, places) = copy(&Vec::from_iter(batches));
+        // The mirror reads its map again at each start.
+        assert_eq!(OffsetMap::parse(&map.to_text()).as_ref(), Some(&map));
+        for &(source, target) in &places {
+            assert_eq!(counted(&map, &places, source), target, "{}", map.to_text());
+        }
     }
 
     proptest! {
@@ -173,7 +205,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_refused_or_stays_within_its_map(text in "(-?[0-9]{1,19}[: ]){0,4}[0-9]{0,19}", offset: i64) {
+        fn any_text_is_refused_or_stays_within_its_map(text in "(-?[0-9]{1,19}[:+ ]){0,4}[0-9]{0,19}", offset: i64) {
             if let Some(map) = OffsetMap::parse(&text) {
                 prop_assert!((0..=map.end().target).contains(&map.translate(offset).target));
             }

@@ -330,6 +330,19 @@ fn groups_continue_at_the_right_record_in_another_kafka() {
 }
 
 #[test]
+fn a_switch_asks_only_about_a_group_that_is_surely_ahead() {
+    let (from, to) = (source(&[]), Cluster::builder().start());
+    // The deletion makes the count of the records before the group too low.
+    Pair::new(from.address(), to.bootstrap_servers()).check(
+        "from topic create t -p 1 >out; seq 0 9 | from produce t -q --transactional-id x; echo 10 | from produce t -q
+        commit from g 8; once; from topic delete-records t --before 2 --yes >out
+        for offset in 9 8; do commit to g $offset; mirror switch --quiet-for 1ms 2>&1 | grep -E '^(ottla|The target)'; done
+        rest g",
+        "ottla: group g is ahead in the target\nThe target has everything.[..]\n6 7 8 9 10",
+    );
+}
+
+#[test]
 fn another_kafka_gets_every_record_despite_failed_writes() {
     let (from, to) = (source(&[]), Cluster::builder().start());
     to.on_request(Filter::api(ApiKey::PRODUCE).times(1), Action::Fail(ErrorCode::NOT_ENOUGH_REPLICAS));
