@@ -336,9 +336,9 @@ fn a_switch_asks_only_about_a_group_that_is_surely_ahead() {
     Pair::new(from.address(), to.bootstrap_servers()).check(
         "from topic create t -p 1 >out; seq 0 9 | from produce t -q --transactional-id x; echo 10 | from produce t -q
         commit from g 8; once; from topic delete-records t --before 2 --yes >out
-        for offset in 9 8; do commit to g $offset; mirror switch --quiet-for 1ms 2>&1 | grep -E '^(ottla|The target)'; done
-        rest g",
-        "ottla: group g is ahead in the target\nThe target has everything.[..]\n6 7 8 9 10",
+        switch() { mirror switch --quiet-for 1ms >out 2>&1; grep -E '^(ottla|The target)' out; }
+        switch; records to t -g g -n 3 | xargs; switch",
+        "The target has everything.[..]\n6 7 8\nottla: group g is ahead in the target",
     );
 }
 
