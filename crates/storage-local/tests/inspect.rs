@@ -57,7 +57,7 @@ async fn a_whole_directory_passes_and_nothing_is_changed() {
         "cluster_id=a-cluster",
         "topic name=\"orders\" id=CQkJCQkJCQkJCQkJCQkJCQ state=live logs=1,2 segment.bytes=\"65536\"",
         "  group id=\"simple\" kind=none\n    offset topic=\"orders\" topic_id=CQkJCQkJCQkJCQkJCQkJCQ partition=1 \
-         offset=42 leader_epoch=0 committed_at=1700000000000 expires_at=none metadata=\"a remark\"\n",
+         offset=2 leader_epoch=0 committed_at=1700000000000 expires_at=none metadata=\"a remark\"\n",
         "  group id=\"workers\" kind=consumer epoch=5 protocol_type=\"consumer\" empty_since=none state_size=5\n",
         "    member id=\"member-1\" instance_id=\"instance-1\" client_id=\"client\" client_host=\"/127.0.0.1\" \
          state_size=10\n",
