@@ -38,7 +38,7 @@ start_servers() {  # SUITE: an empty database and an empty bucket
   postgres=$!
 
   unset AWS_SESSION_TOKEN AWS_ENDPOINT_URL_S3                               # they would belong to another server
-  export OTTLA_SET_CLUSTER_DATABASE=postgres://ottla:$password@127.0.0.1:$database_port/postgres OTTLA_SET_CLUSTER_BUCKET=s3://ottla/compat
+  export OTTLA_SET_CLUSTER_DATABASE=postgres://ottla:$password@127.0.0.1:$database_port/postgres OTTLA_SET_CLUSTER_BUCKET=s3://ottla/postgres
   export AWS_ENDPOINT_URL=http://127.0.0.1:$bucket_port AWS_ACCESS_KEY_ID=compat AWS_SECRET_ACCESS_KEY=secret-$password AWS_REGION=us-east-1
   for _ in $(seq 300); do
     "$postgres_programs/pg_isready" -q -h 127.0.0.1 -p "$database_port" -U ottla -d postgres && bucket_is_ready "$bucket_port" && return
@@ -54,13 +54,16 @@ bucket_is_ready() (  # PORT
   exec 4<>"/dev/tcp/127.0.0.1/$1" && printf 'GET /minio/health/cluster HTTP/1.0\r\n\r\n' >&4 && read -r -t 5 _ status _ <&4 && [ "$status" = 200 ]
 )
 
-check_records() {  # SUITE
-  local start=$SECONDS out
-  # A suite that skips itself may have started no broker.
-  [ -n "$(ls "$servers_data/s3/ottla")" ] || return 0
-  if out=$("$OTTLA" cluster check --records 2>&1)
-  then echo "PASS $((SECONDS - start)) $1: ottla cluster check finds no damage"
-  else echo "FAIL $((SECONDS - start)) $1: ottla cluster check finds no damage: $(tail -3 <<< "$out" | tr '\n' ' ')"; fi
+check_records() {  # SUITE: checks each cluster that it has used. A prefix in the bucket has the name of its database.
+  local start=$SECONDS clusters name out wrong=
+  clusters=$(ls "$servers_data/s3/ottla")
+  [ -n "$clusters" ] || return 0                                            # a suite that skips itself may have started no broker
+  for name in $clusters; do
+    out=$(OTTLA_SET_CLUSTER_DATABASE=${OTTLA_SET_CLUSTER_DATABASE%/*}/$name OTTLA_SET_CLUSTER_BUCKET=s3://ottla/$name \
+      "$OTTLA" cluster check --records 2>&1) || wrong+=": $name: $(tail -3 <<< "$out" | tr '\n' ' ')"
+  done
+  if [ -z "$wrong" ]; then echo "PASS $((SECONDS - start)) $1: ottla cluster check finds no damage"
+  else echo "FAIL $((SECONDS - start)) $1: ottla cluster check finds no damage$wrong"; fi
 }
 
 end_servers() {

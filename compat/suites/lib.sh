@@ -1,7 +1,7 @@
 # Sourced by the suites: which checks to run, how one is reported, and where what they need comes from.
 # From compat/run: $1 the broker's address; CACHE where downloads stay; ONLY a pattern of names (may be empty);
 # BROKER_DATA the broker's data directory (may be empty); BROKER_COUNT the number of brokers. With --cluster, the variables
-# OTTLA_SET_CLUSTER_* make each broker that a suite starts a member of an empty cluster.
+# OTTLA_SET_CLUSTER_* make each broker that a suite starts a member of an empty cluster; clusters.py makes further ones.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 addr=${1:?broker address}
 CACHE=${CACHE:-$here/../.cache}; mkdir -p "$CACHE"; CACHE=$(cd "$CACHE" && pwd)
@@ -9,6 +9,8 @@ CACHE=${CACHE:-$here/../.cache}; mkdir -p "$CACHE"; CACHE=$(cd "$CACHE" && pwd)
 result() { printf '%s %.2f %s\n' "$1" "$2" "$3"; }                          # RESULT SECONDS NAME
 
 skip_suite() { result SKIP 0 "$1"; exit 0; }                                # NAME: REASON
+
+is_cluster() { [ -n "${OTTLA:-}" ] && [ "${BROKER_COUNT:-1}" != 1 ]; }      # whether the suite's own brokers form a cluster
 
 wanted() { [ -z "${ONLY:-}" ] || [[ $1 =~ $ONLY ]]; }                       # NAME: whether the check is to run
 

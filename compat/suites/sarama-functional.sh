@@ -2,7 +2,7 @@
 # sarama's compose file. The tests have the ports 29091 to 29095 built in. Needs `compat/run --cluster`, Go and its modules, and flock.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 suite=sarama-functional sarama=github.com/IBM/sarama module=$CACHE/sarama-functional
-[ -n "${OTTLA:-}" ] && [ "${BROKER_COUNT:-1}" != 1 ] || skip_suite "$suite: it needs --cluster"
+is_cluster || skip_suite "$suite: it needs --cluster"
 command -v go >/dev/null || skip_suite "$suite: go is not installed"
 
 mkdir -p "$module"; cd "$module" || exit 1

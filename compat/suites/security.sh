@@ -9,9 +9,9 @@ export PYTHONPATH=$here/../secured:$here/python PYTHONDONTWRITEBYTECODE=1
 "$here/../secured/run" --name security bash "$here/security/clients.sh" none || exit
 # The libraries' own tests have this user and this password built in, and they expect a broker without ACLs.
 if [[ "security: own tests: " =~ ${ONLY:-} || $ONLY == *"own tests"* ]]; then
-  if [ -n "${OTTLA:-}" ] && [ "${BROKER_COUNT:-1}" != 1 ]; then             # the first cluster keeps its users and ACLs
-    psql -Xq "$OTTLA_SET_CLUSTER_DATABASE" -c 'CREATE DATABASE own_tests' || exit
-    export OTTLA_SET_CLUSTER_DATABASE=${OTTLA_SET_CLUSTER_DATABASE%/*}/own_tests OTTLA_SET_CLUSTER_BUCKET=$OTTLA_SET_CLUSTER_BUCKET-own-tests
+  if is_cluster; then                                                       # the first cluster keeps its users and ACLs
+    variables=$(python3 "$here/clusters.py") || exit
+    export $variables
   fi
   "$here/../secured/run" --name security-own-tests --user sasl_user --admin-password admin-secret --no-acls \
     --set allow.everyone.if.no.acl.found=true bash "$here/security/own-tests.sh" none || exit
