@@ -1,11 +1,12 @@
 # `ottla mirror` between Ottla and Apache Kafka while all three are killed, and consumers that read its gaps (mirror/). It starts brokers
 # itself. Needs a JDK of at least 17, Maven, Python 3.9 with venv, and the consumers' languages. SEED chooses the load and the kills.
+# With --cluster, each Ottla is a cluster of its own.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${OTTLA:-}" ] || skip_suite "mirror: it starts brokers itself; leave out --broker"
 command -v javac >/dev/null || skip_suite "mirror: javac is not installed"
 python_clients mirror; own_directory; mkdir -p "$CACHE/kafka" "$CACHE/logs"
 sources=$here/mirror python=$venv/bin/python
-export CACHE PYTHONDONTWRITEBYTECODE=1
+export CACHE PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$here
 
 check() {  # NAME COMMAND…: the command runs in a directory of its own, and may call skip_suite to skip itself
   local name="mirror: $1" start=$EPOCHREALTIME out code
@@ -42,7 +43,7 @@ with_kafka_python() {  # RELEASE OPTION…
   local packages=$CACHE/kafka-python-$1 why
   [ -d "$packages" ] || why=$(timeout 600 "$venv/bin/pip" install -q --target "$packages" "kafka-python==$1" 2>&1) ||
     skip_suite "$name: it cannot be installed: $(tail -1 <<< "$why")"
-  PYTHONPATH=$packages gaps "${@:2}" "$python" "$sources/read.py" kafka-python
+  PYTHONPATH=$packages:$PYTHONPATH gaps "${@:2}" "$python" "$sources/read.py" kafka-python
 }
 
 pair Ottla Ottla

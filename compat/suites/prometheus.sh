@@ -1,4 +1,4 @@
-# Prometheus's Python client parses /metrics: prometheus/check.py. The suite starts its own broker. Needs Python 3.9 with venv.
+# Prometheus's Python client parses /metrics: prometheus/check.py. The suite starts its own brokers. Needs Python 3.9 with venv.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 name='prometheus: its parser reads the metrics' venv=$CACHE/venv-prometheus
 wanted "$name" || exit 0
@@ -8,5 +8,5 @@ if ! "$venv/bin/python" -c 'import prometheus_client' 2>/dev/null; then
     skip_suite "prometheus: its package cannot be installed: $(tail -1 <<< "$why")"
 fi
 own_directory; start=$EPOCHREALTIME
-output=$(timeout 120 "$venv/bin/python" "$here/prometheus/check.py" "$OTTLA" 2>&1)
+output=$(PYTHONPATH=$here timeout 120 "$venv/bin/python" -B "$here/prometheus/check.py" "$OTTLA" 2>&1)
 report "$name" "$start" $? "$output"

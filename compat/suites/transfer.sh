@@ -1,5 +1,6 @@
 # `ottla storage import` and `export` with Apache Kafka 3.9 and 4.3 as sources and targets (transfer/check.py).
-# It starts brokers itself. Needs Java 17, Maven, setpriv, and Python 3.9 with venv.
+# It starts brokers itself. With --cluster, `ottla cluster import` moves the data on.
+# Needs Java 17, Maven, setpriv, and Python 3.9 with venv.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${OTTLA:-}" ] || skip_suite "transfer: it starts brokers itself"
 command -v java >/dev/null || skip_suite "transfer: java is not installed"
@@ -11,4 +12,4 @@ for version in 3.9.1 4.3.1; do
     skip_suite "transfer: Apache Kafka's jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"
   mv "$libs.part" "$libs"
 done
-CACHE=$CACHE "$venv/bin/python" -B -u -X faulthandler "$here/transfer/check.py"
+CACHE=$CACHE PYTHONPATH=$here "$venv/bin/python" -B -u -X faulthandler "$here/transfer/check.py"

@@ -4,7 +4,7 @@ from typing import Optional
 from confluent_kafka import OFFSET_STORED, Producer, TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter, ConfigSource
 from load import LOG_START, Load
-from processes import PATIENCE_SECONDS, Broker, until
+from processes import PATIENCE_SECONDS, Side, until
 from topics import Content, Logs, Record, consumer, partitions, read, settings
 
 
@@ -36,7 +36,7 @@ def acknowledged(load: Load, copies: Logs) -> None:
     assert load.aborted and found.isdisjoint(load.aborted), "the target has aborted records"
 
 
-def topic_settings(source: Broker, target: Broker) -> None:
+def topic_settings(source: Side, target: Side) -> None:
     for topic in {topic for topic, _ in partitions(source)}:
         copy = settings(target, topic)
         for name, it in settings(source, topic).items():
@@ -45,7 +45,7 @@ def topic_settings(source: Broker, target: Broker) -> None:
                 assert copy[name].value == it.value, f"{topic} has {name}={copy[name].value} instead of {it.value}"
 
 
-def group(target: Broker, name: str, commits: list[TopicPartition], originals: Logs) -> None:
+def group(target: Side, name: str, commits: list[TopicPartition], originals: Logs) -> None:
     """A consumer of the group starts at the same record as in the source, and misses no later one."""
     wanted = [(it.topic, it.partition) for it in commits]
     reader = consumer(target, name)
@@ -61,12 +61,12 @@ def group(target: Broker, name: str, commits: list[TopicPartition], originals: L
         assert found[:1] == expected[:1], f"{place}: it starts too early, and reads {len(found)} records instead of {len(expected)}"
 
 
-def acls(target: Broker, expected: list[AclBinding]) -> None:
+def acls(target: Side, expected: list[AclBinding]) -> None:
     found = target.admin.describe_acls(AclBindingFilter("any", None, "any", None, None, "any", "any")).result()
     assert sorted(found) == sorted(expected), f"the target has the ACLs {found}"
 
 
-def producing(target: Broker, copies: Logs) -> None:
+def producing(target: Side, copies: Logs) -> None:
     """Each partition takes an aborted, a committed and a plain record. The transactional id is that of the source's producer."""
     wanted = [it for it in copies if it[0] != "compacting"]
 

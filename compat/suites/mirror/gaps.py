@@ -10,7 +10,7 @@ import time
 
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
-from processes import OTTLA, PATIENCE_SECONDS, Broker, Process, until
+from processes import OTTLA, PATIENCE_SECONDS, Process, Side, until
 from topics import COMPACTED, configure, consumer, create, partitions, read, results
 
 TOPIC = "gaps"
@@ -43,8 +43,8 @@ def transact(count: int, commit: bool) -> None:
     (producer.commit_transaction if commit else producer.abort_transaction)(PATIENCE_SECONDS)
 
 
-def end(broker: Broker) -> int:
-    return results(broker.admin.list_offsets({TopicPartition(TOPIC, 0): OffsetSpec.latest()}))[0].offset
+def end(side: Side) -> int:
+    return results(side.admin.list_offsets({TopicPartition(TOPIC, 0): OffsetSpec.latest()}))[0].offset
 
 
 def wait_for_mirror() -> None:
@@ -63,7 +63,7 @@ def check(reader: Process) -> None:
     assert printed() == expected, f"{reader.name} gives {len(printed())} records for {len(expected)}: {set(printed()) ^ set(expected)}"
 
 
-source, target = Broker("source", "Ottla"), Broker("target", "Ottla")
+source, target = Side("source", "Ottla"), Side("target", "Ottla")
 create(source, TOPIC, 1, COMPACTED)
 compact()
 first_transaction = end(source)
@@ -76,7 +76,7 @@ Process("mirror", [OTTLA, "mirror", "run", "--from", source.address, "--to", tar
 until("the topic in the target", lambda: partitions(target))  # librdkafka would remember that it is missing.
 wait_for_mirror()
 levels = ["read_uncommitted"] if options.one_level else ["read_uncommitted", "read_committed"]
-readers = [Process(level, [*options.command, target.address, TOPIC, level]) for level in levels]
+readers = [Process(level, [*options.command, target.addresses[0], TOPIC, level]) for level in levels]
 for commit in (False, True):
     for reader in readers:
         check(reader)

@@ -7,7 +7,7 @@ from threading import Event
 from typing import Any
 
 from confluent_kafka import KafkaException, Producer, TopicPartition
-from processes import PATIENCE_SECONDS, Broker, until
+from processes import PATIENCE_SECONDS, Side, until
 from topics import COMPACTED, Content, Partition, configure, consumer, create, read, results
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
@@ -18,7 +18,7 @@ Written = list[tuple[Partition, Content]]
 class Load:
     """`prepare` runs before the mirror starts. `plain` and `transactions` run in threads until `stop` is set."""
 
-    def __init__(self, source: Broker, seed: int) -> None:
+    def __init__(self, source: Side, seed: int) -> None:
         self.source, self.random, self.stop = source, random.Random(seed), Event()
         self.timestamps = itertools.count(int(time.time() - 86_400) * 1000)
         self.acknowledged: Written = []

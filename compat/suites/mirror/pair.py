@@ -7,18 +7,27 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from signal import SIGKILL, SIGTERM
+from typing import NamedTuple, Optional
 
 import checks
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclBinding, NewPartitions
 from load import Load
-from processes import OTTLA, PATIENCE_SECONDS, Broker, Process, ottla, until
+from processes import OTTLA, PATIENCE_SECONDS, Process, Side, ottla, until
 from topics import configure, consumer, create, partitions, read, results
 
 SEED = int(os.environ.get("SEED", 1))
 ACLS = [AclBinding("topic", "codecs", "literal", "User:shop", "*", "write", "allow"),
         AclBinding("group", "billing-", "prefixed", "User:billing", "*", "read", "allow"),
         AclBinding("topic", "*", "literal", "User:guest", "127.0.0.2", "all", "deny")]
+
+
+class Kill(NamedTuple):
+    """The processes that SIGKILL hits together. The mirror has no side."""
+
+    name: str
+    processes: list[Process]
+    side: Optional[Side] = None
 
 
 def wait_for_copying(mirror: Process) -> None:
@@ -31,7 +40,7 @@ def wait_for_copying(mirror: Process) -> None:
     until("the mirror to copy", is_copying)
 
 
-def commit(source: Broker, group: str, fraction: float) -> list[TopicPartition]:
+def commit(source: Side, group: str, fraction: float) -> list[TopicPartition]:
     """Commits the offset at this fraction of each log. It may lie in a gap or in an aborted transaction."""
     commits = []
     with closing(consumer(source, group)) as member:
@@ -43,7 +52,7 @@ def commit(source: Broker, group: str, fraction: float) -> list[TopicPartition]:
     return commits
 
 
-def change(source: Broker, load: Load) -> None:
+def change(source: Side, load: Load) -> None:
     """Adds a topic, a partition, a setting and an ACL."""
     create(source, "late", 1, {"retention.bytes": "1000000000"})
     load.partitions.append(("late", 0))
@@ -52,16 +61,22 @@ def change(source: Broker, load: Load) -> None:
     results(source.admin.create_acls(ACLS[-1:]))
 
 
+def kills(side: Side) -> list[Kill]:
+    """A cluster loses each broker, and all at once. Apache Kafka is slow to start, so it is killed only once."""
+    if side.is_cluster:
+        return [*(Kill(it.name, [it], side) for it in side.brokers), Kill(side.name, side.brokers, side)]
+    return [Kill(side.name, side.brokers, side)] * (2 if side.is_ottla else 1)
+
+
 def main() -> None:
     chance = random.Random(f"{SEED} {sys.argv[1:]}")
-    source, target = Broker("source", sys.argv[1], "log.retention.ms=999999999"), Broker("target", sys.argv[2])
+    source, target = Side("source", sys.argv[1], "log.retention.ms=999999999"), Side("target", sys.argv[2])
     clusters = ["--from", source.address, "--to", target.address]
     load = Load(source, SEED)
     load.prepare()
     results(source.admin.create_acls(ACLS[:-1]))
     mirror = Process("mirror", [OTTLA, "mirror", "run", "-o", "json", *clusters])
-    # Apache Kafka is slow to start, so it is killed only once.
-    victims = [mirror] * 4 + [it for it in (source, target) for _ in range(2 if it.is_ottla else 1)]
+    victims = [Kill(mirror.name, [mirror])] * 4 + kills(source) + kills(target)
     chance.shuffle(victims)
     groups = {}
     with ThreadPoolExecutor() as pool:
@@ -73,9 +88,15 @@ def main() -> None:
                 group = f"under-load-{turn % 3}"
                 groups[group] = until("the offsets", lambda: commit(source, group, 1))
                 time.sleep(chance.uniform(0, 1.5))
-                victim.end(SIGKILL)
+                for process in victim.processes:
+                    process.end(SIGKILL)
                 time.sleep(chance.uniform(0, 1))
-                victim.start()
+                if victim.side and victim.processes != victim.side.brokers:  # The other brokers must take over.
+                    wait_for_copying(mirror)
+                for process in victim.processes:
+                    process.start()
+                if victim.side:
+                    victim.side.connect()
                 wait_for_copying(mirror)
         finally:
             load.stop.set()
@@ -97,8 +118,7 @@ def main() -> None:
         checks.group(target, group, commits, originals)
     checks.producing(target, copies)
     if target.is_ottla:
-        assert target.end(SIGTERM) == 0, "the target does not stop in order"
-        ottla("storage", "check", target.name)
+        target.stop_and_check()
     print(f"{sum(map(len, originals.values()))} records, {duplicates} twice, {len(load.aborted)} aborted; "
           f"seed {SEED} kills {', '.join(it.name for it in victims)}")
 

@@ -8,8 +8,9 @@ import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any, Callable, Sequence
 
+from clusters import BROKER_COUNT, IS_CLUSTER, ottla_in_new_cluster
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
@@ -35,9 +36,9 @@ def until(what: str, reached: Callable[[], Any], seconds: float = PATIENCE_SECON
     raise AssertionError(f"timed out waiting for {what}")
 
 
-def ottla(*arguments: str) -> None:
+def ottla(*arguments: str, program: Sequence[str] = (OTTLA,)) -> None:
     """Runs a command that must succeed."""
-    done = subprocess.run([OTTLA, *arguments], capture_output=True, text=True, timeout=2 * PATIENCE_SECONDS)
+    done = subprocess.run([*program, *arguments], capture_output=True, text=True, timeout=2 * PATIENCE_SECONDS)
     assert done.returncode == 0, f"{done.stdout}{done.stderr}ottla {' '.join(arguments[:2])} ended with {done.returncode}"
 
 
@@ -65,27 +66,44 @@ class Process:
         return self.child.wait(PATIENCE_SECONDS)
 
 
-class Broker(Process):
-    """The product is "Ottla" or "Kafka VERSION"."""
+class Side:
+    """The source or the target. The product is "Ottla" or "Kafka VERSION". Under `compat/run --cluster`, Ottla has several brokers."""
 
     def __init__(self, name: str, product: str, *settings: str) -> None:
-        port = free_ports()
-        self.address, self.is_ottla = f"127.0.0.1:{port}", product == "Ottla"
+        self.name, self.is_ottla = name, product == "Ottla"
+        self.is_cluster = self.is_ottla and IS_CLUSTER
+        self.program = ottla_in_new_cluster() if self.is_cluster else [OTTLA]
+        self.addresses: list[str] = []
+        self.brokers: list[Process] = []
+        for node in range(1, BROKER_COUNT + 1) if self.is_cluster else [1]:
+            port = free_ports()
+            self.addresses.append(f"127.0.0.1:{port}")
+            if self.is_ottla:
+                command = [*self.program, "serve", f"--node-id={node}" if self.is_cluster else f"--data={name}", "--listen", self.addresses[-1],
+                           "--set=http.listen=off", *(f"--set={it}" for it in [*SETTINGS, *settings])]
+            else:
+                version = product.split()[1]
+                command = ["env", "STAY=1", "HEAP=256M", "JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1", f"KAFKA_VERSION={version}",
+                           f"LIBS={os.environ['CACHE']}/kafka/libs-{version}", str(Path(__file__).parents[2] / "kafka/start.sh"),
+                           name, str(port), *SETTINGS, *KAFKA_SETTINGS, *settings]
+            self.brokers.append(Process(f"{name}-{node}" if self.is_cluster else name, command))
+        self.address = ",".join(self.addresses)
         self.client: dict[str, Any] = {"bootstrap.servers": self.address, "log_level": 0, "reconnect.backoff.max.ms": 300}
-        if self.is_ottla:
-            command = [OTTLA, "serve", "--data", name, "--listen", self.address, "--set=http.listen=off",
-                       *(f"--set={it}" for it in [*SETTINGS, *settings])]
-        else:
-            version = product.split()[1]
-            command = ["env", "STAY=1", "HEAP=256M", "JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1", f"KAFKA_VERSION={version}",
-                       f"LIBS={os.environ['CACHE']}/kafka/libs-{version}", str(Path(__file__).parents[2] / "kafka/start.sh"),
-                       name, str(port), *SETTINGS, *KAFKA_SETTINGS, *settings]
-        super().__init__(name, command)
+        self.connect()
 
-    def start(self) -> None:
-        super().start()
+    def connect(self) -> None:
+        """Makes a new admin client, and waits for all brokers."""
+        def is_complete() -> bool:
+            return all(it.output() for it in self.brokers) and len(self.admin.list_topics(timeout=1).brokers) == len(self.brokers)
+
         self.admin = AdminClient(self.client)
-        until(f"the {self.name}", lambda: self.output() and self.admin.list_topics(timeout=1).brokers)
+        until(f"the {self.name}", is_complete)
+
+    def stop_and_check(self) -> None:
+        """Ottla must stop in order, and find no damage in its data."""
+        for broker in self.brokers:
+            assert broker.end(signal.SIGTERM) == 0, f"the {broker.name} does not stop in order"
+        ottla(*(["cluster", "check", "--records"] if self.is_cluster else ["storage", "check", self.name]), program=self.program)
 
 
 def free_ports() -> int:

@@ -4,7 +4,7 @@ from typing import Any, NamedTuple, Optional
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
-from processes import PATIENCE_SECONDS, Broker, until
+from processes import PATIENCE_SECONDS, Side, until
 
 Partition = tuple[str, int]
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0.01"}
@@ -32,27 +32,27 @@ def results(futures: dict[Any, Any]) -> list[Any]:
     return [it.result() for it in futures.values()]
 
 
-def create(broker: Broker, topic: str, count: int, own: dict[str, str]) -> None:
-    results(broker.admin.create_topics([NewTopic(topic, count, config=own)]))
-    until(f"the topic {topic}", lambda: (topic, 0) in partitions(broker))
+def create(side: Side, topic: str, count: int, own: dict[str, str]) -> None:
+    results(side.admin.create_topics([NewTopic(topic, count, config=own)]))
+    until(f"the topic {topic}", lambda: (topic, 0) in partitions(side))
 
 
-def configure(broker: Broker, topic: str, name: str, value: str) -> None:
+def configure(side: Side, topic: str, name: str, value: str) -> None:
     change = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
-    results(broker.admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[change])]))
+    results(side.admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[change])]))
 
 
-def settings(broker: Broker, topic: str) -> dict[str, ConfigEntry]:
-    return results(broker.admin.describe_configs([ConfigResource("topic", topic)]))[0]
+def settings(side: Side, topic: str) -> dict[str, ConfigEntry]:
+    return results(side.admin.describe_configs([ConfigResource("topic", topic)]))[0]
 
 
-def partitions(broker: Broker) -> list[Partition]:
-    topics = broker.admin.list_topics(timeout=PATIENCE_SECONDS).topics
+def partitions(side: Side) -> list[Partition]:
+    topics = side.admin.list_topics(timeout=PATIENCE_SECONDS).topics
     return sorted((name, number) for name, it in topics.items() if not name.startswith("__") for number in it.partitions)
 
 
-def consumer(broker: Broker, group: str = "judge", isolation: str = "read_committed") -> Consumer:
-    return Consumer({**broker.client, "group.id": group, "enable.auto.commit": False, "isolation.level": isolation,
+def consumer(side: Side, group: str = "judge", isolation: str = "read_committed") -> Consumer:
+    return Consumer({**side.client, "group.id": group, "enable.auto.commit": False, "isolation.level": isolation,
                      "enable.partition.eof": True, "check.crcs": True, "auto.offset.reset": "error", "fetch.wait.max.ms": 50})
 
 

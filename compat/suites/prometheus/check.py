@@ -1,22 +1,30 @@
-"""Starts the broker in the argument, uses it, and checks what Prometheus's parser makes of its metrics."""
+"""Starts the broker in the argument, or a cluster of it, uses it, and checks what Prometheus's parser makes of each broker's metrics."""
 
+import json
 import re
 import subprocess
 import sys
 import time
 import urllib.request
+from contextlib import ExitStack
+from typing import Callable
 
+from clusters import BROKER_COUNT, IS_CLUSTER
 from prometheus_client.parser import text_string_to_metric_families
 
 OTTLA = sys.argv[1]
 GROUP = 'a "b", c\\n} ü'
+# So many that each broker of a cluster leads some.
+PARTITIONS = 30
+SHARDS = 1024
+# By their name and the values of their labels.
+Samples = dict[tuple[str, ...], float]
 
 
-def scrape(url: str) -> dict[tuple[str, ...], float]:
-    """The samples by their name and the values of their labels."""
+def scrape(url: str) -> Samples:
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{url}/metrics") as response:
         families = list(text_string_to_metric_families(response.read().decode()))
-    samples: dict[tuple[str, ...], float] = {}
+    samples: Samples = {}
     for family in families:
         assert family.documentation and family.type in ("counter", "gauge", "histogram"), family
         for sample in family.samples:
@@ -26,26 +34,60 @@ def scrape(url: str) -> dict[tuple[str, ...], float]:
     return samples
 
 
-def check(address: str, url: str) -> None:
-    for words in (["topic", "create", "t"], ["produce", "t"], ["consume", "t", "--group", GROUP, "--count", "1"]):
-        subprocess.run([OTTLA, *words, "-b", address], input=b"1\n2\n3\n", check=True)
-    deadline = time.monotonic() + 10
-    while (samples := scrape(url)).get(("ottla_group_lag_records", GROUP, "t")) != 2:
-        assert time.monotonic() < deadline, [key for key in samples if "lag" in key[0]]
+def values(brokers: list[Samples], *key: str) -> list[float]:
+    return [it.get(key, 0) for it in brokers]
+
+
+def scrape_until(urls: list[str], key: tuple[str, ...], is_right: Callable[[list[float]], bool]) -> list[Samples]:
+    """The samples of all brokers, as soon as their values of one series are right."""
+    deadline = time.monotonic() + 30
+    while not is_right(found := values(brokers := [scrape(it) for it in urls], *key)):
+        assert time.monotonic() < deadline, f"{key} is {found}"
         time.sleep(0.1)
-    assert samples["ottla_topic_records_total", "t"] == 3
-    buckets = [value for key, value in samples.items() if key[:2] == ("ottla_request_seconds_bucket", "Produce")]
-    assert buckets == sorted(buckets) and buckets[-1] == samples["ottla_requests_total", "Produce"], buckets
+    return brokers
+
+
+def use(address: str) -> None:
+    """Writes three records to each partition. The group reads the first."""
+    def ottla(*words: str, lines: str = "") -> None:
+        subprocess.run([OTTLA, *words, "-b", address], input=lines, text=True, stdout=subprocess.DEVNULL, check=True)
+
+    one_each = "".join(json.dumps({"partition": it, "value": "tea"}) + "\n" for it in range(PARTITIONS))
+    ottla("topic", "create", "t", "--partitions", str(PARTITIONS))
+    ottla("produce", "t", "--json", "--keep-partition", lines=one_each)
+    ottla("consume", "t", "--group", GROUP, "--count", str(PARTITIONS))
+    ottla("produce", "t", "--json", "--keep-partition", lines=2 * one_each)
+
+
+def check(address: str, urls: list[str]) -> None:
+    if IS_CLUSTER:  # A partition that moves takes no counters with it.
+        scrape_until(urls, ("ottla_cluster_shards",), lambda it: sum(it) == SHARDS and min(it) >= SHARDS // BROKER_COUNT - 1)
+    use(address)
+    brokers = scrape_until(urls, ("ottla_group_lag_records", GROUP, "t"), lambda it: sum(it) == 2 * PARTITIONS)
+    led = values(brokers, "ottla_partitions")
+    assert sum(led) == PARTITIONS and all(led), led
+    assert sum(values(brokers, "ottla_topics")) == 1
+    assert values(brokers, "ottla_topic_records_total", "t") == [3 * it for it in led]
+    for samples in brokers:
+        buckets = [value for key, value in samples.items() if key[:2] == ("ottla_request_seconds_bucket", "Produce")]
+        assert buckets == sorted(buckets) and buckets[-1] == samples["ottla_requests_total", "Produce"], buckets
+        assert any(key[0].startswith(("ottla_disk_", "ottla_wal_")) for key in samples) != IS_CLUSTER
+        if IS_CLUSTER:
+            assert samples["ottla_cluster_brokers",] == BROKER_COUNT and samples["ottla_cluster_out_of_touch",] == 0
+            assert samples["ottla_cluster_commit_seconds_count",] > 0
 
 
 def main() -> None:
-    serve = [OTTLA, "serve", "--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0"]
-    with subprocess.Popen(serve, stdout=subprocess.PIPE, text=True) as broker:
-        try:
+    urls = []
+    with ExitStack() as running:
+        for node in range(BROKER_COUNT):
+            serve = [OTTLA, "serve", "--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0", "--set", f"node.id={node}"]
+            broker = running.enter_context(subprocess.Popen(serve, stdout=subprocess.PIPE, text=True))
+            running.callback(broker.terminate)
             found = (match[1] for line in broker.stdout or [] if (match := re.match(r" *(?:listening on|console) +(\S+)", line)))
-            check(*sorted([next(found), next(found)]))
-        finally:
-            broker.terminate()
+            address, url = sorted([next(found), next(found)])
+            urls.append(url)
+        check(address, urls)
 
 
 main()

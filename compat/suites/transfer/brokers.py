@@ -9,6 +9,8 @@ import time
 from pathlib import Path
 from typing import Callable
 
+from clusters import BROKER_COUNT, IS_CLUSTER, SINGLE_OTTLA, ottla_in_new_cluster
+
 CACHE = Path(os.environ["CACHE"])
 LOG4J = Path("log4j2.properties").resolve()
 AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"]
@@ -52,7 +54,7 @@ def run(command: list[str], code: int = 0) -> str:
 
 
 def storage(*arguments: str, code: int = 0) -> str:
-    return run([os.environ["OTTLA"], "storage", *arguments], code)
+    return run([*SINGLE_OTTLA, "storage", *arguments], code)
 
 
 class Server:
@@ -66,6 +68,7 @@ class Server:
         self.log = CACHE / "logs" / f"transfer-{Path.cwd().name}-{name}.broker"
         self.log.write_text("")
         self.command: list[str] = []
+        self.brokers_expected = 1
 
     def start(self) -> Server:
         with self.log.open("a") as log:
@@ -125,10 +128,22 @@ def kafka_with_zookeeper(directory: str) -> Server:
     return server.start()
 
 
-def ottla() -> Server:
+def ottla(in_cluster: bool = IS_CLUSTER) -> Server:
+    """The broker of `ottla-data`, or the first broker of a new cluster that has imported the directory."""
     storage("check", "ottla-data")
-    server = Server("ottla")
-    settings = [*AUTHORIZER, "log.cleaner.backoff.ms=200", "http.listen=127.0.0.1:0"]
-    server.command = [os.environ["OTTLA"], "serve", "--listen", server.address, "--listen", f"SASL_PLAINTEXT://{server.sasl}",
+    if not in_cluster:
+        return serve("ottla", SINGLE_OTTLA)
+    program = ottla_in_new_cluster()
+    run([*program, "cluster", "import", "ottla-data"])
+    run([*program, "cluster", "check", "--records"])
+    first, *_ = [serve(f"ottla-{node}", program, f"node.id={node}") for node in range(1, BROKER_COUNT + 1)]
+    first.brokers_expected = BROKER_COUNT
+    return first
+
+
+def serve(name: str, program: list[str], *own: str) -> Server:
+    server = Server(name)
+    settings = [*AUTHORIZER, "log.cleaner.backoff.ms=200", "http.listen=127.0.0.1:0", *own]
+    server.command = [*program, "serve", "--listen", server.address, "--listen", f"SASL_PLAINTEXT://{server.sasl}",
                       *(f"--set={it}" for it in settings)]
     return server.start()

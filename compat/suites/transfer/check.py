@@ -13,6 +13,7 @@ from typing import Callable
 
 import brokers
 from brokers import storage, wait_for
+from clusters import IS_CLUSTER
 from confluent_kafka import TopicPartition
 from content import Client, State, drain, fill, send
 
@@ -97,6 +98,9 @@ def there_and_back(source: str, target: str, kill: bool) -> None:
     check.goes_on(client, "kafka", before)
 
     check = Checks(f"export from a {how} Ottla to Kafka {target}")
+    if IS_CLUSTER:
+        print(f"SKIP 0 transfer: {check.name}: the export reads only a data directory")
+        return
     fill(client, "ottla")
     before = client.state()
     client.server.stop(kill)
@@ -142,7 +146,7 @@ def two_brokers() -> None:
     check.says("refused without a partition", storage("import", "first", code=4), "give all directories of broker 2")
     check.says("refused with a stale replica", storage("import", "second", "--topic", "replicated", code=4), "not in sync")
     storage("import", "second", "first", "--topic", "replicated")
-    brokers.ottla().stop(kill=True)
+    brokers.ottla(in_cluster=False).stop(kill=True)
     storage("import", "second", "first", "--topic", "spread")
     client = Client(brokers.ottla())
     check.equal("same records, topic by topic", {it: client.read(*it) for it in expected}, expected)

@@ -23,7 +23,7 @@ def results(futures: dict[Any, Any]) -> list[Any]:
 
 
 class Client:
-    """The clients of one broker."""
+    """The clients of one broker, or of its cluster."""
 
     def __init__(self, server: Server) -> None:
         self.server = server
@@ -33,7 +33,8 @@ class Client:
 
     def has_leaders(self) -> bool:
         cluster = self.admin.list_topics(timeout=90)
-        return bool(cluster.brokers) and all(it.leader >= 0 for topic in cluster.topics.values() for it in topic.partitions.values())
+        leaders = [it.leader for topic in cluster.topics.values() for it in topic.partitions.values()]
+        return len(cluster.brokers) >= self.server.brokers_expected and all(it >= 0 for it in leaders)
 
     def create(self, topic: str, settings: dict[str, str], partitions: int = 1, replicas: int = 1) -> None:
         results(self.admin.create_topics([admin.NewTopic(topic, partitions, replicas, config=settings)]))
@@ -69,18 +70,29 @@ class Client:
     def batches(self, topic: str, partition: int, offset: int, end: int) -> list[bytes]:
         """The batches with records, as Fetch 10 returns them. Older versions lack zstd."""
         found = []
-        with socket.create_connection(("127.0.0.1", self.server.port), 60) as peer, peer.makefile("rb") as answers:
-            while offset < end:
-                request = struct.pack(f">hhih iiiibii ih{len(topic)}s iiiqqi i", 1, 10, 0, -1, -1, 0, 0, 1 << 24, 0, 0, -1,
-                                      1, len(topic), topic.encode(), 1, partition, -1, offset, -1, 1 << 24, 0)
-                peer.sendall(struct.pack(">i", len(request)) + request)
-                rest = answers.read(int.from_bytes(answers.read(4), "big"))[62 + len(topic):]
-                assert rest, f"{topic}-{partition} has nothing at {offset}"
-                while len(rest) >= 61 and len(rest) >= (size := 12 + int.from_bytes(rest[8:12], "big")):
-                    base, delta, count = struct.unpack(">q15xi30xi", rest[:61])
-                    found += [rest[:size]] if count else []
-                    offset, rest = base + delta + 1, rest[size:]
+        while offset < end:
+            rest = self.fetch(topic, partition, offset)
+            assert rest, f"{topic}-{partition} has nothing at {offset}"
+            while len(rest) >= 61 and len(rest) >= (size := 12 + int.from_bytes(rest[8:12], "big")):
+                base, delta, count = struct.unpack(">q15xi30xi", rest[:61])
+                found += [rest[:size]] if count else []
+                offset, rest = base + delta + 1, rest[size:]
         return found
+
+    def fetch(self, topic: str, partition: int, offset: int) -> bytes:
+        """The records in one response of the leader. Partitions move for a while after a cluster has started."""
+        request = struct.pack(f">hhih iiiibii ih{len(topic)}s iiiqqi i", 1, 10, 0, -1, -1, 0, 0, 1 << 24, 0, 0, -1,
+                              1, len(topic), topic.encode(), 1, partition, -1, offset, -1, 1 << 24, 0)
+        for _ in range(300):
+            cluster = self.admin.list_topics(topic, 60)
+            if leader := cluster.brokers.get(cluster.topics[topic].partitions[partition].leader):
+                with socket.create_connection((leader.host, leader.port), 60) as peer, peer.makefile("rb") as answers:
+                    peer.sendall(struct.pack(">i", len(request)) + request)
+                    answer = answers.read(int.from_bytes(answers.read(4), "big"))[28 + len(topic):]
+                if int.from_bytes(answer[:2], "big") != KafkaError.NOT_LEADER_FOR_PARTITION:
+                    return answer[34:]
+            time.sleep(0.2)
+        raise TimeoutError(f"{topic}-{partition} has no leader")
 
     def state(self, whole: bool = True) -> State:
         """Everything to compare, by aspect. Without `whole`, only what survives ZooKeeper and old message formats."""
