@@ -18,6 +18,7 @@ def records(originals: Logs, copies: Logs, same_offsets: bool) -> int:
             assert original[0].offset == LOG_START, f"{partition} starts at {original[0].offset} in the source"
         if partition[0] == "compacting":  # Each side cleans at its own pace.
             original, copy = last_of_each_key(original), last_of_each_key(copy)
+        assert len(set(contents(original))) == len(original), f"{partition} has duplicates in the source"
         distinct = list(dict.fromkeys(contents(copy)))
         assert distinct == contents(original), f"{partition}: {len(distinct)} distinct records differ from the source's {len(original)}"
         assert not same_offsets or copy == original, f"{partition} has duplicates, other offsets or another type of timestamp"
