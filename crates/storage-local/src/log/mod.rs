@@ -109,7 +109,7 @@ impl LocalLog {
         self.deleted.store(true, Ordering::SeqCst);
     }
 
-    /// Waits until no other thread writes or removes the log's files. The caller must then check whether the
+    /// Waits until no other thread writes the log's files. The caller must then check whether the
     /// log is deleted: nothing would ever remove files that are written after the deletion.
     pub(crate) fn lock_files(&self) -> MutexGuard<'_, WriteProgress> {
         self.files.lock()

@@ -237,7 +237,8 @@ impl Remover {
         }
         for log in &logs {
             self.logs.lock().remove(&log.id());
-            let _files = log.lock_files();
+            // Wait for a write under way; no other begins. Keeping the lock could block the flusher, and so all producers.
+            drop(log.lock_files());
             self.files.remove_log(log.id(), &mut |file| self.freeing.add(file))?;
         }
         self.disk.sync_dir(self.files.root())?;
@@ -255,17 +256,31 @@ mod tests {
     use std::{
         num::NonZeroUsize,
         path::Path,
-        sync::atomic::{AtomicBool, Ordering},
+        sync::{
+            atomic::{AtomicBool, Ordering},
+            mpsc,
+        },
+        thread,
     };
 
-    use ottla_storage::{Access, FileKind, SeededRandom};
+    use ottla_records::Offset;
+    use ottla_storage::{Access, FileKind, LogSettings, SeededRandom};
     use ottla_testing_internal::SimDisk;
 
     use super::*;
-    use crate::{closing_file::ClosingFile, wal::ring::RingLengths};
+    use crate::{
+        closing_file::ClosingFile,
+        log::{Readers, view::LogView},
+        segment::files::Part,
+        wal::ring::RingLengths,
+    };
 
     fn remover() -> Remover {
-        let disk: Arc<dyn Disk> = Arc::new(SimDisk::recording(Path::new("/data")));
+        remover_on(&SimDisk::recording(Path::new("/data")))
+    }
+
+    fn remover_on(disk: &SimDisk) -> Remover {
+        let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let ring = Ring::new(
             disk.clone(),
             "/data/wal".into(),
@@ -310,6 +325,38 @@ mod tests {
             let has_room = removals.make_room(|_| wanted, pause, space).unwrap();
             assert_eq!((has_room, pauses), expected);
         }
+    }
+
+    /// The flusher may have picked the log just before its deletion. Producers wait while the flusher does.
+    #[test]
+    fn a_slow_removal_does_not_block_a_writer_of_its_log() {
+        let disk = SimDisk::recording(Path::new("/data"));
+        let mut remover = remover_on(&disk);
+        let (id, readers) = (LogId(1), Arc::new(Readers::new(remover.files.clone())));
+        let log = Arc::new(LocalLog::new(id, LogView::empty(Offset(0)), LogSettings::default(), readers));
+        for dir in [remover.files.root(), &remover.files.dir(id)] {
+            disk.create_dir(dir).unwrap();
+        }
+        disk.open(&remover.files.path(id, Offset(0), Part::Log), Access::CreateNew, FileKind::Cached)
+            .unwrap();
+        log.delete();
+        remover.removals.remove_log(log.clone());
+        disk.hold_removals();
+        let (locked, is_locked) = mpsc::channel();
+        thread::scope(|scope| {
+            let removing = scope.spawn(|| remover.remove_some().unwrap());
+            while !disk.holds_a_write() {
+                assert!(!removing.is_finished());
+                thread::yield_now();
+            }
+            scope.spawn(|| {
+                drop(log.lock_files());
+                locked.send(()).unwrap();
+            });
+            let outcome = is_locked.recv_timeout(Duration::from_secs(30));
+            disk.release_removals();
+            outcome.unwrap();
+        });
     }
 
     /// On a full disk, the remover may free gigabytes at once. A network thread that deletes a log must not
