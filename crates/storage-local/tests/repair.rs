@@ -26,6 +26,7 @@ use ottla_storage::{
 use ottla_storage_local::{
     LocalLog, LocalStorage, Options,
     inspect::{self, Impact, InspectError, Problem},
+    offline::StoredData,
     repair::{Repair, RepairError},
 };
 use tempfile::TempDir;
@@ -545,6 +546,21 @@ fn damage_randomly(dir: &Path, random: &SeededRandom) -> String {
     done
 }
 
+/// The rows of the topics may have been only in the journal of the state database.
+#[tokio::test]
+async fn a_used_state_database_alone_is_not_taken_for_a_new_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    store.topics().cluster_id("a-cluster").await.unwrap();
+    store.close().await.unwrap();
+    drop(store);
+    for part in ["wal", "checkpoint", "logs"] {
+        fs::remove_dir_all(dir.path().join(part)).unwrap();
+    }
+    let error = StoredData::open(dir.path()).err().unwrap().to_string();
+    assert!(error.contains("missing"), "{error}");
+}
+
 /// Consumers must not miss new records because they committed an offset after the last one that is left.
 #[tokio::test]
 async fn new_records_come_after_the_committed_offsets() {
@@ -659,6 +675,34 @@ async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches()
     let store = open(dir.path());
     let [first, _] = logs(&store);
     assert_eq!(Writer::new(&store).write(&first, batch(BATCHES + 2)).await, Offset(306));
+    store.close().await.unwrap();
+}
+
+/// An old checkpoint knows the producer, and its later batches have been deleted since.
+#[tokio::test]
+async fn a_producer_goes_on_after_its_deleted_batches() {
+    let (dir, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    build(dir.path()).await;
+    copy(&dir.path().join("checkpoint"), old.path());
+    let options = Options { wal_max: Some(512 << 10), ..fixture::options() };
+    let store = try_open_with(dir.path(), &options).unwrap();
+    let ([first, _], mut writer) = (logs(&store), Writer::new(&store));
+    writer.write(&first, batch(BATCHES)).await;
+    // These overwrite the batch in the write-ahead log.
+    for number in 0..300 {
+        writer.write(&first, plain(number)).await;
+    }
+    store.delete_records(&first, Offset(500)).await.unwrap();
+    let end = first.bounds().high_watermark;
+    store.close().await.unwrap();
+    open(dir.path()).close().await.unwrap();
+    fs::remove_dir_all(dir.path().join("checkpoint")).unwrap();
+    copy(old.path(), &dir.path().join("checkpoint"));
+
+    Repair::plan(dir.path()).unwrap().apply().unwrap();
+    let store = open(dir.path());
+    let [first, _] = logs(&store);
+    assert_eq!(Writer::new(&store).write(&first, batch(BATCHES + 1)).await, end);
     store.close().await.unwrap();
 }
 

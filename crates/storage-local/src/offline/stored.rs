@@ -95,7 +95,7 @@ impl StoredData {
             let replayed =
                 replay(&disk, &checkpoints, &dir.join("wal"), &known, &options, TimestampMs::NONE)?;
             (checkpoints.current().epoch, replayed.logs, replayed.producers)
-        } else if has_data || !contents.topics.is_empty() {
+        } else if has_data || !contents.topics.is_empty() || contents.cluster_id.is_some() {
             return Err(LocalStorageError::PartsMissing { dir: dir.into(), missing }.into());
         } else {
             // No broker has started here yet, but there may be users.

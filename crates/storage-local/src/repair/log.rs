@@ -345,9 +345,10 @@ impl LogPlan {
             Some(range) => range.next,
             None => Offset::ZERO,
         };
-        if !self.is_recorded && self.state_end < self.cleaned_end {
-            // Compaction may have removed the last batch of a producer.
-            self.producers_from = self.producers_from.max(self.cleaned_end);
+        // Compaction or retention may have removed the last batch of a producer.
+        let complete_from = self.cleaned_end.max(self.log_start);
+        if !self.is_recorded && self.state_end < complete_from {
+            self.producers_from = self.producers_from.max(complete_from);
         }
         lost.retain_mut(|range| {
             range.from = range.from.max(self.log_start);

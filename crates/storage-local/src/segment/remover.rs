@@ -237,7 +237,8 @@ impl Remover {
         }
         for log in &logs {
             self.logs.lock().remove(&log.id());
-            // Wait for a write under way; no other begins. Keeping the lock could block the flusher, and so all producers.
+            // Wait for a write in progress. Later writers find that the log is deleted. Release the lock at once, or the
+            // flusher and all producers could wait for the removal.
             drop(log.lock_files());
             self.files.remove_log(log.id(), &mut |file| self.freeing.add(file))?;
         }
