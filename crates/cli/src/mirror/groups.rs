@@ -116,6 +116,7 @@ pub async fn copy(
                     .map(|(last, offset)| commit.offset < last.offset && *offset == old.offset);
                 let is_ahead = old.offset > new.offset
                     && (occasion != Occasion::Switch
+                        || has_moved
                         || old.offset > latest(mirror, partition, commit.offset, progresses).await?);
                 decide(occasion, has_moved, is_ahead, is_reset)
             }
@@ -216,12 +217,11 @@ async fn translate(
     failures.into_values().next().map_or(Ok(offsets), |failure| Err(in_source(failure)))
 }
 
-/// The latest place in the target that an offset can have. It lies after the [translated](translate) one if the map has
+/// The highest offset in the target that an offset of the source can map to. It lies after the [translated](translate) one if the map has
 /// forgotten duplicates nearby, or if the source has removed records there.
 async fn latest(mirror: &Mirror, partition: &Partition, offset: i64, progresses: &Progresses) -> Result<i64> {
     let map = &progresses[partition].map;
-    let translation = map.translate(offset);
-    let Some(next) = translation.repeats_from.and(map.after(offset)) else { return Ok(translation.target) };
+    let Some(next) = map.end_of_inexact_section(offset) else { return Ok(map.translate(offset).target) };
     let (rest, mut latest) = ([(partition.clone(), offset..next.source)].into(), next.target);
     let failures = read::ranges(&mirror.source, rest, mirror.timeout, &mut |_, _| latest -= 1).await?;
     failures.into_values().next().map_or(Ok(latest), |failure| Err(in_source(failure)))

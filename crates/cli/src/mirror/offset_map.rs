@@ -79,9 +79,9 @@ impl OffsetMap {
         }
     }
 
-    /// The first point after an offset of the source.
-    pub fn after(&self, offset: i64) -> Option<Point> {
-        self.0.iter().find(|it| it.source > offset).copied()
+    /// The first point after an offset of the source, unless the section before it is linear.
+    pub fn end_of_inexact_section(&self, offset: i64) -> Option<Point> {
+        self.0.iter().find(|it| it.source > offset).filter(|it| it.before != Section::Linear).copied()
     }
 
     /// The distances between the points: one number for a linear section, `SOURCE+TARGET` for one that ends with
