@@ -104,6 +104,8 @@ impl<S: Storage> Broker<S> {
     ) -> Result<(), AlterError> {
         let changed = self.change_topics(async move |broker| {
             for _ in 0..ATTEMPTS_MAX {
+                // With outdated settings, a change could look as if it changed nothing.
+                broker.follow().await?;
                 let is_done = match &owner {
                     Owner::Topic(name) => broker.try_alter_topic(name, &changes, validate_only).await,
                     Owner::Brokers(whose) => broker.try_alter_broker(*whose, &changes, validate_only).await,
@@ -115,7 +117,6 @@ impl<S: Storage> Broker<S> {
                 if is_done? {
                     return Ok(());
                 }
-                broker.follow().await?;
             }
             Err(StateStoreError::Refused("other brokers keep changing the settings".into()).into())
         });

@@ -50,7 +50,7 @@ pub struct Topic<S: Storage> {
     pub given: TopicSettings,
     /// The settings in effect: the topic's own, and the broker's defaults for all others.
     pub settings: EffectiveTopicSettings,
-    /// The replication factor that its creator has asked for. It only decides what the metadata of a cluster shows.
+    /// The replication factor, if one was given at its creation. It only decides what the metadata of a cluster shows.
     pub replicas: Option<i16>,
     /// The logs of its partitions, by partition index.
     pub partitions: Vec<Arc<S::Log>>,
@@ -323,7 +323,7 @@ impl<S: Storage> Broker<S> {
         request.replication_factor.unwrap_or(self.settings().default_replication_factor)
     }
 
-    /// The [replicas](Topic::replicas) of a new topic. Nobody has chosen the default of 1, so it does not count.
+    /// The [replication factor](Topic::replicas) to store for a new topic. A default of 1 counts as not given.
     pub fn chosen_replicas(&self, asked: Option<i16>) -> Option<i16> {
         asked.or(Some(self.settings().default_replication_factor).filter(|default| *default > 1))
     }

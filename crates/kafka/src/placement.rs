@@ -1,7 +1,8 @@
 //! Where things are, as clients see it: the brokers, the leader and the replicas of each partition, and the coordinators.
 //!
 //! A broker that runs alone has everything. In a cluster, the records are in a bucket, so replicas have no meaning. Each
-//! partition still lists as many as its topic has asked for, all in sync, because tools compare the two.
+//! partition still lists as many replicas as its topic was created with, all in sync, because tools compare that number
+//! with the one they requested.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::context::Context;
 
 /// The most replicas that a partition shows.
 const REPLICAS_MAX: usize = 5;
-/// How many it shows if its topic has asked for no number. With fewer, tools would warn that records are in danger.
+/// The number of replicas for a topic that was created without a replication factor. With fewer, tools warn of data loss.
 const REPLICAS_USUAL: usize = 3;
 
 /// A broker, as the clients of one listener reach it.
@@ -24,7 +25,7 @@ pub(crate) struct Reachable {
     pub(crate) host: Str,
     pub(crate) port: i32,
     pub(crate) rack: Option<Str>,
-    /// The replicas of the partitions that it leads. Each partition shows the first ones.
+    /// The replicas for the partitions that it leads. A partition shows as many as its replication factor.
     replicas: Vec<i32>,
 }
 
@@ -83,7 +84,7 @@ impl Placement {
         self.brokers.first().map_or(-1, |broker| broker.node_id)
     }
 
-    /// How many replicas each partition shows, if its topic has asked for this number.
+    /// The number of replicas to show for a topic that was created with this replication factor.
     pub(crate) fn replication_factor(&self, asked: Option<i16>) -> usize {
         let asked = asked.map_or(REPLICAS_USUAL, |it| it.unsigned_abs().into());
         asked.min(self.brokers.len()).clamp(1, REPLICAS_MAX)

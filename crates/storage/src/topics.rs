@@ -32,7 +32,7 @@ pub struct TopicRow {
     pub logs: Vec<LogId>,
     /// The topic's own settings, by Kafka's names, with the values as given.
     pub settings: BTreeMap<String, String>,
-    /// The replication factor that its creator has asked for. Only the store of a cluster needs to keep it.
+    /// The replication factor, if one was given at its creation. Only the store of a cluster needs to keep it.
     pub replicas: Option<i16>,
     /// Whether clients can see it.
     pub state: TopicState,

@@ -192,6 +192,10 @@ fn domain_request<S: Storage>(
             let why = "a replica assignment must list each partition once, starting with 0, and only running brokers";
             return Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
         }
+        if topic.assignments.iter().any(|it| it.broker_ids.len() != topic.assignments[0].broker_ids.len()) {
+            let why = "a replica assignment must give each partition the same number of replicas";
+            return Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
+        }
         let partitions = i32::try_from(indexes.len()).ok();
         return Ok(TopicRequest { name, partitions, replication_factor: replicas(topic), settings });
     }

@@ -77,9 +77,18 @@ fn a_topic_shows_the_replicas_that_it_has_asked_for() {
         replication_factor,
         ..Default::default()
     };
-    let assignments = vec![CreatableReplicaAssignment { broker_ids: vec![1, 2], ..Default::default() }];
-    let assigned = CreatableTopic { num_partitions: -1, assignments, ..asking("d", -1) };
-    let topics = vec![asking("a", -1), asking("b", 1), asking("c", 9), assigned];
+    let assigned = |name, replicas: &[&[i32]]| {
+        let assignments = (0..).zip(replicas).map(|(partition_index, brokers)| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids: brokers.to_vec(),
+            ..Default::default()
+        });
+        CreatableTopic { num_partitions: -1, assignments: assignments.collect(), ..asking(name, -1) }
+    };
+    let topics = vec![assigned("uneven", &[&[1], &[1, 2]])];
+    let refused = creator.kafka.client().call(7, &CreateTopicsRequest { topics, ..Default::default() });
+    assert_eq!(refused.topics[0].error_code, ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+    let topics = vec![asking("a", -1), asking("b", 1), asking("c", 9), assigned("d", &[&[1, 2]])];
     let created = creator.kafka.client().call(7, &CreateTopicsRequest { topics, ..Default::default() });
     assert_eq!(Vec::from_iter(created.topics.iter().map(|it| it.replication_factor)), [3, 1, 4, 2]);
 

@@ -86,7 +86,7 @@ pub static BROKER: &[Setting] = &[
         .doc("The length of a window for `controller_mutation_rate`."),
     broker("default.replication.factor", Kind::Int, "1").valid(Valid::Between(1, 32_767)).dynamic().doc(
         "The replication factor of topics that are created without one. Values above the number of \
-         brokers are reduced to that number, unless `strict.replication` is set.",
+         brokers are reduced to that number, unless `strict.replication` is set. In a cluster, 1 means 3.",
     ),
     broker("delete.topic.enable", Kind::Boolean, "true").dynamic().doc("Whether topics can be deleted."),
     broker("fetch.max.bytes", Kind::Int, "57671680").valid(Valid::AtLeast(1024)).dynamic().doc(
