@@ -54,7 +54,7 @@ bucket_is_ready() (  # PORT
   exec 4<>"/dev/tcp/127.0.0.1/$1" && printf 'GET /minio/health/cluster HTTP/1.0\r\n\r\n' >&4 && read -r -t 5 _ status _ <&4 && [ "$status" = 200 ]
 )
 
-check_records() {  # SUITE: checks each cluster that it has used. A prefix in the bucket has the name of its database.
+check_records() {  # SUITE: checks each cluster that the suite has used. Each prefix in the bucket is named after its database.
   local start=$SECONDS clusters name out wrong=
   clusters=$(ls "$servers_data/s3/ottla")
   [ -n "$clusters" ] || return 0                                            # a suite that skips itself may have started no broker

@@ -9,7 +9,7 @@ import uuid
 BROKER_COUNT = int(os.environ.get("BROKER_COUNT", 1))
 IS_CLUSTER = BROKER_COUNT > 1
 DATABASE, BUCKET = "OTTLA_SET_CLUSTER_DATABASE", "OTTLA_SET_CLUSTER_BUCKET"
-# The beginning of a command that uses a data directory.
+# The command prefix that runs Ottla on a data directory.
 SINGLE_OTTLA = ["env", "-u", DATABASE, "-u", BUCKET, os.environ["OTTLA"]]
 
 
@@ -21,7 +21,7 @@ def new_cluster() -> list[str]:
 
 
 def ottla_in_new_cluster() -> list[str]:
-    """The beginning of the commands that use an empty cluster."""
+    """Creates an empty cluster, and returns the command prefix that runs Ottla in it."""
     return ["env", *new_cluster(), os.environ["OTTLA"]]
 
 

@@ -15,7 +15,11 @@ serve() {  # NODE COMMAND…: leaves the broker's address in addr
 }
 start() { serve 1 env -u OTTLA_SET_CLUSTER_DATABASE -u OTTLA_SET_CLUSTER_BUCKET "$OTTLA" serve --data data; }
 start_cluster() { local node; for node in $(seq "$BROKER_COUNT"); do serve "$node" "$OTTLA" serve; done; }
-stop() { local broker; for broker in "${brokers[@]}"; do kill "$broker"; wait "$broker"; done; brokers=(); }
+stop() {
+  local broker
+  for broker in "${brokers[@]}"; do kill "$broker"; wait "$broker" || result FAIL 0 "hanging: a broker stops with code $?"; done
+  brokers=()
+}
 leave_open() {  # ID TOPIC: a record in a transaction, and then one outside of it, in each partition
   "$venv/bin/python" - "$addr" "$@" <<'END' || exit 1
 import sys
@@ -57,10 +61,10 @@ if is_cluster; then
   stop
   check "ottla cluster import aborts it, and the other open one" "healthy-0,healthy-1,stuck-0,stuck-1" import
   start_cluster; leave_open current healthy
-  check "consumers of the cluster pass it" "0 later,1 later" committed
+  check "the cluster's consumers read past it" "0 later,1 later" committed
   check "find-hanging does not find it in the cluster" "" find_hanging --topic stuck
   check "a new transaction is open in the cluster" 3 open_in healthy       # after two records and the import's marker
-  check "find-hanging does not take that one for hanging" "" find_hanging --topic healthy
+  check "find-hanging does not report the new one" "" find_hanging --topic healthy
   check "ottla transaction list --hanging finds neither" "No transaction hangs." list_hanging
   stop; start_cluster
   check "it stays aborted after a restart" "0 later,1 later" remains --topic stuck

@@ -1,5 +1,5 @@
 # `ottla storage import` and `export` with Apache Kafka 3.9 and 4.3 as sources and targets (transfer/check.py).
-# It starts brokers itself. With --cluster, `ottla cluster import` moves the data on.
+# It starts brokers itself. With --cluster, `ottla cluster import` then copies the data into a cluster.
 # Needs Java 17, Maven, setpriv, and Python 3.9 with venv.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${OTTLA:-}" ] || skip_suite "transfer: it starts brokers itself"

@@ -58,8 +58,10 @@ VARIABLE = [
 ]
 # The brokers that a cluster has chosen, and what a single broker shows instead.
 PLACEMENT = [
-    (re.compile(r"ReplicationFactor: 3 "), "ReplicationFactor: 1 "),
-    (re.compile(r"Leader: (\d) Replicas: (\1(?:,\d,\d)?) Isr: \2 "), "Leader: 1 Replicas: 1 Isr: 1 "),
+    (re.compile(r"Leader: (\d) Replicas: \1 Isr: \1 "), "Leader: 1 Replicas: 1 Isr: 1 "),
+    # Only compat-assigned asks for one replica. The other topics get three.
+    (re.compile(r"^(?!.*compat-assigned)(.*)ReplicationFactor: 3 "), r"\1ReplicationFactor: 1 "),
+    (re.compile(r"^(?!.*compat-assigned)(.*)Leader: (\d) Replicas: (\2,\d,\d) Isr: \3 "), r"\1Leader: 1 Replicas: 1 Isr: 1 "),
     (re.compile(r"127\.0\.0\.1:\d+ \(\d\)"), "BROKER (1)"),
     (re.compile(r"^(compat-\w+) \d (\d+ [A-Z]\w+)$"), r"\1 1 \2"),
     (re.compile(r"^\d (compat-\w+ \d+ \d+ [A-Z])"), r"1 \1"),

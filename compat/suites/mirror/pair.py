@@ -40,6 +40,16 @@ def wait_for_copying(mirror: Process) -> None:
     until("the mirror to copy", is_copying)
 
 
+def wait_for_takeover(target: Side, load: Load) -> None:
+    """Waits until each partition under load has grown in the target, also those of a dead broker."""
+    def ends() -> list[int]:
+        return [reader.get_watermark_offsets(TopicPartition(*it), PATIENCE_SECONDS)[1] for it in load.partitions]
+
+    with closing(consumer(target)) as reader:
+        before = until("the ends of the target", ends)
+        until("all partitions to grow", lambda: all(old < new for old, new in zip(before, ends())))
+
+
 def commit(source: Side, group: str, fraction: float) -> list[TopicPartition]:
     """Commits the offset at this fraction of each log. It may lie in a gap or in an aborted transaction."""
     commits = []
@@ -62,7 +72,7 @@ def change(source: Side, load: Load) -> None:
 
 
 def kills(side: Side) -> list[Kill]:
-    """A cluster loses each broker, and all at once. Apache Kafka is slow to start, so it is killed only once."""
+    """Kills each broker of a cluster in turn, and once all together. Apache Kafka is slow to start, so it is killed only once."""
     if side.is_cluster:
         return [*(Kill(it.name, [it], side) for it in side.brokers), Kill(side.name, side.brokers, side)]
     return [Kill(side.name, side.brokers, side)] * (2 if side.is_ottla else 1)
@@ -91,8 +101,8 @@ def main() -> None:
                 for process in victim.processes:
                     process.end(SIGKILL)
                 time.sleep(chance.uniform(0, 1))
-                if victim.side and victim.processes != victim.side.brokers:  # The other brokers must take over.
-                    wait_for_copying(mirror)
+                if victim.side and victim.processes != victim.side.brokers:
+                    wait_for_takeover(target, load)
                 for process in victim.processes:
                     process.start()
                 if victim.side:

@@ -20,7 +20,7 @@ SETTINGS = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.Standard
             "auto.create.topics.enable=false", "log.cleaner.backoff.ms=500"]
 KAFKA_SETTINGS = ["offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "log.cleaner.dedupe.buffer.size=4000000",
                   "log.index.size.max.bytes=65536",
-                  # The load's timestamps are a day old. Otherwise, a restart forgets its producers, and stores their retries twice.
+                  # The load's timestamps are a day old. Without this, Kafka forgets the producers at a restart, and stores their retries twice.
                   "producer.id.expiration.ms=999999999",
                   # Otherwise, SIGKILL brings deleted records back.
                   "log.flush.start.offset.checkpoint.interval.ms=500", "log.initial.task.delay.ms=0"]

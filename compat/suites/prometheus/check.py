@@ -1,4 +1,4 @@
-"""Starts the broker in the argument, or a cluster of it, uses it, and checks what Prometheus's parser makes of each broker's metrics."""
+"""Starts one broker or a cluster from the given binary, produces and consumes, and checks each broker's metrics with Prometheus's parser."""
 
 import json
 import re
@@ -14,10 +14,10 @@ from prometheus_client.parser import text_string_to_metric_families
 
 OTTLA = sys.argv[1]
 GROUP = 'a "b", c\\n} ü'
-# So many that each broker of a cluster leads some.
+# Enough that each broker of a cluster leads some.
 PARTITIONS = 30
 SHARDS = 1024
-# By their name and the values of their labels.
+# The values of samples, by their name and the values of their labels.
 Samples = dict[tuple[str, ...], float]
 
 
@@ -48,7 +48,7 @@ def scrape_until(urls: list[str], key: tuple[str, ...], is_right: Callable[[list
 
 
 def use(address: str) -> None:
-    """Writes three records to each partition. The group reads the first."""
+    """Writes three records to each partition. The group reads the first of each."""
     def ottla(*words: str, lines: str = "") -> None:
         subprocess.run([OTTLA, *words, "-b", address], input=lines, text=True, stdout=subprocess.DEVNULL, check=True)
 
@@ -60,7 +60,7 @@ def use(address: str) -> None:
 
 
 def check(address: str, urls: list[str]) -> None:
-    if IS_CLUSTER:  # A partition that moves takes no counters with it.
+    if IS_CLUSTER:  # Wait for the balance, because counters do not move with a partition.
         scrape_until(urls, ("ottla_cluster_shards",), lambda it: sum(it) == SHARDS and min(it) >= SHARDS // BROKER_COUNT - 1)
     use(address)
     brokers = scrape_until(urls, ("ottla_group_lag_records", GROUP, "t"), lambda it: sum(it) == 2 * PARTITIONS)
