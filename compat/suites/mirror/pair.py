@@ -43,11 +43,13 @@ def wait_for_copying(mirror: Process) -> None:
 def wait_for_takeover(target: Side, load: Load) -> None:
     """Waits until each partition under load has grown in the target, also those of a dead broker."""
     def ends() -> list[int]:
-        return [reader.get_watermark_offsets(TopicPartition(*it), PATIENCE_SECONDS)[1] for it in load.partitions]
+        # librdkafka keeps asking a dead leader, so each attempt has a new client.
+        with closing(consumer(target)) as reader:
+            found = [reader.get_watermark_offsets(TopicPartition(*it), 3) for it in load.partitions]
+        return [it[1] for it in found] if all(found) else []
 
-    with closing(consumer(target)) as reader:
-        before = until("the ends of the target", ends)
-        until("all partitions to grow", lambda: all(old < new for old, new in zip(before, ends())))
+    before = until("the ends of the target", ends)
+    until("all partitions to grow", lambda: (now := ends()) and all(old < new for old, new in zip(before, now)))
 
 
 def commit(source: Side, group: str, fraction: float) -> list[TopicPartition]:
