@@ -65,6 +65,8 @@ for line in sys.stdin:
     elif m := re.match(r"test (\S+)(?: - should panic)? \.\.\. .*?(ok|FAILED|ignored)\b", line):
         say(CARGO[m.group(2)], now - last, binary + m.group(1))
         last = now
+    elif line.startswith("note: test exited abnormally"):  # It has crashed, or could not start.
+        say("FAIL", now - last, binary + "the test program ended")
     elif line.startswith("#"):
         last = now
         print(line, flush=True)
