@@ -46,6 +46,8 @@ pub(crate) struct Content {
     pub(crate) segment_bytes: u64,
     /// The number of the change that has reported `segment_bytes`. Answers may be handled out of order.
     pub(crate) measured_by: u64,
+    /// The version of topics at which its row was last found.
+    pub(crate) existed_at: u64,
     /// Compaction waits for segments up to this offset.
     pub(crate) wanted_cut: Offset,
     /// The runs between `cut` and `end`, in order. The first one may begin before `start`.
@@ -75,6 +77,7 @@ impl Content {
             next: Offset::ZERO,
             segment_bytes: 0,
             measured_by: 0,
+            existed_at: 0,
             wanted_cut: Offset::ZERO,
             runs: VecDeque::new(),
             run_bytes: 0,

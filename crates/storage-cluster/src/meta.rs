@@ -307,8 +307,11 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// The first `max` segments for each query, in the order of the queries and then by offset.
     async fn segments(&self, queries: &[SegmentQuery], max: usize) -> Result<Vec<SegmentRow>, Lost>;
 
-    /// Adds fresh objects. This is the acknowledgement of their batches.
-    async fn commit(&self, objects: &[ObjectRow]) -> Result<(), Lost>;
+    /// Adds fresh objects, at least one. This is the acknowledgement of their batches. Returns the version of topics.
+    async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost>;
+
+    /// Those of these logs that have no row.
+    async fn missing_logs(&self, logs: &[LogId]) -> Result<Vec<LogId>, Lost>;
 
     /// Makes a change. Returns the logs that still exist, with the length of their segments.
     async fn change(&self, change: Change) -> Result<Vec<(LogId, u64)>, Lost>;

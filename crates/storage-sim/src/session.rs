@@ -266,14 +266,19 @@ impl Meta for Session {
             .await
     }
 
-    async fn commit(&self, objects: &[ObjectRow]) -> Result<(), Lost> {
+    async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {
         let (life, objects) = (self.connections.life, objects.to_vec());
         if self.host.cluster.tables.lock().flaw == Some(Flaw::EarlyAnswer) {
             let store = move |tables: &mut Tables| tables.hold(life).map(|()| tables.commit(life, objects));
             self.host.later(EARLINESS, self.statement(store));
-            return Ok(());
+            return Ok(self.host.cluster.tables.lock().versions.topics);
         }
         self.write(|tables, life| tables.commit(life, objects)).await
+    }
+
+    async fn missing_logs(&self, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
+        let logs = logs.to_vec();
+        self.read(|tables| logs.into_iter().filter(|log| !tables.has_log(*log)).collect()).await
     }
 
     async fn change(&self, change: Change) -> Result<Vec<(LogId, u64)>, Lost> {

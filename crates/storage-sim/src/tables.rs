@@ -193,9 +193,14 @@ impl Tables {
         rows.filter(move |row| row.max_time >= query.time && (row.has_aborted || !query.with_aborted))
     }
 
-    pub(crate) fn commit(&mut self, life: LifeId, objects: Vec<ObjectRow>) {
+    pub(crate) fn commit(&mut self, life: LifeId, objects: Vec<ObjectRow>) -> u64 {
         self.lives.entry(life).or_default().commits += 1;
         objects.into_iter().for_each(|row| self.add_object(row));
+        self.versions.topics
+    }
+
+    pub(crate) fn has_log(&self, log: LogId) -> bool {
+        self.logs.contains_key(&log)
     }
 
     pub(crate) fn change(&mut self, Change { logs, object, segments }: Change) -> Vec<(LogId, u64)> {

@@ -252,21 +252,30 @@ impl Meta for Session {
         }))
     }
 
-    async fn commit(&self, objects: &[ObjectRow]) -> Result<(), Lost> {
+    async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {
         let insert = insert_objects(
             "WITH me AS (SELECT life FROM broker WHERE life = $1 FOR KEY SHARE),
              counted AS (UPDATE life SET commits = commits + 1 FROM me WHERE life.life = me.life)
              INSERT INTO object SELECT life, new.* FROM me,
              unnest($2::bigint[], $3::smallint[], $4::bigint[], $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new
-             RETURNING seq",
+             RETURNING (SELECT value FROM counter WHERE name = 'topics')",
             self.life,
             objects,
         );
-        if self.call(&self.commits, insert).await?.len() == objects.len() {
-            Ok(())
-        } else {
-            Err(self.end(Lost::fenced()))
+        let rows = self.call(&self.commits, insert).await?;
+        match rows.first() {
+            Some(row) if rows.len() == objects.len() => Ok(row.get::<_, i64>(0).cast_unsigned()),
+            _ => Err(self.end(Lost::fenced())),
         }
+    }
+
+    async fn missing_logs(&self, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
+        // OFFSET makes Postgres look each one up, instead of reading all logs.
+        let query = sql!(
+            "SELECT asked FROM unnest($1::bigint[]) asked WHERE NOT EXISTS (SELECT FROM log WHERE id = asked OFFSET 0)",
+            column(logs, |log| log.0.cast_signed()),
+        );
+        Ok(column(&self.call(&self.commits, query).await?, |row| log(row, 0)))
     }
 
     async fn change(&self, Change { logs, object, segments }: Change) -> Result<Vec<(LogId, u64)>, Lost> {

@@ -36,11 +36,12 @@ pub(crate) async fn follow_transactions(shared: &Shared, life: &Life) -> Result<
 
         let mut written = Vec::new();
         appending.retain(|number, ticket| match ticket.now_or_never() {
-            // A marker that was refused is tried again, because its row stays.
-            Some(result) => {
-                written.extend(result.ok().map(|_| *number));
+            Some(Ok(_) | Err(AppendError::Deleted)) => {
+                written.push(*number);
                 false
             }
+            // The marker is tried again, because its row stays.
+            Some(Err(_)) => false,
             None => true,
         });
         if !written.is_empty() {

@@ -95,8 +95,11 @@ pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infal
         if objects.is_empty() {
             continue;
         }
-        life.meta.commit(&Vec::from_iter(objects.iter().map(|sealed| sealed.row.clone()))).await?;
+        let rows = Vec::from_iter(objects.iter().map(|sealed| sealed.row.clone()));
+        let topics_version = life.meta.commit(&rows).await?;
         life.commits.fetch_add(1, Ordering::Relaxed);
+        drop(rows);
+        drop_deleted_logs(shared, life, &objects, topics_version).await?;
         for sealed in &objects {
             shared.cache.add_fresh(sealed.row.id, sealed.batches.clone());
         }
@@ -110,6 +113,33 @@ pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infal
         shared.progress.notify_waiters();
         sleep_until(began + COMMIT_INTERVAL).await;
     }
+}
+
+/// Fails the batches of logs that another broker has deleted. A new topic may have their topic's name already, and a
+/// producer must not be told that its records are there. This asks the database only if topics have changed.
+async fn drop_deleted_logs(
+    shared: &Shared,
+    life: &Life,
+    objects: &[Sealed],
+    topics_version: u64,
+) -> Result<(), Lost> {
+    let mut unsure = Vec::new();
+    {
+        let mut state = shared.state.lock();
+        for (log, _) in objects.iter().flat_map(|sealed| &sealed.directory.runs) {
+            if let Some(content) = state.logs.get_mut(log).filter(|it| it.existed_at != topics_version) {
+                // If it turns out otherwise, or the call is lost, the content is dropped.
+                content.existed_at = topics_version;
+                unsure.push(*log);
+            }
+        }
+    }
+    if !unsure.is_empty() {
+        for log in life.meta.missing_logs(&unsure).await? {
+            shared.state.lock().delete_log(log);
+        }
+    }
+    Ok(())
 }
 
 /// Makes an object of a lane.

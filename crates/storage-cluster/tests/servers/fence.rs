@@ -27,7 +27,7 @@ enum Way {
 
 async fn write(member: &Member, way: Way, seq: i64) -> Result<(), StateStoreError> {
     match way {
-        Way::Commit => Ok(member.meta.commit(&[member.object(seq)]).await?),
+        Way::Commit => Ok(member.meta.commit(&[member.object(seq)]).await.map(drop)?),
         Way::Change => member.stores.reserve_producer_ids(1).await.map(drop),
     }
 }

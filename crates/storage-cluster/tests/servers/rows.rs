@@ -116,6 +116,20 @@ async fn the_roster_shows_brokers_shards_and_versions() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_commit_shows_that_topics_have_changed() {
+    let site = Site::new();
+    let (first, second) = (site.join(1).await, site.join(2).await);
+    let kept = second.stores.create(topic(1, 1)).await.unwrap();
+    let deleted = second.stores.create(topic(2, 2)).await.unwrap();
+    assert_eq!(first.meta.commit(&[first.object(0)]).await.unwrap(), 2);
+    second.stores.mark_deleting(deleted.id).await.unwrap();
+    assert_eq!(first.meta.commit(&[first.object(1), first.object(2)]).await.unwrap(), 3);
+    let logs = [kept.logs, deleted.logs.clone()].concat();
+    assert_eq!(first.meta.missing_logs(&logs).await.unwrap(), deleted.logs);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn an_object_dies_when_all_its_shards_have_dropped_it() {
     let site = Site::new();
     let (first, second) = (site.join(1).await, site.join(2).await);

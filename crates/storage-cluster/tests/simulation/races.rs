@@ -158,6 +158,31 @@ async fn a_log_that_another_broker_has_deleted_does_not_begin_again() {
     assert_becomes_empty(&cluster).await;
 }
 
+/// The producer may mean a new topic with the same name.
+#[tokio::test(start_paused = true)]
+async fn no_batch_is_acknowledged_after_another_broker_has_deleted_its_log() {
+    let (cluster, topic) = cluster(3).await;
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    broker.write(topic.logs[0], batch(0, 10)).await.unwrap();
+    broker.write(topic.logs[1], batch(0, LARGE)).await.unwrap();
+    cluster.stores().mark_deleting(topic.id).await.unwrap();
+    for (log, len) in topic.logs.iter().zip([10, LARGE, 10]) {
+        assert_eq!(broker.write(*log, batch(1, len)).await, Err(AppendError::Deleted));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_ends_although_the_log_of_its_marker_is_deleted() {
+    let (cluster, topic) = cluster(1).await;
+    let producer = ProducerInstance::new(7, 0);
+    coordinate(&cluster, &topic, producer, Step::Add(topic.logs[0])).await;
+    coordinate(&cluster, &topic, producer, Step::End(Outcome::Commit)).await;
+    cluster.stores().mark_deleting(topic.id).await.unwrap();
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    sleep(seconds(2)).await;
+    assert!(!broker.cluster().has_pending_markers("7").await.unwrap());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_segment_has_no_gap_if_its_shard_leaves_and_returns_during_a_merge() {
     let (cluster, topic) = cluster(40).await;
