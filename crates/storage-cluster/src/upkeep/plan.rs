@@ -126,10 +126,11 @@ impl Planner {
         else {
             return Vec::new();
         };
+        let size = scene.shared.limits.merged;
         let runs = scene
             .logs(from)
-            .flat_map(|(log, content)| joinable(content, level).map(move |placed| (log, placed)));
-        let (jobs, rest) = pack(runs, scene.shared.limits.merged);
+            .flat_map(|(log, content)| joinable(content, level, size).map(move |placed| (log, placed)));
+        let (jobs, rest) = pack(runs, size);
         self.joining = rest.map(|log| (level, log));
         jobs
     }
@@ -201,7 +202,7 @@ impl Scene<'_> {
         for (_, content) in self.logs(LogId(0)) {
             let top = content.runs.iter().map(|placed| placed.level).max().unwrap_or(0);
             for level in 1..=top {
-                let count = joinable(content, level).count();
+                let count = joinable(content, level, self.shared.limits.merged).count();
                 let (runs, logs) = levels.entry(level).or_default();
                 (*runs, *logs) = (*runs + count, *logs + usize::from(count > 0));
             }
@@ -214,12 +215,17 @@ impl Scene<'_> {
     }
 }
 
-/// The short runs of a level that have such a neighbour.
-fn joinable(content: &Content, level: u8) -> impl Iterator<Item = &Placed> {
-    let is_short =
-        move |at: usize| content.runs.get(at).is_some_and(|it| it.level == level && it.run.len < SHORT);
-    let has_neighbour = move |at: usize| is_short(at + 1) || is_short(at.wrapping_sub(1));
-    (0..content.runs.len()).filter(move |at| is_short(*at) && has_neighbour(*at)).map(|at| &content.runs[at])
+/// The short runs of a level that a job of this size can join with a neighbour. Others, such as those beside lost rows,
+/// would be merged again and again.
+fn joinable(content: &Content, level: u8, size: usize) -> impl Iterator<Item = &Placed> {
+    let short = move |at: usize| content.runs.get(at).filter(|it| it.level == level && it.run.len < SHORT);
+    let joins_next = move |at: usize| {
+        let (Some(first), Some(second)) = (short(at), short(at.wrapping_add(1))) else { return false };
+        first.run.next == second.run.base && (first.run.len + second.run.len) as usize <= size
+    };
+    (0..content.runs.len())
+        .filter(move |at| joins_next(*at) || joins_next(at.wrapping_sub(1)))
+        .map(|at| &content.runs[at])
 }
 
 /// Divides runs into jobs of this size. Also returns the log of the first run that did not fit into the plan.
