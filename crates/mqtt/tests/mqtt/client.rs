@@ -270,14 +270,22 @@ impl Client {
     }
 
     pub fn receive(&mut self) -> Got {
+        self.try_receive().expect("the server sends something")
+    }
+
+    /// Fails if no packet begins in time.
+    pub fn try_receive(&mut self) -> std::io::Result<Got> {
         let mut first = [0];
         match self.stream.read_exact(&mut first) {
             Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
-                return Got::Closed;
+                Ok(Got::Closed)
             }
-            read => read.expect("the server sends something"),
+            read => read.map(|()| self.receive_rest(first[0])),
         }
-        let (first, len) = (first[0], read_varint(&mut self.stream));
+    }
+
+    fn receive_rest(&mut self, first: u8) -> Got {
+        let len = read_varint(&mut self.stream);
         let body = take(&mut self.stream, len);
         let rest = &mut &body[..];
         match first {

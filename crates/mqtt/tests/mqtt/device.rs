@@ -74,7 +74,8 @@ impl Device {
             {
                 return Ok(true);
             }
-            match client.receive() {
+            // A broker that has lost a message leaves the device waiting for it.
+            match client.try_receive().map_err(|error| format!("nothing comes: {error}"))? {
                 Got::Closed | Got::Disconnect(_) => return Ok(false),
                 packet => due.extend(self.handle(packet)),
             }
