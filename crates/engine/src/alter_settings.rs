@@ -33,7 +33,7 @@ pub enum AlterError {
     Store(#[from] StateStoreError),
 }
 
-/// What the settings belong to.
+/// The owner of the changed settings.
 enum Owner {
     Topic(String),
     Brokers(Brokers),
@@ -104,7 +104,7 @@ impl<S: Storage> Broker<S> {
     ) -> Result<(), AlterError> {
         let changed = self.change_topics(async move |broker| {
             for _ in 0..ATTEMPTS_MAX {
-                // With outdated settings, a change could look as if it changed nothing.
+                // `change_topics` ignores a failure of this call. With outdated settings, a change could seem unnecessary.
                 broker.follow().await?;
                 let is_done = match &owner {
                     Owner::Topic(name) => broker.try_alter_topic(name, &changes, validate_only).await,

@@ -1,4 +1,4 @@
-//! What a handler gets: the parts of the request, its user's permissions, and the broker.
+//! The input of a handler: the parts of the request, its user's permissions, and the broker.
 
 use std::{fmt::Debug, net::SocketAddr, rc::Rc, str::FromStr, sync::Arc};
 
@@ -21,7 +21,7 @@ pub(crate) const CLUSTER: &str = "kafka-cluster";
 /// The usual and the greatest number of items in a page of a list.
 const PAGE: (usize, usize) = (50, 1000);
 
-/// Who sends a request.
+/// The sender of a request.
 pub(crate) struct Caller {
     /// `None` if the request needed no user.
     pub(crate) user: Option<String>,

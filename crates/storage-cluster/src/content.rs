@@ -46,7 +46,7 @@ pub(crate) struct Content {
     pub(crate) segment_bytes: u64,
     /// The number of the change that has reported `segment_bytes`. Answers may be handled out of order.
     pub(crate) measured_by: u64,
-    /// The version of topics at which its row was last found.
+    /// The version of topics when the broker last checked that this log exists.
     pub(crate) existed_at: u64,
     /// Compaction waits for segments up to this offset.
     pub(crate) wanted_cut: Offset,

@@ -310,7 +310,7 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Adds fresh objects, at least one. This is the acknowledgement of their batches. Returns the version of topics.
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost>;
 
-    /// Those of these logs that have no row.
+    /// Returns the given logs that no longer have a row.
     async fn missing_logs(&self, logs: &[LogId]) -> Result<Vec<LogId>, Lost>;
 
     /// Makes a change. Returns the logs that still exist, with the length of their segments.

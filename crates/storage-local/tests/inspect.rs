@@ -130,7 +130,7 @@ async fn what_people_and_systems_put_there_is_no_problem() {
     open(dir.path()).close().await.unwrap();
 }
 
-/// What an interrupted first start can leave.
+/// Tests the directories that an interrupted first start can leave.
 #[tokio::test]
 async fn an_interrupted_first_start_is_whole() {
     let journal: fn(&Path) = |dir| {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, future::Future};
 
 use crate::StateStoreError;
 
-/// What settings belong to.
+/// The owner of stored settings.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum SettingsOwner {
     /// All brokers.

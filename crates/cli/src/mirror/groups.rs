@@ -217,8 +217,8 @@ async fn translate(
     failures.into_values().next().map_or(Ok(offsets), |failure| Err(in_source(failure)))
 }
 
-/// The highest offset in the target that an offset of the source can map to. It lies after the [translated](translate) one if the map has
-/// forgotten duplicates nearby, or if the source has removed records there.
+/// The highest offset in the target that an offset of the source can map to. It exceeds the result of [`translate`]
+/// if the map has forgotten duplicates nearby, or if the source has removed records there.
 async fn latest(mirror: &Mirror, partition: &Partition, offset: i64, progresses: &Progresses) -> Result<i64> {
     let map = &progresses[partition].map;
     let Some(next) = map.end_of_inexact_section(offset) else { return Ok(map.translate(offset).target) };

@@ -13,12 +13,12 @@ pub struct Point {
     before: Section,
 }
 
-/// What lies between a point and the previous one.
+/// The kind of section between a point and the previous one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Section {
     /// Each offset has exactly one in the target.
     Linear,
-    /// The target has records twice, just before the point.
+    /// The target has duplicates just before the point.
     EndsWithDuplicates,
     Other,
 }

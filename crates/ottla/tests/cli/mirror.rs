@@ -332,7 +332,7 @@ fn groups_continue_at_the_right_record_in_another_kafka() {
 #[test]
 fn a_switch_asks_only_about_a_group_that_is_surely_ahead() {
     let (from, to) = (source(&[]), Cluster::builder().start());
-    // The deletion makes the count of the records before the group too low.
+    // After the deletion, the switch counts too few records before the group's offset.
     Pair::new(from.address(), to.bootstrap_servers()).check(
         "from topic create t -p 1 >out; seq 0 9 | from produce t -q --transactional-id x; echo 10 | from produce t -q
         commit from g 8; once; from topic delete-records t --before 2 --yes >out

@@ -60,7 +60,7 @@ fn replay(name: &str) {
     assert!(differences.is_empty(), "{differences}");
 }
 
-/// The output to expect now, between the text before it and the text after it.
+/// Returns the text before the expected output, that output, and the text after it.
 fn split_outputs(outputs: &str) -> [&str; 3] {
     match outputs.find(IN_A_CLUSTER) {
         None => ["", outputs, ""],

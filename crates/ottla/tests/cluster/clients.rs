@@ -1,4 +1,4 @@
-//! What clients see of a cluster, and how changes on one broker reach the others.
+//! Tests that clients see one cluster, and that changes on one broker reach the others.
 
 use std::{collections::BTreeSet, io::Write, process::Stdio};
 

@@ -297,7 +297,7 @@ async fn transact(kafka: &Kafka) {
     producer.close().await.unwrap();
 }
 
-/// What clients see, by its name.
+/// Collects everything that clients can see, with a label for each item.
 async fn observe(kafka: &Kafka) -> BTreeMap<String, String> {
     let (admin, mut seen) = (kafka.admin(), BTreeMap::new());
     let mut note = |what: &str, value: &dyn std::fmt::Debug| seen.insert(what.into(), format!("{value:?}"));

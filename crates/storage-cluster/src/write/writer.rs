@@ -115,8 +115,8 @@ pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infal
     }
 }
 
-/// Fails the batches of logs that another broker has deleted. A new topic may have their topic's name already, and a
-/// producer must not be told that its records are there. This asks the database only if topics have changed.
+/// Fails the batches of logs that another broker has deleted. A client may already have created the topic again,
+/// and would expect its records in the new one. This asks the database only if topics have changed.
 async fn drop_deleted_logs(
     shared: &Shared,
     life: &Life,
@@ -128,7 +128,7 @@ async fn drop_deleted_logs(
         let mut state = shared.state.lock();
         for (log, _) in objects.iter().flat_map(|sealed| &sealed.directory.runs) {
             if let Some(content) = state.logs.get_mut(log).filter(|it| it.existed_at != topics_version) {
-                // If it turns out otherwise, or the call is lost, the content is dropped.
+                // Setting this early is safe: a missing log or a lost call drops the content.
                 content.existed_at = topics_version;
                 unsure.push(*log);
             }

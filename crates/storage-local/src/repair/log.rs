@@ -25,7 +25,7 @@ pub(super) const EMPTY_MAX: i64 = i32::MAX as i64;
 /// The most empty batches in a row. Only a damaged offset can need more.
 const EMPTY_BATCHES: i64 = 1000;
 
-/// What was found of a log.
+/// The parts of a log that the repair has found.
 pub(super) struct FoundLog {
     pub(super) id: LogId,
     /// The topic and partition.
@@ -223,7 +223,7 @@ impl LogPlan {
         self.find_lost()
     }
 
-    /// Whether there were later records than the segments and the write-ahead log tell of.
+    /// Whether the checkpoint shows that records followed those in the segments and the write-ahead log.
     pub(super) fn ends_early(&self) -> bool {
         self.known_end < self.state_end
     }

@@ -328,7 +328,7 @@ mod tests {
         }
     }
 
-    /// The flusher may have picked the log just before its deletion. Producers wait while the flusher does.
+    /// The flusher may have picked the log just before its deletion. If the flusher waits, producers wait too.
     #[test]
     fn a_slow_removal_does_not_block_a_writer_of_its_log() {
         let disk = SimDisk::recording(Path::new("/data"));

@@ -69,7 +69,7 @@ impl Commands<'_> {
     }
 }
 
-/// Whether the brokers form a cluster of Ottla. Apache Kafka has no such setting.
+/// Whether the brokers form an Ottla cluster. Only Ottla has the setting `cluster.bucket`.
 fn has_bucket(cluster: &Cluster) -> bool {
     let mut buckets = cluster.settings.known.iter().filter_map(|(_, it)| it.get("cluster.bucket"));
     buckets.any(|it| it.value.as_deref().is_some_and(|url| !url.is_empty()))
