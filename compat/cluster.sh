@@ -14,7 +14,8 @@ install_servers() {
   OTTLA_MINIO=${OTTLA_MINIO:-$(command -v minio || echo "$CACHE/minio/bin/minio")}
   if [ ! -x "$OTTLA_MINIO" ]; then
     command -v micromamba >/dev/null || { echo "MinIO is missing: set OTTLA_MINIO, or install micromamba" >&2; return 1; }
-    micromamba create --quiet --yes --prefix "$CACHE/minio" --override-channels --channel conda-forge minio-server >&2 || return
+    micromamba create --quiet --yes --prefix "$CACHE/minio" --override-channels --channel conda-forge minio-server >&2 ||
+      { echo "MinIO is missing, and micromamba cannot install it" >&2; return 1; }
     OTTLA_MINIO=$CACHE/minio/bin/minio
   fi
 }

@@ -1,17 +1,26 @@
 #!/usr/bin/env python3
-"""Reads what the suites print (lines 'PASS|FAIL|SKIP SECONDS NAME', go test -json, cargo test) and prints it as lines
-'RESULT SECONDS NAME', ending with 'N passed, N failed, N skipped'. Exits 1 after a failure, or when no check ran at all."""
+"""Reads what the suites print (lines 'PASS|FAIL|SKIP|MISS SECONDS NAME', go test -json, cargo test) and prints it as lines
+'RESULT SECONDS NAME', then the counts. SKIP is a check that does not apply. MISS is one that lacks a tool, a client or a download.
+
+Exits 1 after a failure, or if there was no check at all. Otherwise it exits 77 after a MISS."""
+import argparse
 import json
 import re
 import sys
 import time
 
-counts = {"PASS": 0, "FAIL": 0, "SKIP": 0}
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("--require", action="append", default=[], metavar="REGEX", help="fail unless the name of a check matches")
+options = parser.parse_args()
+
+names: dict[str, list[str]] = {"PASS": [], "FAIL": [], "SKIP": [], "MISS": []}
+# These checks also pass if their suite has run no other check, so they do not count for --require.
+SHUTDOWN = "the broker stops in order"
 CARGO = {"ok": "PASS", "FAILED": "FAIL", "ignored": "SKIP"}
 
 
 def say(result, seconds, name):
-    counts[result] += 1
+    names[result].append(name)
     print(f"{result} {float(seconds):8.2f} {name}", flush=True)
 
 
@@ -40,7 +49,7 @@ class Go:
             unfinished = [name for name in self.output if name]
             for name in unfinished:                        # a panic or the time limit ends the package amid its tests
                 say("FAIL", 0, f"{name}: the test program ended")
-            if unfinished or not counts["FAIL"]:
+            if unfinished or not names["FAIL"]:
                 say("FAIL", 0, "package " + e.get("Package", ""))
                 for line in self.output.get("", [])[-20:]:
                     note(line)
@@ -58,7 +67,7 @@ for line in sys.stdin:
         if isinstance(event, dict) and "Action" in event:
             go.event(event)
             continue
-    if m := re.match(r"(PASS|FAIL|SKIP) +([\d.]+) +(.*)", line):
+    if m := re.match(r"(PASS|FAIL|SKIP|MISS) +([\d.]+) +(.*)", line):
         say(*m.groups())
     elif m := re.match(r"\s+Running .*?(\S+?)-[0-9a-f]+\)?$", line):
         binary, last = m.group(1).split("/")[-1] + "::", now
@@ -73,5 +82,16 @@ for line in sys.stdin:
     elif line.strip():
         note(line)
 
-print(f"{counts['PASS']} passed, {counts['FAIL']} failed, {counts['SKIP']} skipped")
-sys.exit(bool(counts["FAIL"]) or not sum(counts.values()))
+if not names["MISS"]:                                      # a suite that could not run has not named its checks
+    ran = [name for name in names["PASS"] + names["FAIL"] if SHUTDOWN not in name]
+    for pattern in options.require:
+        if not any(re.search(pattern, name) for name in ran):
+            say("FAIL", 0, f"no check that ran matches '{pattern}'")
+
+for name in names["MISS"]:
+    print("could not run:", name)
+summary = f"{len(names['PASS'])} passed, {len(names['FAIL'])} failed, {len(names['SKIP'])} skipped"
+print(summary + (f", {len(names['MISS'])} could not run" if names["MISS"] else ""))
+if names["FAIL"] or not any(names.values()):
+    sys.exit(1)
+sys.exit(77 if names["MISS"] else 0)

@@ -4,7 +4,9 @@
 # Before Kafka 4.0, set OTTLA_NO_KIP848=1. ACLs are tested in full only if the broker has an authorizer and
 # super.users=User:ANONYMOUS. Needs cargo.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+needs client cargo
 cd "$here/../.." || exit 1
-OTTLA_BROKER=$addr cargo test --color never --no-fail-fast --workspace --test broker --test admin_broker --test groups 2>&1
-OTTLA_BROKER=$addr cargo test --color never --workspace --test transactions broker:: 2>&1
-exit 0
+code=0
+OTTLA_BROKER=$addr cargo test --color never --no-fail-fast --workspace --test broker --test admin_broker --test groups 2>&1 || code=$?
+OTTLA_BROKER=$addr cargo test --color never --workspace --test transactions broker:: 2>&1 || code=$?
+exit $code

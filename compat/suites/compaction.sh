@@ -1,16 +1,16 @@
 # Programs that depend on compacted topics, and consumers that read them (compaction/). Needs a JDK of at least 17, Maven, Python 3.9 to
 # 3.11 with venv, the consumers' languages, and a broker with the settings that `run` gives this suite.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-command -v javac >/dev/null || skip_suite "compaction: javac is not installed"
+needs compaction javac
 kafka_libs compaction; python_clients compaction; own_directory; quiet_log4j log4j2.properties
 sources=$here/compaction python=$venv/bin/python
 export CACHE ADDRESS=$addr LIBS=$libs PYTHONDONTWRITEBYTECODE=1
 
-check() {  # NAME COMMAND…: the command runs in a directory of its own, and may call skip_suite to skip itself
+check() {  # NAME COMMAND…: the command runs in a directory of its own, and may end with skip_suite or missing
   local name="compaction: $1" start=$EPOCHREALTIME out code; shift
   wanted "$name" || return
   out=$(cd "$(mktemp -d -p "$dir")" && cp ../log4j2.properties . && "$@" 2>&1); code=$?
-  if [[ $out = SKIP* ]]; then echo "$out"; return; fi
+  if [[ $out = SKIP* || $out = MISS* ]]; then echo "$out"; return; fi
   report "$name" "$start" $code "$out"
   [ $code != 0 ] || [ -z "$out" ] || echo "$out"
 }
@@ -26,16 +26,16 @@ dump() {  # CODEC
 }
 streams() {
   local jars=$CACHE/kafka/kafka-streams-4.3.1 why
-  why=$(release_jars kafka-streams 4.3.1 "$jars") || skip_suite "$name: $why"
+  why=$(release_jars kafka-streams 4.3.1 "$jars") || missing "$name: $why"
   LIBS=$jars "$python" "$sources/streams.py"
 }
 karapace() {  # It has no package. Apache's avro replaces the fork that it asks for.
   local source=$CACHE/karapace why
   [ -d "$source" ] || why=$(GIT_TERMINAL_PROMPT=0 timeout 120 git clone -q --depth 1 --branch 3.15.0 https://github.com/Aiven-Open/karapace "$source" 2>&1) ||
-    skip_suite "$name: it cannot be cloned: $(tail -1 <<< "$why")"
+    missing "$name: it cannot be cloned: $(tail -1 <<< "$why")"
   [ -f "$source/karapace/version.py" ] || why=$({ cd "$source" && python3 -m venv venv &&
     timeout 600 venv/bin/pip install -q -r <(sed 's/^avro @.*/avro==1.12.0/' requirements/requirements.txt) && python3 version.py; } 2>&1) ||
-    skip_suite "$name: its packages cannot be installed: $(tail -1 <<< "$why")"
+    missing "$name: its packages cannot be installed: $(tail -1 <<< "$why")"
   PYTHONPATH=$source "$python" "$sources/registry.py" "$source/venv/bin/python"
 }
 
@@ -47,25 +47,25 @@ consumer() {
 with_kcat() { install_kcat "$name"; consumer sh -c 'exec kcat -C -qu -o beginning -X check.crcs=true -b "$0" -t "$1"'; }
 with_go() {  # LIBRARY
   local why
-  why=$(timeout 600 go list -C "$sources/go" -deps . 2>&1 >/dev/null) || skip_suite "$name: Go or its modules are missing: $(tail -1 <<< "$why")"
+  why=$(timeout 600 go list -C "$sources/go" -deps . 2>&1 >/dev/null) || missing "$name: Go or its modules are missing: $(tail -1 <<< "$why")"
   go build -C "$sources/go" -buildvcs=false -o "$CACHE/compaction-go" . && consumer "$CACHE/compaction-go" "$1"
 }
 with_kafkajs() {
   local prefix=$CACHE/node why
   [ -d "$prefix/node_modules/kafkajs" ] || why=$(timeout 600 npm install --no-fund --no-audit --prefix "$prefix" kafkajs@2.2.4 2>&1) ||
-    skip_suite "$name: it cannot be installed: $(head -1 <<< "$why")"
+    missing "$name: it cannot be installed: $(head -1 <<< "$why")"
   NODE_PATH=$prefix/node_modules consumer node "$sources/read.js"
 }
 with_java() {  # RELEASE
   local jars=$CACHE/old-java/kafka-clients-$1 classes=$dir/classes-$1 why
-  why=$(release_jars kafka-clients "$1" "$jars") || skip_suite "$name: $why"
+  why=$(release_jars kafka-clients "$1" "$jars") || missing "$name: $why"
   [ -d "$classes" ] || javac -nowarn -d "$classes" -cp "$jars/*" "$here"/old-java/{Consume,Later}.java > compiled 2>&1 || { cat compiled; return 1; }
   CLASSPATH="$classes:$jars/*" consumer sh -c 'exec java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC Consume "$0" "$1" "$1" 1000000'
 }
 with_python() {  # the name of a client in old-python/clients.py
   local why
   export PYTHONPATH=$here/old-python
-  why=$("$python" "$sources/read_with.py" "$1" 2>&1) || skip_suite "$name: $(tail -1 <<< "$why")"
+  why=$("$python" "$sources/read_with.py" "$1" 2>&1) || missing "$name: $(tail -1 <<< "$why")"
   consumer "$python" "$sources/read_with.py" "$1"
 }
 

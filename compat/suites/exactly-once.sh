@@ -3,13 +3,14 @@
 # Python 3.9 with venv.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${OTTLA:-}${KAFKA_VERSION:-}" ] || skip_suite "exactly-once: it starts brokers itself; use --kafka instead of --broker"
-command -v javac >/dev/null || skip_suite "exactly-once: javac is not installed"
+needs exactly-once javac
+[ -n "${OTTLA:-}" ] || broker_jars exactly-once "$KAFKA_VERSION"
 python_clients exactly-once; own_directory; mkdir -p "$CACHE/kafka" "$CACHE/logs"
 
 check() {  # NAME PROGRAM ARTIFACT RELEASE
   local name="exactly-once: $1 $4" jars=$CACHE/kafka/$3-$4 start=$EPOCHREALTIME out code log
   wanted "$name" || return
-  out=$(release_jars "$3" "$4" "$jars") || { result SKIP 0 "$name: $out"; return; }
+  out=$(release_jars "$3" "$4" "$jars") || { result MISS 0 "$name: $out"; return; }
   mkdir "$dir/$2-$4"; cd "$dir/$2-$4" || exit 1
   out=$("$venv/bin/python" "$here/exactly-once/check.py" "$2" "$jars" 2>&1); code=$?
   report "$name" "$start" $code "$out"

@@ -8,7 +8,14 @@ CACHE=${CACHE:-$here/../.cache}; mkdir -p "$CACHE"; CACHE=$(cd "$CACHE" && pwd)
 
 result() { printf '%s %.2f %s\n' "$1" "$2" "$3"; }                          # RESULT SECONDS NAME
 
-skip_suite() { result SKIP 0 "$1"; exit 0; }                                # NAME: REASON
+# Both end the suite, or the subshell that runs a part of it. After `missing`, compat/run cannot end with code 0.
+skip_suite() { result SKIP 0 "$1"; exit 0; }                                # NAME: why it does not apply to this broker
+missing() { result MISS 0 "$1"; exit 0; }                                   # NAME: the tool, client or download that it lacks
+
+needs() {  # NAME PROGRAM…
+  local program
+  for program in "${@:2}"; do command -v "$program" >/dev/null || missing "$1: $program is not installed"; done
+}
 
 is_cluster() { [ -n "${OTTLA:-}" ] && [ "${BROKER_COUNT:-1}" != 1 ]; }      # whether the suite's own brokers form a cluster
 
@@ -25,12 +32,12 @@ report() {  # NAME START CODE OUTPUT: the line of a check that ended with CODE
 kafka_libs() {  # NAME of the suite
   libs=$CACHE/kafka/libs
   local pom=$here/../kafka/pom.xml
-  command -v java >/dev/null || skip_suite "$1: java is not installed"
+  needs "$1" java
   [ -d "$libs" ] && [ ! "$pom" -nt "$libs" ] && return
-  command -v mvn >/dev/null || skip_suite "$1: mvn is not installed"
+  needs "$1" mvn
   local why; rm -rf "$libs.part"
   why=$(timeout 600 mvn -q -B -f "$pom" dependency:copy-dependencies -DoutputDirectory="$libs.part" 2>&1) ||
-    skip_suite "$1: Apache Kafka's jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"
+    missing "$1: Apache Kafka's jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"
   rm -rf "$libs"; mv "$libs.part" "$libs"
 }
 
@@ -41,6 +48,17 @@ release_jars() {  # ARTIFACT RELEASE DIRECTORY
   if why=$(timeout 600 mvn -q -B -f "$here/../kafka/artifact.xml" dependency:copy-dependencies -Dartifact="$1" -Drelease="$2" -DoutputDirectory="$3.part" 2>&1)
   then mv "$3.part" "$3"
   else echo "its jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"; return 1; fi
+}
+
+# The jars of a broker that ../kafka/start.sh starts with LIBS=$CACHE/kafka/libs-VERSION.
+broker_jars() {  # NAME VERSION
+  local jars=$CACHE/kafka/libs-$2 why
+  needs "$1" java
+  [ -d "$jars" ] && return
+  needs "$1" mvn
+  why=$(timeout 600 mvn -q -B -f "$here/../kafka/pom.xml" -Dkafka.version="$2" dependency:copy-dependencies -DoutputDirectory="$jars.part" 2>&1) ||
+    missing "$1: Apache Kafka's jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"
+  mv "$jars.part" "$jars"
 }
 
 quiet_log4j() {  # FILE: a configuration that shows errors only
@@ -61,19 +79,19 @@ install_kcat() {  # NAME of the suite
   local why
   if ! command -v kcat >/dev/null; then
     why=$({ timeout 300 apt-get install -y -q kcat || { timeout 120 apt-get update -q && timeout 300 apt-get install -y -q kcat; }; } 2>&1) ||
-      skip_suite "$1: not installed, and apt-get cannot install it: $(tail -1 <<< "$why")"
+      missing "$1: not installed, and apt-get cannot install it: $(tail -1 <<< "$why")"
   fi
 }
 
 # Makes a module that depends on franz-go's tests the working directory.
 kgo_module() {  # NAME of the suite
   local module why
-  command -v go >/dev/null || skip_suite "$1: go is not installed"
+  needs "$1" go
   module=$CACHE/kgo; mkdir -p "$module"; cd "$module" || exit 1
   if [ ! -f go.sum ]; then
     rm -f go.mod
     why=$({ go mod init compat && timeout 600 go get -t github.com/twmb/franz-go/pkg/kgo@v1.22.2; } 2>&1) ||
-      skip_suite "$1: its modules cannot be fetched: $(tail -1 <<< "$why")"
+      missing "$1: its modules cannot be fetched: $(tail -1 <<< "$why")"
   fi
 }
 
@@ -83,7 +101,7 @@ python_clients() {  # NAME of the suite
   venv=$CACHE/venv packages=(aiokafka==0.14.0 cramjam==2.14.0 confluent-kafka==2.16.1)
   if ! "$venv/bin/python" -c 'import aiokafka, cramjam, confluent_kafka' 2>/dev/null; then
     why=$({ python3 -m venv "$venv" && timeout 600 "$venv/bin/pip" install -q "${packages[@]}"; } 2>&1) ||
-      skip_suite "$1: its packages cannot be installed: $(tail -1 <<< "$why")"
+      missing "$1: its packages cannot be installed: $(tail -1 <<< "$why")"
   fi
 }
 
@@ -92,19 +110,19 @@ confluent_tests() {  # NAME of the suite
   local source=${CONFLUENT_TESTS:-$CACHE/confluent-kafka-python} packages why
   if [ ! -d "$source" ]; then
     why=$(GIT_TERMINAL_PROMPT=0 timeout 120 git clone -q --depth 1 --branch v2.15.0 https://github.com/confluentinc/confluent-kafka-python "$source" 2>&1) ||
-      skip_suite "$1: its own tests cannot be cloned: $(tail -1 <<< "$why")"
+      missing "$1: its own tests cannot be cloned: $(tail -1 <<< "$why")"
   fi
   packages=(pytest pytest-asyncio trivup requests authlib cachetools httpx attrs avro fastavro jsonschema protobuf orjson)
   if ! "$venv/bin/python" -c 'import pytest, pytest_asyncio, trivup, authlib, avro, fastavro, jsonschema, orjson' 2>/dev/null; then
     why=$(timeout 600 "$venv/bin/pip" install -q "${packages[@]}" 2>&1) ||
-      skip_suite "$1: what its own tests need cannot be installed: $(tail -1 <<< "$why")"
+      missing "$1: what its own tests need cannot be installed: $(tail -1 <<< "$why")"
   fi
   own_directory; cp -r "$source/tests" .        # the tests alone: beside them lies a package of the same name that is not built
 }
 
 # Runs the transcripts SUITE/*.txt in the working directory.
 transcripts() {  # SUITE ADDRESS
-  command -v javac >/dev/null || skip_suite "$1: javac is not installed"
+  needs "$1" javac
   kafka_libs "$1"; quiet_log4j log4j2.properties
   printf '%s\n' logger.clients.name=org.apache.kafka.clients logger.clients.level=OFF >> log4j2.properties  # their messages contain random numbers
   python3 "$here/admin/transcripts.py" "$2" "$libs" "$here/$1"/*.txt
@@ -113,19 +131,20 @@ transcripts() {  # SUITE ADDRESS
 # Makes a copy of a published crate's source the working directory.
 crate_source() {  # CRATE VERSION
   local crate=$1 version=$2 source=$CACHE/crates/$1 why
-  command -v cargo >/dev/null || skip_suite "$crate: cargo is not installed"
+  needs "$crate" cargo cc cmake
   export RUST_BACKTRACE=0 RUST_LOG=off CARGO_TARGET_DIR=$CACHE/crates/target CARGO_TERM_COLOR=never
   if [ ! -d "$source" ]; then  # a package that depends on the crate makes cargo fetch its source
     local get=$CACHE/crates/get-$crate; mkdir -p "$get/src"; : > "$get/src/lib.rs"
     printf '[package]\nname = "get"\nversion = "0.1.0"\nedition = "2021"\n[dependencies]\n%s = "=%s"\n[workspace]\n' \
       "$crate" "$version" > "$get/Cargo.toml"
-    why=$(cd "$get" && timeout 600 cargo fetch -q 2>&1) || skip_suite "$crate: it cannot be fetched: $(tail -1 <<< "$why")"
+    why=$(cd "$get" && timeout 600 cargo fetch -q 2>&1) || missing "$crate: it cannot be fetched: $(tail -1 <<< "$why")"
     local at; at=$(cd "$get" && cargo metadata -q --format-version 1 | grep -o "\"manifest_path\":\"[^\"]*/$crate-$version/Cargo.toml" | cut -d'"' -f4)
     cp -r "$(dirname "$at")" "$source.part" && mv "$source.part" "$source"
     rm -f "$source/rust-toolchain.toml" "$source/.cargo-checksum.json"; printf '\n[workspace]\n' >> "$source/Cargo.toml"
   fi
   cd "$source" || exit 1
-  [ -z "${CRATE_UPDATE:-}" ] || cargo update -q -p "$CRATE_UPDATE"
+  why=$({ { [ -z "${CRATE_UPDATE:-}" ] || cargo update -q -p "$CRATE_UPDATE"; } && timeout 600 cargo fetch -q; } 2>&1) ||
+    missing "$crate: its dependencies cannot be fetched: $(tail -1 <<< "$why")"
 }
 
 # The tests of a published crate, from a copy of its source: those under tests/ and those in it.

@@ -3,46 +3,51 @@
 # With --cluster, each Ottla is a cluster of its own.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${OTTLA:-}" ] || skip_suite "mirror: it starts brokers itself; leave out --broker"
-command -v javac >/dev/null || skip_suite "mirror: javac is not installed"
+needs mirror javac
 python_clients mirror; own_directory; mkdir -p "$CACHE/kafka" "$CACHE/logs"
 sources=$here/mirror python=$venv/bin/python
 export CACHE PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$here
 
-check() {  # NAME COMMAND…: the command runs in a directory of its own, and may call skip_suite to skip itself
+check() {  # NAME COMMAND…: the command runs in a directory of its own, and may end with skip_suite or missing
   local name="mirror: $1" start=$EPOCHREALTIME out code
   wanted "$name" || return
   export LOGS=$CACHE/logs/mirror/${1// /-}; shift
   rm -rf "$LOGS"; mkdir -p "$LOGS"
   out=$(cd "$(mktemp -d -p "$dir")" && "$@" 2>&1); code=$?
-  if [[ $out = SKIP* ]]; then echo "$out"; return; fi
+  if [[ $out = SKIP* || $out = MISS* ]]; then echo "$out"; return; fi
   echo "$out" > "$LOGS/check"
   report "$name" "$start" $code "${out##*AssertionError: }"
   [ $code != 0 ] || [ -z "$out" ] || echo "$out"
 }
 
-pair() { check "$1 to $2" "$python" "$sources/pair.py" "$1" "$2"; }
+pair() { check "$1 to $2" between "$1" "$2"; }
+between() {  # SOURCE TARGET
+  local side
+  for side in "$@"; do [ "$side" = Ottla ] || broker_jars "$name" "${side#Kafka }"; done
+  "$python" "$sources/pair.py" "$@"
+}
 gaps() { "$python" "$sources/gaps.py" "$@"; }
 with_go() {  # LIBRARY [OPTION]. The module of the suite compaction has the libraries.
   local module=$here/compaction/go why
-  why=$(timeout 600 go list -C "$module" -deps . 2>&1 >/dev/null) || skip_suite "$name: Go or its modules are missing: $(tail -1 <<< "$why")"
+  why=$(timeout 600 go list -C "$module" -deps . 2>&1 >/dev/null) || missing "$name: Go or its modules are missing: $(tail -1 <<< "$why")"
   go build -C "$module" -buildvcs=false -o "$CACHE/mirror-go" "$sources/read.go" && gaps "${@:2}" "$CACHE/mirror-go" "$1"
 }
 with_kafkajs() {
   local prefix=$CACHE/node why
   [ -d "$prefix/node_modules/kafkajs" ] || why=$(timeout 600 npm install --no-fund --no-audit --prefix "$prefix" kafkajs@2.2.4 2>&1) ||
-    skip_suite "$name: it cannot be installed: $(head -1 <<< "$why")"
+    missing "$name: it cannot be installed: $(head -1 <<< "$why")"
   NODE_PATH=$prefix/node_modules gaps node "$sources/read.js"
 }
 with_java() {  # RELEASE [OPTION]
   local jars=$CACHE/old-java/kafka-clients-$1 why
-  why=$(release_jars kafka-clients "$1" "$jars") || skip_suite "$name: $why"
+  why=$(release_jars kafka-clients "$1" "$jars") || missing "$name: $why"
   javac -J-XX:TieredStopAtLevel=1 -d . -cp "$jars/*" "$sources/Read.java" "$here/old-java/Later.java" > compiled 2>&1 || { cat compiled; return 1; }
   gaps "${@:2}" java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp ".:$jars/*" Read
 }
 with_kafka_python() {  # RELEASE OPTION…
   local packages=$CACHE/kafka-python-$1 why
   [ -d "$packages" ] || why=$(timeout 600 "$venv/bin/pip" install -q --target "$packages" "kafka-python==$1" 2>&1) ||
-    skip_suite "$name: it cannot be installed: $(tail -1 <<< "$why")"
+    missing "$name: it cannot be installed: $(tail -1 <<< "$why")"
   PYTHONPATH=$packages:$PYTHONPATH gaps "${@:2}" "$python" "$sources/read.py" kafka-python
 }
 

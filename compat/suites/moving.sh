@@ -3,7 +3,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$here/rolling/build.sh"
 build_go moving rolling "$CACHE/rolling"
-build_our_member
+build_our_member moving
 own_directory
 
 move() { "$CACHE/rolling" move "$addr" "$OTTLA_MEMBER" "$@"; }              # LIBRARY COMMAND…
@@ -16,7 +16,7 @@ move() { "$CACHE/rolling" move "$addr" "$OTTLA_MEMBER" "$@"; }              # LI
   build_go "moving: sarama" moving/sarama "$CACHE/moving-sarama"
   move sarama "$CACHE/moving-sarama"
 ) && (
-  command -v javac >/dev/null || skip_suite "moving: Java: javac is not installed"
+  needs "moving: Java" javac
   kafka_libs "moving: Java"; quiet_log4j log4j2.properties
   javac -proc:none -cp "$libs/*" -d . "$here/moving/Member.java" &&
     move Java java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp ".:$libs/*" Member

@@ -5,18 +5,17 @@
 export MQTT_BROKER=${MQTT_BROKER:-ottla} PATH=$PATH:/usr/sbin PYTHONDONTWRITEBYTECODE=1
 case $MQTT_BROKER in
   ottla) [ -n "${OTTLA:-}" ] || skip_suite "mqtt: it starts its own brokers"; install_kcat mqtt;;
-  mosquitto) command -v mosquitto >/dev/null || skip_suite "mqtt: mosquitto is not installed";;
+  mosquitto) needs mqtt mosquitto;;
   *) echo "MQTT_BROKER must be ottla or mosquitto"; exit 2;;
 esac
-command -v openssl >/dev/null || skip_suite "mqtt: openssl is not installed"
+needs mqtt openssl
 source=$here/mqtt cache=$CACHE/mqtt; mkdir -p "$cache"
 own_directory
 
-fetch() {  # COMMAND…: skips the client if the command fails
+fetch() {  # COMMAND…: the client is missing if the command fails
   local why
-  why=$(timeout 600 "$@" 2>&1) || skip_suite "mqtt: $client: it cannot be fetched: $(tail -c 300 <<< "$why" | tr '\n' ' ')"
+  why=$(timeout 600 "$@" 2>&1) || missing "mqtt: $client: it cannot be fetched: $(tail -c 300 <<< "$why" | tr '\n' ' ')"
 }
-needs() { command -v "$1" >/dev/null || skip_suite "mqtt: $client: $1 is not installed"; }
 
 # Each of these gets a client, and leaves the command of its adapter in $adapter.
 with_mosquitto() {
@@ -31,13 +30,13 @@ with_paho() {
 }
 with_mqtt_js() {
   local prefix=$cache/mqtt.js-5.17.0
-  needs node; needs npm
+  needs "mqtt: $client" node npm
   [ -d "$prefix/node_modules/mqtt" ] || fetch npm install --no-fund --no-audit --prefix "$prefix" mqtt@5.17.0
   adapter=(env "NODE_PATH=$prefix/node_modules" node "$source/with_mqtt.js")
 }
 with_hivemq() {
   local jars=$cache/hivemq-1.3.7
-  needs javac; needs mvn
+  needs "mqtt: $client" javac mvn
   if [ ! -d "$jars" ]; then
     fetch mvn -q -B -f "$source/pom.xml" dependency:copy-dependencies -Drelease=1.3.7 -DoutputDirectory="$jars.part"
     mv "$jars.part" "$jars"
@@ -46,14 +45,15 @@ with_hivemq() {
   adapter=(java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$dir:$jars/*" WithHiveMq)
 }
 with_paho_golang() {
-  needs go; fetch go -C "$source" mod download
+  needs "mqtt: $client" go; fetch go -C "$source" mod download
   go -C "$source" build -o "$cache/paho.golang" . || exit 1
   adapter=("$cache/paho.golang")
 }
 
 client() (  # NAME FUNCTION: a subshell, so that a skip ends only this client
   client=$1 python=python3
-  [ -n "$(python3 "$source/check.py" "$client")" ] || exit 0
+  checks=$(python3 "$source/check.py" "$client") || exit
+  [ -n "$checks" ] || exit 0
   "$2"
   "$python" "$source/check.py" "$client" "${adapter[@]}"
 )

@@ -1,7 +1,7 @@
 # Java programs over Kafka's clients from 0.8.2 to 2.4 (old-java/), the console tools of Kafka 0.8.1 and 2.4 that need no ZooKeeper,
 # and today's client on the other side of some. Needs a JDK of at least 17, Maven, and Kafka's jars.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-command -v javac >/dev/null || skip_suite "old-java: javac is not installed"
+needs old-java javac
 kafka_libs old-java; own_directory; quiet_log4j log4j2.properties
 jars=$CACHE/old-java t=old-java-$(date +%s)
 producers=(0.8.2.2 0.9.0.1 0.10.0.1 0.10.2.2 0.11.0.3 1.1.1 2.0.1 2.4.1) consumers=("${producers[@]:1}")  # 0.8.2 has no consumer
@@ -10,7 +10,7 @@ check() {  # NAME COMMAND…
   local name="old-java: $1" start=$EPOCHREALTIME out code; shift
   wanted "$name" || return
   : > unfetched; out=$("$@" 2>&1); code=$?
-  if [ -s unfetched ]; then result SKIP 0 "$name: $(cat unfetched)"; else report "$name" "$start" $code "$out"; fi
+  if [ -s unfetched ]; then result MISS 0 "$name: $(cat unfetched)"; else report "$name" "$start" $code "$out"; fi
 }
 
 # Releases and their programs

@@ -10,7 +10,7 @@ build_go "$suite" rolling "$CACHE/rolling"
 
 seconds=6 options=()
 if [ -n "${ROLLING_QUICK:-}" ]; then seconds=2 options=(-duration 5s -members 8 -restarts 2); fi
-if [ "$suite" = rolling-client ]; then build_our_member; options+=(-ours "$OTTLA_MEMBER"); fi
+if [ "$suite" = rolling-client ]; then build_our_member "$suite"; options+=(-ours "$OTTLA_MEMBER"); fi
 ms=$((seconds * 1000)) beat=$((seconds * 1000 / 12))
 settings=(group.min.session.timeout.ms=$ms group.consumer.session.timeout.ms=$ms group.consumer.heartbeat.interval.ms=$beat)
 kafka_settings=(group.consumer.min.session.timeout.ms=$ms group.consumer.min.heartbeat.interval.ms=$beat)  # which forbid less by default

@@ -3,14 +3,14 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 suite=sarama-functional sarama=github.com/IBM/sarama module=$CACHE/sarama-functional
 is_cluster || skip_suite "$suite: it needs --cluster"
-command -v go >/dev/null || skip_suite "$suite: go is not installed"
+needs "$suite" go flock
 
 mkdir -p "$module"; cd "$module" || exit 1
 if [ ! -x tests ]; then
   rm -f go.mod go.sum
   why=$({ go mod init compat && timeout 600 go get -t $sarama@v1.61.1 &&
     GOBIN=$module timeout 600 go install github.com/Shopify/toxiproxy/v2/cmd/server@v2.12.0; } 2>&1) ||
-    skip_suite "$suite: its modules cannot be fetched: $(tail -1 <<< "$why")"
+    missing "$suite: its modules cannot be fetched: $(tail -1 <<< "$why")"
   go test -mod=mod -c -vet=off -tags functional -o tests $sarama || exit 1
 fi
 # The package also has unit tests, which need no broker.
@@ -26,7 +26,7 @@ proxy=
 trap 'kill -KILL $proxy $(cat "$dir"/*.pid 2>/dev/null) 2>/dev/null; rm -rf "$dir"' EXIT
 proxies=()
 for n in 1 2 3 4 5; do
-  python3 -c "import socket; socket.create_server(('127.0.0.1', 2909$n))" 2>/dev/null || skip_suite "$suite: port 2909$n is taken"
+  python3 -c "import socket; socket.create_server(('127.0.0.1', 2909$n))" 2>/dev/null || missing "$suite: port 2909$n is taken"
   proxies+=("{\"name\": \"kafka$n\", \"listen\": \"127.0.0.1:2909$n\", \"upstream\": \"127.0.0.1:${ports[n]}\", \"enabled\": true}")
   echo "${ports[n]}" > $n.port; : > "$LOGS-$n"
 done

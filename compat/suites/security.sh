@@ -1,9 +1,10 @@
 # TLS, authentication and permissions, against brokers that compat/secured/run starts: the checks of security/check.py with each client
-# library, the transcripts security/*.txt, and the libraries' own security tests. Needs Python 3.9 and OpenSSL 3. A library is skipped
-# if its language is not installed.
+# library, the transcripts security/*.txt, and the libraries' own security tests. Needs Python 3.9 and OpenSSL 3. A library counts as
+# missing if its language is not installed.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${OTTLA:-}${KAFKA_VERSION:-}" ] || skip_suite "security: it starts its own broker, so use --kafka VERSION instead of --broker"
-command -v openssl >/dev/null || skip_suite "security: openssl is not installed"
+needs security openssl
+[ -n "${OTTLA:-}" ] || broker_jars security "$KAFKA_VERSION"
 export PYTHONPATH=$here/../secured:$here/python PYTHONDONTWRITEBYTECODE=1
 
 "$here/../secured/run" --name security bash "$here/security/clients.sh" none || exit

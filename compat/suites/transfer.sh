@@ -3,13 +3,7 @@
 # Needs Java 17, Maven, setpriv, and Python 3.9 with venv.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${OTTLA:-}" ] || skip_suite "transfer: it starts brokers itself"
-command -v java >/dev/null || skip_suite "transfer: java is not installed"
+needs transfer java setpriv
 python_clients transfer; own_directory; quiet_log4j log4j2.properties
-for version in 3.9.1 4.3.1; do
-  libs=$CACHE/kafka/libs-$version
-  [ -d "$libs" ] && continue
-  why=$(timeout 600 mvn -q -B -f "$here/../kafka/pom.xml" -Dkafka.version=$version dependency:copy-dependencies -DoutputDirectory="$libs.part" 2>&1) ||
-    skip_suite "transfer: Apache Kafka's jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"
-  mv "$libs.part" "$libs"
-done
+for version in 3.9.1 4.3.1; do broker_jars transfer $version; done
 CACHE=$CACHE PYTHONPATH=$here "$venv/bin/python" -B -u -X faulthandler "$here/transfer/check.py"

@@ -51,5 +51,5 @@ stop_gateway() {  # NAME
 }
 
 through() {  # PREFIX SUITE [ONLY]: runs a suite against the last gateway, and puts the prefix before the names of its checks
-  { ONLY=${3:-} OTTLA='' bash "$here/$2.sh" "$addr" || result FAIL 0 "$2 ended with code $?"; } | sed -uE "s/^(PASS|FAIL|SKIP) +[0-9.]+ /&$1/"
+  { ONLY=${3:-} OTTLA='' bash "$here/$2.sh" "$addr" || result FAIL 0 "$2 ended with code $?"; } | sed -uE "s/^(PASS|FAIL|SKIP|MISS) +[0-9.]+ /&$1/"
 }

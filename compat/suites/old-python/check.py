@@ -1,5 +1,5 @@
 """Checks a broker through old client libraries, alone and together with a new one: python check.py ADDR. Prints
-'PASS|FAIL|SKIP SECONDS NAME' per check; the names begin with the library and its settings."""
+'PASS|FAIL|MISS SECONDS NAME' per check; the names begin with the library and its settings."""
 from __future__ import annotations
 
 import sys
@@ -10,7 +10,7 @@ from typing import Any, Callable, Optional
 
 sys.path.insert(1, str(Path(__file__).parent.parent / "python"))
 from checks import wanted
-from clients import CLIENTS, MODERN, UNAVAILABLE, Client, ClientError, Program
+from clients import CLIENTS, MODERN, Client, ClientError, Program, Unavailable
 
 LONG_AGO = 1_600_000_000_000                               # a timestamp that no clock gives by chance
 QUIET_LINES = 100                                          # a library may log this many lines in all checks together
@@ -225,13 +225,13 @@ class Checks:
 def main(address: str) -> None:
     try:
         new = Program(MODERN, address)
-    except UNAVAILABLE as e:
-        return print(f"SKIP 0 old-python: {MODERN.name}: {e}")
+    except Unavailable as e:
+        return print(f"MISS 0 old-python: {MODERN.name}: {e}")
     for client in CLIENTS:
         try:
             Checks(client, address, new).all()
-        except UNAVAILABLE as e:
-            print(f"SKIP 0 {client.name}: {e}", flush=True)
+        except Unavailable as e:
+            print(f"MISS 0 {client.name}: {e}", flush=True)
     new.end()
 
 

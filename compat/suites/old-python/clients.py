@@ -15,7 +15,10 @@ from typing import Any, Optional
 
 HERE = Path(__file__).parent
 CACHE = Path(os.environ["CACHE"]) / "old-python"
-UNAVAILABLE = (OSError, subprocess.TimeoutExpired)         # what Client.install raises
+
+
+class Unavailable(Exception):
+    """A library or its Python cannot be installed."""
 
 
 @dataclass(frozen=True)
@@ -37,15 +40,15 @@ class Client:
     def install(self) -> Path:
         """The directory of its packages, installed there at the first time."""
         if not self.interpreter():
-            raise OSError(f"Python {self.python} is not installed")
+            raise Unavailable(f"Python {self.python} is not installed")
         place = CACHE / "-".join([self.python, *self.packages]).replace("==", "-")
         if not place.exists():
             part = place.with_suffix(".part")
             shutil.rmtree(part, ignore_errors=True)
-            done = subprocess.run([self.interpreter(), "-m", "pip", "install", "-q", "--disable-pip-version-check", "--prefer-binary",
-                                   "--target", str(part), *self.packages], capture_output=True, text=True, timeout=600)
+            done = subprocess.run(["timeout", "600", self.interpreter(), "-m", "pip", "install", "-q", "--disable-pip-version-check",
+                                   "--prefer-binary", "--target", str(part), *self.packages], capture_output=True, text=True)
             if done.returncode:
-                raise OSError("cannot be installed: " + (done.stderr.strip().splitlines() or ["?"])[-1])
+                raise Unavailable("cannot be installed: " + (done.stderr.strip().splitlines() or ["?"])[-1])
             part.rename(place)
         return place
 

@@ -11,7 +11,7 @@ client() {  # CLIENT PREPARE ARGUMENT…
 }
 
 java_driver() {  # NAME
-  command -v javac >/dev/null || skip_suite "$1: javac is not installed"
+  needs "$1" javac
   kafka_libs "$1"
   local jars; jars=$(printf '%s:' "$libs"/{kafka-clients,slf4j-api,jackson-{core,databind,annotations},jose4j}-*.jar)
   driver=(java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$jars$dir" Driver)
@@ -19,18 +19,18 @@ java_driver() {  # NAME
 }
 
 go_driver() {  # NAME PACKAGE [OLD-SARAMA]
-  command -v go >/dev/null || skip_suite "$1: go is not installed"
+  needs "$1" go
   local options=(-C "$sources/go" ${3:+-modfile=sarama-$3.mod -tags=sarama$3}) why
-  why=$(timeout 600 go list "${options[@]}" -deps "./$2" 2>&1 >/dev/null) || skip_suite "$1: its modules cannot be fetched: $(tail -1 <<< "$why")"
+  why=$(timeout 600 go list "${options[@]}" -deps "./$2" 2>&1 >/dev/null) || missing "$1: its modules cannot be fetched: $(tail -1 <<< "$why")"
   driver=("$CACHE/security-$2${3:-}")
   go build "${options[@]}" -buildvcs=false -o "${driver[0]}" "./$2"
 }
 
 kafkajs_driver() {  # NAME
-  command -v npm >/dev/null || skip_suite "$1: npm is not installed"
+  needs "$1" node npm
   local prefix=$CACHE/security-node why
   [ -d "$prefix/node_modules/kafkajs" ] || why=$(timeout 600 npm install --no-fund --no-audit --prefix "$prefix" kafkajs@2.2.4 2>&1) ||
-    skip_suite "$1: it cannot be installed: $(head -1 <<< "$why")"
+    missing "$1: it cannot be installed: $(head -1 <<< "$why")"
   driver=(env "NODE_PATH=$prefix/node_modules" node "$sources/kafkajs.js")
 }
 
