@@ -20,7 +20,8 @@ java_client() {  # CONSOLE RELEASE: the release of kafka-clients that the consol
       { result MISS 0 "consoles: $label: its jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"; return; }
     mv "$jars.part" "$jars"
   fi
-  checks "$label" timeout 120 java -cp "$jars/*" -Dorg.slf4j.simpleLogger.defaultLogLevel=off "$here/consoles/Requests.java" "$addr"
+  checks "$label" timeout 120 java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$jars/*" \
+    -Dorg.slf4j.simpleLogger.defaultLogLevel=off "$here/consoles/Requests.java" "$addr"
 }
 
 go_client() {

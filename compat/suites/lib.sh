@@ -5,6 +5,9 @@
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 addr=${1:?broker address}
 CACHE=${CACHE:-$here/../.cache}; mkdir -p "$CACHE"; CACHE=$(cd "$CACHE" && pwd)
+# Maven and javac run for seconds, which is too short to gain from Java's optimising compiler.
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
+quick_javac() { javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC "$@"; }
 
 result() { printf '%s %.2f %s\n' "$1" "$2" "$3"; }                          # RESULT SECONDS NAME
 

@@ -20,7 +20,7 @@ client() {  # RELEASE CLASS ARGUMENT…: Produce or Consume, over the clients of
   [ "$release" = today ] || { fetch kafka-clients "$release" || return; path="$jars/kafka-clients-$release/*"; }
   if [ ! -d "$classes" ] || [ -n "$(find "$here/old-java" -newer "$classes")" ]; then
     [ "$release" != 0.8.2.2 ] || sources=(Produce Later)
-    rm -rf "$classes"; javac -nowarn -d "$classes" -cp "$path" $(printf "$here/old-java/%s.java " "${sources[@]}") || return
+    rm -rf "$classes"; quick_javac -nowarn -d "$classes" -cp "$path" $(printf "$here/old-java/%s.java " "${sources[@]}") || return
   fi
   tool -cp "$classes:$path" -Dorg.slf4j.simpleLogger.defaultLogLevel=warn "$@"
 }

@@ -15,7 +15,7 @@ java_driver() {  # NAME
   kafka_libs "$1"
   local jars; jars=$(printf '%s:' "$libs"/{kafka-clients,slf4j-api,jackson-{core,databind,annotations},jose4j}-*.jar)
   driver=(java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$jars$dir" Driver)
-  javac -cp "$jars" -d "$dir" "$sources/Driver.java"
+  quick_javac -cp "$jars" -d "$dir" "$sources/Driver.java"
 }
 
 go_driver() {  # NAME PACKAGE [OLD-SARAMA]
