@@ -5,13 +5,16 @@
 Exits 1 after a failure, or if there was no check at all. Otherwise it exits 77 after a MISS."""
 import argparse
 import json
+import os
 import re
 import sys
 import time
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--require", action="append", default=[], metavar="REGEX", help="fail unless the name of a check matches")
+parser.add_argument("--copy", default=os.devnull, metavar="FILE", help="write the output to this file too")
 options = parser.parse_args()
+copy = open(options.copy, "w", encoding="utf-8")
 
 names: dict[str, list[str]] = {"PASS": [], "FAIL": [], "SKIP": [], "MISS": []}
 # These checks also pass if their suite has run no other check, so they do not count for --require.
@@ -19,13 +22,18 @@ SHUTDOWN = "the broker stops in order"
 CARGO = {"ok": "PASS", "FAILED": "FAIL", "ignored": "SKIP"}
 
 
+def show(*words: str) -> None:
+    for file in (sys.stdout, copy):
+        print(*words, file=file, flush=True)
+
+
 def say(result, seconds, name):
     names[result].append(name)
-    print(f"{result} {float(seconds):8.2f} {name}", flush=True)
+    show(f"{result} {float(seconds):8.2f} {name}")
 
 
 def note(text):
-    print("    |", text, flush=True)
+    show("    |", text)
 
 
 class Go:
@@ -78,7 +86,7 @@ for line in sys.stdin:
         say("FAIL", now - last, binary + "the test program ended")
     elif line.startswith("#"):
         last = now
-        print(line, flush=True)
+        show(line)
     elif line.strip():
         note(line)
 
@@ -89,9 +97,9 @@ if not names["MISS"]:                                      # a suite that could 
             say("FAIL", 0, f"no check that ran matches '{pattern}'")
 
 for name in names["MISS"]:
-    print("could not run:", name)
+    show("could not run:", name)
 summary = f"{len(names['PASS'])} passed, {len(names['FAIL'])} failed, {len(names['SKIP'])} skipped"
-print(summary + (f", {len(names['MISS'])} could not run" if names["MISS"] else ""))
+show(summary + (f", {len(names['MISS'])} could not run" if names["MISS"] else ""))
 if names["FAIL"] or not any(names.values()):
     sys.exit(1)
 sys.exit(77 if names["MISS"] else 0)
