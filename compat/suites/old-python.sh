@@ -3,4 +3,4 @@
 # and for the old ones 2.7, 3.6, 3.7 and 3.8, each with pip: from PATH or pyenv. A library without its Python counts as missing.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 export CACHE
-exec python3 "$here/old-python/check.py" "$addr"
+exec python3 -B "$here/old-python/check.py" "$addr"
