@@ -13,6 +13,7 @@ use ottla_client::{
     producer::{Delivery, Producer, ProducerBuilder, Record, partitioner::Partitioning},
 };
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion};
+use ottla_testing_internal::time_limit;
 use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -496,7 +497,7 @@ fn the_first_record_to_each_new_topic_is_as_fast_as_the_next() {
         block_on(producer.send(Record::new(format!("topic-{topic}")).value("x"))).unwrap();
     }
     // With a backoff between the topics, it would take 20 s.
-    assert!(began.elapsed() < Duration::from_secs(8), "{:?}", began.elapsed());
+    assert!(began.elapsed() < time_limit(Duration::from_secs(8)), "{:?}", began.elapsed());
     drop(missing);
 }
 

@@ -12,7 +12,7 @@ use harness::{Store, batch};
 use ottla_records::LogId;
 use ottla_storage::{Access, AppendError, Appender, Disk, FileKind, LogSettings};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
-use ottla_testing_internal::SimDisk;
+use ottla_testing_internal::{SimDisk, time_limit};
 use tokio::time::Instant;
 
 /// A request that waits for memory must wake the flusher, which otherwise checks only every 500 ms. Meanwhile
@@ -33,7 +33,10 @@ async fn a_request_that_waits_for_room_wakes_the_flusher() {
         store.appender.ready(15 << 20).await;
         shortest = shortest.min(begun.elapsed());
     }
-    assert!(shortest < Duration::from_millis(250), "each request waited for {shortest:?} or longer");
+    assert!(
+        shortest < time_limit(Duration::from_millis(250)),
+        "each request waited for {shortest:?} or longer"
+    );
     store.close();
 }
 

@@ -9,6 +9,7 @@
 //! - [`SimMachine`] does the same for a whole broker, including its state database.
 //! - [`FailingDisk`] fails at a chosen operation.
 //! - [`servers`] starts Postgres and an S3 server.
+//! - [`time_limit`] checks a promise of speed only on an idle machine.
 
 mod broker;
 mod client;
@@ -18,6 +19,7 @@ mod security;
 pub mod servers;
 mod sim_disk;
 mod sim_machine;
+mod times;
 mod tls;
 
 pub use broker::{Setup, TestBroker};
@@ -27,4 +29,5 @@ pub use power_cut::{Forgets, NOTHING, PowerCut, Recording};
 pub use security::{SecuredBroker, Security};
 pub use sim_disk::{Data, Image, Op, SimDisk};
 pub use sim_machine::{MachineImage, MachineRecording, SimMachine};
+pub use times::{checks_times, eventually, time_limit};
 pub use tls::{Authority, TlsClient};

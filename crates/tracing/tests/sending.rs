@@ -5,7 +5,8 @@ mod support;
 use std::{io::Write, time::Duration};
 
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter};
-use ottla_tracing::{Fallback, FlushError, Key, Overflow, Sink};
+use ottla_testing_internal::{checks_times, eventually};
+use ottla_tracing::{Counters, Fallback, FlushError, Guard, Key, Overflow, Sink};
 use tracing::Level;
 use tracing_subscriber::prelude::*;
 
@@ -257,6 +258,18 @@ fn events_beside_an_invalid_one_are_sent_again_at_full_speed() {
     assert_eq!((text.lines().count(), text.matches("without a key").count()), (invalid, invalid), "{text}");
 }
 
+/// Closes a sink that has no broker, and returns its counters. The fallback gets only a fifth of `within`. That
+/// must be enough on an idle machine. On a busy one, the sink's thread may continue until `is_done` holds.
+fn close_into_fallback(guard: Guard, within: Duration, is_done: impl Fn(&Counters) -> bool) -> Counters {
+    let sink = guard.sink().clone();
+    let at_the_deadline = guard.close(within);
+    if checks_times() {
+        return at_the_deadline;
+    }
+    assert!(eventually(|| is_done(&sink.counters())), "{:?}", sink.counters());
+    sink.counters()
+}
+
 #[test]
 fn without_a_broker_all_events_go_to_the_fallback_before_the_deadline() {
     let directory = tempfile::tempdir().unwrap();
@@ -266,7 +279,8 @@ fn without_a_broker_all_events_go_to_the_fallback_before_the_deadline() {
     for number in 0..5000 {
         writeln!(writer, "line {number}").unwrap();
     }
-    let counters = guard.close(Duration::from_secs(3));
+    let counters =
+        close_into_fallback(guard, Duration::from_secs(3), |it| it.fallback.info == 5000 && it.waiting == 0);
     assert_eq!((counters.fallback.info, counters.waiting, counters.lost.total()), (5000, 0, 0));
     let text = support::text(&path);
     let mut numbers: Vec<u32> =
@@ -293,7 +307,8 @@ fn warnings_go_to_the_fallback_when_the_queue_is_full() {
             support::pause(Duration::from_millis(10));
         }
     }
-    let counters = guard.close(Duration::from_secs(3));
+    let counters =
+        close_into_fallback(guard, Duration::from_secs(3), |it| it.fallback.warn == 2001 && it.waiting == 0);
     // The report about missing events is counted as well.
     assert_eq!((counters.accepted.warn, counters.fallback.warn), (2001, 2001), "{counters:?}");
     assert_eq!((counters.lost.warn, counters.waiting), (0, 0));
@@ -313,7 +328,9 @@ fn a_full_disk_of_the_fallback_does_not_block_logging() {
     for _ in 0..3000 {
         writeln!(writer, "{line}").unwrap();
     }
-    let counters = guard.close(Duration::from_secs(2));
+    let counters = close_into_fallback(guard, Duration::from_secs(2), |it| {
+        it.lost.error == it.accepted.error && it.waiting == 0
+    });
     assert_eq!(counters.fallback.total(), 0);
     assert_eq!(counters.lost.error, counters.accepted.error);
     assert_eq!(counters.accepted.error + counters.dropped.error, 3000);

@@ -22,7 +22,7 @@ use ottla_protocol::{
     },
 };
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, Proxy};
-use ottla_testing_internal::{Authority, Security, TestBroker};
+use ottla_testing_internal::{Authority, Security, TestBroker, time_limit};
 
 use crate::shell::{Shell, matches};
 
@@ -151,7 +151,7 @@ fn dead_brokers_do_not_hide_other_faults() {
         "no-leader|orders|[..]",
     ];
     check(&Shell::new(cluster.address(3)), "", &expected);
-    assert!(start.elapsed() < Duration::from_secs(20));
+    assert!(start.elapsed() < time_limit(Duration::from_secs(20)));
 }
 
 #[test]

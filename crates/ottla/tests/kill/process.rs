@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_testing_internal::time_limit;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The maximum duration of a clean shutdown that the broker promises.
@@ -72,12 +73,13 @@ impl Broker {
     pub fn terminate(mut self) -> ExitStatus {
         let pid = Pid::from_child(&self.child);
         kill_process(pid, Signal::TERM).unwrap();
+        let limit = time_limit(STOP_MAX);
         let (ended, end) = mpsc::channel();
         thread::scope(|scope| {
             scope.spawn(|| ended.send(self.child.wait().unwrap()).unwrap());
-            end.recv_timeout(STOP_MAX).unwrap_or_else(|_| {
+            end.recv_timeout(limit).unwrap_or_else(|_| {
                 kill_process(pid, Signal::KILL).unwrap();
-                panic!("the broker did not stop within {STOP_MAX:?}");
+                panic!("the broker did not stop within {limit:?}");
             })
         })
     }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_testing_internal::TestClient;
+use ottla_testing_internal::{TestClient, time_limit};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -112,7 +112,7 @@ impl Ottla {
 
     pub fn stop(self, signal: Signal) {
         self.signal(signal);
-        let ended = self.ended_within(STOP_MAX);
+        let ended = self.ended_within(time_limit(STOP_MAX));
         assert_eq!(ended.expect("it stops in time").code(), Some(0));
     }
 

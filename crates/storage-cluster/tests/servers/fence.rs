@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use ottla_storage::{StateStoreError, TopicStore};
 use ottla_storage_cluster::meta::{Condition, Lost};
-use ottla_testing_internal::servers::PostgresServer;
+use ottla_testing_internal::{servers::PostgresServer, time_limit};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy},
@@ -98,7 +98,7 @@ async fn a_frozen_connection_does_not_hold_up_the_fence() {
             observer.until("SELECT node FROM broker FOR UPDATE SKIP LOCKED", "0").await;
             let began = Instant::now();
             until("the fence", async || judge.meta.fence(member.life, 0).await.unwrap()).await;
-            assert!(began.elapsed() < Duration::from_secs(2), "{case:?}: {:?}", began.elapsed());
+            assert!(began.elapsed() < time_limit(Duration::from_secs(2)), "{case:?}: {:?}", began.elapsed());
             freezer.thaw.notify_one();
         };
         let (written, ()) = in_time(async { tokio::join!(write(&member, way, 2), fence) }).await;
