@@ -18,7 +18,7 @@ use ottla_protocol::{
 };
 use ottla_records::{BatchBuilder, NewRecord};
 use ottla_testing::Direction;
-use ottla_testing_internal::TestClient;
+use ottla_testing_internal::{TestClient, time_limit};
 use rustix::process::Signal;
 
 use crate::{
@@ -33,12 +33,14 @@ fn rounds() -> usize {
     env::var("OTTLA_CLUSTER_ROUNDS").map_or(1, |rounds| rounds.parse().unwrap())
 }
 
-/// Prints the median of some times. With several rounds, it must be within the limit.
+/// Prints the median of some times. It must be within the limit if there are several rounds, and with
+/// `OTTLA_CHECK_TIMES=1` even if there is only one.
 fn report(what: &str, mut times: Vec<Duration>, limit: Duration) {
     times.sort();
     let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
-    println!("{what}: median {median:.2?}, longest {longest:.2?}, {} rounds", times.len());
-    assert!(longest < STALL_MAX && (times.len() == 1 || median <= limit), "{what}: {times:?}");
+    let limit = if times.len() > 1 { limit } else { time_limit(limit).min(STALL_MAX) };
+    println!("{what}: median {median:.2?} (limit {limit:?}), longest {longest:.2?}, {} rounds", times.len());
+    assert!(longest < STALL_MAX && median <= limit, "{what}: {times:?}");
 }
 
 /// The only member of a classic group.
