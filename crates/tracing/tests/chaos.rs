@@ -13,11 +13,13 @@ use support::{LONG, TOPIC, lines, pause, sink};
 /// The number of faults in a run.
 const FAULTS: usize = 40;
 const EVENTS_BETWEEN: usize = 100;
+/// This seed causes every kind of fault. `OTTLA_CHAOS_SEED` chooses another one.
+const DEFAULT_SEED: u64 = 3;
 
 #[test]
 fn each_event_has_one_outcome_during_random_faults() {
-    let seed = env::var("OTTLA_CHAOS_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(rand_seed);
+    let seed = env::var("OTTLA_CHAOS_SEED").map_or(DEFAULT_SEED, |seed| seed.parse().unwrap());
+    assert_ne!(seed, 0, "with this seed, the generator returns only zeros");
     println!("OTTLA_CHAOS_SEED={seed}");
     let mut random = Random(seed);
     let directory = tempfile::tempdir().unwrap();
@@ -99,10 +101,4 @@ impl Random {
         self.0 ^= self.0 << 17;
         self.0 % end
     }
-}
-
-/// A random seed.
-fn rand_seed() -> u64 {
-    use std::hash::{BuildHasher, RandomState};
-    RandomState::new().hash_one(0) | 1
 }
