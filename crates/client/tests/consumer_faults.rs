@@ -3,6 +3,7 @@
 use std::{
     future::Future,
     pin::pin,
+    sync::mpsc,
     task::{Context, Poll, Waker},
     thread,
     time::Duration,
@@ -14,6 +15,7 @@ use ottla_client::{
     consumer::{ConsumerBuilder, Event, StartAt},
 };
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, NewRecord};
+use ottla_testing_internal::eventually;
 
 mod support;
 
@@ -81,11 +83,10 @@ fn no_record_is_lost_or_read_twice_while_nodes_fail_and_leaders_move() {
         let mut consumer = small.max_partition_fetch_bytes(500).build().unwrap();
         block_on(consumer.assign_topic("orders", StartAt::Earliest)).unwrap();
         thread::scope(|scope| {
+            let (progress, offsets) = mpsc::channel::<i64>();
             scope.spawn(|| {
+                let mut offsets = offsets.into_iter();
                 for round in 0..ROUNDS {
-                    for partition in 0..PARTITIONS {
-                        append(&cluster, partition, round * EACH..(round + 1) * EACH);
-                    }
                     let node = (round % i64::from(NODES)) as i32 + 1;
                     match round % 5 {
                         0 => cluster.kill(node),
@@ -97,6 +98,11 @@ fn no_record_is_lost_or_read_twice_while_nodes_fail_and_leaders_move() {
                     if round % 7 == 0 {
                         cluster.on_request(Filter::api(ApiKey::FETCH).times(2), Action::LoseAnswer);
                     }
+                    for partition in 0..PARTITIONS {
+                        append(&cluster, partition, round * EACH..(round + 1) * EACH);
+                    }
+                    // Each fault lasts until the consumer has read a record that was written during it.
+                    assert!(offsets.any(|offset| offset >= round * EACH), "the consumer has failed");
                 }
                 (1..=NODES).for_each(|node| {
                     cluster.thaw(node);
@@ -114,11 +120,16 @@ fn no_record_is_lost_or_read_twice_while_nodes_fail_and_leaders_move() {
                     record.partition()
                 );
                 *next += 1;
+                let _ = progress.send(record.offset());
             }
             assert_eq!(expected, [ROUNDS * EACH; PARTITIONS as usize]);
         });
         let calls_and_fetches = 2 * NODES as u64;
-        assert!(cluster.counts().connections_open <= calls_and_fetches, "{:?}", cluster.counts());
+        assert!(
+            eventually(|| cluster.counts().connections_open <= calls_and_fetches),
+            "{:?}",
+            cluster.counts()
+        );
     }
 }
 

@@ -1,11 +1,12 @@
 //! Drops futures at every point at which they wait, and checks that the documented guarantees hold.
 
 use std::{
-    future::Future,
+    future::{Future, poll_fn},
     pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
+        mpsc,
     },
     task::{Context, Poll, Wake, Waker},
     thread::{self, Thread},
@@ -112,10 +113,21 @@ fn a_sender_proceeds_when_the_one_before_it_gives_up() {
     let mut gives_up = Box::pin(producer.enqueue(large("gives up")));
     let nobody = Waker::noop();
     assert!(gives_up.as_mut().poll(&mut Context::from_waker(nobody)).is_pending());
+    let (polls, polled) = mpsc::channel();
     let waits = {
         let producer = producer.clone();
-        thread::spawn(move || block_on(producer.send(large("waits"))).unwrap())
+        thread::spawn(move || {
+            let mut send = Box::pin(producer.send(large("waits")));
+            let sent = block_on(poll_fn(|context| {
+                let poll = send.as_mut().poll(context);
+                let _ = polls.send(());
+                poll
+            }));
+            sent.unwrap()
+        })
     };
+    // The second sender must wait behind the first before the broker is back.
+    polled.recv().unwrap();
     cluster.thaw(1);
     for delivery in deliveries {
         block_on(delivery).unwrap();

@@ -1,13 +1,15 @@
 //! Calls while nodes of a cluster die, hang and come back.
 
-use std::{net::TcpListener, thread, time::Duration};
+use std::{collections::BTreeSet, net::TcpListener, sync::mpsc, thread, time::Duration};
 
 use ottla_client::{
     ErrorKind, Kafka, KafkaBuilder,
     admin::{NewTopic, OffsetSpec},
     block_on,
+    config::Dialer,
 };
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, NewRecord};
+use tokio::net::TcpStream;
 
 const NODES: i32 = 3;
 
@@ -28,13 +30,24 @@ fn create(kafka: &Kafka, topic: &str) {
 #[test]
 fn a_call_succeeds_when_a_node_comes_back() {
     let cluster = cluster();
-    let kafka = client(&cluster).build().unwrap();
+    let (refusals, refused) = mpsc::channel();
+    let dialer = Dialer::new(move |host, port| {
+        let refusals = refusals.clone();
+        async move { TcpStream::connect((host, port)).await.inspect_err(|_| _ = refusals.send(port)) }
+    });
+    let kafka = client(&cluster).dialer(dialer).build().unwrap();
     create(&kafka, "before");
     (1..=NODES).for_each(|node| cluster.kill(node));
     let calling = {
         let kafka = kafka.clone();
         thread::spawn(move || create(&kafka, "after"))
     };
+    // The nodes stay dead until each of them has refused a connection.
+    let mut ports = BTreeSet::new();
+    while ports.len() < NODES as usize {
+        ports.insert(refused.recv_timeout(Duration::from_secs(60)).expect("the call tries every node"));
+    }
+    assert!(!calling.is_finished(), "the call ended during the outage");
     (1..=NODES).for_each(|node| cluster.revive(node));
     calling.join().unwrap();
 }
@@ -142,11 +155,16 @@ fn offsets_are_looked_up_at_the_current_leader() {
         cluster.move_leader("orders", partition, leader.unwrap() % 3 + 1);
     }
     cluster.remove_leader("orders", 0);
+    let lookups = cluster.on_request(Filter::api(ApiKey::METADATA), Action::Delay(Duration::ZERO));
     let listing = {
         let kafka = kafka.clone();
         let latest = move || block_on(kafka.admin().list_offsets([("orders", 0, OffsetSpec::Latest)]));
         thread::spawn(latest)
     };
+    // The call finds no leader, and asks again.
+    lookups.wait_for_hits(2);
+    lookups.remove();
+    assert!(!listing.is_finished(), "the call ended without a leader");
     cluster.move_leader("orders", 0, 2);
     assert_eq!(listing.join().unwrap().unwrap()[0].2.as_ref().unwrap().offset, Some(1));
     assert_eq!(list(OffsetSpec::Latest), [1, 2, 3, 4, 5, 6]);

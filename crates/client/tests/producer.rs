@@ -2,7 +2,9 @@
 
 use std::{
     collections::BTreeMap,
+    pin::pin,
     sync::{Arc, Mutex},
+    task::{Context, Waker},
     thread,
     time::Duration,
 };
@@ -84,7 +86,10 @@ fn every_broker_version_accepts_records() {
 fn records_for_an_unknown_topic_keep_their_order() {
     let cluster = Cluster::builder().nodes(1).auto_create_topics(false).start();
     let producer = producer(&cluster).build().unwrap();
+    let lookups = cluster.on_request(Filter::api(ApiKey::METADATA), Action::Delay(Duration::ZERO));
     let deliveries: Vec<_> = (0..100).map(|number| producer.try_send(to(0, number)).unwrap()).collect();
+    // The producer does not find the topic, and asks again.
+    lookups.wait_for_hits(3);
     cluster.create_topic("orders", 1);
     for (offset, delivery) in deliveries.into_iter().enumerate() {
         assert_eq!(block_on(delivery).unwrap().offset, Some(offset as i64));
@@ -238,12 +243,10 @@ fn a_dead_broker_does_not_block_records_for_others() {
         block_on(producer.send(to(1, number))).unwrap();
     }
     // Senders that wait for the dead broker only delay each other, and continue when it is back.
-    let waiting = {
-        let (producer, value) = (producer.clone(), value.clone());
-        thread::spawn(move || block_on(producer.send(to(0, value))))
-    };
+    let mut waiting = pin!(producer.send(to(0, value)));
+    assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     cluster.thaw(1);
-    assert_eq!(waiting.join().unwrap().unwrap().offset, Some(stuck.len() as i64 + 1));
+    assert_eq!(block_on(waiting).unwrap().offset, Some(stuck.len() as i64 + 1));
     for (offset, delivery) in (1..).zip(stuck) {
         assert_eq!(block_on(delivery).unwrap().offset, Some(offset));
     }
