@@ -77,8 +77,7 @@ fn one_reachable_bootstrap_address_is_enough() {
 
 #[test]
 fn connecting_times_out_if_no_broker_responds() {
-    let kafka =
-        Kafka::builder([refused().to_string()]).call_timeout(Duration::from_millis(300)).build().unwrap();
+    let kafka = Kafka::builder([refused().to_string()]).call_timeout(Duration::from_secs(1)).build().unwrap();
     let error = block_on(kafka.connect()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Timeout);
     let cause = std::error::Error::source(&error).unwrap().to_string();

@@ -290,7 +290,7 @@ fn a_recreated_topic_counts_as_a_new_topic() {
 #[test]
 fn a_missing_topic_is_reported_once_and_read_when_it_appears() {
     let cluster = Cluster::builder().auto_create_topics(false).topic("others", 1).start();
-    let kafka = builder(&cluster).call_timeout(Duration::from_millis(200)).build().unwrap();
+    let kafka = builder(&cluster).call_timeout(Duration::from_secs(1)).build().unwrap();
     let mut consumer = kafka.consumer().build().unwrap();
     consumer.assign([("orders", 0, StartAt::Earliest), ("others", 7, StartAt::Offset(3))]);
     let mut told: Vec<String> =
@@ -407,12 +407,7 @@ fn a_dropped_consumer_leaves_no_connection_and_no_task() {
         append(&cluster, 0, [1]);
         next(&mut consumer, 1);
     }
-    let mut patience = 1000;
-    while !calls(&cluster) && patience > 0 {
-        patience -= 1;
-        thread::park_timeout(Duration::from_millis(10));
-    }
-    assert!(calls(&cluster), "{:?}", cluster.counts());
+    assert!(eventually(|| calls(&cluster)), "{:?}", cluster.counts());
     // Nothing is fetched after this.
     let fetches = cluster.counts().requests_of(ApiKey::FETCH);
     block_on(kafka.admin().list_topics()).unwrap();

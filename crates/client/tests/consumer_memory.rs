@@ -146,12 +146,13 @@ fn kept_records_stop_fetching_but_copies_do_not() {
         consumer
     });
     // The records in the channel still use memory of the budget.
-    let mut records = VecDeque::new();
+    let next = |_| all_kept.recv_timeout(Duration::from_secs(60)).expect("20 records fit in the budget");
+    let mut records: VecDeque<_> = (0..20).map(next).collect();
     while let Ok(record) = all_kept.recv_timeout(Duration::from_millis(300)) {
         records.push_back(record);
     }
     let (held, fetches) = (records.len(), cluster.counts().requests_of(ApiKey::FETCH));
-    assert!((20..110).contains(&held), "{held} records of 10 kB in a budget of 1 MiB");
+    assert!(held < 110, "{held} records of 10 kB in a budget of 1 MiB");
     // Copies do not count against the budget.
     let mut owned: Vec<Record> = records.into_iter().map(Record::into_owned).collect();
     owned.extend(all_kept.iter().map(Record::into_owned));

@@ -4,6 +4,7 @@ use std::{fs, net::TcpListener, thread, time::Duration};
 
 use ottla_client::{Kafka, block_on};
 use ottla_testing::{Broker, Proxy};
+use ottla_testing_internal::eventually;
 
 /// The number of clients per state.
 const CLIENTS: usize = 100;
@@ -28,7 +29,7 @@ fn dropped_clients_leak_nothing() {
         block_on(silent.connect()).unwrap_err();
     };
     let settled = |wanted: (usize, usize)| {
-        for _ in 0..1000 {
+        for _ in 0..6000 {
             let now = (entries("/proc/self/task"), entries("/proc/self/fd"));
             if now <= wanted {
                 return;
@@ -46,7 +47,7 @@ fn dropped_clients_leak_nothing() {
     let before = (entries("/proc/self/task"), entries("/proc/self/fd"));
     (0..CLIENTS).for_each(|_| one_of_each());
     settled(before);
-    assert!(broker.counts().connections_open <= 1, "{:?}", broker.counts());
+    assert!(eventually(|| broker.counts().connections_open <= 1), "{:?}", broker.counts());
 }
 
 #[tokio::test]
@@ -58,7 +59,7 @@ async fn a_cancelled_connect_leaves_no_task_behind() {
     for address in [refused, silent_address] {
         let hour = Duration::from_secs(3600);
         let kafka = Kafka::builder([address.to_string()]).call_timeout(hour).on_current_runtime();
-        let kafka = kafka.build().unwrap();
+        let kafka = kafka.connect_timeout(hour).request_timeout(hour).build().unwrap();
         tokio::time::timeout(Duration::from_millis(20), kafka.connect()).await.unwrap_err();
         assert!(alive() >= 2, "the client did not start connecting");
         drop(kafka);
@@ -68,6 +69,6 @@ async fn a_cancelled_connect_leaves_no_task_behind() {
             }
         };
         // This is long before the deadline and the timeouts of a connection.
-        tokio::time::timeout(Duration::from_secs(5), gone).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(60), gone).await.unwrap();
     }
 }

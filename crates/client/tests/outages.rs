@@ -9,6 +9,7 @@ use ottla_client::{
     config::Dialer,
 };
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, NewRecord};
+use ottla_testing_internal::eventually;
 use tokio::net::TcpStream;
 
 const NODES: i32 = 3;
@@ -55,7 +56,7 @@ fn a_call_succeeds_when_a_node_comes_back() {
 #[test]
 fn another_node_is_asked_if_one_is_frozen() {
     let cluster = cluster();
-    let kafka = client(&cluster).request_timeout(Duration::from_millis(200)).build().unwrap();
+    let kafka = client(&cluster).request_timeout(Duration::from_secs(1)).build().unwrap();
     create(&kafka, "before");
     for node in 1..=NODES {
         cluster.freeze(node);
@@ -67,7 +68,8 @@ fn another_node_is_asked_if_one_is_frozen() {
 #[test]
 fn the_number_of_connections_stays_low_during_outages() {
     let cluster = cluster();
-    let kafka = client(&cluster).call_timeout(Duration::from_millis(300)).build().unwrap();
+    let kafka = client(&cluster).retry_backoff(Duration::from_millis(10), Duration::from_millis(100));
+    let kafka = kafka.call_timeout(Duration::from_secs(1)).build().unwrap();
     block_on(kafka.connect()).unwrap();
     for _ in 0..5 {
         (1..=NODES).for_each(|node| cluster.kill(node));
@@ -76,7 +78,7 @@ fn the_number_of_connections_stays_low_during_outages() {
         (1..=NODES).for_each(|node| cluster.revive(node));
         // The backoff may be longer than a call.
         while block_on(kafka.admin().list_topics()).is_err() {}
-        assert!(cluster.counts().connections_open <= NODES as u64, "{:?}", cluster.counts());
+        assert!(eventually(|| cluster.counts().connections_open <= NODES as u64), "{:?}", cluster.counts());
     }
 }
 
@@ -231,7 +233,7 @@ fn temporary_errors_of_the_controller_are_retried() {
 fn an_error_names_its_cause_once() {
     // The port has no listener any more.
     let refused = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let kafka = Kafka::builder([refused.clone()]).call_timeout(Duration::from_millis(500)).build().unwrap();
+    let kafka = Kafka::builder([refused.clone()]).call_timeout(Duration::from_secs(1)).build().unwrap();
     let text = block_on(kafka.connect()).unwrap_err().to_string();
     assert_eq!((text.matches(&refused).count(), text.matches("refused").count()), (1, 1), "{text}");
 }

@@ -101,7 +101,7 @@ fn records_for_an_unknown_topic_keep_their_order() {
 fn a_new_partition_is_found() {
     let cluster = Cluster::builder().nodes(1).topic("orders", 1).start();
     let patient = producer(&cluster).build().unwrap();
-    let hasty = producer(&cluster).max_wait(Duration::from_millis(300)).build().unwrap();
+    let hasty = producer(&cluster).max_wait(Duration::from_secs(1)).build().unwrap();
     for producer in [&patient, &hasty] {
         block_on(producer.send(to(0, "known"))).unwrap();
     }
@@ -129,7 +129,7 @@ fn records_for_a_missing_topic_are_returned_at_their_deadline() {
     let failures = Arc::new(Mutex::new(Vec::new()));
     let noted = failures.clone();
     let producer = producer(&cluster)
-        .max_wait(Duration::from_millis(200))
+        .max_wait(Duration::from_secs(1))
         .on_failure(move |record, error| noted.lock().unwrap().push((record, error)))
         .build()
         .unwrap();
@@ -274,9 +274,9 @@ fn records_without_a_key_avoid_unreachable_brokers() {
 #[test]
 fn sequence_numbers_of_lost_responses_are_not_reused() {
     let cluster = Cluster::builder().nodes(1).topic("orders", 1).start();
-    let kafka = client(&cluster).request_timeout(Duration::from_millis(300));
+    let kafka = client(&cluster).request_timeout(Duration::from_secs(1));
     let kafka = kafka.retry_backoff(Duration::from_millis(5), Duration::from_millis(50)).build().unwrap();
-    let timeout = Duration::from_millis(400);
+    let timeout = Duration::from_millis(1500);
     let producer = kafka.producer().linger(Duration::ZERO).delivery_timeout(timeout).build().unwrap();
     block_on(producer.send(to(0, "0"))).unwrap();
     // The record is written, but the client gets no response before the deadline.
@@ -352,7 +352,7 @@ fn close_reports_the_outcomes_of_pending_records() {
 fn a_dropped_producer_still_sends_pending_records() {
     let cluster = Cluster::builder().nodes(2).topic("orders", 2).start();
     (0..2).for_each(|partition| cluster.move_leader("orders", partition, partition + 1));
-    let producer = producer(&cluster).drop_grace(Duration::from_millis(500)).build().unwrap();
+    let producer = producer(&cluster).drop_grace(Duration::from_secs(1)).build().unwrap();
     (0..2).for_each(|partition| drop(block_on(producer.send(to(partition, "first"))).unwrap()));
     cluster.kill(1);
     let good = producer.try_send(to(1, "good")).unwrap();

@@ -97,6 +97,7 @@ fn a_broker_that_starts_after_many_attempts_gets_all_events_once() {
     }
     let late = sink.flush(Duration::from_millis(1200)).unwrap_err();
     assert!(matches!(late, FlushError::Timeout { waiting: 2000, .. }), "{late}");
+    until("the outage is reported", || support::text(&path).ends_with('\n'));
     let said = support::text(&path);
     assert!(said.contains("log events are waiting: sending them to the topic logs failed"), "{said}");
     cluster.revive(1);
@@ -116,7 +117,8 @@ fn events_that_cannot_be_delivered_in_time_go_to_the_fallback() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("fallback.log");
     let cluster = cluster();
-    let builder = sink(&cluster).property("request.timeout.ms", "200").property("delivery.timeout.ms", "400");
+    let builder =
+        sink(&cluster).property("request.timeout.ms", "1000").property("delivery.timeout.ms", "1500");
     let (sink, guard) = builder.fallback(Fallback::file(&path)).build().unwrap();
     let mut writer = sink.writer(Level::INFO);
     writeln!(writer, "before").unwrap();

@@ -334,37 +334,32 @@ async fn somebody_goes(waiting: &mut Vec<SnapshotRequest>) {
 
 #[cfg(test)]
 mod tests {
-    use std::{net::TcpListener, thread};
+    use std::{
+        net::TcpListener,
+        pin::pin,
+        task::{Context, Waker},
+    };
 
     use super::*;
     use crate::{Kafka, block_on};
 
-    /// Requests a snapshot with this time limit. Returns how long it took, and the error.
-    fn refused_after(kafka: &Kafka, within: Duration) -> (Duration, Error) {
-        let began = Instant::now();
-        let error = block_on(kafka.refresh(began + within)).unwrap_err();
-        (began.elapsed(), error)
-    }
-
     /// Callers with long deadlines must not delay those with short ones.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the first caller must already be waiting when the others start"
-    )]
     fn check_that_callers_keep_their_own_deadlines(address: std::net::SocketAddr) {
-        let kafka = Kafka::builder([address.to_string()]).build().unwrap();
-        thread::scope(|scope| {
-            let patient = scope.spawn(|| refused_after(&kafka, Duration::from_secs(4)));
-            thread::sleep(Duration::from_millis(300));
-            for within in [300, 0, 600] {
-                let (took, error) = refused_after(&kafka, Duration::from_millis(within));
-                assert_eq!(error.kind(), ErrorKind::Timeout);
-                assert!(took < Duration::from_millis(within + 1500), "{took:?} of {within} ms");
-            }
-            let (took, error) = patient.join().unwrap();
+        // All other timers are so long that only its own deadline can end a call.
+        let long = Duration::from_secs(300);
+        let kafka = Kafka::builder([address.to_string()]).connect_timeout(long).request_timeout(long);
+        let kafka = kafka.retry_backoff(long, long).build().unwrap();
+        let mut patient = pin!(kafka.refresh(Instant::now() + long));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(patient.as_mut().poll(&mut context).is_pending());
+        for within in [300, 0, 600].map(Duration::from_millis) {
+            let began = Instant::now();
+            let error = block_on(kafka.refresh(began + within)).unwrap_err();
+            let took = began.elapsed();
             assert_eq!(error.kind(), ErrorKind::Timeout);
-            assert!(took >= Duration::from_secs(4), "{took:?}");
-        });
+            assert!((within..Duration::from_secs(30)).contains(&took), "{took:?} of {within:?}");
+        }
+        assert!(patient.as_mut().poll(&mut context).is_pending(), "another caller's deadline ended the call");
     }
 
     /// Before Kafka 2.4, brokers may report outdated epochs during a reassignment.

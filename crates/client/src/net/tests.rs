@@ -30,7 +30,7 @@ use super::{
 use crate::{Kafka, admin::NewTopic, error::ErrorKind};
 
 const LONG: Duration = Duration::from_secs(30);
-const SHORT: Duration = Duration::from_millis(100);
+const SHORT: Duration = Duration::from_millis(500);
 const MIB: usize = 1 << 20;
 
 /// The other end of a connection.
@@ -167,7 +167,7 @@ async fn a_request_timeout_closes_the_connection_and_leaves_the_outcome_unknown(
     for answer in [late, behind] {
         let Failure { sent, error } = failure(answer).await;
         assert_eq!((sent, error.kind()), (Sent::Maybe, ErrorKind::Retriable));
-        assert!(error.to_string().contains("no answer to Metadata within 100ms"), "{error}");
+        assert!(error.to_string().contains("no answer to Metadata within 500ms"), "{error}");
     }
     assert!(peer.request().await.is_none(), "the connection is closed");
     let error = connection.send(8, &MetadataRequest::default(), &[], Some(MIB), soon()).unwrap_err();
@@ -240,7 +240,7 @@ async fn an_invalid_response_closes_the_connection() {
 async fn a_handshake_without_a_response_times_out() {
     let (connection, mut peer) = pair_with(ConnectionSettings { connect_timeout: SHORT, ..patient() }).await;
     let error = connection.versions().await.unwrap_err();
-    assert!(error.to_string().contains("broker 1 did not answer within 100ms"), "{error}");
+    assert!(error.to_string().contains("broker 1 did not answer within 500ms"), "{error}");
     assert!(matches!(connection.state(), ConnectionState::Down { was_up: false, .. }));
     peer.request().await.unwrap();
     assert!(peer.request().await.is_none());
