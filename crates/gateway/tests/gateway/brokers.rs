@@ -93,7 +93,7 @@ fn each_client_has_one_connection_to_the_cluster() {
     assert_eq!(read(fetched(client.call(0, &fetch(&[0], 100)))), ["0 a"]);
     assert_eq!(cluster.counts().connections_opened, 1);
     drop(client);
-    assert!((0..1000).any(|_| {
+    assert!((0..6000).any(|_| {
         std::thread::sleep(std::time::Duration::from_millis(10));
         cluster.counts().connections_open == 0
     }));

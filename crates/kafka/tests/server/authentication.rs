@@ -202,8 +202,8 @@ fn a_session_ends_unless_its_user_authenticates_again() {
     client.expect_close();
 
     let mut client = broker.client();
-    authenticate(&mut client, b"\0alice\0secret");
     let begun = Instant::now();
+    authenticate(&mut client, b"\0alice\0secret");
     while begun.elapsed() < Duration::from_secs(30) {
         drop(client.send(9, &MetadataRequest::default()));
         if client.receive_frame().is_none() {

@@ -7,11 +7,11 @@ use ottla_protocol::{
     messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic},
 };
 use ottla_storage::Log;
-use ottla_testing_internal::{Setup, TestBroker};
+use ottla_testing_internal::{Setup, TestBroker, eventually};
 
 use crate::{
     fetch,
-    support::{Topic, batch, create, produce},
+    support::{Topic, batch, create, produce, produce_request},
 };
 
 /// A request in a session for partitions, each from the given offset on. It identifies the topic by name
@@ -118,15 +118,20 @@ fn a_shutdown_answers_waiting_fetches() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "t", 1);
+    let other = create(&mut client, "other", 1);
     let sent = client.send(11, &request(11, &topic, (0, -1), &[(0, 0)], Duration::from_secs(3000)));
-    // The broker answers in order. So when it answers this request, it has read the fetch too.
     let next = client.send(11, &request(11, &topic, (0, -1), &[(0, 0)], Duration::ZERO));
+    // The broker starts an append as soon as it reads it. So when the record is there, it has read the fetches too.
+    let append = client.send(9, &produce_request(9, &other, &[(0, batch(&["1"]))]));
+    assert!(eventually(|| {
+        broker.broker().topics().named("other").unwrap().partitions[0].bounds().high_watermark.0 == 1
+    }));
     let waiting = thread::spawn(move || {
         let answer = client.receive(sent);
         let _ = client.receive(next);
+        let _ = client.receive(append);
         answer
     });
-    thread::park_timeout(Duration::from_millis(50));
     drop(broker);
     assert_eq!(partitions(&waiting.join().unwrap()), [(0, 0)]);
 }

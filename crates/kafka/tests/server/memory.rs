@@ -19,7 +19,7 @@ use ottla_protocol::{
 };
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
-use ottla_testing_internal::{Setup, TestBroker, TestClient};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::support::{CREATED, Topic, create_with, produce};
 
@@ -146,7 +146,7 @@ fn the_number_of_connections_is_limited() {
         let request = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 5, 255, 255];
         client.stream().write_all(&request).is_ok() && client.receive_frame().is_some()
     };
-    assert!((0..1000).any(|_| again()), "when a connection has ended, another one is accepted");
+    assert!(eventually(again), "when a connection has ended, another one is accepted");
 }
 
 /// The number of partitions. Each has `BATCHES` batches of about 100 kB.

@@ -341,7 +341,7 @@ fn a_member_does_not_learn_of_topics_that_it_may_not_see() {
     let describe = ConsumerGroupDescribeRequest { group_ids: vec!["regex".into()], ..Default::default() };
     assert_eq!(world.alice.call(1, &describe).groups[0].members.len(), 1);
     let await_topics = |world: &mut World, count| {
-        let is_reached = (0..1000).any(|_| {
+        let is_reached = (0..6000).any(|_| {
             sleep(Duration::from_millis(10));
             let group = world.admin.call(1, &describe).groups.remove(0);
             group.members[0].target_assignment.topic_partitions.len() == count

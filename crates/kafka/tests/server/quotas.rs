@@ -16,7 +16,7 @@ use ottla_protocol::{
 };
 use ottla_storage::{Clock, ManualClock, SystemClock};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
-use ottla_testing_internal::{Setup, TestBroker, TestClient};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::{
     client_quotas::set,
@@ -216,7 +216,7 @@ fn an_address_has_a_limited_number_of_connections() {
     assert!(clients.iter().all(Option::is_some));
     assert!(is_served(&broker).is_none());
     drop(clients);
-    assert!((0..1000).any(|_| is_served(&broker).is_some()), "a closed connection does not count");
+    assert!(eventually(|| is_served(&broker).is_some()), "a closed connection does not count");
 
     let (broker, _clock) =
         start(&["max.connections.per.ip=0", "max.connections.per.ip.overrides=10.0.0.1:1"]);

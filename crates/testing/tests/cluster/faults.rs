@@ -1,6 +1,9 @@
 //! Faults on command.
 
-use std::{net::TcpStream, time::Duration};
+use std::{
+    net::TcpStream,
+    time::{Duration, Instant},
+};
 
 use ottla_protocol::{
     ApiKey, ErrorCode,
@@ -259,9 +262,11 @@ fn responses_are_held_and_delayed() {
     client.receive::<ProduceRequest>(9).unwrap();
 
     broker.on_request(Filter::api(ApiKey::FETCH).times(1), Action::Delay(Duration::from_millis(150)));
+    #[expect(clippy::disallowed_methods, reason = "the delay is a real one")]
+    let begun = Instant::now();
     client.send(9, &fetch("t", 0)).unwrap();
-    assert!(client.is_silent());
     client.receive::<FetchRequest>(9).unwrap();
+    assert!(begun.elapsed() >= Duration::from_millis(150), "{:?}", begun.elapsed());
 }
 
 #[test]
