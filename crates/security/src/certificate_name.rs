@@ -8,11 +8,8 @@ use std::fmt;
 
 use regex_automata::{Input, meta::Regex, util::captures::Captures};
 use thiserror::Error;
-use x509_parser::{
-    asn1_rs::{Any, Tag, ToDer},
-    certificate::X509Certificate,
-    prelude::FromDer,
-};
+
+use crate::der::{self, Element};
 
 /// The rules, in order.
 #[derive(Clone, Debug)]
@@ -116,13 +113,15 @@ impl NameRules {
 /// The name of a certificate's subject, in the form that Kafka uses (RFC 2253): `CN=name,OU=unit`. `None` if the
 /// certificate cannot be read.
 pub fn distinguished_name(certificate: &[u8]) -> Option<String> {
-    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let parts: Vec<_> = certificate.subject().iter_rdn().collect();
-    let mut names = Vec::with_capacity(parts.len());
-    for part in parts.into_iter().rev() {
+    // RFC 5280, section 4.1: the subject follows the serial number, the algorithm, the issuer and the validity.
+    let fields = Element::first(Element::first(certificate)?.content)?.children()?;
+    let subject = fields.iter().filter(|field| field.tag != der::VERSION).nth(4)?;
+    let mut names = Vec::new();
+    for part in subject.children()?.iter().rev() {
         let mut attributes = Vec::new();
-        for attribute in part.iter() {
-            attributes.push(attribute_text(&attribute.attr_type().to_id_string(), attribute.attr_value())?);
+        for attribute in part.children()? {
+            let [oid, value] = attribute.children()?[..] else { return None };
+            attributes.push(attribute_text(&oid.object_identifier()?, value)?);
         }
         names.push(attributes.join("+"));
     }
@@ -144,18 +143,22 @@ const NAMES: [(&str, &str); 9] = [
 
 /// One attribute of a name. Its value is written as DER in hexadecimal digits if it is no text, or if the attribute has
 /// no keyword. `None` for invalid text, because replacement characters would make different names equal.
-fn attribute_text(oid: &str, value: &Any<'_>) -> Option<String> {
+fn attribute_text(oid: &str, value: Element<'_>) -> Option<String> {
     let keyword = NAMES.iter().find(|(known, _)| *known == oid).map(|(_, name)| *name);
-    let text = match keyword.map(|_| value.tag()) {
+    let text = match keyword.map(|_| value.tag) {
         Some(
-            Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::T61String | Tag::GeneralString,
-        ) => escaped(str::from_utf8(value.data).ok()?),
-        Some(Tag::BmpString) => {
-            let (pairs, []) = value.data.as_chunks::<2>() else { return None };
+            der::UTF8_STRING
+            | der::PRINTABLE_STRING
+            | der::IA5_STRING
+            | der::T61_STRING
+            | der::GENERAL_STRING,
+        ) => escaped(str::from_utf8(value.content).ok()?),
+        Some(der::BMP_STRING) => {
+            let (pairs, []) = value.content.as_chunks::<2>() else { return None };
             let units: Vec<u16> = pairs.iter().copied().map(u16::from_be_bytes).collect();
             escaped(&String::from_utf16(&units).ok()?)
         }
-        _ => value.to_der_vec().ok()?.iter().fold("#".to_owned(), |text, byte| text + &format!("{byte:02x}")),
+        _ => value.encoded.iter().fold("#".to_owned(), |text, byte| text + &format!("{byte:02x}")),
     };
     Some(format!("{}={text}", keyword.unwrap_or(oid)))
 }
@@ -212,7 +215,12 @@ fn expand(captures: &Captures, name: &str, replacement: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::{collection::vec, prelude::*};
+    use yasna::{DERWriter, Tag, models::ObjectIdentifier};
+
     use super::*;
+
+    const VISIBLE_STRING: u8 = 0x1a;
 
     #[test]
     fn the_first_rule_that_fits_counts() {
@@ -245,7 +253,11 @@ mod tests {
     #[test]
     fn attributes_are_written_as_in_java() {
         let text = |oid, tag, value: &str| {
-            attribute_text(oid, &Any::from_tag_and_data(tag, value.as_bytes())).unwrap()
+            attribute_text(
+                oid,
+                Element::first(&[&[tag, value.len() as u8], value.as_bytes()].concat()).unwrap(),
+            )
+            .unwrap()
         };
         for (value, expected) in [
             ("cn=admin", r"CN=cn\=admin"),
@@ -257,15 +269,62 @@ mod tests {
             (",+\"\\<>;", r#"CN=\,\+\"\\\<\>\;"#),
             ("ä", "CN=ä"),
         ] {
-            assert_eq!(text("2.5.4.3", Tag::Utf8String, value), expected);
+            assert_eq!(text("2.5.4.3", der::UTF8_STRING, value), expected);
         }
-        assert_eq!(text("2.5.4.3", Tag::VisibleString, "aä"), "CN=#1a0361c3a4");
-        assert_eq!(text("1.2.840.113549.1.9.1", Tag::Ia5String, "a@b"), "1.2.840.113549.1.9.1=#1603614062");
+        assert_eq!(text("2.5.4.3", VISIBLE_STRING, "aä"), "CN=#1a0361c3a4");
+        assert_eq!(text("1.2.840.113549.1.9.1", der::IA5_STRING, "a@b"), "1.2.840.113549.1.9.1=#1603614062");
+    }
+
+    /// A certificate whose subject has these values of `CN`. The fields that nobody reads are null.
+    fn certificate(version: Option<u8>, subject: &[&[&str]]) -> Vec<u8> {
+        let attribute = |out: DERWriter<'_>, value: &str| {
+            out.write_sequence(|out| {
+                out.next().write_oid(&ObjectIdentifier::from_slice(&[2, 5, 4, 3]));
+                out.next().write_utf8_string(value);
+            });
+        };
+        yasna::construct_der_seq(|out| {
+            out.next().write_sequence(|out| {
+                if let Some(version) = version {
+                    out.next().write_tagged(Tag::context(0), |out| out.write_u8(version));
+                }
+                (0..4).for_each(|_| out.next().write_null());
+                out.next().write_sequence(|out| {
+                    for part in subject {
+                        out.next().write_set_of(|out| part.iter().for_each(|it| attribute(out.next(), it)));
+                    }
+                });
+                (0..2).for_each(|_| out.next().write_null());
+            });
+            (0..2).for_each(|_| out.next().write_null());
+        })
+    }
+
+    #[test]
+    fn the_subject_is_read_from_its_end() {
+        for version in [None, Some(2)] {
+            let name = distinguished_name(&certificate(version, &[&["a"], &["b", "c"]]));
+            assert_eq!(name.as_deref(), Some("CN=b+CN=c,CN=a"));
+            let long = "x".repeat(300);
+            assert_eq!(distinguished_name(&certificate(version, &[&[&long]])), Some(format!("CN={long}")));
+            assert_eq!(distinguished_name(&certificate(version, &[])).as_deref(), Some(""));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_damaged_certificate_causes_no_panic(changes in vec(any::<(usize, u8)>(), 1..4), cut: usize) {
+            let mut bytes = certificate(Some(2), &[&["a"], &["b", "c"]]);
+            let len = bytes.len();
+            prop_assert_eq!(distinguished_name(&bytes[..cut % len]), None);
+            changes.into_iter().for_each(|(at, byte)| bytes[at % len] = byte);
+            distinguished_name(&bytes);
+        }
     }
 
     #[test]
     fn wide_characters_are_not_read_as_pairs_of_letters() {
-        let text = attribute_text("2.5.4.3", &Any::from_tag_and_data(Tag::BmpString, b"root"));
+        let text = attribute_text("2.5.4.3", Element::first(b"\x1e\x04root").unwrap());
         assert_eq!(text.unwrap(), "CN=\u{726f}\u{6f74}");
     }
 }

@@ -15,6 +15,7 @@
 
 mod acl;
 mod certificate_name;
+mod der;
 mod plain;
 mod quota;
 mod quota_usage;
