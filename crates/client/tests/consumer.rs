@@ -7,9 +7,7 @@ use ottla_client::{Consumer, ErrorKind, Kafka, block_on, config::OffsetReset, co
 use ottla_records::{BatchBuilder, Compression, Compressor, RecordBatch, TimestampMs};
 use ottla_testing::{ApiKey, Broker, Cluster, KafkaVersion, NewHeader, NewRecord};
 
-mod support;
-
-use support::value;
+use crate::support::value;
 
 fn kafka(cluster: &Cluster) -> Kafka {
     Kafka::builder(cluster.bootstrap_servers().split(',')).build().unwrap()

@@ -17,9 +17,7 @@ use ottla_protocol::{
 use ottla_records::{BatchBuilder, Compression, Compressor, NewRecord, RecordBatch};
 use ottla_testing_internal::{TestBroker, TestClient};
 
-mod support;
-
-use support::value;
+use crate::support::value;
 
 /// The last version of Produce that identifies topics by name.
 const BY_NAME: i16 = 12;

@@ -17,9 +17,7 @@ use ottla_client::{
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, NewRecord};
 use ottla_testing_internal::eventually;
 
-mod support;
-
-use support::value;
+use crate::support::value;
 
 const NODES: i32 = 3;
 

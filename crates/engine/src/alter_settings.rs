@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_storage::{StateStoreError, Storage};
+use ottla_storage::StateStoreError;
 use thiserror::Error;
 
 use crate::{
@@ -41,7 +41,7 @@ enum Owner {
     ClientMetrics(Arc<str>),
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Changes settings of a topic, or only checks the changes if `validate_only` is set. They act at once. The
     /// change completes even if the caller is dropped.
     ///

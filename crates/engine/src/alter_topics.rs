@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_storage::{Log, StateStoreError, Storage, TopicStore};
+use ottla_storage::StateStoreError;
 use thiserror::Error;
 
 use crate::{
@@ -29,7 +29,7 @@ pub enum AddPartitionsError {
     Store(#[from] StateStoreError),
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Returns `false`, and changes nothing, if another broker has changed or deleted the topic in the meantime.
     pub(crate) async fn try_alter_topic(
         &self,
@@ -125,7 +125,7 @@ mod tests {
 
     use ottla_records::LogId;
     use ottla_storage::{ManualClock, SeededRandom};
-    use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+    use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
 
     use super::*;
     use crate::{
@@ -133,12 +133,12 @@ mod tests {
         topics::TopicRequest,
     };
 
-    async fn start(storage: MemoryStorage) -> Arc<Broker<MemoryStorage>> {
+    async fn start(storage: MemoryStorage) -> Arc<Broker> {
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        Arc::new(Broker::start(storage, BrokerSettings::default(), clock, random).await.unwrap())
+        Arc::new(Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
     }
 
-    async fn with_topic(settings: &[(&str, &str)]) -> Arc<Broker<MemoryStorage>> {
+    async fn with_topic(settings: &[(&str, &str)]) -> Arc<Broker> {
         let broker = start(MemoryStorage::new(MemoryOptions::default())).await;
         let settings = settings.iter().map(|(name, value)| ((*name).into(), Some((*value).into()))).collect();
         let request =
@@ -147,7 +147,7 @@ mod tests {
         broker
     }
 
-    fn stored(broker: &Broker<MemoryStorage>) -> Vec<(String, String)> {
+    fn stored(broker: &Broker) -> Vec<(String, String)> {
         broker.topics().named("a").unwrap().given.to_stored().into_iter().collect()
     }
 
@@ -158,7 +158,7 @@ mod tests {
     #[tokio::test]
     async fn changed_settings_act_at_once_and_after_a_restart() {
         let broker = with_topic(&[("retention.ms", "-1"), ("segment.bytes", "2000000")]).await;
-        let log = broker.topics().named("a").unwrap().partitions[1].clone();
+        let log = broker.topics().named("a").unwrap().partitions[1].clone().downcast::<MemoryLog>();
         assert_eq!(log.settings().retention_age, None);
         let changes = SettingChanges::Some(vec![
             ("retention.ms".to_owned(), SettingChange::Set("5000".into())),
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(stored(&broker), [pair("retention.ms", "5000")]);
         assert_eq!(log.settings().retention_age, Some(Duration::from_secs(5)));
         assert_eq!(log.settings().segment_bytes, 1 << 30);
-        let next = start(broker.storage().restart()).await;
+        let next = start(MemoryStorage::of(broker.storage()).restart()).await;
         assert_eq!(stored(&next), [pair("retention.ms", "5000")]);
 
         next.alter_topic("a", SettingChanges::All(vec![("flush.ms".into(), Some("7".into()))]), false)
@@ -230,10 +230,13 @@ mod tests {
         let topic = broker.topics().named("a").unwrap().clone();
         assert_eq!((topic.id, topic.partitions.len()), (before.id, 5));
         assert!(Arc::ptr_eq(&topic.partitions[1], &before.partitions[1]), "the old partitions stay");
-        assert_eq!(topic.partitions[4].settings().retention_age, Some(Duration::from_secs(5)));
+        assert_eq!(
+            topic.partitions[4].clone().downcast::<MemoryLog>().settings().retention_age,
+            Some(Duration::from_secs(5))
+        );
         let ids: std::collections::BTreeSet<LogId> = topic.partitions.iter().map(|log| log.id()).collect();
         assert_eq!(ids.len(), 5);
-        let next = start(broker.storage().restart()).await;
+        let next = start(MemoryStorage::of(broker.storage()).restart()).await;
         assert_eq!(next.topics().named("a").unwrap().partitions.len(), 5);
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use ottla_records::{LeaderEpoch, ProducerId, TopicId};
 use ottla_storage::{
-    Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, TopicStore, Versions,
+    Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, Versions,
 };
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -44,15 +44,15 @@ pub enum StartError {
 }
 
 /// A broker.
-pub struct Broker<S: Storage> {
-    storage: S,
+pub struct Broker {
+    storage: Box<dyn Storage>,
     pub(crate) client_settings: ClientSettings,
     pub(crate) security: Security,
     pub(crate) transactions: Transactions,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     cluster_id: String,
-    topics: RwLock<Arc<Topics<S>>>,
+    topics: RwLock<Arc<Topics>>,
     /// Counts the changes to topics.
     topic_changes: watch::Sender<u64>,
     /// The topics that the broker itself writes to.
@@ -71,13 +71,13 @@ pub struct Broker<S: Storage> {
     log_levels: OnceLock<Arc<dyn LogLevels>>,
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Starts a broker: loads its topics and opens their logs.
     ///
     /// # Errors
     /// See [`StartError`].
     pub async fn start(
-        storage: S,
+        storage: Box<dyn Storage>,
         settings: BrokerSettings,
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
@@ -87,20 +87,20 @@ impl<S: Storage> Broker<S> {
             Some(cluster) => cluster.versions().await?,
             None => Versions::default(),
         };
-        let client_settings = ClientSettings::load(&storage, settings).await?;
+        let client_settings = ClientSettings::load(&*storage, settings).await?;
         let settings = client_settings.broker();
         storage.set_producer_expiration(settings.producer_id_expiration);
         storage.set_cleaner_pace(settings.cleaner_pace);
-        let security = Security::load(&storage, &settings, &*random).await?;
+        let security = Security::load(&*storage, &settings, &*random).await?;
         let cluster_id = storage.topics().cluster_id(&fresh_id(&*random).to_string()).await?;
         let rows = storage.topics().load().await?.into_iter().filter(|row| row.state == TopicState::Live);
-        let open = |row| Ok(Arc::new(open(&storage, &settings, row)?));
+        let open = |row| Ok(Arc::new(open(&*storage, &settings, row)?));
         let stored = rows.map(open).collect::<Result<Vec<_>, StartError>>()?;
-        let built_in = internal::open(&storage, &settings)
+        let built_in = internal::open(&*storage, &settings)
             .map_err(|error| StartError::Setting("an internal topic".into(), error))?;
         let topics = Topics::new(stored, built_in);
         let transactions =
-            Transactions::load(&storage, &topics, &*clock, settings.memory_shares().stored).await?;
+            Transactions::load(&*storage, &topics, &*clock, settings.memory_shares().stored).await?;
         let notices = Notices::new(clock.clone());
         let memory = Budget::new(settings.memory_shares().responses);
         Ok(Self {
@@ -126,8 +126,8 @@ impl<S: Storage> Broker<S> {
     }
 
     /// The storage.
-    pub fn storage(&self) -> &S {
-        &self.storage
+    pub fn storage(&self) -> &dyn Storage {
+        &*self.storage
     }
 
     /// The current settings.
@@ -188,7 +188,7 @@ impl<S: Storage> Broker<S> {
     }
 
     /// The current topics.
-    pub fn topics(&self) -> Arc<Topics<S>> {
+    pub fn topics(&self) -> Arc<Topics> {
         self.topics.read().clone()
     }
 
@@ -203,13 +203,13 @@ impl<S: Storage> Broker<S> {
     }
 
     /// Runs something short while no topic can be created or deleted.
-    pub(crate) fn while_topics_stay<T>(&self, work: impl FnOnce(&Topics<S>) -> T) -> T {
+    pub(crate) fn while_topics_stay<T>(&self, work: impl FnOnce(&Topics) -> T) -> T {
         work(&self.topics.read())
     }
 
     /// Changes the topics that clients see. They are copied only if a reader still holds the snapshot. The
     /// caller must hold [`changing`](Self::changing).
-    pub(crate) fn publish(&self, change: impl FnOnce(&mut Topics<S>)) {
+    pub(crate) fn publish(&self, change: impl FnOnce(&mut Topics)) {
         let mut current = self.topics.write();
         if let Some(topics) = Arc::get_mut(&mut current) {
             change(topics);
@@ -246,13 +246,13 @@ impl<S: Storage> Broker<S> {
     }
 }
 
-impl<S: Storage> fmt::Debug for Broker<S> {
+impl fmt::Debug for Broker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Broker").field("cluster_id", &self.cluster_id).finish_non_exhaustive()
     }
 }
 
-fn open<S: Storage>(storage: &S, settings: &BrokerSettings, row: TopicRow) -> Result<Topic<S>, StartError> {
+fn open(storage: &dyn Storage, settings: &BrokerSettings, row: TopicRow) -> Result<Topic, StartError> {
     let stored = row.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
     let given =
         TopicSettings::validate(stored).map_err(|error| StartError::Setting(row.name.clone(), error))?;
@@ -270,7 +270,8 @@ mod tests {
     async fn producer_ids_continue_across_blocks() {
         let storage = MemoryStorage::new(MemoryOptions::default());
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        let broker = Broker::start(storage, BrokerSettings::default(), clock, random).await.unwrap();
+        let broker =
+            Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap();
         for expected in 0..i64::from(PRODUCER_ID_BLOCK) + 5 {
             assert_eq!(broker.next_producer_id().await.unwrap(), ProducerId(expected));
         }

@@ -12,7 +12,7 @@ use ottla_records::{
     BatchError, BatchHeader, LogId, ProduceLimits, ProducerInstance, RecordBatch, TimestampMs, TimestampType,
     check_produced, copied::check_copied,
 };
-use ottla_storage::{Appender, DeliveryReceiver, Log, Produced, Stamp, Storage, Ticket};
+use ottla_storage::{Appender, DeliveryReceiver, Log, Produced, Stamp, Ticket};
 use thiserror::Error;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -49,15 +49,15 @@ struct Waiter {
 }
 
 /// A network thread's handle on the broker. It stays on its thread.
-pub struct BrokerHandle<S: Storage> {
-    broker: Arc<Broker<S>>,
-    appender: S::Appender,
+pub struct BrokerHandle {
+    broker: Arc<Broker>,
+    appender: Box<dyn Appender>,
     waiters: Waiters,
 }
 
-impl<S: Storage> BrokerHandle<S> {
+impl BrokerHandle {
     /// Creates a handle for the current thread. The second value must run as a task of the same thread.
-    pub fn open(broker: Arc<Broker<S>>) -> (Self, Advances) {
+    pub fn open(broker: Arc<Broker>) -> (Self, Advances) {
         let (appender, deliveries) = broker.storage().appender();
         let waiters = Waiters::default();
         let (pinger, pings) = mpsc::channel(1);
@@ -67,7 +67,7 @@ impl<S: Storage> BrokerHandle<S> {
     }
 
     /// The broker.
-    pub fn broker(&self) -> &Arc<Broker<S>> {
+    pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
@@ -77,7 +77,7 @@ impl<S: Storage> BrokerHandle<S> {
     }
 
     /// The limits for a batch that is produced to a topic now.
-    pub fn limits(&self, topic: &Topic<S>) -> ProduceLimits {
+    pub fn limits(&self, topic: &Topic) -> ProduceLimits {
         let now = self.broker.clock().wall();
         let settings = &topic.settings;
         let mut limits = ProduceLimits {
@@ -99,11 +99,11 @@ impl<S: Storage> BrokerHandle<S> {
     /// See [`ProduceError`].
     pub fn append(
         &self,
-        topic: &Topic<S>,
+        topic: &Topic,
         partition: i32,
         bytes: &Bytes,
         limits: &ProduceLimits,
-        mut turn: Option<&mut Turn<S>>,
+        mut turn: Option<&mut Turn>,
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
         let checked = check_produced(bytes, limits)?;
@@ -126,7 +126,7 @@ impl<S: Storage> BrokerHandle<S> {
         };
         let batch = Produced { bytes: bytes.clone(), header: checked.header, stamp };
         self.broker.metrics().note_activity();
-        let ticket = self.appender.append(log, batch);
+        let ticket = self.appender.append(log.clone(), batch);
         Ok(match turn {
             Some(turn) => turn.track(ticket),
             None => ticket,
@@ -137,9 +137,9 @@ impl<S: Storage> BrokerHandle<S> {
     ///
     /// # Errors
     /// If the bytes are not a batch.
-    pub fn append_own(&self, topic: &Topic<S>, bytes: Bytes) -> Result<Ticket, BatchError> {
+    pub fn append_own(&self, topic: &Topic, bytes: Bytes) -> Result<Ticket, BatchError> {
         let header = BatchHeader::parse(&bytes)?;
-        Ok(self.appender.append(&topic.partitions[0], Produced { bytes, header, stamp: Stamp::Keep }))
+        Ok(self.appender.append(topic.partitions[0].clone(), Produced { bytes, header, stamp: Stamp::Keep }))
     }
 
     /// Appends batches of another log with their offsets. The topic's limits and codec do not apply, because the other
@@ -149,7 +149,7 @@ impl<S: Storage> BrokerHandle<S> {
     /// See [`ProduceError`]. Nothing is appended then.
     pub fn append_copies(
         &self,
-        topic: &Topic<S>,
+        topic: &Topic,
         partition: i32,
         batches: Vec<RecordBatch>,
     ) -> Result<Vec<Ticket>, ProduceError> {
@@ -158,17 +158,16 @@ impl<S: Storage> BrokerHandle<S> {
         self.broker.metrics().note_activity();
         let append = |(index, batch): (usize, RecordBatch)| {
             let stamp = Stamp::Copy { is_first: index == 0 };
-            self.appender.append(log, Produced { header: *batch.header(), bytes: batch.into_bytes(), stamp })
+            self.appender
+                .append(log.clone(), Produced { header: *batch.header(), bytes: batch.into_bytes(), stamp })
         };
         Ok(batches.into_iter().enumerate().map(append).collect())
     }
 
     /// Watches logs: [`Watch::advanced`] returns once any of them has advanced since this call. So that no
     /// advance is missed, callers read the logs after this call and before they wait.
-    pub fn watch<'a>(&self, logs: impl IntoIterator<Item = &'a Arc<S::Log>>) -> Watch<S>
-    where
-        S::Log: 'a,
-    {
+    pub fn watch<'a>(&self, logs: impl IntoIterator<Item = &'a Arc<dyn Log>>) -> Watch
+where {
         let waiter = Rc::new(Waiter::default());
         let mut waiters = self.waiters.borrow_mut();
         let mut watched = Vec::new();
@@ -182,28 +181,28 @@ impl<S: Storage> BrokerHandle<S> {
     }
 }
 
-fn writable<S: Storage>(topic: &Topic<S>, partition: i32) -> Result<&Arc<S::Log>, ProduceError> {
+fn writable(topic: &Topic, partition: i32) -> Result<&Arc<dyn Log>, ProduceError> {
     if topic.is_internal {
         return Err(ProduceError::Internal);
     }
     topic.partition(partition).ok_or(ProduceError::UnknownPartition(partition))
 }
 
-impl<S: Storage> std::fmt::Debug for BrokerHandle<S> {
+impl std::fmt::Debug for BrokerHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BrokerHandle").field("appender", &self.appender.number()).finish_non_exhaustive()
     }
 }
 
 /// A set of watched logs. Dropping it ends the watch.
-pub struct Watch<S: Storage> {
+pub struct Watch {
     waiter: Rc<Waiter>,
-    logs: Vec<Arc<S::Log>>,
+    logs: Vec<Arc<dyn Log>>,
     waiters: Waiters,
     appender: usize,
 }
 
-impl<S: Storage> Watch<S> {
+impl Watch {
     /// Waits until some of the logs have advanced, and returns their ids.
     pub async fn advanced(&self) -> Vec<LogId> {
         loop {
@@ -216,7 +215,7 @@ impl<S: Storage> Watch<S> {
     }
 }
 
-impl<S: Storage> Drop for Watch<S> {
+impl Drop for Watch {
     fn drop(&mut self) {
         let mut waiters = self.waiters.borrow_mut();
         for log in &self.logs {

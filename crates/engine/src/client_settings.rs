@@ -11,7 +11,7 @@ use std::{
     },
 };
 
-use ottla_storage::{Log, SettingStore, SettingsOwner, StateStoreError, Storage, StoredSettings};
+use ottla_storage::{SettingsOwner, StateStoreError, Storage, StoredSettings};
 use parking_lot::RwLock;
 
 use crate::{
@@ -50,8 +50,8 @@ pub(crate) struct ClientSettings {
 impl ClientSettings {
     /// Adds the stored settings to those of the start. A stored setting that is no longer valid is logged and
     /// ignored, so that the broker starts.
-    pub(crate) async fn load<S: Storage>(
-        storage: &S,
+    pub(crate) async fn load(
+        storage: &dyn Storage,
         configured: BrokerSettings,
     ) -> Result<Self, StateStoreError> {
         let mut broker = configured.clone();
@@ -99,7 +99,7 @@ impl ClientSettings {
     }
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Rises with each change to the settings of the broker or of a group.
     pub fn settings_version(&self) -> u64 {
         self.client_settings.version.load(Ordering::Acquire)
@@ -260,7 +260,7 @@ fn check_room<T>(
 }
 
 /// The topics with the new defaults of the broker, which also go to their logs. `None` if nothing changes.
-fn with_defaults<S: Storage>(topics: &Topics<S>, broker: &BrokerSettings) -> Option<Topics<S>> {
+fn with_defaults(topics: &Topics, broker: &BrokerSettings) -> Option<Topics> {
     let changed: Vec<_> = topics
         .all()
         .filter_map(|topic| {
@@ -282,7 +282,7 @@ mod tests {
     use std::time::Duration;
 
     use ottla_storage::{ManualClock, SeededRandom};
-    use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+    use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
 
     use super::*;
     use crate::{
@@ -290,9 +290,9 @@ mod tests {
         topics::TopicRequest,
     };
 
-    async fn start(storage: MemoryStorage) -> Arc<Broker<MemoryStorage>> {
+    async fn start(storage: MemoryStorage) -> Arc<Broker> {
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        Arc::new(Broker::start(storage, BrokerSettings::default(), clock, random).await.unwrap())
+        Arc::new(Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
     }
 
     fn set(name: &str, value: &str) -> SettingChanges {
@@ -310,8 +310,12 @@ mod tests {
             let request = TopicRequest { name: name.into(), settings, ..TopicRequest::default() };
             broker.create(request).await.unwrap();
         }
-        let retention = |broker: &Broker<MemoryStorage>, topic| {
-            broker.topics().named(topic).unwrap().partitions[0].settings().retention_age
+        let retention = |broker: &Broker, topic| {
+            broker.topics().named(topic).unwrap().partitions[0]
+                .clone()
+                .downcast::<MemoryLog>()
+                .settings()
+                .retention_age
         };
         let seconds = |seconds| Some(Duration::from_secs(seconds));
         broker.alter_broker(Brokers::All, set("log.retention.ms", "5000"), true).await.unwrap();
@@ -325,7 +329,7 @@ mod tests {
         broker.alter_broker(Brokers::This, set("log.retention.ms", "7000"), false).await.unwrap();
         assert_eq!(retention(&broker, "a"), seconds(7), "the value of this broker is stronger");
 
-        let next = start(broker.storage().restart()).await;
+        let next = start(MemoryStorage::of(broker.storage()).restart()).await;
         assert_eq!(retention(&next, "a"), seconds(7));
         let sources: Vec<_> = next.settings().sources("log.retention.ms").map(|(source, _)| source).collect();
         assert_eq!(sources, [Source::DynamicBrokerConfig, Source::DynamicDefaultBrokerConfig]);
@@ -342,11 +346,14 @@ mod tests {
         let mut settings = BrokerSettings::default();
         settings.apply("node.id", "5").unwrap();
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        let next = Broker::start(broker.storage().restart(), settings, clock, random).await.unwrap();
+        let next =
+            Broker::start(Box::new(MemoryStorage::of(broker.storage()).restart()), settings, clock, random)
+                .await
+                .unwrap();
         assert_eq!(next.settings().given("log.retention.ms").unwrap().to_string(), "-1");
         let next = Arc::new(next);
         next.alter_broker(Brokers::This, reset("log.retention.ms"), false).await.unwrap();
-        let last = start(next.storage().restart()).await;
+        let last = start(MemoryStorage::of(next.storage()).restart()).await;
         assert_eq!(last.settings().given("log.retention.ms"), None, "a deleted setting stays deleted");
     }
 
@@ -384,7 +391,7 @@ mod tests {
         broker.alter_group("g", set("consumer.session.timeout.ms", "50000"), false).await.unwrap();
         broker.alter_client_metrics("m", set("metrics", "a,b"), false).await.unwrap();
         assert!(broker.settings_version() > version);
-        let next = start(broker.storage().restart()).await;
+        let next = start(MemoryStorage::of(broker.storage()).restart()).await;
         assert_eq!(next.groups_with_settings(), ["g".into()]);
         let own = next.group_settings("g");
         assert_eq!(own.given("consumer.session.timeout.ms").unwrap().to_string(), "50000");

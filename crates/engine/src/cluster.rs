@@ -6,10 +6,7 @@
 use std::sync::Arc;
 
 use ottla_records::LeaderEpoch;
-use ottla_storage::{
-    Cluster, ClusterView, Log, SecurityStore, Shard, StateStoreError, Storage, Tenure, TopicRow, TopicState,
-    TopicStore,
-};
+use ottla_storage::{Cluster, ClusterView, Log, Shard, StateStoreError, Tenure, TopicRow, TopicState};
 use tokio::sync::watch;
 
 use crate::{
@@ -26,7 +23,7 @@ pub(crate) struct ShardWatch {
 }
 
 impl ShardWatch {
-    pub(crate) fn new<S: Storage>(broker: &Broker<S>) -> Self {
+    pub(crate) fn new(broker: &Broker) -> Self {
         let mut changes = broker.cluster().map(Cluster::changes);
         changes.iter_mut().for_each(watch::Receiver::mark_changed);
         Self { changes, epochs: Vec::new() }
@@ -43,10 +40,7 @@ impl ShardWatch {
     }
 
     /// If the broker has gained shards since the last call, returns a test for the names in them.
-    pub(crate) fn gained<S: Storage>(
-        &mut self,
-        broker: &Broker<S>,
-    ) -> Option<impl Fn(&str) -> bool + use<S>> {
+    pub(crate) fn gained(&mut self, broker: &Broker) -> Option<impl Fn(&str) -> bool + use<>> {
         let cluster = broker.cluster().filter(|cluster| broker.is_in_step(*cluster))?;
         let before =
             std::mem::replace(&mut self.epochs, Shard::all().map(|shard| cluster.epoch(shard)).collect());
@@ -57,14 +51,14 @@ impl ShardWatch {
     }
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// The cluster, unless this broker runs alone.
     pub fn cluster(&self) -> Option<&dyn Cluster> {
         self.storage().cluster()
     }
 
     /// The leader epoch of a log, if this broker leads it.
-    pub fn leader_epoch_of(&self, log: &S::Log) -> Option<LeaderEpoch> {
+    pub fn leader_epoch_of(&self, log: &Arc<dyn Log>) -> Option<LeaderEpoch> {
         match self.cluster() {
             Some(cluster) => cluster.epoch(Shard::of_log(log.id())),
             None => Some(self.leader_epoch()),
@@ -72,7 +66,7 @@ impl<S: Storage> Broker<S> {
     }
 
     /// Whether this broker leads a log. It knows the offsets and the size of no other.
-    pub fn leads(&self, log: &S::Log) -> bool {
+    pub fn leads(&self, log: &Arc<dyn Log>) -> bool {
         self.leader_epoch_of(log).is_some()
     }
 
@@ -181,7 +175,7 @@ impl<S: Storage> Broker<S> {
     }
 
     /// The topic of a row, unless the known one is the same.
-    fn adopt_topic(&self, known: &Topics<S>, row: TopicRow) -> Option<Arc<Topic<S>>> {
+    fn adopt_topic(&self, known: &Topics, row: TopicRow) -> Option<Arc<Topic>> {
         // A newer broker may have stored a setting that this one does not know. The others must still count.
         let stored = row.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
         let valid = stored.filter(|setting| TopicSettings::validate([*setting]).is_ok());

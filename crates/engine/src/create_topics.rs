@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, panic::resume_unwind, sync::Arc};
 
-use ottla_storage::{StateStoreError, Storage};
+use ottla_storage::StateStoreError;
 use tokio::task::JoinSet;
 
 use crate::{
@@ -19,7 +19,7 @@ const STORED_AT_ONCE: usize = 1000;
 /// A topic that passed the checks: the request, the number of partitions, and the settings.
 type Checked = (TopicRequest, u32, TopicSettings);
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Creates topics. Clients can write to them when this returns. If one of them is refused, none is created. If
     /// storage fails, some may have been. The work completes even if the caller is dropped.
     ///
@@ -102,10 +102,10 @@ mod tests {
     use super::*;
     use crate::settings::BrokerSettings;
 
-    async fn broker() -> Arc<Broker<MemoryStorage>> {
+    async fn broker() -> Arc<Broker> {
         let storage = MemoryStorage::new(MemoryOptions::default());
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        Arc::new(Broker::start(storage, BrokerSettings::default(), clock, random).await.unwrap())
+        Arc::new(Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
     }
 
     fn request(name: impl Into<String>, partitions: i32) -> TopicRequest {
@@ -149,11 +149,11 @@ mod tests {
     #[tokio::test]
     async fn topics_can_be_created_again_after_the_store_failed() {
         let broker = broker().await;
-        broker.storage().topics().fail_changes(Some(StateStoreError::DiskFull));
+        MemoryStorage::of(broker.storage()).topics().fail_changes(Some(StateStoreError::DiskFull));
         let (_, error) = broker.create_all(vec![request("a", 1)]).await.unwrap_err();
         assert!(matches!(error, CreateError::Store(StateStoreError::DiskFull)), "{error}");
         assert_eq!(broker.topics().all().count(), 0);
-        broker.storage().topics().fail_changes(None);
+        MemoryStorage::of(broker.storage()).topics().fail_changes(None);
         broker.create_all(vec![request("a", 1)]).await.unwrap();
         assert!(broker.topics().named("a").is_some());
     }

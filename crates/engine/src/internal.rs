@@ -47,7 +47,7 @@ pub enum OwnTopicError {
     Alter(#[from] AlterError),
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Creates an internal topic with one partition, or gives an existing one these settings. Until the broker stops, clients
     /// can neither change nor delete it.
     ///
@@ -57,7 +57,7 @@ impl<S: Storage> Broker<S> {
         self: &Arc<Self>,
         name: &str,
         settings: &[(&str, &str)],
-    ) -> Result<Arc<Topic<S>>, OwnTopicError> {
+    ) -> Result<Arc<Topic>, OwnTopicError> {
         let settings =
             settings.iter().map(|(name, value)| (String::from(*name), Some(String::from(*value)))).collect();
         if self.topics().named(name).is_some() {
@@ -83,10 +83,7 @@ impl<S: Storage> Broker<S> {
 }
 
 /// Opens the empty internal topics.
-pub(crate) fn open<S: Storage>(
-    storage: &S,
-    broker: &BrokerSettings,
-) -> Result<Vec<Arc<Topic<S>>>, SettingError> {
+pub(crate) fn open(storage: &dyn Storage, broker: &BrokerSettings) -> Result<Vec<Arc<Topic>>, SettingError> {
     let open = |(name, id, log): (&str, TopicId, LogId)| {
         let settings = TopicSettings::validate([("cleanup.policy", Some("compact"))])?;
         let (logs, state) = (vec![log], TopicState::Live);

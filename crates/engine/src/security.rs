@@ -16,9 +16,7 @@ use std::{
 use ottla_security::{
     Acl, AclFilter, Acls, Client, Credential, Mechanism, Operation, Pattern, Permission, Policy, ResourceKind,
 };
-use ottla_storage::{
-    AclRow, Random, SecurityChange, SecurityRows, SecurityStore, StateStoreError, Storage, UserRow,
-};
+use ottla_storage::{AclRow, Random, SecurityChange, SecurityRows, StateStoreError, Storage, UserRow};
 use parking_lot::RwLock;
 use thiserror::Error;
 use tokio::task::yield_now;
@@ -60,8 +58,8 @@ pub(crate) struct Security {
 }
 
 impl Security {
-    pub(crate) async fn load<S: Storage>(
-        storage: &S,
+    pub(crate) async fn load(
+        storage: &dyn Storage,
         settings: &BrokerSettings,
         random: &dyn Random,
     ) -> Result<Self, StateStoreError> {
@@ -172,7 +170,7 @@ pub enum UserChange {
     Remove(Mechanism),
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Whether permissions are checked. Otherwise every client may do everything.
     pub fn checks_permissions(&self) -> bool {
         self.security.is_on.load(Ordering::Relaxed)
@@ -418,13 +416,13 @@ mod tests {
 
     use super::*;
 
-    async fn start(storage: MemoryStorage, settings: &[(&str, &str)]) -> Arc<Broker<MemoryStorage>> {
+    async fn start(storage: MemoryStorage, settings: &[(&str, &str)]) -> Arc<Broker> {
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
         let mut given = BrokerSettings::default();
         for (name, value) in settings {
             given.apply(name, value).unwrap();
         }
-        Arc::new(Broker::start(storage, given, clock, random).await.unwrap())
+        Arc::new(Broker::start(Box::new(storage), given, clock, random).await.unwrap())
     }
 
     const ALICE: Client<'_> = Client { principal: "User:alice", host: "127.0.0.1" };
@@ -434,8 +432,7 @@ mod tests {
     #[tokio::test]
     async fn permissions_act_at_once_and_after_a_restart() {
         let broker = start(MemoryStorage::new(MemoryOptions::default()), &[STANDARD]).await;
-        let may_read =
-            |broker: &Broker<MemoryStorage>| broker.allows(ALICE, Operation::Read, ResourceKind::Topic, "a");
+        let may_read = |broker: &Broker| broker.allows(ALICE, Operation::Read, ResourceKind::Topic, "a");
         assert!(!may_read(&broker));
         let acl = Acl {
             kind: ResourceKind::Topic,
@@ -449,7 +446,7 @@ mod tests {
         broker.add_acls(vec![acl.clone(), acl.clone()]).await.unwrap();
         assert!(may_read(&broker));
         assert!(broker.allows_any(ALICE, Operation::Read, ResourceKind::Topic));
-        let next = start(broker.storage().restart(), &[STANDARD]).await;
+        let next = start(MemoryStorage::of(broker.storage()).restart(), &[STANDARD]).await;
         assert!(may_read(&next));
         assert_eq!(next.acls(&AclFilter::default()), std::slice::from_ref(&acl));
         let removed = next.remove_acls(vec![AclFilter::default(), AclFilter::default()]).await.unwrap();
@@ -473,7 +470,7 @@ mod tests {
         let broker = start(MemoryStorage::new(MemoryOptions::default()), &[]).await;
         let credential = Credential::new(Mechanism::Sha512, "secret", vec![1; 16], 4096);
         broker.alter_users(vec![("alice".into(), UserChange::Set(credential.clone()))]).await.unwrap();
-        let next = start(broker.storage().restart(), &[]).await;
+        let next = start(MemoryStorage::of(broker.storage()).restart(), &[]).await;
         assert_eq!(next.credential("alice", Mechanism::Sha512), credential);
         assert!(next.password_credential("alice").has_password("secret"));
         assert!(!next.password_credential("bob").has_password("secret"));
@@ -504,7 +501,7 @@ mod tests {
         for mechanism in [Mechanism::Sha256, Mechanism::Sha512, Mechanism::Sha256] {
             broker.alter_users(vec![set("alice", mechanism)]).await.unwrap();
             assert_eq!(broker.password_credential("alice").mechanism, mechanism);
-            broker = start(broker.storage().restart(), &[]).await;
+            broker = start(MemoryStorage::of(broker.storage()).restart(), &[]).await;
             assert_eq!(broker.password_credential("alice").mechanism, mechanism);
         }
     }
@@ -512,8 +509,12 @@ mod tests {
     #[tokio::test]
     async fn unknown_users_keep_their_salts_over_a_restart() {
         let broker = start(MemoryStorage::new(MemoryOptions::default()), &[]).await;
-        let next =
-            Security::load(&broker.storage().restart(), &broker.settings(), &SeededRandom::new(2)).await;
+        let next = Security::load(
+            &MemoryStorage::of(broker.storage()).restart(),
+            &broker.settings(),
+            &SeededRandom::new(2),
+        )
+        .await;
         assert_eq!(next.unwrap().secret, broker.security.secret);
     }
 
@@ -523,7 +524,7 @@ mod tests {
         let user = |number: u32| set(&format!("{number:01000}"), Mechanism::Sha256);
         broker.add_acls((0..2000).map(long_acl).collect()).await.unwrap();
         broker.alter_users((0..2000).map(user).collect()).await.unwrap();
-        let small = start(broker.storage().restart(), &[("memory.budget", "32MiB")]).await;
+        let small = start(MemoryStorage::of(broker.storage()).restart(), &[("memory.budget", "32MiB")]).await;
         assert!(matches!(small.add_acls(vec![long_acl(2000)]).await, Err(SecurityError::Limit(_))));
         assert!(matches!(small.alter_users(vec![user(2000)]).await, Err(SecurityError::Limit(_))));
         small.alter_users(vec![user(0), (user(1).0, UserChange::Remove(Mechanism::Sha256))]).await.unwrap();

@@ -2,14 +2,12 @@
 //!
 //! Only growth is refused. So a broker starts with a smaller budget too, and clients can then remove the excess.
 
-use ottla_storage::Storage;
-
 use crate::{broker::Broker, settings::TopicSettings};
 
 /// How many bytes an entry counts in addition to its texts.
 pub(crate) const ENTRY_BYTES: usize = 256;
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Checks that a kind of stored state may change its size from `before` to `after` bytes. The error is a message.
     pub(crate) fn check_growth(&self, kind: &str, before: usize, after: usize) -> Result<(), String> {
         let most = self.settings().memory_shares().stored;

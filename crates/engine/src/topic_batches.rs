@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::future::join_all;
 use ottla_records::TopicId;
-use ottla_storage::{OffsetStore, StateStoreError, Storage, TopicStore};
+use ottla_storage::StateStoreError;
 use tokio::task::JoinHandle;
 
 use crate::{
@@ -27,18 +27,18 @@ pub const TOPICS_PER_BATCH: usize = 250;
 const OFFSET_DELETIONS_AT_ONCE: usize = 16;
 
 /// The topic that was created or deleted, or the reason why it was not.
-pub type TopicOutcome<S, E> = Result<Arc<Topic<S>>, E>;
+pub type TopicOutcome<E> = Result<Arc<Topic>, E>;
 
 /// A batch that has begun. It completes even if this is dropped.
 #[derive(Debug)]
-pub struct TopicBatch<S: Storage, E> {
+pub struct TopicBatch<E> {
     len: usize,
-    task: JoinHandle<Vec<TopicOutcome<S, E>>>,
+    task: JoinHandle<Vec<TopicOutcome<E>>>,
 }
 
-impl<S: Storage, E: From<StateStoreError>> TopicBatch<S, E> {
+impl<E: From<StateStoreError>> TopicBatch<E> {
     /// Waits until the batch is complete. Returns an outcome for each topic, in the order of the requests.
-    pub async fn outcomes(self) -> Vec<TopicOutcome<S, E>> {
+    pub async fn outcomes(self) -> Vec<TopicOutcome<E>> {
         let all_failed = |error: StateStoreError| (0..self.len).map(|_| Err(error.clone().into())).collect();
         finished(self.task).await.unwrap_or_else(all_failed)
     }
@@ -53,16 +53,16 @@ pub(crate) struct Claimed {
     throttled_bytes: usize,
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Waits for earlier changes to topics, and begins to [create](Self::create) these.
-    pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<S, CreateError> {
+    pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError> {
         let len = requests.len();
         let task = self.begin_topic_change(async move |broker| broker.create_batch(&requests).await).await;
         TopicBatch { len, task }
     }
 
     /// Waits for earlier changes to topics, and begins to [delete](Self::delete) these.
-    pub async fn begin_deleting(self: &Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<S, DeleteError> {
+    pub async fn begin_deleting(self: &Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<DeleteError> {
         let len = ids.len();
         let task = self.begin_topic_change(async move |broker| broker.delete_batch(&ids).await).await;
         TopicBatch { len, task }
@@ -94,7 +94,7 @@ impl<S: Storage> Broker<S> {
         Ok((partitions, settings))
     }
 
-    async fn create_batch(&self, requests: &[TopicRequest]) -> Vec<TopicOutcome<S, CreateError>> {
+    async fn create_batch(&self, requests: &[TopicRequest]) -> Vec<TopicOutcome<CreateError>> {
         let mut claimed = Claimed::default();
         let storing = join_all(requests.iter().map(|request| {
             let checked = self.claim(request, &mut claimed);
@@ -110,7 +110,7 @@ impl<S: Storage> Broker<S> {
         outcomes
     }
 
-    async fn delete_batch(&self, ids: &[TopicId]) -> Vec<TopicOutcome<S, DeleteError>> {
+    async fn delete_batch(&self, ids: &[TopicId]) -> Vec<TopicOutcome<DeleteError>> {
         let mut seen = HashSet::new();
         let marking = join_all(ids.iter().map(|&id| {
             let checked = if seen.insert(id) { self.check_delete(id) } else { Err(DeleteError::Unknown) };
@@ -130,7 +130,7 @@ impl<S: Storage> Broker<S> {
         outcomes
     }
 
-    fn check_delete(&self, id: TopicId) -> TopicOutcome<S, DeleteError> {
+    fn check_delete(&self, id: TopicId) -> TopicOutcome<DeleteError> {
         if !self.settings().delete_topics {
             return Err(DeleteError::SwitchedOff);
         }
@@ -143,7 +143,7 @@ impl<S: Storage> Broker<S> {
 
     /// Deletes the logs and committed offsets of deleted topics. If a step fails, it is repeated later: logs
     /// are removed at the next start, and offsets by the next check for expired ones.
-    async fn delete_contents(&self, topics: &[Arc<Topic<S>>]) {
+    async fn delete_contents(&self, topics: &[Arc<Topic>]) {
         let storage = self.storage();
         let logs: Vec<_> =
             topics.iter().flat_map(|topic| &topic.partitions).map(|log| storage.delete_log(log)).collect();

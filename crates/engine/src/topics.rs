@@ -13,7 +13,7 @@ use std::{
 };
 
 use ottla_records::{LogId, TopicId};
-use ottla_storage::{CreateTopicError, NewTopic, Random, StateStoreError, Storage, TopicRow, TopicStore};
+use ottla_storage::{CreateTopicError, Log, NewTopic, Random, StateStoreError, Storage, TopicRow};
 use thiserror::Error;
 use tokio::task::JoinHandle;
 
@@ -39,7 +39,7 @@ pub(crate) fn fresh_id(random: &dyn Random) -> TopicId {
 }
 
 /// A topic.
-pub struct Topic<S: Storage> {
+pub struct Topic {
     /// Its id.
     pub id: TopicId,
     /// Its name.
@@ -53,12 +53,17 @@ pub struct Topic<S: Storage> {
     /// The replication factor, if one was given at its creation. It only decides what the metadata of a cluster shows.
     pub replicas: Option<i16>,
     /// The logs of its partitions, by partition index.
-    pub partitions: Vec<Arc<S::Log>>,
+    pub partitions: Vec<Arc<dyn Log>>,
 }
 
-impl<S: Storage> Topic<S> {
+impl Topic {
     /// Opens a stored topic. `given` are its own settings.
-    pub(crate) fn open(storage: &S, broker: &BrokerSettings, row: TopicRow, given: TopicSettings) -> Self {
+    pub(crate) fn open(
+        storage: &dyn Storage,
+        broker: &BrokerSettings,
+        row: TopicRow,
+        given: TopicSettings,
+    ) -> Self {
         let settings = given.resolve(broker);
         let open = |(index, log): (usize, &LogId)| {
             storage.open_log(*log, settings.log_settings(&row.name, index, *log))
@@ -91,32 +96,32 @@ impl<S: Storage> Topic<S> {
     }
 
     /// The log of a partition, if it exists.
-    pub fn partition(&self, index: i32) -> Option<&Arc<S::Log>> {
+    pub fn partition(&self, index: i32) -> Option<&Arc<dyn Log>> {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 }
 
-impl<S: Storage> fmt::Debug for Topic<S> {
+impl fmt::Debug for Topic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Topic").field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
     }
 }
 
 /// A snapshot of all topics.
-pub struct Topics<S: Storage> {
-    by_name: BTreeMap<Arc<str>, Arc<Topic<S>>>,
-    by_id: HashMap<TopicId, Arc<Topic<S>>>,
+pub struct Topics {
+    by_name: BTreeMap<Arc<str>, Arc<Topic>>,
+    by_id: HashMap<TopicId, Arc<Topic>>,
     /// The topics with a dot in their name, by their [metric name](names::metric_name).
-    dotted: HashMap<String, Arc<Topic<S>>>,
+    dotted: HashMap<String, Arc<Topic>>,
     /// The sum over all stored topics.
     partitions: usize,
     /// The sum over all stored topics.
     throttled_bytes: usize,
     /// The empty internal topics, which have no rows. See [`internal`].
-    built_in: Arc<[Arc<Topic<S>>]>,
+    built_in: Arc<[Arc<Topic>]>,
 }
 
-impl<S: Storage> Clone for Topics<S> {
+impl Clone for Topics {
     fn clone(&self) -> Self {
         let Self { by_name, by_id, dotted, built_in, .. } = self;
         Self {
@@ -129,8 +134,8 @@ impl<S: Storage> Clone for Topics<S> {
     }
 }
 
-impl<S: Storage> Topics<S> {
-    pub(crate) fn new(topics: impl IntoIterator<Item = Arc<Topic<S>>>, built_in: Vec<Arc<Topic<S>>>) -> Self {
+impl Topics {
+    pub(crate) fn new(topics: impl IntoIterator<Item = Arc<Topic>>, built_in: Vec<Arc<Topic>>) -> Self {
         let mut all = Self {
             by_name: BTreeMap::new(),
             by_id: HashMap::new(),
@@ -144,31 +149,31 @@ impl<S: Storage> Topics<S> {
     }
 
     /// The topic with this name.
-    pub fn named(&self, name: &str) -> Option<&Arc<Topic<S>>> {
+    pub fn named(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(name).or_else(|| self.built_in.iter().find(|topic| &*topic.name == name))
     }
 
     /// The topic with this id.
-    pub fn with_id(&self, id: TopicId) -> Option<&Arc<Topic<S>>> {
+    pub fn with_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.by_id.get(&id).or_else(|| self.built_in(id))
     }
 
     /// The stored topic with this [metric name](names::metric_name).
-    pub(crate) fn with_metric_name(&self, name: &str) -> Option<&Arc<Topic<S>>> {
+    pub(crate) fn with_metric_name(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(name).or_else(|| self.dotted.get(name))
     }
 
-    pub(crate) fn built_in(&self, id: TopicId) -> Option<&Arc<Topic<S>>> {
+    pub(crate) fn built_in(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.built_in.iter().find(|topic| topic.id == id)
     }
 
     /// All stored topics, followed by the empty internal ones.
-    pub fn listed(&self) -> impl Iterator<Item = &Arc<Topic<S>>> {
+    pub fn listed(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.all().chain(self.built_in.iter().filter(|topic| !self.by_name.contains_key(&topic.name)))
     }
 
     /// All stored topics, sorted by name.
-    pub fn all(&self) -> impl Iterator<Item = &Arc<Topic<S>>> {
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.by_name.values()
     }
 
@@ -182,14 +187,14 @@ impl<S: Storage> Topics<S> {
         self.throttled_bytes
     }
 
-    pub(crate) fn with_all(&self, topics: impl IntoIterator<Item = Arc<Topic<S>>>) -> Self {
+    pub(crate) fn with_all(&self, topics: impl IntoIterator<Item = Arc<Topic>>) -> Self {
         let mut next = self.clone();
         next.insert(topics);
         next
     }
 
     /// Adds topics, or replaces those with the same ids.
-    pub(crate) fn insert(&mut self, topics: impl IntoIterator<Item = Arc<Topic<S>>>) {
+    pub(crate) fn insert(&mut self, topics: impl IntoIterator<Item = Arc<Topic>>) {
         for topic in topics {
             self.remove(topic.id);
             self.partitions += topic.partitions.len();
@@ -270,7 +275,7 @@ pub enum DeleteError {
     Store(#[from] StateStoreError),
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Checks a request to create a topic. Returns the number of partitions and the settings that the topic
     /// would get.
     ///
@@ -333,7 +338,7 @@ impl<S: Storage> Broker<S> {
     ///
     /// # Errors
     /// See [`CreateError`].
-    pub async fn create(self: &Arc<Self>, request: TopicRequest) -> Result<Arc<Topic<S>>, CreateError> {
+    pub async fn create(self: &Arc<Self>, request: TopicRequest) -> Result<Arc<Topic>, CreateError> {
         self.begin_creating(vec![request]).await.outcomes().await.remove(0)
     }
 
@@ -343,7 +348,7 @@ impl<S: Storage> Broker<S> {
         request: &TopicRequest,
         partitions: u32,
         settings: TopicSettings,
-    ) -> Result<Arc<Topic<S>>, CreateError> {
+    ) -> Result<Arc<Topic>, CreateError> {
         let new = NewTopic {
             id: fresh_id(&**self.random()),
             name: request.name.clone(),
@@ -369,7 +374,7 @@ impl<S: Storage> Broker<S> {
     ///
     /// # Errors
     /// See [`CreateError`].
-    pub async fn get_or_create(self: &Arc<Self>, name: &str) -> Result<Arc<Topic<S>>, CreateError> {
+    pub async fn get_or_create(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, CreateError> {
         match self.create(TopicRequest { name: name.to_owned(), ..TopicRequest::default() }).await {
             Err(CreateError::Exists(_)) => {
                 // Another broker may have created it a moment ago.
@@ -445,7 +450,7 @@ mod tests {
 
     use super::*;
 
-    async fn broker(settings: &[(&str, &str)]) -> Arc<Broker<MemoryStorage>> {
+    async fn broker(settings: &[(&str, &str)]) -> Arc<Broker> {
         let mut given = BrokerSettings::default();
         for (name, value) in settings {
             given.apply(name, value).unwrap();
@@ -453,19 +458,19 @@ mod tests {
         start(MemoryStorage::new(MemoryOptions::default()), given).await
     }
 
-    async fn start(storage: MemoryStorage, settings: BrokerSettings) -> Arc<Broker<MemoryStorage>> {
+    async fn start(storage: MemoryStorage, settings: BrokerSettings) -> Arc<Broker> {
         let seed = u64::try_from(storage.leader_epoch().0).unwrap();
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(seed)));
-        Arc::new(Broker::start(storage, settings, clock, random).await.unwrap())
+        Arc::new(Broker::start(Box::new(storage), settings, clock, random).await.unwrap())
     }
 
-    fn names(broker: &Broker<MemoryStorage>) -> Vec<Arc<str>> {
+    fn names(broker: &Broker) -> Vec<Arc<str>> {
         broker.topics().all().map(|topic| topic.name.clone()).collect()
     }
 
     /// Starts an operation and drops it while the store is working on it.
-    async fn begin_and_leave(broker: &Broker<MemoryStorage>, work: impl Future) {
-        let held = broker.storage().topics().hold_answers().await;
+    async fn begin_and_leave(broker: &Broker, work: impl Future) {
+        let held = MemoryStorage::of(broker.storage()).topics().hold_answers().await;
         assert!(timeout(Duration::from_millis(20), work).await.is_err(), "it ended before it was dropped");
         drop(held);
         broker.finish_topic_changes().await;
@@ -488,7 +493,7 @@ mod tests {
         begin_and_leave(&first, first.delete(topic.id)).await;
         assert_eq!(names(&first), []);
         assert!(first.storage().topics().load().await.unwrap().is_empty(), "its logs were deleted too");
-        let next = start(first.storage().restart(), BrokerSettings::default()).await;
+        let next = start(MemoryStorage::of(first.storage()).restart(), BrokerSettings::default()).await;
         assert_eq!(names(&next), []);
     }
 
@@ -496,11 +501,11 @@ mod tests {
     async fn a_topic_stays_if_the_store_fails_to_delete_it() {
         let broker = broker(&[]).await;
         let topic = broker.create(request("a", 1)).await.unwrap();
-        broker.storage().topics().fail_changes(Some(StateStoreError::DiskFull));
+        MemoryStorage::of(broker.storage()).topics().fail_changes(Some(StateStoreError::DiskFull));
         assert!(matches!(broker.delete(topic.id).await, Err(DeleteError::Store(StateStoreError::DiskFull))));
         assert!(matches!(broker.create(request("b", 1)).await, Err(CreateError::Store(_))));
         assert_eq!(names(&broker), ["a".into()]);
-        broker.storage().topics().fail_changes(None);
+        MemoryStorage::of(broker.storage()).topics().fail_changes(None);
         broker.delete(topic.id).await.unwrap();
         assert_eq!(names(&broker), []);
     }
@@ -574,7 +579,7 @@ mod tests {
         assert!(matches!(first.delete(topic.id).await, Err(DeleteError::Unknown)));
         assert!(first.topics().named("a").is_none() && first.topics().with_id(topic.id).is_none());
 
-        let next = start(first.storage().restart(), BrokerSettings::default()).await;
+        let next = start(MemoryStorage::of(first.storage()).restart(), BrokerSettings::default()).await;
         assert_eq!(names(&next), ["b".into()]);
         assert_eq!(next.cluster_id(), first.cluster_id());
     }

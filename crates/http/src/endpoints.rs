@@ -3,7 +3,6 @@
 use std::pin::Pin;
 
 use hyper::StatusCode;
-use ottla_storage::Storage;
 use percent_encoding::percent_decode_str;
 
 use crate::{
@@ -14,16 +13,16 @@ use crate::{
     status,
 };
 
-type Handler<S> = fn(Request<S>) -> Pin<Box<dyn Future<Output = Answer>>>;
+type Handler = fn(Request) -> Pin<Box<dyn Future<Output = Answer>>>;
 
 /// A row of the table.
-pub(crate) struct Endpoint<S: Storage> {
+pub(crate) struct Endpoint {
     method: &'static str,
     /// A part in braces stands for any name.
     path: &'static str,
     #[cfg_attr(not(test), expect(dead_code, reason = "for the documentation"))]
     doc: &'static str,
-    pub(crate) handler: Handler<S>,
+    pub(crate) handler: Handler,
 }
 
 macro_rules! endpoints {
@@ -32,7 +31,7 @@ macro_rules! endpoints {
     };
 }
 
-impl<S: Storage> Endpoint<S> {
+impl Endpoint {
     const TABLE: &'static [Self] = endpoints! {
         GET "/metrics" => observe::metrics, "the [metrics](metrics.md), for Prometheus";
         GET "/api/v1/memory" => observe::memory, "the [memory report](metrics.md#memory)";
@@ -117,9 +116,7 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http.md");
         let page = fs::read_to_string(path).unwrap();
         let (before, rest) = page.split_once(HEAD).unwrap();
-        let rows = Endpoint::<ottla_storage_memory::MemoryStorage>::TABLE
-            .iter()
-            .map(|it| format!("| `{} {}` | {} |\n", it.method, it.path, it.doc));
+        let rows = Endpoint::TABLE.iter().map(|it| format!("| `{} {}` | {} |\n", it.method, it.path, it.doc));
         let expected =
             format!("{before}{HEAD}{}\n{}", String::from_iter(rows), rest.split_once("\n\n").unwrap().1);
         if env::var_os("UPDATE_DOCS").is_some() {

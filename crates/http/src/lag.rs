@@ -22,7 +22,7 @@ use ottla_engine::{
     groups::{GroupDescription, GroupError, GroupOverview, Groups},
 };
 use ottla_records::Offset;
-use ottla_storage::{GroupKind, GroupListing, GroupStore, Log, OffsetRow, OffsetStore, Storage};
+use ottla_storage::{GroupKind, GroupListing, OffsetRow};
 use tokio::{
     sync::Mutex,
     task::spawn_local,
@@ -103,7 +103,7 @@ type Measuring = Pin<Box<dyn Future<Output = Result<LagSnapshot, GroupError>>>>;
 
 impl Lag {
     /// A recent snapshot. It ignores permissions.
-    pub(crate) async fn snapshot<S: Storage>(&self, services: &Services<S>) -> Rc<LagSnapshot> {
+    pub(crate) async fn snapshot(&self, services: &Services) -> Rc<LagSnapshot> {
         self.renew_if_expired(Box::pin(measure(services.broker().clone(), services.groups.clone())));
         let patience = if self.latest.borrow().is_some() { PATIENCE } else { Duration::MAX };
         let _turn = timeout(patience, self.turn.lock()).await;
@@ -111,7 +111,7 @@ impl Lag {
     }
 
     /// Takes a snapshot that has all changes up to now. Callers that wait at the same time share one.
-    pub(crate) async fn renew<S: Storage>(&self, services: &Services<S>) {
+    pub(crate) async fn renew(&self, services: &Services) {
         let started_before = self.started.get();
         let _turn = self.turn.lock().await;
         if self.started.get() > started_before {
@@ -163,7 +163,7 @@ impl Position {
     }
 
     /// A negative offset stands for none.
-    fn of<S: Storage>(row: &OffsetRow, topics: &Topics<S>) -> Option<Self> {
+    fn of(row: &OffsetRow, topics: &Topics) -> Option<Self> {
         let topic = topics.with_id(row.key.topic).filter(|_| row.offset.0 >= 0)?;
         let end = topic.partition(row.key.partition.0)?.bounds().high_watermark;
         Some(Self {
@@ -176,9 +176,9 @@ impl Position {
 }
 
 /// The current offsets of a group. Those of a topic follow each other.
-pub(crate) async fn positions<S: Storage>(
-    broker: &Broker<S>,
-    groups: &Groups<S>,
+pub(crate) async fn positions(
+    broker: &Broker,
+    groups: &Groups,
     group: &str,
 ) -> Result<Vec<Position>, GroupError> {
     let (mut positions, mut from) = (Vec::new(), None);
@@ -208,7 +208,7 @@ pub(crate) fn by_topic(positions: &[Position]) -> Vec<TopicLag> {
     topics.map(lag).collect()
 }
 
-async fn measure<S: Storage>(broker: Arc<Broker<S>>, groups: Groups<S>) -> Result<LagSnapshot, GroupError> {
+async fn measure(broker: Arc<Broker>, groups: Groups) -> Result<LagSnapshot, GroupError> {
     let mut room = broker.settings().memory_shares().stored;
     let (stored, is_incomplete) = first_stored(&broker, room).await?;
     let (own, others): (Vec<_>, Vec<_>) = stored.into_iter().partition(|it| broker.coordinates(&it.id));
@@ -244,10 +244,7 @@ async fn measure<S: Storage>(broker: Arc<Broker<S>>, groups: Groups<S>) -> Resul
 }
 
 /// The first stored groups that fit into `room` bytes, and whether there are more. If so, it is not safe to list all groups at once.
-async fn first_stored<S: Storage>(
-    broker: &Broker<S>,
-    mut room: usize,
-) -> Result<(Vec<GroupListing>, bool), GroupError> {
+async fn first_stored(broker: &Broker, mut room: usize) -> Result<(Vec<GroupListing>, bool), GroupError> {
     let mut first = Vec::<GroupListing>::new();
     loop {
         let page = broker.storage().groups().list_groups(first.last().map(|it| &*it.id), GROUP_PAGE).await?;
@@ -265,10 +262,7 @@ async fn first_stored<S: Storage>(
 }
 
 /// Adds the current state and members to stored groups.
-async fn overviews_of<S: Storage>(
-    groups: &Groups<S>,
-    stored: Vec<GroupListing>,
-) -> Result<Vec<GroupOverview>, GroupError> {
+async fn overviews_of(groups: &Groups, stored: Vec<GroupListing>) -> Result<Vec<GroupOverview>, GroupError> {
     let mut overviews = Vec::new();
     for GroupListing { id, kind, protocol_type, has_members } in stored {
         let (kind, state, members) = match if has_members { groups.describe(&id).await? } else { None } {

@@ -12,7 +12,6 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
 use ottla_engine::{AUDIT, Broker, rules::Credential};
-use ottla_storage::Storage;
 use tokio::{
     sync::Mutex,
     task::{spawn_blocking, spawn_local},
@@ -40,9 +39,9 @@ pub(crate) struct Passwords {
 
 impl Passwords {
     /// The user in an `Authorization` header.
-    pub(crate) async fn user<S: Storage>(
+    pub(crate) async fn user(
         &self,
-        broker: &Arc<Broker<S>>,
+        broker: &Arc<Broker>,
         header: Option<&str>,
         peer: SocketAddr,
     ) -> Result<String, Error> {

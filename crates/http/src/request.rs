@@ -7,7 +7,6 @@ use ottla_engine::{
     AUDIT, Broker,
     rules::{ANONYMOUS, Client, Operation, ResourceKind},
 };
-use ottla_storage::Storage;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -38,8 +37,8 @@ impl Caller {
 }
 
 /// A request to an endpoint.
-pub(crate) struct Request<S: Storage> {
-    pub(crate) services: Rc<Services<S>>,
+pub(crate) struct Request {
+    pub(crate) services: Rc<Services>,
     pub(crate) caller: Caller,
     /// The variable parts of the path, decoded.
     pub(crate) names: Vec<String>,
@@ -49,8 +48,8 @@ pub(crate) struct Request<S: Storage> {
     pub(crate) body: Bytes,
 }
 
-impl<S: Storage> Request<S> {
-    pub(crate) fn broker(&self) -> &Arc<Broker<S>> {
+impl Request {
+    pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.services.broker()
     }
 
@@ -82,7 +81,7 @@ impl<S: Storage> Request<S> {
     }
 }
 
-/// Reads a body, or a part of it. Callers that are not generic keep the binary small.
+/// Reads a body, or a part of it.
 pub(crate) fn parse_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
     if body.iter().take(4).any(|byte| *byte == 0) {
         return Err(Error::invalid("the body is not UTF-8; it may be UTF-16"));

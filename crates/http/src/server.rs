@@ -10,7 +10,6 @@ use std::{
 };
 
 use ottla_engine::{Broker, groups::Groups};
-use ottla_storage::Storage;
 use tokio::{runtime::Builder, sync::mpsc, task::LocalSet};
 
 use crate::{
@@ -34,18 +33,18 @@ pub struct HttpConfig {
     pub connections_max: usize,
 }
 
-enum Phase<S: Storage> {
-    Ready(Arc<Broker<S>>, Groups<S>),
+enum Phase {
+    Ready(Arc<Broker>, Groups),
     Stopping,
 }
 
 /// A running server.
-pub struct HttpServer<S: Storage> {
-    phases: mpsc::UnboundedSender<Phase<S>>,
+pub struct HttpServer {
+    phases: mpsc::UnboundedSender<Phase>,
     thread: JoinHandle<()>,
 }
 
-impl<S: Storage> HttpServer<S> {
+impl HttpServer {
     /// Serves a bound listener. Until [`ready`](Self::ready), only `/healthz` succeeds.
     ///
     /// # Errors
@@ -67,7 +66,7 @@ impl<S: Storage> HttpServer<S> {
     }
 
     /// Reports that the broker serves clients.
-    pub fn ready(&self, broker: &Arc<Broker<S>>, groups: &Groups<S>) {
+    pub fn ready(&self, broker: &Arc<Broker>, groups: &Groups) {
         let _ = self.phases.send(Phase::Ready(broker.clone(), groups.clone()));
     }
 
@@ -84,10 +83,10 @@ impl<S: Storage> HttpServer<S> {
     }
 }
 
-async fn run<S: Storage>(
+async fn run(
     listener: tokio::net::TcpListener,
     config: HttpConfig,
-    mut phases: mpsc::UnboundedReceiver<Phase<S>>,
+    mut phases: mpsc::UnboundedReceiver<Phase>,
 ) {
     let services =
         RefCell::new(Err("the broker is starting: it reads its data directory, or joins its cluster"));

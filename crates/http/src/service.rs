@@ -9,7 +9,7 @@ use hyper::{
     body::{Body, Incoming},
 };
 use ottla_engine::rules::{Operation, ResourceKind};
-use ottla_storage::{Budget, Storage};
+use ottla_storage::Budget;
 use tokio::time::timeout;
 
 use crate::{
@@ -37,14 +37,14 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Answers requests.
-pub(crate) struct Service<S: Storage> {
+pub(crate) struct Service {
     pub(crate) access: Access,
     pub(crate) passwords: Passwords,
     /// The running broker, or why there is none.
-    pub(crate) services: RefCell<Result<Rc<Services<S>>, &'static str>>,
+    pub(crate) services: RefCell<Result<Rc<Services>, &'static str>>,
 }
 
-impl<S: Storage> Service<S> {
+impl Service {
     pub(crate) async fn answer(&self, request: hyper::Request<Incoming>, peer: &Peer) -> Answer {
         let (head, body) = request.into_parts();
         let (method, path) =

@@ -3,7 +3,6 @@
 use std::{rc::Rc, sync::Arc};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
-use ottla_storage::Storage;
 use tokio::{sync::Semaphore, task::spawn_local};
 
 use crate::{
@@ -16,9 +15,9 @@ use crate::{
 const CHANGES_MAX: usize = 128;
 
 /// The broker, and the state of the HTTP thread.
-pub(crate) struct Services<S: Storage> {
-    pub(crate) handle: BrokerHandle<S>,
-    pub(crate) groups: Groups<S>,
+pub(crate) struct Services {
+    pub(crate) handle: BrokerHandle,
+    pub(crate) groups: Groups,
     /// Each request other than GET holds a permit until its work is done.
     pub(crate) changes: Arc<Semaphore>,
     pub(crate) lag: Lag,
@@ -27,9 +26,9 @@ pub(crate) struct Services<S: Storage> {
     pub(crate) searches: Searches,
 }
 
-impl<S: Storage> Services<S> {
+impl Services {
     /// Starts the tasks of the thread.
-    pub(crate) fn start(broker: Arc<Broker<S>>, groups: Groups<S>) -> Rc<Self> {
+    pub(crate) fn start(broker: Arc<Broker>, groups: Groups) -> Rc<Self> {
         let searches = Searches::new(&broker.settings(), broker.memory());
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
@@ -46,7 +45,7 @@ impl<S: Storage> Services<S> {
         services
     }
 
-    pub(crate) fn broker(&self) -> &Arc<Broker<S>> {
+    pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.handle.broker()
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ottla_engine::rules::ResourceKind;
-use ottla_storage::Storage;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -17,7 +16,7 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Checks that the network threads and the owner of the groups answer. The disk plays no part.
-pub(crate) async fn check_threads<S: Storage>(services: &Services<S>) -> Result<(), Error> {
+pub(crate) async fn check_threads(services: &Services) -> Result<(), Error> {
     let answered =
         timeout(PATIENCE, async { services.broker().ping_threads().await && services.groups.ping().await })
             .await;
@@ -29,7 +28,7 @@ pub(crate) async fn check_threads<S: Storage>(services: &Services<S>) -> Result<
 }
 
 /// Checks that a broker of a cluster is in touch with it.
-pub(crate) fn check_cluster<S: Storage>(services: &Services<S>) -> Result<(), Error> {
+pub(crate) fn check_cluster(services: &Services) -> Result<(), Error> {
     if services.broker().is_in_touch() {
         Ok(())
     } else {
@@ -37,7 +36,7 @@ pub(crate) fn check_cluster<S: Storage>(services: &Services<S>) -> Result<(), Er
     }
 }
 
-pub(crate) async fn broker<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn broker(request: Request) -> Answer {
     let (broker, settings, topics) =
         (request.broker(), request.broker().settings(), request.broker().topics());
     let visible = Vec::from_iter(topics.all().filter(|it| request.sees(ResourceKind::Topic, &it.name)));

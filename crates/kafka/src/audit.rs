@@ -9,14 +9,13 @@ use ottla_engine::{
     AUDIT,
     rules::{Operation, ResourceKind},
 };
-use ottla_storage::Storage;
 
 use crate::context::Context;
 
 /// The maximum length of the description of a resource, in bytes.
 const DESCRIPTION_MAX: usize = 1000;
 
-impl<S: Storage> Context<S> {
+impl Context {
     /// Records that the client was denied an operation.
     pub(crate) fn audit_denial(&self, operation: Operation, kind: ResourceKind, name: &str) {
         if is_on() {

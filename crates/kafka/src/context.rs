@@ -5,7 +5,6 @@ use std::{net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_network::Passwords;
 use ottla_protocol::{RequestHeader, Str};
-use ottla_storage::Storage;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
@@ -25,9 +24,9 @@ pub struct Identity {
 }
 
 /// The context of the requests of one connection. A request that is answered later keeps a clone.
-pub(crate) struct Context<S: Storage> {
-    pub(crate) broker_handle: Rc<BrokerHandle<S>>,
-    pub(crate) groups: Rc<Groups<S>>,
+pub(crate) struct Context {
+    pub(crate) broker_handle: Rc<BrokerHandle>,
+    pub(crate) groups: Rc<Groups>,
     pub(crate) identity: Arc<Identity>,
     /// The client's identity.
     pub(crate) session: Rc<Session>,
@@ -45,7 +44,7 @@ pub(crate) struct Context<S: Storage> {
     pub(crate) peer: SocketAddr,
 }
 
-impl<S: Storage> Clone for Context<S> {
+impl Clone for Context {
     fn clone(&self) -> Self {
         Self {
             broker_handle: self.broker_handle.clone(),
@@ -64,8 +63,8 @@ impl<S: Storage> Clone for Context<S> {
     }
 }
 
-impl<S: Storage> Context<S> {
-    pub(crate) fn broker(&self) -> &Arc<Broker<S>> {
+impl Context {
+    pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.broker_handle.broker()
     }
 

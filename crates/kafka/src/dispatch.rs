@@ -7,7 +7,6 @@ use ottla_protocol::{
     ApiKey, EncodeError, RequestFrame, Response,
     messages::list_partition_reassignments::ListPartitionReassignmentsRequest,
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -28,21 +27,21 @@ use crate::{
 };
 
 /// Decodes a request of one API and starts to answer it.
-type Handler<S> = fn(&Context<S>, Call, &RequestFrame) -> Result<Reply, RequestError>;
+type Handler = fn(&Context, Call, &RequestFrame) -> Result<Reply, RequestError>;
 
 /// An API of the table.
-pub struct Api<S: Storage> {
+pub struct Api {
     /// Its key.
     pub key: ApiKey,
     /// The oldest supported version.
     pub min: i16,
     /// The newest supported version.
     pub max: i16,
-    handler: Handler<S>,
+    handler: Handler,
 }
 
-impl<S: Storage> Api<S> {
-    const fn new(key: ApiKey, min: i16, max: i16, handler: Handler<S>) -> Self {
+impl Api {
+    const fn new(key: ApiKey, min: i16, max: i16, handler: Handler) -> Self {
         Self { key, min, max, handler }
     }
 
@@ -233,10 +232,7 @@ impl<S: Storage> Api<S> {
 }
 
 /// Starts to answer a request.
-pub(crate) fn dispatch<S: Storage>(
-    context: &Context<S>,
-    request: &RequestFrame,
-) -> Result<Reply, RequestError> {
+pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Reply, RequestError> {
     let (key, call) = (request.header.api_key, Call::from(&request.header));
     // Its leaders, topics and permissions may be outdated. A client asks another broker when the connection closes.
     if key != ApiKey::API_VERSIONS && !context.broker().is_in_touch() {
@@ -247,19 +243,14 @@ pub(crate) fn dispatch<S: Storage>(
             throttle::start(context, request, |context, request| (api.handler)(context, call, request))
         }
         // Clients send this request first, and may be newer than the broker.
-        Some(Api { key: ApiKey::API_VERSIONS, .. }) => api_versions::refuse::<S>(call),
+        Some(Api { key: ApiKey::API_VERSIONS, .. }) => api_versions::refuse(call),
         Some(api) => Err(RequestError::UnknownVersion(api.versions())),
         None => Err(RequestError::UnknownApi),
     }
 }
 
 /// Answers with the response of an asynchronous handler.
-fn later<S: Storage, R, F>(
-    context: &Context<S>,
-    call: Call,
-    request: R,
-    answer: fn(Context<S>, Call, R) -> F,
-) -> Reply
+fn later<R, F>(context: &Context, call: Call, request: R, answer: fn(Context, Call, R) -> F) -> Reply
 where
     F: Future<Output: Response> + 'static,
 {
@@ -269,11 +260,11 @@ where
 
 /// Builds a response only when the connection is about to write it. Otherwise a client that does not read could
 /// make the broker hold many large responses.
-fn in_turn<S: Storage, R: 'static>(
-    context: &Context<S>,
+fn in_turn<R: 'static>(
+    context: &Context,
     call: Call,
     request: R,
-    answer: fn(&Context<S>, Call, R) -> Result<Frame, EncodeError>,
+    answer: fn(&Context, Call, R) -> Result<Frame, EncodeError>,
 ) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(async move { answer(&context, call, request) }))

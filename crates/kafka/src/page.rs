@@ -3,8 +3,6 @@
 
 use std::{env, fmt::Write, fs, path::Path};
 
-use ottla_storage_memory::MemoryStorage;
-
 use crate::dispatch::Api;
 
 const HEAD: &str = "\
@@ -40,7 +38,7 @@ left, the group is classic again. Committed offsets stay.
 /// The whole page.
 fn page() -> String {
     let mut page = String::from(HEAD);
-    for api in Api::<MemoryStorage>::TABLE {
+    for api in Api::TABLE {
         let Api { key, min, max, .. } = api;
         writeln!(page, "| {} | {key} | {min} to {max} |", key.0).unwrap();
     }

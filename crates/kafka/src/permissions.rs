@@ -5,7 +5,6 @@
 
 use ottla_engine::rules::{Client, Operation, ResourceKind};
 use ottla_protocol::ErrorCode;
-use ottla_storage::Storage;
 
 use crate::context::Context;
 
@@ -14,7 +13,7 @@ pub(crate) const CLUSTER: &str = "kafka-cluster";
 /// "Not requested", in the fields for the operations that the client is authorized to.
 pub(crate) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
-impl<S: Storage> Context<S> {
+impl Context {
     /// Whether the client may do something with a resource. If not, the audit log says so.
     pub(crate) fn allows(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         let allowed = self.allows_silently(operation, kind, name);

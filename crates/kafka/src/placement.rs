@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_engine::Topic;
 use ottla_protocol::{ErrorCode, Str};
 use ottla_records::LeaderEpoch;
-use ottla_storage::{ClusterView, Leader, Log, Shard, Storage};
+use ottla_storage::{ClusterView, Leader, Log, Shard};
 
 use crate::context::Context;
 
@@ -47,7 +47,7 @@ pub(crate) struct Placement {
     alone: Leader,
 }
 
-impl<S: Storage> Context<S> {
+impl Context {
     pub(crate) fn placement(&self) -> Placement {
         let (node_id, view) = (self.identity.node_id, self.broker().cluster().map(|cluster| cluster.view()));
         let mut brokers = match &view {
@@ -90,7 +90,7 @@ impl Placement {
         asked.min(self.brokers.len()).clamp(1, REPLICAS_MAX)
     }
 
-    pub(crate) fn partition<S: Storage>(&self, topic: &Topic<S>, log: &S::Log) -> Place {
+    pub(crate) fn partition(&self, topic: &Topic, log: &Arc<dyn Log>) -> Place {
         let Leader { node, epoch } = self.leader(Shard::of_log(log.id()));
         let shown = |leader: &Reachable| leader.replicas[..self.replication_factor(topic.replicas)].to_vec();
         match node.and_then(|node| self.broker(node)) {

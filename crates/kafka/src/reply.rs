@@ -135,7 +135,7 @@ impl Part {
 /// Where the records of a response can be read again.
 #[derive(Clone)]
 pub(crate) struct Origin {
-    log: Rc<dyn ReadAgain>,
+    log: Arc<dyn Log>,
     read: ReadOrigin,
     /// The number of bytes after the start of the read.
     skip: u64,
@@ -152,7 +152,7 @@ impl Origin {
     /// # Errors
     /// The records no longer exist, or the disk cannot be read.
     pub(crate) async fn read(&self, at: usize, len: usize) -> Result<Bytes, ReadError> {
-        self.log.read_again(self.read.clone(), self.skip + at as u64, len).await
+        self.log.clone().read_again(self.read.clone(), self.skip + at as u64, len).await
     }
 }
 
@@ -165,22 +165,9 @@ impl fmt::Debug for Origin {
     }
 }
 
-/// A log of any storage.
-trait ReadAgain {
-    fn read_again(&self, read: ReadOrigin, skip: u64, len: usize) -> Reading;
-}
-
-type Reading = Pin<Box<dyn Future<Output = Result<Bytes, ReadError>>>>;
-
-impl<L: Log> ReadAgain for Arc<L> {
-    fn read_again(&self, read: ReadOrigin, skip: u64, len: usize) -> Reading {
-        Box::pin(Log::read_again(self, read, skip, len))
-    }
-}
-
 /// The position at which a read began.
-pub(crate) fn origin<L: Log>(log: &Arc<L>, read: ReadOrigin) -> Origin {
-    Origin { log: Rc::new(log.clone()), read, skip: 0 }
+pub(crate) fn origin(log: &Arc<dyn Log>, read: ReadOrigin) -> Origin {
+    Origin { log: log.clone(), read, skip: 0 }
 }
 
 /// A response frame, in parts.

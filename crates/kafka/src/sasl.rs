@@ -7,7 +7,6 @@ use ottla_engine::{
     rules::{ClientFirst, Exchange, Mechanism, PlainMessage, ScramError},
 };
 use ottla_network::Passwords;
-use ottla_storage::Storage;
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -88,10 +87,10 @@ impl fmt::Debug for Dialogue {
 
 impl Dialogue {
     /// Handles the next message of the client.
-    pub(crate) async fn step<S: Storage>(
+    pub(crate) async fn step(
         self,
         message: &[u8],
-        broker: &Arc<Broker<S>>,
+        broker: &Arc<Broker>,
         checks: &Passwords,
         tokens: Option<&dyn TokenCheck>,
     ) -> Step {
@@ -125,7 +124,7 @@ impl Dialogue {
     }
 }
 
-async fn plain<S: Storage>(message: &[u8], broker: &Arc<Broker<S>>, checks: &Passwords) -> Step {
+async fn plain(message: &[u8], broker: &Arc<Broker>, checks: &Passwords) -> Step {
     let Ok(PlainMessage { user, password }) = PlainMessage::parse(message) else { return Step::Refused };
     match checks.check(broker.password_credential(user), password).await {
         true => Step::Done { user: user.into(), answer: Vec::new(), expires_in: None },

@@ -7,7 +7,6 @@ use ottla_engine::{
     metrics::{AdapterMemory, Listed},
 };
 use ottla_network::{Accepted, Incoming, Network, NetworkThread, Threads};
-use ottla_storage::Storage;
 use tokio::{sync::mpsc, task::spawn_local};
 
 use crate::{
@@ -41,9 +40,9 @@ pub struct ServerConfig {
 ///
 /// # Errors
 /// A listener cannot be used.
-pub fn serve<S: Storage>(
-    network: &mut Network<S>,
-    groups: &Groups<S>,
+pub fn serve(
+    network: &mut Network,
+    groups: &Groups,
     listeners: Vec<Listener>,
     config: &ServerConfig,
 ) -> io::Result<()> {
@@ -73,15 +72,15 @@ pub fn serve<S: Storage>(
 }
 
 /// The state that the connections of one thread share.
-struct KafkaThread<S: Storage> {
-    network: NetworkThread<S>,
-    groups: Rc<Groups<S>>,
+struct KafkaThread {
+    network: NetworkThread,
+    groups: Rc<Groups>,
     identity: Arc<Identity>,
     limits: Rc<Limits>,
     sessions: Arc<FetchSessions>,
 }
 
-impl<S: Storage> KafkaThread<S> {
+impl KafkaThread {
     async fn serve(self, mut incoming: Incoming<ListenerSecurity>) {
         metrics::attach(self.network.handle.broker().metrics());
         // Each connection holds a sender: the channel closes when the last connection has ended.
@@ -103,7 +102,7 @@ impl<S: Storage> KafkaThread<S> {
         ended.recv().await;
     }
 
-    fn context(&self, accepted: &Accepted<ListenerSecurity>) -> (Context<S>, Listed) {
+    fn context(&self, accepted: &Accepted<ListenerSecurity>) -> (Context, Listed) {
         let Accepted { local, peer, tls, security, .. } = accepted;
         let (network, broker) = (&self.network, self.network.handle.broker());
         let has_handshake = tls.is_some() || !security.mechanisms.is_empty();

@@ -20,7 +20,6 @@ use ottla_engine::{
 };
 use ottla_network::{Passwords, Probation};
 use ottla_protocol::{ApiKey, ErrorCode};
-use ottla_storage::Storage;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -103,7 +102,7 @@ pub(crate) struct Authenticated {
     pub(crate) lasts: Option<Duration>,
 }
 
-impl<S: Storage> Context<S> {
+impl Context {
     /// Handles a SASL message of the client, and logs and delays a failure. See [`Session::receive`].
     pub(crate) async fn authenticate(&self, message: &[u8]) -> Result<Authenticated, ErrorCode> {
         let Self { session, authentication, .. } = self;
@@ -264,10 +263,10 @@ impl Session {
     ///
     /// # Errors
     /// ILLEGAL_SASL_STATE without a mechanism, SASL_AUTHENTICATION_FAILED if the client is refused.
-    async fn receive<S: Storage>(
+    async fn receive(
         &self,
         message: &[u8],
-        broker: &Arc<Broker<S>>,
+        broker: &Arc<Broker>,
         checks: &Passwords,
     ) -> Result<Authenticated, ErrorCode> {
         let state = self.state.replace(State::Failed);

@@ -20,7 +20,6 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use ottla_engine::rules::QuotaKind;
 use ottla_protocol::{ApiKey, EncodeError, RequestFrame};
-use ottla_storage::Storage;
 use tokio::time::Instant;
 
 use crate::{
@@ -68,7 +67,7 @@ impl Throttle {
     }
 }
 
-impl<S: Storage> Context<S> {
+impl Context {
     /// Counts an amount against a quota of the client. Returns how long the client has to wait.
     fn use_quota(&self, quota: &RequestQuota, kind: QuotaKind, amount: f64) -> Duration {
         self.with_user(|user| self.broker().use_quota(kind, user, &quota.client_id, amount))
@@ -107,10 +106,10 @@ impl<S: Storage> Context<S> {
 }
 
 /// Starts a request, and counts what it uses.
-pub(crate) fn start<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn start(
+    context: &Context,
     request: &RequestFrame,
-    start: impl FnOnce(&Context<S>, &RequestFrame) -> Result<Reply, RequestError>,
+    start: impl FnOnce(&Context, &RequestFrame) -> Result<Reply, RequestError>,
 ) -> Result<Reply, RequestError> {
     if !context.broker().has_quotas() {
         return start(context, request);
@@ -140,8 +139,8 @@ pub(crate) fn start<S: Storage>(
 }
 
 /// A request that was started while there are quotas.
-struct Metered<S: Storage> {
-    context: Context<S>,
+struct Metered {
+    context: Context,
     quota: Rc<RequestQuota>,
     key: ApiKey,
     version: i16,
@@ -151,7 +150,7 @@ struct Metered<S: Storage> {
     busy: Duration,
 }
 
-impl<S: Storage> Metered<S> {
+impl Metered {
     fn reply(self, reply: Reply) -> Reply {
         match reply {
             Reply::Nothing => Reply::Nothing,
@@ -263,7 +262,6 @@ fn throttle_time_at(response: &Bytes, key: ApiKey, version: i16) -> Option<usize
 #[cfg(test)]
 mod tests {
     use ottla_protocol::{Response, decode_response, messages};
-    use ottla_storage_memory::MemoryStorage;
 
     use super::*;
     use crate::{dispatch::Api, reply::frame};
@@ -359,12 +357,12 @@ mod tests {
             update_features UpdateFeaturesResponse,
         );
         let versions = messages::api_versions::ApiVersionsResponse {
-            api_keys: vec![Default::default(); Api::<MemoryStorage>::TABLE.len()],
+            api_keys: vec![Default::default(); Api::TABLE.len()],
             throttle_time_ms: 5,
             ..Default::default()
         };
         check(&versions, |response| &mut response.throttle_time_ms, &mut tested);
-        let missing = Api::<MemoryStorage>::TABLE.iter().find(|api| !tested.contains(&api.key));
+        let missing = Api::TABLE.iter().find(|api| !tested.contains(&api.key));
         assert!(missing.is_none(), "{:?} is not tested", missing.map(|api| api.key));
     }
 }

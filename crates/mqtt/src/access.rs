@@ -11,7 +11,6 @@ use ottla_engine::{
     AUDIT,
     rules::{Client, Operation, ResourceKind},
 };
-use ottla_storage::Storage;
 use tokio::time::sleep;
 
 use crate::server::{ListenerSecurity, Server};
@@ -48,7 +47,7 @@ impl Identity {
     }
 }
 
-impl<S: Storage> Server<S> {
+impl Server {
     /// Whether a user has this password. A failure returns after a delay.
     pub(crate) async fn check_password(
         &self,

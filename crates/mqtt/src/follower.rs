@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_records::{LogId, Offset};
-use ottla_storage::{Log, ReadError, Storage};
+use ottla_storage::{Log, ReadError};
 use tokio::{
     task::yield_now,
     time::{Instant, sleep_until, timeout},
@@ -37,7 +37,7 @@ pub(crate) enum Purpose {
     Receipts,
 }
 
-impl<S: Storage> Server<S> {
+impl Server {
     /// Follows the routed topics for ever.
     pub(crate) async fn follow(&self) {
         let mut changes = self.broker().topic_changes();
@@ -152,7 +152,7 @@ impl<S: Storage> Server<S> {
     }
 
     /// A routed log, with the offset that the follower reads next.
-    pub(crate) fn log(&self, id: LogId) -> Option<(Arc<S::Log>, Offset)> {
+    pub(crate) fn log(&self, id: LogId) -> Option<(Arc<dyn Log>, Offset)> {
         let log = self.logs.borrow().get(&id).filter(|log| !log.is_deleted())?.clone();
         Some((log, self.hub.borrow().positions.get(&id)?.next))
     }

@@ -14,7 +14,7 @@ use ottla_mqtt_protocol::Publish;
 use ottla_records::{
     BatchBuilder, Compression, LogId, convert::usual_recompression_memory, recompress_produced,
 };
-use ottla_storage::{Log, Storage, Ticket};
+use ottla_storage::Ticket;
 use tokio::{sync::Notify, task::spawn_local};
 
 use crate::{
@@ -28,17 +28,17 @@ const OPEN_BYTES_MAX: usize = 256 << 10;
 const BATCH_BYTES: usize = 64 << 10;
 
 /// The batches that are not durable yet.
-pub(crate) struct Outbox<S: Storage> {
-    handle: Rc<BrokerHandle<S>>,
-    open: RefCell<BTreeMap<LogId, OpenBatch<S>>>,
+pub(crate) struct Outbox {
+    handle: Rc<BrokerHandle>,
+    open: RefCell<BTreeMap<LogId, OpenBatch>>,
     open_bytes: Cell<usize>,
     /// The commits of open and appended batches, the oldest first.
     pending: RefCell<VecDeque<Commit>>,
     filled: Notify,
 }
 
-struct OpenBatch<S: Storage> {
-    topic: Arc<Topic<S>>,
+struct OpenBatch {
+    topic: Arc<Topic>,
     partition: usize,
     builder: BatchBuilder,
     commit: Commit,
@@ -47,8 +47,8 @@ struct OpenBatch<S: Storage> {
 /// A message is larger than the `max.message.bytes` of its topic.
 pub(crate) struct TooLarge;
 
-impl<S: Storage> Outbox<S> {
-    pub(crate) fn new(handle: Rc<BrokerHandle<S>>) -> Self {
+impl Outbox {
+    pub(crate) fn new(handle: Rc<BrokerHandle>) -> Self {
         let (open, open_bytes, pending, filled) = Default::default();
         Self { handle, open, open_bytes, pending, filled }
     }
@@ -56,7 +56,7 @@ impl<S: Storage> Outbox<S> {
     /// Adds a message. Messages with the same key keep their order.
     pub(crate) fn publish(
         &self,
-        topic: &Arc<Topic<S>>,
+        topic: &Arc<Topic>,
         key: &str,
         message: &Publish<'_>,
         origin: Origin,
@@ -70,7 +70,7 @@ impl<S: Storage> Outbox<S> {
             let mut open = self.open.borrow_mut();
             // Compression can make a batch a little larger.
             let is_full =
-                |batch: &OpenBatch<S>| batch.builder.would_be_size(record) > BATCH_BYTES.min(limit / 2);
+                |batch: &OpenBatch| batch.builder.would_be_size(record) > BATCH_BYTES.min(limit / 2);
             if open.get(&log).is_some_and(is_full) {
                 open.remove(&log).into_iter().for_each(|batch| self.append(batch));
             }
@@ -101,7 +101,7 @@ impl<S: Storage> Outbox<S> {
         }
     }
 
-    fn begin(&self, topic: &Arc<Topic<S>>, partition: usize) -> OpenBatch<S> {
+    fn begin(&self, topic: &Arc<Topic>, partition: usize) -> OpenBatch {
         let (commit, mut pending) = (Commit::default(), self.pending.borrow_mut());
         while pending.pop_front_if(|commit| commit.outcome().is_some()).is_some() {}
         pending.push_back(commit.clone());
@@ -114,7 +114,7 @@ impl<S: Storage> Outbox<S> {
         self.open.take().into_values().for_each(|batch| self.append(batch));
     }
 
-    fn append(&self, OpenBatch { topic, partition, builder, commit }: OpenBatch<S>) {
+    fn append(&self, OpenBatch { topic, partition, builder, commit }: OpenBatch) {
         let (ticket, broker) = (self.submit(&topic, partition, builder), self.handle.broker().clone());
         spawn_local(async move {
             let appended = async { Ok::<_, Box<dyn Error>>(ticket?.await?) }.await;
@@ -126,7 +126,7 @@ impl<S: Storage> Outbox<S> {
 
     fn submit(
         &self,
-        topic: &Topic<S>,
+        topic: &Topic,
         partition: usize,
         builder: BatchBuilder,
     ) -> Result<Ticket, Box<dyn Error>> {

@@ -42,8 +42,8 @@ pub(crate) struct Page<T> {
 }
 
 /// Reads from the start of the offsets.
-pub(crate) async fn read_page<L: Log, T: Send + 'static>(
-    log: &Arc<L>,
+pub(crate) async fn read_page<T: Send + 'static>(
+    log: &Arc<dyn Log>,
     request: PageRequest,
     convert: impl Fn(&Record<'_>) -> Option<T> + Send + 'static,
 ) -> Result<Page<T>, ReadError> {
@@ -57,22 +57,19 @@ pub(crate) async fn read_page<L: Log, T: Send + 'static>(
     }
 }
 
-async fn read<L: Log, T: Send + 'static>(
-    log: &Arc<L>,
+async fn read<T: Send + 'static>(
+    log: &Arc<dyn Log>,
     mut request: PageRequest,
     convert: impl Fn(&Record<'_>) -> Option<T> + Send + 'static,
 ) -> Result<Page<T>, ReadError> {
     // The search comes first. Afterwards, retention could have removed the index of records that were read.
     let mut search = AbortedSearch::new(request.offsets.clone(), ABORTED_MAX);
     if request.is_committed {
-        search = log.find_aborted(search).await?;
+        search = log.clone().find_aborted(search).await?;
     }
     request.offsets.end = search.range().end;
     let wanted = ReadRequest::new(request.offsets.start, READ_BYTES);
-    let read = match log.read_now(wanted)? {
-        Some(read) => read,
-        None => log.read(wanted).await?,
-    };
+    let read = log.read_now_or_later(wanted).await?;
     let aborted = search.into_found();
     let is_inline =
         read.bytes() <= INLINE_BYTES && read.pieces.iter().all(|it| matches!(it, ReadPiece::Memory(_)));

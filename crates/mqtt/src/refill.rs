@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ottla_storage::{ReadError, Storage};
+use ottla_storage::ReadError;
 use tokio::{task::yield_now, time::sleep};
 
 use crate::{follower::Purpose, hub::Refill, page::Page, server::Server};
@@ -11,7 +11,7 @@ use crate::{follower::Purpose, hub::Refill, page::Page, server::Server};
 /// The pause between two checks for free memory.
 const MEMORY_PAUSE: Duration = Duration::from_millis(10);
 
-impl<S: Storage> Server<S> {
+impl Server {
     /// Serves the sessions that need records, for ever.
     pub(crate) async fn refill(&self) {
         let wanted = self.hub.borrow().refills.wanted.clone();

@@ -6,7 +6,7 @@ use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Incoming, Network, NetworkThread, Threads};
 use ottla_records::LogId;
-use ottla_storage::{Log, ReadError, Storage};
+use ottla_storage::{Log, ReadError};
 use thiserror::Error;
 use tokio::{
     sync::{Notify, mpsc, oneshot},
@@ -88,18 +88,18 @@ pub enum StartError {
 }
 
 /// The MQTT server before its start.
-pub struct Mqtt<S: Storage> {
+pub struct Mqtt {
     config: MqttConfig,
-    journal: Arc<Topic<S>>,
+    journal: Arc<Topic>,
     stored: Stored,
 }
 
-impl<S: Storage> Mqtt<S> {
+impl Mqtt {
     /// Creates the missing topics, and reads the stored sessions. The broker must not be part of a cluster.
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn open(broker: &Arc<Broker<S>>, config: MqttConfig) -> Result<Self, StartError> {
+    pub async fn open(broker: &Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
         for name in config.routes.topics().into_iter().filter(|name| broker.topics().named(name).is_none()) {
             broker.get_or_create(name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
         }
@@ -119,7 +119,7 @@ impl<S: Storage> Mqtt<S> {
     ///
     /// # Errors
     /// A listener cannot be used.
-    pub fn serve(self, network: &mut Network<S>, listeners: Vec<Listener>) -> io::Result<()> {
+    pub fn serve(self, network: &mut Network, listeners: Vec<Listener>) -> io::Result<()> {
         let (config, journal, stored) = (self.config, self.journal, Arc::new(self.stored));
         network.add(listeners, Threads::One, move |network, incoming| {
             Rc::new(Server::new(network, config, journal)).run(Arc::unwrap_or_clone(stored), incoming)
@@ -127,21 +127,21 @@ impl<S: Storage> Mqtt<S> {
     }
 }
 
-impl<S: Storage> fmt::Debug for Mqtt<S> {
+impl fmt::Debug for Mqtt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Mqtt").field("config", &self.config).finish_non_exhaustive()
     }
 }
 
 /// The state that the server's tasks share.
-pub(crate) struct Server<S: Storage> {
-    pub(crate) network: NetworkThread<S>,
+pub(crate) struct Server {
+    pub(crate) network: NetworkThread,
     pub(crate) config: MqttConfig,
-    pub(crate) journal: Arc<Topic<S>>,
+    pub(crate) journal: Arc<Topic>,
     pub(crate) hub: RefCell<Hub>,
-    pub(crate) outbox: Outbox<S>,
+    pub(crate) outbox: Outbox,
     /// The partitions of the routed topics.
-    pub(crate) logs: RefCell<BTreeMap<LogId, Arc<S::Log>>>,
+    pub(crate) logs: RefCell<BTreeMap<LogId, Arc<dyn Log>>>,
     /// Signals that the follower has moved.
     pub(crate) progress: Notify,
     pub(crate) passwords: KnownPasswords,
@@ -154,8 +154,8 @@ pub(crate) struct Server<S: Storage> {
     pub(crate) expiry_max: u32,
 }
 
-impl<S: Storage> Server<S> {
-    fn new(network: NetworkThread<S>, config: MqttConfig, journal: Arc<Topic<S>>) -> Self {
+impl Server {
+    fn new(network: NetworkThread, config: MqttConfig, journal: Arc<Topic>) -> Self {
         let (broker, settings) = (network.handle.broker(), network.handle.broker().settings());
         let memory_bytes = settings.memory_shares().mqtt;
         let memory = Memory::new(memory_bytes);
@@ -179,7 +179,7 @@ impl<S: Storage> Server<S> {
         }
     }
 
-    pub(crate) fn broker(&self) -> &Arc<Broker<S>> {
+    pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.network.handle.broker()
     }
 

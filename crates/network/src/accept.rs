@@ -8,7 +8,6 @@ use std::{
 };
 
 use ottla_engine::Broker;
-use ottla_storage::Storage;
 use rustix::net::sockopt;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -97,11 +96,11 @@ impl<A> Handed<A> {
     }
 }
 
-pub(crate) async fn accept<S: Storage, A>(
-    broker: Arc<Broker<S>>,
+pub(crate) async fn accept<A>(
+    broker: Arc<Broker>,
     listener: Listener<A>,
     threads: Vec<mpsc::UnboundedSender<Handed<A>>>,
-    limits: ConnectionLimits<S>,
+    limits: ConnectionLimits,
 ) {
     let Listener { socket, tls, security } = listener;
     let listener = match TcpListener::from_std(socket) {

@@ -10,7 +10,6 @@ use std::{
 };
 
 use ottla_engine::Broker;
-use ottla_storage::Storage;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -18,13 +17,13 @@ use tokio::time::sleep;
 const CONNECTIONS_MIN: usize = 10;
 
 /// The limits for all listeners of a server.
-pub(crate) struct ConnectionLimits<S: Storage> {
-    broker: Arc<Broker<S>>,
+pub(crate) struct ConnectionLimits {
+    broker: Arc<Broker>,
     sockets_max: usize,
     open: Arc<Mutex<Open>>,
 }
 
-impl<S: Storage> Clone for ConnectionLimits<S> {
+impl Clone for ConnectionLimits {
     fn clone(&self) -> Self {
         Self { broker: self.broker.clone(), sockets_max: self.sockets_max, open: self.open.clone() }
     }
@@ -57,8 +56,8 @@ impl Drop for OpenConnection {
     }
 }
 
-impl<S: Storage> ConnectionLimits<S> {
-    pub(crate) fn new(broker: Arc<Broker<S>>, sockets_max: usize) -> Self {
+impl ConnectionLimits {
+    pub(crate) fn new(broker: Arc<Broker>, sockets_max: usize) -> Self {
         Self { broker, sockets_max: sockets_max.max(CONNECTIONS_MIN), open: Arc::default() }
     }
 

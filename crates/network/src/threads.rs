@@ -13,7 +13,6 @@ use std::{
 };
 
 use ottla_engine::{Broker, BrokerHandle};
-use ottla_storage::Storage;
 use tokio::{
     runtime::Builder,
     sync::{mpsc, watch},
@@ -58,9 +57,9 @@ pub enum Threads {
 
 /// The resources that a protocol gets on each of its threads.
 #[derive(Debug)]
-pub struct NetworkThread<S: Storage> {
+pub struct NetworkThread {
     /// The thread's handle on the broker.
-    pub handle: Rc<BrokerHandle<S>>,
+    pub handle: Rc<BrokerHandle>,
     /// The memory for the bytes that arrive.
     pub frames: FrameMemory,
     /// The connections whose clients have not authenticated yet.
@@ -71,22 +70,22 @@ pub struct NetworkThread<S: Storage> {
     pub stopping: watch::Receiver<bool>,
 }
 
-type Task<S> = Box<dyn FnOnce(NetworkThread<S>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+type Task = Box<dyn FnOnce(NetworkThread) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// The tasks of one thread.
-struct Tasks<S: Storage> {
+struct Tasks {
     /// The tasks that a shutdown cancels.
-    listeners: Vec<Task<S>>,
+    listeners: Vec<Task>,
     /// The tasks that a shutdown waits for.
-    protocols: Vec<Task<S>>,
+    protocols: Vec<Task>,
 }
 
 /// The network threads before their start. Protocols add their listeners here.
-pub struct Network<S: Storage> {
-    broker: Arc<Broker<S>>,
-    limits: ConnectionLimits<S>,
+pub struct Network {
+    broker: Arc<Broker>,
+    limits: ConnectionLimits,
     frames: FrameMemory,
-    threads: Vec<Tasks<S>>,
+    threads: Vec<Tasks>,
 }
 
 /// The running network threads.
@@ -96,9 +95,9 @@ pub struct Server {
     stop: watch::Sender<bool>,
 }
 
-impl<S: Storage> Network<S> {
+impl Network {
     /// Prepares the threads of a broker.
-    pub fn new(broker: &Arc<Broker<S>>, config: NetworkConfig) -> Self {
+    pub fn new(broker: &Arc<Broker>, config: NetworkConfig) -> Self {
         let idle = |_| Tasks { listeners: Vec::new(), protocols: Vec::new() };
         Self {
             broker: broker.clone(),
@@ -109,7 +108,7 @@ impl<S: Storage> Network<S> {
     }
 
     /// The broker.
-    pub fn broker(&self) -> &Arc<Broker<S>> {
+    pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
@@ -126,7 +125,7 @@ impl<S: Storage> Network<S> {
         &mut self,
         listeners: Vec<Listener<A>>,
         threads: Threads,
-        serve: impl FnOnce(NetworkThread<S>, Incoming<A>) -> F + Clone + Send + 'static,
+        serve: impl FnOnce(NetworkThread, Incoming<A>) -> F + Clone + Send + 'static,
     ) -> io::Result<()> {
         let first = if threads == Threads::One { self.threads.len() - 1 } else { 0 };
         let mut senders = Vec::new();
@@ -190,8 +189,8 @@ impl Server {
     }
 }
 
-impl<S: Storage> Tasks<S> {
-    async fn run(self, mut thread: NetworkThread<S>) {
+impl Tasks {
+    async fn run(self, mut thread: NetworkThread) {
         let mut protocols = JoinSet::new();
         for task in self.protocols {
             protocols.spawn_local(task(thread.clone()));
@@ -214,7 +213,7 @@ impl<S: Storage> Tasks<S> {
     }
 }
 
-impl<S: Storage> Clone for NetworkThread<S> {
+impl Clone for NetworkThread {
     fn clone(&self) -> Self {
         Self {
             handle: self.handle.clone(),
@@ -226,7 +225,7 @@ impl<S: Storage> Clone for NetworkThread<S> {
     }
 }
 
-impl<S: Storage> fmt::Debug for Network<S> {
+impl fmt::Debug for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Network").field("threads", &self.threads.len()).finish_non_exhaustive()
     }

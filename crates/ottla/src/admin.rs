@@ -8,7 +8,6 @@ use ottla_engine::{
     rules::Mechanism,
     settings::{BrokerSettings, SettingError},
 };
-use ottla_storage::Storage;
 
 use crate::{
     config::{Config, ConfigError},
@@ -45,7 +44,7 @@ fn add_super_user(settings: &mut BrokerSettings) -> Result<(), SettingError> {
 ///
 /// # Errors
 /// If the broker cannot store the user.
-pub async fn create<S: Storage>(broker: &Arc<Broker<S>>, password: &str) -> Result<(), SecurityError> {
+pub async fn create(broker: &Arc<Broker>, password: &str) -> Result<(), SecurityError> {
     if Mechanism::ALL.into_iter().any(|mechanism| broker.has_password(ADMIN, mechanism)) {
         if !broker.password_credential(ADMIN).has_password(password) {
             tracing::warn!(
@@ -72,8 +71,9 @@ mod tests {
     async fn the_first_password_stays() {
         let storage = MemoryStorage::new(MemoryOptions::default());
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        let broker =
-            Arc::new(Broker::start(storage, BrokerSettings::default(), clock, random).await.unwrap());
+        let broker = Arc::new(
+            Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap(),
+        );
         create(&broker, "first").await.unwrap();
         create(&broker, "second").await.unwrap();
         assert_eq!(broker.users(), Mechanism::ALL.map(|it| (String::from("admin"), it, 4096)));

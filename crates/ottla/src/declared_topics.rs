@@ -9,7 +9,6 @@ use ottla_engine::{
     Broker, CreateError, Topic,
     settings::{BrokerSettings, Described, Kind, describe_topic},
 };
-use ottla_storage::Storage;
 use thiserror::Error;
 
 use crate::config::{DeclaredTopic, Place};
@@ -34,10 +33,7 @@ impl NotCreated {
 ///
 /// # Errors
 /// [`NotCreated`] if a topic cannot be created.
-pub async fn create<S: Storage>(
-    broker: &Arc<Broker<S>>,
-    declared: &[DeclaredTopic],
-) -> Result<(), NotCreated> {
+pub async fn create(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<(), NotCreated> {
     loop {
         match create_missing(broker, declared).await {
             // Another broker of the cluster has the same declarations, and was faster.
@@ -50,10 +46,7 @@ pub async fn create<S: Storage>(
     }
 }
 
-async fn create_missing<S: Storage>(
-    broker: &Arc<Broker<S>>,
-    declared: &[DeclaredTopic],
-) -> Result<(), NotCreated> {
+async fn create_missing(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<(), NotCreated> {
     let topics = broker.topics();
     let mut missing = Vec::new();
     for declared in declared {
@@ -77,11 +70,7 @@ async fn create_missing<S: Storage>(
 }
 
 /// The warning for a topic that differs from its declaration. Shows only what differs.
-fn difference<S: Storage>(
-    declared: &DeclaredTopic,
-    topic: &Topic<S>,
-    broker: &BrokerSettings,
-) -> Option<String> {
+fn difference(declared: &DeclaredTopic, topic: &Topic, broker: &BrokerSettings) -> Option<String> {
     let DeclaredTopic { name, place, partitions, settings, .. } = declared;
     let mut parts = Vec::new();
     let mut advice = String::new();

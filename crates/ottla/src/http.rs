@@ -8,7 +8,6 @@ use std::{
 use ottla_http::{Access, CertificateSource, HttpConfig, HttpServer, RemoteAccess};
 
 use crate::{
-    any_storage::AnyStorage,
     config::{Config, ConfigError},
     listener_security::Secured,
     serve::ServeError,
@@ -19,7 +18,7 @@ use crate::{
 #[derive(Default)]
 pub struct Http {
     /// `None` if it is off, or its port is taken.
-    pub server: Option<HttpServer<AnyStorage>>,
+    pub server: Option<HttpServer>,
     /// Its URL, or why it has none. `None` if it is off.
     pub description: Option<String>,
     /// How many file descriptors it may use.

@@ -1,7 +1,6 @@
 //! The `ottla` binary.
 
 mod admin;
-mod any_storage;
 mod args;
 mod certificates;
 mod cluster;

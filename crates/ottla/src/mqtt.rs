@@ -4,7 +4,6 @@ use std::{net::SocketAddr, sync::Arc};
 
 use ottla_mqtt::{Listener, ListenerSecurity, Mqtt, MqttConfig};
 use ottla_network::Network;
-use ottla_storage::Storage;
 
 use crate::{config::Config, listen, listener_security, serve::ServeError};
 
@@ -51,11 +50,7 @@ impl MqttListeners {
     }
 
     /// Reads the stored sessions, and adds MQTT to the network. Without a listener, it does nothing.
-    pub async fn serve<S: Storage>(
-        &mut self,
-        config: &Config,
-        network: &mut Network<S>,
-    ) -> Result<(), ServeError> {
+    pub async fn serve(&mut self, config: &Config, network: &mut Network) -> Result<(), ServeError> {
         if self.listeners.is_empty() {
             return Ok(());
         }

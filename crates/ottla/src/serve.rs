@@ -17,7 +17,7 @@ use ottla_engine::{
 use ottla_http::HttpServer;
 use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, Patience, ServerConfig, subscription_topics};
 use ottla_network::{Network, NetworkConfig};
-use ottla_storage::{Clock, Storage, SystemClock, SystemRandom, TopicStore};
+use ottla_storage::{Clock, Storage, SystemClock, SystemRandom};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_local::{LocalStorage, LocalStorageError, Options, RealDisk, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -28,9 +28,7 @@ use tokio::{
 };
 
 use crate::{
-    admin,
-    any_storage::AnyStorage,
-    cluster,
+    admin, cluster,
     config::{self, Config, ConfigError},
     declared_topics::{self, NotCreated},
     http, listen,
@@ -169,11 +167,11 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let authenticates =
         secured.iter().any(|it| it.authenticates) || mqtt.shown.iter().any(|it| it.authenticates);
     let http = http::start(&config, &secured, authenticates, files)?;
-    let (storage, kept, storage_files) = match node {
+    let (storage, kept, storage_files): (Box<dyn Storage>, _, _) = match node {
         Some(node) => {
             let (storage, database) =
                 cluster::open(&config, node, clock.clone(), random.clone(), faults).await?;
-            (AnyStorage::Cluster(storage), Kept::InCluster { database }, cluster::FILES.min(files / 2))
+            (Box::new(storage), Kept::InCluster { database }, cluster::FILES.min(files / 2))
         }
         None => {
             let unusable = |error| ServeError::Data { dir: config.data.clone(), error };
@@ -184,7 +182,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
             let world = World { disk: Arc::new(disk), clock: clock.clone(), random: random.clone(), faults };
             let storage = LocalStorage::open(world, &config.data, &options)?;
             let kept = Kept::OnDisk { is_direct, replayed: storage.logs().replayed() };
-            (AnyStorage::Local(Box::new(storage)), kept, options.max_open_files.get())
+            (Box::new(storage), kept, options.max_open_files.get())
         }
     };
     if let Some(wanted) = config.image.as_ref().and_then(|image| image.cluster_id.as_ref()) {

@@ -11,7 +11,6 @@ use ottla_engine::{
     settings::{BROKER, Source},
 };
 use ottla_kafka::SaslMechanism;
-use ottla_storage::Storage;
 
 use crate::{config::Config, listener_security::Secured, mqtt::MqttAddress};
 
@@ -32,13 +31,13 @@ pub enum Kept {
 }
 
 /// Prints where the broker listens, its main settings, and notes about them.
-pub fn print<S: Storage>(
+pub fn print(
     config: &Config,
     listeners: &[(SocketAddr, &Secured)],
     mqtt: &[MqttAddress],
     console: Option<&str>,
     kept: &Kept,
-    broker: &Broker<S>,
+    broker: &Broker,
 ) {
     println!("ottla {}", env!("CARGO_PKG_VERSION"));
     for (address, secured) in listeners {
@@ -144,10 +143,7 @@ pub fn print_kafkas_lines(node_id: i32) {
 }
 
 /// Warnings about a broker that is open to everybody, or to nobody.
-fn warnings<S: Storage>(
-    listeners: &[(SocketAddr, &Secured)],
-    broker: &Broker<S>,
-) -> impl Iterator<Item = &'static str> {
+fn warnings(listeners: &[(SocketAddr, &Secured)], broker: &Broker) -> impl Iterator<Item = &'static str> {
     let public =
         || listeners.iter().filter(|(address, _)| !address.ip().to_canonical().is_loopback()).map(|it| it.1);
     let is_open = public().any(|secured| !secured.authenticates);
@@ -187,10 +183,7 @@ fn warnings<S: Storage>(
 }
 
 /// The same for the listeners of MQTT.
-fn mqtt_warnings<S: Storage>(
-    addresses: &[MqttAddress],
-    broker: &Broker<S>,
-) -> impl Iterator<Item = &'static str> {
+fn mqtt_warnings(addresses: &[MqttAddress], broker: &Broker) -> impl Iterator<Item = &'static str> {
     let public = || addresses.iter().filter(|it| !it.address.ip().to_canonical().is_loopback());
     let all = [
         (

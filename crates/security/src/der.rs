@@ -25,7 +25,7 @@ impl<'a> Element<'a> {
     pub(crate) fn first(bytes: &'a [u8]) -> Option<Self> {
         let (&[tag, length], rest) = bytes.split_first_chunk().filter(|([tag, _], _)| tag & 0x1f != 0x1f)?;
         let (length, rest) = match length {
-            0..0x80 => (usize::from(length), rest),
+            0..=0x7f => (usize::from(length), rest),
             0x81..=0x84 => {
                 let (digits, rest) = rest.split_at_checked(usize::from(length - 0x80))?;
                 (digits.iter().fold(0, |sum, digit| sum << 8 | usize::from(*digit)), rest)

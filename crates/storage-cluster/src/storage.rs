@@ -7,12 +7,13 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    Admission, AppendError, Appender, CleanerPace, Cluster, ClusterCall, ClusterView, DataDir,
-    DeliveryReceiver, GroupStore, Log, LogSettings, OffsetStore, PRODUCER_BYTES, PendingOffsets, Produced,
-    ProducerEntry, SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
-    StorageMetrics, Tenure, Ticket, TopicStore, TransactionStore, Versions,
+    Admission, AppendError, Appender, BoxFuture, CleanerPace, Cluster, ClusterCall, ClusterView, DataDir,
+    DeliveryReceiver, GroupStore, Log, LogSettings, PRODUCER_BYTES, PendingOffsets, Produced, ProducerEntry,
+    SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
+    StorageMetrics, Tenure, Ticket, TopicStore, Versions,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -36,38 +37,28 @@ const HANDOVER_MAX: Duration = Duration::from_secs(10);
 const SUCCESSORS_MAX: Duration = Duration::from_secs(1);
 
 /// The stores of everything but logs. All brokers of a cluster share them.
-pub trait StateStores: Send + Sync + 'static {
-    /// See [`Storage::Topics`].
-    type Topics: TopicStore;
-    /// See [`Storage::Groups`].
-    type Groups: GroupStore + OffsetStore + TransactionStore;
-    /// See [`Storage::Settings`].
-    type Settings: SettingStore;
-    /// See [`Storage::Security`].
-    type Security: SecurityStore;
+pub trait StateStores: TopicStore + GroupStore + SettingStore + SecurityStore {}
 
-    /// The four stores.
-    fn stores(&self) -> (&Self::Topics, &Self::Groups, &Self::Settings, &Self::Security);
-}
+impl<T: TopicStore + GroupStore + SettingStore + SecurityStore> StateStores for T {}
 
 /// One broker's [`Storage`] in a cluster.
-pub struct ClusterStorage<T> {
+pub struct ClusterStorage {
     shared: Arc<Shared>,
-    stores: T,
+    stores: Box<dyn StateStores>,
 }
 
-impl<T: StateStores> ClusterStorage<T> {
+impl ClusterStorage {
     /// Joins the cluster, and waits a moment for this broker's shards.
     ///
     /// # Errors
     /// See [`JoinError`].
-    pub async fn open(world: World, stores: T, options: Options) -> Result<Self, JoinError> {
+    pub async fn open(world: World, stores: impl StateStores, options: Options) -> Result<Self, JoinError> {
         let shared = Arc::new(Shared::new(world, options));
         let (started, outcome) = oneshot::channel();
         (shared.world.spawn)(Box::pin(membership::live(shared.clone(), started)));
         outcome.await.unwrap_or_else(|_| Err(Lost("the storage's task has ended".into()).into()))?;
         let _ = timeout(SETTLE_MAX, shared.poll_until(Shared::has_its_shards)).await;
-        Ok(Self { shared, stores })
+        Ok(Self { shared, stores: Box::new(stores) })
     }
 }
 
@@ -174,28 +165,22 @@ fn advance(course: &mut Course, to: Course) -> bool {
     std::mem::replace(course, to.max(*course)) < to
 }
 
-impl<T: StateStores> Storage for ClusterStorage<T> {
-    type Log = ClusterLog;
-    type Appender = ClusterAppender;
-    type Topics = T::Topics;
-    type Groups = T::Groups;
-    type Settings = T::Settings;
-    type Security = T::Security;
-
-    fn topics(&self) -> &T::Topics {
-        self.stores.stores().0
+#[async_trait]
+impl Storage for ClusterStorage {
+    fn topics(&self) -> &dyn TopicStore {
+        &*self.stores
     }
 
-    fn groups(&self) -> &T::Groups {
-        self.stores.stores().1
+    fn groups(&self) -> &dyn GroupStore {
+        &*self.stores
     }
 
-    fn settings(&self) -> &T::Settings {
-        self.stores.stores().2
+    fn settings(&self) -> &dyn SettingStore {
+        &*self.stores
     }
 
-    fn security(&self) -> &T::Security {
-        self.stores.stores().3
+    fn security(&self) -> &dyn SecurityStore {
+        &*self.stores
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
@@ -225,16 +210,17 @@ impl<T: StateStores> Storage for ClusterStorage<T> {
         }
     }
 
-    fn appender(&self) -> (ClusterAppender, DeliveryReceiver) {
+    fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver) {
         let (number, deliveries) = self.shared.state.lock().outbox.add_appender();
-        (ClusterAppender { number, shared: self.shared.clone() }, deliveries)
+        (Box::new(ClusterAppender { number, shared: self.shared.clone() }), deliveries)
     }
 
-    fn append_marker(&self, log: &Arc<ClusterLog>, marker: Produced) -> Ticket {
+    fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket {
+        let log = log.downcast::<ClusterLog>();
         self.shared.append(None, log.id(), Some(&log.opened), &marker)
     }
 
-    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<ClusterLog> {
+    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<dyn Log> {
         let opened = Arc::new(Opened {
             id,
             settings: settings.into(),
@@ -247,20 +233,18 @@ impl<T: StateStores> Storage for ClusterStorage<T> {
     }
 
     /// Every broker calls this when it learns of the deletion. The rows went when the topic was marked.
-    fn delete_log(
-        &self,
-        log: &Arc<ClusterLog>,
-    ) -> impl Future<Output = Result<(), StorageError>> + Send + 'static {
+    fn delete_log(&self, log: &Arc<dyn Log>) -> BoxFuture<Result<(), StorageError>> {
+        let log = log.clone().downcast::<ClusterLog>();
         let mut state = self.shared.state.lock();
         log.opened.is_deleted.store(true, Ordering::SeqCst);
         state.delete_log(log.id());
         state.outbox.send();
         self.shared.progress.notify_waiters();
-        async { Ok(()) }
+        Box::pin(async { Ok(()) })
     }
 
-    fn producers(&self, log: &Arc<ClusterLog>) -> impl Future<Output = Vec<ProducerEntry>> + Send + 'static {
-        std::future::ready(self.shared.state.lock().producers.entries(log.id(), None, usize::MAX))
+    fn producers(&self, log: &Arc<dyn Log>) -> BoxFuture<Vec<ProducerEntry>> {
+        Box::pin(std::future::ready(self.shared.state.lock().producers.entries(log.id(), None, usize::MAX)))
     }
 
     fn set_producer_expiration(&self, age: Duration) {
@@ -271,19 +255,15 @@ impl<T: StateStores> Storage for ClusterStorage<T> {
         self.shared.cleaning.set_pace(pace);
     }
 
-    fn delete_records(
-        &self,
-        log: &Arc<ClusterLog>,
-        offset: Offset,
-    ) -> impl Future<Output = Result<Offset, AppendError>> + Send + 'static {
-        let log = log.clone();
+    fn delete_records(&self, log: &Arc<dyn Log>, offset: Offset) -> BoxFuture<Result<Offset, AppendError>> {
+        let log = log.clone().downcast::<ClusterLog>();
         let deleted = self.shared.spawn(async move {
             if log.is_deleted() {
                 return Err(AppendError::Deleted);
             }
             upkeep::delete_records(&log.shared, log.id(), offset).await
         });
-        async { deleted.await.unwrap_or(Err(AppendError::Moved)) }
+        Box::pin(async { deleted.await.unwrap_or(Err(AppendError::Moved)) })
     }
 
     async fn close(&self) -> Result<(), StorageError> {
@@ -294,13 +274,13 @@ impl<T: StateStores> Storage for ClusterStorage<T> {
     }
 }
 
-impl<T> Drop for ClusterStorage<T> {
+impl Drop for ClusterStorage {
     fn drop(&mut self) {
         self.shared.course.send_if_modified(|course| advance(course, Course::Closing));
     }
 }
 
-impl<T> fmt::Debug for ClusterStorage<T> {
+impl fmt::Debug for ClusterStorage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.shared.fmt(f)
     }
@@ -313,9 +293,8 @@ pub struct ClusterAppender {
     shared: Arc<Shared>,
 }
 
+#[async_trait]
 impl Appender for ClusterAppender {
-    type Log = ClusterLog;
-
     fn number(&self) -> usize {
         self.number
     }
@@ -331,7 +310,8 @@ impl Appender for ClusterAppender {
         self.shared.wait_for(has_room).await;
     }
 
-    fn append(&self, log: &Arc<ClusterLog>, batch: Produced) -> Ticket {
+    fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
+        let log = log.downcast::<ClusterLog>();
         self.shared.append(Some(self.number), log.id(), Some(&log.opened), &batch)
     }
 }

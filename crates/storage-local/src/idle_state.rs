@@ -1,12 +1,13 @@
 //! The state database of a data directory that no broker is using. Programs change users in it before the first
 //! start, or while the broker is stopped.
 
-use std::{fs::File, io, path::Path, sync::Arc};
+use std::{io, path::Path, sync::Arc};
 
 use ottla_storage::SecurityStore;
 use thiserror::Error;
 
 use crate::{
+    dir_lock::DirLock,
     disk::RealDisk,
     local::{LocalStorageError, STATE_FILE, lock, state_file},
     recovery::RecoveryError,
@@ -19,7 +20,7 @@ use crate::{
 pub struct IdleState {
     // Closed before the directory is unlocked.
     state: StateDb,
-    _lock: File,
+    _lock: DirLock,
 }
 
 /// Why the database cannot be opened.

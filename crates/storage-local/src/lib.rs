@@ -19,6 +19,7 @@ mod cleaner;
 mod closing_file;
 mod data_dir_parts;
 mod descriptors;
+mod dir_lock;
 mod disk;
 mod faults;
 mod flusher;

@@ -23,10 +23,12 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, CleanerPace, DataDir, DeliveryReceiver, Log, LogSettings, Produced, ProducerEntry, Storage,
-    StorageError, StorageMetrics, Ticket, TopicRow, TopicState,
+    AppendError, Appender, BoxFuture, CleanerPace, DataDir, DeliveryReceiver, GroupStore, Log, LogSettings,
+    Produced, ProducerEntry, SecurityStore, SettingStore, Storage, StorageError, StorageMetrics, Ticket,
+    TopicRow, TopicState, TopicStore,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -35,15 +37,14 @@ use tokio::sync::oneshot;
 use crate::{
     backup::{DELETE_INCOMPLETE, is_incomplete},
     data_dir_parts::DataDirParts,
+    dir_lock::DirLock,
     faults::{FaultHandler, Faults},
-    log::LocalLog,
     options::Options,
     recovery::{KnownLogs, RecoveryError},
     repair,
     space::{RESERVE_FILE, Space},
     state::{StateDb, StateError},
     store::{LogStore, World},
-    wal::intake::LocalAppender,
     watched_disk::WatchedDisk,
 };
 
@@ -59,7 +60,7 @@ pub struct LocalStorage {
     faults: Faults,
     space: Arc<Space>,
     /// `Some` until the storage is closed.
-    lock: Arc<Mutex<Option<File>>>,
+    lock: Arc<Mutex<Option<DirLock>>>,
 }
 
 /// Why a data directory cannot be opened. The stored data is unchanged.
@@ -201,28 +202,22 @@ impl LocalStorage {
     }
 }
 
+#[async_trait]
 impl Storage for LocalStorage {
-    type Log = LocalLog;
-    type Appender = LocalAppender;
-    type Topics = StateDb;
-    type Groups = StateDb;
-    type Settings = StateDb;
-    type Security = StateDb;
-
-    fn topics(&self) -> &StateDb {
-        &self.state
+    fn topics(&self) -> &dyn TopicStore {
+        &*self.state
     }
 
-    fn groups(&self) -> &StateDb {
-        &self.state
+    fn groups(&self) -> &dyn GroupStore {
+        &*self.state
     }
 
-    fn settings(&self) -> &StateDb {
-        &self.state
+    fn settings(&self) -> &dyn SettingStore {
+        &*self.state
     }
 
-    fn security(&self) -> &StateDb {
-        &self.state
+    fn security(&self) -> &dyn SecurityStore {
+        &*self.state
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
@@ -237,34 +232,31 @@ impl Storage for LocalStorage {
         self.space.data_dir()
     }
 
-    fn appender(&self) -> (LocalAppender, DeliveryReceiver) {
+    fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver) {
         let (appender, deliveries) = self.logs.appender();
-        (appender.watching(self.space.clone()), deliveries)
+        (Box::new(appender.watching(self.space.clone())), deliveries)
     }
 
-    fn append_marker(&self, log: &Arc<LocalLog>, marker: Produced) -> Ticket {
+    fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket {
         // On a full disk, retention needs the rest of the WAL. Producers that keep aborting must not use it up.
         if self.space.is_full()
             && log.open_transactions().iter().all(|open| open.producer.id != marker.header.producer_id)
         {
             return Ticket::nothing_appended();
         }
-        self.logs.append_marker(log, marker)
+        self.logs.append_marker(&log.downcast(), marker)
     }
 
-    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<LocalLog> {
+    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<dyn Log> {
         self.logs.open_log(id, settings)
     }
 
-    fn delete_log(
-        &self,
-        log: &Arc<LocalLog>,
-    ) -> impl Future<Output = Result<(), StorageError>> + Send + 'static {
-        self.logs.delete_log(log)
+    fn delete_log(&self, log: &Arc<dyn Log>) -> BoxFuture<Result<(), StorageError>> {
+        Box::pin(self.logs.delete_log(&log.clone().downcast()))
     }
 
-    fn producers(&self, log: &Arc<LocalLog>) -> impl Future<Output = Vec<ProducerEntry>> + Send + 'static {
-        self.logs.producers(log.id())
+    fn producers(&self, log: &Arc<dyn Log>) -> BoxFuture<Vec<ProducerEntry>> {
+        Box::pin(self.logs.producers(log.id()))
     }
 
     fn set_producer_expiration(&self, age: Duration) {
@@ -275,12 +267,8 @@ impl Storage for LocalStorage {
         self.logs.set_cleaner_pace(pace);
     }
 
-    fn delete_records(
-        &self,
-        log: &Arc<LocalLog>,
-        offset: Offset,
-    ) -> impl Future<Output = Result<Offset, AppendError>> + Send + 'static {
-        self.logs.delete_records(log, offset)
+    fn delete_records(&self, log: &Arc<dyn Log>, offset: Offset) -> BoxFuture<Result<Offset, AppendError>> {
+        Box::pin(self.logs.delete_records(&log.clone().downcast(), offset))
     }
 
     async fn close(&self) -> Result<(), StorageError> {
@@ -334,10 +322,10 @@ pub(crate) fn state_file(dir: &Path) -> Result<PathBuf, LocalStorageError> {
 }
 
 /// Locks the data directory for this process.
-pub(crate) fn lock(dir: &Path) -> Result<File, LocalStorageError> {
+pub(crate) fn lock(dir: &Path) -> Result<DirLock, LocalStorageError> {
     let path = dir.join(LOCK_FILE);
     let lock = File::options().create(true).truncate(false).write(true).open(&path);
-    let locked = lock.map_err(TryLockError::Error).and_then(|file| file.try_lock().map(|()| file));
+    let locked = lock.map_err(TryLockError::Error).and_then(DirLock::take);
     locked.map_err(|error| match error {
         TryLockError::WouldBlock => LocalStorageError::InUse { dir: dir.to_path_buf() },
         TryLockError::Error(error) => LocalStorageError::Lock { path, error },

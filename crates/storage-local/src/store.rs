@@ -417,7 +417,7 @@ impl LogStore {
 
     /// Appends the marker of a transaction, after all batches that any appender has accepted.
     pub fn append_marker(&self, log: &Arc<LocalLog>, marker: Produced) -> Ticket {
-        self.markers.append(log, marker)
+        self.markers.append(log.clone(), marker)
     }
 
     /// Opens a recovered log or a new one. If the log existed but was not recovered, this stops the store,

@@ -1,7 +1,5 @@
 //! Copies of a data directory that is being written to.
 
-mod fixture;
-
 use std::{
     fs,
     path::Path,
@@ -14,19 +12,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use fixture::{Writer, transactions};
 use ottla_records::{
     BatchBuilder, Batches, LeaderEpoch, NewRecord, Offset, Outcome, PartitionIndex, ProducerInstance,
     TimestampMs, TopicId,
 };
-use ottla_storage::{
-    Log, LogSettings, OffsetKey, OffsetRow, OffsetStore, Storage, SystemClock, SystemRandom, TopicRow,
-    TopicStore, TransactionStore,
-};
+use ottla_storage::{Log, LogSettings, OffsetKey, OffsetRow, Storage, SystemClock, SystemRandom, TopicRow};
 use ottla_storage_local::{
-    BackupError, LocalLog, LocalStorage, LocalStorageError, Options, RealDisk, World, backup, inspect,
+    BackupError, LocalStorage, LocalStorageError, Options, RealDisk, World, backup, inspect,
 };
 use ottla_storage_memory::conformance;
+
+use crate::fixture::{self, Writer, transactions};
 
 /// The logs that are written to. The second one loses its old segments.
 const LOGS: usize = 3;
@@ -142,7 +138,7 @@ async fn check_copy(dir: &Path, topic: TopicId, acknowledged: &[i64]) {
         let mut next = bounds.log_start;
         while next < bounds.high_watermark {
             let request = ottla_storage::ReadRequest::new(next, 1 << 20);
-            let read = conformance::read(&log, request).await.unwrap();
+            let read = conformance::read(log.clone(), request).await.unwrap();
             for found in Batches::new(conformance::bytes(&read)).map_while(Result::ok) {
                 assert_eq!(found.header().base_offset, next);
                 let record = found.records().unwrap().next().unwrap().unwrap();
@@ -227,7 +223,7 @@ fn a_copy_without_its_last_step_is_refused() {
 }
 
 /// A store with one log whose 300 batches are in segments.
-fn filled(data: &Path) -> (LocalStorage, Arc<LocalLog>) {
+fn filled(data: &Path) -> (LocalStorage, Arc<dyn Log>) {
     fs::create_dir(data).unwrap();
     let store = try_open(data).unwrap();
     let topic = run(store.topics().create(conformance::topic(1, 1))).unwrap();
@@ -239,7 +235,7 @@ fn filled(data: &Path) -> (LocalStorage, Arc<LocalLog>) {
         }
         // After the second file of the write-ahead log, a checkpoint lists the segments.
         let is_listed = || fs::read_dir(data.join("checkpoint")).unwrap().count() > 0;
-        while !is_listed() || log.segments().await.unwrap().len() < 3 {
+        while !is_listed() || log.clone().segments().await.unwrap().len() < 3 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     });
@@ -318,7 +314,7 @@ fn a_gap_in_the_write_ahead_log_is_not_its_end() {
 
 /// Runs transactions as the broker does in the older protocol. Each writes one record, and every third one aborts.
 /// The timeout in the row counts them.
-async fn transact(store: &LocalStorage, log: &Arc<LocalLog>, id: i64, done: &AtomicI64, stop: &AtomicBool) {
+async fn transact(store: &LocalStorage, log: &Arc<dyn Log>, id: i64, done: &AtomicI64, stop: &AtomicBool) {
     let (producer, mut writer) = (ProducerInstance::new(id, 0), Writer::new(store));
     for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
         let change = |outcome| {

@@ -1,8 +1,5 @@
 //! Large runs that bypass the write-ahead log. `power_cut`, `faults`, `model` and `backup` cover them too.
 
-mod fixture;
-mod harness;
-
 use std::{
     collections::BTreeMap,
     fs,
@@ -11,12 +8,13 @@ use std::{
     time::Duration,
 };
 
-use fixture::{FIRST, RECORDS, Writer};
-use harness::{Store, batch};
 use ottla_records::{LogId, Offset, TopicId};
-use ottla_storage::{AppendError, Disk, Log, NewTopic, Storage, TopicStore};
+use ottla_storage::{AppendError, Disk, Log, NewTopic, Storage};
 use ottla_storage_local::{KnownLogs, Options, inspect, repair::Repair};
 use ottla_testing_internal::{Data, FailingDisk, Failure, Op, SimDisk};
+
+use crate::fixture::{self, FIRST, RECORDS, Writer};
+use crate::harness::{Store, batch};
 
 fn open(disk: &SimDisk, options: &Options) -> Store {
     let known = KnownLogs { live: [LogId(1), LogId(2)].into(), ..KnownLogs::default() };

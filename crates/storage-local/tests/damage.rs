@@ -1,7 +1,5 @@
 //! Tests damaged segments and indexes: the rest of a log stays readable, and indexes are rebuilt.
 
-mod fixture;
-
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -9,11 +7,12 @@ use std::{
     time::Duration,
 };
 
-use fixture::{BATCHES, FIRST, RECORDS, batch, build, copy, files_of, open, read, settings};
 use ottla_records::{BatchHeader, LogId, Offset, TopicId};
-use ottla_storage::{ReadError, Storage, TopicStore};
-use ottla_storage_local::{LocalLog, LocalStorage, inspect};
+use ottla_storage::{Log, ReadError, Storage};
+use ottla_storage_local::{LocalStorage, inspect};
 use tempfile::TempDir;
+
+use crate::fixture::{self, BATCHES, FIRST, RECORDS, batch, build, copy, files_of, open, read, settings};
 
 /// The size of a small response, and of one that spans several batches.
 const SIZES: [usize; 2] = [1, 20_000];
@@ -34,7 +33,7 @@ impl Whole {
     }
 }
 
-fn open_first(dir: &Path) -> (LocalStorage, Arc<LocalLog>) {
+fn open_first(dir: &Path) -> (LocalStorage, Arc<dyn Log>) {
     let store = open(dir);
     let log = store.open_log(FIRST, settings());
     (store, log)
@@ -65,7 +64,7 @@ fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// Checks that a read begins with the batch that holds the offset, and continues without a gap.
-async fn assert_readable(log: &Arc<LocalLog>, offset: i64, what: &str) {
+async fn assert_readable(log: &Arc<dyn Log>, offset: i64, what: &str) {
     for size in SIZES {
         let bases = read(log, offset, size).await.unwrap_or_else(|error| panic!("{what}: {offset}: {error}"));
         let first = offset / RECORDS * RECORDS;
@@ -75,7 +74,7 @@ async fn assert_readable(log: &Arc<LocalLog>, offset: i64, what: &str) {
 }
 
 /// Checks that a read reports damage. Returns the offset at which it says that reading can continue.
-async fn assert_damaged(log: &Arc<LocalLog>, offset: i64, what: &str) -> Option<i64> {
+async fn assert_damaged(log: &Arc<dyn Log>, offset: i64, what: &str) -> Option<i64> {
     let error = read(log, offset, 1).await.expect_err(&format!("{what}: {offset} was read"));
     let ReadError::Damaged { offset: at, detail } = &error else { panic!("{what}: {error}") };
     assert_eq!(*at, Offset(offset), "{what}");

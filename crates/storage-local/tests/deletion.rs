@@ -1,7 +1,5 @@
 //! Tests deletions that run at the same time as other work on the log.
 
-mod harness;
-
 use std::{
     collections::HashSet,
     path::Path,
@@ -9,11 +7,12 @@ use std::{
     time::Duration,
 };
 
-use harness::{Store, batch};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_testing_internal::SimDisk;
+
+use crate::harness::{Store, batch};
 
 const ROOT: &str = "/data";
 

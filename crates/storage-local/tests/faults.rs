@@ -2,17 +2,16 @@
 //! for a while (ENOSPC), both while running and while starting. After the next start on a healthy disk,
 //! everything acknowledged is there, and nothing that was refused.
 
-mod harness;
-
 use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
-use harness::{Store, batch};
 use ottla_records::{
     BatchBuilder, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
 use ottla_storage::{AppendError, Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_testing_internal::{FailingDisk, Failure, Image, SimDisk};
+
+use crate::harness::{Store, batch};
 
 const ROOT: &str = "/data";
 /// The log whose old segments are deleted by retention.

@@ -2,9 +2,7 @@
 //! must return exactly what was acknowledged, or an error that names the file. They must never return other
 //! data or panic.
 //!
-//! `OTTLA_FLIPS=100000 cargo test --release -p ottla-storage-local --test flips` tries more bits.
-
-mod harness;
+//! `OTTLA_FLIPS=100000 cargo test --release -p ottla-storage-local flips::` tries more bits.
 
 use std::{
     collections::HashSet,
@@ -14,12 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use harness::{Store, batch};
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{Disk, Log, LogSettings, Random, ReadError, ReadRequest, SeededRandom};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_storage_memory::conformance;
 use ottla_testing_internal::{Image, SimDisk};
+
+use crate::harness::{Store, batch};
 
 const ROOT: &str = "/data";
 const LOGS: u64 = 2;
@@ -62,7 +61,7 @@ async fn read(log: &Arc<LocalLog>, offset: i64) -> Result<Bytes, ReadError> {
     let request = ReadRequest::new(Offset(offset), 1);
     let read = match log.read_now(request)? {
         Some(read) => read,
-        None => log.read(request).await?,
+        None => log.clone().read(request).await?,
     };
     Ok(conformance::bytes(&read))
 }

@@ -10,9 +10,7 @@
 //! | `cleaned` | a compacted log; `compaction/tools.rs` writes and tests it |
 //!
 //! A change of a format needs another directory, which this command writes:
-//! `OTTLA_GOLDEN=tests/golden/v5 cargo test -p ottla-storage-local --test golden -- --ignored`
-
-mod fixture;
+//! `OTTLA_GOLDEN=tests/golden/v5 cargo test -p ottla-storage-local golden:: -- --ignored`
 
 use std::{
     collections::BTreeMap,
@@ -22,17 +20,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use fixture::{Writer, copy, read, transactions, try_open_with};
 use ottla_records::{
     BatchBuilder, LeaderEpoch, LogId, NewRecord, Offset, Outcome, PartitionIndex, ProducerEpoch, ProducerId,
     ProducerInstance, Sequence, TimestampMs, TopicId,
 };
 use ottla_storage::{
-    GroupChange, GroupKind, GroupRow, GroupStore, Log, LogSettings, MemberRow, NewTopic, OffsetKey,
-    OffsetRow, OffsetStore, Storage, StoredGroup, TopicState, TopicStore, TransactionChange,
-    TransactionStore,
+    GroupChange, GroupKind, GroupRow, LogSettings, MemberRow, NewTopic, OffsetKey, OffsetRow, Storage,
+    StoredGroup, TopicState, TransactionChange,
 };
 use ottla_storage_local::{LocalStorage, Options, inspect};
+
+use crate::fixture::{self, Writer, copy, read, transactions, try_open_with};
 
 /// Number of batches in the first partition. The second one has as many, but retention has deleted the
 /// oldest.

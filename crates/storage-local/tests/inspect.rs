@@ -1,19 +1,18 @@
 //! Tests dump and check: what they print and find, that they change nothing, and that no file content makes
 //! them fail.
 
-mod fixture;
-
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-use fixture::{FIRST, build, contents, copy, files_of, open, try_open};
 use ottla_storage::{Random, SeededRandom, Storage};
 use ottla_storage_local::{
     LocalStorageError,
     inspect::{Impact, InspectError, Problem, Summary, check, dump},
 };
+
+use crate::fixture::{FIRST, build, contents, copy, files_of, open, try_open};
 
 fn checked(dir: &Path) -> (Summary, Vec<Problem>) {
     let mut problems = Vec::new();

@@ -9,11 +9,10 @@ use ottla_records::{
 };
 use ottla_storage::{
     Appended, Appender, DeliveryReceiver, Log, LogSettings, ManualClock, NewTopic, Produced, SeededRandom,
-    Stamp, Storage, SystemClock, TopicRow, TopicState, TopicStore,
+    Stamp, Storage, SystemClock, TopicRow, TopicState,
 };
 use ottla_storage_local::{
-    LocalAppender, LocalLog, LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE,
-    StateDb, World,
+    LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE, StateDb, World,
     inspect::{self, Impact},
 };
 use ottla_storage_memory::conformance;
@@ -59,7 +58,7 @@ async fn states(store: &LocalStorage) -> Vec<(TopicId, TopicState)> {
 
 /// Appends batches of 100 kB.
 struct Writer {
-    appender: LocalAppender,
+    appender: Box<dyn Appender>,
     deliveries: DeliveryReceiver,
 }
 
@@ -69,14 +68,14 @@ impl Writer {
         Self { appender, deliveries }
     }
 
-    async fn write(&mut self, log: &Arc<LocalLog>) -> Appended {
+    async fn write(&mut self, log: &Arc<dyn Log>) -> Appended {
         self.append(log, batch()).await
     }
 
-    async fn append(&mut self, log: &Arc<LocalLog>, bytes: Bytes) -> Appended {
+    async fn append(&mut self, log: &Arc<dyn Log>, bytes: Bytes) -> Appended {
         self.appender.ready(bytes.len()).await;
         let header = BatchHeader::parse(&bytes).unwrap();
-        let mut ticket = self.appender.append(log, Produced { bytes, header, stamp: Stamp::Keep });
+        let mut ticket = self.appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep });
         loop {
             tokio::select! {
                 biased;

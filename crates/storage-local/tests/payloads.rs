@@ -2,17 +2,16 @@
 //! unchanged or with other numbers, into a batch. A start must never take them for records, whether the real
 //! record around them is complete or torn.
 
-mod harness;
-
 use std::{collections::HashSet, path::Path, sync::Arc};
 
 use bytes::Bytes;
-use harness::Store;
 use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{Log, LogSettings, ReadRequest};
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_storage_memory::conformance;
 use ottla_testing_internal::{Image, SimDisk};
+
+use crate::harness::Store;
 
 const ROOT: &str = "/data";
 /// Records of the write-ahead log begin at multiples of this many bytes.
@@ -148,7 +147,7 @@ async fn everything(store: &Store) -> Vec<u8> {
         let request = ReadRequest::new(offset, 1);
         let read = match log.read_now(request).unwrap() {
             Some(read) => read,
-            None => log.read(request).await.unwrap(),
+            None => log.clone().read(request).await.unwrap(),
         };
         bytes.extend(conformance::bytes(&read));
         offset = Offset(offset.0 + 1);

@@ -1,19 +1,16 @@
 //! Tests how many idempotent producers are remembered after checkpoints and restarts.
 
-mod harness;
-
 use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use harness::Store;
 use ottla_records::{
     BatchBuilder, BatchHeader, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
-use ottla_storage::{
-    Appender, LogSettings, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock, TopicStore,
-};
+use ottla_storage::{LogSettings, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock};
 use ottla_storage_local::{KnownLogs, LocalLog, LocalStorage, Options, RealDisk, World, offline::StoredData};
 use ottla_storage_memory::conformance::topic;
+
+use crate::harness::Store;
 
 /// Creates a record of a producer. Its timestamp is from 1970, because timestamps from clients do not say
 /// when they wrote.
@@ -116,7 +113,7 @@ async fn an_offline_reader_finds_more_producers_than_the_default_memory_holds() 
         let bytes = batch(producer as i64, 0, b"");
         let header = BatchHeader::parse(&bytes).unwrap();
         appender.ready(bytes.len()).await;
-        drop(appender.append(&log, Produced { bytes, header, stamp: Stamp::Keep }));
+        drop(appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep }));
     }
     let mut answered = 0;
     while answered < count {

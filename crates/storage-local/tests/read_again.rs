@@ -1,13 +1,12 @@
 //! Tests re-reading records that the caller has read before and dropped, also after they have moved.
 
-mod harness;
-
 use std::sync::Arc;
 
-use harness::{Store, batch};
 use ottla_records::Offset;
 use ottla_storage::{Log, LogSettings};
 use ottla_storage_local::LocalLog;
+
+use crate::harness::{Store, batch};
 
 /// Reads `len` bytes in steps of `step` bytes. Begins `skip` bytes after the start of the batch with
 /// `offset`.
@@ -15,7 +14,8 @@ async fn reread(log: &Arc<LocalLog>, offset: i64, skip: usize, len: usize, step:
     let mut all = Vec::new();
     while all.len() < len {
         let most = step.min(len - all.len());
-        let read = log.read_again(Offset(offset).into(), (skip + all.len()) as u64, most).await.unwrap();
+        let read =
+            log.clone().read_again(Offset(offset).into(), (skip + all.len()) as u64, most).await.unwrap();
         assert!(!read.is_empty() && read.len() <= most, "{} of {most}", read.len());
         all.extend_from_slice(&read);
     }
@@ -54,8 +54,8 @@ async fn bytes_are_the_same_in_tail_and_segments_and_after_a_restart() {
             let again = reread(&log, offset as i64, skip, len, 50_000).await;
             assert!(again == all[from..from + len], "life {life}, offset {offset}");
         }
-        assert!(log.read_again(Offset(0).into(), all.len() as u64, 1).await.is_err());
-        assert!(log.read_again(Offset(120).into(), 0, 1).await.is_err());
+        assert!(log.clone().read_again(Offset(0).into(), all.len() as u64, 1).await.is_err());
+        assert!(log.clone().read_again(Offset(120).into(), 0, 1).await.is_err());
         if life == 0 {
             store.close();
             store = Store::open(dir.path(), &[1]);

@@ -1,17 +1,16 @@
 //! Tests read-ahead: when a segment is read in order, the next bytes are checked before they are requested.
 
-mod harness;
-
 use std::{
     fs,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use harness::{Store, batch};
 use ottla_records::Offset;
 use ottla_storage::{Log, LogSettings, ReadError, ReadPiece, ReadRequest};
 use ottla_storage_local::LocalLog;
+
+use crate::harness::{Store, batch};
 
 /// Creates a log with `batches` batches of a little more than `size` bytes in a segment, and restarts the
 /// store.
@@ -65,7 +64,7 @@ async fn what_follows_a_read_is_there_before_it_is_asked_for() {
         let (store, log) = filled(&dir, 30, size).await;
         let two = 2 * size + 1000;
         assert!(log.read_now(from(0, two)).unwrap().is_none(), "nothing was read yet");
-        assert!(log.read(from(0, two)).await.unwrap().bytes() > size);
+        assert!(log.clone().read(from(0, two)).await.unwrap().bytes() > size);
         // From here on, only read-ahead checks batches.
         for offset in (2..26).step_by(2) {
             store.wait_until(|| is_there(&log, from(offset, two))).await;
@@ -81,10 +80,10 @@ async fn damage_ahead_is_told_to_who_reads_it() {
     let mut bytes = fs::read(first_segment(dir.path())).unwrap();
     bytes[350_000] ^= 1;
     fs::write(first_segment(dir.path()), bytes).unwrap();
-    log.read(from(0, 100_000)).await.unwrap();
+    log.clone().read(from(0, 100_000)).await.unwrap();
     store.wait_until(|| is_there(&log, from(1, 150_000))).await;
-    let damaged = log.read(from(3, 100_000)).await;
+    let damaged = log.clone().read(from(3, 100_000)).await;
     assert!(matches!(damaged, Err(ReadError::Damaged { offset: Offset(3), .. })), "{damaged:?}");
-    assert!(log.read(from(4, 100_000)).await.unwrap().bytes() > 90_000);
+    assert!(log.clone().read(from(4, 100_000)).await.unwrap().bytes() > 90_000);
     store.close();
 }

@@ -1,8 +1,6 @@
 //! Tests repairs: after each kind of damage, every record that the repair does not list as lost is still at its
 //! offset, producers and new appends work, and the check finds nothing.
 
-mod fixture;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -13,23 +11,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use fixture::{
-    BATCHES, FIRST, SECOND, Writer, batch, build, contents, copy, files_of, open, plain, settings, try_open,
-    try_open_with,
-};
 use ottla_records::{
     BatchBuilder, Batches, LeaderEpoch, LogId, NewRecord, Offset, PartitionIndex, TimestampMs, TopicId,
 };
-use ottla_storage::{
-    Log, NewTopic, OffsetKey, OffsetRow, OffsetStore, Random, SeededRandom, Storage, TopicStore,
-};
+use ottla_storage::{Log, NewTopic, OffsetKey, OffsetRow, Random, SeededRandom, Storage};
 use ottla_storage_local::{
-    LocalLog, LocalStorage, Options,
+    LocalStorage, Options,
     inspect::{self, Impact, InspectError, Problem},
     offline::StoredData,
     repair::{Repair, RepairError},
 };
 use tempfile::TempDir;
+
+use crate::fixture::{
+    self, BATCHES, FIRST, SECOND, Writer, batch, build, contents, copy, files_of, open, plain, settings,
+    try_open, try_open_with,
+};
 
 const BLOCK: usize = 4096;
 const NAMES: [&str; 2] = ["orders-0", "orders-1"];
@@ -146,11 +143,11 @@ impl Killed {
     }
 }
 
-fn logs(store: &LocalStorage) -> [Arc<LocalLog>; 2] {
+fn logs(store: &LocalStorage) -> [Arc<dyn Log>; 2] {
     [FIRST, SECOND].map(|id| store.open_log(id, settings()))
 }
 
-async fn read_all(log: &Arc<LocalLog>) -> Content {
+async fn read_all(log: &Arc<dyn Log>) -> Content {
     let (mut content, mut offset) = (Content::new(), log.bounds().log_start.0);
     while offset < log.bounds().high_watermark.0 {
         let before = offset;

@@ -1,15 +1,14 @@
 //! What consumers of committed records see after a repair.
 
-mod fixture;
-
 use std::{collections::HashMap, fs, path::Path, time::Duration};
 
-use fixture::{FIRST, SECOND, Writer, files_of, transactions};
 use ottla_records::{BatchHeader, Outcome, ProducerInstance};
-use ottla_storage::{Log, LogSettings, Storage, TopicStore, TransactionStore};
+use ottla_storage::{LogSettings, Storage};
 use ottla_storage_local::{LocalStorage, Options, inspect, repair::Repair};
 use ottla_storage_memory::conformance;
 use tempfile::TempDir;
+
+use crate::fixture::{self, FIRST, SECOND, Writer, files_of, transactions};
 
 /// A word for each offset: producer, epoch, and `r` for a record, `c` for a commit or `a` for an abort.
 const MIXED: &str = "10r 20r 10a 10r 20r 10c 10r 21c 21r 10a 22a 22r 23c 30r 10r 10c";

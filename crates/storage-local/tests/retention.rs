@@ -1,16 +1,14 @@
 //! Retention: by age, by the limit for the whole disk, and after DeleteRecords.
 
-#[path = "harness/mod.rs"]
-mod harness;
-
 use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use harness::Store;
 use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{CleanerPace, Compaction, Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
+
+use crate::harness::Store;
 
 const ROOT: &str = "/data";
 /// What the wall clock shows at the beginning.
@@ -107,7 +105,7 @@ async fn records_without_timestamps_count_by_the_time_of_their_file() {
     let log = world.log(1, Some(HOUR), true);
     world.disk.report_modified(TimestampMs(NOW));
     world.fill(&log, -1).await;
-    let segments = log.segments().await.unwrap();
+    let segments = log.clone().segments().await.unwrap();
     assert!(segments.iter().all(|(_, time)| *time == TimestampMs(NOW)), "{segments:?}");
     world.clock.advance(HOUR - Duration::from_secs(1));
     world.store.append(&log, batch(-1)).await.unwrap();

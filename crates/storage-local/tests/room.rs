@@ -1,19 +1,18 @@
 //! Tests requests that need much memory or disk space.
 
-mod harness;
-
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use harness::{Store, batch};
 use ottla_records::LogId;
 use ottla_storage::{Access, AppendError, Appender, Disk, FileKind, LogSettings};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_testing_internal::{SimDisk, time_limit};
 use tokio::time::Instant;
+
+use crate::harness::{Store, batch};
 
 /// A request that waits for memory must wake the flusher, which otherwise checks only every 500 ms. Meanwhile
 /// all other producers would wait too.

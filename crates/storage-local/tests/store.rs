@@ -1,14 +1,13 @@
 //! Tests the store on a real file system: everything acknowledged is there, also after a restart.
 
-mod harness;
-
 use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
-use harness::{Store, batch};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{AppendError, Log, LogSettings, ReadError, ReadRequest};
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_testing_internal::SimDisk;
+
+use crate::harness::{self, Store, batch};
 
 fn all(offset: i64) -> ReadRequest {
     ReadRequest::new(Offset(offset), 100 << 20)

@@ -1,15 +1,14 @@
 //! Tests that replayed batches are read as efficiently as those in memory.
 
-mod harness;
-
 use std::{path::Path, sync::Arc};
 
-use harness::{Store, batch};
 use ottla_records::{Batches, LogId, Offset};
 use ottla_storage::{Log, ReadRequest};
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_storage_memory::conformance;
 use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
+
+use crate::harness::{Store, batch};
 
 const ROOT: &str = "/data";
 
@@ -38,7 +37,7 @@ async fn many_small_batches_are_read_at_once_after_a_start() {
     let before = counting.operations();
     let request = ReadRequest::new(Offset(1), 1 << 20);
     assert!(log.read_now(request).unwrap().is_none(), "it would have to be read from the disk");
-    let read = log.read(request).await.unwrap();
+    let read = log.clone().read(request).await.unwrap();
     let offsets: Vec<_> =
         Batches::new(conformance::bytes(&read)).map(|batch| batch.unwrap().header().base_offset.0).collect();
     assert_eq!(offsets, (1..=COUNT as i64).collect::<Vec<_>>(), "the new one lies in memory");
@@ -46,11 +45,11 @@ async fn many_small_batches_are_read_at_once_after_a_start() {
     assert!(reads < COUNT as u64 / 10, "{reads} reads for {COUNT} batches");
 
     // Returns no more than requested, except for a single complete batch.
-    let small = log.read(ReadRequest { max_bytes: 200, ..request }).await.unwrap();
+    let small = log.clone().read(ReadRequest { max_bytes: 200, ..request }).await.unwrap();
     assert_eq!(Batches::new(conformance::bytes(&small)).count(), 2);
-    let one = log.read(ReadRequest { max_bytes: 1, ..request }).await.unwrap();
+    let one = log.clone().read(ReadRequest { max_bytes: 1, ..request }).await.unwrap();
     assert_eq!(Batches::new(conformance::bytes(&one)).count(), 1);
-    let none = log.read(ReadRequest { max_bytes: 1, at_least_one: false, ..request }).await.unwrap();
+    let none = log.clone().read(ReadRequest { max_bytes: 1, at_least_one: false, ..request }).await.unwrap();
     assert_eq!(none.bytes(), 0);
     store.close();
 }

@@ -1,7 +1,6 @@
 //! Open and aborted transactions of a log against a list of them, wherever the log keeps them.
 
-mod fixture;
-mod harness;
+use crate::fixture;
 
 use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 
@@ -16,7 +15,7 @@ use ottla_storage::{
 use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
 use ottla_storage_memory::conformance;
 
-use harness::Store;
+use crate::harness::Store;
 
 #[derive(Default)]
 struct Model {
@@ -61,7 +60,8 @@ impl Model {
         );
         let mut at = bounds.log_start;
         while at < bounds.last_stable {
-            let search = log.find_aborted(AbortedSearch::new(at..bounds.last_stable, max)).await.unwrap();
+            let search =
+                log.clone().find_aborted(AbortedSearch::new(at..bounds.last_stable, max)).await.unwrap();
             let end = search.range().end;
             let mut expected = Vec::from_iter(
                 self.aborted.iter().filter(|it| it.2 >= at && it.0 < end).map(|it| (it.0, it.1)),
@@ -69,8 +69,9 @@ impl Model {
             expected.sort_unstable();
             assert!(expected.len() <= max.max(4));
             assert_eq!(search.into_found(), expected, "{at}..{end}");
-            let read =
-                conformance::read(log, ReadRequest { end, ..ReadRequest::new(at, 1 << 20) }).await.unwrap();
+            let read = conformance::read(log.clone(), ReadRequest { end, ..ReadRequest::new(at, 1 << 20) })
+                .await
+                .unwrap();
             at = Batches::new(conformance::bytes(&read)).last().unwrap().unwrap().header().next_offset();
             assert!(at <= end && read.more == (at < end), "{at}..{end}");
         }
@@ -115,7 +116,7 @@ async fn aborted_transactions_survive_starts_and_deletions_and_damage_is_noticed
     for damage in [Some(&bytes[..]), Some(&[]), None] {
         damage.map_or_else(|| fs::remove_file(&index), |bytes| fs::write(&index, bytes)).unwrap();
         let (store, log) = open(3000);
-        let found = log.find_aborted(AbortedSearch::new(Offset(1000)..Offset(1100), 9)).await;
+        let found = log.clone().find_aborted(AbortedSearch::new(Offset(1000)..Offset(1100), 9)).await;
         assert!(matches!(found, Err(ReadError::Damaged { .. })), "{found:?}");
         store.close();
     }
@@ -157,7 +158,9 @@ async fn retention_may_delete_the_start_of_an_open_or_aborted_transaction() {
         store.store.append_marker(log, marker).await.unwrap();
     };
     let committed = async |log: &Arc<LocalLog>| {
-        Vec::from_iter(fixture::transactions::committed(log).await.iter().map(|it| it.base_offset.0))
+        Vec::from_iter(
+            fixture::transactions::committed(&(log.clone() as _)).await.iter().map(|it| it.base_offset.0),
+        )
     };
 
     // Four transactions begin at the offsets 0 to 3, which are old, and go on at 4 to 7. Two of them end.

@@ -1,14 +1,13 @@
 //! Tests a start after a failed sync. The system treats the pages as written, so the start finds data in
 //! memory that never reached the disk. A power cut then removes it.
 
-mod harness;
-
 use std::{collections::HashSet, path::Path, sync::Arc};
 
-use harness::{Store, batch};
 use ottla_records::LogId;
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_testing_internal::SimDisk;
+
+use crate::harness::{Store, batch};
 
 const ROOT: &str = "/data";
 

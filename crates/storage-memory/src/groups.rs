@@ -7,15 +7,17 @@ mod transactions;
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
-    future::{Future, ready},
+    future::ready,
     ops::Bound,
     sync::Arc,
 };
 
+use async_trait::async_trait;
 use ottla_records::TopicId;
 use ottla_storage::{
-    Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing, GroupRow, GroupStore, MemberRow,
-    OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic, StateStoreError, StoredGroup,
+    BoxFuture, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing, GroupRow, GroupStore,
+    MemberRow, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic, StateStoreError,
+    StoredGroup,
 };
 use parking_lot::Mutex;
 
@@ -240,6 +242,7 @@ fn key(cursor: OffsetCursor) -> OffsetKey {
     OffsetKey { topic: TopicId(cursor.topic.to_be_bytes()), partition: cursor.partition }
 }
 
+#[async_trait]
 impl GroupStore for MemoryGroups {
     async fn load_groups(
         &self,
@@ -256,17 +259,14 @@ impl GroupStore for MemoryGroups {
         self.read(|groups| groups.0.get(group).and_then(Group::stored))
     }
 
-    fn change_groups(
-        &self,
-        changes: Vec<GroupChange>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
-        ready(self.change(|groups| match groups.refusal(&changes) {
+    fn change_groups(&self, changes: Vec<GroupChange>) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(ready(self.change(|groups| match groups.refusal(&changes) {
             Some(refusal) => Err(refusal),
             None => {
                 changes.into_iter().for_each(|change| groups.change(change));
                 Ok(())
             }
-        }))
+        })))
     }
 
     async fn list_groups(
@@ -284,13 +284,10 @@ impl GroupStore for MemoryGroups {
     }
 }
 
+#[async_trait]
 impl OffsetStore for MemoryGroups {
-    fn commit_offsets(
-        &self,
-        group: &str,
-        offsets: Vec<OffsetRow>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
-        ready(self.change(|groups| groups.commit(group, offsets)))
+    fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(ready(self.change(|groups| groups.commit(group, offsets))))
     }
 
     async fn read_offsets(
@@ -321,25 +318,18 @@ impl OffsetStore for MemoryGroups {
         self.read(|groups| groups.topics(group))
     }
 
-    fn delete_offsets(
-        &self,
-        group: &str,
-        keys: Vec<OffsetKey>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
-        ready(self.change(|groups| {
+    fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(ready(self.change(|groups| {
             groups.update(group, |group| group.delete_offsets(|key| keys.contains(key)));
             Ok(())
-        }))
+        })))
     }
 
-    fn delete_offsets_of_group(
-        &self,
-        group: &str,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
-        ready(self.change(|groups| {
+    fn delete_offsets_of_group(&self, group: &str) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(ready(self.change(|groups| {
             groups.update(group, |group| group.delete_offsets(|_| true));
             Ok(())
-        }))
+        })))
     }
 
     async fn delete_offsets_of_topic(&self, topic: TopicId) -> Result<(), StateStoreError> {
@@ -379,7 +369,7 @@ impl OffsetStore for MemoryGroups {
         which: Expirable,
         expiry: Expiry,
         max: usize,
-    ) -> impl Future<Output = Result<Expired, StateStoreError>> + Send + 'static + use<> {
-        ready(self.change(|groups| Ok(groups.expire(group, &which, expiry, max))))
+    ) -> BoxFuture<Result<Expired, StateStoreError>> {
+        Box::pin(ready(self.change(|groups| Ok(groups.expire(group, &which, expiry, max)))))
     }
 }

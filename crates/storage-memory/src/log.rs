@@ -13,9 +13,9 @@ use ottla_records::{
     BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, Outcome, RecordBatch, TimestampMs, find_by_time,
 };
 use ottla_storage::{
-    Aborted, AbortedSearch, AppendError, Appended, Copies, EpochEnd, FoundRecord, Log, LogBounds, LogMemory,
-    LogSettings, LogTraffic, OpenTransaction, OpenTransactions, Produced, ProducerEntry, Producers, Read,
-    ReadError, ReadOrigin, ReadPiece, ReadRequest, Sequenced, TimeQuery,
+    Aborted, AbortedSearch, AppendError, Appended, BoxFuture, Copies, EpochEnd, FoundRecord, Log, LogBounds,
+    LogMemory, LogSettings, LogTraffic, OpenTransaction, OpenTransactions, Produced, ProducerEntry,
+    Producers, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Sequenced, TimeQuery,
 };
 use parking_lot::Mutex;
 
@@ -334,48 +334,36 @@ impl Log for MemoryLog {
         self.read_at(request, false)
     }
 
-    fn read(
-        self: &Arc<Self>,
-        request: ReadRequest,
-    ) -> impl Future<Output = Result<Read, ReadError>> + Send + 'static {
-        let log = self.clone();
-        async move {
-            let content = log.content.lock();
+    fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
+        Box::pin(async move {
+            let content = self.content.lock();
             content.read(request)
-        }
+        })
     }
 
     fn read_again(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         origin: ReadOrigin,
         skip: u64,
         len: usize,
-    ) -> impl Future<Output = Result<Bytes, ReadError>> + Send + 'static {
-        let log = self.clone();
-        async move { log.content.lock().read_again(origin.offset, skip, len) }
+    ) -> BoxFuture<Result<Bytes, ReadError>> {
+        Box::pin(async move { self.content.lock().read_again(origin.offset, skip, len) })
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         self.content.lock().end_of_epoch(epoch)
     }
 
-    fn find_by_time(
-        self: &Arc<Self>,
-        wanted: TimeQuery,
-    ) -> impl Future<Output = Result<Option<FoundRecord>, ReadError>> + Send + 'static {
-        let log = self.clone();
-        async move { log.content.lock().find_by_time(wanted) }
+    fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {
+        Box::pin(async move { self.content.lock().find_by_time(wanted) })
     }
 
-    fn segments(
-        self: &Arc<Self>,
-    ) -> impl Future<Output = Result<Vec<(Offset, TimestampMs)>, ReadError>> + Send + 'static {
-        let log = self.clone();
-        async move {
-            let content = log.content.lock();
+    fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>> {
+        Box::pin(async move {
+            let content = self.content.lock();
             let newest = content.batches.iter().map(|batch| batch.max_timestamp).max();
             Ok(newest.map(|newest| (content.log_start, newest)).into_iter().collect())
-        }
+        })
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
@@ -383,11 +371,11 @@ impl Log for MemoryLog {
     }
 
     fn find_aborted(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         mut search: AbortedSearch,
-    ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static {
+    ) -> BoxFuture<Result<AbortedSearch, ReadError>> {
         let _ = search.consider(self.content.lock().aborted.iter().copied());
-        async { Ok(search) }
+        Box::pin(async { Ok(search) })
     }
 
     fn is_deleted(&self) -> bool {

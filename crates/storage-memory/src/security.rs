@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use async_trait::async_trait;
 use ottla_storage::{
     AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
 };
@@ -22,6 +23,7 @@ struct Rows {
     quotas: BTreeMap<(QuotaEntity, String), f64>,
 }
 
+#[async_trait]
 impl SecurityStore for MemorySecurity {
     async fn load_security(&self) -> Result<SecurityRows, StateStoreError> {
         let rows = self.0.lock();

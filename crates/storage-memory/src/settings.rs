@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use async_trait::async_trait;
 use ottla_storage::{SettingStore, SettingsOwner, StateStoreError, StoredSettings};
 use parking_lot::Mutex;
 
@@ -9,6 +10,7 @@ use parking_lot::Mutex;
 #[derive(Clone, Debug, Default)]
 pub struct MemorySettings(Arc<Mutex<BTreeMap<SettingsOwner, StoredSettings>>>);
 
+#[async_trait]
 impl SettingStore for MemorySettings {
     async fn load_settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateStoreError> {
         Ok(self.0.lock().clone())

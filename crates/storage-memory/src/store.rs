@@ -5,16 +5,19 @@
 mod tests;
 
 use std::{
+    any::Any,
     collections::{BTreeMap, HashMap},
     fmt, io,
     sync::Arc,
     time::Duration,
 };
 
+use async_trait::async_trait;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
-    AppendError, Appender, CleanerPace, DataDir, Delivery, DeliveryReceiver, Log, LogSettings, Produced,
-    ProducerEntry, Storage, StorageError, StorageMetrics, Ticket, TicketSender,
+    AppendError, Appender, BoxFuture, CleanerPace, DataDir, Delivery, DeliveryReceiver, GroupStore, Log,
+    LogSettings, Produced, ProducerEntry, SecurityStore, SettingStore, Storage, StorageError, StorageMetrics,
+    Ticket, TicketSender, TopicStore,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -97,6 +100,24 @@ struct Waiting {
 }
 
 impl MemoryStorage {
+    /// Gives a test the storage back that it has handed to a broker.
+    ///
+    /// # Panics
+    /// If the storage is of another kind.
+    pub fn of(storage: &dyn Storage) -> &Self {
+        (storage as &dyn Any).downcast_ref().expect("the storage is in memory")
+    }
+
+    /// The store of topics, with its faults.
+    pub fn topics(&self) -> &MemoryTopics {
+        &self.topics
+    }
+
+    /// The store of groups, with its faults.
+    pub fn groups(&self) -> &MemoryGroups {
+        &self.groups
+    }
+
     /// An empty store.
     pub fn new(options: MemoryOptions) -> Self {
         let shared = SharedStore { options, state: Mutex::default() };
@@ -199,27 +220,21 @@ impl StoreState {
     }
 }
 
+#[async_trait]
 impl Storage for MemoryStorage {
-    type Log = MemoryLog;
-    type Appender = MemoryAppender;
-    type Topics = MemoryTopics;
-    type Groups = MemoryGroups;
-    type Settings = MemorySettings;
-    type Security = MemorySecurity;
-
-    fn topics(&self) -> &MemoryTopics {
+    fn topics(&self) -> &dyn TopicStore {
         &self.topics
     }
 
-    fn groups(&self) -> &MemoryGroups {
+    fn groups(&self) -> &dyn GroupStore {
         &self.groups
     }
 
-    fn settings(&self) -> &MemorySettings {
+    fn settings(&self) -> &dyn SettingStore {
         &self.settings
     }
 
-    fn security(&self) -> &MemorySecurity {
+    fn security(&self) -> &dyn SecurityStore {
         &self.security
     }
 
@@ -235,19 +250,19 @@ impl Storage for MemoryStorage {
         Ok(DataDir { path: "/memory".into(), free_bytes: u64::MAX, total_bytes: u64::MAX })
     }
 
-    fn appender(&self) -> (MemoryAppender, DeliveryReceiver) {
+    fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut state = self.shared.state.lock();
         let appender = MemoryAppender { number: state.appenders.len(), shared: self.shared.clone() };
         state.appenders.push(sender);
-        (appender, receiver)
+        (Box::new(appender), receiver)
     }
 
-    fn append_marker(&self, log: &Arc<MemoryLog>, marker: Produced) -> Ticket {
+    fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket {
         MemoryAppender { number: usize::MAX, shared: self.shared.clone() }.append(log, marker)
     }
 
-    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<MemoryLog> {
+    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<dyn Log> {
         let mut state = self.shared.state.lock();
         let new = || {
             let content = Content::new(self.shared.options.max_producers);
@@ -258,24 +273,22 @@ impl Storage for MemoryStorage {
         log
     }
 
-    fn delete_log(
-        &self,
-        log: &Arc<MemoryLog>,
-    ) -> impl Future<Output = Result<(), StorageError>> + Send + 'static {
+    fn delete_log(&self, log: &Arc<dyn Log>) -> BoxFuture<Result<(), StorageError>> {
+        let log = log.clone().downcast::<MemoryLog>();
         log.delete();
         let mut state = self.shared.state.lock();
         state.logs.remove(&log.id());
         let mut deliveries = BTreeMap::new();
-        state.tell_watchers(log, &mut deliveries);
+        state.tell_watchers(&log, &mut deliveries);
         state.deliver(deliveries);
         drop(state);
         self.topics.log_is_gone(log.id());
-        async { Ok(()) }
+        Box::pin(async { Ok(()) })
     }
 
-    fn producers(&self, log: &Arc<MemoryLog>) -> impl Future<Output = Vec<ProducerEntry>> + Send + 'static {
-        let producers = log.producers();
-        async { producers }
+    fn producers(&self, log: &Arc<dyn Log>) -> BoxFuture<Vec<ProducerEntry>> {
+        let producers = log.clone().downcast::<MemoryLog>().producers();
+        Box::pin(async { producers })
     }
 
     /// Logs are never compacted here.
@@ -284,19 +297,15 @@ impl Storage for MemoryStorage {
     /// Producers never expire here.
     fn set_producer_expiration(&self, _age: Duration) {}
 
-    fn delete_records(
-        &self,
-        log: &Arc<MemoryLog>,
-        offset: Offset,
-    ) -> impl Future<Output = Result<Offset, AppendError>> + Send + 'static {
-        let log = log.clone();
+    fn delete_records(&self, log: &Arc<dyn Log>, offset: Offset) -> BoxFuture<Result<Offset, AppendError>> {
+        let log = log.clone().downcast::<MemoryLog>();
         let moved = if log.is_deleted() {
             Err(AppendError::Deleted)
         } else {
             log.set_log_start(offset);
             Ok(log.bounds().log_start)
         };
-        async { moved }
+        Box::pin(async { moved })
     }
 
     async fn close(&self) -> Result<(), StorageError> {
@@ -314,25 +323,25 @@ pub struct MemoryAppender {
     shared: Arc<SharedStore>,
 }
 
+#[async_trait]
 impl Appender for MemoryAppender {
-    type Log = MemoryLog;
-
     fn number(&self) -> usize {
         self.number
     }
 
     async fn ready(&self, _bytes: usize) {}
 
-    fn append(&self, log: &Arc<MemoryLog>, batch: Produced) -> Ticket {
+    fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
+        let log = log.downcast::<MemoryLog>();
         let (ticket, answer) = Ticket::new();
         let SharedStore { options, state } = &*self.shared;
         let mut state = state.lock();
-        match self.refusal(&state, log, batch.bytes.len()) {
+        match self.refusal(&state, &log, batch.bytes.len()) {
             Some(error) => {
                 let _ = ticket.send(Err(error));
             }
             None => {
-                state.waiting.push(Waiting { appender: self.number, log: log.clone(), batch, ticket });
+                state.waiting.push(Waiting { appender: self.number, log, batch, ticket });
                 if options.commits == Commits::AtOnce {
                     state.commit(options.leader_epoch);
                 }

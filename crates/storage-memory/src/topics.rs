@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
     CreateTopicError, NewTopic, ProducerIdBlock, StateStoreError, TopicRow, TopicState, TopicStore,
@@ -113,6 +114,7 @@ impl TopicsState {
     }
 }
 
+#[async_trait]
 impl TopicStore for MemoryTopics {
     async fn load(&self) -> Result<Vec<TopicRow>, StateStoreError> {
         Ok(self.state.lock().topics.values().cloned().collect())

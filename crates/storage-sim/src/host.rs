@@ -18,7 +18,7 @@ use tokio::{
     task::{AbortHandle, JoinHandle},
 };
 
-use crate::{SimCluster, SimStorage, SimStores, faults::pause, session::Connections};
+use crate::{SimCluster, SimStores, faults::pause, session::Connections};
 
 /// The wall-clock time at which a cluster begins.
 const BEGINNING_MS: i64 = 1_700_000_000_000;
@@ -58,7 +58,7 @@ impl SimHost {
     ///
     /// # Errors
     /// See [`JoinError`].
-    pub async fn open(&self, options: Options) -> Result<SimStorage, JoinError> {
+    pub async fn open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
         ClusterStorage::open(self.world(), self.stores(), options).await
     }
 

@@ -35,9 +35,6 @@ pub use self::{
     tables::RowCounts,
 };
 
-/// The storage of a broker in a [`SimCluster`].
-pub type SimStorage = ClusterStorage<SimStores>;
-
 /// A database and a bucket. Clones share them.
 #[derive(Clone, Debug)]
 pub struct SimCluster {
@@ -68,7 +65,7 @@ impl SimCluster {
     ///
     /// # Errors
     /// See [`JoinError`].
-    pub async fn open(&self, node: Node) -> Result<SimStorage, JoinError> {
+    pub async fn open(&self, node: Node) -> Result<ClusterStorage, JoinError> {
         self.host().open(Options::new(node)).await
     }
 

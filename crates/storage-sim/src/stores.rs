@@ -3,15 +3,16 @@
 
 use std::{collections::BTreeMap, future::ready, sync::Arc};
 
+use async_trait::async_trait;
 use futures_util::FutureExt;
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{
-    CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing, GroupStore,
-    NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic, ProducerIdBlock,
-    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, StateStoreError, StoredGroup,
-    StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
+    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing,
+    GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic,
+    ProducerIdBlock, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner,
+    StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow,
+    TransactionStore,
 };
-use ottla_storage_cluster::StateStores;
 use parking_lot::Mutex;
 
 use crate::{host::HostState, session::closed, tables::Tables};
@@ -58,17 +59,7 @@ impl SimStores {
     }
 }
 
-impl StateStores for SimStores {
-    type Topics = Self;
-    type Groups = Self;
-    type Settings = Self;
-    type Security = Self;
-
-    fn stores(&self) -> (&Self, &Self, &Self, &Self) {
-        (self, self, self, self)
-    }
-}
-
+#[async_trait]
 impl TopicStore for SimStores {
     async fn load(&self) -> Stored<Vec<TopicRow>> {
         self.read(async |tables| tables.topics.load().await)
@@ -116,6 +107,7 @@ impl TopicStore for SimStores {
     }
 }
 
+#[async_trait]
 impl GroupStore for SimStores {
     async fn load_groups(&self, after: Option<&str>, max: usize) -> Stored<Vec<StoredGroup>> {
         self.read(async |tables| tables.groups.load_groups(after, max).await)
@@ -125,11 +117,8 @@ impl GroupStore for SimStores {
         self.read(async |tables| tables.groups.load_group(group).await)
     }
 
-    fn change_groups(
-        &self,
-        changes: Vec<GroupChange>,
-    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
-        ready(self.change(|tables| at_once(tables.groups.change_groups(changes))))
+    fn change_groups(&self, changes: Vec<GroupChange>) -> BoxFuture<Stored<()>> {
+        Box::pin(ready(self.change(|tables| at_once(tables.groups.change_groups(changes)))))
     }
 
     async fn list_groups(&self, after: Option<&str>, max: usize) -> Stored<Vec<GroupListing>> {
@@ -137,13 +126,10 @@ impl GroupStore for SimStores {
     }
 }
 
+#[async_trait]
 impl OffsetStore for SimStores {
-    fn commit_offsets(
-        &self,
-        group: &str,
-        offsets: Vec<OffsetRow>,
-    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
-        ready(self.change(|tables| at_once(tables.groups.commit_offsets(group, offsets))))
+    fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Stored<()>> {
+        Box::pin(ready(self.change(|tables| at_once(tables.groups.commit_offsets(group, offsets)))))
     }
 
     async fn read_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Stored<Vec<OffsetRow>> {
@@ -167,19 +153,12 @@ impl OffsetStore for SimStores {
         self.read(async |tables| tables.groups.offset_topics(group).await)
     }
 
-    fn delete_offsets(
-        &self,
-        group: &str,
-        keys: Vec<OffsetKey>,
-    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
-        ready(self.change(|tables| at_once(tables.groups.delete_offsets(group, keys))))
+    fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> BoxFuture<Stored<()>> {
+        Box::pin(ready(self.change(|tables| at_once(tables.groups.delete_offsets(group, keys)))))
     }
 
-    fn delete_offsets_of_group(
-        &self,
-        group: &str,
-    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
-        ready(self.change(|tables| at_once(tables.groups.delete_offsets_of_group(group))))
+    fn delete_offsets_of_group(&self, group: &str) -> BoxFuture<Stored<()>> {
+        Box::pin(ready(self.change(|tables| at_once(tables.groups.delete_offsets_of_group(group)))))
     }
 
     async fn delete_offsets_of_topic(&self, topic: TopicId) -> Stored<()> {
@@ -201,11 +180,14 @@ impl OffsetStore for SimStores {
         which: Expirable,
         expiry: Expiry,
         max: usize,
-    ) -> impl Future<Output = Stored<Expired>> + Send + 'static + use<> {
-        ready(self.change(|tables| at_once(tables.groups.expire_offsets(group, which, expiry, max))))
+    ) -> BoxFuture<Stored<Expired>> {
+        Box::pin(ready(
+            self.change(|tables| at_once(tables.groups.expire_offsets(group, which, expiry, max))),
+        ))
     }
 }
 
+#[async_trait]
 impl TransactionStore for SimStores {
     async fn load_transactions(&self, first: &str, max: usize) -> Stored<Vec<TransactionRow>> {
         self.read(async |tables| tables.groups.load_transactions(first, max).await)
@@ -215,14 +197,11 @@ impl TransactionStore for SimStores {
         self.read(async |tables| tables.groups.transaction_partitions(id).await)
     }
 
-    fn change_transaction(
-        &self,
-        change: TransactionChange,
-    ) -> impl Future<Output = Stored<()>> + Send + 'static + use<> {
-        ready(self.change(|tables| {
+    fn change_transaction(&self, change: TransactionChange) -> BoxFuture<Stored<()>> {
+        Box::pin(ready(self.change(|tables| {
             tables.change_transaction(change.row.clone(), &change.partitions);
             at_once(tables.groups.change_transaction(change))
-        }))
+        })))
     }
 
     async fn delete_transaction(&self, id: &str) -> Stored<()> {
@@ -237,6 +216,7 @@ impl TransactionStore for SimStores {
     }
 }
 
+#[async_trait]
 impl SettingStore for SimStores {
     async fn load_settings(&self) -> Stored<BTreeMap<SettingsOwner, StoredSettings>> {
         self.read(async |tables| tables.settings.load_settings().await)
@@ -259,6 +239,7 @@ impl SettingStore for SimStores {
     }
 }
 
+#[async_trait]
 impl SecurityStore for SimStores {
     async fn load_security(&self) -> Stored<SecurityRows> {
         self.read(async |tables| tables.security.load_security().await)

@@ -6,12 +6,13 @@
 //!
 //! Every change is durable when its call returns, and all changes of one call are one transaction.
 
-use std::{future::Future, sync::Arc};
+use std::sync::Arc;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_records::TimestampMs;
 
-use crate::StateStoreError;
+use crate::{BoxFuture, OffsetStore, StateStoreError, TransactionStore};
 
 /// The protocol that coordinates a group's members.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -129,36 +130,28 @@ pub enum GroupChange {
     },
 }
 
-/// The store of groups.
+/// The store of groups. It also holds their offsets, and the transactions that commit offsets.
 ///
 /// A read sees all changes that returned before it was called. It need not wait for pending changes.
-pub trait GroupStore: Send + Sync + 'static {
+#[async_trait]
+pub trait GroupStore: OffsetStore + TransactionStore {
     /// The groups that have members, sorted by id. Returns at most `max` groups that follow `after`, or fewer
     /// if they are large. An empty result is the end.
-    fn load_groups(
-        &self,
-        after: Option<&str>,
-        max: usize,
-    ) -> impl Future<Output = Result<Vec<StoredGroup>, StateStoreError>> + Send;
+    async fn load_groups(&self, after: Option<&str>, max: usize)
+    -> Result<Vec<StoredGroup>, StateStoreError>;
 
     /// A group, if it has a row.
-    fn load_group(
-        &self,
-        group: &str,
-    ) -> impl Future<Output = Result<Option<StoredGroup>, StateStoreError>> + Send;
+    async fn load_group(&self, group: &str) -> Result<Option<StoredGroup>, StateStoreError>;
 
     /// Makes these changes in order, either all or none. Several calls take effect in the order in which they
     /// were made, no matter when their futures are polled, and even if these are dropped.
-    fn change_groups(
-        &self,
-        changes: Vec<GroupChange>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<Self>;
+    fn change_groups(&self, changes: Vec<GroupChange>) -> BoxFuture<Result<(), StateStoreError>>;
 
     /// All groups, including those that only have committed offsets, sorted by id. Returns at most `max`
     /// groups that follow `after`.
-    fn list_groups(
+    async fn list_groups(
         &self,
         after: Option<&str>,
         max: usize,
-    ) -> impl Future<Output = Result<Vec<GroupListing>, StateStoreError>> + Send;
+    ) -> Result<Vec<GroupListing>, StateStoreError>;
 }

@@ -38,9 +38,9 @@ pub use copies::Copies;
 pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{
-    AppendError, Appended, Appender, DataDir, Delivery, DeliveryReceiver, EpochEnd, FileRange, FoundRecord,
-    Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Stamp,
-    Storage, StorageError, Ticket, TicketSender, TimeQuery,
+    AppendError, Appended, Appender, BoxFuture, DataDir, Delivery, DeliveryReceiver, EpochEnd, FileRange,
+    FoundRecord, Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
+    Stamp, Storage, StorageError, Ticket, TicketSender, TimeQuery,
 };
 pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
 pub use metrics::{Counter, Histogram, LogMemory, LogTraffic, StorageMemory, StorageMetrics};

@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_records::{
     BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, ProducerEpoch, Sequence, TimestampMs,
@@ -27,8 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     AbortedSearch, CleanerPace, Cluster, Compaction, DiskFile, GroupStore, LogMemory, LogTraffic,
-    OffsetStore, OpenTransaction, ProducerEntry, SecurityStore, SettingStore, StorageMetrics, TopicStore,
-    TransactionStore,
+    OpenTransaction, ProducerEntry, SecurityStore, SettingStore, StorageMetrics, TopicStore,
 };
 
 /// The settings of a topic that its logs use.
@@ -382,8 +382,11 @@ pub struct FoundRecord {
     pub leader_epoch: LeaderEpoch,
 }
 
+/// A future that does not borrow the storage that has returned it.
+pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
 /// The log of a partition, for readers on any thread.
-pub trait Log: fmt::Debug + Send + Sync + 'static {
+pub trait Log: Any + fmt::Debug + Send + Sync {
     /// Its id. It is never used for another log.
     fn id(&self) -> LogId;
 
@@ -412,10 +415,7 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`ReadError`].
-    fn read(
-        self: &Arc<Self>,
-        request: ReadRequest,
-    ) -> impl Future<Output = Result<Read, ReadError>> + Send + 'static;
+    fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>>;
 
     /// Announces a read that will follow soon, so that a slow store can begin several at once.
     fn prepare_read(&self, _request: ReadRequest) {}
@@ -426,11 +426,11 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// See [`ReadError`]. Retention or compaction may have removed the bytes in the meantime.
     fn read_again(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         origin: ReadOrigin,
         skip: u64,
         len: usize,
-    ) -> impl Future<Output = Result<Bytes, ReadError>> + Send + 'static;
+    ) -> BoxFuture<Result<Bytes, ReadError>>;
 
     /// Finds the largest known epoch that is not above this one, and its end. An epoch older than all known
     /// ones ended where the first known one began. `None` if no epoch is known, or if this one is newer than
@@ -442,19 +442,14 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`ReadError`].
-    fn find_by_time(
-        self: &Arc<Self>,
-        wanted: TimeQuery,
-    ) -> impl Future<Output = Result<Option<FoundRecord>, ReadError>> + Send + 'static;
+    fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>>;
 
     /// The first offset of each segment, oldest first, with the greatest timestamp in it. A segment without
     /// timestamps has the time of its last write. An empty log has no segments.
     ///
     /// # Errors
     /// See [`ReadError`].
-    fn segments(
-        self: &Arc<Self>,
-    ) -> impl Future<Output = Result<Vec<(Offset, TimestampMs)>, ReadError>> + Send + 'static;
+    fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>>;
 
     /// The open transactions, sorted by producer id.
     fn open_transactions(&self) -> Vec<OpenTransaction>;
@@ -463,10 +458,7 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`ReadError`].
-    fn find_aborted(
-        self: &Arc<Self>,
-        search: AbortedSearch,
-    ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static;
+    fn find_aborted(self: Arc<Self>, search: AbortedSearch) -> BoxFuture<Result<AbortedSearch, ReadError>>;
 
     /// Whether the log has been deleted.
     fn is_deleted(&self) -> bool;
@@ -481,6 +473,28 @@ pub trait Log: fmt::Debug + Send + Sync + 'static {
 
     /// Replaces the settings, beginning with the next append.
     fn set_settings(&self, settings: LogSettings);
+}
+
+impl dyn Log {
+    /// Reads from memory if the data is there, and from disk otherwise.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read_now_or_later(self: &Arc<Self>, request: ReadRequest) -> Result<Read, ReadError> {
+        match self.read_now(request)? {
+            Some(read) => Ok(read),
+            None => self.clone().read(request).await,
+        }
+    }
+
+    /// Gives a storage its own type of log back.
+    ///
+    /// # Panics
+    /// If another kind of storage has opened the log.
+    pub fn downcast<L: Log>(self: Arc<Self>) -> Arc<L> {
+        let log: Arc<dyn Any + Send + Sync> = self;
+        log.downcast().expect("a storage gets only logs that it has opened")
+    }
 }
 
 /// The sending half of a [`Ticket`].
@@ -540,19 +554,17 @@ pub struct Delivery {
 pub type DeliveryReceiver = mpsc::UnboundedReceiver<Delivery>;
 
 /// The interface through which a thread appends. Appends through one appender keep their order.
-pub trait Appender: Send + 'static {
-    /// The type of the logs.
-    type Log: Log;
-
+#[async_trait]
+pub trait Appender: Send + Sync {
     /// The number that identifies this appender to logs.
     fn number(&self) -> usize;
 
     /// Waits until there is room for `bytes` more. This limit is soft: an append succeeds even without
     /// waiting.
-    fn ready(&self, bytes: usize) -> impl Future<Output = ()>;
+    async fn ready(&self, bytes: usize);
 
     /// Appends a batch without waiting. The returned ticket completes when the batch is durable.
-    fn append(&self, log: &Arc<Self::Log>, batch: Produced) -> Ticket;
+    fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket;
 }
 
 /// The reasons why an operation of the store failed.
@@ -578,31 +590,19 @@ pub struct DataDir {
 }
 
 /// All logs of a broker, and the stores of topics and groups.
-pub trait Storage: Send + Sync + 'static {
-    /// A partition's log.
-    type Log: Log;
-    /// The interface through which a thread appends.
-    type Appender: Appender<Log = Self::Log>;
+#[async_trait]
+pub trait Storage: Any + Send + Sync {
     /// The store of topics and their settings.
-    type Topics: TopicStore;
+    fn topics(&self) -> &dyn TopicStore;
+
     /// The store of groups, their members and committed offsets, and of the transactions that commit offsets.
-    type Groups: GroupStore + OffsetStore + TransactionStore;
-    /// The store of the other settings.
-    type Settings: SettingStore;
-    /// The store of users, permissions and quotas.
-    type Security: SecurityStore;
-
-    /// The store of topics.
-    fn topics(&self) -> &Self::Topics;
-
-    /// The store of groups.
-    fn groups(&self) -> &Self::Groups;
+    fn groups(&self) -> &dyn GroupStore;
 
     /// The store of the settings of brokers and groups.
-    fn settings(&self) -> &Self::Settings;
+    fn settings(&self) -> &dyn SettingStore;
 
     /// The store of users, permissions and quotas.
-    fn security(&self) -> &Self::Security;
+    fn security(&self) -> &dyn SecurityStore;
 
     /// The leader epoch of this run of the broker. In a cluster, each shard has its own instead.
     fn leader_epoch(&self) -> LeaderEpoch;
@@ -622,24 +622,21 @@ pub trait Storage: Send + Sync + 'static {
     fn metrics(&self) -> StorageMetrics;
 
     /// Creates an appender for the calling thread, with the receiver of its results. There can be at most 63.
-    fn appender(&self) -> (Self::Appender, DeliveryReceiver);
+    fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver);
 
     /// Appends the marker of a transaction. It follows every batch that any appender has accepted before this call.
     /// On a full disk, a log may skip a marker that ends nothing.
-    fn append_marker(&self, log: &Arc<Self::Log>, marker: Produced) -> Ticket;
+    fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket;
 
     /// Opens the log with this id: a recovered one, or a new empty one. Each id is opened only once.
-    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<Self::Log>;
+    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<dyn Log>;
 
     /// Deletes a log. Its topic must already be marked as deleted ([`TopicStore::mark_deleting`]), so that the
     /// records stay deleted after a restart. Appends and reads fail from now on.
-    fn delete_log(
-        &self,
-        log: &Arc<Self::Log>,
-    ) -> impl Future<Output = Result<(), StorageError>> + Send + 'static;
+    fn delete_log(&self, log: &Arc<dyn Log>) -> BoxFuture<Result<(), StorageError>>;
 
     /// The idempotent producers that the log remembers, sorted by id.
-    fn producers(&self, log: &Arc<Self::Log>) -> impl Future<Output = Vec<ProducerEntry>> + Send + 'static;
+    fn producers(&self, log: &Arc<dyn Log>) -> BoxFuture<Vec<ProducerEntry>>;
 
     /// Changes how long a log remembers an idempotent producer that has stopped writing.
     fn set_producer_expiration(&self, age: Duration);
@@ -650,12 +647,8 @@ pub trait Storage: Send + Sync + 'static {
     /// Deletes the records before `offset`, or all records if it is beyond the high watermark. Returns the new
     /// log start, which is later if these records were deleted before. When this returns, the records are gone
     /// even after a restart. Once it was called, the deletion completes even if the future is dropped.
-    fn delete_records(
-        &self,
-        log: &Arc<Self::Log>,
-        offset: Offset,
-    ) -> impl Future<Output = Result<Offset, AppendError>> + Send + 'static;
+    fn delete_records(&self, log: &Arc<dyn Log>, offset: Offset) -> BoxFuture<Result<Offset, AppendError>>;
 
     /// Makes all data durable, writes the data needed for a fast start, and stops. Appends fail from now on.
-    fn close(&self) -> impl Future<Output = Result<(), StorageError>> + Send;
+    async fn close(&self) -> Result<(), StorageError>;
 }

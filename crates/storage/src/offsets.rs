@@ -6,11 +6,12 @@
 //!
 //! Every change is durable when its call returns. Each call is one transaction unless noted otherwise.
 
-use std::{future::Future, sync::Arc};
+use std::sync::Arc;
 
+use async_trait::async_trait;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
-use crate::StateStoreError;
+use crate::{BoxFuture, StateStoreError};
 
 /// The partition of an offset.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -125,73 +126,57 @@ pub struct Expired {
 /// The store of committed offsets.
 ///
 /// A read sees all changes that returned before it was called. It need not wait for pending changes.
+#[async_trait]
 pub trait OffsetStore: Send + Sync + 'static {
     /// Stores offsets of a group and replaces earlier ones of the same partitions. If a partition occurs
     /// several times, the last offset counts. Several calls take effect in the order in which they were made,
     /// no matter when their futures are polled, and even if these are dropped.
-    fn commit_offsets(
-        &self,
-        group: &str,
-        offsets: Vec<OffsetRow>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<Self>;
+    fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>>;
 
     /// The group's offsets for these partitions, in the order of `keys`. Partitions without an offset are
     /// left out.
-    fn read_offsets(
+    async fn read_offsets(
         &self,
         group: &str,
         keys: Vec<OffsetKey>,
-    ) -> impl Future<Output = Result<Vec<OffsetRow>, StateStoreError>> + Send;
+    ) -> Result<Vec<OffsetRow>, StateStoreError>;
 
     /// One page of all the group's offsets: at most `max`, beginning at `from`. An offset that exists during
     /// the whole iteration is on exactly one page.
-    fn read_offset_page(
+    async fn read_offset_page(
         &self,
         group: &str,
         from: Option<OffsetCursor>,
         max: usize,
-    ) -> impl Future<Output = Result<OffsetPage, StateStoreError>> + Send;
+    ) -> Result<OffsetPage, StateStoreError>;
 
     /// Whether the group has any committed offset.
-    fn has_offsets(&self, group: &str) -> impl Future<Output = Result<bool, StateStoreError>> + Send;
+    async fn has_offsets(&self, group: &str) -> Result<bool, StateStoreError>;
 
     /// The topics for which the group has offsets. Without a group, the topics for which any group may have
     /// offsets. The broker uses this at startup to delete offsets that remained after their topic was
     /// deleted.
-    fn offset_topics(
-        &self,
-        group: Option<&str>,
-    ) -> impl Future<Output = Result<Vec<OffsetTopic>, StateStoreError>> + Send;
+    async fn offset_topics(&self, group: Option<&str>) -> Result<Vec<OffsetTopic>, StateStoreError>;
 
     /// Deletes the group's offsets for these partitions. Takes effect in order, like a commit.
-    fn delete_offsets(
-        &self,
-        group: &str,
-        keys: Vec<OffsetKey>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<Self>;
+    fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> BoxFuture<Result<(), StateStoreError>>;
 
     /// Deletes all offsets of the group. Takes effect in order, like a commit.
-    fn delete_offsets_of_group(
-        &self,
-        group: &str,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<Self>;
+    fn delete_offsets_of_group(&self, group: &str) -> BoxFuture<Result<(), StateStoreError>>;
 
     /// Deletes the topic's offsets in all groups, in several transactions if there are many. There must be no
     /// more commits for the topic.
-    fn delete_offsets_of_topic(
-        &self,
-        topic: TopicId,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send;
+    async fn delete_offsets_of_topic(&self, topic: TopicId) -> Result<(), StateStoreError>;
 
     /// Searches groups without members for expired offsets ([`Expirable::OfMemberless`]). Checks at most
     /// `max` groups that follow `after`, sorted by id. Nothing is deleted: the coordinator of a group first
     /// checks whether it has members now, and then calls [`expire_offsets`](Self::expire_offsets).
-    fn groups_with_expired_offsets(
+    async fn groups_with_expired_offsets(
         &self,
         expiry: Expiry,
         after: Option<&str>,
         max: usize,
-    ) -> impl Future<Output = Result<ExpiringGroups, StateStoreError>> + Send;
+    ) -> Result<ExpiringGroups, StateStoreError>;
 
     /// Deletes at most `max` expired offsets of the group. Takes effect in order, like a commit: offsets
     /// committed later are kept.
@@ -201,5 +186,5 @@ pub trait OffsetStore: Send + Sync + 'static {
         which: Expirable,
         expiry: Expiry,
         max: usize,
-    ) -> impl Future<Output = Result<Expired, StateStoreError>> + Send + 'static + use<Self>;
+    ) -> BoxFuture<Result<Expired, StateStoreError>>;
 }

@@ -1,6 +1,6 @@
 //! The store of users, permissions and quotas. It does not know what they mean.
 
-use std::future::Future;
+use async_trait::async_trait;
 
 use crate::StateStoreError;
 
@@ -110,19 +110,14 @@ pub enum SecurityChange {
 }
 
 /// The store of users, permissions and quotas.
+#[async_trait]
 pub trait SecurityStore: Send + Sync + 'static {
     /// Everything that the store has.
-    fn load_security(&self) -> impl Future<Output = Result<SecurityRows, StateStoreError>> + Send;
+    async fn load_security(&self) -> Result<SecurityRows, StateStoreError>;
 
     /// Makes all changes, or none if it fails. They are durable when the call returns.
-    fn change_security(
-        &self,
-        changes: Vec<SecurityChange>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send;
+    async fn change_security(&self, changes: Vec<SecurityChange>) -> Result<(), StateStoreError>;
 
     /// The secret from which answers about unknown users follow. The first call stores `proposed`.
-    fn decoy_secret(
-        &self,
-        proposed: Vec<u8>,
-    ) -> impl Future<Output = Result<Vec<u8>, StateStoreError>> + Send;
+    async fn decoy_secret(&self, proposed: Vec<u8>) -> Result<Vec<u8>, StateStoreError>;
 }

@@ -1,6 +1,8 @@
 //! The store of settings that clients changed while the broker ran, except those of topics.
 
-use std::{collections::BTreeMap, future::Future};
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
 
 use crate::StateStoreError;
 
@@ -21,20 +23,19 @@ pub enum SettingsOwner {
 pub type StoredSettings = BTreeMap<String, String>;
 
 /// The store of settings.
+#[async_trait]
 pub trait SettingStore: Send + Sync + 'static {
     /// All settings, by owner. Owners without settings are left out.
-    fn load_settings(
-        &self,
-    ) -> impl Future<Output = Result<BTreeMap<SettingsOwner, StoredSettings>, StateStoreError>> + Send;
+    async fn load_settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateStoreError>;
 
     /// Replaces all settings of an owner. This is durable when the call returns.
     ///
     /// `seen` is the [version](crate::Versions::settings) at which the caller has read the old settings. The store of a
     /// cluster returns `false`, and changes nothing, if any settings have changed since. Other stores return `true`.
-    fn replace_settings(
+    async fn replace_settings(
         &self,
         owner: SettingsOwner,
         settings: StoredSettings,
         seen: u64,
-    ) -> impl Future<Output = Result<bool, StateStoreError>> + Send;
+    ) -> Result<bool, StateStoreError>;
 }

@@ -4,8 +4,9 @@
 //! written. A deletion first marks the row ([`TopicState::Deleting`]). The row is removed only after no file
 //! on disk refers to the topic's logs any more.
 
-use std::{collections::BTreeMap, future::Future};
+use std::collections::BTreeMap;
 
+use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
 use thiserror::Error;
 
@@ -74,54 +75,45 @@ pub struct ProducerIdBlock {
 }
 
 /// The store of topics.
+#[async_trait]
 pub trait TopicStore: Send + Sync + 'static {
     /// All topics in any state, in no particular order.
-    fn load(&self) -> impl Future<Output = Result<Vec<TopicRow>, StateStoreError>> + Send;
+    async fn load(&self) -> Result<Vec<TopicRow>, StateStoreError>;
 
     /// The topics in any state that have changed after this [version](crate::Versions::topics). There may be others too.
-    fn changed_since(
-        &self,
-        _version: u64,
-    ) -> impl Future<Output = Result<Vec<TopicRow>, StateStoreError>> + Send {
-        self.load()
+    async fn changed_since(&self, _version: u64) -> Result<Vec<TopicRow>, StateStoreError> {
+        self.load().await
     }
 
     /// Stores a new topic, and assigns new log ids to its partitions.
-    fn create(&self, topic: NewTopic) -> impl Future<Output = Result<TopicRow, CreateTopicError>> + Send;
+    async fn create(&self, topic: NewTopic) -> Result<TopicRow, CreateTopicError>;
 
     /// Replaces the settings of a live topic. Returns `false` if it does not exist.
     ///
     /// `seen` is the [version](crate::Versions::topics) at which the caller has read the old settings. The store of a
     /// cluster also returns `false`, and keeps the settings, if the topic may have changed since. Other stores ignore it.
-    fn set_settings(
+    async fn set_settings(
         &self,
         id: TopicId,
         settings: BTreeMap<String, String>,
         seen: u64,
-    ) -> impl Future<Output = Result<bool, StateStoreError>> + Send;
+    ) -> Result<bool, StateStoreError>;
 
     /// Adds partitions to a live topic until it has `count`. Returns the new logs; `None` if the topic does not
     /// exist.
-    fn add_partitions(
-        &self,
-        id: TopicId,
-        count: u32,
-    ) -> impl Future<Output = Result<Option<Vec<LogId>>, StateStoreError>> + Send;
+    async fn add_partitions(&self, id: TopicId, count: u32) -> Result<Option<Vec<LogId>>, StateStoreError>;
 
     /// Marks a live topic as deleted, so that its name can be used again. Returns whether it was live.
-    fn mark_deleting(&self, id: TopicId) -> impl Future<Output = Result<bool, StateStoreError>> + Send;
+    async fn mark_deleting(&self, id: TopicId) -> Result<bool, StateStoreError>;
 
     /// Removes the row of a topic that was marked as deleted. The storage of the logs does this by itself
     /// once no file refers to them. To delete a topic, call [`mark_deleting`](Self::mark_deleting) and then
     /// [`Storage::delete_log`](crate::Storage::delete_log) for each log.
-    fn drop_deleted(&self, id: TopicId) -> impl Future<Output = Result<(), StateStoreError>> + Send;
+    async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError>;
 
     /// Reserves `count` producer ids.
-    fn reserve_producer_ids(
-        &self,
-        count: u32,
-    ) -> impl Future<Output = Result<ProducerIdBlock, StateStoreError>> + Send;
+    async fn reserve_producer_ids(&self, count: u32) -> Result<ProducerIdBlock, StateStoreError>;
 
     /// The stored cluster id. If there is none, `proposed` is stored and returned.
-    fn cluster_id(&self, proposed: &str) -> impl Future<Output = Result<String, StateStoreError>> + Send;
+    async fn cluster_id(&self, proposed: &str) -> Result<String, StateStoreError>;
 }

@@ -1,10 +1,11 @@
 //! The store of transactional ids, with the partitions and the pending offsets of their transactions.
 
-use std::{future::Future, sync::Arc};
+use std::sync::Arc;
 
+use async_trait::async_trait;
 use ottla_records::{Outcome, ProducerInstance, TimestampMs};
 
-use crate::{OffsetKey, OffsetRow, StateStoreError};
+use crate::{BoxFuture, OffsetKey, OffsetRow, StateStoreError};
 
 /// A transactional id and its latest transaction.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -43,32 +44,24 @@ pub struct TransactionChange {
 /// Its changes and those of the [`OffsetStore`](crate::OffsetStore) take effect in the order of the calls, even if
 /// their futures are dropped. Of two committed offsets of a partition, the one that arrived later counts. Deleting
 /// offsets deletes the pending ones too.
+#[async_trait]
 pub trait TransactionStore: Send + Sync + 'static {
     /// At most `max` rows, sorted by id, from the id `first` on.
-    fn load_transactions(
+    async fn load_transactions(
         &self,
         first: &str,
         max: usize,
-    ) -> impl Future<Output = Result<Vec<TransactionRow>, StateStoreError>> + Send;
+    ) -> Result<Vec<TransactionRow>, StateStoreError>;
 
     /// The partitions of an open transaction, sorted.
-    fn transaction_partitions(
-        &self,
-        id: &str,
-    ) -> impl Future<Output = Result<Vec<OffsetKey>, StateStoreError>> + Send;
+    async fn transaction_partitions(&self, id: &str) -> Result<Vec<OffsetKey>, StateStoreError>;
 
     /// Makes a change.
-    fn change_transaction(
-        &self,
-        change: TransactionChange,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<Self>;
+    fn change_transaction(&self, change: TransactionChange) -> BoxFuture<Result<(), StateStoreError>>;
 
     /// Deletes an id whose transaction is not open.
-    fn delete_transaction(&self, id: &str) -> impl Future<Output = Result<(), StateStoreError>> + Send;
+    async fn delete_transaction(&self, id: &str) -> Result<(), StateStoreError>;
 
     /// The partitions for which open transactions have offsets of this group, sorted.
-    fn pending_offsets(
-        &self,
-        group: &str,
-    ) -> impl Future<Output = Result<Vec<OffsetKey>, StateStoreError>> + Send;
+    async fn pending_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, StateStoreError>;
 }

@@ -22,7 +22,7 @@ use ottla_mqtt::{Mqtt, MqttConfig};
 use ottla_network::{Network, NetworkConfig, Server, Tls};
 use ottla_storage::{Clock, SeededRandom, Storage, SystemClock, SystemRandom};
 use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
-use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
 use tokio::runtime::Runtime;
 
 use crate::TestClient;
@@ -85,13 +85,13 @@ impl fmt::Debug for Setup<'_> {
 /// A broker that serves clients until it is dropped. Dropping it shuts it down cleanly.
 ///
 /// It is only for tests, so its functions panic if anything fails.
-pub struct TestBroker<S: Storage = MemoryStorage> {
-    broker: Arc<Broker<S>>,
+pub struct TestBroker {
+    broker: Arc<Broker>,
     address: SocketAddr,
     mqtt_address: Option<SocketAddr>,
     /// Set until the broker is dropped.
     server: Option<Server>,
-    groups: Option<Groups<S>>,
+    groups: Option<Groups>,
     owner: Option<JoinHandle<()>>,
     runtime: Runtime,
 }
@@ -102,9 +102,7 @@ impl TestBroker {
         let storage = MemoryStorage::new(MemoryOptions::default());
         Self::over(storage, &Setup { settings, ..Setup::default() })
     }
-}
 
-impl TestBroker<LocalStorage> {
     /// Starts a broker with its data in `dir`. Each setting has the form `name=value`.
     pub fn in_directory(dir: &Path, settings: &[&str]) -> Self {
         Self::in_directory_with(dir, &Setup { settings, ..Setup::default() })
@@ -124,11 +122,14 @@ impl TestBroker<LocalStorage> {
             .unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
         Self::over(storage, setup)
     }
-}
 
-impl<S: Storage> TestBroker<S> {
     /// Starts a broker with the given storage.
-    pub fn over(storage: S, setup: &Setup<'_>) -> Self {
+    pub fn over(storage: impl Storage, setup: &Setup<'_>) -> Self {
+        Self::over_boxed(Box::new(storage), setup)
+    }
+
+    /// This function is not generic, so the tests' programs do not compile it again.
+    fn over_boxed(storage: Box<dyn Storage>, setup: &Setup<'_>) -> Self {
         let settings = parse(
             &[setup.settings, setup.mqtt.as_ref().map_or(&[], |_| &["mqtt.listen=127.0.0.1:0"])].concat(),
         );
@@ -189,22 +190,32 @@ impl<S: Storage> TestBroker<S> {
     }
 
     /// The engine, with its topics and settings.
-    pub fn broker(&self) -> &Arc<Broker<S>> {
+    pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
     /// The groups. Drop all clones before the broker, which waits for them.
-    pub fn groups(&self) -> &Groups<S> {
+    pub fn groups(&self) -> &Groups {
         self.groups.as_ref().expect("the broker is not dropped")
     }
 
     /// The storage.
-    pub fn storage(&self) -> &S {
+    pub fn storage(&self) -> &dyn Storage {
         self.broker.storage()
+    }
+
+    /// The storage of a broker that keeps all data in memory.
+    pub fn memory_storage(&self) -> &MemoryStorage {
+        MemoryStorage::of(self.storage())
+    }
+
+    /// The log of a partition in such a broker.
+    pub fn memory_log(&self, topic: &str, partition: usize) -> Arc<MemoryLog> {
+        self.broker.topics().named(topic).expect("the topic exists").partitions[partition].clone().downcast()
     }
 }
 
-impl<S: Storage> Drop for TestBroker<S> {
+impl Drop for TestBroker {
     fn drop(&mut self) {
         if let Some(server) = self.server.take() {
             server.shutdown();
@@ -222,14 +233,14 @@ impl<S: Storage> Drop for TestBroker<S> {
     }
 }
 
-impl<S: Storage> fmt::Debug for TestBroker<S> {
+impl fmt::Debug for TestBroker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TestBroker").field("address", &self.address).finish_non_exhaustive()
     }
 }
 
 /// Starts the groups of a broker. Their owner runs on its own thread until all handles are dropped.
-fn start_groups<S: Storage>(broker: &Arc<Broker<S>>) -> (Groups<S>, JoinHandle<()>) {
+fn start_groups(broker: &Arc<Broker>) -> (Groups, JoinHandle<()>) {
     let (loaded, groups) = mpsc::channel();
     let settings = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
     let broker = broker.clone();
@@ -246,7 +257,7 @@ fn start_groups<S: Storage>(broker: &Arc<Broker<S>>) -> (Groups<S>, JoinHandle<(
     (groups.recv().expect("groups are read"), owner)
 }
 
-async fn add_mqtt<S: Storage>(network: &mut Network<S>, config: MqttConfig, setup: &Setup<'_>) -> SocketAddr {
+async fn add_mqtt(network: &mut Network, config: MqttConfig, setup: &Setup<'_>) -> SocketAddr {
     let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let address = socket.local_addr().expect("a listener has an address");
     let requires_password = !setup.security.mechanisms.is_empty();
@@ -288,7 +299,7 @@ mod tests {
 
     use super::*;
 
-    fn check<S: Storage>(broker: &TestBroker<S>) {
+    fn check(broker: &TestBroker) {
         let mut client = broker.client();
         // Two requests at a time. The answers come in the same order.
         let versions = client.send(0, &ApiVersionsRequest::default());

@@ -43,7 +43,7 @@ pub struct MachineImage {
 pub struct SimMachine {
     /// Prevents checkpoints. It is dropped first, so that the broker can close the database.
     _reader: Connection,
-    broker: TestBroker<LocalStorage>,
+    broker: TestBroker,
     disk: SimDisk,
     /// The database file at the start.
     state: Vec<u8>,
@@ -86,7 +86,7 @@ impl SimMachine {
     }
 
     /// The broker.
-    pub fn broker(&self) -> &TestBroker<LocalStorage> {
+    pub fn broker(&self) -> &TestBroker {
         &self.broker
     }
 

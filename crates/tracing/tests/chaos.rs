@@ -1,14 +1,12 @@
 //! Brokers are killed, frozen and cut off repeatedly while a program logs. Only the counters may change.
 
-mod support;
-
 use std::{collections::HashMap, env, io::Write, time::Duration};
 
 use ottla_testing::{Cluster, Proxy};
 use ottla_tracing::Fallback;
 use tracing::Level;
 
-use support::{LONG, TOPIC, lines, pause, sink};
+use crate::support::{self, LONG, TOPIC, lines, pause, sink};
 
 /// The number of faults in a run.
 const FAULTS: usize = 40;

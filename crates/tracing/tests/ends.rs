@@ -3,8 +3,6 @@
 
 #![cfg(unix)]
 
-mod support;
-
 #[allow(dead_code, reason = "its main is for the command line")]
 #[path = "../examples/service/main.rs"]
 mod service;
@@ -24,7 +22,7 @@ use ottla_tracing::{Fallback, Sink};
 use tracing::{Level, error, info, info_span};
 use tracing_subscriber::prelude::*;
 
-use support::{LONG, TOPIC, cluster, lines, pause};
+use crate::support::{self, LONG, TOPIC, cluster, lines, pause};
 
 /// The environment variable that selects the program to run instead of a test.
 const PROGRAM: &str = "OTTLA_TEST_PROGRAM";
@@ -116,7 +114,7 @@ struct Running {
 impl Running {
     fn start(program: &str, cluster: &Cluster) -> Self {
         let mut command = Command::new(env::current_exe().unwrap());
-        command.args(["--exact", "program", "--nocapture"]).env(PROGRAM, program);
+        command.args(["--exact", "ends::program", "--nocapture"]).env(PROGRAM, program);
         command.env("BROKERS", cluster.bootstrap_servers()).env("LISTEN", "127.0.0.1:0").env("NO_COLOR", "1");
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let said = BufReader::new(child.stdout.take().unwrap());
@@ -196,7 +194,7 @@ fn closing_before_an_exit_loses_nothing() {
 #[test]
 fn a_blocked_fallback_does_not_delay_the_end_of_the_program() {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", "program", "--nocapture"]).env(PROGRAM, "is stuck");
+    command.args(["--exact", "ends::program", "--nocapture"]).env(PROGRAM, "is stuck");
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let said = BufReader::new(child.stdout.take().unwrap());
     let mut program = Running { child, said };

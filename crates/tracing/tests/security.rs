@@ -1,7 +1,5 @@
 //! A sink whose broker has TLS and SCRAM.
 
-mod support;
-
 use std::{future::ready, io::Write, sync::Arc};
 
 use ottla_client::{Kafka, admin::NewTopic, block_on};
@@ -10,7 +8,7 @@ use ottla_tracing::{Fallback, PasswordMechanism, Sasl, Sink, Tls};
 use parking_lot::Mutex;
 use tracing::Level;
 
-use support::{LONG, TOPIC, text, until};
+use crate::support::{LONG, TOPIC, text, until};
 
 #[test]
 fn events_wait_until_a_wrong_password_is_corrected() {

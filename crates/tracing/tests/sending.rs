@@ -1,7 +1,5 @@
 //! What happens to events while brokers are started, stopped, silent or refuse them.
 
-mod support;
-
 use std::{io::Write, time::Duration};
 
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter};
@@ -10,7 +8,7 @@ use ottla_tracing::{Counters, Fallback, FlushError, Guard, Key, Overflow, Sink};
 use tracing::Level;
 use tracing_subscriber::prelude::*;
 
-use support::{LONG, TOPIC, cluster, lines, sink, until};
+use crate::support::{self, LONG, TOPIC, cluster, lines, sink, until};
 
 #[test]
 fn lines_arrive_in_order_with_their_level() {

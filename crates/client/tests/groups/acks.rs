@@ -8,7 +8,7 @@ use ottla_client::{
     consumer::{Ack, Event, StartAt},
 };
 
-use crate::{World, in_each_mode, next, settle, wait_until};
+use super::{World, in_each_mode, next, settle, wait_until};
 
 #[test]
 fn only_acknowledged_records_are_committed() {

@@ -13,7 +13,7 @@ use ottla_client::{
     consumer::{Ack, Event, Rebalance},
 };
 
-use crate::{Mode, World, in_each_mode, next, settle};
+use super::{Mode, World, in_each_mode, next, settle};
 
 /// The kind and the size of each rebalance.
 fn rebalances(member: &mut GroupConsumer) -> Receiver<(&'static str, usize)> {
@@ -120,7 +120,7 @@ fn a_member_leaves_while_its_program_does_not_receive() {
         // Waiting counts as receiving.
         assert!(block_on(slow.recv_timeout(Duration::from_millis(1500))).unwrap().is_none());
         assert_eq!(first.ack(), Ack::Accepted);
-        crate::wait_until(|| world.committed(0) == 1);
+        super::wait_until(|| world.committed(0) == 1);
         let mut other = world.member();
         assert_eq!((next(&mut other).offset(), second.ack()), (1, Ack::Revoked));
         block_on(other.close()).unwrap();

@@ -13,7 +13,7 @@ use ottla_client::{
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::{PATIENCE, World, in_each_mode};
+use super::{PATIENCE, World, in_each_mode};
 
 fn finish<T>(run: impl IntoFuture<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();

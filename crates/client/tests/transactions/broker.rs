@@ -12,7 +12,7 @@ use ottla_client::{
 use ottla_testing::Cluster;
 use ottla_testing_internal::TestBroker;
 
-use crate::{World, exactly_once, until};
+use super::{World, exactly_once, until};
 
 async fn on_real(test: impl AsyncFn(&str)) {
     match env::var("OTTLA_BROKER") {

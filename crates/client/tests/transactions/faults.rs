@@ -3,7 +3,7 @@
 use ottla_client::{ErrorKind, consumer::GroupMetadata, producer::CommitError};
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion};
 
-use crate::{World, until};
+use super::{World, until};
 
 async fn start() -> (World, Cluster) {
     let cluster = Cluster::builder().nodes(3).replication_factor(3).start();

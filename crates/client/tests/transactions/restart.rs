@@ -6,7 +6,7 @@ use ottla_client::{ErrorKind, Kafka, block_on, consumer::GroupMetadata, producer
 use ottla_testing::{Direction, Proxy};
 use ottla_testing_internal::{Setup, TestBroker};
 
-use crate::{PATIENCE, World};
+use super::{PATIENCE, World};
 
 #[test]
 fn an_open_transaction_and_an_unanswered_commit_survive_a_restart() {

@@ -9,7 +9,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_storage::{Expirable, Expiry, GroupStore, OffsetStore, StateStoreError, Storage};
+use ottla_storage::{Expirable, Expiry, StateStoreError};
 
 use super::{error::GroupError, handle::WeakGroups};
 use crate::broker::Broker;
@@ -18,7 +18,7 @@ use crate::broker::Broker;
 const PAGE: usize = 200;
 
 /// Checks all groups once. Stops early when the broker stops.
-pub(super) async fn sweep<S: Storage>(groups: &WeakGroups<S>, retention: Duration) -> Result<(), GroupError> {
+pub(super) async fn sweep(groups: &WeakGroups, retention: Duration) -> Result<(), GroupError> {
     let now = groups.broker().clock().wall();
     let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
     let expiry = Expiry { now, retention_ms };
@@ -30,9 +30,7 @@ pub(super) async fn sweep<S: Storage>(groups: &WeakGroups<S>, retention: Duratio
 
 /// Deletes offsets of deleted topics. They can remain if the broker was killed or the disk was full during
 /// the deletion.
-pub(super) async fn delete_offsets_of_gone_topics<S: Storage>(
-    broker: &Arc<Broker<S>>,
-) -> Result<(), StateStoreError> {
+pub(super) async fn delete_offsets_of_gone_topics(broker: &Arc<Broker>) -> Result<(), StateStoreError> {
     let store = broker.storage().groups();
     let found = store.offset_topics(None).await?;
     // A topic exists before offsets are committed for it. So a missing topic has been deleted.
@@ -46,7 +44,7 @@ pub(super) async fn delete_offsets_of_gone_topics<S: Storage>(
     Ok(())
 }
 
-async fn expire_of_memberless<S: Storage>(groups: &WeakGroups<S>, expiry: Expiry) -> Result<(), GroupError> {
+async fn expire_of_memberless(groups: &WeakGroups, expiry: Expiry) -> Result<(), GroupError> {
     let mut after: Option<Arc<str>> = None;
     loop {
         let store = groups.broker().storage().groups();
@@ -62,10 +60,7 @@ async fn expire_of_memberless<S: Storage>(groups: &WeakGroups<S>, expiry: Expiry
     }
 }
 
-async fn expire_of_unsubscribed<S: Storage>(
-    groups: &WeakGroups<S>,
-    expiry: Expiry,
-) -> Result<(), GroupError> {
+async fn expire_of_unsubscribed(groups: &WeakGroups, expiry: Expiry) -> Result<(), GroupError> {
     let in_memory = groups.upgrade().ok_or(GroupError::Stopping)?.in_memory().await?;
     for group in in_memory {
         if group.state == "Empty" {
@@ -79,7 +74,7 @@ async fn expire_of_unsubscribed<S: Storage>(
     Ok(())
 }
 
-async fn forget_empty<S: Storage>(groups: &WeakGroups<S>) -> Result<(), GroupError> {
+async fn forget_empty(groups: &WeakGroups) -> Result<(), GroupError> {
     let store = groups.broker().storage().groups();
     let mut last: Option<Arc<str>> = None;
     loop {

@@ -11,10 +11,7 @@ use ottla_coordinator::{
     classic::{self, Claim, Joining, Leaving, Syncing},
     consumer,
 };
-use ottla_storage::{
-    Expirable, Expiry, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, Storage,
-    TransactionStore,
-};
+use ottla_storage::{Expirable, Expiry, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -31,46 +28,46 @@ use crate::broker::Broker;
 const LIST_PAGE: usize = 1000;
 
 /// A handle to the groups of a broker.
-pub struct Groups<S: Storage> {
+pub struct Groups {
     // Must be dropped before `jobs`: when the owner finds the channel closed, it must hold the last
     // reference.
-    shared: Arc<SharedTable<S>>,
-    jobs: mpsc::UnboundedSender<Job<S>>,
+    shared: Arc<SharedTable>,
+    jobs: mpsc::UnboundedSender<Job>,
 }
 
-impl<S: Storage> Clone for Groups<S> {
+impl Clone for Groups {
     fn clone(&self) -> Self {
         Self { shared: self.shared.clone(), jobs: self.jobs.clone() }
     }
 }
 
 /// A weak handle, which does not keep the owner running.
-pub(super) struct WeakGroups<S: Storage> {
-    shared: Weak<SharedTable<S>>,
-    jobs: mpsc::WeakUnboundedSender<Job<S>>,
-    broker: Arc<Broker<S>>,
+pub(super) struct WeakGroups {
+    shared: Weak<SharedTable>,
+    jobs: mpsc::WeakUnboundedSender<Job>,
+    broker: Arc<Broker>,
 }
 
-impl<S: Storage> Clone for WeakGroups<S> {
+impl Clone for WeakGroups {
     fn clone(&self) -> Self {
         Self { shared: self.shared.clone(), jobs: self.jobs.clone(), broker: self.broker.clone() }
     }
 }
 
-impl<S: Storage> WeakGroups<S> {
+impl WeakGroups {
     /// The groups, unless all strong handles are gone.
-    pub(super) fn upgrade(&self) -> Option<Groups<S>> {
+    pub(super) fn upgrade(&self) -> Option<Groups> {
         let jobs = self.jobs.upgrade()?;
         Some(Groups { shared: self.shared.upgrade()?, jobs })
     }
 
     /// The broker of these groups.
-    pub(super) fn broker(&self) -> &Arc<Broker<S>> {
+    pub(super) fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 }
 
-impl<S: Storage> std::fmt::Debug for Groups<S> {
+impl std::fmt::Debug for Groups {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Groups").finish_non_exhaustive()
     }
@@ -121,17 +118,17 @@ pub struct LeavingMember {
     pub reason: Option<Arc<str>>,
 }
 
-impl<S: Storage> Groups<S> {
-    pub(super) fn new(jobs: mpsc::UnboundedSender<Job<S>>, shared: Arc<SharedTable<S>>) -> Self {
+impl Groups {
+    pub(super) fn new(jobs: mpsc::UnboundedSender<Job>, shared: Arc<SharedTable>) -> Self {
         Self { shared, jobs }
     }
 
-    pub(super) fn downgrade(&self) -> WeakGroups<S> {
+    pub(super) fn downgrade(&self) -> WeakGroups {
         let (shared, jobs) = (Arc::downgrade(&self.shared), self.jobs.downgrade());
         WeakGroups { shared, jobs, broker: self.shared.broker.clone() }
     }
 
-    fn store(&self) -> &S::Groups {
+    fn store(&self) -> &dyn GroupStore {
         self.shared.broker.storage().groups()
     }
 
@@ -263,7 +260,7 @@ impl<S: Storage> Groups<S> {
         group: &str,
         claim: CommitClaim,
         offsets: Vec<OffsetRow>,
-        store: impl FnOnce(&S::Groups, &str, Vec<OffsetRow>) -> F + Send + 'static,
+        store: impl FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F + Send + 'static,
     ) -> Result<F, GroupError> {
         self.call_at_once(group, move |operation| operation.commit(&claim, offsets, store)).await
     }
@@ -444,7 +441,7 @@ impl<S: Storage> Groups<S> {
     async fn call_at_once<T: Send + 'static>(
         &self,
         group: &str,
-        work: impl FnOnce(&mut Operation<'_, S>) -> Result<T, GroupError> + Send + 'static,
+        work: impl FnOnce(&mut Operation<'_>) -> Result<T, GroupError> + Send + 'static,
     ) -> Result<T, GroupError> {
         match self.shared.at_once(group, work) {
             Ok(done) => done,
@@ -456,7 +453,7 @@ impl<S: Storage> Groups<S> {
     async fn call<T: Send + 'static>(
         &self,
         group: &str,
-        work: impl FnOnce(&mut Operation<'_, S>) -> Result<T, GroupError> + Send + 'static,
+        work: impl FnOnce(&mut Operation<'_>) -> Result<T, GroupError> + Send + 'static,
     ) -> Result<T, GroupError> {
         // The receiver may be gone.
         self.ask(group, |operation, answer| drop(answer.send(work(operation)))).await
@@ -467,10 +464,10 @@ impl<S: Storage> Groups<S> {
     async fn ask<T: Send + 'static>(
         &self,
         group: &str,
-        work: impl FnOnce(&mut Operation<'_, S>, oneshot::Sender<Result<T, GroupError>>) + Send + 'static,
+        work: impl FnOnce(&mut Operation<'_>, oneshot::Sender<Result<T, GroupError>>) + Send + 'static,
     ) -> Result<T, GroupError> {
         let (answer, answered) = oneshot::channel();
-        let work: Work<S> = Box::new(move |operation| match operation {
+        let work: Work = Box::new(move |operation| match operation {
             Ok(operation) => work(operation, answer),
             Err(error) => drop(answer.send(Err(error))),
         });
@@ -478,7 +475,7 @@ impl<S: Storage> Groups<S> {
         answered.await.unwrap_or(Err(GroupError::Stopping))
     }
 
-    fn send(&self, job: Job<S>) -> Result<(), GroupError> {
+    fn send(&self, job: Job) -> Result<(), GroupError> {
         self.shared.queue();
         self.jobs.send(job).map_err(|_| GroupError::Stopping)
     }

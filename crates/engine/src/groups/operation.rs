@@ -9,9 +9,7 @@ use ottla_coordinator::{
     consumer::{self, ConsumerGroup, Topics as _},
 };
 use ottla_records::TopicId;
-use ottla_storage::{
-    Expirable, Expired, Expiry, OffsetKey, OffsetRow, OffsetStore, StateStoreError, Storage,
-};
+use ottla_storage::{Expirable, Expired, Expiry, GroupStore, OffsetKey, OffsetRow, StateStoreError};
 use tokio::sync::oneshot;
 
 use super::{
@@ -29,14 +27,14 @@ use super::{
 const EXPIRED_AT_ONCE: usize = 1000;
 
 /// One request that runs on its group, with the effects it has so far.
-pub(super) struct Operation<'a, S: Storage> {
+pub(super) struct Operation<'a> {
     group: &'a mut Group,
-    context: &'a mut OperationContext<S>,
+    context: &'a mut OperationContext,
     outcome: Outcome,
 }
 
-impl<'a, S: Storage> Operation<'a, S> {
-    pub(super) fn new(group: &'a mut Group, context: &'a mut OperationContext<S>) -> Self {
+impl<'a> Operation<'a> {
+    pub(super) fn new(group: &'a mut Group, context: &'a mut OperationContext) -> Self {
         Self { group, context, outcome: Outcome::default() }
     }
 
@@ -167,7 +165,7 @@ impl<'a, S: Storage> Operation<'a, S> {
         &mut self,
         claim: &CommitClaim,
         mut offsets: Vec<OffsetRow>,
-        store: impl FnOnce(&S::Groups, &str, Vec<OffsetRow>) -> F,
+        store: impl FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F,
     ) -> Result<F, GroupError> {
         let now = self.context.now();
         let partitions = offsets.iter().map(|row| TopicPartition::new(row.key.topic, row.key.partition));
@@ -196,7 +194,7 @@ impl<'a, S: Storage> Operation<'a, S> {
         &mut self,
         keys: Vec<OffsetKey>,
     ) -> Result<
-        (Vec<bool>, impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<S>),
+        (Vec<bool>, impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<>),
         GroupError,
     > {
         if self.group.has_members() && !self.group.is_of_consumers() {
@@ -219,7 +217,7 @@ impl<'a, S: Storage> Operation<'a, S> {
         &self,
         which: Expirable,
         expiry: Expiry,
-    ) -> Option<impl Future<Output = Result<Expired, StateStoreError>> + Send + 'static + use<S>> {
+    ) -> Option<impl Future<Output = Result<Expired, StateStoreError>> + Send + 'static + use<>> {
         let which = match which {
             Expirable::OfMemberless if !self.group.has_members() => Expirable::OfMemberless,
             Expirable::OfTopics(topics) if self.group.has_members() => {

@@ -8,7 +8,7 @@ use ottla_coordinator::{
     consumer::{self, TopicInfo},
 };
 use ottla_records::TopicId;
-use ottla_storage::{GroupStore, Reservation, StateStoreError, Storage, StoredGroup};
+use ottla_storage::{Reservation, StateStoreError, StoredGroup};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -39,8 +39,8 @@ pub(super) enum OwnerEvent {
 }
 
 /// The state that the operations on all groups share.
-pub(super) struct OperationContext<S: Storage> {
-    pub(super) broker: Arc<Broker<S>>,
+pub(super) struct OperationContext {
+    pub(super) broker: Arc<Broker>,
     pub(super) settings: GroupSettings,
     /// The version of the broker's settings from which these follow.
     settings_version: u64,
@@ -52,9 +52,9 @@ pub(super) struct OperationContext<S: Storage> {
     to_owner: mpsc::UnboundedSender<OwnerEvent>,
 }
 
-impl<S: Storage> OperationContext<S> {
+impl OperationContext {
     pub(super) fn new(
-        broker: Arc<Broker<S>>,
+        broker: Arc<Broker>,
         mut settings: GroupSettings,
         to_writes: mpsc::UnboundedSender<PendingWrite>,
         to_owner: mpsc::UnboundedSender<OwnerEvent>,
@@ -80,7 +80,7 @@ impl<S: Storage> OperationContext<S> {
         self.broker.clock().monotonic()
     }
 
-    pub(super) fn topics(&self) -> TopicsView<S> {
+    pub(super) fn topics(&self) -> TopicsView {
         TopicsView(self.broker.topics())
     }
 
@@ -161,9 +161,9 @@ impl<S: Storage> OperationContext<S> {
 }
 
 /// The topics, as the coordinator needs them.
-pub(super) struct TopicsView<S: Storage>(Arc<Topics<S>>);
+pub(super) struct TopicsView(Arc<Topics>);
 
-impl<S: Storage> consumer::Topics for TopicsView<S> {
+impl consumer::Topics for TopicsView {
     fn topic(&self, name: &str) -> Option<TopicInfo> {
         let topic = self.0.named(name)?;
         Some(TopicInfo { id: topic.id, partitions: topic.partitions.len() as u32 })

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use ottla_storage::{GroupStore, Storage};
+use ottla_storage::BoxFuture;
 use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
 
 use super::{
@@ -30,10 +30,10 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 const JOBS_AT_ONCE: usize = 64;
 
 /// The owner of all groups.
-pub struct Owner<S: Storage> {
-    jobs: mpsc::UnboundedReceiver<Job<S>>,
+pub struct Owner {
+    jobs: mpsc::UnboundedReceiver<Job>,
     events: mpsc::UnboundedReceiver<OwnerEvent>,
-    shared: Arc<SharedTable<S>>,
+    shared: Arc<SharedTable>,
     settings: GroupSettings,
     /// When regular expressions must be resolved again.
     resolve_at: Option<Duration>,
@@ -42,21 +42,18 @@ pub struct Owner<S: Storage> {
     /// When to check for expired offsets next. `None` while a check is running.
     sweep_at: Option<Duration>,
     /// For the check for expired offsets, which must not keep the owner running.
-    weak: WeakGroups<S>,
+    weak: WeakGroups,
     /// Completes pending writes.
     writes: JoinHandle<()>,
     to_owner: mpsc::UnboundedSender<OwnerEvent>,
 }
 
-impl<S: Storage> Owner<S> {
+impl Owner {
     /// Loads the groups of a broker that have members. Returns their owner and a handle to them.
     ///
     /// # Errors
     /// If the store fails, or if the stored state of a group cannot be read.
-    pub async fn load(
-        broker: Arc<Broker<S>>,
-        settings: GroupSettings,
-    ) -> Result<(Self, Groups<S>), GroupError> {
+    pub async fn load(broker: Arc<Broker>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
         let (to_jobs, jobs) = mpsc::unbounded_channel();
         let (to_owner, events) = mpsc::unbounded_channel();
         let (to_writes, writes) = mpsc::unbounded_channel();
@@ -95,7 +92,12 @@ impl<S: Storage> Owner<S> {
     }
 
     /// Serves requests until all handles are gone, then finishes pending changes.
-    pub async fn run(mut self) {
+    pub fn run(self) -> BoxFuture<()> {
+        // The crate that polls an unboxed future also compiles it, and the binary's own crate is hardly optimised.
+        Box::pin(self.serve())
+    }
+
+    async fn serve(mut self) {
         let mut topics = self.shared.broker.topic_changes();
         let mut shards = ShardWatch::new(&self.shared.broker);
         loop {
@@ -141,7 +143,7 @@ impl<S: Storage> Owner<S> {
         self.resolve_at.filter(|_| !self.is_resolving)
     }
 
-    fn take_all(&mut self, first: Job<S>) {
+    fn take_all(&mut self, first: Job) {
         self.shared.take(first);
         for _ in 1..JOBS_AT_ONCE {
             let Ok(job) = self.jobs.try_recv() else { return };
@@ -242,17 +244,14 @@ impl<S: Storage> Owner<S> {
     }
 }
 
-impl<S: Storage> std::fmt::Debug for Owner<S> {
+impl std::fmt::Debug for Owner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Owner").finish_non_exhaustive()
     }
 }
 
 /// Loads the wanted groups that have members, as a request to each would.
-async fn load_some<S: Storage>(
-    groups: &WeakGroups<S>,
-    is_wanted: impl Fn(&str) -> bool,
-) -> Result<(), GroupError> {
+async fn load_some(groups: &WeakGroups, is_wanted: impl Fn(&str) -> bool) -> Result<(), GroupError> {
     let mut last: Option<Arc<str>> = None;
     loop {
         let page = groups.broker().storage().groups().list_groups(last.as_deref(), LOAD_PAGE).await?;
@@ -263,7 +262,7 @@ async fn load_some<S: Storage>(
     }
 }
 
-async fn load_all<S: Storage>(broker: &Broker<S>, table: &mut Table<S>) -> Result<(), GroupError> {
+async fn load_all(broker: &Broker, table: &mut Table) -> Result<(), GroupError> {
     let mut last: Option<Arc<str>> = None;
     loop {
         let page = broker.storage().groups().load_groups(last.as_deref(), LOAD_PAGE).await?;

@@ -10,7 +10,6 @@ use std::{collections::HashMap, sync::Arc};
 
 use ottla_coordinator::consumer::Pattern;
 use ottla_security::{Client, Operation, ResourceKind};
-use ottla_storage::Storage;
 use regex_automata::{Anchored, Input, meta};
 use regex_syntax::{
     ParserBuilder,
@@ -68,9 +67,9 @@ impl Resolver {
     }
 
     /// Finds the broker's topics that an expression matches. An empty text is no expression.
-    pub(super) async fn resolve<S: Storage>(
+    pub(super) async fn resolve(
         &self,
-        broker: &Arc<Broker<S>>,
+        broker: &Arc<Broker>,
         subscriber: Option<Subscriber>,
         text: &str,
     ) -> Pattern {
@@ -90,9 +89,9 @@ impl Resolver {
 
     /// Finds the broker's topics that each of these expressions matches now. Invalid expressions are left
     /// out, but there should be none: only valid ones are accepted into subscriptions.
-    pub(super) async fn resolve_all<S: Storage>(
+    pub(super) async fn resolve_all(
         &self,
-        broker: &Arc<Broker<S>>,
+        broker: &Arc<Broker>,
         mut patterns: Vec<SubscribedPattern>,
     ) -> Resolved {
         let Ok(_turn) = self.turn.acquire().await else { return Resolved::new() };
@@ -111,10 +110,7 @@ impl Resolver {
 }
 
 /// The names of the topics that an expression matches, in order.
-fn names<S: Storage>(
-    (text, subscriber): &SubscribedPattern,
-    broker: &Broker<S>,
-) -> Result<Vec<Arc<str>>, Arc<str>> {
+fn names((text, subscriber): &SubscribedPattern, broker: &Broker) -> Result<Vec<Arc<str>>, Arc<str>> {
     let pattern = compile(text)?;
     let is_visible = |name: &str| {
         subscriber.as_ref().is_none_or(|Subscriber { principal, host }| {

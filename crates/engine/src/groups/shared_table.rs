@@ -5,7 +5,6 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use ottla_storage::Storage;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
@@ -18,31 +17,31 @@ use super::{
 use crate::broker::Broker;
 
 /// A request to the owner.
-pub(super) enum Job<S: Storage> {
+pub(super) enum Job {
     /// Only shows that the owner runs.
     Ping(oneshot::Sender<()>),
     /// Work on one group.
-    One(Arc<str>, Work<S>),
+    One(Arc<str>, Work),
     /// A list of all groups in memory.
     All(oneshot::Sender<Vec<GroupOverview>>),
 }
 
 /// The table of groups behind its lock, the number of queued requests, and other things that both sides need.
-pub(super) struct SharedTable<S: Storage> {
-    pub(super) broker: Arc<Broker<S>>,
+pub(super) struct SharedTable {
+    pub(super) broker: Arc<Broker>,
     pub(super) resolver: Resolver,
-    table: Mutex<Table<S>>,
+    table: Mutex<Table>,
     queued: AtomicUsize,
 }
 
-impl<S: Storage> SharedTable<S> {
-    pub(super) fn new(broker: Arc<Broker<S>>, table: Table<S>) -> Self {
+impl SharedTable {
+    pub(super) fn new(broker: Arc<Broker>, table: Table) -> Self {
         let (table, queued) = (Mutex::new(table), AtomicUsize::new(0));
         Self { broker, resolver: Resolver::new(), table, queued }
     }
 
     /// Locks the groups, for their owner.
-    pub(super) fn lock(&self) -> MutexGuard<'_, Table<S>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Table> {
         self.table.lock()
     }
 
@@ -50,7 +49,7 @@ impl<S: Storage> SharedTable<S> {
     /// Otherwise returns the work.
     pub(super) fn at_once<T, W>(&self, group: &str, work: W) -> Result<T, W>
     where
-        W: FnOnce(&mut Operation<'_, S>) -> T,
+        W: FnOnce(&mut Operation<'_>) -> T,
     {
         match self.table.try_lock() {
             Some(mut table) if self.queued.load(Ordering::Acquire) == 0 => table.at_once(group, work),
@@ -64,7 +63,7 @@ impl<S: Storage> SharedTable<S> {
     }
 
     /// Runs a request that was sent to the owner.
-    pub(super) fn take(&self, job: Job<S>) {
+    pub(super) fn take(&self, job: Job) {
         let mut table = self.table.lock();
         match job {
             Job::One(group, work) => table.take(&group, work),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_coordinator::{Token, classic};
-use ottla_storage::{Reservation, Storage, StoredGroup, Tenure};
+use ottla_storage::{Reservation, StoredGroup, Tenure};
 
 use super::{
     error::GroupError,
@@ -27,16 +27,16 @@ const MEMBERLESS_MAX: usize = 4096;
 const TOPIC_CHANGES_AT_ONCE: usize = 64;
 
 /// Work on a group. If the group cannot be loaded, it gets the error instead.
-pub(super) type Work<S> = Box<dyn FnOnce(Result<&mut Operation<'_, S>, GroupError>) + Send>;
+pub(super) type Work = Box<dyn FnOnce(Result<&mut Operation<'_>, GroupError>) + Send>;
 
 /// The entry of a group. The group itself may not be loaded yet.
-struct Entry<S: Storage> {
+struct Entry {
     group: Option<Group>,
     tenure: Tenure,
     /// Whether its rows are being read or its changes are being stored.
     is_busy: bool,
     /// Work that waits for this.
-    waiting: VecDeque<Work<S>>,
+    waiting: VecDeque<Work>,
     /// When to call `tick` on the group.
     deadline: Option<Duration>,
     /// Whether it is in the queue of groups without members.
@@ -51,7 +51,7 @@ struct Entry<S: Storage> {
     uncounted: usize,
 }
 
-impl<S: Storage> Default for Entry<S> {
+impl Default for Entry {
     fn default() -> Self {
         Self {
             group: None,
@@ -69,19 +69,19 @@ impl<S: Storage> Default for Entry<S> {
 }
 
 /// The groups.
-pub(super) struct Table<S: Storage> {
-    groups: HashMap<Arc<str>, Entry<S>>,
+pub(super) struct Table {
+    groups: HashMap<Arc<str>, Entry>,
     /// Groups that had no members when they were added, the oldest first. Some may have members again.
     memberless: VecDeque<Arc<str>>,
     deadlines: BTreeSet<(Duration, Arc<str>)>,
     /// Groups that must handle changed topics.
     topic_change_queue: VecDeque<Arc<str>>,
     memberless_max: usize,
-    context: OperationContext<S>,
+    context: OperationContext,
 }
 
-impl<S: Storage> Table<S> {
-    pub(super) fn new(context: OperationContext<S>) -> Self {
+impl Table {
+    pub(super) fn new(context: OperationContext) -> Self {
         Self {
             groups: HashMap::new(),
             memberless: VecDeque::new(),
@@ -118,7 +118,7 @@ impl<S: Storage> Table<S> {
     }
 
     /// Runs work on a group as soon as possible.
-    pub(super) fn take(&mut self, group: &Arc<str>, work: Work<S>) {
+    pub(super) fn take(&mut self, group: &Arc<str>, work: Work) {
         let entry = match self.groups.get_mut(group) {
             Some(entry) => entry,
             None => match self.context.broker.tenure(group) {
@@ -139,7 +139,7 @@ impl<S: Storage> Table<S> {
     /// Otherwise returns the work.
     pub(super) fn at_once<T, W>(&mut self, id: &str, work: W) -> Result<T, W>
     where
-        W: FnOnce(&mut Operation<'_, S>) -> T,
+        W: FnOnce(&mut Operation<'_>) -> T,
     {
         let Some(entry) = self.groups.get_mut(id).filter(|entry| entry.is_free()) else { return Err(work) };
         let Some(group) = &mut entry.group else { return Err(work) };
@@ -370,7 +370,7 @@ impl<S: Storage> Table<S> {
     }
 }
 
-impl<S: Storage> Entry<S> {
+impl Entry {
     /// Whether work may run at once, because nothing else waits.
     fn is_free(&self) -> bool {
         !self.is_busy && self.waiting.is_empty() && self.topic_change.is_none() && !self.tenure.is_over()
@@ -384,7 +384,7 @@ impl<S: Storage> Entry<S> {
     }
 
     /// Carries out the effects of a step.
-    fn apply_outcome(&mut self, id: &Arc<str>, outcome: Outcome, context: &mut OperationContext<S>) {
+    fn apply_outcome(&mut self, id: &Arc<str>, outcome: Outcome, context: &mut OperationContext) {
         self.count_step(&outcome, &mut context.share);
         self.is_busy = context.store_and_answer(id, outcome);
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_security::{Bucket, QuotaChange, QuotaEntity, QuotaKind, QuotaUsage, Quotas};
-use ottla_storage::{QuotaRow, SecurityChange, SecurityStore, StateStoreError, Storage};
+use ottla_storage::{QuotaRow, SecurityChange, StateStoreError};
 use parking_lot::{Mutex, RwLock};
 
 use super::{SecurityError, check_lengths, invalid_row};
@@ -92,7 +92,7 @@ fn bucket(settings: &BrokerSettings, kind: QuotaKind, rate: f64) -> Bucket {
     }
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// All quotas.
     pub fn quotas(&self) -> Quotas {
         self.security.quotas.quotas.read().clone()

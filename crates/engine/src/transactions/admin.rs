@@ -5,7 +5,7 @@ use std::{ops::ControlFlow, sync::Arc};
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
 use ottla_records::{Marker, Outcome, ProducerId, TimestampMs};
-use ottla_storage::{AppendError, Log, Storage};
+use ottla_storage::{AppendError, Log};
 use tokio::task::spawn_blocking;
 
 use super::{
@@ -36,7 +36,7 @@ pub struct TransactionMetrics {
     pub oldest: Option<(TimestampMs, Arc<str>)>,
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Sums up the transactions, without waiting for any.
     pub fn transaction_metrics(&self) -> TransactionMetrics {
         self.transactions.metrics()
@@ -104,7 +104,7 @@ impl<S: Storage> Broker<S> {
     /// See [`TransactionError`].
     pub async fn force_end(
         self: &Arc<Self>,
-        log: &Arc<S::Log>,
+        log: &Arc<dyn Log>,
         marker: Marker,
     ) -> Result<(), TransactionError> {
         let find = {

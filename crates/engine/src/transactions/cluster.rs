@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Refusal, State};
 use ottla_records::{ProducerId, ProducerInstance};
-use ottla_storage::{Admission, OffsetKey, PendingOffsets, Storage};
+use ottla_storage::{Admission, GroupStore, OffsetKey, PendingOffsets};
 use tokio::time::{Instant, sleep};
 
 use super::{OFFSETS_PARTITION, TransactionError, TransactionalOffsets, Turn, rows::Pages};
@@ -19,7 +19,7 @@ const MARKERS_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration:
 /// The pause before the next attempt to load the open transactions.
 const LOAD_PAUSE: Duration = Duration::from_secs(1);
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Drops the ids of lost shards, and loads the open transactions of gained ones, so that they can time out.
     pub(crate) async fn follow_transactions(self: &Arc<Self>) {
         let dropping = async {
@@ -69,14 +69,14 @@ impl<S: Storage> Broker<S> {
     /// Stores offsets in a transaction that another broker may coordinate. This broker coordinates their group.
     pub(super) async fn commit_in_any_transaction(
         self: &Arc<Self>,
-        groups: Groups<S>,
+        groups: Groups,
         id: &str,
         sender: ProducerInstance,
         TransactionalOffsets { group, claim, rows, .. }: TransactionalOffsets,
     ) -> Result<(), TransactionError> {
         let (broker, transaction) = (self.clone(), id.into());
         let requires = OffsetKey { topic: OFFSETS_PARTITION.topic, partition: OFFSETS_PARTITION.partition };
-        let store = move |_: &S::Groups, group: &str, rows| {
+        let store = move |_: &dyn GroupStore, group: &str, rows| {
             let offsets = PendingOffsets { transaction, sender, requires, group: group.into(), rows };
             broker.cluster().map(|cluster| cluster.add_pending_offsets(offsets))
         };
@@ -103,7 +103,7 @@ impl<S: Storage> Broker<S> {
     }
 }
 
-impl<S: Storage> Turn<S> {
+impl Turn {
     /// Waits a while for the leaders to write the markers. The next transaction must not begin before that: a leader
     /// would take its batches for those of the last one.
     pub(super) async fn await_markers(&mut self) {

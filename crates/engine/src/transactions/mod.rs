@@ -31,7 +31,7 @@ use ottla_coordinator::{
     transaction::{Now, Refusal},
 };
 use ottla_records::PartitionIndex;
-use ottla_storage::{AppendError, Clock, StateStoreError, Storage};
+use ottla_storage::{AppendError, Clock, StateStoreError};
 use thiserror::Error;
 
 pub(crate) use self::table::Transactions;
@@ -84,7 +84,7 @@ pub enum TransactionError {
 }
 
 /// A partition as transactions name it.
-pub fn partition_of<S: Storage>(topic: &Topic<S>, index: i32) -> TopicPartition {
+pub fn partition_of(topic: &Topic, index: i32) -> TopicPartition {
     TopicPartition::new(topic.id, PartitionIndex(index))
 }
 

@@ -7,7 +7,7 @@ use ottla_coordinator::{
     transaction::{Adding, Change, Phase, Record},
 };
 use ottla_records::{Outcome, ProducerInstance};
-use ottla_storage::{OffsetRow, Storage, TransactionChange, TransactionStore};
+use ottla_storage::{GroupStore, OffsetRow, TransactionChange};
 
 use super::{OFFSETS_PARTITION, TransactionError, Turn, rows};
 use crate::{
@@ -28,7 +28,7 @@ pub struct TransactionalOffsets {
     pub joins: bool,
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Gives a transactional id to a producer. Aborts its open transaction, and fences earlier producers. `sender` is
     /// `None` for a new instance.
     ///
@@ -72,7 +72,7 @@ impl<S: Storage> Broker<S> {
         sender: ProducerInstance,
         partitions: Vec<TopicPartition>,
         adding: Adding,
-    ) -> Result<Turn<S>, TransactionError> {
+    ) -> Result<Turn, TransactionError> {
         self.in_turn(id, move |mut turn| async move {
             let change = turn.transaction()?.add(sender, partitions, adding, turn.now())?;
             turn.make(change).await?;
@@ -87,7 +87,7 @@ impl<S: Storage> Broker<S> {
     /// See [`TransactionError`].
     pub async fn commit_in_transaction(
         self: &Arc<Self>,
-        groups: Groups<S>,
+        groups: Groups,
         id: &str,
         sender: ProducerInstance,
         offsets: TransactionalOffsets,
@@ -104,7 +104,7 @@ impl<S: Storage> Broker<S> {
             let change = transaction.add(sender, vec![OFFSETS_PARTITION], Adding::InAdvance, turn.now())?;
             let change = change.unwrap_or(Change::to(*transaction.record()));
             let stored = rows::to_stored(&turn.id, &change);
-            let store = |store: &S::Groups, group: &str, rows| {
+            let store = |store: &dyn GroupStore, group: &str, rows| {
                 store.change_transaction(TransactionChange { offsets: Some((group.into(), rows)), ..stored })
             };
             turn.make_with(change, async {

@@ -6,7 +6,7 @@ use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{Change, Now, Phase, Previous, Record, State, Transaction},
 };
-use ottla_storage::{OffsetKey, StateStoreError, TransactionChange, TransactionRow, TransactionStore};
+use ottla_storage::{GroupStore, OffsetKey, StateStoreError, TransactionChange, TransactionRow};
 
 /// How many rows are read at a time.
 const PAGE: usize = 250;
@@ -22,10 +22,7 @@ pub(super) struct Pages {
 
 impl Pages {
     /// The next records; `None` at the end.
-    pub(super) async fn next(
-        &mut self,
-        store: &impl TransactionStore,
-    ) -> Result<Option<Page>, StateStoreError> {
+    pub(super) async fn next(&mut self, store: &dyn GroupStore) -> Result<Option<Page>, StateStoreError> {
         let rows = store.load_transactions(&self.next, PAGE).await?;
         let Some(last) = rows.last() else { return Ok(None) };
         self.next = format!("{}\0", last.id);
@@ -35,7 +32,7 @@ impl Pages {
 
 /// The stored state of one id.
 pub(super) async fn restore(
-    store: &impl TransactionStore,
+    store: &dyn GroupStore,
     id: &str,
     now: Now,
 ) -> Result<Option<Transaction>, StateStoreError> {
@@ -47,7 +44,7 @@ pub(super) async fn restore(
 
 /// The stored partitions of an open transaction.
 pub(super) async fn partitions(
-    store: &impl TransactionStore,
+    store: &dyn GroupStore,
     id: &str,
 ) -> Result<Vec<TopicPartition>, StateStoreError> {
     Ok(store

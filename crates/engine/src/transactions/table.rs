@@ -11,7 +11,7 @@ use ottla_coordinator::{
     transaction::{State, Transaction},
 };
 use ottla_records::Sequence;
-use ottla_storage::{Budget, Clock, Log, Reservation, StateStoreError, Storage, Tenure};
+use ottla_storage::{Budget, Clock, Reservation, StateStoreError, Storage, Tenure};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -88,9 +88,9 @@ pub(crate) struct Transactions {
 
 impl Transactions {
     /// Finds the transactions that are open in the store or in a log. They are kept even beyond `memory_bytes`.
-    pub(crate) async fn load<S: Storage>(
-        storage: &S,
-        topics: &Topics<S>,
+    pub(crate) async fn load(
+        storage: &dyn Storage,
+        topics: &Topics,
         clock: &dyn Clock,
         memory_bytes: usize,
     ) -> Result<Self, StateStoreError> {

@@ -7,7 +7,7 @@ use ottla_coordinator::{
     transaction::{Change, Now, Refusal, Transaction},
 };
 use ottla_records::{BatchHeader, Marker, ProducerInstance, Sequence};
-use ottla_storage::{AppendError, Produced, Stamp, StateStoreError, Storage, Ticket, TransactionStore};
+use ottla_storage::{AppendError, Log, Produced, Stamp, StateStoreError, Ticket};
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
 use super::{TransactionError, now, rows, table::Slot};
@@ -17,18 +17,18 @@ use crate::Broker;
 const MARKERS_AT_ONCE: usize = 500;
 
 /// The right to use one transactional id. Its other requests wait until this is dropped.
-pub struct Turn<S: Storage> {
-    pub(super) broker: Arc<Broker<S>>,
+pub struct Turn {
+    pub(super) broker: Arc<Broker>,
     pub(super) id: Arc<str>,
     pub(super) slot: OwnedMutexGuard<Slot>,
 }
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Runs `work` in the turn of an id. It runs to its end even if the caller stops waiting.
     pub(super) async fn in_turn<T: Send + 'static, F>(
         self: &Arc<Self>,
         id: &str,
-        work: impl FnOnce(Turn<S>) -> F + Send + 'static,
+        work: impl FnOnce(Turn) -> F + Send + 'static,
     ) -> Result<T, TransactionError>
     where
         F: Future<Output = Result<T, TransactionError>> + Send,
@@ -46,16 +46,16 @@ impl<S: Storage> Broker<S> {
     }
 
     /// Starts to append a marker.
-    pub(super) fn append_marker(&self, log: &Arc<S::Log>, marker: Marker) -> Ticket {
+    pub(super) fn append_marker(&self, log: &Arc<dyn Log>, marker: Marker) -> Ticket {
         let bytes = marker.to_batch(self.clock().wall(), self.leader_epoch().0);
         let header = BatchHeader::parse(&bytes).expect("a marker is a batch");
-        self.storage().append_marker(log, Produced { bytes, header, stamp: Stamp::Keep })
+        self.storage().append_marker(log.clone(), Produced { bytes, header, stamp: Stamp::Keep })
     }
 }
 
-impl<S: Storage> Turn<S> {
+impl Turn {
     /// Waits for the turn, and does what is overdue.
-    async fn take(broker: Arc<Broker<S>>, id: Arc<str>) -> Result<Self, TransactionError> {
+    async fn take(broker: Arc<Broker>, id: Arc<str>) -> Result<Self, TransactionError> {
         if id.is_empty() {
             return Err(TransactionError::EmptyId);
         }
@@ -245,7 +245,7 @@ fn follows(later: Sequence, earlier: Sequence) -> bool {
     (1..1 << 30).contains(&(later.0.wrapping_sub(earlier.0) & i32::MAX))
 }
 
-impl<S: Storage> std::fmt::Debug for Turn<S> {
+impl std::fmt::Debug for Turn {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Turn").field("id", &self.id).finish_non_exhaustive()
     }

@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Transaction};
-use ottla_storage::{Storage, TransactionStore};
 use tokio::time::sleep;
 
 use super::{TransactionError, now, rows::Pages};
@@ -17,7 +16,7 @@ const IDLE: Duration = Duration::from_secs(120);
 /// How many overdue transactions end at a time.
 const AT_ONCE: usize = 250;
 
-impl<S: Storage> Broker<S> {
+impl Broker {
     /// Ends overdue transactions and deletes expired ids. It must run as long as producers can use transactions, and never
     /// returns.
     pub async fn keep_transactions(self: Arc<Self>) {

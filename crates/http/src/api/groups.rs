@@ -8,7 +8,7 @@ use ottla_engine::{
     groups::{GroupDescription, GroupError},
     rules::{Operation, ResourceKind},
 };
-use ottla_storage::{GroupKind, Storage};
+use ottla_storage::GroupKind;
 use serde_json::{Value, json};
 
 use super::{Sees, complete, done, peers::Peers, ranked_list};
@@ -18,18 +18,18 @@ use crate::{
     request::{CLUSTER, Query, Request},
 };
 
-pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn list(request: Request) -> Answer {
     let lag = request.services.lag.snapshot(&request.services).await;
     list_groups(&lag, &|kind, name| request.sees(kind, name), &request.query)
 }
 
-pub(crate) async fn get<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn get(request: Request) -> Answer {
     let (group, positions) = find(&request).await?;
     let (group, protocol) = (group.ok_or(GroupError::NotFound)?, request.services.groups.embedded_protocol());
     Ok(describe(&request.names[0], &group, &positions, protocol, &|kind, name| request.sees(kind, name)))
 }
 
-pub(crate) async fn delete<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn delete(request: Request) -> Answer {
     complete(Box::pin(async move {
         let (services, id) = (&request.services, &request.names[0]);
         request.check(Operation::Delete, ResourceKind::Group, id)?;
@@ -43,9 +43,7 @@ pub(crate) async fn delete<S: Storage>(request: Request<S>) -> Answer {
 }
 
 /// The group in the path if it exists, and its offsets in the topics that the user sees.
-pub(super) async fn find<S: Storage>(
-    request: &Request<S>,
-) -> Result<(Option<GroupDescription>, Vec<Position>), Error> {
+pub(super) async fn find(request: &Request) -> Result<(Option<GroupDescription>, Vec<Position>), Error> {
     let (groups, id) = (&request.services.groups, &request.names[0]);
     request.check(Operation::Describe, ResourceKind::Group, id)?;
     check_coordinates(request, id)?;
@@ -54,7 +52,7 @@ pub(super) async fn find<S: Storage>(
     Ok((groups.describe(id).await?, positions))
 }
 
-fn check_coordinates<S: Storage>(request: &Request<S>, id: &str) -> Result<(), Error> {
+fn check_coordinates(request: &Request, id: &str) -> Result<(), Error> {
     let broker = request.broker();
     if broker.coordinates(id) { Ok(()) } else { Err(Peers::of(broker).not_coordinator(id)) }
 }

@@ -1,13 +1,10 @@
 //! The JSON API of topics, records, groups and settings. Each handler asks for the same permissions, and writes the same
 //! audit lines, as the matching Kafka request.
-//!
-//! Code that is generic over the storage is compiled for speed, and the rest for size. So handlers are thin, and leave
-//! parsing, sorting and JSON to functions that see a topic as an [`AnyTopic`](any_topic::AnyTopic).
 
-mod any_topic;
 mod errors;
 pub(crate) mod groups;
 pub(crate) mod offsets;
+mod partitions;
 mod peers;
 pub(crate) mod produce;
 pub(crate) mod records;

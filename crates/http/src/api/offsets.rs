@@ -4,19 +4,18 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{
+    Topic,
     coordinator::consumer::CommitVia,
     groups::{CommitClaim, GroupDescription, GroupError},
     rules::{Operation, ResourceKind},
 };
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, PartitionIndex, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{LogBounds, OffsetKey, OffsetRow, ReadRequest, Storage};
+use ottla_storage::{LogBounds, OffsetKey, OffsetRow, ReadRequest, Shard, TimeQuery};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{
-    Rank, UNCOUNTED_BYTES, any_topic::AnyTopic, complete, groups, peers::Peers, topics, try_reserve,
-};
+use super::{Rank, UNCOUNTED_BYTES, complete, groups, partitions, peers::Peers, topics, try_reserve};
 use crate::{
     lag::Position,
     reply::{Answer, Error, Reply},
@@ -29,12 +28,12 @@ const TIMES_PATIENCE: Duration = Duration::from_millis(150);
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Finds a topic, and checks the permission.
-type FindTopic<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn AnyTopic>, Error>;
+type FindTopic<'a> = &'a dyn Fn(&str) -> Result<Arc<Topic>, Error>;
 /// A topic, a partition, and its committed offset.
 type Current<'a> = (&'a str, usize, Option<Offset>);
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + 'a>>;
 
-pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn list(request: Request) -> Answer {
     let (group, positions) = groups::find(&request).await?;
     group.ok_or(GroupError::NotFound)?;
     let find: FindTopic<'_> = &|name| Ok(topics::find(&request, Operation::Describe, name)?);
@@ -42,7 +41,7 @@ pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
         .await
 }
 
-pub(crate) async fn reset<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn reset(request: Request) -> Answer {
     complete(Box::pin(async move {
         let (services, id, reset) = (&request.services, &request.names[0], Reset::parse(&request.body)?);
         let operation = if reset.dry_run { Operation::Describe } else { Operation::Read };
@@ -96,9 +95,10 @@ fn page<'a>(
                 "lag_ms": time.map(|time| now.0.saturating_sub(time.0).max(0)),
             });
             if peers.is_cluster() {
-                let topic =
-                    find(&position.topic).ok().filter(|it| it.partitions().contains(&position.partition));
-                item["leader"] = topic.and_then(|it| peers.leader(it.shard(position.partition))).into();
+                let topic = find(&position.topic).ok().filter(|it| position.partition < it.partitions.len());
+                item["leader"] = topic
+                    .and_then(|it| peers.leader(Shard::of_log(it.partitions[position.partition].id())))
+                    .into();
             }
             items.push(item);
         }
@@ -108,11 +108,14 @@ fn page<'a>(
 
 /// The time of the next batch, from its header. A marker at the end is nothing that the group could read.
 async fn first_unread_time(position: &Position, find: FindTopic<'_>) -> Option<TimestampMs> {
-    let topic = find(&position.topic).ok().filter(|it| it.partitions().contains(&position.partition))?;
-    let mut offset = position.offset.max(topic.bounds(position.partition).log_start);
+    let topic = find(&position.topic).ok().filter(|it| position.partition < it.partitions.len())?;
+    let mut offset = position.offset.max(topic.partitions[position.partition].bounds().log_start);
     // Consumers of transactions usually commit the offset of a marker.
     for _ in 0..2 {
-        let read = topic.read(position.partition, ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
+        let read = topic.partitions[position.partition]
+            .read_now_or_later(ReadRequest::new(offset, HEADER_SIZE))
+            .await
+            .ok()?;
         let header = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?).ok()?;
         if !header.is_control() && header.max_timestamp.0 >= 0 {
             return Some(header.max_timestamp);
@@ -174,7 +177,7 @@ impl Reset {
             let (mut rows, mut changes) = (Vec::new(), Vec::new());
             for (name, partition, old) in self.partitions(positions, find)? {
                 let topic = find(name)?;
-                topic.select(Some(partition))?;
+                partitions::select(&topic, Some(partition))?;
                 let bounds = peers.bounds(&*topic, partition).map_err(|error| {
                     Error::new(
                         error.status,
@@ -187,7 +190,7 @@ impl Reset {
                     json!({ "topic": name, "partition": partition, "old": old, "new": new.0 }).to_string(),
                 );
                 rows.push(OffsetRow {
-                    key: OffsetKey { topic: topic.id(), partition: PartitionIndex(partition as i32) },
+                    key: OffsetKey { topic: topic.id, partition: PartitionIndex(partition as i32) },
                     topic_name: name.into(),
                     offset: new,
                     leader_epoch: LeaderEpoch::NONE,
@@ -212,7 +215,9 @@ impl Reset {
                 let old = |index| {
                     known.binary_search_by_key(&index, |it| it.partition).ok().map(|at| known[at].offset)
                 };
-                Ok(find(name)?.select(self.partition)?.map(|index| (name, index, old(index))).collect())
+                Ok(partitions::select(&*find(name)?, self.partition)?
+                    .map(|index| (name, index, old(index)))
+                    .collect())
             }
             None if self.partition.is_some() => Err(Error::invalid("a partition needs a topic")),
             None if positions.is_empty() => Err(Error::invalid("the group has no offsets; name a topic")),
@@ -224,7 +229,7 @@ impl Reset {
 impl Target {
     async fn resolve(
         self,
-        topic: &dyn AnyTopic,
+        topic: &Topic,
         partition: usize,
         bounds: LogBounds,
         old: Option<Offset>,
@@ -233,8 +238,9 @@ impl Target {
             (Self::Earliest, _) => bounds.log_start,
             (Self::Latest, _) => bounds.high_watermark,
             (Self::Time(..0), _) => return Err(Error::invalid("a time cannot be negative")),
-            (Self::Time(time), _) => topic
-                .find_from(partition, TimestampMs(time))
+            (Self::Time(time), _) => topic.partitions[partition]
+                .clone()
+                .find_by_time(TimeQuery::AtOrAfter(TimestampMs(time)))
                 .await?
                 .map_or(bounds.high_watermark, |it| it.offset),
             (Self::Offset(offset), _) => Offset(offset),

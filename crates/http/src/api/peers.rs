@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use hyper::StatusCode;
-use ottla_engine::Broker;
-use ottla_storage::{ClusterView, LogBounds, Shard, Storage};
+use ottla_engine::{Broker, Topic};
+use ottla_storage::{ClusterView, LogBounds, Shard};
 
-use super::any_topic::AnyTopic;
+use super::partitions;
 use crate::reply::Error;
 
 /// The cluster at one moment.
@@ -17,7 +17,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn of<S: Storage>(broker: &Broker<S>) -> Self {
+    pub(super) fn of(broker: &Broker) -> Self {
         Self { view: broker.cluster().map(|cluster| cluster.view()), me: broker.settings().node_id }
     }
 
@@ -31,14 +31,14 @@ impl Peers {
     }
 
     /// The bounds of a partition, which this broker must lead.
-    pub(super) fn bounds(&self, topic: &dyn AnyTopic, partition: usize) -> Result<LogBounds, Error> {
-        topic.led_bounds(partition).ok_or_else(|| self.not_leader(topic, partition))
+    pub(super) fn bounds(&self, topic: &Topic, partition: usize) -> Result<LogBounds, Error> {
+        partitions::led_bounds(topic, partition).ok_or_else(|| self.not_leader(topic, partition))
     }
 
-    pub(super) fn not_leader(&self, topic: &dyn AnyTopic, partition: usize) -> Error {
+    pub(super) fn not_leader(&self, topic: &Topic, partition: usize) -> Error {
         self.misdirected(
-            topic.shard(partition),
-            &format!("leads partition {partition} of {:?}", topic.name()),
+            Shard::of_log(topic.partitions[partition].id()),
+            &format!("leads partition {partition} of {:?}", topic.name),
         )
     }
 

@@ -9,7 +9,6 @@ use ottla_engine::{
         describe_broker,
     },
 };
-use ottla_storage::Storage;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
@@ -45,12 +44,12 @@ impl NewSettings {
     }
 }
 
-pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn list(request: Request) -> Answer {
     request.check(Operation::DescribeConfigs, ResourceKind::Cluster, CLUSTER)?;
     Ok(of_broker(&request.broker().settings()))
 }
 
-pub(crate) async fn change<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn change(request: Request) -> Answer {
     request.check(Operation::AlterConfigs, ResourceKind::Cluster, CLUSTER)?;
     let settings = parse(&request.body)?;
     complete(Box::pin(async move {

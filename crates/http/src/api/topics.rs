@@ -9,14 +9,12 @@ use ottla_engine::{
     settings::{BrokerSettings, TOPIC, TopicSettings, describe_topic},
 };
 use ottla_records::TopicId;
-use ottla_storage::Storage;
+use ottla_storage::Shard;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Rank, Sees,
-    any_topic::AnyTopic,
-    complete, done,
+    Rank, Sees, complete, done, partitions,
     peers::Peers,
     ranked_list,
     settings::{self, NewSettings},
@@ -32,21 +30,21 @@ const NEW_PARTITIONS_MAX: i64 = 10_000;
 /// How many of its groups a topic names.
 const GROUPS_SHOWN: usize = 5;
 
-pub(crate) async fn list<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn list(request: Request) -> Answer {
     let lag = request.services.lag.snapshot(&request.services).await;
     let topics = request.broker().topics();
-    let all = Vec::from_iter(topics.all().map(|it| &**it as &dyn AnyTopic));
+    let all = Vec::from_iter(topics.all().map(|it| &**it));
     let sees = |kind, name: &str| request.sees(kind, name);
     Usage::new(&lag, &sees, request.broker().cluster().is_some(), &|id| request.services.rates.of_topic(id))
         .list(&all, &sees, &request.query)
 }
 
-pub(crate) async fn get<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn get(request: Request) -> Answer {
     let topic = find(&request, Operation::Describe, &request.names[0])?;
     Ok(describe(&request, &topic, &*request.services.lag.snapshot(&request.services).await))
 }
 
-pub(crate) async fn partitions<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn partitions(request: Request) -> Answer {
     list_partitions(
         &*find(&request, Operation::Describe, &request.names[0])?,
         &Peers::of(request.broker()),
@@ -54,7 +52,7 @@ pub(crate) async fn partitions<S: Storage>(request: Request<S>) -> Answer {
     )
 }
 
-pub(crate) async fn create<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn create(request: Request) -> Answer {
     let TopicBody { name, partitions, settings } = TopicBody::parse(&request.body)?;
     let name = name.ok_or_else(|| Error::invalid("the topic needs a name"))?;
     check_create(&request, &name)?;
@@ -68,7 +66,7 @@ pub(crate) async fn create<S: Storage>(request: Request<S>) -> Answer {
     .await?
 }
 
-pub(crate) async fn change<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn change(request: Request) -> Answer {
     let TopicBody { name: None, partitions, settings } = TopicBody::parse(&request.body)? else {
         return Err(Error::invalid("the name of a topic cannot change"));
     };
@@ -93,7 +91,7 @@ pub(crate) async fn change<S: Storage>(request: Request<S>) -> Answer {
     .await?
 }
 
-pub(crate) async fn delete<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn delete(request: Request) -> Answer {
     complete(Box::pin(async move {
         let name = &request.names[0];
         if !request.allows(Operation::Delete, ResourceKind::Cluster, CLUSTER) {
@@ -109,17 +107,13 @@ pub(crate) async fn delete<S: Storage>(request: Request<S>) -> Answer {
 }
 
 /// A topic on which the user has this permission.
-pub(super) fn find<S: Storage>(
-    request: &Request<S>,
-    operation: Operation,
-    name: &str,
-) -> Result<Arc<Topic<S>>, Error> {
+pub(super) fn find(request: &Request, operation: Operation, name: &str) -> Result<Arc<Topic>, Error> {
     request.check(operation, ResourceKind::Topic, name)?;
     request.broker().topics().named(name).cloned().ok_or_else(|| unknown(name))
 }
 
 /// Checks that the user may create this topic.
-pub(super) fn check_create<S: Storage>(request: &Request<S>, name: &str) -> Result<(), Error> {
+pub(super) fn check_create(request: &Request, name: &str) -> Result<(), Error> {
     if request.allows(Operation::Create, ResourceKind::Cluster, CLUSTER) {
         return Ok(());
     }
@@ -127,7 +121,7 @@ pub(super) fn check_create<S: Storage>(request: &Request<S>, name: &str) -> Resu
 }
 
 /// The error, without the name of a topic that the user may not see.
-pub(super) fn not_created<S: Storage>(request: &Request<S>, error: CreateError) -> Error {
+pub(super) fn not_created(request: &Request, error: CreateError) -> Error {
     match &error {
         CreateError::Collision(_, other) if !request.sees(ResourceKind::Topic, other) => Error::new(
             StatusCode::CONFLICT,
@@ -137,7 +131,7 @@ pub(super) fn not_created<S: Storage>(request: &Request<S>, error: CreateError) 
     }
 }
 
-fn describe<S: Storage>(request: &Request<S>, topic: &Topic<S>, lag: &LagSnapshot) -> Reply {
+fn describe(request: &Request, topic: &Topic, lag: &LagSnapshot) -> Reply {
     let given =
         request.allows(Operation::DescribeConfigs, ResourceKind::Topic, &topic.name).then_some(&topic.given);
     Usage::new(lag, &|kind, name| request.sees(kind, name), request.broker().cluster().is_some(), &|id| {
@@ -185,98 +179,93 @@ impl<'a> Usage<'a> {
         Self { groups, is_cluster, rates }
     }
 
-    fn list(&self, all: &[&dyn AnyTopic], sees: Sees<'_>, query: &Query) -> Answer {
+    fn list(&self, all: &[&Topic], sees: Sees<'_>, query: &Query) -> Answer {
         let fields = ["name", "partitions", "records", "bytes", "bytes_in_rate", "bytes_out_rate", "lag"];
         let sort = query.choice("sort", &fields)?;
-        let number = |topic: &dyn AnyTopic| match sort {
-            "partitions" => topic.partitions().len() as i64,
+        let number = |topic: &Topic| match sort {
+            "partitions" => topic.partitions.len() as i64,
             "records" => records(topic),
             "bytes" => bytes(topic) as i64,
-            "bytes_in_rate" => (self.rates)(topic.id()).0.ceil() as i64,
-            "bytes_out_rate" => (self.rates)(topic.id()).1.ceil() as i64,
+            "bytes_in_rate" => (self.rates)(topic.id).0.ceil() as i64,
+            "bytes_out_rate" => (self.rates)(topic.id).1.ceil() as i64,
             "lag" => self.lag(topic).unwrap_or(-1),
             _ => 0,
         };
         let found = all
             .iter()
             .enumerate()
-            .filter(|(_, it)| query.finds(it.name()) && sees(ResourceKind::Topic, it.name()));
+            .filter(|(_, it)| query.finds(&it.name) && sees(ResourceKind::Topic, &it.name));
         ranked_list(query, found.map(|(at, topic)| (number(*topic), "", at)).collect(), &|at| {
             self.item(all[at])
         })
     }
 
-    fn describe(
-        &self,
-        topic: &dyn AnyTopic,
-        given: Option<&TopicSettings>,
-        broker: &BrokerSettings,
-    ) -> Reply {
+    fn describe(&self, topic: &Topic, given: Option<&TopicSettings>, broker: &BrokerSettings) -> Reply {
         let mut item = self.item(topic);
         let described = given.into_iter().flat_map(|given| describe_topic(given, broker));
         item["settings"] = described.map(|it| settings::item(TOPIC, &it)).collect();
         Reply::json(&item)
     }
 
-    fn item(&self, topic: &dyn AnyTopic) -> Value {
+    fn item(&self, topic: &Topic) -> Value {
         // An unknown lag ranks last, as -1.
         let ranks = self.groups(topic).iter().map(|(lag, id)| (-lag.unwrap_or(-1), *id, 0));
         let mut groups: Vec<Rank<'_>> = ranks.collect();
         groups.sort_unstable();
         let group = |(rank, id, _): &Rank<'_>| json!({ "id": id, "lag": (*rank <= 0).then_some(-rank) });
         let shown = groups.iter().take(GROUPS_SHOWN).map(group);
-        let (bytes_in, bytes_out) = (self.rates)(topic.id());
+        let (bytes_in, bytes_out) = (self.rates)(topic.id);
         let mut item = json!({
-            "name": topic.name(),
-            "id": topic.id().to_string(),
-            "partitions": topic.partitions().len(),
+            "name": &*topic.name,
+            "id": topic.id.to_string(),
+            "partitions": topic.partitions.len(),
             "records": records(topic),
             "bytes": bytes(topic),
             "bytes_in_rate": bytes_in,
             "bytes_out_rate": bytes_out,
-            "compacted": topic.is_compacted(),
+            "compacted": topic.settings.compaction.is_some(),
             "lag": self.lag(topic),
             "groups": Value::from_iter(shown),
             "group_count": groups.len(),
         });
         if self.is_cluster {
-            let led = topic.led().len();
+            let led = partitions::led(topic).len();
             item["led"] = json!({ "partitions": led });
             for name in ["records", "bytes", "bytes_in_rate", "bytes_out_rate"] {
-                let is_whole = led == topic.partitions().len();
+                let is_whole = led == topic.partitions.len();
                 item["led"][name] = if is_whole { item[name].clone() } else { item[name].take() };
             }
         }
         item
     }
 
-    fn groups(&self, topic: &dyn AnyTopic) -> &[(Option<i64>, &'a str)] {
-        self.groups.get(topic.name()).map_or(&[], Vec::as_slice)
+    fn groups(&self, topic: &Topic) -> &[(Option<i64>, &'a str)] {
+        self.groups.get(&*topic.name).map_or(&[], Vec::as_slice)
     }
 
-    fn lag(&self, topic: &dyn AnyTopic) -> Option<i64> {
+    fn lag(&self, topic: &Topic) -> Option<i64> {
         self.groups(topic).iter().map(|(lag, _)| *lag).sum()
     }
 }
 
 /// This and [`bytes`] count the partitions that this broker leads.
-fn records(topic: &dyn AnyTopic) -> i64 {
-    topic
-        .partitions()
-        .filter_map(|it| topic.led_bounds(it))
+fn records(topic: &Topic) -> i64 {
+    (0..topic.partitions.len())
+        .filter_map(|it| partitions::led_bounds(topic, it))
         .map(|it| it.high_watermark.0 - it.log_start.0)
         .sum()
 }
 
-fn bytes(topic: &dyn AnyTopic) -> u64 {
-    topic.partitions().map(|it| topic.size(it)).sum()
+fn bytes(topic: &Topic) -> u64 {
+    topic.partitions.iter().map(|log| log.size()).sum()
 }
 
-fn list_partitions(topic: &dyn AnyTopic, peers: &Peers, query: &Query) -> Answer {
+fn list_partitions(topic: &Topic, peers: &Peers, query: &Query) -> Answer {
     let by_size = query.choice("sort", &["partition", "bytes"])? == "bytes";
-    let ranks = topic.partitions().map(|at| (if by_size { topic.size(at) as i64 } else { 0 }, "", at));
+    let ranks = (0..topic.partitions.len())
+        .map(|at| (if by_size { topic.partitions[at].size() as i64 } else { 0 }, "", at));
     ranked_list(query, ranks.collect(), &|partition| {
-        let (size, bounds) = (topic.size(partition), topic.led_bounds(partition));
+        let (size, bounds) = (topic.partitions[partition].size(), partitions::led_bounds(topic, partition));
         let mut item = json!({
             "partition": partition,
             "start": bounds.map(|it| it.log_start.0),
@@ -285,7 +274,7 @@ fn list_partitions(topic: &dyn AnyTopic, peers: &Peers, query: &Query) -> Answer
             "bytes": bounds.map(|_| size),
         });
         if peers.is_cluster() {
-            item["leader"] = peers.leader(topic.shard(partition)).into();
+            item["leader"] = peers.leader(Shard::of_log(topic.partitions[partition].id())).into();
         }
         item
     })

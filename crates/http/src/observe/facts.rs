@@ -9,7 +9,7 @@ use ottla_engine::{
     transactions::TransactionMetrics,
 };
 use ottla_records::TimestampMs;
-use ottla_storage::{DataDir, Log, LogMemory, Shard, Storage, StorageMetrics};
+use ottla_storage::{DataDir, LogMemory, Shard, StorageMetrics};
 use tokio::time::timeout;
 
 use crate::{lag::LagSnapshot, services::Services};
@@ -30,7 +30,7 @@ pub(super) struct Gauges<'a> {
 }
 
 impl<'a> Gauges<'a> {
-    pub(super) fn of<S: Storage>(services: &'a Services<S>) -> Self {
+    pub(super) fn of(services: &'a Services) -> Self {
         let (broker, counters) = (services.broker(), services.broker().metrics());
         Self {
             counters,
@@ -68,7 +68,7 @@ pub(super) struct ClusterFacts {
 }
 
 impl<'a> Facts<'a> {
-    pub(super) fn of<S: Storage>(services: &'a Services<S>) -> Self {
+    pub(super) fn of(services: &'a Services) -> Self {
         let (broker, topics) = (services.broker(), services.broker().topics());
         Self {
             topics: topics.all().map(|topic| TopicFacts::of(topic)).collect(),
@@ -114,7 +114,7 @@ pub(super) struct TopicFacts {
 }
 
 impl TopicFacts {
-    fn of<S: Storage>(topic: &Topic<S>) -> Self {
+    fn of(topic: &Topic) -> Self {
         let memory = LogMemory { state: size_of_val(topic) + LISTED_BYTES, records: 0 };
         let mut sum = Self { name: topic.name.clone(), size: 0, memory, unstable: 0 };
         for log in &topic.partitions {
@@ -129,6 +129,6 @@ impl TopicFacts {
 }
 
 /// The lag of all groups. `None` while the disk hangs or fails, because the other facts matter most then.
-pub(super) async fn lag<S: Storage>(services: &Services<S>) -> Option<Rc<LagSnapshot>> {
+pub(super) async fn lag(services: &Services) -> Option<Rc<LagSnapshot>> {
     timeout(LAG_PATIENCE, services.lag.snapshot(services)).await.ok().filter(|lag| lag.error.is_none())
 }

@@ -7,8 +7,6 @@
 //! | `rates`, `history` | what the sampler keeps |
 //! | `metrics`, `exposition` | the list of metrics, and Prometheus's format |
 //! | `memory`, `findings`, `connections` | one report each |
-//!
-//! Only this file, `facts` and `sampler` are generic over the storage, because generic code makes the binary larger.
 
 mod connections;
 mod exposition;
@@ -24,7 +22,6 @@ mod sampler;
 use std::cell::RefCell;
 
 use ottla_engine::rules::{Operation, ResourceKind};
-use ottla_storage::Storage;
 
 use self::{facts::Facts, history::History, metrics::LagSeries};
 pub(crate) use self::{rates::Rates, sampler::sample};
@@ -41,7 +38,7 @@ pub(crate) struct Observed {
     lag_series: RefCell<LagSeries>,
 }
 
-pub(crate) async fn metrics<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn metrics(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
     let lag = facts::lag(services).await;
     sampler::count_topics(services);
@@ -49,29 +46,29 @@ pub(crate) async fn metrics<S: Storage>(request: Request<S>) -> Answer {
     Ok(Reply::text("text/plain; version=0.0.4; charset=utf-8", text))
 }
 
-pub(crate) async fn memory<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn memory(request: Request) -> Answer {
     let facts = Facts::of(admit(&request, Operation::Describe)?);
     Ok(memory::report(facts, &|kind, name| request.allows(Operation::Describe, kind, name)))
 }
 
-pub(crate) async fn history<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn history(request: Request) -> Answer {
     let (services, clock) = (admit(&request, Operation::Describe)?, request.broker().clock());
     services.observed.history.borrow_mut().report(&request.query, &**clock)
 }
 
-pub(crate) async fn findings<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn findings(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
     let lag = facts::lag(services).await;
     let visible = |kind, name: &str| request.allows(Operation::Describe, kind, name);
     Ok(findings::report(&Facts::of(services), &services.observed.history.borrow(), lag.as_deref(), &visible))
 }
 
-pub(crate) async fn connections<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn connections(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
     connections::list(&services.broker().metrics().connections, &services.rates, &request.query)
 }
 
-pub(crate) async fn close_connection<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn close_connection(request: Request) -> Answer {
     let open = &admit(&request, Operation::Alter)?.broker().metrics().connections;
     let (peer, reply) = connections::close(open, &request.names[0])?;
     request.audit("closed a connection", &peer);
@@ -82,7 +79,7 @@ pub(crate) async fn close_connection<S: Storage>(request: Request<S>) -> Answer 
 type Visible<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
 
 /// Checks the permission, and wakes the sampler, so that the next report is current.
-fn admit<S: Storage>(request: &Request<S>, operation: Operation) -> Result<&Services<S>, Error> {
+fn admit(request: &Request, operation: Operation) -> Result<&Services, Error> {
     request.check(operation, ResourceKind::Cluster, CLUSTER)?;
     request.broker().metrics().note_activity();
     Ok(&request.services)

@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{Log, Storage};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -18,7 +17,7 @@ use crate::services::Services;
 const IDLE_STEP: Duration = Duration::from_secs(60);
 
 /// Takes samples until the services are dropped.
-pub(crate) async fn sample<S: Storage>(services: Weak<Services<S>>) {
+pub(crate) async fn sample(services: Weak<Services>) {
     let Some(broker) = services.upgrade().map(|services| services.broker().clone()) else { return };
     let clock = broker.clock();
     let mut last = clock.monotonic();
@@ -37,7 +36,7 @@ pub(crate) async fn sample<S: Storage>(services: Weak<Services<S>>) {
 }
 
 /// Takes a sample and notes its time. Returns whether the broker is busy.
-async fn take<S: Storage>(services: Rc<Services<S>>, last: &mut Duration) -> bool {
+async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
     let lag = facts::lag(&services).await;
     count_topics(&services);
     let (gauges, now) = (Gauges::of(&services), services.broker().clock().monotonic());
@@ -49,7 +48,7 @@ async fn take<S: Storage>(services: Rc<Services<S>>, last: &mut Duration) -> boo
 }
 
 /// Brings the series of the topics up to date.
-pub(super) fn count_topics<S: Storage>(services: &Services<S>) {
+pub(super) fn count_topics(services: &Services) {
     let topics = services.broker().topics();
     services.rates.count(&Vec::from_iter(topics.all().map(|topic| {
         let traffic = topic.partitions.iter().map(|log| log.traffic()).fold([0; 3], |sum, log| {

@@ -14,7 +14,6 @@ use std::{future::Future, io, pin::pin, rc::Rc, time::Duration};
 
 use ottla_network::{HandshakeError, Held, Stream, Tls};
 use ottla_protocol::ApiKey;
-use ottla_storage::Storage;
 use tokio::{
     net::TcpStream,
     time::{Instant, timeout},
@@ -66,10 +65,10 @@ struct Pending {
 }
 
 /// Serves a connection until it ends, or until `stopping` completes and the pending requests are answered.
-pub(crate) async fn serve<S: Storage>(
+pub(crate) async fn serve(
     socket: TcpStream,
     tls: Option<&Tls>,
-    context: &Context<S>,
+    context: &Context,
     limits: &Limits,
     mut stopping: impl Future<Output = ()> + Unpin,
 ) {
@@ -105,9 +104,9 @@ pub(crate) async fn serve<S: Storage>(
 }
 
 /// Reads requests and writes responses.
-async fn exchange<S: Storage>(
+async fn exchange(
     stream: Stream,
-    context: &Context<S>,
+    context: &Context,
     limits: &Limits,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), Ended> {

@@ -8,7 +8,6 @@ use std::{io, rc::Rc, sync::atomic::Ordering, time::Duration};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_network::{Held, ReadSize, Reader};
 use ottla_protocol::{ApiKey, ELEMENT_BYTES_MIN, RequestFrame, RequestHeader};
-use ottla_storage::Storage;
 use tokio::{
     task::yield_now,
     time::{Instant, sleep, timeout, timeout_at},
@@ -42,9 +41,9 @@ const CLOSED_WAIT_MAX: Duration = Duration::from_secs(10);
 const CLIENT_ID_SHOWN: usize = 100;
 
 /// The requests of a connection.
-pub(super) struct Requests<'a, S: Storage> {
+pub(super) struct Requests<'a> {
     stream: Reader,
-    context: &'a Context<S>,
+    context: &'a Context,
     limits: &'a Limits,
     buffer: BytesMut,
     /// The memory of `buffer`'s allocation. Frames that were split off the buffer share it.
@@ -66,8 +65,8 @@ impl Progress {
     }
 }
 
-impl<'a, S: Storage> Requests<'a, S> {
-    pub(super) fn new(stream: Reader, context: &'a Context<S>, limits: &'a Limits) -> Self {
+impl<'a> Requests<'a> {
+    pub(super) fn new(stream: Reader, context: &'a Context, limits: &'a Limits) -> Self {
         Self {
             stream,
             context,

@@ -13,7 +13,6 @@ use ottla_protocol::{
         describe_acls::{AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse},
     },
 };
-use ottla_storage::Storage;
 
 use super::config_resource::Refusal;
 use crate::{
@@ -29,7 +28,7 @@ const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 /// Whether the client may do this, and the broker has permissions at all.
-fn check<S: Storage>(context: &Context<S>, operation: Operation) -> Result<(), Refusal> {
+fn check(context: &Context, operation: Operation) -> Result<(), Refusal> {
     if !context.allows_on_cluster(operation) {
         Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, DENIED.into()))
     } else if context.broker().checks_permissions() {
@@ -74,8 +73,8 @@ fn filter(
     })
 }
 
-pub(crate) fn describe<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn describe(
+    context: &Context,
     call: Call,
     request: DescribeAclsRequest,
 ) -> Result<Frame, EncodeError> {
@@ -124,12 +123,12 @@ pub(crate) fn describe<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
-pub(crate) fn create<S: Storage>(context: &Context<S>, call: Call, request: CreateAclsRequest) -> Reply {
+pub(crate) fn create(context: &Context, call: Call, request: CreateAclsRequest) -> Reply {
     Reply::Later(Box::pin(answer_create(context.clone(), call, request)))
 }
 
-async fn answer_create<S: Storage>(
-    context: Context<S>,
+async fn answer_create(
+    context: Context,
     call: Call,
     request: CreateAclsRequest,
 ) -> Result<Frame, EncodeError> {
@@ -176,12 +175,12 @@ fn acl(creation: &AclCreation) -> Result<Acl, Refusal> {
     Ok(acl)
 }
 
-pub(crate) fn delete<S: Storage>(context: &Context<S>, call: Call, request: DeleteAclsRequest) -> Reply {
+pub(crate) fn delete(context: &Context, call: Call, request: DeleteAclsRequest) -> Reply {
     Reply::Later(Box::pin(answer_delete(context.clone(), call, request)))
 }
 
-async fn answer_delete<S: Storage>(
-    context: Context<S>,
+async fn answer_delete(
+    context: Context,
     call: Call,
     request: DeleteAclsRequest,
 ) -> Result<Frame, EncodeError> {

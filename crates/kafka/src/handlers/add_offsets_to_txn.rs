@@ -10,15 +10,14 @@ use ottla_protocol::{
     messages::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse},
 };
 use ottla_records::ProducerInstance;
-use ottla_storage::Storage;
 
 use super::transactions::Codes;
 use crate::context::{Call, Context};
 
 const CODES: Codes = Codes { fenced_from: 2, abortable_from: 4 };
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
+pub(crate) async fn answer(
+    context: Context,
     call: Call,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
@@ -26,11 +25,7 @@ pub(crate) async fn answer<S: Storage>(
     AddOffsetsToTxnResponse { error_code, ..Default::default() }
 }
 
-async fn add<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: &AddOffsetsToTxnRequest,
-) -> Result<(), ErrorCode> {
+async fn add(context: &Context, call: Call, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     let (id, sender) =
         (&request.transactional_id, ProducerInstance::new(request.producer_id, request.producer_epoch));
     context.check(Operation::Write, ResourceKind::TransactionalId, id)?;

@@ -15,7 +15,6 @@ use ottla_protocol::{
     },
 };
 use ottla_records::ProducerInstance;
-use ottla_storage::Storage;
 
 use super::transactions::Codes;
 use crate::context::{Call, Context};
@@ -24,8 +23,8 @@ const CODES: Codes = Codes { fenced_from: 2, abortable_from: 5 };
 /// The first version for brokers.
 const BATCHED_FROM: i16 = 4;
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
+pub(crate) async fn answer(
+    context: Context,
     call: Call,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
@@ -49,8 +48,8 @@ pub(crate) async fn answer<S: Storage>(
     response
 }
 
-async fn result<S: Storage>(
-    context: &Context<S>,
+async fn result(
+    context: &Context,
     call: Call,
     asked: AddPartitionsToTxnTransaction,
 ) -> AddPartitionsToTxnResult {
@@ -78,11 +77,7 @@ async fn result<S: Storage>(
 }
 
 /// Returns the code of each partition, in order.
-async fn add<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    asked: &AddPartitionsToTxnTransaction,
-) -> Vec<ErrorCode> {
+async fn add(context: &Context, call: Call, asked: &AddPartitionsToTxnTransaction) -> Vec<ErrorCode> {
     let found = find(context, call, asked);
     let Ok(partitions) = found.iter().copied().collect::<Result<Vec<_>, _>>() else {
         return found.iter().map(|it| it.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED)).collect();
@@ -99,8 +94,8 @@ async fn add<S: Storage>(
 }
 
 /// Finds the partitions that the client may write to.
-fn find<S: Storage>(
-    context: &Context<S>,
+fn find(
+    context: &Context,
     call: Call,
     asked: &AddPartitionsToTxnTransaction,
 ) -> Vec<Result<TopicPartition, ErrorCode>> {

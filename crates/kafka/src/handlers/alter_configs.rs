@@ -16,7 +16,6 @@ use ottla_protocol::{
         incremental_alter_configs::{self, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse},
     },
 };
-use ottla_storage::Storage;
 
 use super::{
     config_resource::{ConfigResource, Refusal},
@@ -49,7 +48,7 @@ struct Outcome {
     error_message: Option<Str>,
 }
 
-pub(crate) fn replace<S: Storage>(context: &Context<S>, call: Call, request: AlterConfigsRequest) -> Reply {
+pub(crate) fn replace(context: &Context, call: Call, request: AlterConfigsRequest) -> Reply {
     let alterations = request.resources.into_iter().map(|resource| {
         let settings = resource.configs.iter();
         let settings = settings.map(|it| (it.name.to_string(), it.value.as_ref().map(Str::to_string)));
@@ -80,11 +79,7 @@ pub(crate) fn replace<S: Storage>(context: &Context<S>, call: Call, request: Alt
     }))
 }
 
-pub(crate) fn change<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: IncrementalAlterConfigsRequest,
-) -> Reply {
+pub(crate) fn change(context: &Context, call: Call, request: IncrementalAlterConfigsRequest) -> Reply {
     let alterations = request.resources.into_iter().map(|resource| {
         let changes = check_names(resource.configs.iter().map(|config| &config.name))
             .and_then(|()| resource.configs.iter().map(setting_change).collect::<Result<_, _>>())
@@ -140,11 +135,7 @@ fn setting_change(
 }
 
 /// Changes the resources one after another. One that is named several times is refused each time.
-async fn alter_all<S: Storage>(
-    context: &Context<S>,
-    alterations: Vec<Alteration>,
-    validate_only: bool,
-) -> Vec<Outcome> {
+async fn alter_all(context: &Context, alterations: Vec<Alteration>, validate_only: bool) -> Vec<Outcome> {
     let times: HashMap<(i8, Str), usize> = count(alterations.iter().map(|it| (it.kind, it.name.clone())));
     let mut outcomes = Vec::with_capacity(alterations.len());
     for Alteration { kind, name, changes } in alterations {
@@ -178,8 +169,8 @@ fn names(changes: &SettingChanges) -> Vec<String> {
     }
 }
 
-async fn alter<S: Storage>(
-    context: &Context<S>,
+async fn alter(
+    context: &Context,
     resource: ConfigResource<'_>,
     changes: SettingChanges,
     validate_only: bool,
@@ -211,11 +202,7 @@ async fn alter<S: Storage>(
     })
 }
 
-fn alter_log_levels<S: Storage>(
-    context: &Context<S>,
-    changes: &SettingChanges,
-    validate_only: bool,
-) -> Result<(), Refusal> {
+fn alter_log_levels(context: &Context, changes: &SettingChanges, validate_only: bool) -> Result<(), Refusal> {
     let SettingChanges::Some(changes) = changes else {
         return Err((ErrorCode::INVALID_REQUEST, "log levels need IncrementalAlterConfigs".into()));
     };

@@ -9,7 +9,6 @@ use ottla_protocol::{
         ReassignablePartitionResponse, ReassignableTopicResponse,
     },
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -17,8 +16,8 @@ use crate::{
     reply::{Reply, RequestError, frame},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<Reply, RequestError> {

@@ -11,15 +11,14 @@ use ottla_protocol::{
         AlterReplicaLogDirsResponse,
     },
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
     reply::{Reply, RequestError, frame},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: &AlterReplicaLogDirsRequest,
 ) -> Result<Reply, RequestError> {

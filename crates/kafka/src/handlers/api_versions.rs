@@ -14,7 +14,6 @@ use ottla_protocol::{
         ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
     },
 };
-use ottla_storage::Storage;
 
 use super::features::{Feature, features};
 use crate::{
@@ -26,8 +25,8 @@ use crate::{
 /// The first version in which the minimum level of a supported feature may be 0.
 const LEVEL_0_FROM: i16 = 4;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: &ApiVersionsRequest,
 ) -> Result<Reply, RequestError> {
@@ -36,7 +35,7 @@ pub(crate) fn handle<S: Storage>(
     if call.version >= 3 && !names.into_iter().all(|name| is_software_name(name)) {
         response.error_code = ErrorCode::INVALID_REQUEST;
     } else {
-        response.api_keys = Api::<S>::TABLE.iter().map(entry).collect();
+        response.api_keys = Api::TABLE.iter().map(entry).collect();
         add_features(context, call, &mut response);
         if request.unknown_tagged_fields.get(KEEP_OFFSETS).is_some() {
             response.unknown_tagged_fields.insert(KEEP_OFFSETS, Bytes::new());
@@ -47,7 +46,7 @@ pub(crate) fn handle<S: Storage>(
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }
 
-fn add_features<S: Storage>(context: &Context<S>, call: Call, response: &mut ApiVersionsResponse) {
+fn add_features(context: &Context, call: Call, response: &mut ApiVersionsResponse) {
     // The features in use never change, so this stays the first epoch.
     response.finalized_features_epoch = 0;
     for Feature { name, min, level } in features(context) {
@@ -69,8 +68,8 @@ fn add_features<S: Storage>(context: &Context<S>, call: Call, response: &mut Api
 }
 
 /// Answers a request in an unsupported version.
-pub(crate) fn refuse<S: Storage>(call: Call) -> Result<Reply, RequestError> {
-    let own = Api::<S>::TABLE.iter().filter(|api| api.key == ApiKey::API_VERSIONS);
+pub(crate) fn refuse(call: Call) -> Result<Reply, RequestError> {
+    let own = Api::TABLE.iter().filter(|api| api.key == ApiKey::API_VERSIONS);
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION,
         api_keys: own.map(entry).collect(),
@@ -79,7 +78,7 @@ pub(crate) fn refuse<S: Storage>(call: Call) -> Result<Reply, RequestError> {
     Ok(Reply::Now(frame(call.correlation_id, 0, &response)?))
 }
 
-fn entry<S: Storage>(api: &Api<S>) -> ApiVersion {
+fn entry(api: &Api) -> ApiVersion {
     ApiVersion { api_key: api.key, min_version: api.min, max_version: api.max, ..ApiVersion::default() }
 }
 

@@ -19,7 +19,6 @@ use ottla_protocol::{
         },
     },
 };
-use ottla_storage::Storage;
 
 use super::{config_resource::Refusal, count};
 use crate::{
@@ -64,8 +63,8 @@ enum Wanted {
     Any,
 }
 
-pub(crate) fn describe<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn describe(
+    context: &Context,
     call: Call,
     request: DescribeClientQuotasRequest,
 ) -> Result<Frame, EncodeError> {
@@ -152,16 +151,12 @@ fn entry(entity: &QuotaEntity, values: &BTreeMap<QuotaKind, f64>) -> EntryData {
     }
 }
 
-pub(crate) fn alter<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: AlterClientQuotasRequest,
-) -> Reply {
+pub(crate) fn alter(context: &Context, call: Call, request: AlterClientQuotasRequest) -> Reply {
     Reply::Later(Box::pin(answer_alter(context.clone(), call, request)))
 }
 
-async fn answer_alter<S: Storage>(
-    context: Context<S>,
+async fn answer_alter(
+    context: Context,
     call: Call,
     request: AlterClientQuotasRequest,
 ) -> Result<Frame, EncodeError> {

@@ -5,7 +5,6 @@ use ottla_engine::{
     settings::Brokers,
 };
 use ottla_protocol::{ErrorCode, Str};
-use ottla_storage::Storage;
 
 use crate::{
     context::Context,
@@ -39,8 +38,8 @@ pub(crate) enum ConfigResource<'a> {
 
 impl<'a> ConfigResource<'a> {
     /// Reads the type and the name of a resource, and checks that the client may describe or alter its settings.
-    pub(crate) fn of<S: Storage>(
-        context: &Context<S>,
+    pub(crate) fn of(
+        context: &Context,
         operation: Operation,
         kind: i8,
         name: &'a Str,

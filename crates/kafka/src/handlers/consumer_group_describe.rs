@@ -19,7 +19,6 @@ use ottla_protocol::{
         TopicPartitions,
     },
 };
-use ottla_storage::Storage;
 
 use super::groups::{code, each_once, reason, text};
 use crate::{
@@ -33,17 +32,13 @@ const CONSUMER: i8 = 1;
 /// A member that uses the classic protocol.
 const CLASSIC: i8 = 0;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: ConsumerGroupDescribeRequest,
-) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: ConsumerGroupDescribeRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
+async fn answer(
+    context: Context,
     call: Call,
     request: ConsumerGroupDescribeRequest,
 ) -> Result<Frame, EncodeError> {
@@ -64,10 +59,7 @@ async fn answer<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
-async fn find<S: Storage>(
-    context: &Context<S>,
-    group_id: &str,
-) -> Result<consumer::GroupDescription, (ErrorCode, String)> {
+async fn find(context: &Context, group_id: &str) -> Result<consumer::GroupDescription, (ErrorCode, String)> {
     let check = |kind, name: &str| {
         let allowed = context.check(Operation::Describe, kind, name);
         allowed.map_err(|code| (code, DENIED.to_owned()))

@@ -20,7 +20,6 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{PartitionIndex, TopicId};
-use ottla_storage::Storage;
 
 use super::groups::{client_host, code, reason, uuid};
 use crate::{
@@ -32,8 +31,8 @@ use crate::{
 /// The first version in which members choose their own ids.
 const OWN_IDS_FROM: i16 = 1;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     client_id: Option<Str>,
     request: ConsumerGroupHeartbeatRequest,
@@ -42,8 +41,8 @@ pub(crate) fn handle<S: Storage>(
     Reply::Later(Box::pin(answer(context, call, client_id.unwrap_or_default(), request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
+async fn answer(
+    context: Context,
     call: Call,
     client_id: Str,
     request: ConsumerGroupHeartbeatRequest,
@@ -71,14 +70,14 @@ async fn answer<S: Storage>(
 }
 
 /// Checks that the client may join the group, and see the topics that it names.
-fn check<S: Storage>(context: &Context<S>, request: &ConsumerGroupHeartbeatRequest) -> Result<(), ErrorCode> {
+fn check(context: &Context, request: &ConsumerGroupHeartbeatRequest) -> Result<(), ErrorCode> {
     context.check(Operation::Read, ResourceKind::Group, &request.group_id)?;
     let mut topics = request.subscribed_topic_names.iter().flatten();
     topics.try_for_each(|name| context.check(Operation::Describe, ResourceKind::Topic, name))
 }
 
-fn read<S: Storage>(
-    context: &Context<S>,
+fn read(
+    context: &Context,
     call: Call,
     client_id: &str,
     request: &ConsumerGroupHeartbeatRequest,
@@ -114,7 +113,7 @@ fn owned(topics: &[TopicPartitions]) -> assignor::Assignment {
     partitions.collect()
 }
 
-fn accept<S: Storage>(context: &Context<S>, accepted: Accepted) -> ConsumerGroupHeartbeatResponse {
+fn accept(context: &Context, accepted: Accepted) -> ConsumerGroupHeartbeatResponse {
     let topics = context.broker().topics();
     // Members with different permissions may share a regular expression.
     let is_visible = |id: TopicId| {

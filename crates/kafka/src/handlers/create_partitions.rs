@@ -7,7 +7,6 @@ use ottla_protocol::{
         CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
     },
 };
-use ottla_storage::Storage;
 
 use super::{
     count,
@@ -21,17 +20,13 @@ use crate::{
     throttle::QUOTA_EXCEEDED,
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: CreatePartitionsRequest,
-) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: CreatePartitionsRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
+async fn answer(
+    context: Context,
     call: Call,
     request: CreatePartitionsRequest,
 ) -> Result<Frame, EncodeError> {
@@ -65,7 +60,7 @@ async fn answer<S: Storage>(
 }
 
 /// How many partitions a request would add to topics that the client may alter.
-fn added<S: Storage>(context: &Context<S>, request: &CreatePartitionsRequest) -> u64 {
+fn added(context: &Context, request: &CreatePartitionsRequest) -> u64 {
     let topics = context.broker().topics();
     let of = |topic: &CreatePartitionsTopic| {
         let present = topics.named(&topic.name).map_or(0, |topic| topic.partitions.len());
@@ -78,8 +73,8 @@ fn added<S: Storage>(context: &Context<S>, request: &CreatePartitionsRequest) ->
         .sum()
 }
 
-async fn add<S: Storage>(
-    context: &Context<S>,
+async fn add(
+    context: &Context,
     topic: &CreatePartitionsTopic,
     validate_only: bool,
 ) -> Result<(), (ErrorCode, String)> {

@@ -13,7 +13,6 @@ use ottla_protocol::{
         CreateTopicsResponse,
     },
 };
-use ottla_storage::Storage;
 
 use super::{count, describe_configs::source_id, topic_batch::audited};
 use crate::{
@@ -29,16 +28,12 @@ pub(crate) const REQUEST_PARTITIONS_MAX: u64 = 10_000;
 pub(crate) const TOO_MANY_PARTITIONS: &str =
     "a request can create at most 10000 partitions: send several requests";
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: CreateTopicsRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: CreateTopicsRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: CreateTopicsRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> Result<Frame, EncodeError> {
     let mut times = count(request.topics.iter().map(|topic| topic.name.clone()));
     let too_many = partitions(&context, &request) > REQUEST_PARTITIONS_MAX;
     let creates_any = context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER);
@@ -85,7 +80,7 @@ async fn answer<S: Storage>(
 }
 
 /// The total number of partitions that a request would create. Each topic counts as at least one.
-fn partitions<S: Storage>(context: &Context<S>, request: &CreateTopicsRequest) -> u64 {
+fn partitions(context: &Context, request: &CreateTopicsRequest) -> u64 {
     let default = context.broker().settings().num_partitions;
     let of = |topic: &CreatableTopic| match topic.num_partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len() as u64,
@@ -95,18 +90,14 @@ fn partitions<S: Storage>(context: &Context<S>, request: &CreateTopicsRequest) -
     request.topics.iter().map(of).sum()
 }
 
-fn validate<S: Storage>(
-    context: &Context<S>,
-    topic: &CreatableTopic,
-    request: &TopicRequest,
-) -> CreatableTopicResult {
+fn validate(context: &Context, topic: &CreatableTopic, request: &TopicRequest) -> CreatableTopicResult {
     let checked = context.broker().check_create(request);
     result(context, topic, checked.map(|(count, settings)| (Uuid::default(), count as usize, settings)))
 }
 
 /// The result for a topic. `created` has its id, the number of its partitions, and its settings.
-fn result<S: Storage>(
-    context: &Context<S>,
+fn result(
+    context: &Context,
     topic: &CreatableTopic,
     created: Result<(Uuid, usize, TopicSettings), CreateError>,
 ) -> CreatableTopicResult {
@@ -159,7 +150,7 @@ fn result<S: Storage>(
 
 /// Counts the partitions of a new topic. Returns `false` if the client's quota does not allow them now. A topic that cannot
 /// be created does not count.
-fn is_in_quota<S: Storage>(context: &Context<S>, request: &TopicRequest) -> bool {
+fn is_in_quota(context: &Context, request: &TopicRequest) -> bool {
     !context.has_quota()
         || context
             .broker()
@@ -167,8 +158,8 @@ fn is_in_quota<S: Storage>(context: &Context<S>, request: &TopicRequest) -> bool
             .map_or(true, |(partitions, _)| context.may_change_partitions(partitions as usize))
 }
 
-fn domain_request<S: Storage>(
-    context: &Context<S>,
+fn domain_request(
+    context: &Context,
     topic: &CreatableTopic,
 ) -> Result<TopicRequest, (ErrorCode, &'static str)> {
     let settings = topic

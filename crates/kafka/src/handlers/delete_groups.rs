@@ -6,7 +6,6 @@ use ottla_protocol::{
     EncodeError, ErrorCode,
     messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
 };
-use ottla_storage::Storage;
 
 use super::groups::{code, each_once};
 use crate::{
@@ -14,16 +13,12 @@ use crate::{
     reply::{Frame, Reply, frame},
 };
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: DeleteGroupsRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: DeleteGroupsRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: DeleteGroupsRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: DeleteGroupsRequest) -> Result<Frame, EncodeError> {
     let mut results = Vec::new();
     for group_id in each_once(request.groups_names) {
         let error_code = match context.check(Operation::Delete, ResourceKind::Group, &group_id) {

@@ -14,7 +14,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::Offset;
-use ottla_storage::{Log, Storage};
+use ottla_storage::Log;
 
 use super::count;
 use crate::{
@@ -26,16 +26,12 @@ use crate::{
 /// Deletes everything up to the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: DeleteRecordsRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: DeleteRecordsRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: DeleteRecordsRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: DeleteRecordsRequest) -> Result<Frame, EncodeError> {
     let topics = context.broker().topics();
     let times = count(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
@@ -86,10 +82,10 @@ async fn answer<S: Storage>(
 }
 
 /// Checks what a client wants to delete.
-fn log_and_offset<'a, S: Storage>(
-    topic: &'a Arc<Topic<S>>,
+fn log_and_offset<'a>(
+    topic: &'a Arc<Topic>,
     asked: &DeleteRecordsPartition,
-) -> Result<(&'a Arc<S::Log>, Offset), ErrorCode> {
+) -> Result<(&'a Arc<dyn Log>, Offset), ErrorCode> {
     let log = topic.partition(asked.partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     if topic.is_internal {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);

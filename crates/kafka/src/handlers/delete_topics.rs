@@ -11,7 +11,6 @@ use ottla_protocol::{
     },
 };
 use ottla_records::TopicId;
-use ottla_storage::Storage;
 
 use super::{count, topic_batch::audited};
 use crate::{
@@ -22,16 +21,12 @@ use crate::{
     throttle::QUOTA_EXCEEDED,
 };
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: DeleteTopicsRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: DeleteTopicsRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: DeleteTopicsRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: DeleteTopicsRequest) -> Result<Frame, EncodeError> {
     let by_name = |name: Str| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() };
     let asked: Vec<_> =
         request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name)).collect();
@@ -77,10 +72,7 @@ async fn answer<S: Storage>(
 }
 
 /// Each requested topic once, with the number of times that it is listed.
-fn without_repeats<S: Storage>(
-    context: &Context<S>,
-    asked: Vec<DeleteTopicState>,
-) -> Vec<(DeleteTopicState, usize)> {
+fn without_repeats(context: &Context, asked: Vec<DeleteTopicState>) -> Vec<(DeleteTopicState, usize)> {
     let topics = context.broker().topics();
     let mut times = count(asked.iter().map(|topic| meant(context, &topics, topic)));
     let first = |topic| times.remove(&meant(context, &topics, &topic)).map(|times| (topic, times));
@@ -89,11 +81,7 @@ fn without_repeats<S: Storage>(
 
 /// Identifies the requested topic. A name and an id may refer to the same topic, but only a client that may describe the
 /// topic learns that.
-fn meant<S: Storage>(
-    context: &Context<S>,
-    topics: &Topics<S>,
-    asked: &DeleteTopicState,
-) -> (Option<Str>, Uuid) {
+fn meant(context: &Context, topics: &Topics, asked: &DeleteTopicState) -> (Option<Str>, Uuid) {
     let by_name = asked.name.as_ref().filter(|_| asked.topic_id.is_zero());
     let by_name = by_name
         .filter(|name| context.allows_silently(Operation::Describe, ResourceKind::Topic, name))
@@ -105,11 +93,7 @@ fn meant<S: Storage>(
 }
 
 /// Finds a topic, and checks the client's permission and quota to delete it.
-fn admit<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    asked: &DeleteTopicState,
-) -> Result<TopicId, (ErrorCode, String)> {
+fn admit(context: &Context, call: Call, asked: &DeleteTopicState) -> Result<TopicId, (ErrorCode, String)> {
     let broker = context.broker();
     if !broker.settings().delete_topics {
         let error = DeleteError::SwitchedOff;

@@ -4,7 +4,6 @@ use ottla_protocol::{
     ErrorCode,
     messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -16,8 +15,8 @@ use crate::{
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: &DescribeClusterRequest,
 ) -> Result<Reply, RequestError> {
@@ -34,7 +33,7 @@ pub(crate) fn handle<S: Storage>(
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }
 
-fn describe<S: Storage>(context: &Context<S>, request: &DescribeClusterRequest) -> DescribeClusterResponse {
+fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClusterResponse {
     let placement = context.placement();
     let broker = |Reachable { node_id, host, port, rack, .. }| DescribeClusterBroker {
         broker_id: node_id,

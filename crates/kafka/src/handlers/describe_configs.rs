@@ -20,7 +20,6 @@ use ottla_protocol::{
     },
     wire::{Version, Wire},
 };
-use ottla_storage::Storage;
 use tokio::task::yield_now;
 
 use super::config_resource::{ConfigResource, Refusal, TOPIC};
@@ -35,13 +34,13 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// How many resources are described before other tasks of the thread run.
 const RESOURCES_AT_ONCE: usize = 16;
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: DescribeConfigsRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: DescribeConfigsRequest) -> Reply {
     Reply::Later(Box::pin(answer(context.clone(), call, request)))
 }
 
 /// Encodes each result at once, because its structs take several times as much memory as its bytes.
-async fn answer<S: Storage>(
-    context: Context<S>,
+async fn answer(
+    context: Context,
     call: Call,
     mut request: DescribeConfigsRequest,
 ) -> Result<Frame, EncodeError> {
@@ -104,8 +103,8 @@ fn enclose(call: Call, flexible: bool, mut body: Encoder) -> Frame {
     frame
 }
 
-fn look_up<S: Storage>(
-    context: &Context<S>,
+fn look_up(
+    context: &Context,
     call: Call,
     request: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
@@ -154,7 +153,7 @@ fn look_up<S: Storage>(
 
 /// The broker's id, addresses and directory under Kafka's names. Like Metadata, this only shows the listener that the
 /// client uses.
-fn describe_location<S: Storage>(context: &Context<S>) -> [Described; 4] {
+fn describe_location(context: &Context) -> [Described; 4] {
     let listener = |host: &str, port: i32| {
         let name = context.session.listener_name();
         Some(if host.contains(':') {

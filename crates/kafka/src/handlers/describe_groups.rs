@@ -19,7 +19,6 @@ use ottla_protocol::{
         DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
     },
 };
-use ottla_storage::Storage;
 
 use super::groups::{code, each_once, reason, text};
 use crate::{
@@ -31,16 +30,12 @@ use crate::{
 /// The first version in which a group that does not exist is an error.
 const NOT_FOUND_FROM: i16 = 6;
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: DescribeGroupsRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: DescribeGroupsRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: DescribeGroupsRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: DescribeGroupsRequest) -> Result<Frame, EncodeError> {
     let mut groups = Vec::new();
     for group_id in each_once(request.groups) {
         if let Err(error_code) = context.check(Operation::Describe, ResourceKind::Group, &group_id) {

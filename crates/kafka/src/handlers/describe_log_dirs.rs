@@ -11,15 +11,14 @@ use ottla_protocol::{
         DescribeLogDirsResult, DescribeLogDirsTopic,
     },
 };
-use ottla_storage::{Log, Storage};
 
 use crate::{
     context::{Call, Context},
     reply::{Frame, frame},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<Frame, EncodeError> {
@@ -53,10 +52,7 @@ pub(crate) fn handle<S: Storage>(
 }
 
 /// The sizes of these partitions, or of all. A partition that does not exist is not listed.
-fn topics<S: Storage>(
-    context: &Context<S>,
-    asked: Option<&[DescribableLogDirTopic]>,
-) -> Vec<DescribeLogDirsTopic> {
+fn topics(context: &Context, asked: Option<&[DescribableLogDirTopic]>) -> Vec<DescribeLogDirsTopic> {
     let topics = context.broker().topics();
     let describe = |name: &str, indexes: &mut dyn Iterator<Item = i32>| {
         let topic = topics.named(name)?;

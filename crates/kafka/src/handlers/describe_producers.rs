@@ -11,7 +11,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::Sequence;
-use ottla_storage::{Log, OpenTransaction, ProducerEntry, Storage};
+use ottla_storage::{Log, OpenTransaction, ProducerEntry};
 
 use super::count;
 use crate::{
@@ -19,16 +19,12 @@ use crate::{
     reply::{Frame, Reply, frame},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: DescribeProducersRequest,
-) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: DescribeProducersRequest) -> Reply {
     Reply::Later(Box::pin(answer(context.clone(), call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
+async fn answer(
+    context: Context,
     call: Call,
     request: DescribeProducersRequest,
 ) -> Result<Frame, EncodeError> {
@@ -70,7 +66,7 @@ async fn answer<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
-async fn producers<S: Storage>(context: &Context<S>, log: &Arc<S::Log>) -> Vec<ProducerState> {
+async fn producers(context: &Context, log: &Arc<dyn Log>) -> Vec<ProducerState> {
     let known = context.broker().storage().producers(log).await;
     let mut states =
         BTreeMap::from_iter(known.iter().map(|producer| (producer.producer_id, state(producer))));

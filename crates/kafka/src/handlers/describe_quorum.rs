@@ -10,7 +10,6 @@ use ottla_protocol::{
         ReplicaState, TopicResponse,
     },
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -22,8 +21,8 @@ use crate::{
 /// The topic of Kafka's metadata log, which has one partition.
 const METADATA: &str = "__cluster_metadata";
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: DescribeQuorumRequest,
 ) -> Result<Reply, RequestError> {
@@ -69,7 +68,7 @@ pub(crate) fn handle<S: Storage>(
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }
 
-fn quorum<S: Storage>(context: &Context<S>, controller: i32) -> PartitionResponse {
+fn quorum(context: &Context, controller: i32) -> PartitionResponse {
     let broker = context.broker();
     let now = broker.clock().wall().0;
     let voter = ReplicaState {
@@ -87,7 +86,7 @@ fn quorum<S: Storage>(context: &Context<S>, controller: i32) -> PartitionRespons
     }
 }
 
-fn node<S: Storage>(context: &Context<S>, broker: &Reachable) -> Node {
+fn node(context: &Context, broker: &Reachable) -> Node {
     let listener = Listener {
         name: context.session.listener_name().into(),
         host: broker.host.clone(),

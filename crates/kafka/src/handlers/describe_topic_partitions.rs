@@ -13,7 +13,6 @@ use ottla_protocol::{
         DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     },
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -25,8 +24,8 @@ use crate::{
 /// The most partitions in a page: Kafka's default of `max.request.partition.size.limit`.
 const PAGE_MAX: i32 = 2000;
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
+pub(crate) async fn answer(
+    context: Context,
     call: Call,
     request: DescribeTopicPartitionsRequest,
 ) -> Result<Frame, EncodeError> {
@@ -36,9 +35,9 @@ pub(crate) async fn answer<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
-fn page<S: Storage>(
-    context: &Context<S>,
-    topics: &Topics<S>,
+fn page(
+    context: &Context,
+    topics: &Topics,
     request: &DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let names: BTreeSet<&str> = if request.topics.is_empty() {
@@ -100,9 +99,9 @@ fn refused(name: &str, error_code: ErrorCode) -> DescribeTopicPartitionsResponse
     }
 }
 
-fn describe<S: Storage>(
-    context: &Context<S>,
-    topic: &Topic<S>,
+fn describe(
+    context: &Context,
+    topic: &Topic,
     partitions: Range<i32>,
 ) -> DescribeTopicPartitionsResponseTopic {
     let placement = context.placement();

@@ -7,7 +7,6 @@ use ottla_protocol::{
         DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
     },
 };
-use ottla_storage::Storage;
 
 use super::groups::each_once;
 use crate::{
@@ -15,8 +14,8 @@ use crate::{
     errors,
 };
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
+pub(crate) async fn answer(
+    context: Context,
     _: Call,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
@@ -30,7 +29,7 @@ pub(crate) async fn answer<S: Storage>(
     response
 }
 
-async fn describe<S: Storage>(context: &Context<S>, id: &str) -> Result<TransactionState, ErrorCode> {
+async fn describe(context: &Context, id: &str) -> Result<TransactionState, ErrorCode> {
     context.check(Operation::Describe, ResourceKind::TransactionalId, id)?;
     let found =
         context.broker().describe_transaction(id).await.map_err(|error| errors::transaction(&error))?;

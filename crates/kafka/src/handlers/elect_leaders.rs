@@ -7,15 +7,14 @@ use ottla_protocol::{
         ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
     },
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
     reply::{Reply, RequestError, frame},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: &ElectLeadersRequest,
 ) -> Result<Reply, RequestError> {

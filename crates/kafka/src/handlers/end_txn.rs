@@ -8,7 +8,6 @@ use ottla_protocol::{
     messages::end_txn::{EndTxnRequest, EndTxnResponse},
 };
 use ottla_records::{Outcome, ProducerInstance};
-use ottla_storage::Storage;
 
 use super::transactions::Codes;
 use crate::context::{Call, Context};
@@ -17,11 +16,7 @@ const CODES: Codes = Codes { fenced_from: 2, abortable_from: 4 };
 /// The first version that raises the epoch.
 const RAISES_FROM: i16 = 5;
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: EndTxnRequest,
-) -> EndTxnResponse {
+pub(crate) async fn answer(context: Context, call: Call, request: EndTxnRequest) -> EndTxnResponse {
     match end(&context, call, &request).await {
         Ok(next) => {
             EndTxnResponse { producer_id: next.id.0, producer_epoch: next.epoch.0, ..Default::default() }
@@ -30,11 +25,7 @@ pub(crate) async fn answer<S: Storage>(
     }
 }
 
-async fn end<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: &EndTxnRequest,
-) -> Result<ProducerInstance, ErrorCode> {
+async fn end(context: &Context, call: Call, request: &EndTxnRequest) -> Result<ProducerInstance, ErrorCode> {
     let (id, sender) =
         (&request.transactional_id, ProducerInstance::new(request.producer_id, request.producer_epoch));
     context.check(Operation::Write, ResourceKind::TransactionalId, id)?;

@@ -2,7 +2,6 @@
 //! can do.
 
 use ottla_protocol::Str;
-use ottla_storage::Storage;
 
 use crate::context::Context;
 
@@ -17,7 +16,7 @@ pub(crate) struct Feature {
 }
 
 /// The features, sorted by name. They never change while the broker runs.
-pub(crate) fn features<S: Storage>(context: &Context<S>) -> [Feature; 3] {
+pub(crate) fn features(context: &Context) -> [Feature; 3] {
     // With the transactions of KIP-890, a leader tells the coordinator about new partitions. Brokers of a cluster do not
     // talk to each other, so there the producer must do that.
     let transactions = if context.broker().cluster().is_some() { 1 } else { 2 };

@@ -8,7 +8,6 @@ use ottla_protocol::{
     ErrorCode, Str,
     messages::find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse},
 };
-use ottla_storage::Storage;
 
 use super::groups::each_once;
 use crate::{
@@ -28,8 +27,8 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: FindCoordinatorRequest,
 ) -> Result<Reply, RequestError> {
@@ -58,13 +57,7 @@ pub(crate) fn handle<S: Storage>(
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }
 
-fn find<S: Storage>(
-    context: &Context<S>,
-    placement: &Placement,
-    call: Call,
-    key_type: i8,
-    key: &str,
-) -> Coordinator {
+fn find(context: &Context, placement: &Placement, call: Call, key_type: i8, key: &str) -> Coordinator {
     let refused = |error_code, why| Coordinator {
         node_id: -1,
         port: -1,

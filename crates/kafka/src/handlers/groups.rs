@@ -5,7 +5,7 @@ use std::{collections::HashSet, fmt};
 use ottla_engine::{Broker, groups::GroupError};
 use ottla_network::Held;
 use ottla_protocol::{ErrorCode, Str};
-use ottla_storage::{Random, Storage};
+use ottla_storage::Random;
 use tokio::sync::watch;
 
 use crate::{context::Context, errors};
@@ -22,7 +22,7 @@ pub(super) fn each_once(names: Vec<Str>) -> impl Iterator<Item = Str> {
 }
 
 /// The code for an error. Errors that the client did not cause are also logged.
-pub(super) fn code<S: Storage>(broker: &Broker<S>, what: &'static str, error: &GroupError) -> ErrorCode {
+pub(super) fn code(broker: &Broker, what: &'static str, error: &GroupError) -> ErrorCode {
     if matches!(error, GroupError::Store(_) | GroupError::Unreadable(_)) {
         broker.notices().failed(what, error);
     }
@@ -30,7 +30,7 @@ pub(super) fn code<S: Storage>(broker: &Broker<S>, what: &'static str, error: &G
 }
 
 /// The address of the client, in Kafka's format.
-pub(super) fn client_host<S: Storage>(context: &Context<S>) -> String {
+pub(super) fn client_host(context: &Context) -> String {
     format!("/{}", context.peer.ip().to_canonical())
 }
 
@@ -46,7 +46,7 @@ pub(super) fn uuid(random: &dyn Random) -> String {
 /// Reserves memory for the data of a request that waits for other members. This data may be large, and the
 /// memory of the frame is released during the wait. Returns `None` if memory is short; the client must then
 /// try again. Waiting for memory here could block the frames of other clients for an unknown time.
-pub(super) fn hold<S: Storage>(context: &Context<S>, bytes: usize) -> Option<Held> {
+pub(super) fn hold(context: &Context, bytes: usize) -> Option<Held> {
     let mut held = Held::default();
     context.memory.frames.try_grow(&mut held, bytes).then_some(held)
 }

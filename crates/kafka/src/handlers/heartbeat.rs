@@ -11,7 +11,6 @@ use ottla_protocol::{
     EncodeError, ErrorCode,
     messages::heartbeat::{HeartbeatRequest, HeartbeatResponse},
 };
-use ottla_storage::Storage;
 
 use super::groups::code;
 use crate::{
@@ -19,16 +18,12 @@ use crate::{
     reply::{Frame, Reply, frame},
 };
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: HeartbeatRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: HeartbeatRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: HeartbeatRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: HeartbeatRequest) -> Result<Frame, EncodeError> {
     let member = Member {
         member_id: request.member_id.as_str().into(),
         instance_id: request.group_instance_id.as_deref().map(Arc::from),

@@ -11,7 +11,6 @@ use ottla_protocol::{
     messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
 };
 use ottla_records::ProducerInstance;
-use ottla_storage::Storage;
 
 use super::transactions::Codes;
 use crate::{
@@ -22,8 +21,8 @@ use crate::{
 
 const CODES: Codes = Codes { fenced_from: 4, abortable_from: 5 };
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
+pub(crate) async fn answer(
+    context: Context,
     call: Call,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
@@ -34,8 +33,8 @@ pub(crate) async fn answer<S: Storage>(
     InitProducerIdResponse { error_code, producer_id, producer_epoch, ..Default::default() }
 }
 
-async fn init<S: Storage>(
-    context: &Context<S>,
+async fn init(
+    context: &Context,
     call: Call,
     request: &InitProducerIdRequest,
 ) -> Result<ProducerInstance, ErrorCode> {
@@ -57,7 +56,7 @@ async fn init<S: Storage>(
 }
 
 /// A client may use an idempotent producer if it may write to any topic.
-fn check<S: Storage>(context: &Context<S>, transactional_id: Option<&str>) -> Result<(), ErrorCode> {
+fn check(context: &Context, transactional_id: Option<&str>) -> Result<(), ErrorCode> {
     match transactional_id {
         Some(id) => context.check(Operation::Write, ResourceKind::TransactionalId, id),
         None if context.allows_silently(Operation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)

@@ -20,7 +20,6 @@ use ottla_protocol::{
         JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, JoinGroupResponseMember,
     },
 };
-use ottla_storage::Storage;
 
 use super::groups::{TEXT_MAX, client_host, code, hold, text, unless_stopping, uuid};
 use crate::{
@@ -35,8 +34,8 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 /// The first version in which the response may let the leader skip the assignment (KIP-814).
 const SKIPS_FROM: i16 = 9;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     client_id: Option<&Str>,
     request: &JoinGroupRequest,
@@ -77,8 +76,8 @@ pub(crate) fn handle<S: Storage>(
 }
 
 /// Copies the request, so that it does not keep the frame's memory alive.
-fn read<S: Storage>(
-    context: &Context<S>,
+fn read(
+    context: &Context,
     call: Call,
     client_id: Option<&Str>,
     request: &JoinGroupRequest,

@@ -12,7 +12,6 @@ use ottla_protocol::{
     EncodeError, ErrorCode,
     messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse},
 };
-use ottla_storage::Storage;
 
 use super::groups::code;
 use crate::{
@@ -24,16 +23,12 @@ use crate::{
 /// The first version in which a request may list several members.
 const SEVERAL_FROM: i16 = 3;
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: LeaveGroupRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: LeaveGroupRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: LeaveGroupRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: LeaveGroupRequest) -> Result<Frame, EncodeError> {
     let members = match call.version {
         SEVERAL_FROM.. => request.members,
         _ => vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }],
@@ -59,8 +54,8 @@ async fn answer<S: Storage>(
 }
 
 /// The outcome for each member, in the order of `members`.
-async fn leave<S: Storage>(
-    context: &Context<S>,
+async fn leave(
+    context: &Context,
     group_id: &str,
     members: &[MemberIdentity],
 ) -> Result<Vec<ErrorCode>, ErrorCode> {

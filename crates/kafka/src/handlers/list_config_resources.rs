@@ -10,7 +10,6 @@ use ottla_protocol::{
         ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
     },
 };
-use ottla_storage::Storage;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::{
@@ -20,8 +19,8 @@ use crate::{
 
 const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: ListConfigResourcesRequest,
 ) -> Result<Frame, EncodeError> {
@@ -48,7 +47,7 @@ pub(crate) fn handle<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
-fn names<S: Storage>(context: &Context<S>, kind: i8) -> Vec<Str> {
+fn names(context: &Context, kind: i8) -> Vec<Str> {
     let broker = context.broker();
     let text = |names: Vec<std::sync::Arc<str>>| names.iter().map(|name| (&**name).into()).collect();
     match kind {

@@ -10,7 +10,6 @@ use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup},
 };
-use ottla_storage::Storage;
 
 use super::groups::code;
 use crate::{
@@ -19,16 +18,12 @@ use crate::{
     reply::{Frame, Reply, frame},
 };
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: ListGroupsRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: ListGroupsRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: ListGroupsRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: ListGroupsRequest) -> Result<Frame, EncodeError> {
     let was_loading = context.is_loading();
     let response = match context.groups.list().await {
         Ok(_) if was_loading => ListGroupsResponse {

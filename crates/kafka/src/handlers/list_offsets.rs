@@ -23,7 +23,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
-use ottla_storage::{FoundRecord, Log, Storage, TimeQuery};
+use ottla_storage::{FoundRecord, Log, TimeQuery};
 
 use super::{check_epoch, check_still_leads, count, epoch_at, transactions::READ_COMMITTED};
 use crate::{
@@ -39,16 +39,12 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: ListOffsetsRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: ListOffsetsRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: ListOffsetsRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Result<Frame, EncodeError> {
     let topics = context.broker().topics();
     let times = count(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
@@ -91,10 +87,10 @@ async fn answer<S: Storage>(
 }
 
 /// The offset for a timestamp; `None` if there is none.
-async fn find<S: Storage>(
-    context: &Context<S>,
+async fn find(
+    context: &Context,
     call: Call,
-    log: Option<&Arc<S::Log>>,
+    log: Option<&Arc<dyn Log>>,
     asked: &ListOffsetsPartition,
     isolation_level: i8,
 ) -> Result<Option<FoundRecord>, ErrorCode> {
@@ -117,24 +113,24 @@ async fn find<S: Storage>(
         Ok(Some(FoundRecord { offset, timestamp: TimestampMs::NONE, leader_epoch }))
     };
     let wanted = match asked.timestamp {
-        LATEST if end < bounds.high_watermark => return without_time(end, epoch_at(&**log, current, end)),
+        LATEST if end < bounds.high_watermark => return without_time(end, epoch_at(log, current, end)),
         // The next record will have the broker's current epoch.
         LATEST => return without_time(bounds.high_watermark, current),
         EARLIEST | EARLIEST_LOCAL => {
-            return without_time(bounds.log_start, epoch_at(&**log, current, bounds.log_start));
+            return without_time(bounds.log_start, epoch_at(log, current, bounds.log_start));
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
         GREATEST => TimeQuery::Greatest,
         time => TimeQuery::AtOrAfter(TimestampMs(time)),
     };
-    let found = log.find_by_time(wanted).await.map_err(|error| errors::read(&error))?;
+    let found = log.clone().find_by_time(wanted).await.map_err(|error| errors::read(&error))?;
     Ok(found.filter(|found| found.offset < end))
 }
 
 /// The offsets for version 0, in descending order.
-async fn list<S: Storage>(
-    context: &Context<S>,
-    log: Option<&Arc<S::Log>>,
+async fn list(
+    context: &Context,
+    log: Option<&Arc<dyn Log>>,
     asked: &ListOffsetsPartition,
 ) -> Result<Vec<i64>, ErrorCode> {
     if asked.timestamp < EARLIEST {
@@ -145,7 +141,7 @@ async fn list<S: Storage>(
     check_still_leads(context, log, current)?;
     let mut offsets = vec![bounds.log_start.0];
     if asked.timestamp != EARLIEST {
-        let segments = log.segments().await.map_err(|error| errors::read(&error))?;
+        let segments = log.clone().segments().await.map_err(|error| errors::read(&error))?;
         let end = (bounds.high_watermark, context.broker().clock().wall());
         // A segment that was begun meanwhile lies beyond the end.
         let starts = segments.into_iter().filter(|(start, _)| *start < bounds.high_watermark).chain([end]);

@@ -2,7 +2,6 @@
 
 use ottla_engine::rules::Operation;
 use ottla_protocol::{ErrorCode, messages::list_partition_reassignments::ListPartitionReassignmentsResponse};
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -10,7 +9,7 @@ use crate::{
     reply::{Reply, RequestError, frame},
 };
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call) -> Result<Reply, RequestError> {
+pub(crate) fn handle(context: &Context, call: Call) -> Result<Reply, RequestError> {
     let denied = context.check_cluster(Operation::Describe).err();
     let response = ListPartitionReassignmentsResponse {
         error_code: denied.unwrap_or(ErrorCode::NONE),

@@ -12,7 +12,6 @@ use ottla_protocol::{
     ErrorCode,
     messages::list_transactions::{ListTransactionsRequest, ListTransactionsResponse, TransactionState},
 };
-use ottla_storage::Storage;
 
 use super::groups::each_once;
 use crate::{
@@ -25,8 +24,8 @@ const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 /// The memory for an id in the response, besides its text.
 const ID_BYTES: usize = 160;
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
+pub(crate) async fn answer(
+    context: Context,
     _: Call,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {

@@ -16,7 +16,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::TopicId;
-use ottla_storage::Storage;
+use ottla_storage::Log;
 
 use crate::{
     context::{Call, Context},
@@ -29,15 +29,11 @@ use crate::{
 /// The first version in which topics can be requested by id.
 const BY_ID_FROM: i16 = 12;
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: MetadataRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: MetadataRequest) -> Reply {
     Reply::Later(Box::pin(answer(context.clone(), call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: MetadataRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: MetadataRequest) -> Result<Frame, EncodeError> {
     let operations = request.include_topic_authorized_operations;
     // In version 0, an empty list requests all topics.
     let all = request.topics.as_ref().is_none_or(|topics| call.version == 0 && topics.is_empty());
@@ -99,11 +95,11 @@ async fn answer<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
-async fn find<S: Storage>(
-    context: &Context<S>,
+async fn find(
+    context: &Context,
     asked: &MetadataRequestTopic,
     may_create: bool,
-) -> Result<Arc<Topic<S>>, ErrorCode> {
+) -> Result<Arc<Topic>, ErrorCode> {
     let broker = context.broker();
     let name = match &asked.name {
         Some(name) if asked.topic_id.is_zero() => name,
@@ -149,13 +145,13 @@ async fn find<S: Storage>(
 }
 
 /// Describes a topic, with what the client may do with it if `operations` is set.
-fn describe<S: Storage>(
-    context: &Context<S>,
+fn describe(
+    context: &Context,
     placement: &Placement,
-    topic: &Topic<S>,
+    topic: &Topic,
     operations: bool,
 ) -> MetadataResponseTopic {
-    let partition = |(partition_index, log): (i32, &Arc<S::Log>)| {
+    let partition = |(partition_index, log): (i32, &Arc<dyn Log>)| {
         let Place { error_code, leader, epoch, replicas } = placement.partition(topic, log);
         MetadataResponsePartition {
             error_code,

@@ -57,11 +57,11 @@ pub(crate) mod update_features;
 pub(crate) mod users;
 pub(crate) mod write_txn_markers;
 
-use std::{collections::HashMap, hash::Hash};
+use std::{collections::HashMap, hash::Hash, sync::Arc};
 
 use ottla_protocol::ErrorCode;
 use ottla_records::{LeaderEpoch, Offset};
-use ottla_storage::{EpochEnd, Log, Storage};
+use ottla_storage::{EpochEnd, Log};
 
 use crate::context::{Call, Context};
 
@@ -84,11 +84,7 @@ fn storage_error_known_from(known_from: i16, call: Call, error: ErrorCode) -> Er
 }
 
 /// The leader epoch of a log that this broker leads. The client must claim the same one, or -1 (KIP-320).
-fn check_epoch<S: Storage>(
-    context: &Context<S>,
-    log: &S::Log,
-    claimed: i32,
-) -> Result<LeaderEpoch, ErrorCode> {
+fn check_epoch(context: &Context, log: &Arc<dyn Log>, claimed: i32) -> Result<LeaderEpoch, ErrorCode> {
     let current = context.broker().leader_epoch_of(log).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     match claimed {
         -1 => Ok(current),
@@ -99,11 +95,7 @@ fn check_epoch<S: Storage>(
 }
 
 /// Checks that this broker has led a log ever since it had this epoch. If not, what the log has said meanwhile is wrong.
-fn check_still_leads<S: Storage>(
-    context: &Context<S>,
-    log: &S::Log,
-    epoch: LeaderEpoch,
-) -> Result<(), ErrorCode> {
+fn check_still_leads(context: &Context, log: &Arc<dyn Log>, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
     if context.broker().leader_epoch_of(log) == Some(epoch) {
         Ok(())
     } else {
@@ -113,7 +105,7 @@ fn check_still_leads<S: Storage>(
 
 /// The end of a leader epoch, like [`Log::end_of_epoch`], but including the `current` epoch. The log
 /// itself learns of an epoch only when its first record is written.
-fn end_of_epoch(log: &impl Log, current: LeaderEpoch, epoch: LeaderEpoch) -> Option<EpochEnd> {
+fn end_of_epoch(log: &Arc<dyn Log>, current: LeaderEpoch, epoch: LeaderEpoch) -> Option<EpochEnd> {
     if epoch < LeaderEpoch(0) || epoch > current {
         return None;
     }
@@ -129,7 +121,7 @@ fn end_of_epoch(log: &impl Log, current: LeaderEpoch, epoch: LeaderEpoch) -> Opt
 
 /// The leader epoch of the record at `offset`. At the end of the log, it is the epoch of the next record.
 /// `offset` must not be past the end.
-fn epoch_at(log: &impl Log, current: LeaderEpoch, offset: Offset) -> LeaderEpoch {
+fn epoch_at(log: &Arc<dyn Log>, current: LeaderEpoch, offset: Offset) -> LeaderEpoch {
     let mut epoch = current;
     // Each step goes back one epoch. A log has one for each unclean restart or move.
     while let Some(before) = end_of_epoch(log, current, LeaderEpoch(epoch.0 - 1)) {

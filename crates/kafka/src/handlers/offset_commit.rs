@@ -25,7 +25,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
-use ottla_storage::{OffsetKey, OffsetRow, Storage};
+use ottla_storage::{OffsetKey, OffsetRow};
 
 use super::groups::code;
 use crate::{
@@ -42,8 +42,8 @@ const BROKERS_RETENTION: i64 = -1;
 /// The commit time that selects the broker's clock.
 const BROKERS_TIME: i64 = -1;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: OffsetCommitRequest,
 ) -> Result<Reply, RequestError> {
@@ -88,7 +88,7 @@ struct Commit {
 }
 
 impl Commit {
-    fn new<S: Storage>(context: &Context<S>, request: &OffsetCommitRequest) -> Self {
+    fn new(context: &Context, request: &OffsetCommitRequest) -> Self {
         let now = context.broker().clock().wall();
         let retention = Some(request.retention_time_ms).filter(|ms| *ms != BROKERS_RETENTION);
         Self {
@@ -101,9 +101,9 @@ impl Commit {
     }
 
     /// Adds the offsets of a topic that can be committed, and returns the errors for the others.
-    fn take<S: Storage>(
+    fn take(
         &mut self,
-        topic: Result<&Arc<Topic<S>>, ErrorCode>,
+        topic: Result<&Arc<Topic>, ErrorCode>,
         asked: OffsetCommitRequestTopic,
     ) -> OffsetCommitResponseTopic {
         let partition = |partition: OffsetCommitRequestPartition| OffsetCommitResponsePartition {
@@ -122,11 +122,7 @@ impl Commit {
         }
     }
 
-    fn take_partition<S: Storage>(
-        &mut self,
-        topic: &Topic<S>,
-        asked: OffsetCommitRequestPartition,
-    ) -> ErrorCode {
+    fn take_partition(&mut self, topic: &Topic, asked: OffsetCommitRequestPartition) -> ErrorCode {
         if topic.partition(asked.partition_index).is_none() {
             return ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         }
@@ -152,12 +148,12 @@ impl Commit {
 }
 
 /// Finds a topic that the client may read.
-fn find<'a, S: Storage>(
-    context: &Context<S>,
-    topics: &'a Topics<S>,
+fn find<'a>(
+    context: &Context,
+    topics: &'a Topics,
     call: Call,
     asked: &OffsetCommitRequestTopic,
-) -> Result<&'a Arc<Topic<S>>, ErrorCode> {
+) -> Result<&'a Arc<Topic>, ErrorCode> {
     let check = |name: &str| context.check(Operation::Read, ResourceKind::Topic, name);
     if call.version >= BY_ID_FROM {
         let topic = topics.with_id(TopicId(asked.topic_id.into())).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;

@@ -10,7 +10,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::PartitionIndex;
-use ottla_storage::{OffsetKey, Storage};
+use ottla_storage::OffsetKey;
 
 use super::groups::code;
 use crate::{
@@ -18,16 +18,12 @@ use crate::{
     reply::{Frame, Reply, frame},
 };
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: OffsetDeleteRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: OffsetDeleteRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: OffsetDeleteRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: OffsetDeleteRequest) -> Result<Frame, EncodeError> {
     let response = match delete(&context, request).await {
         Ok(topics) => OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() },
         Err(error_code) => OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() },
@@ -35,8 +31,8 @@ async fn answer<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
-async fn delete<S: Storage>(
-    context: &Context<S>,
+async fn delete(
+    context: &Context,
     request: OffsetDeleteRequest,
 ) -> Result<Vec<OffsetDeleteResponseTopic>, ErrorCode> {
     context.check(Operation::Delete, ResourceKind::Group, &request.group_id)?;
@@ -65,8 +61,8 @@ async fn delete<S: Storage>(
 }
 
 /// Creates a topic of the response, and adds the keys of its existing partitions to `keys`.
-fn find<S: Storage>(
-    context: &Context<S>,
+fn find(
+    context: &Context,
     asked: OffsetDeleteRequestTopic,
     keys: &mut Vec<OffsetKey>,
 ) -> OffsetDeleteResponseTopic {

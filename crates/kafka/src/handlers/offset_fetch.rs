@@ -27,7 +27,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{PartitionIndex, TopicId};
-use ottla_storage::{OffsetKey, OffsetRow, Storage};
+use ottla_storage::{OffsetKey, OffsetRow};
 
 use super::groups::code;
 use crate::{
@@ -46,16 +46,12 @@ const PAGE: usize = 1000;
 /// The estimated size of a partition in the response, in bytes, without its metadata.
 const PARTITION_BYTES: usize = 64;
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: OffsetFetchRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: OffsetFetchRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    request: OffsetFetchRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, request: OffsetFetchRequest) -> Result<Frame, EncodeError> {
     let bytes_left = context.memory.responses.total() / 2;
     let mut fetch =
         Fetch { context, call, bytes_left, listed: HashSet::new(), require_stable: request.require_stable };
@@ -81,8 +77,8 @@ async fn answer<S: Storage>(
 }
 
 /// A request in progress.
-struct Fetch<S: Storage> {
-    context: Context<S>,
+struct Fetch {
+    context: Context,
     call: Call,
     /// How many bytes may still be added to the response.
     bytes_left: usize,
@@ -105,7 +101,7 @@ impl From<GroupError> for Failed {
     }
 }
 
-impl<S: Storage> Fetch<S> {
+impl Fetch {
     /// The offsets of one group; `None` if the response already contains all of them.
     async fn group(&mut self, asked: OffsetFetchRequestGroup) -> Option<OffsetFetchResponseGroup> {
         let group_id = asked.group_id;
@@ -179,7 +175,7 @@ impl<S: Storage> Fetch<S> {
     /// partition belongs.
     fn unfilled(
         &self,
-        topics: &Topics<S>,
+        topics: &Topics,
         asked: OffsetFetchRequestTopics,
         place: usize,
         places: &mut HashMap<OffsetKey, (usize, usize)>,

@@ -1,5 +1,7 @@
 //! OffsetForLeaderEpoch (23), versions 0 to 4: returns the end offset of a leader epoch (KIP-320).
 
+use std::sync::Arc;
+
 use ottla_engine::rules::{Operation, ResourceKind};
 use ottla_protocol::{
     ErrorCode,
@@ -9,7 +11,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::LeaderEpoch;
-use ottla_storage::Storage;
+use ottla_storage::Log;
 
 use super::{check_epoch, check_still_leads, end_of_epoch};
 use crate::{
@@ -18,8 +20,8 @@ use crate::{
     reply::{Reply, RequestError, frame},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: &OffsetForLeaderEpochRequest,
 ) -> Result<Reply, RequestError> {
@@ -36,7 +38,7 @@ pub(crate) fn handle<S: Storage>(
             let log = topic.and_then(|topic| {
                 topic.partition(asked.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
             });
-            look_up(context, log.map(|log| log.as_ref()), asked)
+            look_up(context, log, asked)
         };
         OffsetForLeaderTopicResult {
             topic: asked.topic.clone(),
@@ -49,9 +51,9 @@ pub(crate) fn handle<S: Storage>(
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
 }
 
-fn look_up<S: Storage>(
-    context: &Context<S>,
-    log: Result<&S::Log, ErrorCode>,
+fn look_up(
+    context: &Context,
+    log: Result<&Arc<dyn Log>, ErrorCode>,
     asked: &OffsetForLeaderPartition,
 ) -> EpochEndOffset {
     let answer = EpochEndOffset {

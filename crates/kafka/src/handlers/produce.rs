@@ -28,7 +28,7 @@ use ottla_records::{
     BatchError, BatchHeader, Compression, ProduceLimits, RecordBatch, RecordFault, TopicId,
     convert::ConvertError, invalid_records,
 };
-use ottla_storage::{AppendError, Appended, Log, Storage, Ticket};
+use ottla_storage::{AppendError, Appended, Ticket};
 
 use self::convert::Conversion;
 use super::storage_error_known_from;
@@ -78,11 +78,7 @@ struct Started {
     outcomes: Vec<(i32, Outcome)>,
 }
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: ProduceRequest,
-) -> Result<Reply, RequestError> {
+pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
     let is_unknown = |data: &TopicProduceData| {
         let topics = context.broker().topics();
         let topic = match call.version {
@@ -105,11 +101,7 @@ pub(crate) fn handle<S: Storage>(
     })))
 }
 
-fn handle_known<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: ProduceRequest,
-) -> Result<Reply, RequestError> {
+fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
     if request.unknown_tagged_fields.get(KEEP_OFFSETS).is_some() {
         return copy::handle(context, call, &request);
     }
@@ -131,11 +123,11 @@ fn handle_known<S: Storage>(
 }
 
 /// Starts to append all batches.
-fn start_all<S: Storage>(
-    context: &Context<S>,
+fn start_all(
+    context: &Context,
     call: Call,
     request: ProduceRequest,
-    turn: Result<Option<Turn<S>>, Refusal>,
+    turn: Result<Option<Turn>, Refusal>,
 ) -> Result<Reply, RequestError> {
     let topics = context.broker().topics();
     let mut producing = Producing { call, acks: request.acks, turn, to_name: NAMED_RECORDS_MAX };
@@ -159,12 +151,12 @@ fn start_all<S: Storage>(
 }
 
 /// Finds a topic that the client may write to.
-fn find<'a, S: Storage>(
-    context: &Context<S>,
-    topics: &'a Topics<S>,
+fn find<'a>(
+    context: &Context,
+    topics: &'a Topics,
     call: Call,
     data: &TopicProduceData,
-) -> Result<&'a Arc<Topic<S>>, ErrorCode> {
+) -> Result<&'a Arc<Topic>, ErrorCode> {
     let check = |name: &str| context.check(Operation::Write, ResourceKind::Topic, name);
     if call.version >= BY_ID_FROM {
         let topic = topics.with_id(TopicId(data.topic_id.into())).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
@@ -175,16 +167,16 @@ fn find<'a, S: Storage>(
 }
 
 /// Whether any of the batches must be decompressed or compressed.
-fn needs_conversion<S: Storage>(call: Call, topic: &Topic<S>, data: &TopicProduceData) -> bool {
+fn needs_conversion(call: Call, topic: &Topic, data: &TopicProduceData) -> bool {
     (topic.settings.compression.is_some() || topic.settings.compaction.is_some())
         && data.partition_data.iter().any(|partition| Conversion::needed(call, topic, partition).is_some())
 }
 
 /// Appends the `rest` of a request, and converts the records that need it first. Only one partition is
 /// converted at a time, so the others need no memory yet.
-async fn convert_and_append<S: Storage>(
-    context: Context<S>,
-    mut producing: Producing<S>,
+async fn convert_and_append(
+    context: Context,
+    mut producing: Producing,
     mut started: Vec<Started>,
     rest: vec::IntoIter<TopicProduceData>,
 ) -> Result<Reply, RequestError> {
@@ -218,21 +210,21 @@ async fn convert_and_append<S: Storage>(
 }
 
 /// The values that all partitions of a request share.
-struct Producing<S: Storage> {
+struct Producing {
     call: Call,
     acks: i16,
     /// If the request has transactional batches: the turn of their transactional id.
-    turn: Result<Option<Turn<S>>, Refusal>,
+    turn: Result<Option<Turn>, Refusal>,
     /// How many more invalid records the response may list.
     to_name: usize,
 }
 
-impl<S: Storage> Producing<S> {
+impl Producing {
     /// Starts to append the batch of a partition.
     fn start(
         &mut self,
-        context: &Context<S>,
-        topic: Result<&Arc<Topic<S>>, ErrorCode>,
+        context: &Context,
+        topic: Result<&Arc<Topic>, ErrorCode>,
         partition: &PartitionProduceData,
     ) -> Outcome {
         let outcome = self.check(topic, partition).and_then(|(topic, batch)| {
@@ -245,8 +237,8 @@ impl<S: Storage> Producing<S> {
     /// Keeps the later batches of a producer from overtaking a refused one.
     fn note_refused(
         &mut self,
-        context: &Context<S>,
-        topic: Result<&Arc<Topic<S>>, ErrorCode>,
+        context: &Context,
+        topic: Result<&Arc<Topic>, ErrorCode>,
         partition: &PartitionProduceData,
     ) {
         let (Ok(topic), Records::Bytes(records)) = (topic, &partition.records) else { return };
@@ -262,8 +254,8 @@ impl<S: Storage> Producing<S> {
     /// Like [`start`](Self::start), for records that must be converted first. An error closes the connection.
     async fn convert_and_start(
         &mut self,
-        context: &Context<S>,
-        topic: Result<&Arc<Topic<S>>, ErrorCode>,
+        context: &Context,
+        topic: Result<&Arc<Topic>, ErrorCode>,
         partition: &PartitionProduceData,
         conversion: Conversion,
     ) -> Result<Outcome, RequestError> {
@@ -295,9 +287,9 @@ impl<S: Storage> Producing<S> {
     /// Checks what does not depend on the records themselves.
     fn check<'a>(
         &self,
-        topic: Result<&'a Arc<Topic<S>>, ErrorCode>,
+        topic: Result<&'a Arc<Topic>, ErrorCode>,
         partition: &'a PartitionProduceData,
-    ) -> Result<(&'a Arc<Topic<S>>, &'a Bytes), Refusal> {
+    ) -> Result<(&'a Arc<Topic>, &'a Bytes), Refusal> {
         let Self { call, acks, .. } = *self;
         self.turn.as_ref().map_err(Refusal::clone)?;
         let topic = topic.map_err(|code| match code {
@@ -317,8 +309,8 @@ impl<S: Storage> Producing<S> {
 
     fn append(
         &mut self,
-        context: &Context<S>,
-        topic: &Arc<Topic<S>>,
+        context: &Context,
+        topic: &Arc<Topic>,
         partition: i32,
         batch: &Bytes,
         limits: &ProduceLimits,

@@ -5,18 +5,13 @@ use ottla_protocol::{
     ErrorCode, Str,
     messages::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse},
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
     reply::{Reply, frame},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: SaslAuthenticateRequest,
-) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: SaslAuthenticateRequest) -> Reply {
     let context = context.clone();
     Reply::First(Box::pin(async move {
         let response = match context.authenticate(&request.auth_bytes).await {

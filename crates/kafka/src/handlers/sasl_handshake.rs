@@ -5,15 +5,14 @@ use ottla_protocol::{
     ErrorCode,
     messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse},
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
     reply::{Reply, RequestError, frame},
 };
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: &SaslHandshakeRequest,
 ) -> Result<Reply, RequestError> {

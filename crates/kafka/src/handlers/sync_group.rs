@@ -14,7 +14,6 @@ use ottla_protocol::{
     ErrorCode,
     messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse},
 };
-use ottla_storage::Storage;
 
 use super::groups::{code, hold, text, unless_stopping};
 use crate::{
@@ -28,8 +27,8 @@ const PROTOCOL_FROM: i16 = 5;
 /// The error while memory is short. It is the only error of SyncGroup that Java's consumer retries here.
 const TRY_AGAIN: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: &SyncGroupRequest,
 ) -> Result<Reply, RequestError> {
@@ -61,7 +60,7 @@ pub(crate) fn handle<S: Storage>(
     })))
 }
 
-fn check<S: Storage>(context: &Context<S>, call: Call, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
+fn check(context: &Context, call: Call, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if call.version >= PROTOCOL_FROM && !names_protocol {
         return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);

@@ -8,7 +8,6 @@ use ottla_protocol::{
         push_telemetry::{PushTelemetryRequest, PushTelemetryResponse},
     },
 };
-use ottla_storage::Storage;
 
 use crate::{
     context::{Call, Context},
@@ -24,8 +23,8 @@ const METRICS_BYTES_MAX: usize = 1 << 20;
 /// The codecs by their numbers, in Kafka's order: zstd, lz4, gzip, snappy.
 const CODECS: [i8; 4] = [4, 3, 1, 2];
 
-pub(crate) fn subscriptions<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn subscriptions(
+    context: &Context,
     call: Call,
     request: &GetTelemetrySubscriptionsRequest,
 ) -> Result<Reply, RequestError> {
@@ -62,7 +61,7 @@ pub(crate) fn push(call: Call, request: &PushTelemetryRequest) -> Result<Reply, 
 }
 
 /// A random id, which is not one of Kafka's two reserved ones.
-fn new_id<S: Storage>(context: &Context<S>) -> Uuid {
+fn new_id(context: &Context) -> Uuid {
     let mut bytes = context.broker().random().next_16();
     // Version 4 and variant 1 of RFC 9562.
     bytes[6] = bytes[6] & 0x0f | 0x40;

@@ -17,7 +17,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, ProducerInstance};
-use ottla_storage::{OffsetKey, OffsetRow, Storage};
+use ottla_storage::{OffsetKey, OffsetRow};
 
 use super::{offset_commit::fits, transactions::Codes};
 use crate::context::{Call, Context};
@@ -28,8 +28,8 @@ const LOADING_FROM: i16 = 2;
 /// The first version that joins the transaction by itself.
 const JOINS_FROM: i16 = 5;
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
+pub(crate) async fn answer(
+    context: Context,
     call: Call,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
@@ -47,8 +47,8 @@ pub(crate) async fn answer<S: Storage>(
 }
 
 /// The offsets that can be committed, and a response with the errors of the others.
-fn accept<S: Storage>(
-    context: &Context<S>,
+fn accept(
+    context: &Context,
     request: &TxnOffsetCommitRequest,
 ) -> (Vec<OffsetRow>, Vec<TxnOffsetCommitResponseTopic>) {
     let allowed = context
@@ -77,9 +77,9 @@ fn accept<S: Storage>(
     (rows, topics)
 }
 
-fn row<S: Storage>(
-    context: &Context<S>,
-    topic: &Topic<S>,
+fn row(
+    context: &Context,
+    topic: &Topic,
     asked: &TxnOffsetCommitRequestPartition,
 ) -> Result<OffsetRow, ErrorCode> {
     topic.partition(asked.partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
@@ -98,8 +98,8 @@ fn row<S: Storage>(
     })
 }
 
-async fn commit<S: Storage>(
-    context: &Context<S>,
+async fn commit(
+    context: &Context,
     call: Call,
     request: &TxnOffsetCommitRequest,
     rows: Vec<OffsetRow>,

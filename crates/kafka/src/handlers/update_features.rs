@@ -8,7 +8,6 @@ use ottla_protocol::{
         FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
     },
 };
-use ottla_storage::Storage;
 
 use super::features::features;
 use crate::{
@@ -20,8 +19,8 @@ use crate::{
 /// The first version without an outcome for each feature.
 const ONE_OUTCOME_FROM: i16 = 2;
 
-pub(crate) fn handle<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn handle(
+    context: &Context,
     call: Call,
     request: UpdateFeaturesRequest,
 ) -> Result<Reply, RequestError> {
@@ -53,7 +52,7 @@ pub(crate) fn handle<S: Storage>(
 }
 
 /// Why a level cannot change.
-fn refusal<S: Storage>(context: &Context<S>, update: &FeatureUpdateKey) -> Option<String> {
+fn refusal(context: &Context, update: &FeatureUpdateKey) -> Option<String> {
     let Some(feature) = features(context).into_iter().find(|feature| feature.name == update.feature) else {
         return Some("this broker does not have this feature".into());
     };

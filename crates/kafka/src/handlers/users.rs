@@ -20,7 +20,6 @@ use ottla_protocol::{
         },
     },
 };
-use ottla_storage::Storage;
 
 use super::{config_resource::Refusal, count};
 use crate::{
@@ -32,8 +31,8 @@ use crate::{
 
 const TWICE: &str = "the user is named more than once for this mechanism";
 
-pub(crate) fn describe<S: Storage>(
-    context: &Context<S>,
+pub(crate) fn describe(
+    context: &Context,
     call: Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> Result<Frame, EncodeError> {
@@ -87,16 +86,12 @@ pub(crate) fn describe<S: Storage>(
     frame(call.correlation_id, call.version, &response)
 }
 
-pub(crate) fn alter<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: AlterUserScramCredentialsRequest,
-) -> Reply {
+pub(crate) fn alter(context: &Context, call: Call, request: AlterUserScramCredentialsRequest) -> Reply {
     Reply::Later(Box::pin(answer_alter(context.clone(), call, request)))
 }
 
-async fn answer_alter<S: Storage>(
-    context: Context<S>,
+async fn answer_alter(
+    context: Context,
     call: Call,
     request: AlterUserScramCredentialsRequest,
 ) -> Result<Frame, EncodeError> {

@@ -12,7 +12,6 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{Marker, Outcome, ProducerInstance};
-use ottla_storage::Storage;
 
 use super::transactions::Codes;
 use crate::{
@@ -22,8 +21,8 @@ use crate::{
 
 const CODES: Codes = Codes { fenced_from: i16::MAX, abortable_from: i16::MAX };
 
-pub(crate) async fn answer<S: Storage>(
-    context: Context<S>,
+pub(crate) async fn answer(
+    context: Context,
     call: Call,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {

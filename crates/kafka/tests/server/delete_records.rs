@@ -4,7 +4,6 @@ use ottla_protocol::{
     ErrorCode, Message,
     messages::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic},
 };
-use ottla_storage::Log;
 use ottla_testing_internal::{TestBroker, TestClient};
 
 use crate::support::{batch, create, create_with, produce};

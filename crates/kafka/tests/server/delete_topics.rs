@@ -9,7 +9,7 @@ use ottla_protocol::{
         delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest},
     },
 };
-use ottla_storage::{Storage, TopicState, TopicStore};
+use ottla_storage::{TopicState, TopicStore};
 use ottla_testing_internal::{TestBroker, TestClient};
 use rustix::net::sockopt::set_socket_linger;
 
@@ -113,7 +113,7 @@ fn a_deletion_completes_if_its_client_disconnects() {
     let mut impatient = broker.client();
     let topic = create(&mut impatient, "a", 1);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let store = broker.storage().topics();
+    let store = broker.memory_storage().topics();
     let held = runtime.block_on(store.hold_answers());
 
     let topics = vec![by_id(topic.id)];

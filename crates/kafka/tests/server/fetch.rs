@@ -78,7 +78,7 @@ fn every_version_has_an_error_for_each_partition() {
     let topic = create(&mut client, "a", 2);
     produce(&mut client, 13, &topic, 0, &batch(&["1", "2"]));
     produce(&mut client, 13, &topic, 0, &batch(&["3"]));
-    broker.broker().topics().named("a").unwrap().partitions[0].set_log_start(Offset(2));
+    broker.memory_log("a", 0).set_log_start(Offset(2));
     for version in VERSIONS {
         let mut code =
             |partition, offset| fetch(&mut client, version, &topic, &[(partition, offset)])[0].error_code;
@@ -99,7 +99,7 @@ fn a_storage_error_has_a_code_that_each_version_knows() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "a", 1);
-    broker.broker().topics().named("a").unwrap().partitions[0].set_broken(true);
+    broker.memory_log("a", 0).set_broken(true);
     for version in VERSIONS {
         let expected =
             if version < 6 { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { ErrorCode::KAFKA_STORAGE_ERROR };
@@ -144,7 +144,7 @@ fn deleting_a_topic_ends_waiting_fetches() {
     let broker = TestBroker::start(&[]);
     let (mut client, mut waiting) = (broker.client(), broker.client());
     let topic = create(&mut client, "a", 1);
-    let log = broker.broker().topics().named("a").unwrap().partitions[0].clone();
+    let log = broker.memory_log("a", 0);
     thread::scope(|scope| {
         let answer = scope.spawn(|| fetch_waiting(&mut waiting, &topic, 1 << 20, 1));
         while !log.is_watched() {

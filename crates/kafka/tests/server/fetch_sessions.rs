@@ -6,7 +6,6 @@ use ottla_protocol::{
     ErrorCode,
     messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic},
 };
-use ottla_storage::Log;
 use ottla_testing_internal::{Setup, TestBroker, eventually};
 
 use crate::{

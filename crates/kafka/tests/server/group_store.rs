@@ -15,7 +15,7 @@ use ottla_protocol::{
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic},
     },
 };
-use ottla_storage::{GroupChange, GroupKind, GroupRow, GroupStore, StateStoreError, Storage};
+use ottla_storage::{GroupChange, GroupKind, GroupRow, StateStoreError};
 use ottla_testing_internal::TestClient;
 
 use crate::{
@@ -145,7 +145,7 @@ fn errors_of_the_store_make_clients_retry() {
     let broker = broker();
     let mut client = broker.client();
     let topic = create(&mut client, "orders", 1);
-    let fail = |failure| broker.storage().groups().fail(failure);
+    let fail = |failure| broker.memory_storage().groups().fail(failure);
     for (failure, code) in [
         (StateStoreError::DiskFull, ErrorCode::NOT_COORDINATOR),
         (StateStoreError::Failed("the disk broke".into()), ErrorCode::NOT_COORDINATOR),

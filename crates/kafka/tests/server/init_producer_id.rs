@@ -6,7 +6,7 @@ use ottla_protocol::{
     ErrorCode, Message,
     messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
 };
-use ottla_storage::{StateStoreError, Storage};
+use ottla_storage::StateStoreError;
 use ottla_testing_internal::TestBroker;
 
 fn outcome(answer: &InitProducerIdResponse) -> (ErrorCode, i64, i16, i32) {
@@ -79,11 +79,11 @@ fn errors_of_the_store_make_producers_retry() {
             (StateStoreError::Failed("the disk broke".into()), ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             (StateStoreError::Refused("there are no more".into()), ErrorCode::UNKNOWN_SERVER_ERROR),
         ] {
-            broker.storage().topics().fail_changes(Some(failure));
+            broker.memory_storage().topics().fail_changes(Some(failure));
             let answer = client.call(version, &InitProducerIdRequest::default());
             assert_eq!(outcome(&answer), (code, -1, -1, 0), "version {version}");
         }
     }
-    broker.storage().topics().fail_changes(None);
+    broker.memory_storage().topics().fail_changes(None);
     assert_eq!(client.call(5, &InitProducerIdRequest::default()).error_code, ErrorCode::NONE);
 }

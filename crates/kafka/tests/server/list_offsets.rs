@@ -56,7 +56,7 @@ fn every_version_returns_the_first_and_last_offset() {
     let topic = create(&mut client, "a", 2);
     produce(&mut client, 13, &topic, 1, &batch(&["1", "2", "3"]));
     produce(&mut client, 13, &topic, 1, &batch(&["4", "5"]));
-    broker.broker().topics().named("a").unwrap().partitions[1].set_log_start(Offset(3));
+    broker.memory_log("a", 1).set_log_start(Offset(3));
     for version in ListOffsetsRequest::VERSIONS {
         let epoch = if version >= 4 { 0 } else { -1 };
         let none = ErrorCode::NONE;
@@ -73,7 +73,7 @@ fn version_0_limits_the_number_of_offsets() {
     let mut client = broker.client();
     let topic = create(&mut client, "a", 2);
     produce(&mut client, 13, &topic, 1, &batch(&["1", "2", "3"]));
-    broker.broker().topics().named("a").unwrap().partitions[1].set_log_start(Offset(1));
+    broker.memory_log("a", 1).set_log_start(Offset(1));
     let mut list = |partition, timestamp, max_num_offsets| {
         let asked = ListOffsetsPartition { max_num_offsets, ..ask(partition, timestamp) };
         let answers = list(&mut client, 0, "a", vec![asked]);
@@ -105,14 +105,14 @@ fn offsets_come_with_their_leader_epoch() {
             assert_eq!(produce(&mut client, 13, &topic, 0, &batch(&["1", "2"])).error_code, ErrorCode::NONE);
         }
         if epoch < 3 {
-            let next = broker.storage().restart();
+            let next = broker.memory_storage().restart();
             drop(client);
             drop(broker);
             broker = TestBroker::over(next, &setup);
         }
     }
     let mut client = broker.client();
-    let log = broker.broker().topics().named("a").unwrap().partitions[0].clone();
+    let log = broker.memory_log("a", 0);
     for (log_start, epoch) in [(0, 0), (1, 0), (2, 2), (3, 2), (4, 3)] {
         log.set_log_start(Offset(log_start));
         let earliest = list_one(&mut client, 11, ask(0, EARLIEST));
@@ -213,7 +213,7 @@ fn special_timestamps_are_known_from_their_version_on() {
     let mut client = broker.client();
     let topic = create(&mut client, "a", 1);
     produce(&mut client, 13, &topic, 0, &timed(&[1000, 3000, 3000, 2000]));
-    broker.broker().topics().named("a").unwrap().partitions[0].set_log_start(Offset(1));
+    broker.memory_log("a", 0).set_log_start(Offset(1));
     for version in ListOffsetsRequest::VERSIONS {
         for (timestamp, since, expected) in [
             (-3, 7, (3000, 1)),
@@ -257,6 +257,6 @@ fn a_search_that_fails_has_an_error() {
     let mut client = broker.client();
     let topic = create(&mut client, "a", 1);
     produce(&mut client, 13, &topic, 0, &timed(&[1000]));
-    broker.broker().topics().named("a").unwrap().partitions[0].set_broken(true);
+    broker.memory_log("a", 0).set_broken(true);
     assert_eq!(list_one(&mut client, 11, ask(0, 0)), (ErrorCode::KAFKA_STORAGE_ERROR, -1, -1));
 }

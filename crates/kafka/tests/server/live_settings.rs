@@ -91,7 +91,7 @@ fn settings_of_the_broker_have_kafkas_precedence() {
         assert_eq!(value(&mut client, (BROKER, resource), setting), expected);
         assert_eq!(value(&mut client, (BROKER, "0"), setting), expected);
         assert_eq!(of_topic(&mut client), expected);
-        let log = broker.broker().topics().named("a").unwrap().partitions[0].clone();
+        let log = broker.memory_log("a", 0);
         assert_eq!(log.settings().retention_bytes.map(|bytes| bytes.to_string()).as_deref(), Some(text));
     }
     assert_eq!(alter(&mut client, (BROKER, "0"), setting, None), ErrorCode::NONE);

@@ -14,7 +14,7 @@ use ottla_protocol::{
         delete_topics::DeleteTopicsRequest,
     },
 };
-use ottla_storage::{Storage, TopicState, TopicStore};
+use ottla_storage::{TopicState, TopicStore};
 use ottla_testing_internal::{TestBroker, TestClient};
 
 use crate::support::{create, new_topic};
@@ -62,7 +62,8 @@ fn topics_are_published_once_per_batch() {
 #[expect(clippy::disallowed_methods, reason = "the store does not tell when it has a row")]
 fn the_store_gets_a_whole_batch_before_it_answers() {
     let broker = TestBroker::start(&[]);
-    let (mut client, store, names) = (broker.client(), broker.storage().topics(), names(TOPICS_PER_BATCH));
+    let (mut client, store, names) =
+        (broker.client(), broker.memory_storage().topics(), names(TOPICS_PER_BATCH));
     for state in [TopicState::Live, TopicState::Deleting] {
         let held = block_on(store.hold_answers());
         if state == TopicState::Live {

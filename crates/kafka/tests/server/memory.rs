@@ -181,7 +181,7 @@ fn fill(client: &mut TestClient, topic: &Topic) -> Vec<Vec<u8>> {
 }
 
 /// Fetches everything on slow connections, which start to read only after other clients have finished.
-fn check_slow_readers(broker: &TestBroker<impl ottla_storage::Storage>, topic: &Topic, all: &[Vec<u8>]) {
+fn check_slow_readers(broker: &TestBroker, topic: &Topic, all: &[Vec<u8>]) {
     let slow: Vec<_> = (0..6)
         .map(|_| {
             let mut client = broker.client();

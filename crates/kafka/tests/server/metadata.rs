@@ -6,7 +6,7 @@ use ottla_protocol::{
     ErrorCode, Message, Uuid,
     messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic},
 };
-use ottla_storage::{StateStoreError, Storage};
+use ottla_storage::StateStoreError;
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
@@ -243,7 +243,7 @@ fn every_version_returns_the_advertised_address() {
 fn errors_of_the_store_make_clients_retry() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
-    broker.storage().topics().fail_changes(Some(StateStoreError::DiskFull));
+    broker.memory_storage().topics().fail_changes(Some(StateStoreError::DiskFull));
     for version in MetadataRequest::VERSIONS {
         let request = MetadataRequest {
             topics: Some(vec![by_name("new")]),
@@ -253,5 +253,5 @@ fn errors_of_the_store_make_clients_retry() {
         let answer = client.call(version, &request);
         assert_eq!(answer.topics[0].error_code, ErrorCode::LEADER_NOT_AVAILABLE, "version {version}");
     }
-    broker.storage().topics().fail_changes(None);
+    broker.memory_storage().topics().fail_changes(None);
 }

@@ -10,7 +10,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
-use ottla_storage::{ManualClock, OffsetKey, OffsetRow, OffsetStore, Storage};
+use ottla_storage::{ManualClock, OffsetKey, OffsetRow};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker};
 
@@ -26,12 +26,7 @@ use crate::{
 const BY_MEMBERS: RangeInclusive<i16> = 1..=10;
 
 /// The stored offset of a partition.
-fn stored<S: Storage>(
-    broker: &TestBroker<S>,
-    group: &str,
-    topic: &Topic,
-    partition: i32,
-) -> Option<OffsetRow> {
+fn stored(broker: &TestBroker, group: &str, topic: &Topic, partition: i32) -> Option<OffsetRow> {
     let key = OffsetKey { topic: TopicId(topic.id.into()), partition: PartitionIndex(partition) };
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(broker.storage().groups().read_offsets(group, vec![key])).unwrap().pop()

@@ -58,7 +58,7 @@ fn broker() -> TestBroker {
             let written = produce(&mut broker.client(), 13, &topic, 0, &batch(values));
             assert_eq!(written.error_code, ErrorCode::NONE);
         }
-        let next = broker.storage().restart();
+        let next = broker.memory_storage().restart();
         drop(broker);
         broker = TestBroker::over(next, &setup);
     }

@@ -15,7 +15,7 @@ use ottla_records::{
     control::commit_batch,
     convert::{MessageFormat, downgrade, upgrade},
 };
-use ottla_storage::{Appender, Produced, Stamp, Storage};
+use ottla_storage::{Produced, Stamp};
 use ottla_testing_internal::{TestBroker, TestClient};
 
 use crate::support::{
@@ -339,7 +339,7 @@ fn control_batches_are_skipped() {
     for _ in 0..3 {
         let marker = commit_batch(Offset(0), LeaderEpoch(0), TimestampMs(CREATED), nobody, 0);
         let header = BatchHeader::parse(&marker).unwrap();
-        drop(appender.append(&log, Produced { bytes: marker, header, stamp: Stamp::Keep }));
+        drop(appender.append(log.clone(), Produced { bytes: marker, header, stamp: Stamp::Keep }));
     }
     for version in 0..4 {
         assert!(bytes(&fetch(&mut client, version, &topic, 0)).is_empty());

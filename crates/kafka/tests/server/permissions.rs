@@ -193,13 +193,13 @@ const fn is_denial(answer: Answer) -> bool {
 }
 
 fn versions(entry: &Entry) -> impl Iterator<Item = i16> {
-    let api = Api::<MemoryStorage>::TABLE.iter().find(|api| api.key == entry.api).unwrap();
+    let api = Api::TABLE.iter().find(|api| api.key == entry.api).unwrap();
     api.versions().filter(|version| *version >= entry.from)
 }
 
 #[test]
 fn every_api_has_an_entry() {
-    for api in Api::<MemoryStorage>::TABLE {
+    for api in Api::TABLE {
         let is_free = FREE.contains(&api.key);
         let has_entry = ENTRIES.iter().any(|entry| entry.api == api.key);
         assert!(is_free != has_entry, "{:?} needs an entry in the table of permissions", api.key);

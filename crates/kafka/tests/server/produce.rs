@@ -475,12 +475,12 @@ fn responses_follow_the_commit_in_order() {
         };
         let first = writer.send(LATEST, &request(&["1"]));
         let second = writer.send(LATEST, &request(&["2", "3"]));
-        while broker.storage().waiting() < 2 {
+        while broker.memory_storage().waiting() < 2 {
             std::thread::yield_now();
         }
         assert!(!writer.has_answer(), "nothing is durable yet");
         assert_eq!(high_watermark(&mut reader, &topic), before, "nor can it be read yet");
-        broker.storage().commit();
+        broker.memory_storage().commit();
         check_written(&partitions(writer.receive(first))[0], before);
         check_written(&partitions(writer.receive(second))[0], before + 1);
         assert_eq!(high_watermark(&mut reader, &topic), before + 3);
@@ -505,10 +505,10 @@ fn a_failed_commit_returns_an_error() {
         ] {
             let request = produce_request(version, &topic, &[(0, batch(&["1"]))]);
             let sent = client.send(version, &request);
-            while broker.storage().waiting() < 1 {
+            while broker.memory_storage().waiting() < 1 {
                 std::thread::yield_now();
             }
-            broker.storage().fail(&error);
+            broker.memory_storage().fail(&error);
             check_refused(version, &partitions(client.receive(sent))[0], code);
         }
     }

@@ -8,7 +8,6 @@ use ottla_engine::{
 };
 use ottla_mqtt_protocol::{Connect, Property, Reason, Version, encode};
 use ottla_network::{Accepted, HandshakeError, Probation, Stream};
-use ottla_storage::Storage;
 
 use super::{
     ALIASES_MAX, ANSWERS_MAX, Client, Connection, explanation, input::Input, output::Output,
@@ -32,10 +31,10 @@ const CONNECTION_BYTES: usize = 2200;
 const TLS_BYTES: usize = 8 << 10;
 
 /// Runs the handshakes. If it refuses a client, it sends the answer before it returns.
-pub(super) async fn connect<S: Storage>(
-    server: &Rc<Server<S>>,
+pub(super) async fn connect(
+    server: &Rc<Server>,
     accepted: Accepted<ListenerSecurity>,
-) -> Result<Box<Connection<S>>, Ending> {
+) -> Result<Box<Connection>, Ending> {
     let probation = Arc::new(server.network.probations.begin(accepted.peer.ip()));
     let mut stopping = server.network.stopping.clone();
     tokio::select! {
@@ -46,11 +45,11 @@ pub(super) async fn connect<S: Storage>(
     }
 }
 
-async fn handshake<S: Storage>(
-    server: &Rc<Server<S>>,
+async fn handshake(
+    server: &Rc<Server>,
     Accepted { socket, peer, tls, security, open, .. }: Accepted<ListenerSecurity>,
     probation: &Arc<Probation>,
-) -> Result<Box<Connection<S>>, Ending> {
+) -> Result<Box<Connection>, Ending> {
     let (broker, protocol) = (server.broker(), if tls.is_some() { "MQTT_SSL" } else { "MQTT" });
     let listed = broker.metrics().connections.add(peer, protocol, &security.name, broker.clock().wall());
     let (stream, certified) = match &tls {
@@ -115,8 +114,8 @@ fn check_start(bytes: &[u8]) -> Result<(), Ending> {
 }
 
 /// Returns the name of the user.
-async fn authenticate<S: Storage>(
-    server: &Server<S>,
+async fn authenticate(
+    server: &Server,
     connect: &Connect<'_>,
     certified: Option<String>,
     listed: &Listed,
@@ -146,14 +145,14 @@ async fn authenticate<S: Storage>(
 }
 
 /// Gives the client its session, and queues CONNACK. This must not wait, because the caller may be dropped meanwhile.
-fn admit<S: Storage>(
-    server: &Rc<Server<S>>,
+fn admit(
+    server: &Rc<Server>,
     connect: &Connect<'_>,
     user: &str,
     listed: Listed,
     connection_bytes: usize,
     output: &mut Output,
-) -> Result<Client<S>, Ending> {
+) -> Result<Client, Ending> {
     let Connect { version, clean_start, keep_alive, properties, client_id, .. } = *connect;
     let (identity, token) = (Identity::new(user, listed.peer), server.broker().random().next_u64());
     if client_id.len() > CLIENT_ID_MAX || (client_id.is_empty() && !clean_start && version != Version::V5) {

@@ -27,7 +27,6 @@ use std::{
 use ottla_engine::metrics::Listed;
 use ottla_mqtt_protocol::{Ack, DecodeError, Packet, Property, Reason, Version, encode};
 use ottla_network::{Accepted, OpenConnection};
-use ottla_storage::Storage;
 use tokio::{
     sync::mpsc,
     time::{Instant, Sleep, sleep, timeout},
@@ -57,10 +56,10 @@ const PROGRESS_CHECK: Duration = Duration::from_millis(500);
 /// The time to the next check if there is nothing to check.
 const NO_CHECK: Duration = Duration::from_secs(24 * 3600);
 
-struct Connection<S: Storage> {
+struct Connection {
     input: Input,
     output: Output,
-    client: Client<S>,
+    client: Client,
     /// When the client last sent bytes, or the server last paused reading.
     heard_at: Instant,
     reading: Progress,
@@ -69,8 +68,8 @@ struct Connection<S: Storage> {
 }
 
 /// The state of a connection besides its bytes.
-struct Client<S: Storage> {
-    server: Rc<Server<S>>,
+struct Client {
+    server: Rc<Server>,
     session: SessionId,
     link: Rc<Link>,
     version: Version,
@@ -113,8 +112,8 @@ struct Progress {
 }
 
 /// Serves a connection until it ends.
-pub(crate) async fn serve<S: Storage>(
-    server: Rc<Server<S>>,
+pub(crate) async fn serve(
+    server: Rc<Server>,
     accepted: Box<Accepted<ListenerSecurity>>,
     _alive: mpsc::Sender<()>,
 ) {
@@ -137,8 +136,8 @@ pub(crate) async fn serve<S: Storage>(
     }
 }
 
-impl<S: Storage> Connection<S> {
-    fn new(input: Input, output: Output, mut client: Client<S>, open: OpenConnection) -> Self {
+impl Connection {
+    fn new(input: Input, output: Output, mut client: Client, open: OpenConnection) -> Self {
         let (now, server) = (Instant::now(), client.server.clone());
         client.note_subscriptions(&server.hub.borrow());
         let (reading, writing) = (Progress::new(now), Progress::new(now));
@@ -295,7 +294,7 @@ impl<S: Storage> Connection<S> {
     }
 }
 
-impl<S: Storage> Client<S> {
+impl Client {
     fn handle(&mut self, packet: &[u8], output: &mut Output) -> Result<Flow, Ending> {
         match Packet::decode(packet, self.version)? {
             Packet::Publish(message) => return self.publish(&message),

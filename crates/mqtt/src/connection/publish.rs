@@ -3,7 +3,6 @@
 use std::task::{Context, Poll};
 
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
-use ottla_storage::Storage;
 
 use super::{ALIASES_MAX, Client, Flow, output::Output};
 use crate::{
@@ -37,7 +36,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Ending> {
     })
 }
 
-impl<S: Storage> Server<S> {
+impl Server {
     pub(super) fn check_publish(&self, client: &Identity, name: &str) -> Result<(), Refusal> {
         if name.starts_with("$SYS/") || name.starts_with(names::SHARED) {
             Err((Reason::NOT_AUTHORIZED, "clients cannot publish below $SYS/ and $share/".into()))
@@ -49,7 +48,7 @@ impl<S: Storage> Server<S> {
     }
 }
 
-impl<S: Storage> Client<S> {
+impl Client {
     pub(super) fn publish(&mut self, message: &Publish<'_>) -> Result<Flow, Ending> {
         let alias = self.follow_alias(message)?;
         let topic = alias.map_or(message.topic, |at| &self.aliases[at]);

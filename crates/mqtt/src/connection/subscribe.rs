@@ -5,7 +5,6 @@ use ottla_mqtt_protocol::{
     encode::{self, PublishHead},
     names,
 };
-use ottla_storage::Storage;
 
 use super::{Client, Flow, output::Output};
 use crate::{
@@ -20,7 +19,7 @@ const ENTRIES_AT_ONCE: usize = 2000;
 /// The largest packet of the protocol.
 const PACKET_BYTES_MAX: usize = 1 << 28;
 
-impl<S: Storage> Client<S> {
+impl Client {
     pub(super) fn subscribe(
         &mut self,
         id: u16,

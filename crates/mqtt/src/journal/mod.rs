@@ -12,7 +12,6 @@ use std::{collections::BTreeSet, error::Error, mem, sync::Arc};
 use ottla_engine::CreateError;
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
-use ottla_storage::Storage;
 use tokio::time::{Instant, sleep_until};
 
 use self::format::{CHECKPOINT, RETAINED, SESSION};
@@ -49,7 +48,7 @@ struct Batch {
     positions: Option<format::Checkpoint>,
 }
 
-impl<S: Storage> Server<S> {
+impl Server {
     /// Saves changes until `stop` completes. Then it writes a last checkpoint.
     pub(crate) async fn keep_journal(&self, stop: impl Future<Output = ()>) {
         let (wanted, mut stop) = (self.hub.borrow().changes.wanted.clone(), std::pin::pin!(stop));

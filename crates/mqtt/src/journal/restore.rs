@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{Log, ReadError, Storage};
+use ottla_storage::{Log, ReadError};
 
 use super::format::{self, CHECKPOINT, RETAINED, SESSION, SavedSession};
 use crate::{
@@ -31,10 +31,7 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    pub(crate) async fn read<L: Log>(
-        log: &Arc<L>,
-        ends: BTreeMap<LogId, Offset>,
-    ) -> Result<Self, StartError> {
+    pub(crate) async fn read(log: &Arc<dyn Log>, ends: BTreeMap<LogId, Offset>) -> Result<Self, StartError> {
         let (bounds, mut stored) = (log.bounds(), Self { ends, ..Self::default() });
         let mut offsets = bounds.log_start..bounds.high_watermark;
         while !offsets.is_empty() {
@@ -91,7 +88,7 @@ impl Stored {
     }
 }
 
-impl<S: Storage> Server<S> {
+impl Server {
     /// Brings the hub to the end of the logs, and saves that.
     pub(crate) async fn restore(&self, stored: Stored) {
         let checkpoint =

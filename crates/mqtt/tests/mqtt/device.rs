@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr};
 
-use crate::client::{Client, Got, Hello, Message, PUBACK, PUBCOMP, PUBREC, PUBREL};
+use super::client::{Client, Got, Hello, Message, PUBACK, PUBCOMP, PUBREC, PUBREL};
 
 /// It uses so few packet ids that each comes again soon.
 const IDS: u16 = 3;

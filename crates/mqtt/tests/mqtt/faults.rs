@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use ottla_mqtt::MqttConfig;
-use ottla_storage::{Random, SeededRandom, Storage};
+use ottla_storage::{Random, SeededRandom};
 use ottla_storage_local::Options;
 use ottla_testing_internal::{Forgets, MachineImage, NOTHING, Op, Setup, SimMachine, TestBroker};
 
@@ -26,7 +26,7 @@ fn options() -> Options {
 }
 
 /// Completes a device's work. Each topic then gets one more number, which shows that no earlier one is missing or comes again.
-fn finish<S: Storage>(device: &mut Device, broker: &TestBroker<S>) -> Result<(), String> {
+fn finish(device: &mut Device, broker: &TestBroker) -> Result<(), String> {
     let total = device.published + TOPICS;
     assert!(device.run(broker.mqtt_address(), total, |_| true)?);
     let stored = Vec::from_iter(

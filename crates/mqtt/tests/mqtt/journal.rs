@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_mqtt::{MqttConfig, Route, Routes};
-use ottla_storage::{AppendError, Log, Storage};
+use ottla_storage::AppendError;
 use ottla_storage_local::Options;
 use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker};
@@ -17,7 +17,7 @@ fn with_will(id: &str) -> Hello {
     Hello { will: Some(Message::new("gone", id, 1)), ..Hello::persistent(id) }
 }
 
-fn delete<S: Storage>(broker: &TestBroker<S>, topic: &str) {
+fn delete(broker: &TestBroker, topic: &str) {
     let id = broker.broker().topics().named(topic).unwrap().id;
     block_on(broker.broker().delete(id)).unwrap();
 }
@@ -33,7 +33,7 @@ fn sessions_that_exceed_the_largest_batch_together_are_saved() {
     // The stop saves all sessions at once.
     let (engine, before) = (broker.broker().clone(), journal_end(&broker));
     drop(broker);
-    let next = TestBroker::over(engine.storage().restart(), &setup(&[]));
+    let next = TestBroker::over(MemoryStorage::of(engine.storage()).restart(), &setup(&[]));
     assert!(journal_end(&next) >= before.plus(40));
     assert!(ids.iter().all(|id| Client::resume(next.mqtt_address(), &hello(id)).1));
 }
@@ -42,7 +42,7 @@ fn sessions_that_exceed_the_largest_batch_together_are_saved() {
 fn a_will_that_finds_the_disk_full_is_published_later() {
     let storage = MemoryStorage::new(MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() });
     let broker = TestBroker::over(storage, &setup(&[]));
-    let storage = broker.storage();
+    let storage = broker.memory_storage();
     let mut client = Client::dial(broker.mqtt_address(), &with_will("c"));
     // The first checkpoint, and the session.
     for _ in 0..2 {
@@ -125,6 +125,6 @@ fn a_topic_that_was_deleted_at_the_last_checkpoint_is_repeated_after_a_power_cut
     assert!(checked > 0);
 }
 
-fn journal_end<S: Storage>(broker: &TestBroker<S>) -> ottla_records::Offset {
+fn journal_end(broker: &TestBroker) -> ottla_records::Offset {
     broker.broker().topics().named("__mqtt_state").unwrap().partitions[0].bounds().high_watermark
 }

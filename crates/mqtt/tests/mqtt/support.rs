@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_mqtt::{MqttConfig, Route, Routes};
 use ottla_records::{Batches, Offset};
-use ottla_storage::{Log, ManualClock, ReadRequest, Storage};
+use ottla_storage::{ManualClock, ReadRequest};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker};
 
@@ -40,24 +40,24 @@ pub fn start_with_clock(settings: &[&str]) -> (TestBroker, Arc<ManualClock>) {
 }
 
 /// A client of MQTT 5 without a lasting session.
-pub fn connect<S: Storage>(broker: &TestBroker<S>, id: &str) -> Client {
+pub fn connect(broker: &TestBroker, id: &str) -> Client {
     Client::connect(broker.mqtt_address(), &Hello::new(id))
 }
 
 /// Such a client with one subscription.
-pub fn subscriber<S: Storage>(broker: &TestBroker<S>, id: &str, filter: &str, options: u8) -> Client {
+pub fn subscriber(broker: &TestBroker, id: &str, filter: &str, options: u8) -> Client {
     let mut client = connect(broker, id);
     client.subscribe(filter, options);
     client
 }
 
 /// Publishes a message of QoS 1 from a new connection.
-pub fn publish<S: Storage>(broker: &TestBroker<S>, topic: &str, payload: &str) {
+pub fn publish(broker: &TestBroker, topic: &str, payload: &str) {
     connect(broker, "").publish(&Message::new(topic, payload, 1));
 }
 
 /// Waits until the sessions have got all earlier messages. The topic `mqtt` must have one partition.
-pub fn settle<S: Storage>(broker: &TestBroker<S>) {
+pub fn settle(broker: &TestBroker) {
     let mut observer = subscriber(broker, "", "$settled", 0);
     publish(broker, "$settled", "");
     observer.take();
@@ -77,14 +77,14 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// All records of a topic, partition by partition. They must not be compressed.
-pub fn records<S: Storage>(broker: &TestBroker<S>, topic: &str) -> Vec<Stored> {
+pub fn records(broker: &TestBroker, topic: &str) -> Vec<Stored> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let text = |bytes: &[u8]| String::from_utf8(bytes.into()).unwrap();
     let mut stored = Vec::new();
     for log in &broker.broker().topics().named(topic).unwrap().partitions {
         let mut next = Offset::ZERO;
         while next < log.bounds().high_watermark {
-            let read = runtime.block_on(log.read(ReadRequest::new(next, 1 << 20))).unwrap();
+            let read = runtime.block_on(log.clone().read(ReadRequest::new(next, 1 << 20))).unwrap();
             for batch in Batches::new(read.load(usize::MAX).unwrap()).flatten() {
                 next = batch.header().next_offset();
                 stored.extend(batch.records().unwrap().map(Result::unwrap).map(|record| Stored {

@@ -164,7 +164,7 @@ pub async fn open(
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     faults: Arc<dyn Fn(&str) + Send + Sync>,
-) -> Result<(ClusterStorage<Postgres>, String), ServeError> {
+) -> Result<(ClusterStorage, String), ServeError> {
     let (database, objects) = (database(config, Some(node.id))?, Arc::new(bucket(config)?));
     let (settings, thread) = (&config.settings, start_thread().map_err(ServeError::System)?);
     let options = Options {

@@ -24,7 +24,7 @@ use ottla_protocol::{
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, Proxy};
 use ottla_testing_internal::{Authority, Security, TestBroker, time_limit};
 
-use crate::shell::{Shell, matches};
+use super::shell::{Shell, matches};
 
 #[test]
 fn each_bootstrap_address_is_tried() {

@@ -5,7 +5,7 @@ use std::fs;
 use ottla_testing::{Action, ApiKey, Broker, Cluster, Filter};
 use ottla_testing_internal::{Authority, Security, TestBroker};
 
-use crate::shell::Shell;
+use super::shell::Shell;
 
 /// Runs a command on a terminal of 60 columns.
 fn on_terminal(shell: &Shell, input: &str, command: &str) -> String {

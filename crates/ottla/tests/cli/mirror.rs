@@ -5,7 +5,7 @@ use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
 use ottla_testing_internal::{Setup, TestBroker};
 
-use crate::shell::Shell;
+use super::shell::Shell;
 
 const ACLS: [&str; 2] = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -8,7 +8,7 @@ use std::{
 
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
 
-use crate::shell::Shell;
+use super::shell::Shell;
 
 fn start(partitions: i32) -> (Cluster, Shell) {
     let cluster = Cluster::builder().topic("t", partitions).start();

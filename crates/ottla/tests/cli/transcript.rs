@@ -10,7 +10,7 @@ use std::{env, fs, thread, time::Duration};
 use ottla_testing_internal::TestBroker;
 use parking_lot::Mutex;
 
-use crate::shell::{Shell, matches};
+use super::shell::{Shell, matches};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const IN_A_CLUSTER: &str = "--- in a cluster\n";

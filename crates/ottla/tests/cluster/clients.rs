@@ -13,7 +13,7 @@ use ottla_protocol::{
 use ottla_testing_internal::TestClient;
 use rustix::process::Signal;
 
-use crate::world::{World, ottla, wait_until};
+use super::world::{World, ottla, wait_until};
 
 fn produce(world: &World, arguments: &[&str], lines: &str) {
     let mut command = ottla(&["produce", "-b", &world.brokers[1].address.to_string()]);

@@ -20,7 +20,7 @@ use ottla_records::{BatchBuilder, NewRecord};
 use ottla_testing::Direction;
 use ottla_testing_internal::TestClient;
 
-use crate::world::{World, ottla, wait_until};
+use super::world::{World, ottla, wait_until};
 
 /// Each has one partition.
 const CONNECTIONS: i32 = 8;

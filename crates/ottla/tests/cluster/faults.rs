@@ -21,7 +21,7 @@ use ottla_testing::Direction;
 use ottla_testing_internal::{TestClient, time_limit};
 use rustix::process::Signal;
 
-use crate::{
+use super::{
     load::{Load, Stall},
     world::{World, wait_until},
 };

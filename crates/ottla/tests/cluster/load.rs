@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use ottla_client::{Kafka, Record, consumer::StartAt};
 use tokio::{runtime::Builder, time::sleep};
 
-use crate::world::{PATIENCE, World, wait_until};
+use super::world::{PATIENCE, World, wait_until};
 
 /// Each topic with the size of its values, and the pause between two of them. Large ones go to the bucket.
 const TOPICS: [(&str, usize, Duration); 2] =

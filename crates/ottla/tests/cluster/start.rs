@@ -4,7 +4,7 @@ use std::process::Output;
 
 use ottla_testing_internal::servers::{PostgresServer, S3Server};
 
-use crate::world::{World, ottla};
+use super::world::{World, ottla};
 
 #[track_caller]
 fn check_refused(output: &Output, code: i32, advice: &str) {

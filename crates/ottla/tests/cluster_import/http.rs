@@ -5,7 +5,7 @@ use std::thread;
 use ottla_client::{Record, admin::NewTopic, block_on};
 use serde_json::{Value, json};
 
-use crate::site::{Site, connect, metric, until};
+use super::site::{Site, connect, metric, until};
 
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]

@@ -21,10 +21,8 @@ use ottla_client::{
 };
 use ottla_records::crc::crc32c;
 
-use crate::{
-    process::{Ottla, dir},
-    site::{AUTHORIZER, Site, connect, until},
-};
+use super::site::{AUTHORIZER, Site, connect, until};
+use crate::serve::process::{Ottla, dir};
 
 const TOPICS: [(&str, i32); 6] =
     [("orders", 4), ("payments", 2), ("states", 1), ("large", 1), ("emptied", 1), ("unused", 1)];

@@ -11,10 +11,8 @@ use ottla_storage::{Clock, SystemClock};
 use ottla_testing_internal::servers::{PostgresServer, S3Server};
 use ureq::Agent;
 
-use crate::{
-    process::{Ottla, command, dir},
-    web::Web,
-};
+use crate::http::web::Web;
+use crate::serve::process::{Ottla, command, dir};
 
 /// The arguments with which a broker keeps ACLs.
 pub const AUTHORIZER: &[&str] = &[

@@ -1,20 +1,15 @@
 //! Three brokers over Postgres and S3. They are killed, stopped and cut off while all clients run.
 
-#[expect(dead_code, reason = "the tests of the cluster use the rest")]
-#[path = "../cluster/world.rs"]
-#[allow(clippy::disallowed_methods, reason = "it waits for other processes")]
-mod world;
-
 use rustix::process::Signal;
 
-use self::world::World;
-use crate::{
+use super::{
     connection::Target,
     history::{Event, History},
     requests::Protocol::{Idempotent, V1},
     run::Run,
     workload::{conclude, load, prepare_with},
 };
+use crate::cluster::world::World;
 
 /// The faults in one history.
 const FAULTS: usize = 4;
@@ -37,7 +32,7 @@ fn brokers_fail() {
                     _ => _ = broker.end(Signal::KILL),
                 }
                 let goal = history.len() + 100;
-                world::wait_until("the clients go on", || history.len() >= goal);
+                crate::cluster::world::wait_until("the clients go on", || history.len() >= goal);
                 world.start_missing();
             });
             history.record(Event::Crashed { may_lose: false });

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_protocol::{ErrorCode, Records, messages::fetch::PartitionData};
 use ottla_records::{BatchError, Batches, ControlRecord, RecordBatch};
 
-use crate::{
+use super::{
     connection::{Connection, Failure, Outcome},
     history::{Event, History, Isolation, Partition, Poll, RecordId, TxnId},
     requests::{EARLIEST, LATEST},

@@ -4,7 +4,7 @@
 
 use ottla_testing_internal::NOTHING;
 
-use crate::{
+use super::{
     history::{Event, Partition},
     machine::{Durability, Machine, Uptime},
     plan::{Ending, LARGE, LONG_TIMEOUT_MS},

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range};
 use ottla_testing_internal::SimDisk;
 use parking_lot::Mutex;
 
-use crate::{producer::Producer, requests::Protocol};
+use super::{producer::Producer, requests::Protocol};
 
 /// The name of a topic, and an index.
 pub type Partition = (&'static str, i32);

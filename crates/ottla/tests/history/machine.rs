@@ -7,7 +7,7 @@ use ottla_storage::{Clock, ManualClock, SystemClock};
 use ottla_storage_local::Options;
 use ottla_testing_internal::{Forgets, MachineImage, MachineRecording, Setup, SimMachine};
 
-use crate::{
+use super::{
     connection::Target,
     history::{Event, History},
     plan::LARGE,

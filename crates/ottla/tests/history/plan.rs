@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{
+use super::{
     history::{Batch, Partition, RecordId, TxnId},
     requests::Protocol,
     run::Dice,

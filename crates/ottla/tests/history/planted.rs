@@ -23,7 +23,7 @@ use ottla_protocol::{
 };
 use ottla_records::{ProducerEpoch, ProducerId, RecordBatch, Sequence};
 
-use crate::{
+use super::{
     check::{Rule, check},
     connection::{Delivery, Target},
     consumer::batches,

@@ -3,7 +3,7 @@
 //! It saves its state in the history before each step. So it can continue from any prefix of the history, with a
 //! retry of the request that was pending then.
 
-use crate::{
+use super::{
     connection::{Connection, Delivery, Failure, Outcome},
     consumer::fetch_offset,
     history::{Event, History},

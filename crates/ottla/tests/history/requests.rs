@@ -25,7 +25,7 @@ use ottla_protocol::{
 use ottla_records::{BatchBuilder, NewHeader, NewRecord, ProducerEpoch, ProducerId, Sequence};
 use ottla_storage::{Clock, SystemClock};
 
-use crate::{
+use super::{
     connection::{Connection, Outcome},
     history::{Batch, Isolation, Partition, TxnId},
     workload::PARTITIONS,

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use ottla_testing_internal::NOTHING;
 
-use crate::{
+use super::{
     connection::Target,
     history::{Event, History},
     machine::{Durability, Machine},
-    process::Broker,
     run::{Dice, Run},
     workload::{conclude_cleaned, load, prepare},
 };
+use crate::kill::process::Broker;
 
 /// The crashes under load in one history. Crashes during recovery are extra.
 const CRASHES: usize = 4;

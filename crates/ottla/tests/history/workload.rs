@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{
+use super::{
     connection::{Connection, Failure, Outcome, Target},
     consumer::{Consumer, fetch_offset},
     history::{COMPACTED, Event, History, Isolation, Partition},

@@ -14,10 +14,8 @@ use ureq::{
     tls::{Certificate, RootCerts, TlsConfig},
 };
 
-use crate::{
-    process::{Ottla, command, dir},
-    web::Web,
-};
+use super::web::Web;
+use crate::serve::process::{Ottla, command, dir};
 
 const BROKER: &str = "/api/v1/broker";
 
@@ -133,7 +131,7 @@ fn a_failed_login_delays_only_its_own_address() {
     use base64::{Engine, engine::general_purpose::STANDARD};
     use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 
-    use crate::traffic::{scrape, until};
+    use super::traffic::{scrape, until};
 
     let args = "--listen SASL_PLAINTEXT://127.0.0.1:0 --set admin.password=secret \
                 --set connection.failed.authentication.delay.ms=60000";

@@ -8,7 +8,7 @@ use ottla_protocol::messages::{api_versions::ApiVersionsRequest, heartbeat::Hear
 use ottla_records::BatchBuilder;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::{
+use super::{
     traffic::{create, produce, scrape, until},
     web::Web,
 };

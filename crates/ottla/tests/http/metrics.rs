@@ -15,11 +15,11 @@ use ottla_records::{BatchBuilder, ProducerEpoch, ProducerId, Sequence};
 use ottla_testing_internal::TestClient;
 use serde_json::{Value, json};
 
-use crate::{
-    process::dir,
+use super::{
     traffic::{commit, create, produce, scrape, scrape_text, until},
     web::Web,
 };
+use crate::serve::process::dir;
 
 #[track_caller]
 fn check(web: &Web, expected: &[(&str, f64)]) {

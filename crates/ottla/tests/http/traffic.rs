@@ -13,7 +13,7 @@ use ottla_protocol::{
 use ottla_records::{BatchBuilder, NewRecord};
 use ottla_testing_internal::TestClient;
 
-use crate::web::Web;
+use super::web::Web;
 
 pub fn create(client: &mut TestClient, name: &str, num_partitions: i32) {
     let topics = vec![CreatableTopic {

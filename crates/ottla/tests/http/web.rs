@@ -8,7 +8,7 @@ use ureq::{
     http::{Request, Response},
 };
 
-use crate::process::{Ottla, dir};
+use crate::serve::process::{Ottla, dir};
 
 pub struct Web {
     pub broker: Ottla,

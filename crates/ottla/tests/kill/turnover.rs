@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_protocol::ErrorCode;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
 
-use crate::client::Client;
+use super::client::Client;
 
 const NAMES: [&str; 2] = ["passing-a", "passing-b"];
 

@@ -12,7 +12,7 @@ use ottla_protocol::ErrorCode;
 use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, RecordBatch, Sequence, TimestampMs};
 use ottla_storage::{Random, SeededRandom};
 
-use crate::client::{Client, Partition};
+use super::client::{Client, Partition};
 
 /// The number of pending requests of a writer. At most as many as the batches that a broker remembers for a
 /// producer.

@@ -5,7 +5,7 @@ use std::{fs, process::Command, thread};
 use ottla_client::{Kafka, Record, admin::NewTopic, block_on, consumer::StartAt};
 use rustix::process::Signal;
 
-use crate::process::{Ottla, dir};
+use super::process::{Ottla, dir};
 
 /// Runs the command with the broker's working directory. Returns its exit code and output.
 fn back_up(dir: &std::path::Path, args: &[&str]) -> (Option<i32>, String) {

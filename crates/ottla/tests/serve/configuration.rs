@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
 use ottla_testing_internal::TestClient;
 use rustix::process::Signal;
 
-use crate::{
+use super::{
     check_refused,
     process::{Ottla, command, dir},
 };

@@ -2,7 +2,7 @@
 
 use std::{fs, net::TcpListener, process::Command};
 
-use crate::process::{Ottla, dir};
+use super::process::{Ottla, dir};
 
 fn check(listen: &str, code: i32, expected: &str) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));

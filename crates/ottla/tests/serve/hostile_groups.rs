@@ -19,7 +19,7 @@ use ottla_protocol::{
 use ottla_testing_internal::TestClient;
 use rustix::process::Signal;
 
-use crate::{
+use super::{
     commit, create,
     process::{Ottla, dir},
 };

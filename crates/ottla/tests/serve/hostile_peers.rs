@@ -15,7 +15,7 @@ use ottla_protocol::{ErrorCode, messages::metadata::MetadataRequest};
 use ottla_testing_internal::{Authority, TlsClient};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
-use crate::{
+use super::{
     process::{Ottla, dir},
     security::log_in,
 };

@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, thread};
 use ottla_storage::{Random, SeededRandom};
 use rustix::process::Signal;
 
-use crate::{
+use super::{
     check_refused,
     client::{Client, Got, Hello, Message},
     device::{Device, TOPICS},
@@ -28,7 +28,7 @@ fn the_routes_of_the_file_count_and_are_shown() {
     assert!(
         Ottla::start(dir.path(), &["--config", "off.toml"]).stop_and_read().contains("because MQTT is off")
     );
-    let shown = crate::command(dir.path(), &["--config", "first.toml", "--show-config"]).output().unwrap();
+    let shown = super::command(dir.path(), &["--config", "first.toml", "--show-config"]).output().unwrap();
     fs::write(dir.path().join("shown.toml"), shown.stdout).unwrap();
     let broker = Ottla::start(dir.path(), &["--config", "shown.toml"]);
     let mut client = Client::connect(address(&broker), &Hello::new("c"));

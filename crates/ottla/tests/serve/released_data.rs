@@ -28,7 +28,7 @@ use ottla_protocol::{
 use ottla_testing_internal::TestClient;
 use rustix::process::Signal;
 
-use crate::process::{Ottla, dir};
+use super::process::{Ottla, dir};
 
 /// A record as it was produced: its partition, key, value and number. The headers and timestamps contain the
 /// same number.

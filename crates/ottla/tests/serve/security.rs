@@ -19,7 +19,7 @@ use ottla_protocol::{
 use ottla_testing_internal::{Authority, TlsClient};
 use rustix::process::Signal;
 
-use crate::{
+use super::{
     check_refused,
     process::{Ottla, command, dir},
 };

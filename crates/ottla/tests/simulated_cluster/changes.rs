@@ -8,7 +8,7 @@ use ottla_engine::{
 };
 use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, TopicStore};
 
-use crate::site::{Member, Site, until};
+use super::site::{Member, Site, until};
 
 #[test]
 fn a_broker_stops_if_it_cannot_read_a_permission() {

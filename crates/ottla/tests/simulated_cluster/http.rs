@@ -7,7 +7,7 @@ use ottla_storage_cluster::Options;
 use ottla_storage_memory::conformance::topic;
 use serde_json::{Value, json};
 
-use crate::site::{Member, Site, until};
+use super::site::{Member, Site, until};
 
 const RECORDS: &str = "/api/v1/topics/a/records";
 

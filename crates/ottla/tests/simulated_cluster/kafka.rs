@@ -20,10 +20,8 @@ use ottla_protocol::{
 };
 use ottla_storage::{SHARDS, Shard};
 
-use crate::{
-    shell::Shell,
-    site::{Member, Site, until},
-};
+use super::site::{Member, Site, until};
+use crate::cli::shell::Shell;
 
 #[test]
 fn a_broker_without_its_database_refuses_requests() {

@@ -5,7 +5,7 @@ use std::{net::TcpListener, thread, time::Duration};
 use ottla_http::{Access, HttpConfig, HttpServer, RemoteAccess};
 use ottla_storage::{Clock, Cluster, Endpoint, Node, SHARDS, Shard, SystemClock};
 use ottla_storage_cluster::Options;
-use ottla_storage_sim::{SimCluster, SimHost, SimStorage};
+use ottla_storage_sim::{SimCluster, SimHost};
 use ottla_testing_internal::{Setup, TestBroker};
 use serde_json::Value;
 use tokio::{
@@ -23,8 +23,8 @@ pub struct Site {
 
 pub struct Member {
     pub host: SimHost,
-    pub kafka: TestBroker<SimStorage>,
-    http: Option<HttpServer<SimStorage>>,
+    pub kafka: TestBroker,
+    http: Option<HttpServer>,
     url: String,
 }
 

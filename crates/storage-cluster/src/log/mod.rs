@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
-    AbortedSearch, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
+    AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
     OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
 };
 
@@ -94,12 +94,9 @@ impl Log for ClusterLog {
         self.read_cached(request)
     }
 
-    fn read(
-        self: &Arc<Self>,
-        request: ReadRequest,
-    ) -> impl Future<Output = Result<Read, ReadError>> + Send + 'static {
-        let log = Self::clone(self);
-        self.run(async move { log.read_stored(request).await })
+    fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
+        let log = self.clone();
+        Box::pin(self.run(async move { log.read_stored(request).await }))
     }
 
     fn prepare_read(&self, request: ReadRequest) {
@@ -110,32 +107,27 @@ impl Log for ClusterLog {
     }
 
     fn read_again(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         origin: ReadOrigin,
         skip: u64,
         len: usize,
-    ) -> impl Future<Output = Result<Bytes, ReadError>> + Send + 'static {
-        let log = Self::clone(self);
-        self.run(async move { log.read_stored_again(origin, skip, len).await })
+    ) -> BoxFuture<Result<Bytes, ReadError>> {
+        let log = self.clone();
+        Box::pin(self.run(async move { log.read_stored_again(origin, skip, len).await }))
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         self.look(|content| content.end_of_epoch(epoch)).ok().flatten()
     }
 
-    fn find_by_time(
-        self: &Arc<Self>,
-        wanted: TimeQuery,
-    ) -> impl Future<Output = Result<Option<FoundRecord>, ReadError>> + Send + 'static {
-        let log = Self::clone(self);
-        self.run(async move { log.search_time(wanted).await })
+    fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {
+        let log = self.clone();
+        Box::pin(self.run(async move { log.search_time(wanted).await }))
     }
 
-    fn segments(
-        self: &Arc<Self>,
-    ) -> impl Future<Output = Result<Vec<(Offset, TimestampMs)>, ReadError>> + Send + 'static {
-        let log = Self::clone(self);
-        self.run(async move { log.list_segments().await })
+    fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>> {
+        let log = self.clone();
+        Box::pin(self.run(async move { log.list_segments().await }))
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
@@ -143,20 +135,19 @@ impl Log for ClusterLog {
     }
 
     fn find_aborted(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         mut search: AbortedSearch,
-    ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static {
-        let log = Self::clone(self);
-        async move {
+    ) -> BoxFuture<Result<AbortedSearch, ReadError>> {
+        Box::pin(async move {
             let in_memory = |content: &Content| {
                 let is_recent = search.range().start >= content.cut;
                 is_recent.then(|| search.consider(content.aborted.iter().copied()))
             };
-            match log.look(in_memory)? {
+            match self.look(in_memory)? {
                 Some(_) => Ok(search),
-                None => log.clone().run(async move { log.search_aborted(search).await }).await,
+                None => self.clone().run(async move { self.search_aborted(search).await }).await,
             }
-        }
+        })
     }
 
     fn is_deleted(&self) -> bool {

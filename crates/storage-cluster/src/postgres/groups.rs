@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use ottla_records::TimestampMs;
 use ottla_storage::{
-    GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StateStoreError, StoredGroup,
+    BoxFuture, GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StateStoreError,
+    StoredGroup,
 };
 use tokio_postgres::Row;
 
@@ -26,6 +28,7 @@ pub(super) fn limit(max: usize) -> i64 {
     i64::try_from(max).unwrap_or(i64::MAX)
 }
 
+#[async_trait]
 impl GroupStore for Postgres {
     async fn load_groups(
         &self,
@@ -62,11 +65,8 @@ impl GroupStore for Postgres {
         (!rows.is_empty()).then(|| group(&rows)).transpose()
     }
 
-    fn change_groups(
-        &self,
-        changes: Vec<GroupChange>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
-        self.change(changes.into_iter().flat_map(statements).collect())
+    fn change_groups(&self, changes: Vec<GroupChange>) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(self.change(changes.into_iter().flat_map(statements).collect()))
     }
 
     async fn list_groups(

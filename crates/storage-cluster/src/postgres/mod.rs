@@ -39,7 +39,6 @@ use self::{connection::Sql, session::Session, url::Target};
 use crate::{
     meta::{Database, Lost, Meta},
     objects::LifeId,
-    storage::StateStores,
 };
 
 /// A cluster's database, as one broker uses it. Clones share the connections.
@@ -121,17 +120,6 @@ impl Database for Postgres {
             *self.0.session.lock() = Arc::downgrade(&session);
         }
         Ok(session)
-    }
-}
-
-impl StateStores for Postgres {
-    type Topics = Self;
-    type Groups = Self;
-    type Settings = Self;
-    type Security = Self;
-
-    fn stores(&self) -> (&Self, &Self, &Self, &Self) {
-        (self, self, self, self)
     }
 }
 

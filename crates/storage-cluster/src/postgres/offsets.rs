@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use async_trait::async_trait;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
-    Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,
-    OffsetTopic, StateStoreError,
+    BoxFuture, Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
+    OffsetStore, OffsetTopic, StateStoreError,
 };
 use tokio_postgres::Row;
 
@@ -62,21 +63,18 @@ fn delete_pending(group: &str, keys: &[OffsetKey]) -> Sql {
     with_keys(text, group, keys)
 }
 
+#[async_trait]
 impl OffsetStore for Postgres {
-    fn commit_offsets(
-        &self,
-        group: &str,
-        offsets: Vec<OffsetRow>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
+    fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>> {
         let upsert = "INSERT INTO group_offset SELECT $1, *
              FROM unnest($2::bytea[], $3::int[], $4::bytea[], $5::bigint[], $6::int[], $7::bytea[], $8::bigint[], $9::bigint[])
              ON CONFLICT (group_id, topic, partition) DO UPDATE
              SET (position, leader_epoch, metadata, committed_at, expires_at) =
                  (excluded.position, excluded.leader_epoch, excluded.metadata, excluded.committed_at, excluded.expires_at)";
-        self.change(vec![
+        Box::pin(self.change(vec![
             delete_pending(group, &column(&offsets, |it| it.key)),
             with_offsets(upsert, group, &offsets),
-        ])
+        ]))
     }
 
     async fn read_offsets(
@@ -138,24 +136,17 @@ impl OffsetStore for Postgres {
         Ok(column(&self.read(query).await?, |row| OffsetTopic { id: row.topic(0), name: row.text(1).into() }))
     }
 
-    fn delete_offsets(
-        &self,
-        group: &str,
-        keys: Vec<OffsetKey>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
+    fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> BoxFuture<Result<(), StateStoreError>> {
         let delete = "DELETE FROM group_offset WHERE group_id = $1 AND (topic, partition) IN (SELECT * FROM unnest($2::bytea[], $3::int[]))";
-        self.change(vec![delete_pending(group, &keys), with_keys(delete, group, &keys)])
+        Box::pin(self.change(vec![delete_pending(group, &keys), with_keys(delete, group, &keys)]))
     }
 
-    fn delete_offsets_of_group(
-        &self,
-        group: &str,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
+    fn delete_offsets_of_group(&self, group: &str) -> BoxFuture<Result<(), StateStoreError>> {
         let texts = [
             "DELETE FROM pending_offset WHERE group_id = $1",
             "DELETE FROM group_offset WHERE group_id = $1",
         ];
-        self.change(texts.map(|text| sql!(text, bytea(group))).into())
+        Box::pin(self.change(texts.map(|text| sql!(text, bytea(group))).into()))
     }
 
     async fn delete_offsets_of_topic(&self, topic: TopicId) -> Result<(), StateStoreError> {
@@ -200,7 +191,7 @@ impl OffsetStore for Postgres {
         which: Expirable,
         expiry: Expiry,
         max: usize,
-    ) -> impl Future<Output = Result<Expired, StateStoreError>> + Send + 'static + use<> {
+    ) -> BoxFuture<Result<Expired, StateStoreError>> {
         let topics = match which {
             Expirable::OfMemberless => None,
             Expirable::OfTopics(topics) => Some(column(&topics, |topic| topic.0.to_vec())),
@@ -223,9 +214,9 @@ impl OffsetStore for Postgres {
             expiry.cutoff().0,
             limit(max).min(i64::MAX - 1),
         )]);
-        async move {
+        Box::pin(async move {
             let rows = written.await?;
             Ok(Expired { deleted: rows.iter().take(max).map(key).collect(), more: rows.len() > max })
-        }
+        })
     }
 }

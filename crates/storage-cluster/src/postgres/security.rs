@@ -1,5 +1,6 @@
 //! The store of users, permissions and quotas.
 
+use async_trait::async_trait;
 use ottla_storage::{
     AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
 };
@@ -11,6 +12,7 @@ use super::{
     settings::{raise_version, stored_fact},
 };
 
+#[async_trait]
 impl SecurityStore for Postgres {
     async fn load_security(&self) -> Result<SecurityRows, StateStoreError> {
         // A change between these queries raises the version, so the broker reads all three again.

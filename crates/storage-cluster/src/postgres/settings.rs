@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use async_trait::async_trait;
 use ottla_storage::{SettingStore, SettingsOwner, StateStoreError, StoredSettings};
 
 use super::{
@@ -29,6 +30,7 @@ pub(super) fn to_arrays(settings: &StoredSettings) -> (Vec<Vec<u8>>, Vec<Vec<u8>
     settings.iter().map(|(name, value)| (bytea(name), bytea(value))).unzip()
 }
 
+#[async_trait]
 impl SettingStore for Postgres {
     async fn load_settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateStoreError> {
         let rows = self.read(sql!("SELECT owner_kind, owner, names, texts FROM setting")).await?;

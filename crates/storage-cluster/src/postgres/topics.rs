@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
+use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
     CreateTopicError, NewTopic, ProducerIdBlock, StateStoreError, TopicRow, TopicState, TopicStore,
@@ -42,6 +43,7 @@ impl Postgres {
     }
 }
 
+#[async_trait]
 impl TopicStore for Postgres {
     async fn load(&self) -> Result<Vec<TopicRow>, StateStoreError> {
         self.changed_since(0).await

@@ -1,9 +1,10 @@
 //! The store of transactions. A decision commits their offsets, and turns their partitions into rows of markers.
 
+use async_trait::async_trait;
 use ottla_records::{LogId, Marker, Outcome, ProducerEpoch, ProducerInstance, TimestampMs};
 use ottla_storage::{
-    Admission, OffsetKey, OffsetRow, PendingOffsets, StateStoreError, TransactionChange, TransactionRow,
-    TransactionStore,
+    Admission, BoxFuture, OffsetKey, OffsetRow, PendingOffsets, StateStoreError, TransactionChange,
+    TransactionRow, TransactionStore,
 };
 use tokio_postgres::Row;
 
@@ -16,6 +17,7 @@ use super::{
 };
 use crate::meta::{MarkerRow, ShardSet};
 
+#[async_trait]
 impl TransactionStore for Postgres {
     async fn load_transactions(
         &self,
@@ -51,7 +53,7 @@ impl TransactionStore for Postgres {
     fn change_transaction(
         &self,
         TransactionChange { row, partitions, offsets }: TransactionChange,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
+    ) -> BoxFuture<Result<(), StateStoreError>> {
         let mut statements = vec![sql!(
             "INSERT INTO txn VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) ON CONFLICT (id) DO UPDATE
              SET (producer_id, producer_epoch, previous_id, previous_epoch, is_previous_fenced, timeout_ms, started_at,
@@ -73,7 +75,7 @@ impl TransactionStore for Postgres {
         }
         statements.extend(offsets.map(|(group, rows)| insert_pending(&row.id, &group, &rows, None)));
         statements.extend(row.outcome.into_iter().flat_map(|outcome| decide(&row, outcome)));
-        self.change(statements)
+        Box::pin(self.change(statements))
     }
 
     async fn delete_transaction(&self, id: &str) -> Result<(), StateStoreError> {

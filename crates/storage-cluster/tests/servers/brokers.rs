@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use ottla_records::Offset;
-use ottla_storage::{Log, LogSettings, Shard, Storage, TopicStore};
-use ottla_storage_cluster::{ClusterLog, JoinError, Postgres, check, objects::Objects};
+use ottla_storage::{Log, LogSettings, Shard, Storage};
+use ottla_storage_cluster::{JoinError, Postgres, check, objects::Objects};
 use ottla_storage_memory::conformance::topic;
 use ottla_testing_internal::servers::PostgresServer;
 
-use crate::site::{Site, Store, append, options, served, tiny, until, values};
+use super::site::{Site, Store, append, options, served, tiny, until, values};
 
-async fn new_log(store: &Store, number: u8) -> Arc<ClusterLog> {
+async fn new_log(store: &Store, number: u8) -> Arc<dyn Log> {
     store.open_log(store.topics().create(topic(number, 1)).await.unwrap().logs[0], LogSettings::default())
 }
 
 /// Runs a fault, and waits until the broker serves the log in a new epoch.
-async fn survive(store: &Store, log: &ClusterLog, fault: impl AsyncFnOnce()) {
+async fn survive(store: &Store, log: &Arc<dyn Log>, fault: impl AsyncFnOnce()) {
     let current = || store.cluster().unwrap().epoch(Shard::of_log(log.id()));
     let before = current().expect("the broker serves the log");
     fault().await;
@@ -48,7 +48,7 @@ async fn records_survive_a_handover_and_a_takeover() {
     // A member that holds all shards loses its connections.
     second.close().await.unwrap();
     let dead = site.join(3).await;
-    assert_eq!(dead.meta.claim(crate::site::all()).await.unwrap().len(), 1024);
+    assert_eq!(dead.meta.claim(super::site::all()).await.unwrap().len(), 1024);
     dead.meta.close();
     let third = site.open(options(4)).await;
     until("the takeover", async || served(&third) == 1024).await;

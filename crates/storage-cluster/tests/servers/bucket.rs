@@ -3,7 +3,7 @@
 use futures_util::{StreamExt, stream};
 use ottla_storage_cluster::objects::{ObjectError, Objects};
 
-use crate::site::Site;
+use super::site::Site;
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]

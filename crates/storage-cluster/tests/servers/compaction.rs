@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use ottla_records::{Batches, NewRecord, Offset};
-use ottla_storage::{CleanerPace, Compaction, Log, LogSettings, ReadRequest, Storage, TopicStore};
+use ottla_storage::{CleanerPace, Compaction, LogSettings, ReadRequest, Storage};
 use ottla_storage_cluster::{Options, Postgres, check, objects::Objects};
 use ottla_storage_memory::conformance::{bytes, read, topic};
 
-use crate::site::{Site, append_record, tiny, until};
+use super::site::{Site, append_record, tiny, until};
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
@@ -44,7 +44,8 @@ async fn the_next_owner_continues_the_compaction_of_a_log() {
     assert_eq!(observer.sql("SELECT base || '-' || end_offset FROM segment ORDER BY base").await, "0-5 5-6");
     let size = observer.sql("SELECT segment_bytes FROM log UNION SELECT sum(size) FROM segment").await;
     until("the size", async || size == log.size().to_string()).await;
-    let batches = Batches::new(bytes(&read(&log, ReadRequest::new(Offset(1), 1 << 20)).await.unwrap()));
+    let batches =
+        Batches::new(bytes(&read(log.clone(), ReadRequest::new(Offset(1), 1 << 20)).await.unwrap()));
     assert_eq!(Vec::from_iter(batches.map(|batch| batch.unwrap().header().base_offset.0)), [3, 4]);
     let report = check(&Postgres::read_only(&site.url, None).unwrap(), &s3, true).await.unwrap();
     assert!(report.problems.is_empty(), "{report:?}");

@@ -4,7 +4,7 @@ use ottla_storage::Storage;
 use ottla_storage_cluster::{Postgres, check};
 use ottla_storage_memory::conformance;
 
-use crate::site::{Site, in_time, options, tiny};
+use super::site::{Site, in_time, options, tiny};
 
 async fn assert_sound(site: &Site) {
     let report = check(&Postgres::read_only(&site.url, None).unwrap(), &site.s3(), true).await.unwrap();

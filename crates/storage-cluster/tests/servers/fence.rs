@@ -13,7 +13,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::site::{Member, POSTGRES, Site, all, in_time, until};
+use super::site::{Member, POSTGRES, Site, all, in_time, until};
 
 /// The sum of all that [`write`] has added.
 const WRITTEN: &str = "SELECT (SELECT count(*) FROM object) + value FROM counter WHERE name = 'producer_ids'";

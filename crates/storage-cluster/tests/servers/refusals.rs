@@ -10,7 +10,7 @@ use ottla_testing_internal::{
     servers::{PostgresServer, S3Server},
 };
 
-use crate::{
+use super::{
     site::{AUTHORITY, POSTGRES, Site, options},
     transactions::{change, offset},
 };

@@ -12,7 +12,7 @@ use ottla_storage_cluster::{
 };
 use ottla_storage_memory::conformance::topic;
 
-use crate::site::{Member, Site, all, in_time, shards, until};
+use super::site::{Member, Site, all, in_time, shards, until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -8,10 +8,10 @@ use std::{
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, BatchHeader, Batches, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{
-    AppendError, Appender, Log, Node, Produced, ReadRequest, Shard, Stamp, Storage, SystemClock, SystemRandom,
+    AppendError, Log, Node, Produced, ReadRequest, Shard, Stamp, Storage, SystemClock, SystemRandom,
 };
 use ottla_storage_cluster::{
-    ClusterLog, ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World,
+    ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World,
     meta::{Condition, Database, Meta, ObjectRow, ShardSet},
     objects::{LifeId, ObjectId},
 };
@@ -29,7 +29,7 @@ static MINIO: LazyLock<S3Server> = LazyLock::new(S3Server::start);
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub type Store = ClusterStorage<Postgres>;
+pub type Store = ClusterStorage;
 
 pub struct Site {
     pub database: String,
@@ -192,13 +192,13 @@ pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 }
 
 /// Appends a batch with one record, and returns its offset.
-pub async fn append(store: &Store, log: &Arc<ClusterLog>, value: &str) -> Result<i64, AppendError> {
+pub async fn append(store: &Store, log: &Arc<dyn Log>, value: &str) -> Result<i64, AppendError> {
     append_record(store, log, &NewRecord { value: Some(value.as_bytes()), ..NewRecord::default() }).await
 }
 
 pub async fn append_record(
     store: &Store,
-    log: &Arc<ClusterLog>,
+    log: &Arc<dyn Log>,
     record: &NewRecord<'_>,
 ) -> Result<i64, AppendError> {
     let mut builder = BatchBuilder::new();
@@ -206,7 +206,7 @@ pub async fn append_record(
     let bytes: Bytes = builder.build().unwrap();
     let header = BatchHeader::parse(&bytes).unwrap();
     let (appender, mut deliveries) = store.appender();
-    let mut ticket = appender.append(log, Produced { bytes, header, stamp: Stamp::Keep });
+    let mut ticket = appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep });
     loop {
         tokio::select! {
             result = &mut ticket => return result.map(|appended| appended.base_offset.0),
@@ -218,14 +218,15 @@ pub async fn append_record(
 }
 
 /// The values of all records, which [`append`] wrote.
-pub async fn values(log: &Arc<ClusterLog>) -> Vec<String> {
+pub async fn values(log: &Arc<dyn Log>) -> Vec<String> {
     let (bounds, mut values) = (log.bounds(), Vec::new());
     loop {
         let next = Offset(bounds.log_start.0 + values.len() as i64);
         if next == bounds.high_watermark {
             return values;
         }
-        let batch = Batches::new(bytes(&read(log, ReadRequest::new(next, 1 << 20)).await.unwrap())).next();
+        let batch =
+            Batches::new(bytes(&read(log.clone(), ReadRequest::new(next, 1 << 20)).await.unwrap())).next();
         let batch = batch.unwrap().unwrap();
         let record = batch.records().unwrap().next().unwrap().unwrap();
         values.push(String::from_utf8(record.value.unwrap().to_vec()).unwrap());

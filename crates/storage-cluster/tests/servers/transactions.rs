@@ -10,7 +10,7 @@ use ottla_storage::{
 };
 use ottla_storage_memory::conformance::topic;
 
-use crate::site::{Member, Site, all, shards};
+use super::site::{Member, Site, all, shards};
 
 fn key(partition: i32) -> OffsetKey {
     OffsetKey { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
@@ -140,7 +140,7 @@ async fn a_deadlock_is_tried_again() {
     let (member, observer) = (site.join(1).await, site.observer().await);
     member.stores.commit_offsets("g", vec![offset(0, 1), offset(1, 1)]).await.unwrap();
     // Postgres ends the transaction whose time-out comes first.
-    crate::site::POSTGRES
+    super::site::POSTGRES
         .sql(&site.database, &format!("ALTER DATABASE {} SET deadlock_timeout = '1min'", site.database));
     let blocker = site.observer().await;
     blocker.sql("BEGIN; SELECT FROM group_offset WHERE partition = 1 FOR UPDATE").await;

@@ -11,9 +11,9 @@ use ottla_storage::{
     ReadRequest, Shard, Stamp, Storage, Ticket, TopicRow, TopicStore, TransactionChange, TransactionRow,
     TransactionStore,
 };
-use ottla_storage_cluster::{ClusterAppender, ClusterLog, JoinError, Options};
+use ottla_storage_cluster::{ClusterStorage, JoinError, Options};
 use ottla_storage_memory::conformance::{bytes, read, topic};
-use ottla_storage_sim::{SimCluster, SimHost, SimStorage};
+use ottla_storage_sim::{SimCluster, SimHost};
 use tokio::time::{Instant, sleep};
 
 /// The time at which a simulated cluster begins, and of all records.
@@ -24,9 +24,9 @@ pub const LARGE: usize = 70_000;
 /// A storage that has opened the logs of a topic.
 pub struct Broker {
     pub host: SimHost,
-    pub storage: SimStorage,
-    pub appender: ClusterAppender,
-    pub logs: BTreeMap<LogId, Arc<ClusterLog>>,
+    pub storage: ClusterStorage,
+    pub appender: Box<dyn Appender>,
+    pub logs: BTreeMap<LogId, Arc<dyn Log>>,
 }
 
 impl Broker {
@@ -64,7 +64,7 @@ impl Broker {
     }
 
     pub fn append(&self, log: LogId, batch: Produced) -> Ticket {
-        self.appender.append(&self.logs[&log], batch)
+        self.appender.append(self.logs[&log].clone(), batch)
     }
 
     /// Waits for room, and for the answer.
@@ -74,7 +74,7 @@ impl Broker {
     }
 
     pub async fn read(&self, log: LogId, request: ReadRequest) -> Result<Vec<RecordBatch>, ReadError> {
-        let batches = Batches::new(bytes(&read(&self.logs[&log], request).await?)).map(Result::unwrap);
+        let batches = Batches::new(bytes(&read(self.logs[&log].clone(), request).await?)).map(Result::unwrap);
         Ok(batches.inspect(|batch| batch.check_crc().unwrap()).collect())
     }
 

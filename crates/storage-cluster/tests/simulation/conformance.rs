@@ -1,18 +1,19 @@
 //! The conformance suite, with the default sizes and with tiny ones.
 
+use ottla_storage::Storage;
 use ottla_storage_cluster::Options;
 use ottla_storage_memory::conformance;
-use ottla_storage_sim::{SimCluster, SimStorage};
+use ottla_storage_sim::SimCluster;
 use tokio::time::timeout;
 
-use crate::broker::{options, seconds, tiny};
+use super::broker::{options, seconds, tiny};
 
 /// The last ones have so little memory that the cache is of little use, and merging never rests.
 fn all_options() -> [Options; 3] {
     [options(1), tiny(1), Options { memory_bytes: 48 << 10, ..tiny(1) }]
 }
 
-async fn with_each(all: impl IntoIterator<Item = Options>, suite: impl AsyncFn(&SimStorage)) {
+async fn with_each(all: impl IntoIterator<Item = Options>, suite: impl AsyncFn(&dyn Storage)) {
     for options in all {
         let cluster = SimCluster::default();
         let storage = cluster.host().open(options).await.unwrap();

@@ -1,7 +1,7 @@
 //! Several brokers in one cluster: who may join, who leads, and who may write.
 
 use ottla_records::{Offset, ProducerInstance};
-use ottla_storage::{AppendError, Log, ReadError, ReadRequest, SHARDS, Shard, Storage};
+use ottla_storage::{AppendError, ReadError, ReadRequest, SHARDS, Shard, Storage};
 use ottla_storage_cluster::{
     JoinError,
     meta::{Condition, Database},
@@ -10,7 +10,7 @@ use ottla_storage_cluster::{
 use ottla_storage_sim::SimCluster;
 use tokio::time::sleep;
 
-use crate::broker::{Broker, LARGE, batch, build, builder, cluster, millis, options, seconds, within};
+use super::broker::{Broker, LARGE, batch, build, builder, cluster, millis, options, seconds, within};
 
 #[tokio::test(start_paused = true)]
 async fn a_fenced_broker_cannot_write_and_its_successor_has_all_that_was_acknowledged() {

@@ -1,11 +1,11 @@
 //! Sequences of events that random runs meet too rarely.
 
 use ottla_records::{BatchHeader, Marker, Offset, Outcome, ProducerInstance, Sequence};
-use ottla_storage::{AppendError, Log, Produced, ReadError, ReadRequest, SHARDS, Stamp, Storage, TopicStore};
+use ottla_storage::{AppendError, Produced, ReadError, ReadRequest, SHARDS, Stamp, Storage, TopicStore};
 use ottla_storage_cluster::Options;
 use tokio::time::sleep;
 
-use crate::{
+use super::{
     broker::{
         Broker, CREATED, LARGE, Step, batch, build, builder, cluster, coordinate, millis, options, seconds,
         tiny, within,
@@ -109,7 +109,7 @@ async fn a_refused_marker_does_not_refuse_the_first_batch_of_its_producer() {
     let (log, producer) = (old.own_log(), ProducerInstance::new(1, 0));
     let bytes = Marker { producer, outcome: Outcome::Abort }.to_batch(CREATED, 0);
     let marker = Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep };
-    assert_eq!(new.storage.append_marker(&new.logs[&log], marker).await, Err(AppendError::Moved));
+    assert_eq!(new.storage.append_marker(new.logs[&log].clone(), marker).await, Err(AppendError::Moved));
     old.storage.close().await.unwrap();
     assert!(within(seconds(1), || new.epoch(log).is_some()).await);
     coordinate(&cluster, &topic, producer, Step::Add(log)).await;

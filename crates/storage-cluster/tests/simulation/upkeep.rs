@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_records::{LogId, Offset};
-use ottla_storage::{AppendError, Log, LogSettings, ReadError, ReadRequest, Storage, TopicStore};
+use ottla_storage::{AppendError, LogSettings, ReadError, ReadRequest, Storage};
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{RowCounts, SimCluster};
 use tokio::time::sleep;
 
-use crate::broker::{Broker, LARGE, batch, cluster, millis, options, seconds, tiny, within};
+use super::broker::{Broker, LARGE, batch, cluster, millis, options, seconds, tiny, within};
 
 /// Writes 40 batches of about 500 bytes, and waits until most are in segments.
 pub async fn fill(broker: &Broker, log: LogId) {
@@ -130,7 +130,7 @@ async fn memory_stays_within_its_limit_with_many_slow_logs() {
     for round in 0..ROUNDS {
         let mut tickets = Vec::new();
         for log in &topic.logs {
-            ottla_storage::Appender::ready(&broker.appender, 200).await;
+            broker.appender.ready(200).await;
             tickets.push(broker.append(*log, batch(round, 130)));
         }
         for ticket in tickets {

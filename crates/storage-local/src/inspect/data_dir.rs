@@ -10,6 +10,7 @@ use ottla_storage::Disk;
 
 use super::error::{InspectError, unreadable};
 use crate::{
+    dir_lock::DirLock,
     local::{LOCK_FILE, STATE_FILE},
     repair::swap,
 };
@@ -24,14 +25,14 @@ pub(crate) fn is_data_dir(dir: &Path) -> bool {
 
 /// Locks a data directory, so that no broker starts to use it. Does not create the lock file: if it is
 /// missing, no broker has ever started there.
-pub(crate) fn lock(dir: &Path) -> Result<Option<File>, InspectError> {
+pub(crate) fn lock(dir: &Path) -> Result<Option<DirLock>, InspectError> {
     let path = dir.join(LOCK_FILE);
     let file = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(unreadable(&path))?,
     };
-    match file.try_lock() {
-        Ok(()) => Ok(Some(file)),
+    match DirLock::take(file) {
+        Ok(lock) => Ok(Some(lock)),
         Err(TryLockError::WouldBlock) => Err(InspectError::InUse { dir: dir.to_path_buf() }),
         Err(TryLockError::Error(error)) => Err(unreadable(&path)(error)),
     }

@@ -13,7 +13,6 @@ pub(crate) mod view;
 
 use std::{
     fmt,
-    future::Future,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
@@ -23,7 +22,7 @@ use std::{
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
-    AbortedSearch, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
+    AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
     OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -189,26 +188,25 @@ impl Log for LocalLog {
         self.readers.read_now(self, request)
     }
 
-    fn read(
-        self: &Arc<Self>,
-        request: ReadRequest,
-    ) -> impl Future<Output = Result<Read, ReadError>> + Send + 'static {
-        let (readers, log) = (self.readers.clone(), self.clone());
-        async move { readers.on_reader_thread(move |readers| readers.read_blocking(&log, request)).await }
+    fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
+        let (readers, log) = (self.readers.clone(), self);
+        Box::pin(async move {
+            readers.on_reader_thread(move |readers| readers.read_blocking(&log, request)).await
+        })
     }
 
     fn read_again(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         origin: ReadOrigin,
         skip: u64,
         len: usize,
-    ) -> impl Future<Output = Result<Bytes, ReadError>> + Send + 'static {
-        let (readers, log) = (self.readers.clone(), self.clone());
-        async move {
+    ) -> BoxFuture<Result<Bytes, ReadError>> {
+        let (readers, log) = (self.readers.clone(), self);
+        Box::pin(async move {
             readers
                 .on_reader_thread(move |readers| readers.read_again_blocking(&log, origin, skip, len))
                 .await
-        }
+        })
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
@@ -216,19 +214,16 @@ impl Log for LocalLog {
         view.epochs.end_of(epoch, view.high_watermark)
     }
 
-    fn find_by_time(
-        self: &Arc<Self>,
-        wanted: TimeQuery,
-    ) -> impl Future<Output = Result<Option<FoundRecord>, ReadError>> + Send + 'static {
-        let (readers, log) = (self.readers.clone(), self.clone());
-        async move { readers.on_reader_thread(move |readers| readers.find_by_time(&log, wanted)).await }
+    fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {
+        let (readers, log) = (self.readers.clone(), self);
+        Box::pin(
+            async move { readers.on_reader_thread(move |readers| readers.find_by_time(&log, wanted)).await },
+        )
     }
 
-    fn segments(
-        self: &Arc<Self>,
-    ) -> impl Future<Output = Result<Vec<(Offset, TimestampMs)>, ReadError>> + Send + 'static {
-        let (readers, log) = (self.readers.clone(), self.clone());
-        async move { readers.on_reader_thread(move |readers| readers.segments(&log)).await }
+    fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>> {
+        let (readers, log) = (self.readers.clone(), self);
+        Box::pin(async move { readers.on_reader_thread(move |readers| readers.segments(&log)).await })
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
@@ -236,15 +231,15 @@ impl Log for LocalLog {
     }
 
     fn find_aborted(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         mut search: AbortedSearch,
-    ) -> impl Future<Output = Result<AbortedSearch, ReadError>> + Send + 'static {
+    ) -> BoxFuture<Result<AbortedSearch, ReadError>> {
         let indexes = self.with(|view| view.search_aborted(&mut search));
-        let rest = (!indexes.is_empty()).then(|| (self.readers.clone(), self.clone()));
-        async move {
+        let rest = (!indexes.is_empty()).then(|| (self.readers.clone(), self));
+        Box::pin(async move {
             let Some((readers, log)) = rest else { return Ok(search) };
             readers.on_reader_thread(move |readers| readers.find_aborted(&log, &indexes, search)).await
-        }
+        })
     }
 
     fn is_deleted(&self) -> bool {

@@ -5,7 +5,7 @@
 //! of the state database replaces the placeholder by the real topics.
 
 use std::{
-    fs::{self, File},
+    fs::{self},
     io::ErrorKind,
     path::{Path, PathBuf},
     sync::Arc,
@@ -19,6 +19,7 @@ use crate::{
     LocalStorageError, Options, RealDisk,
     checkpoint::{Checkpoint, Checkpoints, LogCheckpoint},
     data_dir_parts::DataDirParts,
+    dir_lock::DirLock,
     inspect::{ReadOnlyDisk, data_dir::DIRS},
     local::{known_logs, lock, state_file},
     recovery::{replay, unknown_logs},
@@ -35,7 +36,7 @@ pub struct Adoption {
     written: Vec<(LogId, LogCheckpoint)>,
     // Closed before the directory is unlocked.
     db: AdoptingDb,
-    _lock: File,
+    _lock: DirLock,
 }
 
 /// Everything that an adoption adds besides logs.

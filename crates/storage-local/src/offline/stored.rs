@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fs::File,
     io, mem,
     path::{Path, PathBuf},
     sync::Arc,
@@ -19,6 +18,7 @@ use crate::{
     LocalStorageError, Options, StateError,
     checkpoint::Checkpoints,
     data_dir_parts::DataDirParts,
+    dir_lock::DirLock,
     inspect::{InspectError, ReadOnlyDisk, data_dir},
     local::{known_logs, state_file},
     log::read_batch,
@@ -68,7 +68,7 @@ pub struct StoredData {
     db: ReadOnlyStateDb,
     logs: BTreeMap<LogId, RecoveringLog>,
     producers: Producers,
-    _lock: Option<File>,
+    _lock: Option<DirLock>,
 }
 
 impl StoredData {

@@ -25,7 +25,7 @@ mod wal;
 use std::{
     collections::{BTreeMap, HashMap},
     fmt,
-    fs::{self, File},
+    fs::{self},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -50,6 +50,7 @@ use crate::{
     backup::is_incomplete,
     checkpoint::{Checkpoints, LogCheckpoint},
     data_dir_parts::DataDirParts,
+    dir_lock::DirLock,
     disk::RealDisk,
     inspect::{
         InspectError, ReadOnlyDisk,
@@ -69,7 +70,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Repair {
     dir: PathBuf,
-    lock: Option<File>,
+    lock: Option<DirLock>,
     work: Work,
 }
 

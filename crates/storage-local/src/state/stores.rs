@@ -3,19 +3,22 @@
 //! Each change is sent to the writer when the method is called, so changes take effect in the order of the
 //! calls.
 
-use std::{collections::BTreeMap, future::Future};
+use std::collections::BTreeMap;
 
+use async_trait::async_trait;
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{
-    CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing, GroupStore,
-    NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic, ProducerIdBlock,
-    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, StateStoreError, StoredGroup,
-    StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
+    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing,
+    GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic,
+    ProducerIdBlock, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner,
+    StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow,
+    TransactionStore,
 };
 use rusqlite::Connection;
 
 use super::{StateDb, expiry, groups, offsets, security, settings, topics, transactions};
 
+#[async_trait]
 impl TopicStore for StateDb {
     async fn load(&self) -> Result<Vec<TopicRow>, StateStoreError> {
         self.request(topics::load).await
@@ -58,6 +61,7 @@ impl TopicStore for StateDb {
     }
 }
 
+#[async_trait]
 impl GroupStore for StateDb {
     async fn load_groups(
         &self,
@@ -73,11 +77,8 @@ impl GroupStore for StateDb {
         self.read(move |db| groups::load_one(db, &group)).await
     }
 
-    fn change_groups(
-        &self,
-        changes: Vec<GroupChange>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
-        self.request(move |db| groups::change(db, &changes))
+    fn change_groups(&self, changes: Vec<GroupChange>) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(self.request(move |db| groups::change(db, &changes)))
     }
 
     async fn list_groups(
@@ -90,14 +91,11 @@ impl GroupStore for StateDb {
     }
 }
 
+#[async_trait]
 impl OffsetStore for StateDb {
-    fn commit_offsets(
-        &self,
-        group: &str,
-        offsets: Vec<OffsetRow>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
+    fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>> {
         let group = group.to_owned();
-        self.request(move |db| offsets::commit(db, &group, &offsets))
+        Box::pin(self.request(move |db| offsets::commit(db, &group, &offsets)))
     }
 
     async fn read_offsets(
@@ -129,21 +127,14 @@ impl OffsetStore for StateDb {
         self.read(move |db| offsets::topics(db, group.as_deref())).await
     }
 
-    fn delete_offsets(
-        &self,
-        group: &str,
-        keys: Vec<OffsetKey>,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
+    fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> BoxFuture<Result<(), StateStoreError>> {
         let group = group.to_owned();
-        self.delete(move |db| offsets::delete(db, &group, &keys))
+        Box::pin(self.delete(move |db| offsets::delete(db, &group, &keys)))
     }
 
-    fn delete_offsets_of_group(
-        &self,
-        group: &str,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
+    fn delete_offsets_of_group(&self, group: &str) -> BoxFuture<Result<(), StateStoreError>> {
         let group = group.to_owned();
-        self.delete(move |db| offsets::delete_of_group(db, &group))
+        Box::pin(self.delete(move |db| offsets::delete_of_group(db, &group)))
     }
 
     async fn delete_offsets_of_topic(&self, topic: TopicId) -> Result<(), StateStoreError> {
@@ -171,12 +162,13 @@ impl OffsetStore for StateDb {
         which: Expirable,
         expiry: Expiry,
         max: usize,
-    ) -> impl Future<Output = Result<Expired, StateStoreError>> + Send + 'static + use<> {
+    ) -> BoxFuture<Result<Expired, StateStoreError>> {
         let group = group.to_owned();
-        self.delete(move |db| expiry::expire(db, &group, &which, expiry, max))
+        Box::pin(self.delete(move |db| expiry::expire(db, &group, &which, expiry, max)))
     }
 }
 
+#[async_trait]
 impl TransactionStore for StateDb {
     async fn load_transactions(
         &self,
@@ -192,11 +184,8 @@ impl TransactionStore for StateDb {
         self.read(move |db| transactions::partitions(db, &id)).await
     }
 
-    fn change_transaction(
-        &self,
-        change: TransactionChange,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
-        self.request(move |db| transactions::change(db, &change))
+    fn change_transaction(&self, change: TransactionChange) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(self.request(move |db| transactions::change(db, &change)))
     }
 
     async fn delete_transaction(&self, id: &str) -> Result<(), StateStoreError> {
@@ -210,6 +199,7 @@ impl TransactionStore for StateDb {
     }
 }
 
+#[async_trait]
 impl SettingStore for StateDb {
     async fn load_settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateStoreError> {
         self.request(settings::load).await
@@ -229,6 +219,7 @@ impl SettingStore for StateDb {
     }
 }
 
+#[async_trait]
 impl SecurityStore for StateDb {
     async fn load_security(&self) -> Result<SecurityRows, StateStoreError> {
         self.request(security::load).await

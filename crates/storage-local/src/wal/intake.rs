@@ -6,9 +6,10 @@
 
 use std::{ops::Range, sync::Arc};
 
+use async_trait::async_trait;
 use ottla_records::{BatchHeader, BatchMut};
 use ottla_storage::{
-    AppendError, Appender, BLOCK, Delivery, DeliveryReceiver, Log as _, Produced, Stamp, Ticket, TicketSender,
+    AppendError, Appender, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Stamp, Ticket, TicketSender,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -163,9 +164,8 @@ impl LocalAppender {
     }
 }
 
+#[async_trait]
 impl Appender for LocalAppender {
-    type Log = LocalLog;
-
     fn number(&self) -> usize {
         self.intake.number
     }
@@ -180,7 +180,7 @@ impl Appender for LocalAppender {
         }
     }
 
-    fn append(&self, log: &Arc<LocalLog>, batch: Produced) -> Ticket {
+    fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
         let (sender, ticket) = Ticket::new();
         let len = batch.bytes.len();
         let refused = if log.is_deleted() {
@@ -190,7 +190,7 @@ impl Appender for LocalAppender {
         } else if self.disk_is_full() {
             Some(AppendError::DiskFull)
         } else {
-            self.leave(log, batch, sender).err()
+            self.leave(log.downcast(), batch, sender).err()
         };
         match refused {
             None => {
@@ -203,7 +203,7 @@ impl Appender for LocalAppender {
 }
 
 impl LocalAppender {
-    fn leave(&self, log: &Arc<LocalLog>, batch: Produced, ticket: TicketSender) -> Result<(), AppendError> {
+    fn leave(&self, log: Arc<LocalLog>, batch: Produced, ticket: TicketSender) -> Result<(), AppendError> {
         let len = batch.bytes.len();
         let mut buffer = self.intake.buffer.lock();
         if let Some(why) = &buffer.closed {
@@ -229,14 +229,7 @@ impl LocalAppender {
             header = *copied.header();
         }
         buffer.used += len;
-        buffer.appends.push(Append {
-            appender: self.number(),
-            log: log.clone(),
-            at,
-            header,
-            stamp: batch.stamp,
-            ticket,
-        });
+        buffer.appends.push(Append { appender: self.number(), log, at, header, stamp: batch.stamp, ticket });
         if len >= OWN_PARCEL_BYTES {
             self.intake.seal(&mut buffer, true);
         }

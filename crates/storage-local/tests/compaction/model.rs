@@ -13,7 +13,7 @@ use ottla_storage::{
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_storage_memory::conformance;
 
-use crate::harness::Store;
+use super::harness::Store;
 
 pub const ROOT: &str = "/data";
 pub const HOUR: Duration = Duration::from_secs(3600);
@@ -70,11 +70,12 @@ impl Running {
         let (bounds, mut found, mut markers) = (self.log.bounds(), Entries::new(), 0);
         let mut at = bounds.log_start;
         while at < bounds.last_stable {
-            let search = self.log.find_aborted(AbortedSearch::new(at..bounds.last_stable, 1)).await.unwrap();
+            let search =
+                self.log.clone().find_aborted(AbortedSearch::new(at..bounds.last_stable, 1)).await.unwrap();
             let request = ReadRequest { end: search.range().end, ..ReadRequest::new(at, 400) };
             let mut aborted = search.into_found();
             for batch in
-                Batches::new(conformance::bytes(&conformance::read(&self.log, request).await.unwrap()))
+                Batches::new(conformance::bytes(&conformance::read(self.log.clone(), request).await.unwrap()))
                     .map_while(Result::ok)
             {
                 let header = batch.header();

@@ -1,8 +1,5 @@
 //! Check, dump, repair and backup on compacted logs.
 
-#[path = "../fixture/mod.rs"]
-mod fixture;
-
 use std::{
     env, fs,
     path::{Path, PathBuf},
@@ -11,11 +8,10 @@ use std::{
     time::Duration,
 };
 
-use fixture::{FIRST, files_of};
 use ottla_records::{BatchHeader, Batches, Offset};
 use ottla_storage::{
     Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
-    Storage, TopicStore,
+    Storage,
 };
 use ottla_storage_local::{
     KnownLogs, Options, RealDisk, backup,
@@ -26,11 +22,13 @@ use ottla_storage_memory::conformance;
 use ottla_testing_internal::SimDisk;
 use tempfile::TempDir;
 
-use crate::{
+use super::{
     harness::Store,
     model::{EAGER, Entries, Model, ROOT, Running, last, settings, values},
     seeds, written,
 };
+
+use crate::fixture::{self, FIRST, files_of};
 
 #[tokio::test]
 async fn an_intact_log_is_left_alone_and_shown_as_it_was() {
@@ -78,12 +76,15 @@ async fn a_raised_base_offset_is_not_served() {
                 let it = open(dir.path());
                 if number > 0 {
                     let before =
-                        fixture::read_bytes(&it.log, headers[0].base_offset.0, 1 << 20).await.unwrap();
+                        fixture::read_bytes(&(it.log.clone() as _), headers[0].base_offset.0, 1 << 20)
+                            .await
+                            .unwrap();
                     assert_eq!(before.len(), at, "{header:?} at {base}");
                 }
                 for max_bytes in [1, 1 << 20] {
                     let read =
-                        conformance::read(&it.log, ReadRequest::new(header.base_offset, max_bytes)).await;
+                        conformance::read(it.log.clone(), ReadRequest::new(header.base_offset, max_bytes))
+                            .await;
                     assert!(matches!(read, Err(ReadError::Damaged { .. })), "{header:?} at {base}: {read:?}");
                 }
                 it.store.close();
@@ -164,7 +165,7 @@ async fn producers_and_the_cleaner_continue_when_only_cleaned_segments_are_left(
         let (disk, it, mut model) = written(seed, 40).await;
         it.compact(EAGER);
         it.reach(&model, &last(&model.committed)).await;
-        it.store.wait_until(|| crate::files(&disk, "cleaned") + 1 == crate::files(&disk, "log")).await;
+        it.store.wait_until(|| super::files(&disk, "cleaned") + 1 == super::files(&disk, "log")).await;
         it.store.close();
         let dir = export(&disk);
         for part in ["checkpoint", "wal"] {
@@ -342,7 +343,8 @@ async fn read_batches(dir: &Path) -> Vec<BatchHeader> {
     let end = it.log.bounds().high_watermark;
     assert_eq!(it.log.bounds().last_stable, end);
     while at < end {
-        let header = BatchHeader::parse(&fixture::read_bytes(&it.log, at.0, 1).await.unwrap()).unwrap();
+        let header =
+            BatchHeader::parse(&fixture::read_bytes(&(it.log.clone() as _), at.0, 1).await.unwrap()).unwrap();
         found.extend((header.record_count > 0).then_some(header));
         at = header.next_offset();
     }

@@ -1,7 +1,5 @@
 //! A store in its own directory, used as a network thread uses it.
 
-#![allow(dead_code, reason = "each test uses what it needs")]
-
 use std::{
     collections::HashSet,
     path::Path,
@@ -102,7 +100,7 @@ impl Store {
     /// Appends a batch without waiting for the response.
     pub fn start(&self, log: &Arc<LocalLog>, bytes: Bytes) -> Ticket {
         let header = BatchHeader::parse(&bytes).unwrap();
-        self.appender.append(log, Produced { bytes, header, stamp: Stamp::Keep })
+        self.appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep })
     }
 
     /// Waits for the response.
@@ -138,7 +136,7 @@ impl Store {
             let request = ReadRequest::new(offset, 1 << 20);
             let read = match log.read_now(request).map_err(|e| e.to_string())? {
                 Some(read) => read,
-                None => log.read(request).await.map_err(|e| e.to_string())?,
+                None => log.clone().read(request).await.map_err(|e| e.to_string())?,
             };
             let before = offset;
             for batch in Batches::new(conformance::bytes(&read)) {

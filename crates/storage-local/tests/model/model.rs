@@ -8,7 +8,7 @@ use ottla_records::{
 };
 use ottla_storage::EpochEnd;
 
-use crate::events::{Append, Kind, PRODUCERS, Sends};
+use super::events::{Append, Kind, PRODUCERS, Sends};
 
 /// A batch in the log, with the bytes that a reader gets.
 #[derive(Clone, Debug)]

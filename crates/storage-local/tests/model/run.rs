@@ -11,7 +11,7 @@ use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_storage_memory::conformance;
 use ottla_testing_internal::{NOTHING, PowerCut, SimDisk};
 
-use crate::{
+use super::{
     events::{Append, Event, LOGS},
     harness::Store,
     model::{Log, Outcome},
@@ -189,7 +189,7 @@ impl World {
         let ReadRequest { offset, max_bytes, at_least_one, .. } = request;
         let read = match self.logs[log].read_now(request) {
             Ok(Some(read)) => Ok(read),
-            Ok(None) => self.logs[log].read(request).await,
+            Ok(None) => self.logs[log].clone().read(request).await,
             Err(error) => Err(error),
         };
         let model = &self.model[log];
@@ -221,7 +221,7 @@ impl World {
             self.check_bounds();
             let time = BEGIN - 10 + (self.time - BEGIN + 20) * i64::from(place) / 65_536;
             let time = TimestampMs(time);
-            let answer = self.logs[log].find_by_time(TimeQuery::AtOrAfter(time)).await.unwrap();
+            let answer = self.logs[log].clone().find_by_time(TimeQuery::AtOrAfter(time)).await.unwrap();
             if self.logs[log].bounds().log_start.0 == self.model[log].start {
                 let answer = answer.map(|found| (found.offset.0, found.timestamp.0));
                 assert_eq!(answer, self.model[log].find(time.0), "log {log} at {time:?}");

@@ -9,7 +9,7 @@ use std::path::Path;
 use ottla_records::BatchHeader;
 use ottla_testing_internal::SimDisk;
 
-use crate::{
+use super::{
     model::Log,
     run::{ROOT, settings},
 };

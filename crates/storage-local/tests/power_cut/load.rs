@@ -9,7 +9,7 @@ use ottla_storage::{AppendError, Log, LogSettings, Random, SeededRandom, SystemC
 use ottla_storage_local::{LocalLog, Options};
 use ottla_testing_internal::{Image, NOTHING, Op, PowerCut, Recording, SimDisk};
 
-use crate::{
+use super::{
     ROOT,
     harness::Store,
     history::{Change, History, Promised, Recorder, Row},
@@ -69,7 +69,7 @@ pub fn load_without_checkpoints() -> Load {
         is_buffered: false,
     };
     (1..=3).for_each(|id| user.open(&store, id));
-    (0..40).for_each(|_| crate::block_on(user.append_some(&mut store)));
+    (0..40).for_each(|_| super::block_on(user.append_some(&mut store)));
     let load = Load { record: disk.record(), history: recorder.history(), from: 0 };
     store.close();
     load
@@ -142,7 +142,7 @@ pub fn load_with(options: &Options, seed: u64, logs: u64, appends: u64) -> Vec<L
         }
         let recorder = Recorder::new(&disk, start.clone());
         for _life in part..2 {
-            crate::block_on(life(options, &disk, &recorder, &random, appends / 3));
+            super::block_on(life(options, &disk, &recorder, &random, appends / 3));
         }
         loads.push(Load { record: disk.record(), history: recorder.history(), from: 0 });
     }
@@ -161,7 +161,7 @@ fn after_kill(options: &Options, load: &Load, random: &SeededRandom, steps: u64)
     let disk = SimDisk::after_kill(&load.record, at, random.next_u64());
     let marks = ops[..at].iter().filter(|op| matches!(op, Op::Mark(_))).count();
     let recorder = Recorder::going_on(&disk, load.history.until_kill(marks, random.next_u64()));
-    crate::block_on(life(options, &disk, &recorder, random, steps));
+    super::block_on(life(options, &disk, &recorder, random, steps));
     Load { record: disk.record(), history: recorder.history(), from: at }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ottla_testing_internal::{Forgets, NOTHING, Op, Recording};
 
-use crate::{
+use super::{
     ROOT,
     load::{Load, buffered, load, load_with, load_without_checkpoints},
     try_images,

@@ -7,7 +7,7 @@ use ottla_storage::{Access, Disk, FileKind, Log, LogSettings};
 use ottla_storage_local::LocalLog;
 use ottla_testing_internal::{Forgets, PowerCut, SimDisk};
 
-use crate::{
+use super::{
     ROOT,
     harness::Store,
     history::{Promised, Row},
@@ -21,7 +21,7 @@ pub fn try_cut(load: &Load, at: usize, choice: u64, forgets: Forgets<'_>) -> Res
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::from_image(cut.image(Path::new(ROOT), choice)));
     // Start some images twice, because the repairs of the first start must be valid too.
     for _ in 0..1 + choice.is_multiple_of(8) as u32 {
-        crate::block_on(start(&disk, &promised))?;
+        super::block_on(start(&disk, &promised))?;
     }
     Ok(())
 }

@@ -5,8 +5,8 @@ use std::{fmt::Debug, sync::Arc};
 use bytes::Bytes;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
-    GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, OffsetRow, OffsetStore,
-    StateStoreError, StoredGroup,
+    GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, OffsetRow, StateStoreError,
+    StoredGroup,
 };
 
 use super::offsets;
@@ -15,7 +15,7 @@ use super::offsets;
 ///
 /// # Panics
 /// If the store violates a requirement.
-pub async fn groups<S: GroupStore + OffsetStore>(store: &S) {
+pub async fn groups(store: &dyn GroupStore) {
     assert_eq!(group_snapshot(store).await, GroupSnapshot::default(), "a new store is empty");
     assert_eq!(store.load_group("none").await.unwrap(), None);
     groups_are_loaded_with_their_members(store).await;
@@ -42,7 +42,7 @@ pub struct GroupSnapshot {
 ///
 /// # Panics
 /// If they do not match.
-pub async fn group_snapshot<S: GroupStore + OffsetStore>(store: &S) -> GroupSnapshot {
+pub async fn group_snapshot(store: &dyn GroupStore) -> GroupSnapshot {
     let mut snapshot = GroupSnapshot::default();
     let mut after: Option<Arc<str>> = None;
     loop {
@@ -81,7 +81,7 @@ pub async fn group_snapshot<S: GroupStore + OffsetStore>(store: &S) -> GroupSnap
 }
 
 /// Fills a store with all kinds of data.
-pub(super) async fn fill<S: GroupStore + OffsetStore>(store: &S) {
+pub(super) async fn fill(store: &dyn GroupStore) {
     for number in 0..5 {
         let row = group(&format!("group-{number}"), number);
         let id = row.id.clone();
@@ -96,7 +96,7 @@ pub(super) async fn fill<S: GroupStore + OffsetStore>(store: &S) {
 }
 
 /// Deletes all groups and their offsets.
-async fn clear<S: GroupStore + OffsetStore>(store: &S) {
+async fn clear(store: &dyn GroupStore) {
     for GroupListing { id, .. } in store.list_groups(None, 10_000).await.unwrap() {
         store.change_groups(vec![GroupChange::DeleteGroup { group: id.clone() }]).await.unwrap();
         store.delete_offsets_of_group(&id).await.unwrap();
@@ -129,7 +129,7 @@ fn put_member(group: &str, number: i32) -> GroupChange {
     GroupChange::PutMember { group: group.into(), member: member_of(group, number) }
 }
 
-async fn groups_are_loaded_with_their_members<S: GroupStore + OffsetStore>(store: &S) {
+async fn groups_are_loaded_with_their_members(store: &dyn GroupStore) {
     let mut expected = Vec::new();
     let ids = ["", "A", "a", "a\0b", "a'; \u{1F9A6}\n", "b", "\u{1F9A6}"];
     for (id, epoch) in ids.into_iter().zip([0, i32::MAX, -1, i32::MIN, 4, 5, 6]) {
@@ -150,7 +150,7 @@ async fn groups_are_loaded_with_their_members<S: GroupStore + OffsetStore>(store
     clear(store).await;
 }
 
-async fn changes_take_effect_in_their_order<S: GroupStore + OffsetStore>(store: &S) {
+async fn changes_take_effect_in_their_order(store: &dyn GroupStore) {
     let id: Arc<str> = "changing".into();
     let members = async || -> Vec<String> {
         let group = store.load_group("changing").await.unwrap();
@@ -206,7 +206,7 @@ pub(super) fn assert_refused<T: Debug>(answer: &Result<T, StateStoreError>) {
     assert!(matches!(answer, Err(StateStoreError::Refused(_))), "{answer:?}");
 }
 
-async fn a_refused_call_changes_nothing<S: GroupStore + OffsetStore>(store: &S) {
+async fn a_refused_call_changes_nothing(store: &dyn GroupStore) {
     let put = |id: &str| GroupChange::PutGroup(group(id, 3));
     store.change_groups(vec![put("there"), put_member("there", 1)]).await.unwrap();
     store.commit_offsets("simple", vec![offsets::row(1, 0, 5)]).await.unwrap();
@@ -240,7 +240,7 @@ async fn a_refused_call_changes_nothing<S: GroupStore + OffsetStore>(store: &S) 
     clear(store).await;
 }
 
-async fn offsets_outlive_the_row<S: GroupStore + OffsetStore>(store: &S) {
+async fn offsets_outlive_the_row(store: &dyn GroupStore) {
     let listed = async || -> Vec<(String, Option<GroupKind>)> {
         let list = group_snapshot(store).await.list;
         list.iter().map(|listing| (listing.id.to_string(), listing.kind)).collect()
@@ -264,7 +264,7 @@ async fn offsets_outlive_the_row<S: GroupStore + OffsetStore>(store: &S) {
 }
 
 /// Groups so large that a page can only hold a few of them.
-async fn large_groups_are_loaded_whole<S: GroupStore + OffsetStore>(store: &S) {
+async fn large_groups_are_loaded_whole(store: &dyn GroupStore) {
     for number in 0..4 {
         let id: Arc<str> = format!("large-{number}").into();
         let large = |member| MemberRow { state: vec![7; 200_000].into(), ..member_of(&id, member) };

@@ -14,7 +14,7 @@ use ottla_records::{
 };
 use ottla_storage::{
     AppendError, Appended, Appender, DeliveryReceiver, Log, LogSettings, NewTopic, Produced, Read, ReadError,
-    ReadPiece, ReadRequest, Stamp, Storage, Ticket, TopicStore,
+    ReadPiece, ReadRequest, Stamp, Storage, Ticket,
 };
 
 /// The timestamp of all records in these tests.
@@ -32,46 +32,46 @@ pub fn topic(number: u8, partitions: u32) -> NewTopic {
 }
 
 /// Creates a topic with one partition and opens its log.
-pub(super) async fn new_log<S: Storage>(store: &S, number: u8) -> Arc<S::Log> {
+pub(super) async fn new_log(store: &dyn Storage, number: u8) -> Arc<dyn Log> {
     let row = store.topics().create(topic(number, 1)).await.unwrap();
     store.open_log(row.logs[0], LogSettings::default())
 }
 
 /// The appender of a thread, with the deliveries for that thread.
-pub(super) struct User<S: Storage> {
-    pub(super) appender: S::Appender,
+pub(super) struct User {
+    pub(super) appender: Box<dyn Appender>,
     deliveries: DeliveryReceiver,
     /// The logs that were reported as advanced, in order.
     pub(super) advanced: Vec<LogId>,
 }
 
-impl<S: Storage> User<S> {
-    pub(super) fn new(store: &S) -> Self {
+impl User {
+    pub(super) fn new(store: &dyn Storage) -> Self {
         let (appender, deliveries) = store.appender();
         Self { appender, deliveries, advanced: Vec::new() }
     }
 
     /// Appends a batch and waits for the result.
-    pub(super) async fn append(&mut self, log: &Arc<S::Log>, batch: Bytes) -> Result<Appended, AppendError> {
+    pub(super) async fn append(&mut self, log: &Arc<dyn Log>, batch: Bytes) -> Result<Appended, AppendError> {
         self.append_stamped(log, batch, Stamp::Keep).await
     }
 
     pub(super) async fn append_stamped(
         &mut self,
-        log: &Arc<S::Log>,
+        log: &Arc<dyn Log>,
         batch: Bytes,
         stamp: Stamp,
     ) -> Result<Appended, AppendError> {
         self.appender.ready(batch.len()).await;
         let header = BatchHeader::parse(&batch).unwrap();
-        let ticket = self.appender.append(log, Produced { bytes: batch, header, stamp });
+        let ticket = self.appender.append(log.clone(), Produced { bytes: batch, header, stamp });
         self.finish(ticket).await
     }
 
     /// Appends a batch without waiting.
-    pub(super) fn start(&self, log: &Arc<S::Log>, batch: Bytes) -> Ticket {
+    pub(super) fn start(&self, log: &Arc<dyn Log>, batch: Bytes) -> Ticket {
         let header = BatchHeader::parse(&batch).unwrap();
-        self.appender.append(log, Produced { bytes: batch, header, stamp: Stamp::Keep })
+        self.appender.append(log.clone(), Produced { bytes: batch, header, stamp: Stamp::Keep })
     }
 
     /// Waits for the result of an append, and completes the tickets before it.
@@ -134,11 +134,8 @@ pub(super) fn from(offset: i64) -> ReadRequest {
 ///
 /// # Errors
 /// See [`ReadError`].
-pub async fn read<L: Log>(log: &Arc<L>, request: ReadRequest) -> Result<Read, ReadError> {
-    match log.read_now(request)? {
-        Some(read) => Ok(read),
-        None => log.read(request).await,
-    }
+pub async fn read(log: Arc<dyn Log>, request: ReadRequest) -> Result<Read, ReadError> {
+    log.read_now_or_later(request).await
 }
 
 /// The bytes of all pieces.
@@ -161,13 +158,13 @@ pub fn bytes(read: &Read) -> Bytes {
 }
 
 /// All batches from `offset` to the high watermark. Checks the CRC of each.
-pub(super) async fn batches<L: Log>(log: &Arc<L>, offset: i64) -> Vec<RecordBatch> {
+pub(super) async fn batches(log: &Arc<dyn Log>, offset: i64) -> Vec<RecordBatch> {
     let mut found = Vec::new();
     let mut next = Offset(offset);
     let end = log.bounds().high_watermark;
     while next < end {
         let request = ReadRequest::new(next, 64 << 10);
-        let read = bytes(&read(log, request).await.unwrap());
+        let read = bytes(&read(log.clone(), request).await.unwrap());
         let before = next;
         // The last batch may be cut off.
         for batch in Batches::new(read).map_while(Result::ok) {
@@ -183,7 +180,7 @@ pub(super) async fn batches<L: Log>(log: &Arc<L>, offset: i64) -> Vec<RecordBatc
 }
 
 /// The base offset, the number of records and the first record's value of each batch from `offset`.
-pub(super) async fn contents<L: Log>(log: &Arc<L>, offset: i64) -> Vec<(i64, i32, String)> {
+pub(super) async fn contents(log: &Arc<dyn Log>, offset: i64) -> Vec<(i64, i32, String)> {
     let describe = |batch: &RecordBatch| {
         let first = batch.records().unwrap().next().unwrap().unwrap();
         let value = String::from_utf8(first.value.unwrap().to_vec()).unwrap();

@@ -7,7 +7,7 @@ use ottla_storage::{AppendError, Appended, Log, Storage};
 
 use super::harness::{User, batch, batch_of, batches};
 
-pub(super) async fn idempotence<S: Storage>(store: &S, user: &mut User<S>, log: &Arc<S::Log>) {
+pub(super) async fn idempotence(store: &dyn Storage, user: &mut User, log: &Arc<dyn Log>) {
     the_last_five_batches_are_known(user, log).await;
     gaps_are_refused(user, log).await;
     a_new_epoch_fences_the_old_one(user, log).await;
@@ -22,7 +22,7 @@ pub(super) async fn idempotence<S: Storage>(store: &S, user: &mut User<S>, log: 
 }
 
 /// The producers of the tests above are listed with their last state, sorted by id.
-async fn producers_are_listed<S: Storage>(store: &S, log: &Arc<S::Log>) {
+async fn producers_are_listed(store: &dyn Storage, log: &Arc<dyn Log>) {
     let listed = store.producers(log).await;
     let ids: Vec<i64> = listed.iter().map(|producer| producer.producer_id.0).collect();
     assert!(ids.len() > 3 && ids.is_sorted(), "{ids:?}");
@@ -33,7 +33,7 @@ async fn producers_are_listed<S: Storage>(store: &S, log: &Arc<S::Log>) {
 
 /// Producer 1 starts with an arbitrary sequence number. It writes six batches of two records, and then sends
 /// each again.
-async fn the_last_five_batches_are_known<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn the_last_five_batches_are_known(user: &mut User, log: &Arc<dyn Log>) {
     const FIRST: i32 = 40;
     for i in 0..6 {
         let appended = user.append(log, batch_of((1, 0), FIRST + 2 * i, 2)).await.unwrap();
@@ -48,7 +48,7 @@ async fn the_last_five_batches_are_known<S: Storage>(user: &mut User<S>, log: &A
     user.append(log, batch_of((1, 0), FIRST + 12, 1)).await.unwrap();
 }
 
-async fn gaps_are_refused<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn gaps_are_refused(user: &mut User, log: &Arc<dyn Log>) {
     user.append(log, batch_of((2, 0), 0, 3)).await.unwrap();
     assert_out_of_order(user.append(log, batch_of((2, 0), 4, 1)).await, 3);
     assert_out_of_order(user.append(log, batch_of((2, 0), 1, 3)).await, 3);
@@ -57,7 +57,7 @@ async fn gaps_are_refused<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
     assert_eq!(user.append(log, batch_of((2, 0), 3, 1)).await.unwrap().base_offset, end);
 }
 
-async fn a_new_epoch_fences_the_old_one<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn a_new_epoch_fences_the_old_one(user: &mut User, log: &Arc<dyn Log>) {
     user.append(log, batch_of((3, 4), 0, 1)).await.unwrap();
     assert_out_of_order(user.append(log, batch_of((3, 5), 1, 1)).await, 0);
     user.append(log, batch_of((3, 5), 0, 1)).await.unwrap();
@@ -67,7 +67,7 @@ async fn a_new_epoch_fences_the_old_one<S: Storage>(user: &mut User<S>, log: &Ar
     user.append(log, batch_of((3, 5), 1, 1)).await.unwrap();
 }
 
-async fn batches_in_flight_are_known_too<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn batches_in_flight_are_known_too(user: &mut User, log: &Arc<dyn Log>) {
     let end = log.bounds().high_watermark;
     let tickets: Vec<_> =
         [0, 0, 1, 3, 2].map(|sequence| user.start(log, batch_of((4, 0), sequence, 1))).into();

@@ -3,9 +3,7 @@
 use std::{future::poll_fn, sync::Arc, task::Poll};
 
 use ottla_records::{Batches, LeaderEpoch, Offset, TimestampMs, TimestampType};
-use ottla_storage::{
-    AppendError, Appender, EpochEnd, Log, LogSettings, ReadError, ReadRequest, Stamp, Storage,
-};
+use ottla_storage::{AppendError, EpochEnd, Log, LogSettings, ReadError, ReadRequest, Stamp, Storage};
 
 use super::{
     harness::{CREATED, User, batch, batches, bytes, contents, from, new_log, read},
@@ -16,7 +14,7 @@ use super::{
 ///
 /// # Panics
 /// If the store violates a requirement.
-pub async fn logs<S: Storage>(store: &S) {
+pub async fn logs(store: &dyn Storage) {
     let user = &mut User::new(store);
     an_empty_log_has_nothing_to_read(&new_log(store, 1).await).await;
     what_is_appended_is_read_again(user, &new_log(store, 2).await).await;
@@ -32,17 +30,17 @@ pub async fn logs<S: Storage>(store: &S) {
     idempotence(store, user, &new_log(store, 13).await).await;
 }
 
-async fn an_empty_log_has_nothing_to_read<L: Log>(log: &Arc<L>) {
+async fn an_empty_log_has_nothing_to_read(log: &Arc<dyn Log>) {
     let bounds = log.bounds();
     assert_eq!((bounds.log_start, bounds.high_watermark), (Offset(0), Offset(0)));
-    let nothing = read(log, from(0)).await.unwrap();
+    let nothing = read(log.clone(), from(0)).await.unwrap();
     assert_eq!((nothing.bytes(), nothing.bounds), (0, bounds));
     assert_out_of_range(log, -1).await;
     assert_out_of_range(log, 1).await;
     assert_eq!(log.end_of_epoch(LeaderEpoch(0)), None);
 }
 
-async fn what_is_appended_is_read_again<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn what_is_appended_is_read_again(user: &mut User, log: &Arc<dyn Log>) {
     let mut written = Vec::new();
     let mut next = 0;
     for (i, records) in [1, 3, 100, 1, 2].into_iter().enumerate() {
@@ -62,11 +60,11 @@ async fn what_is_appended_is_read_again<S: Storage>(user: &mut User<S>, log: &Ar
     }
     // An offset in the middle of the batch of 100 returns the whole batch.
     assert_eq!(contents(log, 50).await, written[2..]);
-    assert_eq!(read(log, from(next)).await.unwrap().bytes(), 0);
+    assert_eq!(read(log.clone(), from(next)).await.unwrap().bytes(), 0);
     assert_out_of_range(log, next + 1).await;
 }
 
-async fn a_read_keeps_its_limit<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn a_read_keeps_its_limit(user: &mut User, log: &Arc<dyn Log>) {
     for i in 0..20 {
         user.append(log, batch(&"x".repeat(100 * (i + 1)), 1)).await.unwrap();
     }
@@ -75,10 +73,10 @@ async fn a_read_keeps_its_limit<S: Storage>(user: &mut User<S>, log: &Arc<S::Log
     for max_bytes in [0, 1, first - 1, first, first + 1, all.len() / 2, all.len() - 1, all.len(), usize::MAX]
     {
         let limited = ReadRequest { at_least_one: false, ..ReadRequest::new(Offset(0), max_bytes) };
-        let given = bytes(&read(log, limited).await.unwrap());
+        let given = bytes(&read(log.clone(), limited).await.unwrap());
         assert!(given.len() <= max_bytes, "{} bytes for a limit of {max_bytes}", given.len());
         assert!(all.starts_with(&given));
-        let read = read(log, ReadRequest { at_least_one: true, ..limited }).await.unwrap();
+        let read = read(log.clone(), ReadRequest { at_least_one: true, ..limited }).await.unwrap();
         let given = bytes(&read);
         assert!(
             read.more || given.len() == all.len(),
@@ -90,7 +88,7 @@ async fn a_read_keeps_its_limit<S: Storage>(user: &mut User<S>, log: &Arc<S::Log
     }
 }
 
-async fn tickets_are_answered_in_order<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn tickets_are_answered_in_order(user: &mut User, log: &Arc<dyn Log>) {
     let tickets: Vec<_> = (0..200).map(|i| user.start(log, batch(&i.to_string(), 2))).collect();
     for (i, ticket) in (0..).zip(tickets) {
         assert_eq!(user.finish(ticket).await.unwrap().base_offset, Offset(2 * i));
@@ -99,7 +97,7 @@ async fn tickets_are_answered_in_order<S: Storage>(user: &mut User<S>, log: &Arc
     assert_eq!(contents(log, 0).await, expected);
 }
 
-async fn appenders_share_a_log<S: Storage>(store: &S, user: &mut User<S>, log: &Arc<S::Log>) {
+async fn appenders_share_a_log(store: &dyn Storage, user: &mut User, log: &Arc<dyn Log>) {
     let mut other = User::new(store);
     assert_ne!(user.appender.number(), other.appender.number());
     let tickets: Vec<_> = (0..100)
@@ -119,7 +117,7 @@ async fn appenders_share_a_log<S: Storage>(store: &S, user: &mut User<S>, log: &
     assert_eq!(log.bounds().high_watermark, Offset(400));
 }
 
-async fn stamps_are_written<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn stamps_are_written(user: &mut User, log: &Arc<dyn Log>) {
     let time = TimestampMs(CREATED.0 + 5000);
     let appended = user.append_stamped(log, batch("a", 2), Stamp::AppendTime(time)).await.unwrap();
     assert_eq!(appended.append_time, Some(time));
@@ -137,7 +135,7 @@ async fn stamps_are_written<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
     assert_eq!(stamps, expected);
 }
 
-async fn watchers_hear_of_advances<S: Storage>(store: &S, user: &mut User<S>, log: &Arc<S::Log>) {
+async fn watchers_hear_of_advances(store: &dyn Storage, user: &mut User, log: &Arc<dyn Log>) {
     let mut watcher = User::new(store);
     log.watch(watcher.appender.number());
     for i in 1..=3 {
@@ -166,7 +164,7 @@ async fn watchers_hear_of_advances<S: Storage>(store: &S, user: &mut User<S>, lo
     log.unwatch(user.appender.number());
 }
 
-async fn epochs_have_ends<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn epochs_have_ends(user: &mut User, log: &Arc<dyn Log>) {
     user.append(log, batch("x", 5)).await.unwrap();
     let epoch = log.bounds().leader_epoch;
     assert!(epoch > LeaderEpoch::NONE);
@@ -174,7 +172,7 @@ async fn epochs_have_ends<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
     assert_eq!(log.end_of_epoch(LeaderEpoch(epoch.0 + 1)), None);
 }
 
-async fn segments_do_not_show<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn segments_do_not_show(user: &mut User, log: &Arc<dyn Log>) {
     log.set_settings(LogSettings { segment_bytes: 16 << 10, ..LogSettings::default() });
     let value = "y".repeat(10_000);
     let tickets: Vec<_> = (0..100).map(|_| user.start(log, batch(&value, 1))).collect();
@@ -185,24 +183,20 @@ async fn segments_do_not_show<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>)
     assert_eq!(contents(log, 0).await, expected);
     assert_eq!(contents(log, 60).await, expected[60..]);
     for offset in 0..100 {
-        let read = read(log, ReadRequest { at_least_one: true, ..from(offset) }).await.unwrap();
+        let read = read(log.clone(), ReadRequest { at_least_one: true, ..from(offset) }).await.unwrap();
         let last = Batches::new(bytes(&read)).last().unwrap().unwrap().header().base_offset;
         assert!(read.more || last == Offset(99), "a read from {offset} ends at {last}, but `more` is false");
     }
 }
 
-async fn a_dropped_ticket_changes_nothing<S: Storage>(user: &mut User<S>, log: &Arc<S::Log>) {
+async fn a_dropped_ticket_changes_nothing(user: &mut User, log: &Arc<dyn Log>) {
     drop(user.start(log, batch("nobody waits", 1)));
     assert_eq!(user.append(log, batch("x", 1)).await.unwrap().base_offset, Offset(1));
     let expected = [(0, 1, "nobody waits".to_owned()), (1, 1, "x".to_owned())];
     assert_eq!(contents(log, 0).await, expected);
 }
 
-async fn a_deleted_log_is_gone<S: Storage>(
-    store: &S,
-    user: &mut User<S>,
-    [doomed, other]: [&Arc<S::Log>; 2],
-) {
+async fn a_deleted_log_is_gone(store: &dyn Storage, user: &mut User, [doomed, other]: [&Arc<dyn Log>; 2]) {
     for log in [doomed, other] {
         user.append(log, batch("x", 1)).await.unwrap();
     }
@@ -214,14 +208,14 @@ async fn a_deleted_log_is_gone<S: Storage>(
     watcher.hear(doomed.id()).await;
     doomed.unwatch(watcher.appender.number());
     assert_eq!(user.append(doomed, batch("y", 1)).await, Err(AppendError::Deleted));
-    let refused = read(doomed, from(0)).await;
+    let refused = read(doomed.clone(), from(0)).await;
     assert!(matches!(refused, Err(ReadError::Deleted)), "{refused:?}");
     assert_eq!(user.append(other, batch("y", 1)).await.unwrap().base_offset, Offset(1));
     assert_eq!(contents(other, 0).await.len(), 2);
 }
 
-async fn assert_out_of_range<L: Log>(log: &Arc<L>, wanted: i64) {
-    match read(log, from(wanted)).await {
+async fn assert_out_of_range(log: &Arc<dyn Log>, wanted: i64) {
+    match read(log.clone(), from(wanted)).await {
         Err(ReadError::OutOfRange { offset, bounds }) => {
             assert_eq!((offset, bounds), (Offset(wanted), log.bounds()));
         }

@@ -5,13 +5,12 @@ use std::{collections::BTreeMap, future::poll_fn, pin::Pin, sync::Arc, task::Pol
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
     Expirable, Expiry, GroupChange, GroupRow, GroupStore, MemberRow, OffsetCursor, OffsetKey, OffsetRow,
-    OffsetStore,
 };
 
 use super::groups::{assert_refused, group};
 
 /// Checks an empty store.
-pub(super) async fn offsets<S: GroupStore + OffsetStore>(store: &S) {
+pub(super) async fn offsets(store: &dyn GroupStore) {
     what_was_committed_is_read(store).await;
     the_last_commit_counts(store).await;
     a_refused_commit_changes_nothing(store).await;
@@ -40,13 +39,13 @@ fn key(topic: u8, partition: i32) -> OffsetKey {
 }
 
 /// All offsets of a group, sorted by topic id and partition.
-pub(super) async fn all<S: OffsetStore>(store: &S, group: &str) -> Vec<OffsetRow> {
+pub(super) async fn all(store: &dyn GroupStore, group: &str) -> Vec<OffsetRow> {
     let mut rows = pages(store, group, 10_000).await.concat();
     rows.sort_by_key(|row| row.key);
     rows
 }
 
-async fn pages<S: OffsetStore>(store: &S, group: &str, max: usize) -> Vec<Vec<OffsetRow>> {
+async fn pages(store: &dyn GroupStore, group: &str, max: usize) -> Vec<Vec<OffsetRow>> {
     let (mut pages, mut from): (Vec<_>, Option<OffsetCursor>) = (Vec::new(), None);
     loop {
         let page = store.read_offset_page(group, from, max).await.unwrap();
@@ -60,17 +59,17 @@ async fn pages<S: OffsetStore>(store: &S, group: &str, max: usize) -> Vec<Vec<Of
 }
 
 /// The group's offsets as numbers: topic, partition and offset.
-async fn numbers<S: OffsetStore>(store: &S, group: &str) -> Vec<(u8, i32, i64)> {
+async fn numbers(store: &dyn GroupStore, group: &str) -> Vec<(u8, i32, i64)> {
     let rows = all(store, group).await;
     assert_eq!(store.has_offsets(group).await.unwrap(), !rows.is_empty());
     rows.iter().map(|row| (row.key.topic.0[0], row.key.partition.0, row.offset.0)).collect()
 }
 
-async fn is_listed<S: GroupStore>(store: &S, group: &str) -> bool {
+async fn is_listed(store: &dyn GroupStore, group: &str) -> bool {
     store.list_groups(None, 10_000).await.unwrap().iter().any(|listing| &*listing.id == group)
 }
 
-async fn what_was_committed_is_read<S: GroupStore + OffsetStore>(store: &S) {
+async fn what_was_committed_is_read(store: &dyn GroupStore) {
     let odd = OffsetRow {
         leader_epoch: LeaderEpoch(i32::MAX),
         metadata: "it's \"odd\"\0 \u{1F9A6}\n".repeat(200),
@@ -107,7 +106,7 @@ async fn what_was_committed_is_read<S: GroupStore + OffsetStore>(store: &S) {
     assert!(!is_listed(store, "nothing").await);
 }
 
-async fn the_last_commit_counts<S: OffsetStore>(store: &S) {
+async fn the_last_commit_counts(store: &dyn GroupStore) {
     let twice = vec![row(1, 0, 1), row(1, 1, 1), row(1, 0, 2)];
     store.commit_offsets("group", twice).await.unwrap();
     assert_eq!(numbers(store, "group").await, [(1, 0, 2), (1, 1, 1)]);
@@ -142,7 +141,7 @@ async fn the_last_commit_counts<S: OffsetStore>(store: &S) {
     store.delete_offsets_of_group("group").await.unwrap();
 }
 
-async fn a_refused_commit_changes_nothing<S: GroupStore + OffsetStore>(store: &S) {
+async fn a_refused_commit_changes_nothing(store: &dyn GroupStore) {
     store.commit_offsets("group", vec![row(1, 0, 1)]).await.unwrap();
     let (beside, refused, behind) = (
         store.commit_offsets("group", vec![row(1, 1, 1)]),
@@ -159,7 +158,7 @@ async fn a_refused_commit_changes_nothing<S: GroupStore + OffsetStore>(store: &S
     store.delete_offsets_of_group("group").await.unwrap();
 }
 
-async fn pages_hold_each_offset_once<S: OffsetStore>(store: &S) {
+async fn pages_hold_each_offset_once(store: &dyn GroupStore) {
     // In another order than the sorted one.
     for topic in [3, 1, 2] {
         let rows = (0..50).rev().map(|partition| row(topic, partition, i64::from(partition)));
@@ -187,7 +186,7 @@ async fn pages_hold_each_offset_once<S: OffsetStore>(store: &S) {
     store.delete_offsets_of_group("another").await.unwrap();
 }
 
-async fn deleted_offsets_are_gone<S: OffsetStore>(store: &S) {
+async fn deleted_offsets_are_gone(store: &dyn GroupStore) {
     for group in ["one", "two", "three"] {
         let rows = vec![row(1, 0, 1), row(1, 1, 1), row(2, 0, 1)];
         store.commit_offsets(group, rows).await.unwrap();
@@ -222,7 +221,7 @@ enum Owner {
     Members,
 }
 
-async fn expiry_by_the_table<S: GroupStore + OffsetStore>(store: &S) {
+async fn expiry_by_the_table(store: &dyn GroupStore) {
     use Owner::{Empty, Members, Nobody};
     let expiry = Expiry { now: TimestampMs(10_000), retention_ms: 1000 };
     // The group's state, the commit time, and the client's expiry time. Then whether the offset has expired
@@ -304,7 +303,7 @@ fn rows_of(owner: Owner) -> Vec<GroupChange> {
     changes
 }
 
-async fn expiry_goes_step_by_step<S: GroupStore + OffsetStore>(store: &S) {
+async fn expiry_goes_step_by_step(store: &dyn GroupStore) {
     let expiry = Expiry { now: TimestampMs(10_000), retention_ms: 1000 };
     let old = |topic, partition| OffsetRow { committed_at: TimestampMs(1), ..row(topic, partition, 5) };
     for number in 0..10 {
@@ -356,7 +355,7 @@ async fn expiry_goes_step_by_step<S: GroupStore + OffsetStore>(store: &S) {
 }
 
 /// Each caller commits one offset after another to its own partitions, and reads each of them.
-async fn many_callers_do_not_disturb_each_other<S: OffsetStore>(store: &S) {
+async fn many_callers_do_not_disturb_each_other(store: &dyn GroupStore) {
     let caller = async |number: i32| {
         let group = format!("group-{}", number % 7);
         for offset in 0..20 {

@@ -1,10 +1,7 @@
 //! The requirements that involve a restart.
 
 use ottla_records::{LogId, Offset};
-use ottla_storage::{
-    AppendError, EpochEnd, GroupChange, GroupStore, Log, LogSettings, OffsetStore, Storage, TopicState,
-    TopicStore,
-};
+use ottla_storage::{AppendError, EpochEnd, GroupChange, LogSettings, Storage, TopicState};
 
 use super::{
     groups::{fill, group_snapshot},

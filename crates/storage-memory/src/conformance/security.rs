@@ -29,7 +29,7 @@ fn acl(resource_name: &str, permission: &str) -> AclRow {
 ///
 /// # Panics
 /// If the store violates a requirement.
-pub async fn security<T: SecurityStore>(store: &T) {
+pub async fn security(store: &dyn SecurityStore) {
     use SecurityChange::{AddAcl, RemoveAcl, RemoveQuota, RemoveUser, SetQuota, SetUser};
     assert_eq!(store.load_security().await.unwrap(), SecurityRows::default(), "a new store is empty");
     let named = |name: &str| Some(Some(name.to_owned()));

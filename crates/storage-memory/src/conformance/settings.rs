@@ -8,7 +8,7 @@ use ottla_storage::{SettingStore, SettingsOwner};
 ///
 /// # Panics
 /// If the store violates a requirement.
-pub async fn settings<T: SettingStore>(store: &T) {
+pub async fn settings(store: &dyn SettingStore) {
     assert_eq!(store.load_settings().await.unwrap(), BTreeMap::new(), "a new store is empty");
     let owners = [
         SettingsOwner::AllBrokers,

@@ -18,7 +18,7 @@ const LATEST: i64 = 2000;
 ///
 /// # Panics
 /// If the store violates a requirement.
-pub async fn times<S: Storage>(store: &S) {
+pub async fn times(store: &dyn Storage) {
     let user = &mut User::new(store);
     let log = new_log(store, 1).await;
     log.set_settings(LogSettings {
@@ -49,7 +49,7 @@ pub async fn times<S: Storage>(store: &S) {
     }
     let earlier = store.delete_records(&log, Offset(deleted / 2)).await.unwrap();
     assert_eq!(earlier, Offset(deleted), "deleted records do not come back");
-    let gone = read(&log, from(deleted - 1)).await;
+    let gone = read(log.clone(), from(deleted - 1)).await;
     assert!(matches!(gone, Err(ReadError::OutOfRange { .. })), "{gone:?}");
 
     let end = log.bounds().high_watermark;
@@ -60,7 +60,7 @@ pub async fn times<S: Storage>(store: &S) {
 }
 
 /// Compares searches in a log with the offsets and timestamps of its records. Those before `start` are deleted.
-async fn check<L: Log>(log: &Arc<L>, records: &[(i64, i64)], start: i64) {
+async fn check(log: &Arc<dyn Log>, records: &[(i64, i64)], start: i64) {
     let left = &records[usize::try_from(start).unwrap()..];
     let found = |record: Option<&(i64, i64)>| {
         record.map(|(offset, timestamp)| FoundRecord {
@@ -71,14 +71,14 @@ async fn check<L: Log>(log: &Arc<L>, records: &[(i64, i64)], start: i64) {
     };
     for time in (0..=LATEST).step_by(7) {
         let expected = found(left.iter().find(|record| record.1 >= time));
-        let answer = log.find_by_time(TimeQuery::AtOrAfter(TimestampMs(time))).await.unwrap();
+        let answer = log.clone().find_by_time(TimeQuery::AtOrAfter(TimestampMs(time))).await.unwrap();
         assert_eq!(answer, expected, "at {time}, from offset {start}");
     }
     let greatest = left.iter().map(|record| record.1).max().filter(|greatest| *greatest >= 0);
     let expected = greatest.and_then(|greatest| found(left.iter().find(|record| record.1 == greatest)));
-    assert_eq!(log.find_by_time(TimeQuery::Greatest).await.unwrap(), expected, "from offset {start}");
+    assert_eq!(log.clone().find_by_time(TimeQuery::Greatest).await.unwrap(), expected, "from offset {start}");
 
-    let segments = log.segments().await.unwrap();
+    let segments = log.clone().segments().await.unwrap();
     assert!(!segments.is_empty() || left.is_empty());
     if let (Some((first, _)), Some(greatest)) = (segments.first(), greatest) {
         assert_eq!(*first, Offset(start));

@@ -11,7 +11,7 @@ use super::topic;
 ///
 /// # Panics
 /// If the store violates a requirement.
-pub async fn topics<T: TopicStore>(store: &T) {
+pub async fn topics(store: &dyn TopicStore) {
     assert_eq!(rows(store).await, [], "a new store is empty");
     let ids = created_topics_are_loaded(store).await;
     names_of_live_topics_are_unique(store).await;
@@ -22,14 +22,14 @@ pub async fn topics<T: TopicStore>(store: &T) {
 }
 
 /// All rows, sorted by id.
-pub(super) async fn rows<T: TopicStore>(store: &T) -> Vec<TopicRow> {
+pub(super) async fn rows(store: &dyn TopicStore) -> Vec<TopicRow> {
     let mut rows = store.load().await.unwrap();
     rows.sort_by_key(|row| row.id);
     rows
 }
 
 /// Creates topics 1 to 3 and returns their log ids.
-async fn created_topics_are_loaded<T: TopicStore>(store: &T) -> HashSet<LogId> {
+async fn created_topics_are_loaded(store: &dyn TopicStore) -> HashSet<LogId> {
     let mut created = Vec::new();
     for (number, partitions) in [(1, 1), (2, 50), (3, 3)] {
         let mut new = topic(number, partitions);
@@ -49,7 +49,7 @@ async fn created_topics_are_loaded<T: TopicStore>(store: &T) -> HashSet<LogId> {
     ids
 }
 
-async fn names_of_live_topics_are_unique<T: TopicStore>(store: &T) {
+async fn names_of_live_topics_are_unique(store: &dyn TopicStore) {
     let before = rows(store).await;
     let again = ottla_storage::NewTopic { id: TopicId([9; 16]), ..topic(1, 1) };
     let refused = store.create(again.clone()).await;
@@ -68,7 +68,7 @@ async fn names_of_live_topics_are_unique<T: TopicStore>(store: &T) {
 }
 
 /// Changes topic 3. Returns the log ids used so far.
-async fn topics_change<T: TopicStore>(store: &T, mut used: HashSet<LogId>) -> HashSet<LogId> {
+async fn topics_change(store: &dyn TopicStore, mut used: HashSet<LogId>) -> HashSet<LogId> {
     let (three, unknown) = (topic(3, 1).id, topic(7, 1).id);
     let settings: BTreeMap<String, String> = [("retention.ms".into(), "7".into())].into();
     assert!(!store.set_settings(unknown, settings.clone(), u64::MAX).await.unwrap());
@@ -86,7 +86,7 @@ async fn topics_change<T: TopicStore>(store: &T, mut used: HashSet<LogId>) -> Ha
     used
 }
 
-async fn deletion_has_two_steps<T: TopicStore>(store: &T, mut used: HashSet<LogId>) {
+async fn deletion_has_two_steps(store: &dyn TopicStore, mut used: HashSet<LogId>) {
     let [one, two, unknown] = [topic(1, 1), topic(2, 1), topic(7, 1)];
     assert!(!store.mark_deleting(unknown.id).await.unwrap(), "the topic does not exist");
     store.drop_deleted(two.id).await.unwrap();
@@ -110,7 +110,7 @@ async fn deletion_has_two_steps<T: TopicStore>(store: &T, mut used: HashSet<LogI
     assert_eq!(last.settings, BTreeMap::new(), "the settings of a removed topic reappeared");
 }
 
-async fn producer_ids_are_given_once<T: TopicStore>(store: &T) {
+async fn producer_ids_are_given_once(store: &dyn TopicStore) {
     let mut next = 0;
     for count in [1, 1000, 1, 0, u32::MAX, 1000] {
         let block = store.reserve_producer_ids(count).await.unwrap();
@@ -120,11 +120,11 @@ async fn producer_ids_are_given_once<T: TopicStore>(store: &T) {
     }
 }
 
-async fn the_first_cluster_id_stays<T: TopicStore>(store: &T) {
+async fn the_first_cluster_id_stays(store: &dyn TopicStore) {
     assert_eq!(store.cluster_id("first").await.unwrap(), "first");
     assert_eq!(store.cluster_id("second").await.unwrap(), "first");
 }
 
-async fn state<T: TopicStore>(store: &T, id: TopicId) -> Option<TopicState> {
+async fn state(store: &dyn TopicStore, id: TopicId) -> Option<TopicState> {
     rows(store).await.iter().find(|row| row.id == id).map(|row| row.state)
 }

@@ -1,9 +1,7 @@
 //! The requirements for a store of transactional ids.
 
 use ottla_records::{Outcome, ProducerInstance, TimestampMs, TopicId};
-use ottla_storage::{
-    Expirable, Expiry, OffsetRow, OffsetStore, TransactionChange, TransactionRow, TransactionStore,
-};
+use ottla_storage::{Expirable, Expiry, GroupStore, OffsetRow, TransactionChange, TransactionRow};
 
 use super::offsets::{all, row};
 
@@ -29,7 +27,7 @@ fn change(id: &str, outcome: Option<Outcome>, offsets: &[OffsetRow]) -> Transact
 ///
 /// # Panics
 /// If the store violates a requirement.
-pub async fn transactions<S: TransactionStore + OffsetStore>(store: &S) {
+pub async fn transactions(store: &dyn GroupStore) {
     let send =
         async |id, offsets: &[OffsetRow]| store.change_transaction(change(id, None, offsets)).await.unwrap();
     let end = async |id, outcome| store.change_transaction(change(id, Some(outcome), &[])).await.unwrap();

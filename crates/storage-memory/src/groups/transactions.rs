@@ -7,14 +7,18 @@ use std::{
     sync::Arc,
 };
 
+use async_trait::async_trait;
 use ottla_records::Outcome;
-use ottla_storage::{OffsetKey, StateStoreError, TransactionChange, TransactionRow, TransactionStore};
+use ottla_storage::{
+    BoxFuture, OffsetKey, StateStoreError, TransactionChange, TransactionRow, TransactionStore,
+};
 
 use super::{Group, MemoryGroups};
 
 /// The row and the partitions of each id.
 pub(super) type Transactions = BTreeMap<Arc<str>, (TransactionRow, BTreeSet<OffsetKey>)>;
 
+#[async_trait]
 impl TransactionStore for MemoryGroups {
     async fn load_transactions(
         &self,
@@ -40,8 +44,8 @@ impl TransactionStore for MemoryGroups {
     fn change_transaction(
         &self,
         TransactionChange { row, partitions, offsets }: TransactionChange,
-    ) -> impl Future<Output = Result<(), StateStoreError>> + Send + 'static + use<> {
-        ready(self.change(|groups| {
+    ) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(ready(self.change(|groups| {
             let mut transactions = self.transactions.lock();
             let mut keys = transactions.remove(&row.id).map(|(_, keys)| keys).unwrap_or_default();
             keys.extend(partitions);
@@ -60,7 +64,7 @@ impl TransactionStore for MemoryGroups {
             groups.0.retain(|_, group| !group.is_empty());
             transactions.insert(row.id.clone(), (row, keys));
             Ok(())
-        }))
+        })))
     }
 
     async fn delete_transaction(&self, id: &str) -> Result<(), StateStoreError> {

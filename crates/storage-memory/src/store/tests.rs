@@ -92,7 +92,8 @@ fn nothing_is_there_before_the_commit() {
         let log = store.open_log(LogId(1), LogSettings::default());
         let (appender, mut deliveries) = store.appender();
         log.watch(appender.number());
-        let (first, second) = (appender.append(&log, batch(2)), appender.append(&log, batch(1)));
+        let (first, second) =
+            (appender.append(log.clone(), batch(2)), appender.append(log.clone(), batch(1)));
         assert_eq!(deliver(&mut deliveries), []);
         assert_eq!(log.bounds().high_watermark, Offset(0));
         assert_eq!(store.waiting(), 2);
@@ -110,9 +111,9 @@ fn a_failed_commit_leaves_no_gap() {
         let store = store(Commits::Manual);
         let log = store.open_log(LogId(1), LogSettings::default());
         let (appender, mut deliveries) = store.appender();
-        let failed = appender.append(&log, batch(2));
+        let failed = appender.append(log.clone(), batch(2));
         store.fail(&AppendError::DiskFull);
-        let passed = appender.append(&log, batch(1));
+        let passed = appender.append(log.clone(), batch(1));
         store.commit();
         deliver(&mut deliveries);
         assert_eq!(failed.await, Err(AppendError::DiskFull));
@@ -126,14 +127,14 @@ fn a_restart_loses_what_was_not_committed() {
         let store = store(Commits::Manual);
         let log = store.open_log(LogId(1), LogSettings::default());
         let (appender, mut deliveries) = store.appender();
-        let kept = appender.append(&log, batch(1));
+        let kept = appender.append(log.clone(), batch(1));
         store.commit();
-        let lost = appender.append(&log, batch(1));
+        let lost = appender.append(log.clone(), batch(1));
         let store = store.restart();
         deliver(&mut deliveries);
         assert!(kept.await.is_ok());
         assert!(matches!(lost.await, Err(AppendError::Failed(_))));
-        let late = appender.append(&log, batch(1)).await;
+        let late = appender.append(log.clone(), batch(1)).await;
         assert!(matches!(late, Err(AppendError::Failed(_))));
         let log = store.open_log(LogId(1), LogSettings::default());
         assert_eq!(log.bounds().high_watermark, Offset(1));
@@ -145,10 +146,10 @@ fn a_restart_loses_what_was_not_committed() {
 fn the_log_start_moves_and_cold_logs_wait() {
     run(async {
         let store = store(Commits::AtOnce);
-        let log = store.open_log(LogId(1), LogSettings::default());
+        let log = store.open_log(LogId(1), LogSettings::default()).downcast::<MemoryLog>();
         let (appender, _deliveries) = store.appender();
         for _ in 0..3 {
-            drop(appender.append(&log, batch(2)));
+            drop(appender.append(log.clone(), batch(2)));
         }
         log.set_log_start(Offset(3));
         assert_eq!(log.bounds().log_start, Offset(3));
@@ -159,12 +160,12 @@ fn the_log_start_moves_and_cold_logs_wait() {
         log.set_log_start(Offset(100));
         assert_eq!(log.bounds().log_start, Offset(6));
 
-        drop(appender.append(&log, batch(1)));
+        drop(appender.append(log.clone(), batch(1)));
         log.set_cold(true);
         assert!(read(&log, 6).unwrap().is_none());
         assert!(read(&log, 7).unwrap().is_some(), "a read at the end never needs the disk");
         let request = ReadRequest::new(Offset(6), 0);
-        assert_eq!(log.read(request).await.unwrap().pieces.len(), 1);
+        assert_eq!(log.clone().read(request).await.unwrap().pieces.len(), 1);
     });
 }
 
@@ -172,9 +173,9 @@ fn the_log_start_moves_and_cold_logs_wait() {
 fn a_batch_past_the_limit_is_refused() {
     run(async {
         let store = MemoryStorage::new(MemoryOptions { max_batch: 10, ..MemoryOptions::default() });
-        let log: Arc<MemoryLog> = store.open_log(LogId(1), LogSettings::default());
+        let log: Arc<MemoryLog> = store.open_log(LogId(1), LogSettings::default()).downcast();
         let (appender, _deliveries) = store.appender();
-        let refused = appender.append(&log, batch(1)).await;
+        let refused = appender.append(log.clone(), batch(1)).await;
         assert!(matches!(refused, Err(AppendError::TooLarge { limit: 10, .. })), "{refused:?}");
     });
 }

@@ -3,10 +3,7 @@
 use std::{fs, path::PathBuf};
 
 use ottla_records::{BatchHeader, Outcome, ProducerInstance};
-use ottla_storage::{
-    Appender, LogSettings, Produced, Stamp, Storage, TopicStore, TransactionChange, TransactionRow,
-    TransactionStore,
-};
+use ottla_storage::{LogSettings, Produced, Stamp, Storage, TransactionChange, TransactionRow};
 use ottla_transfer::{export, import};
 
 use crate::{kafka::*, ottla::*};
@@ -72,7 +69,8 @@ async fn only_a_decided_transaction_is_committed() {
     {
         let batch = in_transaction(0, id);
         let header = BatchHeader::parse(&batch).unwrap();
-        let _ticket = appender.append(&log, Produced { bytes: batch.into(), header, stamp: Stamp::Keep });
+        let _ticket =
+            appender.append(log.clone(), Produced { bytes: batch.into(), header, stamp: Stamp::Keep });
         assert!(deliveries.recv().await.unwrap().answers[0].1.is_ok());
         let row = TransactionRow {
             id: id.to_string().into(),

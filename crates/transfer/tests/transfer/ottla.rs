@@ -103,12 +103,12 @@ impl Ottla {
     }
 }
 
-async fn read(log: &Arc<impl Log>) -> Seen {
+async fn read(log: &Arc<dyn Log>) -> Seen {
     let bounds = log.bounds();
     let (mut next, mut batches) = (bounds.log_start, Vec::new());
     while next < bounds.high_watermark {
         let mut bytes = Vec::new();
-        for piece in log.read(ReadRequest::new(next, 1 << 20)).await.unwrap().pieces {
+        for piece in log.clone().read(ReadRequest::new(next, 1 << 20)).await.unwrap().pieces {
             let at = bytes.len();
             bytes.resize(at + piece.len(), 0);
             match piece {
@@ -120,8 +120,11 @@ async fn read(log: &Arc<impl Log>) -> Seen {
         next = read.last().unwrap().header().next_offset();
         batches.extend(read.iter().filter(|it| it.header().record_count > 0).map(|it| it.bytes().to_vec()));
     }
-    let search =
-        log.find_aborted(AbortedSearch::new(bounds.log_start..bounds.last_stable, 1000)).await.unwrap();
+    let search = log
+        .clone()
+        .find_aborted(AbortedSearch::new(bounds.log_start..bounds.last_stable, 1000))
+        .await
+        .unwrap();
     let (mut listed, mut aborted) = (search.into_found(), Vec::new());
     for header in batches.iter().map(|batch| BatchHeader::parse(batch).unwrap()) {
         match listed.iter().position(|it| it.0 <= header.base_offset && it.1 == header.producer_id) {

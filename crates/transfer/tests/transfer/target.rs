@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ottla_storage::{Storage, TopicStore};
+use ottla_storage::Storage;
 use ottla_transfer::{Job, import};
 
 use crate::{kafka::*, ottla::*};

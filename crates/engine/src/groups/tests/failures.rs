@@ -12,7 +12,7 @@ fn is_full<T: std::fmt::Debug>(answer: Result<T, GroupError>) {
 async fn a_failed_write_refuses_the_request_and_changes_nothing() {
     let world = World::new().await;
     let member = world.alone().await;
-    let store = world.broker.storage().groups().clone();
+    let store = MemoryStorage::of(world.broker.storage()).groups().clone();
     world.groups.commit(GROUP, claim(&member), vec![world.offset(0, 1)]).await.unwrap();
 
     store.fail_changes(Some(StateStoreError::DiskFull));
@@ -46,7 +46,7 @@ async fn waiting_members_get_an_error_if_assignments_cannot_be_stored() {
     let (follower, leader) =
         tokio::join!(world.groups.join(GROUP, joining(None, "b")), world.groups.join(GROUP, rejoins));
     let (leader, follower) = (leader.unwrap(), follower.unwrap());
-    world.broker.storage().groups().fail_changes(Some(StateStoreError::DiskFull));
+    MemoryStorage::of(world.broker.storage()).groups().fail_changes(Some(StateStoreError::DiskFull));
     let sync = |joined: &Joined, assignments| {
         let member = member(joined);
         world.groups.sync(GROUP, SyncRequest { member, protocol_type: None, protocol: None, assignments })

@@ -18,8 +18,7 @@ use ottla_coordinator::{
 };
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
-    GroupKind, GroupStore, ManualClock, OffsetKey, OffsetRow, OffsetStore, SeededRandom, StateStoreError,
-    Storage,
+    GroupKind, ManualClock, OffsetKey, OffsetRow, OffsetStore, SeededRandom, StateStoreError,
 };
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use tokio::task::JoinHandle;
@@ -53,8 +52,8 @@ const EMBEDDED: EmbeddedProtocol = EmbeddedProtocol {
 
 struct World {
     clock: Arc<ManualClock>,
-    broker: Arc<Broker<MemoryStorage>>,
-    groups: Groups<MemoryStorage>,
+    broker: Arc<Broker>,
+    groups: Groups,
     running: JoinHandle<()>,
 }
 
@@ -67,7 +66,7 @@ impl World {
         let clock = Arc::new(ManualClock::default());
         let storage = MemoryStorage::new(MemoryOptions::default());
         let random = Arc::new(SeededRandom::new(1));
-        let broker = Broker::start(storage, settings, clock.clone(), random).await.unwrap();
+        let broker = Broker::start(Box::new(storage), settings, clock.clone(), random).await.unwrap();
         let broker = Arc::new(broker);
         let (groups, running) = Self::start(&broker).await;
         let world = Self { clock, broker, groups, running };
@@ -75,7 +74,7 @@ impl World {
         world
     }
 
-    async fn start(broker: &Arc<Broker<MemoryStorage>>) -> (Groups<MemoryStorage>, JoinHandle<()>) {
+    async fn start(broker: &Arc<Broker>) -> (Groups, JoinHandle<()>) {
         let classic = classic::ClassicSettings {
             initial_rebalance_delay: Duration::ZERO,
             ..classic::ClassicSettings::default()
@@ -114,7 +113,7 @@ impl World {
         }
     }
 
-    async fn create(&self, name: &str, partitions: i32) -> Arc<crate::Topic<MemoryStorage>> {
+    async fn create(&self, name: &str, partitions: i32) -> Arc<crate::Topic> {
         let topic =
             TopicRequest { name: name.into(), partitions: Some(partitions), ..TopicRequest::default() };
         self.broker.create(topic).await.unwrap()

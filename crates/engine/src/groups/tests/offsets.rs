@@ -58,7 +58,7 @@ async fn remaining_offsets_of_deleted_topics_are_deleted_later() {
     let world = World::new().await;
     let topic = world.broker.topics().named("orders").unwrap().id;
     world.groups.commit(GROUP, nobody(), vec![world.offset(0, 1)]).await.unwrap();
-    let store = world.broker.storage().groups().clone();
+    let store = MemoryStorage::of(world.broker.storage()).groups().clone();
     store.fail_changes(Some(StateStoreError::DiskFull));
     world.broker.delete(topic).await.unwrap();
     assert!(store.has_offsets(GROUP).await.unwrap());
@@ -75,7 +75,7 @@ async fn offsets_of_deleted_topics_are_deleted_at_startup() {
         topic_name: "gone".into(),
         ..world.offset(0, 5)
     };
-    let store = world.broker.storage().groups().clone();
+    let store = MemoryStorage::of(world.broker.storage()).groups().clone();
     store.commit_offsets(GROUP, vec![gone.clone(), world.offset(0, 1)]).await.unwrap();
     world.restart().await;
     let keys = vec![gone.key, key(&world, 0)];

@@ -16,13 +16,13 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_records::Offset;
-use ottla_storage::{AppendError, Storage};
+use ottla_storage::AppendError;
 
 use self::{
     batches::{Batch, Rules},
     input::Parser,
 };
-use super::{any_topic::AnyTopic, complete, peers::Peers, topics};
+use super::{complete, partitions, peers::Peers, topics};
 use crate::{
     reply::{Answer, Error, Reply},
     request::Request,
@@ -31,12 +31,12 @@ use crate::{
 /// The partition and the offset of a record, or why it was not appended.
 type Outcome = Result<(usize, Offset), Error>;
 
-pub(crate) async fn native<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn native(request: Request) -> Answer {
     let topic = topics::find(&request, Operation::Write, &request.names[0])?;
     append(&request, &topic, native::parse, native::answer).await
 }
 
-pub(crate) async fn confluent<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn confluent(request: Request) -> Answer {
     let answer = complete(Box::pin(async move {
         let (broker, name) = (request.broker(), &request.names[0]);
         request.check(Operation::Write, ResourceKind::Topic, name)?;
@@ -53,19 +53,14 @@ pub(crate) async fn confluent<S: Storage>(request: Request<S>) -> Answer {
     Ok(answer.await?.unwrap_or_else(confluent::refusal))
 }
 
-async fn append<S: Storage>(
-    request: &Request<S>,
-    topic: &Topic<S>,
-    parser: Parser,
-    answer: fn(&[Outcome]) -> Reply,
-) -> Answer {
+async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[Outcome]) -> Reply) -> Answer {
     let (handle, broker) = (&request.services.handle, request.broker());
     let now = broker.clock().wall();
     let limits = handle.limits(topic);
     let rules = Rules {
         partitions: topic.partitions.len(),
         keyless: broker.random().next_u64() as usize % topic.partitions.len(),
-        led: if broker.cluster().is_some() { AnyTopic::led(topic) } else { Vec::new() },
+        led: if broker.cluster().is_some() { partitions::led(topic) } else { Vec::new() },
         limits,
         codec: topic.settings.compression,
         now: now.max(limits.earliest),

@@ -22,8 +22,8 @@ mod search;
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use hyper::StatusCode;
-use ottla_engine::{rules::Operation, settings::BrokerSettings};
-use ottla_storage::{Budget, Storage};
+use ottla_engine::{Topic, rules::Operation, settings::BrokerSettings};
+use ottla_storage::Budget;
 use serde_json::Value;
 use tokio::{
     sync::Semaphore,
@@ -36,7 +36,7 @@ use self::{
     options::Options,
     search::{Search, Status},
 };
-use super::{any_topic::AnyTopic, peers::Peers, topics};
+use super::{partitions, peers::Peers, topics};
 use crate::{
     reply::{Answer, Error, Lines, Reply},
     request::Request,
@@ -50,7 +50,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Finds the topic again, and checks that the user may still read it.
-type FindTopic = Box<dyn Fn() -> Result<Arc<dyn AnyTopic>, Error>>;
+type FindTopic = Box<dyn Fn() -> Result<Arc<Topic>, Error>>;
 
 /// The state that all searches share.
 #[derive(Clone)]
@@ -62,12 +62,11 @@ pub(crate) struct Searches {
     memory: Budget,
 }
 
-pub(crate) async fn read<S: Storage>(request: Request<S>) -> Answer {
+pub(crate) async fn read(request: Request) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
     let (searches, mut options) =
         (request.services.searches.clone(), Options::parse(&request.query, &*topic)?);
-    let (peers, selected) =
-        (Peers::of(request.broker()), <dyn AnyTopic>::select(&*topic, options.partition)?);
+    let (peers, selected) = (Peers::of(request.broker()), partitions::select(&topic, options.partition)?);
     let led = peers.is_cluster().then(|| led_among(&*topic, &selected));
     if let Some(led) = &led {
         if led.is_empty() {
@@ -82,7 +81,7 @@ pub(crate) async fn read<S: Storage>(request: Request<S>) -> Answer {
         });
     }
     let find = move || {
-        let topic: Arc<dyn AnyTopic> = topics::find(&request, Operation::Read, &request.names[0])?;
+        let topic = topics::find(&request, Operation::Read, &request.names[0])?;
         // A search that went on would miss records without a word, or follow a partition from its start.
         if led.as_ref().is_some_and(|led| *led != led_among(&*topic, &selected)) {
             return Err(Error::unavailable("a partition has moved to another broker; search again"));
@@ -92,8 +91,8 @@ pub(crate) async fn read<S: Storage>(request: Request<S>) -> Answer {
     searches.start(options, Box::new(find))
 }
 
-fn led_among(topic: &dyn AnyTopic, selected: &Range<usize>) -> Vec<usize> {
-    topic.led().into_iter().filter(|partition| selected.contains(partition)).collect()
+fn led_among(topic: &Topic, selected: &Range<usize>) -> Vec<usize> {
+    partitions::led(topic).into_iter().filter(|partition| selected.contains(partition)).collect()
 }
 
 impl Searches {

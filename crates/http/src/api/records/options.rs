@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use ottla_engine::Topic;
 use ottla_records::{TimestampMs, TopicId};
 
 use super::filter::Filter;
-use crate::{api::any_topic::AnyTopic, reply::Error, request::Query};
+use crate::{api::partitions, reply::Error, request::Query};
 
 const USUAL_LIMIT: usize = 50;
 
@@ -35,7 +36,7 @@ pub(super) enum Start {
 }
 
 impl Options {
-    pub(super) fn parse(query: &Query, topic: &(dyn AnyTopic + 'static)) -> Result<Self, Error> {
+    pub(super) fn parse(query: &Query, topic: &Topic) -> Result<Self, Error> {
         // With a misspelt filter, every record would seem to match.
         query.allow_only(&[
             "key",
@@ -54,9 +55,9 @@ impl Options {
         ])?;
         let flag = |name| query.value::<bool>(name).map(Option::unwrap_or_default);
         let (follows, partition) = (flag("follow")?, query.value("partition")?);
-        let partitions = topic.select(partition)?.len();
+        let partitions = partitions::select(topic, partition)?.len();
         let mut options = Self {
-            topic: topic.id(),
+            topic: topic.id,
             partition,
             start: Start::End,
             newest_first: query.choice("order", &["newest", "oldest"])? == "newest" && !follows,

@@ -3,14 +3,12 @@
 use std::ops::Range;
 
 use hyper::StatusCode;
+use ottla_engine::Topic;
 use ottla_records::{BatchError, Batches, ConvertError, Offset, Record, RecordBatch, convert::BatchFilter};
 use ottla_storage::{AbortedSearch, Budget, ReadError, ReadRequest, Reservation};
 use tokio::runtime::Handle;
 
-use crate::{
-    api::{any_topic::AnyTopic, reserve},
-    reply::Error,
-};
+use crate::{api::reserve, reply::Error};
 
 /// The least and the most bytes that one read asks for.
 const READ_BYTES: (u64, u64) = (16 << 10, 1 << 20);
@@ -21,7 +19,7 @@ const ABORTED_MAX: usize = 256;
 
 /// Reads from the partitions of a topic.
 pub(super) struct Reader<'a> {
-    topic: &'a dyn AnyTopic,
+    topic: &'a Topic,
     uncommitted: bool,
     memory: &'a Budget,
     codecs: BatchFilter,
@@ -37,7 +35,7 @@ pub(super) struct Covered {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(topic: &'a dyn AnyTopic, uncommitted: bool, memory: &'a Budget) -> Result<Self, Error> {
+    pub(super) fn new(topic: &'a Topic, uncommitted: bool, memory: &'a Budget) -> Result<Self, Error> {
         Ok(Self {
             topic,
             uncommitted,
@@ -54,7 +52,7 @@ impl<'a> Reader<'a> {
         wanted: Range<i64>,
         each: &mut dyn FnMut(&Record<'_>),
     ) -> Result<Covered, Error> {
-        let (runtime, bounds) = (Handle::current(), self.topic.bounds(partition));
+        let (runtime, bounds) = (Handle::current(), self.topic.partitions[partition].bounds());
         let nothing_before = |end: i64| Ok(Covered { offsets: wanted.start..end.min(wanted.end), bytes: 0 });
         if wanted.start < bounds.log_start.0 {
             return nothing_before(bounds.log_start.0);
@@ -62,17 +60,19 @@ impl<'a> Reader<'a> {
         // This comes first. Afterwards, retention could have removed the index of records that were read.
         let mut search = AbortedSearch::new(Offset(wanted.start)..Offset(wanted.end), ABORTED_MAX);
         if !self.uncommitted {
-            search = runtime.block_on(self.topic.find_aborted(partition, search))?;
+            search = runtime.block_on(self.topic.partitions[partition].clone().find_aborted(search))?;
         }
         let end = search.range().end.0.min(wanted.end);
-        let record_bytes =
-            self.topic.size(partition) / (bounds.high_watermark.0 - bounds.log_start.0).max(1) as u64 + 1;
+        let record_bytes = self.topic.partitions[partition].size()
+            / (bounds.high_watermark.0 - bounds.log_start.0).max(1) as u64
+            + 1;
         let max_bytes = (record_bytes + record_bytes / 8)
             .saturating_mul((end - wanted.start) as u64)
             .clamp(READ_BYTES.0, READ_BYTES.1);
-        let read = match runtime
-            .block_on(self.topic.read(partition, ReadRequest::new(Offset(wanted.start), max_bytes as usize)))
-        {
+        let read = match runtime.block_on(
+            self.topic.partitions[partition]
+                .read_now_or_later(ReadRequest::new(Offset(wanted.start), max_bytes as usize)),
+        ) {
             Err(ReadError::OutOfRange { offset, bounds }) if offset < bounds.log_start => {
                 return nothing_before(bounds.log_start.0);
             }

@@ -6,7 +6,8 @@
 use std::{collections::BinaryHeap, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use ottla_storage::{Budget, Reservation};
+use ottla_engine::Topic;
+use ottla_storage::{Budget, Reservation, TimeQuery};
 use serde_json::{Value, json};
 use tokio::{runtime::Handle, time::Instant};
 
@@ -18,7 +19,7 @@ use super::{
     scan::{Hit, Scan},
 };
 use crate::{
-    api::{any_topic::AnyTopic, reserve},
+    api::{partitions, reserve},
     reply::Error,
 };
 
@@ -59,12 +60,12 @@ type Selected = (usize, i64, usize);
 impl Search {
     pub(super) fn new(
         options: Options,
-        topic: &(dyn AnyTopic + 'static),
+        topic: &Topic,
         decoder: Decoder,
         memory: Budget,
     ) -> Result<Self, Error> {
         let (mut scans, mut offsets) = (Vec::new(), 0);
-        for (at, partition) in topic.select(options.partition)?.enumerate() {
+        for (at, partition) in partitions::select(topic, options.partition)?.enumerate() {
             let all = readable(topic, partition, &options);
             offsets += all.end - all.start;
             scans.push(Scan::new(
@@ -84,11 +85,8 @@ impl Search {
 
     /// Searches for a moment, and returns the lines of the next records. This blocks. After the outer error, the previous
     /// [`progress`](Self::progress) counts. The inner one follows the lines.
-    pub(super) fn step(
-        &mut self,
-        topic: &dyn AnyTopic,
-    ) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
-        if topic.id() != self.options.topic {
+    pub(super) fn step(&mut self, topic: &Topic) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
+        if topic.id != self.options.topic {
             return Err(Error::not_found("the topic has been deleted"));
         }
         let deadline = Instant::now() + STEP_TIME;
@@ -138,14 +136,16 @@ impl Search {
     }
 
     /// Looks up the start time in each partition. Returns whether that is complete.
-    fn place(&mut self, topic: &dyn AnyTopic, deadline: Instant) -> Result<bool, Error> {
+    fn place(&mut self, topic: &Topic, deadline: Instant) -> Result<bool, Error> {
         while let Start::Time(time) = self.options.start
             && let Some(scan) = self.scans[..self.unplaced].last_mut()
             && Instant::now() < deadline
         {
             // The range of another broker's partition is empty.
             if !scan.rest.is_empty() {
-                let found = Handle::current().block_on(topic.find_from(scan.partition, time))?;
+                let found = Handle::current().block_on(
+                    topic.partitions[scan.partition].clone().find_by_time(TimeQuery::AtOrAfter(time)),
+                )?;
                 scan.rest = starting_at(found.map_or(i64::MAX, |it| it.offset.0), &scan.rest, &self.options);
             }
             self.unplaced -= 1;
@@ -154,9 +154,9 @@ impl Search {
     }
 
     /// Adds the records and partitions that are new.
-    fn catch_up(&mut self, topic: &dyn AnyTopic) {
+    fn catch_up(&mut self, topic: &Topic) {
         if self.options.partition.is_none() {
-            let new = self.scans.len()..topic.partitions().end;
+            let new = self.scans.len()..topic.partitions.len();
             self.scans.extend(new.map(|partition| Scan::new(partition, 0..0)));
         }
         for scan in &mut self.scans {
@@ -231,8 +231,8 @@ impl Search {
     }
 }
 
-fn readable(topic: &dyn AnyTopic, partition: usize, options: &Options) -> Range<i64> {
-    let Some(bounds) = topic.led_bounds(partition) else { return 0..0 };
+fn readable(topic: &Topic, partition: usize, options: &Options) -> Range<i64> {
+    let Some(bounds) = partitions::led_bounds(topic, partition) else { return 0..0 };
     bounds.log_start.0..if options.uncommitted { bounds.high_watermark.0 } else { bounds.last_stable.0 }
 }
 

@@ -20,17 +20,17 @@ pub(super) struct Committed {
 }
 
 /// Reads records up to the last stable offset.
-pub(super) async fn read<L: Log>(log: &Arc<L>, request: ReadRequest) -> Result<(Read, Committed), ReadError> {
+pub(super) async fn read(log: &Arc<dyn Log>, request: ReadRequest) -> Result<(Read, Committed), ReadError> {
     let bounds = log.bounds();
     let has_room = request.at_least_one || request.max_bytes > 0;
     let max = (request.max_bytes / BYTES_PER_ABORTED).clamp(ABORTED_LIMITS.0, ABORTED_LIMITS.1);
     let mut search = AbortedSearch::new(request.offset..bounds.last_stable, max);
     // The search comes first. Afterwards, retention could have removed the index of records that were read.
     if has_room && (bounds.log_start..bounds.last_stable).contains(&request.offset) {
-        search = log.find_aborted(search).await?;
+        search = log.clone().find_aborted(search).await?;
     }
     let end = search.range().end;
-    let mut read = super::read_log(log, ReadRequest { end, ..request }).await?;
+    let mut read = log.read_now_or_later(ReadRequest { end, ..request }).await?;
     read.more |= end.max(request.offset) < read.bounds.last_stable;
     let found = if read.pieces.is_empty() { Vec::new() } else { search.into_found() };
     let aborted = found.iter().map(|(first, id)| AbortedTransaction {

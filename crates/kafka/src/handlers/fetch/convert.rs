@@ -22,10 +22,10 @@ use ottla_records::{
     BatchHeader, Batches, Compression, Offset,
     convert::{ConvertError, MessageFormat, downgrade, recompress, usual_memory},
 };
-use ottla_storage::{FileRange, Log, ReadError, ReadPiece, ReadRequest, Storage};
+use ottla_storage::{FileRange, Log, ReadError, ReadPiece, ReadRequest};
 use thiserror::Error;
 
-use super::{PartitionResult, Slot, failed, read_log};
+use super::{PartitionResult, Slot, failed};
 use crate::{
     context::Context,
     conversion::{Input, Room, Turn, Unconverted},
@@ -77,12 +77,7 @@ enum Failure {
 }
 
 /// Converts the records of partitions whose first batch the client cannot read.
-pub(super) async fn convert<S: Storage>(
-    context: &Context<S>,
-    readable: Readable,
-    fetching: &Fetching,
-    slots: &mut [Slot<S>],
-) {
+pub(super) async fn convert(context: &Context, readable: Readable, fetching: &Fetching, slots: &mut [Slot]) {
     let mut turn = context.conversions.turn().await;
     let mut room = context.conversions.answer_bytes_max();
     // Old clients list their partitions in the same order each time. Starting with a random one ensures that
@@ -112,7 +107,7 @@ pub(super) async fn convert<S: Storage>(
                 slot.skipped_to = Some(end);
                 PartitionResult { more: false, ..slot.result.converted(None) }
             }
-            Err(Failure::Read(error)) => failed(context, &**log, &error),
+            Err(Failure::Read(error)) => failed(context, log, &error),
             Err(Failure::Convert(error @ Unconverted::Busy)) => {
                 // The client will retry. There would be no memory for the other partitions either.
                 room = 0;
@@ -139,21 +134,21 @@ enum Found {
 }
 
 /// Records of a log in a format that the client cannot read.
-struct Stored<'a, L: Log> {
-    log: &'a Arc<L>,
+struct Stored<'a> {
+    log: &'a Arc<dyn Log>,
     readable: Readable,
     bytes_max: usize,
     /// The client gets no record from here on.
     end: Offset,
 }
 
-impl<L: Log> Stored<'_, L> {
+impl Stored<'_> {
     /// Converts records from `offset` on, where the first read found `size` bytes. Skips batches without
     /// records for consumers.
     async fn convert(&self, turn: &mut Turn, mut offset: Offset, mut size: usize) -> Result<Found, Failure> {
         loop {
             let request = ReadRequest::new(offset, size.min(PARTITION_BYTES_MAX));
-            let read = read_log(self.log, ReadRequest { end: self.end, ..request }).await?;
+            let read = self.log.read_now_or_later(ReadRequest { end: self.end, ..request }).await?;
             let (loaded, pieces) = (read.bytes(), Arc::new(read.pieces));
             let codec_memory = may_be_compressed(&pieces).then(|| usual_memory(loaded));
             let input = Input { size: loaded, codec_memory, loaded };

@@ -21,7 +21,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{LeaderEpoch, LogId, Offset, TopicId};
-use ottla_storage::{Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest, Storage};
+use ottla_storage::{Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest};
 use tokio::time::{Instant, timeout_at};
 
 mod committed;
@@ -49,8 +49,8 @@ const READS_AT_ONCE: usize = 16;
 const STORAGE_ERROR_FROM: i16 = 6;
 
 /// A requested partition, and the result of reading it.
-struct Slot<S: Storage> {
-    log: Result<Arc<S::Log>, ErrorCode>,
+struct Slot {
+    log: Result<Arc<dyn Log>, ErrorCode>,
     /// The log's leader epoch when the request arrived.
     epoch: LeaderEpoch,
     result: PartitionResult,
@@ -78,16 +78,12 @@ struct PartitionResult {
     committed: Option<Committed>,
 }
 
-pub(crate) fn handle<S: Storage>(context: &Context<S>, call: Call, request: FetchRequest) -> Reply {
+pub(crate) fn handle(context: &Context, call: Call, request: FetchRequest) -> Reply {
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }
 
-async fn answer<S: Storage>(
-    context: Context<S>,
-    call: Call,
-    mut request: FetchRequest,
-) -> Result<Frame, EncodeError> {
+async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Result<Frame, EncodeError> {
     if context.fetch_quota() == Some(0) {
         request.max_wait_ms = 0;
     }
@@ -135,12 +131,12 @@ async fn answer<S: Storage>(
 }
 
 /// Reads the partitions. If there is too little data, waits for more.
-async fn read_when_ready<S: Storage>(
-    context: &Context<S>,
+async fn read_when_ready(
+    context: &Context,
     request: &FetchRequest,
     readable: Readable,
     fetching: &Fetching,
-    slots: &mut [Slot<S>],
+    slots: &mut [Slot],
     deadline: Instant,
 ) {
     let min_bytes = min_bytes(request);
@@ -176,14 +172,14 @@ fn min_bytes(request: &FetchRequest) -> usize {
 }
 
 /// Marks the logs that have new records. Dropped records are read again anyway.
-fn mark<S: Storage>(slots: &mut [Slot<S>], advanced: &[LogId]) {
+fn mark(slots: &mut [Slot], advanced: &[LogId]) {
     let advanced: HashSet<LogId> = advanced.iter().copied().collect();
     for slot in slots {
         slot.stale |= slot.log.as_ref().is_ok_and(|log| advanced.contains(&log.id()));
     }
 }
 
-fn resolve<S: Storage>(context: &Context<S>, request: &FetchRequest, fetching: &Fetching) -> Vec<Slot<S>> {
+fn resolve(context: &Context, request: &FetchRequest, fetching: &Fetching) -> Vec<Slot> {
     let topics = context.broker().topics();
     let is_follower = request.replica_id >= 0 || request.replica_state.replica_id >= 0;
     // Followers read every topic or none.
@@ -225,11 +221,11 @@ fn resolve<S: Storage>(context: &Context<S>, request: &FetchRequest, fetching: &
 }
 
 /// Finds a topic that the client may read.
-fn find<'a, S: Storage>(
-    topics: &'a Topics<S>,
+fn find<'a>(
+    topics: &'a Topics,
     key: &TopicKey,
     may_read: impl Fn(&str) -> Result<(), ErrorCode>,
-) -> Result<&'a Arc<Topic<S>>, ErrorCode> {
+) -> Result<&'a Arc<Topic>, ErrorCode> {
     match key {
         TopicKey::Name(name) => {
             may_read(name)?;
@@ -244,12 +240,12 @@ fn find<'a, S: Storage>(
 
 /// Reads the partitions that are out of date, until the response is full. The first partition with data
 /// returns at least one batch.
-async fn read<S: Storage>(
-    context: &Context<S>,
+async fn read(
+    context: &Context,
     request: &FetchRequest,
     readable: Readable,
     fetching: &Fetching,
-    slots: &mut [Slot<S>],
+    slots: &mut [Slot],
 ) {
     let most = context.broker().settings().fetch_max_bytes as usize;
     let quota = context.fetch_quota().unwrap_or(usize::MAX);
@@ -267,7 +263,7 @@ async fn read<S: Storage>(
         let slot = &mut slots[index];
         if let (true, Ok(log)) = (slot.stale, &slot.log) {
             let (from, epoch) = (&wanted.from, slot.epoch);
-            slot.result = match diverging(&**log, epoch, from) {
+            slot.result = match diverging(log, epoch, from) {
                 Ok(None) => {
                     let asked = read_request(from, room, at_least_one);
                     let asked = ReadRequest { offset: slot.skipped_to.unwrap_or(asked.offset), ..asked };
@@ -295,18 +291,18 @@ fn read_request(from: &FetchPartition, room: usize, at_least_one: bool) -> ReadR
     ReadRequest { at_least_one, ..ReadRequest::new(Offset(from.fetch_offset), max_bytes) }
 }
 
-async fn read_one<S: Storage>(
-    context: &Context<S>,
+async fn read_one(
+    context: &Context,
     readable: Readable,
     isolation_level: i8,
-    log: &Arc<S::Log>,
+    log: &Arc<dyn Log>,
     request: ReadRequest,
 ) -> PartitionResult {
     let read = match isolation_level {
         READ_COMMITTED => {
             committed::read(log, request).await.map(|(read, committed)| (read, Some(committed)))
         }
-        _ => read_log(log, request).await.map(|read| (read, None)),
+        _ => log.read_now_or_later(request).await.map(|read| (read, None)),
     };
     match read {
         Ok((read, committed)) => {
@@ -339,17 +335,9 @@ async fn read_one<S: Storage>(
     }
 }
 
-/// Reads from memory if possible, and else from the disk.
-async fn read_log<L: Log>(log: &Arc<L>, request: ReadRequest) -> Result<Read, ReadError> {
-    match log.read_now(request)? {
-        Some(read) => Ok(read),
-        None => log.read(request).await,
-    }
-}
-
 /// Turns the pieces that were read into parts of the response. Records in memory count against the memory for
 /// responses. If that is full, only their position is kept.
-fn parts<S: Storage>(context: &Context<S>, log: &Arc<S::Log>, read: Read) -> Vec<Part> {
+fn parts(context: &Context, log: &Arc<dyn Log>, read: Read) -> Vec<Part> {
     let in_memory = read.pieces.iter().map(|piece| match piece {
         ReadPiece::Memory(bytes) => bytes.len(),
         ReadPiece::File(_) => 0,
@@ -379,7 +367,7 @@ fn parts<S: Storage>(context: &Context<S>, log: &Arc<S::Log>, read: Read) -> Vec
     read.pieces.into_iter().map(part).collect()
 }
 
-fn failed<S: Storage>(context: &Context<S>, log: &S::Log, error: &ReadError) -> PartitionResult {
+fn failed(context: &Context, log: &Arc<dyn Log>, error: &ReadError) -> PartitionResult {
     if let ReadError::Damaged { offset, detail } = error {
         let why = format!("{} (log {}) is damaged at offset {offset}: {detail}", log.name(), log.id());
         context.broker().notices().failed("reading records for a client", &why);
@@ -397,7 +385,7 @@ fn failed<S: Storage>(context: &Context<S>, log: &S::Log, error: &ReadError) -> 
 /// # Errors
 /// OFFSET_OUT_OF_RANGE if the epoch is unknown. The client then has to find a new position.
 fn diverging(
-    log: &impl Log,
+    log: &Arc<dyn Log>,
     current: LeaderEpoch,
     from: &FetchPartition,
 ) -> Result<Option<EpochEndOffset>, ErrorCode> {
@@ -415,7 +403,7 @@ fn diverging(
 }
 
 /// Whether to respond now: there is enough data, waiting would bring no more, or there is an error to report.
-fn enough<S: Storage>(slots: &[Slot<S>], min_bytes: usize) -> bool {
+fn enough(slots: &[Slot], min_bytes: usize) -> bool {
     let (mut bytes, mut may_wait) = (0, false);
     for slot in slots.iter().filter(|slot| !slot.is_unknown()) {
         if slot.result.more || slot.result.summary().exception {
@@ -427,7 +415,7 @@ fn enough<S: Storage>(slots: &[Slot<S>], min_bytes: usize) -> bool {
     !may_wait || bytes >= min_bytes
 }
 
-impl<S: Storage> Slot<S> {
+impl Slot {
     /// Whether the partition did not exist when the request arrived, or the client may not read it. Such partitions do
     /// not end the wait for others.
     fn is_unknown(&self) -> bool {

@@ -11,7 +11,6 @@ use ottla_records::{
         usual_memory, usual_recompression_memory,
     },
 };
-use ottla_storage::Storage;
 
 use super::BATCHES_FROM;
 use crate::{
@@ -33,11 +32,7 @@ pub(super) enum Conversion {
 impl Conversion {
     /// Finds out which conversion the records need to become a batch with the topic's codec. `None` if they
     /// are one already, or if the append will refuse them anyway.
-    pub(super) fn needed<S: Storage>(
-        call: Call,
-        topic: &Topic<S>,
-        partition: &PartitionProduceData,
-    ) -> Option<Self> {
+    pub(super) fn needed(call: Call, topic: &Topic, partition: &PartitionProduceData) -> Option<Self> {
         let Records::Bytes(records) = &partition.records else { return None };
         if topic.is_internal || topic.partition(partition.index).is_none() {
             return None;
@@ -56,9 +51,9 @@ impl Conversion {
     ///
     /// # Errors
     /// See [`Unconverted`].
-    pub(super) async fn run<S: Storage>(
+    pub(super) async fn run(
         self,
-        context: &Context<S>,
+        context: &Context,
         records: &Bytes,
         limits: &ProduceLimits,
     ) -> Result<(Bytes, Room), Unconverted> {

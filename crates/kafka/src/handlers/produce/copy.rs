@@ -13,7 +13,7 @@ use ottla_records::{
     Batches, RecordBatch,
     copied::{BATCHES_MAX, OFFSETS_MAX},
 };
-use ottla_storage::{Storage, Ticket};
+use ottla_storage::Ticket;
 
 use super::{Outcome, Producing, Refusal, Started, answer, find, refusal};
 use crate::{
@@ -21,16 +21,12 @@ use crate::{
     reply::{Reply, RequestError},
 };
 
-pub(super) fn handle<S: Storage>(
-    context: &Context<S>,
-    call: Call,
-    request: &ProduceRequest,
-) -> Result<Reply, RequestError> {
+pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) -> Result<Reply, RequestError> {
     if request.acks == 0 {
         return Err(RequestError::Unanswered("batches that keep their offsets need acks".into()));
     }
     let topics = context.broker().topics();
-    let producing = Producing::<S> { call, acks: request.acks, turn: Ok(None), to_name: 0 };
+    let producing = Producing { call, acks: request.acks, turn: Ok(None), to_name: 0 };
     let (mut pending, mut batches_left) = (Vec::new(), BATCHES_MAX);
     for data in &request.topic_data {
         // Copies ignore the topic's limits, so the client must be one that could change them.

@@ -11,7 +11,6 @@ use ottla_protocol::{
     messages::produce::{PartitionProduceData, ProduceRequest},
 };
 use ottla_records::{BatchHeader, ProducerInstance};
-use ottla_storage::Storage;
 
 use super::{Refusal, find};
 use crate::{
@@ -32,12 +31,12 @@ pub(super) fn sender(partition: &PartitionProduceData) -> Option<ProducerInstanc
 }
 
 /// Waits for the turn of the request's transactional id. In a cluster there is none: the storage verifies the batches.
-pub(super) async fn enter<S: Storage>(
-    context: &Context<S>,
+pub(super) async fn enter(
+    context: &Context,
     call: Call,
     request: &ProduceRequest,
     producer: ProducerInstance,
-) -> Result<Option<Turn<S>>, Refusal> {
+) -> Result<Option<Turn>, Refusal> {
     let Some(id) = &request.transactional_id else {
         return Err(Refusal::new(
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,

@@ -14,7 +14,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{ProduceLimits, TopicId, check_produced};
-use ottla_storage::{Appender, LogSettings, NewTopic, Produced, Stamp, Storage, TopicStore};
+use ottla_storage::{LogSettings, NewTopic, Produced, Stamp};
 use ottla_testing_internal::{TestBroker, TestClient};
 
 use crate::support::{Topic, batch, create, new_topic, produce};
@@ -67,7 +67,7 @@ fn delete(client: &mut TestClient, topic: &Topic) -> ErrorCode {
 }
 
 /// Stores a topic and its records directly in the storage, because the broker no longer allows this.
-fn store_as_before<S: Storage>(broker: &TestBroker<S>, id: TopicId, records: &Bytes) {
+fn store_as_before(broker: &TestBroker, id: TopicId, records: &Bytes) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let topic =
         NewTopic { id, name: NAMES[0].into(), partitions: 3, settings: BTreeMap::new(), replicas: None };
@@ -75,7 +75,8 @@ fn store_as_before<S: Storage>(broker: &TestBroker<S>, id: TopicId, records: &By
     let log = broker.storage().open_log(row.logs[0], LogSettings::default());
     let (appender, mut deliveries) = broker.storage().appender();
     let header = check_produced(records, &ProduceLimits::default()).unwrap().header;
-    let _ticket = appender.append(&log, Produced { bytes: records.clone(), header, stamp: Stamp::Keep });
+    let _ticket =
+        appender.append(log.clone(), Produced { bytes: records.clone(), header, stamp: Stamp::Keep });
     let delivered = runtime.block_on(deliveries.recv()).unwrap();
     assert!(delivered.answers[0].1.is_ok());
 }

@@ -18,7 +18,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{BatchHeader, Batches, ProducerEpoch, ProducerId, Sequence};
-use ottla_storage::{AppendError, Appender, ManualClock, Produced, Stamp, StateStoreError, Storage};
+use ottla_storage::{AppendError, ManualClock, Produced, Stamp, StateStoreError};
 use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
@@ -356,7 +356,7 @@ fn old_consumers_wait_behind_a_marker() {
 fn a_full_disk_delays_a_decision_or_its_markers() {
     let (broker, ref mut client, ref topic, _) =
         start(MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() }, &[]);
-    let (it, storage) = (Producer::start(client, "a"), broker.storage());
+    let (it, storage) = (Producer::start(client, "a"), broker.memory_storage());
     it.add(client, 3, topic, &[0]);
     storage.groups().fail_changes(Some(StateStoreError::DiskFull));
     assert_eq!(it.end(client, 3, true), Err(Code::COORDINATOR_LOAD_IN_PROGRESS));
@@ -388,11 +388,11 @@ fn a_decision_waits_for_batches_that_have_no_answer_yet() {
     let it = Producer::start(client, "a");
     let _ = client.send(12, &ProduceRequest { acks: 0, ..it.sending(12, topic, 0, 0) });
     let ending = client.send(5, &it.ending(true));
-    until(|| broker.storage().waiting() > 0);
+    until(|| broker.memory_storage().waiting() > 0);
     let mut other = broker.client();
-    assert!((0..50).all(|_| read(&mut other, topic, 0).0 == 0 && broker.storage().waiting() == 1));
+    assert!((0..50).all(|_| read(&mut other, topic, 0).0 == 0 && broker.memory_storage().waiting() == 1));
     until(|| {
-        broker.storage().commit();
+        broker.memory_storage().commit();
         client.has_answer()
     });
     assert_eq!((client.receive(ending).error_code, read(client, topic, 0)), (Code::NONE, (2, vec![])));
@@ -459,7 +459,7 @@ fn operators_end_hanging_transactions_and_cannot_tear_others() {
         let (bytes, log) =
             (foreign.batch(0), broker.broker().topics().named("t").unwrap().partitions[0].clone());
         drop(broker.storage().appender().0.append(
-            &log,
+            log.clone(),
             Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep },
         ));
         assert_eq!([0, 1].map(|partition| live.send(client, 12, topic, partition, 0)), [Ok(1), Ok(0)]);

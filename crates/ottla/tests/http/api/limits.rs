@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::*;
-use crate::traffic::{commit, scrape};
+use crate::http::traffic::{commit, scrape};
 
 #[test]
 fn a_change_with_a_query_or_a_large_body_changes_nothing() {

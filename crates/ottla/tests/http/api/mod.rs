@@ -16,7 +16,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::web::Web;
+use super::web::Web;
 
 const TOPICS: &str = "/api/v1/topics";
 

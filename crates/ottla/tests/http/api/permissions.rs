@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::*;
-use crate::process::dir;
+use crate::serve::process::dir;
 
 /// Runs a command as a super user.
 fn run(web: &Web, line: &str) {

@@ -51,7 +51,7 @@ impl Source {
         // A segment that compaction wrote has no aborted records.
         if let Some(first) = runs.front().filter(|_| row.clean_end.is_none()) {
             let search = AbortedSearch::new(first.base.max(log_start)..row.end, usize::MAX);
-            ahead = round.served.log.find_aborted(search).await?.into_found().into();
+            ahead = round.served.log.clone().find_aborted(search).await?.into_found().into();
         }
         let visibility = Visibility { log_start, aborting: HashSet::new(), ahead };
         Ok((Self { object: row.object, end: row.end, runs, epoch }, visibility))

@@ -12,13 +12,13 @@ use ottla_records::{
     TimestampMs, convert::BatchFilter, recompress,
 };
 use ottla_storage::{
-    AbortedSearch, CleanerPace, Compaction, Log, LogSettings, Produced, ReadRequest, Stamp, Storage, TopicRow,
+    AbortedSearch, CleanerPace, Compaction, LogSettings, Produced, ReadRequest, Stamp, Storage, TopicRow,
 };
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{RowCounts, SimCluster};
 use tokio::time::sleep;
 
-use crate::broker::{
+use super::broker::{
     Broker, CREATED, Step, builder, cluster, coordinate, millis, options, seconds, tiny, within,
 };
 
@@ -75,7 +75,7 @@ async fn consume(broker: &Broker, log: LogId, max_bytes: usize) -> Vec<(i64, Ent
     assert!(next >= Offset::ZERO, "the broker does not lead log {log}");
     while next < bounds.last_stable {
         let search = AbortedSearch::new(next..bounds.last_stable, 1);
-        let search = broker.logs[&log].find_aborted(search).await.unwrap();
+        let search = broker.logs[&log].clone().find_aborted(search).await.unwrap();
         let request = ReadRequest { end: search.range().end, ..ReadRequest::new(next, max_bytes) };
         let (mut ahead, mut aborting) = (search.into_found(), HashSet::new());
         let batches = broker.read(log, request).await.unwrap();

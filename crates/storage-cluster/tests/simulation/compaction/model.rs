@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use ottla_records::{BatchBuilder, Compression, Offset, Outcome, ProducerInstance};
-use ottla_storage::{Compaction, Log, Random, SeededRandom, Storage, TopicRow, TopicStore};
+use ottla_storage::{Compaction, Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
 use ottla_storage_memory::conformance::topic;
 use ottla_storage_sim::{Faults, SimCluster};
 use tokio::time::sleep;
 
 use super::{EAGER, Entry, assert_tidy, build, compact, consume};
-use crate::broker::{Broker, Step, builder, coordinate, millis, seconds, tiny, within};
+use crate::simulation::broker::{Broker, Step, builder, coordinate, millis, seconds, tiny, within};
 
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];

@@ -1,12 +1,12 @@
 //! `cleanup.policy=compact,delete`.
 
 use ottla_records::{BatchBuilder, Compression, Offset, TimestampMs};
-use ottla_storage::{CleanerPace, Log, LogSettings, Storage};
+use ottla_storage::{CleanerPace, LogSettings, Storage};
 use ottla_storage_cluster::Options;
 use tokio::time::sleep;
 
 use super::{EAGER, PACE, assert_tidy, build_at, offsets, write};
-use crate::{
+use crate::simulation::{
     broker::{Broker, CREATED, cluster, options, seconds, tiny, within},
     upkeep::assert_becomes_empty,
 };

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_records::{LeaderEpoch, LogId, Offset, Outcome, ProducerId, ProducerInstance, RecordBatch};
-use ottla_storage::{AbortedSearch, AppendError, Appender, Log, Produced, ReadError, ReadRequest, Storage};
+use ottla_storage::{AbortedSearch, AppendError, Produced, ReadError, ReadRequest, Storage};
 use tokio::{
     sync::oneshot,
     time::{sleep, timeout},
@@ -14,7 +14,7 @@ use super::{
     Run,
     history::{Anomaly, Sent},
 };
-use crate::broker::{Broker, Step, build, builder, coordinate, millis};
+use crate::simulation::broker::{Broker, Step, build, builder, coordinate, millis};
 
 const REQUEST_MAX: Duration = millis(1000);
 const RETRY_PAUSE_MS: usize = 150;
@@ -188,7 +188,7 @@ async fn fetch(
             let bounds = broker.logs[&log].bounds();
             let mut search = AbortedSearch::new(request.offset..bounds.last_stable, run.pick(&[1, 100]));
             if (bounds.log_start..bounds.last_stable).contains(&request.offset) {
-                search = broker.logs[&log].find_aborted(search).await?;
+                search = broker.logs[&log].clone().find_aborted(search).await?;
             }
             end = search.range().end;
             aborted = Some(search.into_found());

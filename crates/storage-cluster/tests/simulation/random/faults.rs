@@ -6,7 +6,7 @@ use ottla_storage::{Node, Storage};
 use ottla_storage_cluster::{JoinError, Options};
 
 use super::{Run, history::Anomaly};
-use crate::broker::Broker;
+use crate::simulation::broker::Broker;
 
 /// The longest outage. Dead objects wait longer than this and a late call together.
 const OUTAGE_MS: usize = 4500;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_records::{LogId, Offset, Outcome, ProducerId, RecordBatch};
 use ottla_storage::LogBounds;
 
-use crate::broker::number_of;
+use crate::simulation::broker::number_of;
 
 /// A broken rule.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

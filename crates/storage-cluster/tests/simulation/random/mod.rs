@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{Log, Random, SeededRandom, Storage, TopicRow, TopicStore};
+use ottla_storage::{Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
 use ottla_storage_memory::conformance::topic;
 use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
@@ -32,7 +32,7 @@ use tokio::{
 };
 
 use self::history::{Anomaly, History};
-use crate::broker::{Broker, millis, seconds, tiny, within};
+use super::broker::{Broker, millis, seconds, tiny, within};
 
 /// These take about a minute of one core.
 const DEFAULT_SEEDS: u64 = 2000;

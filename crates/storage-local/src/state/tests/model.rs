@@ -36,7 +36,7 @@ struct Step {
 
 type Answer = Pin<Box<dyn Future<Output = Result<Option<Expired>, StateStoreError>>>>;
 
-fn ask<S: GroupStore + OffsetStore>(store: &S, ask: Ask) -> Answer {
+fn ask(store: &dyn GroupStore, ask: Ask) -> Answer {
     fn none(answer: impl Future<Output = Result<(), StateStoreError>> + Send + 'static) -> Answer {
         Box::pin(async { answer.await.map(|()| None) })
     }

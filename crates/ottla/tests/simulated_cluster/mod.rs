@@ -3,7 +3,4 @@
 mod changes;
 mod http;
 mod kafka;
-#[allow(dead_code, reason = "the tests of `cli` use the rest")]
-#[path = "../cli/shell.rs"]
-mod shell;
 mod site;

@@ -11,9 +11,6 @@ mod history;
 mod machine;
 mod plan;
 mod planted;
-#[expect(dead_code, reason = "these tests never stop the broker cleanly")]
-#[path = "../kill/process.rs"]
-mod process;
 mod producer;
 mod requests;
 mod run;

@@ -2,10 +2,9 @@
 //! image that the disk may hold at that moment, which is compared with what was guaranteed. Some runs begin
 //! after a kill, which leaves unsynced writes.
 //!
-//! `OTTLA_POWER_CUTS=100000 cargo test --release -p ottla-storage-local --test power_cut` tries more images.
+//! `OTTLA_POWER_CUTS=100000 cargo test --release -p ottla-storage-local power_cut::` tries more images.
 
-#[path = "../harness/mod.rs"]
-mod harness;
+use crate::harness;
 mod history;
 mod load;
 mod planted;

@@ -8,5 +8,5 @@ mod doctor;
 mod manners;
 mod mirror;
 mod records;
-mod shell;
+pub(crate) mod shell;
 mod transcript;

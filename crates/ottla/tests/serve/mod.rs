@@ -11,7 +11,7 @@ mod health;
 mod hostile_groups;
 mod hostile_peers;
 mod mqtt;
-mod process;
+pub(crate) mod process;
 mod released_data;
 mod security;
 
@@ -44,7 +44,7 @@ use ottla_records::{BatchBuilder, NewRecord};
 use ottla_testing_internal::TestClient;
 use rustix::process::Signal;
 
-use crate::process::{Ottla, command, dir};
+use self::process::{Ottla, command, dir};
 
 /// Runs a broker that must not start. Checks its exit code, and that its single error line contains these
 /// texts.

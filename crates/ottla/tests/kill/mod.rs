@@ -2,11 +2,11 @@
 //!
 //! Four connections write to two topics, two of them idempotently, and a fifth one creates and deletes
 //! topics. In the middle of this, the process is killed (SIGKILL), restarted, and all its data is read and
-//! checked. This repeats. `OTTLA_KILLS=1000 cargo test --release -p ottla --test kill` runs more repetitions
+//! checked. This repeats. `OTTLA_KILLS=1000 cargo test --release -p ottla kill::` runs more repetitions
 //! than the default.
 
 mod client;
-mod process;
+pub(crate) mod process;
 mod turnover;
 mod writer;
 

@@ -10,4 +10,4 @@ mod costs;
 mod faults;
 mod load;
 mod start;
-mod world;
+pub(crate) mod world;

@@ -1,12 +1,11 @@
 //! Compares the store with a model of partition logs: after any sequence of events, the store must hold
 //! exactly the batches of the model and return them at every offset.
 //!
-//! `OTTLA_MODEL_CASES=10000 cargo test --release -p ottla-storage-local --test model` tries more sequences of
+//! `OTTLA_MODEL_CASES=10000 cargo test --release -p ottla-storage-local model::` tries more sequences of
 //! events.
 
 mod events;
-#[path = "../harness/mod.rs"]
-mod harness;
+use crate::harness;
 mod model;
 mod run;
 mod segments;

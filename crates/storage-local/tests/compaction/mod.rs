@@ -1,8 +1,7 @@
 //! Compaction against a map of the last values, with transactions, all codecs, power cuts and failing disks.
 //! `OTTLA_COMPACTION_SEEDS` sets the number of random logs.
 
-#[path = "../harness/mod.rs"]
-mod harness;
+use crate::harness;
 mod model;
 mod tools;
 
@@ -149,15 +148,15 @@ async fn a_full_disk_at_the_commit_of_a_swap_only_delays_the_round() {
 async fn a_slow_reader_finishes_on_the_old_segment() {
     let (disk, it, model) = written(2, 60).await;
     it.store.wait_until(|| files(&disk, "log") > 2).await;
-    let read = conformance::read(&it.log, ReadRequest::new(Offset(0), 1000)).await.unwrap();
+    let read = conformance::read(it.log.clone(), ReadRequest::new(Offset(0), 1000)).await.unwrap();
     it.compact(EAGER);
     it.reach(&model, &last(&model.committed)).await;
     assert_eq!(
-        it.log.read_again(read.origin.clone(), 5, 1000).await.unwrap(),
+        it.log.clone().read_again(read.origin.clone(), 5, 1000).await.unwrap(),
         conformance::bytes(&read)[5..]
     );
     assert!(
-        it.log.read_again(Offset(0).into(), 5, 1000).await.is_err(),
+        it.log.clone().read_again(Offset(0).into(), 5, 1000).await.is_err(),
         "other bytes must not pass for those of the tail"
     );
     it.store.close();
@@ -211,7 +210,7 @@ async fn markers_go_after_their_records_and_a_cleaned_log_is_found_by_time_and_e
     it.store.close();
     let it = Running::open(disk, &it.clock);
     for time in model.committed.values().map(|entry| entry.time) {
-        let found = it.log.find_by_time(TimeQuery::AtOrAfter(time)).await.unwrap().unwrap();
+        let found = it.log.clone().find_by_time(TimeQuery::AtOrAfter(time)).await.unwrap().unwrap();
         assert_eq!(found.offset, *model.committed.iter().find(|(_, entry)| entry.time >= time).unwrap().0);
     }
     it.log.set_settings(LogSettings { retention_age: Some(HOUR), ..model::settings(Some(EAGER)) });

@@ -1,0 +1,5 @@
+//! Tests `ottla cluster import`, and HTTP in a cluster, with the binary, Postgres and MinIO.
+
+mod http;
+mod import;
+mod site;

@@ -1,0 +1,8 @@
+//! Tests HTTP against `ottla serve` as a process.
+
+mod access;
+mod api;
+mod memory;
+mod metrics;
+mod traffic;
+pub(crate) mod web;

@@ -1,0 +1,12 @@
+//! The tests of the binary, and of several crates together.
+
+mod cli;
+mod cluster;
+mod cluster_import;
+mod history;
+mod http;
+mod kill;
+mod serve;
+mod simulated_cluster;
+mod storage_commands;
+mod users;

@@ -1,0 +1,4 @@
+//! The tests of the cluster's storage: with Postgres and S3, and in a simulation.
+
+mod servers;
+mod simulation;
