@@ -2,32 +2,20 @@
 //!
 //! Each command has a module with its flags. Results go to the standard output, and everything else to the standard
 //! error. Text from a cluster passes [`terminal::escaped`] before it reaches a terminal.
+//!
+//! A release does not optimise this crate. Work for each record belongs in `ottla-cli-base`.
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
 mod acl;
 mod cluster;
 mod config;
-mod consume;
-mod context;
 mod doctor;
-mod escapes;
-mod failure;
 mod group;
 pub mod habits;
-mod interrupt;
-mod json_record;
-mod lookup;
 mod mirror;
 pub mod password;
-mod position;
-mod produce;
-mod profile;
-pub mod properties;
 mod quota;
-mod table;
-pub mod terminal;
-pub mod text;
 mod topic;
 mod transaction;
 pub mod user;
@@ -35,6 +23,8 @@ pub mod user;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use ottla_cli_base::{consume, context, failure, interrupt, lookup, position, produce, table};
+pub use ottla_cli_base::{properties, terminal, text};
 
 pub use context::Context;
 use context::Options;

@@ -42,7 +42,7 @@ pub fn decode(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
 }
 
 /// Reads and decodes a file of settings or offsets.
-pub(crate) fn read_file(path: &Path, fallback: Fallback) -> Result<String, Failure> {
+pub fn read_file(path: &Path, fallback: Fallback) -> Result<String, Failure> {
     let (name, mut bytes) = (path.display(), Vec::new());
     File::open(path)
         .and_then(|file| file.take((FILE_MIB_MAX << 20) + 1).read_to_end(&mut bytes))
@@ -96,7 +96,7 @@ fn without_nul(text: String) -> Result<String, NotText> {
 }
 
 /// The number of the last line, from 1.
-pub(crate) fn line_at_end(text: &str) -> usize {
+pub fn line_at_end(text: &str) -> usize {
     1 + text.matches('\n').count()
 }
 

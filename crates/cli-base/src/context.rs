@@ -189,7 +189,7 @@ impl Context {
 impl Options {
     /// The options for one cluster of a command that has two. They ignore the environment, so that a password cannot go to
     /// the other cluster.
-    pub(crate) fn one_of_two(
+    pub fn one_of_two(
         bootstrap: Option<String>,
         profile: Option<String>,
         properties: Option<PathBuf>,

@@ -11,6 +11,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::future::LocalBoxFuture;
 use ottla_client::{
     Kafka,
     producer::{CommitError, Transaction},
@@ -141,7 +142,7 @@ async fn send_all(mut sender: Sender<'_>, flags: &Flags, parser: &Parser<'_>, co
     let standard = [PathBuf::from(input::STANDARD)];
     for path in if flags.files.is_empty() { &standard[..] } else { &flags.files } {
         if context
-            .check(send_file(path, flags, parser, record_bytes_max(context), &mut sender).await)
+            .check(send_file_boxed(path, flags, parser, record_bytes_max(context), &mut sender).await)
             .is_none()
         {
             break;
@@ -176,6 +177,17 @@ async fn end(transaction: Transaction<'_>, records: usize, context: &Context) ->
         CommitError::Unknown(_) => Outcomes { maybe_written: records, ..none },
         CommitError::Aborted(_) | CommitError::Fenced(_) => Outcomes { not_written: records, ..none },
     }
+}
+
+/// The box has this crate compile the loop, with optimisation.
+fn send_file_boxed<'a>(
+    path: &'a Path,
+    flags: &'a Flags,
+    parser: &'a Parser<'_>,
+    record_bytes_max: usize,
+    sender: &'a mut Sender<'_>,
+) -> LocalBoxFuture<'a, Result> {
+    Box::pin(send_file(path, flags, parser, record_bytes_max, sender))
 }
 
 async fn send_file(

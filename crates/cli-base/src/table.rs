@@ -47,10 +47,11 @@ pub enum Cell {
 }
 
 /// Converts values to the cells of a row.
+#[macro_export]
 macro_rules! row {
     ($($value:expr),* $(,)?) => { vec![$($crate::table::Cell::from($value)),*] };
 }
-pub(crate) use row;
+pub use row;
 
 impl Table {
     /// A table without rows.

@@ -79,7 +79,7 @@ pub fn width() -> Option<u16> {
 }
 
 /// Writes text that is already escaped to the standard output. A closed pipe does not stop the command.
-pub(crate) fn print(text: &str) -> Result {
+pub fn print(text: &str) -> Result {
     clear_progress();
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
@@ -121,7 +121,7 @@ pub fn take_over_progress() {
 }
 
 /// Counts the seconds of a slow command.
-pub(crate) async fn show_waiting() {
+pub async fn show_waiting() {
     for seconds in 1u64.. {
         tokio::time::sleep(Duration::from_secs(1)).await;
         if HAS_OWN_PROGRESS.load(Relaxed) {
@@ -141,7 +141,7 @@ pub struct Consent {
 
 impl Consent {
     /// Succeeds if the flag was given, or if the user agrees at a terminal.
-    pub(crate) fn ask(self, question: &str) -> Result {
+    pub fn ask(self, question: &str) -> Result {
         let refused = Failure::new(Exit::NeedsAttention, "nothing was changed");
         if self.yes {
             return Ok(());

@@ -12,7 +12,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ottla_client::{Error, consumer::Event};
+use ottla_client::{
+    Error,
+    consumer::{Event, Record},
+};
 
 use self::{decode::Encoding, output::Output, source::Source, template::Template};
 use crate::{
@@ -109,16 +112,15 @@ async fn copy(
     flags: &Flags,
     context: &Context,
 ) -> Result {
-    while !source.has_ended() && flags.count != Some(output.count()) {
+    while !is_done(source, output, flags) {
         if interrupt.has_arrived() {
             // A signal is the normal end of a command that has no other.
             let is_early = flags.until.is_some() || flags.count.is_some();
             return if is_early { Err(Failure::new(Exit::Interrupted, "")) } else { Ok(()) };
         }
-        // Most records have arrived already, and need neither a timer nor a flush.
-        let polled = pin!(source.next_event()).poll(&mut task::Context::from_waker(Waker::noop()));
-        let event = match polled {
-            Poll::Ready(event) => event,
+        let event = match print_arrived(source, output, interrupt, flags)? {
+            Poll::Ready(Some(event)) => event,
+            Poll::Ready(None) => continue,
             Poll::Pending => match wait(source, output, interrupt, flags, context).await? {
                 Some(event) => event,
                 None if interrupt.has_arrived() => continue,
@@ -126,11 +128,7 @@ async fn copy(
             },
         };
         match event {
-            Ok(Event::Record(record)) => {
-                if source.admit(&record)? {
-                    output.print(record)?;
-                }
-            }
+            Ok(Event::Record(record)) => print(record, source, output)?,
             other => {
                 // After a rebalance or a seek, it would be too late to acknowledge.
                 output.flush()?;
@@ -139,6 +137,32 @@ async fn copy(
         }
     }
     Ok(())
+}
+
+/// Prints the records that have arrived already, which need neither a timer nor a flush. Returns the first event that is
+/// no record, or `None` if the command should end.
+fn print_arrived(
+    source: &mut Source,
+    output: &mut Output<'_>,
+    interrupt: &Interrupt,
+    flags: &Flags,
+) -> Result<Poll<Option<Result<Event, Error>>>> {
+    while !is_done(source, output, flags) && !interrupt.has_arrived() {
+        let polled = pin!(source.next_event()).poll(&mut task::Context::from_waker(Waker::noop()));
+        match polled {
+            Poll::Ready(Ok(Event::Record(record))) => print(record, source, output)?,
+            other => return Ok(other.map(Some)),
+        }
+    }
+    Ok(Poll::Ready(None))
+}
+
+fn print(record: Record, source: &mut Source, output: &mut Output<'_>) -> Result {
+    if source.admit(&record)? { output.print(record) } else { Ok(()) }
+}
+
+fn is_done(source: &Source, output: &Output<'_>, flags: &Flags) -> bool {
+    source.has_ended() || flags.count == Some(output.count())
 }
 
 /// Flushes, and waits for an event. Returns `None` if the command should end instead.

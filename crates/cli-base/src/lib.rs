@@ -1,0 +1,23 @@
+//! The parts that all commands of `ottla-cli` share, and the two commands that work on every record: `produce` and
+//! `consume`.
+//!
+//! They are a crate of their own because a release optimises this crate, and not `ottla-cli`. An `async fn` is compiled in
+//! the crate that polls it. So a loop over records must be an ordinary function, or return a boxed future.
+
+#![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
+#![allow(missing_docs, reason = "only `ottla-cli` uses this crate")]
+
+pub mod consume;
+pub mod context;
+mod escapes;
+pub mod failure;
+pub mod interrupt;
+mod json_record;
+pub mod lookup;
+pub mod position;
+pub mod produce;
+mod profile;
+pub mod properties;
+pub mod table;
+pub mod terminal;
+pub mod text;
