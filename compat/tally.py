@@ -78,7 +78,9 @@ for line in sys.stdin:
     if m := re.match(r"(PASS|FAIL|SKIP|MISS) +([\d.]+) +(.*)", line):
         say(*m.groups())
     elif m := re.match(r"\s+Running .*?(\S+?)-[0-9a-f]+\)?$", line):
-        binary, last = m.group(1).split("/")[-1] + "::", now
+        # The tests of a crate's one large program already have their module in their names.
+        program = m.group(1).split("/")[-1]
+        binary, last = "" if program == "integration" else program + "::", now
     elif m := re.match(r"test (\S+)(?: - should panic)? \.\.\. .*?(ok|FAILED|ignored)\b", line):
         say(CARGO[m.group(2)], now - last, binary + m.group(1))
         last = now

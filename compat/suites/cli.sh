@@ -4,7 +4,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 needs cli cargo
 cd "$here/../.." || exit 1
-OTTLA_SCRATCH_BROKER=$addr cargo test --color never --workspace --test cli transcript:: 2>&1 || result FAIL 0 "cli: cargo test ended with code $?"
+OTTLA_SCRATCH_BROKER=$addr cargo test --color never --workspace --test integration cli::transcript:: 2>&1 || result FAIL 0 "cli: cargo test ended with code $?"
 
 python_clients cli
 why=$(timeout 600 "$venv/bin/pip" install -q 'confluent-kafka[avro,json,protobuf]' 2>&1) ||

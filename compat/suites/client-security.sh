@@ -5,4 +5,4 @@
 needs client-security cargo openssl
 [ -n "${OTTLA:-}" ] || broker_jars client-security "$KAFKA_VERSION"
 cd "$here/../.." || exit 1
-"$here/../secured/run" --name client-security cargo test --color never --workspace --test security -- --ignored external:: 2>&1
+"$here/../secured/run" --name client-security cargo test --color never --workspace --test integration -- --ignored security::external:: 2>&1

@@ -6,7 +6,4 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 needs client cargo
 cd "$here/../.." || exit 1
-code=0
-OTTLA_BROKER=$addr cargo test --color never --no-fail-fast --workspace --test broker --test admin_broker --test groups 2>&1 || code=$?
-OTTLA_BROKER=$addr cargo test --color never --workspace --test transactions broker:: 2>&1 || code=$?
-exit $code
+OTTLA_BROKER=$addr cargo test --color never -p ottla-client --test integration -- broker:: groups:: --skip consumer_broker:: 2>&1

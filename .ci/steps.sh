@@ -1,0 +1,32 @@
+# Runs named steps and reports their results, for .ci/run and .ci/long. A failing step does not hide the later ones.
+exec </dev/null
+export CARGO_TERM_COLOR=never
+results=$(mktemp -d)
+trap 'rm -rf "$results"' EXIT
+
+step() {  # NAME COMMAND…: code 77 means that the command could not get what it needs
+  local name=$1 start=$SECONDS; shift
+  printf '\n=== %s\n' "$name"
+  if "$@"; then printf '=== %s: passed in %d s\n' "$name" $((SECONDS - start))
+  elif [ $? = 77 ]; then printf '=== %s: SKIPPED\n' "$name"; echo "$name" >> "$results/skipped"
+  else printf '=== %s: FAILED\n' "$name"; echo "$name" >> "$results/failed"; fi
+}
+
+# The steps of the second function get the CPU time that the first one leaves. Their output comes last.
+side_by_side() {  # FUNCTION FUNCTION
+  rm -f "$results/finished"
+  (renice -n 19 -p $BASHPID >/dev/null; "$2"; touch "$results/finished") > "$results/output" 2>&1 &
+  "$1"
+  wait $!
+  cat "$results/output"
+  [ -e "$results/finished" ] || echo "$2" >> "$results/failed"
+}
+
+# Prints the verdict. Returns 1 if a step has failed, or else 77 if one was skipped.
+verdict() {
+  printf '\nThe run took %d s.\n' $SECONDS
+  [ ! -e "$results/skipped" ] || echo "SKIPPED: $(paste -sd, "$results/skipped")"
+  [ ! -e "$results/failed" ] || { echo "FAILED: $(paste -sd, "$results/failed")"; return 1; }
+  [ ! -e "$results/skipped" ] || { echo "the other steps passed"; return 77; }
+  echo "all steps passed"
+}
