@@ -65,13 +65,13 @@ impl TcpPort {
             PortState::Closed(socket) => {
                 let listener = socket.listen(BACKLOG).expect("a port that is bound can be listened on");
                 let (stop, stopped) = oneshot::channel();
-                let accept = accept(listener, paused, serve);
                 let task = tokio::spawn(async move {
                     tokio::select! {
                         // The sender never sends anything: dropping it is the signal.
                         _ = stopped => {}
-                        () = accept => {}
+                        () = accept(&listener, paused, serve) => {}
                     }
+                    stop_listening(listener);
                 });
                 self.state = PortState::Open { stop, task };
             }
@@ -106,8 +106,20 @@ fn reserve(address: SocketAddr) -> TcpSocket {
     bind().unwrap_or_else(|error| panic!("cannot bind {address}: {error}"))
 }
 
+/// Closing the socket is not enough. A process that another thread is starting has a copy of it for a moment, and
+/// the port could not be bound again.
+fn stop_listening(listener: TcpListener) {
+    #[cfg(target_os = "linux")]
+    if let Ok(listener) = listener.into_std() {
+        let socket = std::net::TcpStream::from(std::os::fd::OwnedFd::from(listener));
+        let _ = socket.shutdown(std::net::Shutdown::Read);
+    }
+    #[cfg(not(target_os = "linux"))]
+    drop(listener);
+}
+
 async fn accept<F>(
-    listener: TcpListener,
+    listener: &TcpListener,
     mut paused: watch::Receiver<bool>,
     serve: impl Fn(TcpStream) -> F + Send + 'static,
 ) where
@@ -135,5 +147,24 @@ pub(crate) async fn until(flag: &mut watch::Receiver<bool>, wanted: bool) {
     let gone = flag.wait_for(|value| *value == wanted).await.is_err();
     if gone {
         std::future::pending().await
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::os::fd::AsFd;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_copy_of_the_socket_does_not_keep_the_port_open() {
+        let mut port = TcpPort::new();
+        let PortState::Closed(socket) = &port.state else { panic!("a new port is closed") };
+        let _copy = socket.as_fd().try_clone_to_owned().unwrap();
+        port.open(watch::channel(false).1, async |_| {});
+        TcpStream::connect(port.address()).await.unwrap();
+        port.close().await;
+        let refused = TcpStream::connect(port.address()).await.unwrap_err();
+        assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
     }
 }
