@@ -220,16 +220,17 @@ impl Checkpoints {
 
 /// Reads a whole file in steps, so that a wrong length reported by the file system reserves no memory.
 pub(crate) fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
-    const STEP: usize = 1 << 20;
     let file = disk.open(path, Access::Read, FileKind::Cached)?;
     let mut bytes = Vec::new();
     loop {
         let at = bytes.len();
-        bytes.try_reserve(STEP).map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
-        bytes.resize(at + STEP, 0);
+        // Most of these files are small, and each step is filled with zeros first.
+        let step = at.clamp(4 << 10, 1 << 20);
+        bytes.try_reserve(step).map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
+        bytes.resize(at + step, 0);
         let read = file.read_at(&mut bytes[at..], at as u64)?;
         bytes.truncate(at + read);
-        if read < STEP {
+        if read < step {
             return Ok(bytes);
         }
     }
