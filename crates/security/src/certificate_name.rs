@@ -216,7 +216,7 @@ fn expand(captures: &Captures, name: &str, replacement: &str) -> String {
 #[cfg(test)]
 mod tests {
     use proptest::{collection::vec, prelude::*};
-    use yasna::{DERWriter, Tag, models::ObjectIdentifier};
+    use yasna::{DERWriter, DERWriterSeq, Tag, models::ObjectIdentifier};
 
     use super::*;
 
@@ -283,7 +283,7 @@ mod tests {
                 out.next().write_utf8_string(value);
             });
         };
-        yasna::construct_der_seq(|out| {
+        let fields = |out: &mut DERWriterSeq<'_>| {
             out.next().write_sequence(|out| {
                 if let Some(version) = version {
                     out.next().write_tagged(Tag::context(0), |out| out.write_u8(version));
@@ -297,7 +297,8 @@ mod tests {
                 (0..2).for_each(|_| out.next().write_null());
             });
             (0..2).for_each(|_| out.next().write_null());
-        })
+        };
+        yasna::construct_der(|out| out.write_sequence(fields))
     }
 
     #[test]
