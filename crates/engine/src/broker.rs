@@ -8,7 +8,7 @@ use std::{
 
 use ottla_records::{LeaderEpoch, ProducerId, TopicId};
 use ottla_storage::{
-    Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, Versions,
+    BoxFuture, Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, Versions,
 };
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -76,7 +76,16 @@ impl Broker {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn start(
+    pub fn start(
+        storage: Box<dyn Storage>,
+        settings: BrokerSettings,
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+    ) -> BoxFuture<Result<Self, StartError>> {
+        Box::pin(Self::load(storage, settings, clock, random))
+    }
+
+    async fn load(
         storage: Box<dyn Storage>,
         settings: BrokerSettings,
         clock: Arc<dyn Clock>,

@@ -6,7 +6,7 @@ use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Incoming, Network, NetworkThread, Threads};
 use ottla_records::LogId;
-use ottla_storage::{Log, ReadError};
+use ottla_storage::{BoxFuture, Log, ReadError};
 use thiserror::Error;
 use tokio::{
     sync::{Notify, mpsc, oneshot},
@@ -99,7 +99,11 @@ impl Mqtt {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn open(broker: &Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
+    pub fn open(broker: &Arc<Broker>, config: MqttConfig) -> BoxFuture<Result<Self, StartError>> {
+        Box::pin(Self::restore(broker.clone(), config))
+    }
+
+    async fn restore(broker: Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
         for name in config.routes.topics().into_iter().filter(|name| broker.topics().named(name).is_none()) {
             broker.get_or_create(name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
         }

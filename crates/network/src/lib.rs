@@ -7,6 +7,7 @@
 //! | `stream`, `tls` | a connection's bytes, with or without TLS |
 //! | `frame_memory` | the memory for the bytes that arrive |
 //! | `probation`, `passwords` | limit what clients cost before they have authenticated |
+//! | [`runtime`] | runs the tasks of the binary's other threads |
 //!
 //! Architecture invariant: this crate knows no protocol.
 
@@ -15,6 +16,7 @@ mod connection_limits;
 mod frame_memory;
 mod passwords;
 mod probation;
+pub mod runtime;
 mod stream;
 mod threads;
 mod tls;

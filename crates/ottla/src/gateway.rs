@@ -52,7 +52,7 @@ pub fn run(args: &Single<Flags>) -> ExitCode {
     raise_file_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.map_err(Failure::other).and_then(|runtime| {
-        let outcome = runtime.block_on(serve(args));
+        let outcome = ottla_network::runtime::block_on(&runtime, serve(args));
         // Name lookups and conversions cannot be cancelled, and must not delay the exit.
         runtime.shutdown_background();
         outcome

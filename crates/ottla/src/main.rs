@@ -1,4 +1,7 @@
 //! The `ottla` binary.
+//!
+//! A release does not optimise this crate, and an `async fn` is compiled in the crate that polls it. So functions of other
+//! crates that start tasks or read much data return boxed futures. `docs/internals/build.md` has the details.
 
 mod admin;
 mod args;

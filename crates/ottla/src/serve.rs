@@ -16,13 +16,17 @@ use ottla_engine::{
 };
 use ottla_http::HttpServer;
 use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, Patience, ServerConfig, subscription_topics};
-use ottla_network::{Network, NetworkConfig};
+use ottla_network::{
+    Network, NetworkConfig,
+    runtime::{block_on, spawn},
+};
 use ottla_storage::{Clock, Storage, SystemClock, SystemRandom};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_local::{LocalStorage, LocalStorageError, Options, RealDisk, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use thiserror::Error;
 use tokio::{
+    runtime::Handle,
     signal::unix::{SignalKind, signal},
     sync::mpsc,
 };
@@ -146,7 +150,7 @@ pub fn serve(config: Config) -> Result<(), ServeError> {
     let log_levels = log::start();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
-    runtime.block_on(run(config, log_levels))
+    block_on(&runtime, run(config, log_levels))
 }
 
 async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), ServeError> {
@@ -204,7 +208,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     }
     let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
     let (owner, groups) = Owner::load(broker.clone(), groups).await?;
-    let owner = tokio::spawn(owner.run());
+    let owner = spawn(&Handle::current(), owner.run());
     let advertised = config.advertise.iter().find(|advertised| advertised.listener.is_none());
     // One core is left for storage, unless encryption needs it more.
     let spare = usize::from(secured.iter().all(|listener| listener.tls.is_none()));

@@ -52,13 +52,21 @@ impl ClusterStorage {
     ///
     /// # Errors
     /// See [`JoinError`].
-    pub async fn open(world: World, stores: impl StateStores, options: Options) -> Result<Self, JoinError> {
+    pub fn open(
+        world: World,
+        stores: Box<dyn StateStores>,
+        options: Options,
+    ) -> BoxFuture<Result<Self, JoinError>> {
+        Box::pin(Self::join(world, stores, options))
+    }
+
+    async fn join(world: World, stores: Box<dyn StateStores>, options: Options) -> Result<Self, JoinError> {
         let shared = Arc::new(Shared::new(world, options));
         let (started, outcome) = oneshot::channel();
         (shared.world.spawn)(Box::pin(membership::live(shared.clone(), started)));
         outcome.await.unwrap_or_else(|_| Err(Lost("the storage's task has ended".into()).into()))?;
         let _ = timeout(SETTLE_MAX, shared.poll_until(Shared::has_its_shards)).await;
-        Ok(Self { shared, stores: Box::new(stores) })
+        Ok(Self { shared, stores })
     }
 }
 

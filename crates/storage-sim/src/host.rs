@@ -59,7 +59,7 @@ impl SimHost {
     /// # Errors
     /// See [`JoinError`].
     pub async fn open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
-        ClusterStorage::open(self.world(), self.stores(), options).await
+        ClusterStorage::open(self.world(), Box::new(self.stores()), options).await
     }
 
     /// The dependencies that [`open`](Self::open) gives to the storage. A test can replace some, such as the clock.

@@ -53,7 +53,14 @@ impl Owner {
     ///
     /// # Errors
     /// If the store fails, or if the stored state of a group cannot be read.
-    pub async fn load(broker: Arc<Broker>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
+    pub fn load(
+        broker: Arc<Broker>,
+        settings: GroupSettings,
+    ) -> BoxFuture<Result<(Self, Groups), GroupError>> {
+        Box::pin(Self::load_groups(broker, settings))
+    }
+
+    async fn load_groups(broker: Arc<Broker>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
         let (to_jobs, jobs) = mpsc::unbounded_channel();
         let (to_owner, events) = mpsc::unbounded_channel();
         let (to_writes, writes) = mpsc::unbounded_channel();
@@ -93,7 +100,6 @@ impl Owner {
 
     /// Serves requests until all handles are gone, then finishes pending changes.
     pub fn run(self) -> BoxFuture<()> {
-        // The crate that polls an unboxed future also compiles it, and the binary's own crate is hardly optimised.
         Box::pin(self.serve())
     }
 

@@ -30,6 +30,7 @@ const TOPIC_CHANGES_AT_ONCE: usize = 64;
 pub(super) type Work = Box<dyn FnOnce(Result<&mut Operation<'_>, GroupError>) + Send>;
 
 /// The entry of a group. The group itself may not be loaded yet.
+#[derive(Default)]
 struct Entry {
     group: Option<Group>,
     tenure: Tenure,
@@ -49,23 +50,6 @@ struct Entry {
     held: usize,
     /// The number of steps since `held` was last computed.
     uncounted: usize,
-}
-
-impl Default for Entry {
-    fn default() -> Self {
-        Self {
-            group: None,
-            tenure: Tenure::default(),
-            is_busy: false,
-            waiting: VecDeque::new(),
-            deadline: None,
-            is_queued: false,
-            is_used: false,
-            topic_change: None,
-            held: 0,
-            uncounted: 0,
-        }
-    }
 }
 
 /// The groups.

@@ -6,6 +6,7 @@ mod import;
 use std::{env, future::pending, io, net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, thread};
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
+use ottla_network::runtime::{block_on, spawn};
 use ottla_storage::{Clock, Endpoint, Node, Random};
 use ottla_storage_cluster::{ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World};
 use tokio::runtime::{Builder, Handle};
@@ -176,16 +177,16 @@ pub async fn open(
         producer_expiration: settings.producer_id_expiration,
         ..Options::new(node)
     };
-    let spawn = Arc::new(move |task| drop(thread.spawn(task)));
+    let spawn = Arc::new(move |task| drop(spawn(&thread, task)));
     let world = World { database: Arc::new(database.clone()), objects, clock, random, spawn, faults };
     let address = database.to_string();
-    Ok((ClusterStorage::open(world, database, options).await?, address))
+    Ok((ClusterStorage::open(world, Box::new(database), options).await?, address))
 }
 
 /// Starts the thread for all I/O with the database and the bucket. It ends with the process.
 fn start_thread() -> io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
-    thread::Builder::new().name("cluster".into()).spawn(move || runtime.block_on(pending::<()>()))?;
+    thread::Builder::new().name("cluster".into()).spawn(move || block_on(&runtime, pending::<()>()))?;
     Ok(handle)
 }

@@ -73,7 +73,7 @@ impl Site {
             spawn: Arc::new(|task| drop(tokio::spawn(task))),
             faults: Arc::new(|fault| panic!("{fault}")),
         };
-        ClusterStorage::open(world, postgres, options).await
+        ClusterStorage::open(world, Box::new(postgres), options).await
     }
 
     /// Opens a storage, and waits until it has its share of the shards.
