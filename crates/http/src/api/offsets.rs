@@ -36,7 +36,7 @@ type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + 'a>>;
 pub(crate) async fn list(request: Request) -> Answer {
     let (group, positions) = groups::find(&request).await?;
     group.ok_or(GroupError::NotFound)?;
-    let find: FindTopic<'_> = &|name| Ok(topics::find(&request, Operation::Describe, name)?);
+    let find: FindTopic<'_> = &|name| topics::find(&request, Operation::Describe, name);
     page(&positions, &request.query, find, &Peers::of(request.broker()), request.broker().clock().wall())
         .await
 }
@@ -48,7 +48,7 @@ pub(crate) async fn reset(request: Request) -> Answer {
         request.check(operation, ResourceKind::Group, id)?;
         let (group, positions) = groups::find(&request).await?;
         reset.check(id, group.as_ref())?;
-        let find: FindTopic<'_> = &|name| Ok(topics::find(&request, operation, name)?);
+        let find: FindTopic<'_> = &|name| topics::find(&request, operation, name);
         let (rows, reply) = reset
             .plan(&positions, find, &Peers::of(request.broker()), request.broker().clock().wall())
             .await?;
@@ -178,13 +178,13 @@ impl Reset {
             for (name, partition, old) in self.partitions(positions, find)? {
                 let topic = find(name)?;
                 partitions::select(&topic, Some(partition))?;
-                let bounds = peers.bounds(&*topic, partition).map_err(|error| {
+                let bounds = peers.bounds(&topic, partition).map_err(|error| {
                     Error::new(
                         error.status,
                         format!("{}. `ottla group reset-offsets` works across brokers", error.message),
                     )
                 })?;
-                let new = self.to.resolve(&*topic, partition, bounds, old).await?;
+                let new = self.to.resolve(&topic, partition, bounds, old).await?;
                 let old = Value::from(old.map(Offset::get));
                 changes.push(
                     json!({ "topic": name, "partition": partition, "old": old, "new": new.0 }).to_string(),

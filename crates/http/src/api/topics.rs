@@ -195,7 +195,7 @@ impl<'a> Usage<'a> {
             .iter()
             .enumerate()
             .filter(|(_, it)| query.finds(&it.name) && sees(ResourceKind::Topic, &it.name));
-        ranked_list(query, found.map(|(at, topic)| (number(*topic), "", at)).collect(), &|at| {
+        ranked_list(query, found.map(|(at, topic)| (number(topic), "", at)).collect(), &|at| {
             self.item(all[at])
         })
     }

@@ -65,12 +65,12 @@ pub(crate) struct Searches {
 pub(crate) async fn read(request: Request) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
     let (searches, mut options) =
-        (request.services.searches.clone(), Options::parse(&request.query, &*topic)?);
+        (request.services.searches.clone(), Options::parse(&request.query, &topic)?);
     let (peers, selected) = (Peers::of(request.broker()), partitions::select(&topic, options.partition)?);
-    let led = peers.is_cluster().then(|| led_among(&*topic, &selected));
+    let led = peers.is_cluster().then(|| led_among(&topic, &selected));
     if let Some(led) = &led {
         if led.is_empty() {
-            return Err(peers.not_leader(&*topic, selected.start));
+            return Err(peers.not_leader(&topic, selected.start));
         }
         options.warning = (led.len() < selected.len()).then(|| {
             format!(
@@ -83,7 +83,7 @@ pub(crate) async fn read(request: Request) -> Answer {
     let find = move || {
         let topic = topics::find(&request, Operation::Read, &request.names[0])?;
         // A search that went on would miss records without a word, or follow a partition from its start.
-        if led.as_ref().is_some_and(|led| *led != led_among(&*topic, &selected)) {
+        if led.as_ref().is_some_and(|led| *led != led_among(&topic, &selected)) {
             return Err(Error::unavailable("a partition has moved to another broker; search again"));
         }
         Ok(topic)
@@ -138,7 +138,7 @@ impl Searches {
                 let turn = turn.acquire_owned().await;
                 spawn_blocking(move || {
                     let _turn = turn;
-                    (search.step(&*topic), search)
+                    (search.step(&topic), search)
                 })
                 .await
             });
