@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{Batch, COMPACTED, Event, Isolation, Partition, Poll, RecordId, TxnId};
+use super::events::{Batch, COMPACTED, Event, Isolation, Partition, Poll, RecordId, TxnId};
 
 /// `docs/internals/history-checker.md` defines each rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

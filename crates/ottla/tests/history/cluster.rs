@@ -4,7 +4,7 @@ use rustix::process::Signal;
 
 use super::{
     connection::Target,
-    history::{Event, History},
+    events::{Event, History},
     requests::Protocol::{Idempotent, V1},
     run::Run,
     workload::{conclude, load, prepare_with},

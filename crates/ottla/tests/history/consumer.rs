@@ -7,7 +7,7 @@ use ottla_records::{BatchError, Batches, ControlRecord, RecordBatch};
 
 use super::{
     connection::{Connection, Failure, Outcome},
-    history::{Event, History, Isolation, Partition, Poll, RecordId, TxnId},
+    events::{Event, History, Isolation, Partition, Poll, RecordId, TxnId},
     requests::{EARLIEST, LATEST},
 };
 

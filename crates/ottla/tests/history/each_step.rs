@@ -5,7 +5,7 @@
 use ottla_testing_internal::NOTHING;
 
 use super::{
-    history::{Event, Partition},
+    events::{Event, Partition},
     machine::{Durability, Machine, Uptime},
     plan::{Ending, LARGE, LONG_TIMEOUT_MS},
     producer::Producer,

@@ -9,7 +9,7 @@ use ottla_testing_internal::{Forgets, MachineImage, MachineRecording, Setup, Sim
 
 use super::{
     connection::Target,
-    history::{Event, History},
+    events::{Event, History},
     plan::LARGE,
 };
 

@@ -7,7 +7,7 @@ mod cluster;
 mod connection;
 mod consumer;
 mod each_step;
-mod history;
+mod events;
 mod machine;
 mod plan;
 mod planted;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::{
-    history::{Batch, Partition, RecordId, TxnId},
+    events::{Batch, Partition, RecordId, TxnId},
     requests::Protocol,
     run::Dice,
     workload::PARTITIONS,

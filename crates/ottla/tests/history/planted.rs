@@ -27,7 +27,7 @@ use super::{
     check::{Rule, check},
     connection::{Delivery, Target},
     consumer::batches,
-    history::{Batch, COMPACTED, Event, History, RecordId},
+    events::{Batch, COMPACTED, Event, History, RecordId},
     machine::{Durability, Machine},
     plan::{Ending, Step},
     producer::Producer,

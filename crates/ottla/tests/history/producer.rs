@@ -6,7 +6,7 @@
 use super::{
     connection::{Connection, Delivery, Failure, Outcome},
     consumer::fetch_offset,
-    history::{Event, History},
+    events::{Event, History},
     plan::{LONG_TIMEOUT_MS, Planner, Step},
     requests::{Identity, Protocol},
     run::Dice,

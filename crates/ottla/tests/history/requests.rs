@@ -27,7 +27,7 @@ use ottla_storage::{Clock, SystemClock};
 
 use super::{
     connection::{Connection, Outcome},
-    history::{Batch, Isolation, Partition, TxnId},
+    events::{Batch, Isolation, Partition, TxnId},
     workload::PARTITIONS,
 };
 

@@ -4,7 +4,7 @@ use std::{env, fmt::Write, fs, ops::Range, path::Path, thread};
 
 use ottla_storage::{Random, SeededRandom};
 
-use super::{check::check, history::Event};
+use super::{check::check, events::Event};
 
 /// Seeded choices.
 pub struct Dice(SeededRandom);

@@ -6,7 +6,7 @@ use ottla_testing_internal::NOTHING;
 
 use super::{
     connection::Target,
-    history::{Event, History},
+    events::{Event, History},
     machine::{Durability, Machine},
     run::{Dice, Run},
     workload::{conclude_cleaned, load, prepare},

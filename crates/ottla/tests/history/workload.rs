@@ -9,7 +9,7 @@ use std::{
 use super::{
     connection::{Connection, Failure, Outcome, Target},
     consumer::{Consumer, fetch_offset},
-    history::{COMPACTED, Event, History, Isolation, Partition},
+    events::{COMPACTED, Event, History, Isolation, Partition},
     producer::Producer,
     requests::{LATEST, Protocol},
     run::Dice,

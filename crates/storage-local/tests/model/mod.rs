@@ -6,7 +6,7 @@
 
 mod events;
 use crate::harness;
-mod model;
+mod reference;
 mod run;
 mod segments;
 

@@ -14,7 +14,7 @@ use ottla_testing_internal::{NOTHING, PowerCut, SimDisk};
 use super::{
     events::{Append, Event, LOGS},
     harness::Store,
-    model::{Log, Outcome},
+    reference::{Log, Outcome},
     segments,
 };
 

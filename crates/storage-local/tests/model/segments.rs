@@ -10,7 +10,7 @@ use ottla_records::BatchHeader;
 use ottla_testing_internal::SimDisk;
 
 use super::{
-    model::Log,
+    reference::Log,
     run::{ROOT, settings},
 };
 
