@@ -6,4 +6,5 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 needs client cargo
 cd "$here/../.." || exit 1
+# The filters would match tests of other crates too.
 OTTLA_BROKER=$addr cargo test --color never -p ottla-client --test integration -- broker:: groups:: --skip consumer_broker:: 2>&1

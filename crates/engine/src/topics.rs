@@ -108,6 +108,7 @@ impl fmt::Debug for Topic {
 }
 
 /// A snapshot of all topics.
+#[derive(Clone)]
 pub struct Topics {
     by_name: BTreeMap<Arc<str>, Arc<Topic>>,
     by_id: HashMap<TopicId, Arc<Topic>>,
@@ -119,19 +120,6 @@ pub struct Topics {
     throttled_bytes: usize,
     /// The empty internal topics, which have no rows. See [`internal`].
     built_in: Arc<[Arc<Topic>]>,
-}
-
-impl Clone for Topics {
-    fn clone(&self) -> Self {
-        let Self { by_name, by_id, dotted, built_in, .. } = self;
-        Self {
-            by_name: by_name.clone(),
-            by_id: by_id.clone(),
-            dotted: dotted.clone(),
-            built_in: built_in.clone(),
-            ..*self
-        }
-    }
 }
 
 impl Topics {

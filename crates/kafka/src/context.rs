@@ -24,6 +24,7 @@ pub struct Identity {
 }
 
 /// The context of the requests of one connection. A request that is answered later keeps a clone.
+#[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) broker_handle: Rc<BrokerHandle>,
     pub(crate) groups: Rc<Groups>,
@@ -42,25 +43,6 @@ pub(crate) struct Context {
     pub(crate) local: SocketAddr,
     /// The client's address.
     pub(crate) peer: SocketAddr,
-}
-
-impl Clone for Context {
-    fn clone(&self) -> Self {
-        Self {
-            broker_handle: self.broker_handle.clone(),
-            groups: self.groups.clone(),
-            identity: self.identity.clone(),
-            session: self.session.clone(),
-            authentication: self.authentication.clone(),
-            sessions: self.sessions.clone(),
-            memory: self.memory.clone(),
-            conversions: self.conversions.clone(),
-            stopping: self.stopping.clone(),
-            throttle: self.throttle.clone(),
-            local: self.local,
-            peer: self.peer,
-        }
-    }
 }
 
 impl Context {

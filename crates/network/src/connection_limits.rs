@@ -17,16 +17,11 @@ use tokio::time::sleep;
 const CONNECTIONS_MIN: usize = 10;
 
 /// The limits for all listeners of a server.
+#[derive(Clone)]
 pub(crate) struct ConnectionLimits {
     broker: Arc<Broker>,
     sockets_max: usize,
     open: Arc<Mutex<Open>>,
-}
-
-impl Clone for ConnectionLimits {
-    fn clone(&self) -> Self {
-        Self { broker: self.broker.clone(), sockets_max: self.sockets_max, open: self.open.clone() }
-    }
 }
 
 /// The number of open connections.

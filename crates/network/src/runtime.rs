@@ -1,4 +1,4 @@
-//! Runs the tasks of the other threads of the binary.
+//! Runs Tokio's scheduler for the binary's threads that are not network threads.
 //!
 //! Tokio's scheduler is generic, so the crate that calls it compiles it. These functions let this crate do that, because a
 //! release does not optimise the binary's own crate.

@@ -56,7 +56,7 @@ pub enum Threads {
 }
 
 /// The resources that a protocol gets on each of its threads.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct NetworkThread {
     /// The thread's handle on the broker.
     pub handle: Rc<BrokerHandle>,
@@ -210,18 +210,6 @@ impl Tasks {
             thread.handle.broker().finish_topic_changes().await;
         };
         let _ = timeout(LAST_ANSWERS, last).await;
-    }
-}
-
-impl Clone for NetworkThread {
-    fn clone(&self) -> Self {
-        Self {
-            handle: self.handle.clone(),
-            frames: self.frames.clone(),
-            probations: self.probations.clone(),
-            passwords: self.passwords.clone(),
-            stopping: self.stopping.clone(),
-        }
     }
 }
 

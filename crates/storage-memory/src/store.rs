@@ -100,7 +100,7 @@ struct Waiting {
 }
 
 impl MemoryStorage {
-    /// Gives a test the storage back that it has handed to a broker.
+    /// Converts a broker's storage to this type, for tests.
     ///
     /// # Panics
     /// If the storage is of another kind.

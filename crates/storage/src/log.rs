@@ -382,7 +382,7 @@ pub struct FoundRecord {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// A future that does not borrow the storage that has returned it.
+/// A boxed future that borrows nothing.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The log of a partition, for readers on any thread.
@@ -487,7 +487,7 @@ impl dyn Log {
         }
     }
 
-    /// Gives a storage its own type of log back.
+    /// Converts the log to the concrete type of its storage.
     ///
     /// # Panics
     /// If another kind of storage has opened the log.

@@ -140,7 +140,7 @@ async fn copy(
 }
 
 /// Prints the records that have arrived already, which need neither a timer nor a flush. Returns the first event that is
-/// no record, or `None` if the command should end.
+/// no record, `None` if the command should end, or `Pending` if it would have to wait.
 fn print_arrived(
     source: &mut Source,
     output: &mut Output<'_>,

@@ -179,7 +179,7 @@ async fn end(transaction: Transaction<'_>, records: usize, context: &Context) ->
     }
 }
 
-/// The box has this crate compile the loop, with optimisation.
+/// Boxing makes this crate compile the loop, so that it is optimised.
 fn send_file_boxed<'a>(
     path: &'a Path,
     flags: &'a Flags,

@@ -28,6 +28,7 @@ use crate::broker::Broker;
 const LIST_PAGE: usize = 1000;
 
 /// A handle to the groups of a broker.
+#[derive(Clone)]
 pub struct Groups {
     // Must be dropped before `jobs`: when the owner finds the channel closed, it must hold the last
     // reference.
@@ -35,23 +36,12 @@ pub struct Groups {
     jobs: mpsc::UnboundedSender<Job>,
 }
 
-impl Clone for Groups {
-    fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), jobs: self.jobs.clone() }
-    }
-}
-
 /// A weak handle, which does not keep the owner running.
+#[derive(Clone)]
 pub(super) struct WeakGroups {
     shared: Weak<SharedTable>,
     jobs: mpsc::WeakUnboundedSender<Job>,
     broker: Arc<Broker>,
-}
-
-impl Clone for WeakGroups {
-    fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), jobs: self.jobs.clone(), broker: self.broker.clone() }
-    }
 }
 
 impl WeakGroups {
