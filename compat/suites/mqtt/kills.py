@@ -42,7 +42,8 @@ def stream(broker: Broker, version: int, qos: int, topic: str) -> None:
                 publisher.publish(topic, payload, qos)
             assert killed.acquire(timeout=30), f"the stream stopped after {acknowledged} acknowledgements"
             broker.start()
-        wait(lambda: acknowledged == len(sent), "the last acknowledgement")
+            # Between its CONNECT and the answer, paho sends a new message at once, ahead of those that it must send again.
+            wait(lambda: acknowledged == offset + MESSAGES_PER_KILL, "the acknowledgements after a restart")
         publisher.publish(topic, "end", qos)
         wait(lambda: "end" in received, "the last message")
     finally:
