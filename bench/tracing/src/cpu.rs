@@ -34,8 +34,10 @@ struct Cost {
     allocations: u64,
 }
 
-/// The kinds of events: a name, and a function that logs a number of them.
-const EVENT_KINDS: [(&str, fn(u32)); 3] = [("message", message), ("fields", fields), ("spans", spans)];
+/// A name, and a function that logs a number of such events.
+type EventKind = (&'static str, fn(u32));
+
+const EVENT_KINDS: [EventKind; 3] = [("message", message), ("fields", fields), ("spans", spans)];
 
 fn message(events: u32) {
     for _ in 0..events {
