@@ -1,7 +1,9 @@
 //! Sends lines one at a time, waits until all in-sync replicas have each, and prints its position. All code
 //! is synchronous.
 //!
-//!     printf 'one\ntwo\n' | cargo run -p ottla-client --example sync_producer -- localhost:9092 orders
+//! ```text
+//! printf 'one\ntwo\n' | cargo run -p ottla-client --example sync_producer -- localhost:9092 orders
+//! ```
 
 use std::{env, error::Error, io};
 
