@@ -4,6 +4,14 @@
 
 use std::process::Command;
 
+use ottla_testing_internal::checks_times;
+
+/// Whether a run has missed only the limit on the time until the first delivery, as it may on a busy machine.
+fn is_only_late(verdict: &str) -> bool {
+    let missed = Vec::from_iter(verdict.lines().filter(|line| line.starts_with("NOT")));
+    matches!(missed[..], [line] if line.contains("the first delivery is within") && !line.contains("never"))
+}
+
 /// Performs a run. Prints its output if a limit is exceeded.
 #[track_caller]
 fn check(how: &str, brokers: &str) {
@@ -13,7 +21,10 @@ fn check(how: &str, brokers: &str) {
     command.args(["--rate", "800", "--budget", "8", "--request-timeout", "2", "--delivery-timeout", "3"]);
     let run = command.output().expect("the program starts");
     let (told, log) = (String::from_utf8_lossy(&run.stdout), String::from_utf8_lossy(&run.stderr));
-    assert!(run.status.success(), "{how}, {brokers}:\n{log}\n{told}");
+    assert!(
+        run.status.success() || (!checks_times() && is_only_late(&told)),
+        "{how}, {brokers}:\n{log}\n{told}"
+    );
     println!("{how}, {brokers}:\n{told}");
 }
 
