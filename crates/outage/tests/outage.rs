@@ -6,10 +6,16 @@ use std::process::Command;
 
 use ottla_testing_internal::checks_times;
 
-/// Whether a run has missed only the limit on the time until the first delivery, as it may on a busy machine.
-fn is_only_late(verdict: &str) -> bool {
+/// Whether a run has missed only limits on speed, as it may on a busy machine. Records must still have been delivered.
+fn is_only_slow(verdict: &str) -> bool {
+    let is_about_speed = |line: &&str| {
+        (line.contains("the first delivery is within") && !line.contains("never"))
+            || (line.contains("% of its rate")
+                && !line.contains("at least 0.0 %")
+                && !line.contains("for 0 partitions"))
+    };
     let missed = Vec::from_iter(verdict.lines().filter(|line| line.starts_with("NOT")));
-    matches!(missed[..], [line] if line.contains("the first delivery is within") && !line.contains("never"))
+    !missed.is_empty() && missed.iter().all(is_about_speed)
 }
 
 /// Performs a run. Prints its output if a limit is exceeded.
@@ -22,7 +28,7 @@ fn check(how: &str, brokers: &str) {
     let run = command.output().expect("the program starts");
     let (told, log) = (String::from_utf8_lossy(&run.stdout), String::from_utf8_lossy(&run.stderr));
     assert!(
-        run.status.success() || (!checks_times() && is_only_late(&told)),
+        run.status.success() || (!checks_times() && is_only_slow(&told)),
         "{how}, {brokers}:\n{log}\n{told}"
     );
     println!("{how}, {brokers}:\n{told}");
