@@ -12,10 +12,12 @@ step() {  # NAME COMMAND…: code 77 means that the command could not get what i
   else printf '=== %s: FAILED\n' "$name"; echo "$name" >> "$results/failed"; fi
 }
 
-# The steps of the second function get the CPU time that the first one leaves. Their output comes last.
+politely() (renice -n 19 -p $BASHPID >/dev/null; "$@")  # COMMAND…: runs it with the lowest priority
+
+# The output of the second function comes last.
 side_by_side() {  # FUNCTION FUNCTION
   rm -f "$results/finished"
-  (renice -n 19 -p $BASHPID >/dev/null; "$2"; touch "$results/finished") > "$results/output" 2>&1 &
+  ("$2"; touch "$results/finished") > "$results/output" 2>&1 &
   "$1"
   wait $!
   cat "$results/output"
