@@ -706,37 +706,36 @@ async fn a_producer_goes_on_after_its_deleted_batches() {
 /// An interrupted write can stay in its file, while the next file begins with another record of the same number.
 #[tokio::test]
 async fn an_interrupted_write_is_not_listed_as_lost() {
-    let mut killed = Killed::new().await;
-    // The broker may reuse the file with the interrupted write at any time.
-    for attempt in 0.. {
-        assert!(attempt < 30, "the interrupted write was always overwritten");
-        let dir = killed.copy();
-        let torn = wal_records(dir.path()).pop().unwrap();
-        let (log, _, at) = torn.batches[0];
-        change(&torn.path, |bytes| bytes[at + 100] ^= 1);
-        let Ok(store) = try_open(dir.path()) else {
-            // A checkpoint counts the write already, so it was not interrupted.
-            killed = Killed::new().await;
-            continue;
-        };
-        let other = logs(&store).into_iter().find(|it| it.id() != log).unwrap();
-        let mut writer = Writer::new(&store);
-        for _ in 0..2 {
-            // It does not fit into the rest of the file.
-            writer.write(&other, long_batch()).await;
-        }
-        store.close().await.unwrap();
-        let repair = Repair::plan(dir.path()).unwrap();
-        assert!(!repair.is_needed(), "{repair}");
-        if wal_records(dir.path()).iter().filter(|record| record.lsn == torn.lsn).count() == 2 {
-            break;
-        }
+    // Without checkpoints, no file is reused and the last write can pass for an interrupted one.
+    let options = Options { checkpoint_interval: Duration::from_secs(3600), ..fixture::options() };
+    let (running, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    build(running.path()).await;
+    let store = try_open_with(running.path(), &options).unwrap();
+    let ([first, _], mut writer) = (logs(&store), Writer::new(&store));
+    writer.write(&first, plain(0)).await;
+    if wal_records(running.path()).pop().unwrap().at == BLOCK {
+        writer.write(&first, plain(1)).await;
     }
+    copy(running.path(), dir.path());
+    store.close().await.unwrap();
+    let torn = wal_records(dir.path()).pop().unwrap();
+    change(&torn.path, |bytes| bytes[torn.batches[0].2 + 100] ^= 1);
+
+    let store = try_open_with(dir.path(), &options).unwrap();
+    let ([_, second], mut writer) = (logs(&store), Writer::new(&store));
+    for _ in 0..2 {
+        writer.write(&second, long_batch()).await;
+    }
+    store.close().await.unwrap();
+    assert_eq!(wal_records(dir.path()).iter().filter(|record| record.lsn == torn.lsn).count(), 2);
+    let repair = Repair::plan(dir.path()).unwrap();
+    assert!(!repair.is_needed(), "{repair}");
 }
 
+/// A batch that fills a whole file of the write-ahead log.
 fn long_batch() -> Bytes {
     let mut builder = BatchBuilder::new();
-    let value = vec![b'v'; 100_000];
+    let value = vec![b'v'; 120_000];
     builder
         .push(&NewRecord { timestamp: TimestampMs(1), value: Some(&value), ..NewRecord::default() })
         .unwrap();

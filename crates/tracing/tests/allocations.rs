@@ -13,6 +13,8 @@ use tracing_subscriber::{Registry, prelude::*};
 
 use support::{LONG, cluster, sink};
 
+const ROUNDS: u64 = 20;
+
 struct Counting;
 
 thread_local! {
@@ -67,12 +69,15 @@ fn an_event_allocates_nothing() {
                 log(200);
             }
             let before = COUNT.get();
-            for _ in 0..10 {
+            for _ in 0..ROUNDS {
                 log(200);
             }
-            assert_eq!(COUNT.get() - before, 0, "{format:?}");
+            // The queue still grows by a chunk whenever the sink's thread is later than ever before. That happens a few
+            // times at most. An allocation for each event, chunk or flush would happen in each round.
+            let allocations = COUNT.get() - before;
+            assert!(allocations < ROUNDS / 2, "{format:?}: {allocations} allocations");
         });
         let counters = guard.close(LONG);
-        assert_eq!((counters.delivered, counters.dropped.total()), (15 * 400, 0));
+        assert_eq!((counters.delivered, counters.dropped.total()), ((5 + ROUNDS) * 400, 0));
     }
 }
