@@ -241,7 +241,9 @@ fn limit_return(verdict: &mut Verdict, measured: &Measurements, reports: &Report
         since(reports.first_of_all(dying), measured.back),
     );
     let is_kept = first.is_some_and(|first| first.saturating_duration_since(known) <= FLOWS_WITHIN);
-    verdict.limit(
+    let add = if first.is_some() { Verdict::speed_limit } else { Verdict::limit };
+    add(
+        verdict,
         format!(
             "the first delivery is within {} s of the first metadata with a leader",
             FLOWS_WITHIN.as_secs()
@@ -257,7 +259,9 @@ fn limit_living(verdict: &mut Verdict, options: &Options, measured: &Measurement
         f64::from(options.offered()) / f64::from(PARTITIONS) * measured.meanwhile_took.as_secs_f64();
     let kept = living.iter().map(|partition| measured.meanwhile[*partition as usize] as f64 / offered);
     let least = kept.fold(f64::INFINITY, f64::min);
-    verdict.limit(
+    let add = if !living.is_empty() && least > 0.0 { Verdict::speed_limit } else { Verdict::limit };
+    add(
+        verdict,
         format!("each partition of a live broker keeps {:.0} % of its rate", LIVING_KEEP * 100.0),
         !living.is_empty() && least >= LIVING_KEEP,
         format!("at least {:.1} %, for {} partitions", least * 100.0, living.len()),

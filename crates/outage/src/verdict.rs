@@ -12,6 +12,7 @@ pub struct Verdict {
 #[derive(Debug)]
 struct Finding {
     is_kept: bool,
+    is_about_speed: bool,
     limit: String,
     reached: String,
 }
@@ -19,7 +20,14 @@ struct Finding {
 impl Verdict {
     /// Adds a limit, whether it was kept, and the measured value.
     pub fn limit(&mut self, limit: impl Into<String>, is_kept: bool, reached: impl Into<String>) {
-        self.findings.push(Finding { is_kept, limit: limit.into(), reached: reached.into() });
+        let (limit, reached) = (limit.into(), reached.into());
+        self.findings.push(Finding { is_kept, is_about_speed: false, limit, reached });
+    }
+
+    /// Adds a limit that a busy machine may miss. The verdict then marks it with `SLOW` instead of `NOT`.
+    pub fn speed_limit(&mut self, limit: impl Into<String>, is_kept: bool, reached: impl Into<String>) {
+        let (limit, reached) = (limit.into(), reached.into());
+        self.findings.push(Finding { is_kept, is_about_speed: true, limit, reached });
     }
 
     /// Adds information that is not judged.
@@ -38,8 +46,12 @@ impl fmt::Display for Verdict {
         for note in &self.notes {
             writeln!(f, "      {note}")?;
         }
-        for Finding { is_kept, limit, reached } in &self.findings {
-            let word = if *is_kept { "kept" } else { "NOT " };
+        for Finding { is_kept, is_about_speed, limit, reached } in &self.findings {
+            let word = match (is_kept, is_about_speed) {
+                (true, _) => "kept",
+                (false, true) => "SLOW",
+                (false, false) => "NOT ",
+            };
             writeln!(f, "{word}  {limit}: {reached}")?;
         }
         write!(f, "verdict: {}", if self.is_good() { "good" } else { "NOT GOOD" })

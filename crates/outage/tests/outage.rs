@@ -6,16 +6,10 @@ use std::process::Command;
 
 use ottla_testing_internal::checks_times;
 
-/// Whether a run has missed only limits on speed, as it may on a busy machine. Records must still have been delivered.
+/// Whether a run has missed only limits on speed, as it may on a busy machine.
 fn is_only_slow(verdict: &str) -> bool {
-    let is_about_speed = |line: &&str| {
-        (line.contains("the first delivery is within") && !line.contains("never"))
-            || (line.contains("% of its rate")
-                && !line.contains("at least 0.0 %")
-                && !line.contains("for 0 partitions"))
-    };
-    let missed = Vec::from_iter(verdict.lines().filter(|line| line.starts_with("NOT")));
-    !missed.is_empty() && missed.iter().all(is_about_speed)
+    let has = |mark| verdict.lines().any(|line| line.starts_with(mark));
+    has("SLOW") && !has("NOT")
 }
 
 /// Performs a run. Prints its output if a limit is exceeded.

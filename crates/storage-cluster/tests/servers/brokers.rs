@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use ottla_records::Offset;
 use ottla_storage::{Log, LogSettings, Shard, Storage};
-use ottla_storage_cluster::{JoinError, Postgres, check, objects::Objects};
+use ottla_storage_cluster::{ClusterStorage, JoinError, Postgres, check, objects::Objects};
 use ottla_storage_memory::conformance::topic;
 use ottla_testing_internal::servers::PostgresServer;
 
-use super::site::{Site, Store, append, options, served, tiny, until, values};
+use super::site::{Site, append, options, served, tiny, until, values};
 
-async fn new_log(store: &Store, number: u8) -> Arc<dyn Log> {
+async fn new_log(store: &ClusterStorage, number: u8) -> Arc<dyn Log> {
     store.open_log(store.topics().create(topic(number, 1)).await.unwrap().logs[0], LogSettings::default())
 }
 
 /// Runs a fault, and waits until the broker serves the log in a new epoch.
-async fn survive(store: &Store, log: &Arc<dyn Log>, fault: impl AsyncFnOnce()) {
+async fn survive(store: &ClusterStorage, log: &Arc<dyn Log>, fault: impl AsyncFnOnce()) {
     let current = || store.cluster().unwrap().epoch(Shard::of_log(log.id()));
     let before = current().expect("the broker serves the log");
     fault().await;
@@ -26,8 +26,11 @@ async fn survive(store: &Store, log: &Arc<dyn Log>, fault: impl AsyncFnOnce()) {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn three_first_starts_at_once_share_the_shards() {
     let site = Site::new();
-    let stores =
-        <[Store; 3]>::from(tokio::join!(site.open(options(1)), site.open(options(2)), site.open(options(3))));
+    let stores = <[ClusterStorage; 3]>::from(tokio::join!(
+        site.open(options(1)),
+        site.open(options(2)),
+        site.open(options(3))
+    ));
     until("equal shares", async || stores.each_ref().map(served) == [342, 341, 341]).await;
     assert!(matches!(site.try_open(options(2)).await, Err(JoinError::NodeId(2))));
 }

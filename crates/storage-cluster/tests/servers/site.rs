@@ -29,8 +29,6 @@ static MINIO: LazyLock<S3Server> = LazyLock::new(S3Server::start);
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub type Store = ClusterStorage;
-
 pub struct Site {
     pub database: String,
     pub url: String,
@@ -63,7 +61,7 @@ impl Site {
         S3::new(&self.bucket).unwrap()
     }
 
-    pub async fn try_open(&self, options: Options) -> Result<Store, JoinError> {
+    pub async fn try_open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
         let postgres = Postgres::new(&self.url, None, options.node.id).unwrap();
         let world = World {
             database: Arc::new(postgres.clone()),
@@ -77,7 +75,7 @@ impl Site {
     }
 
     /// Opens a storage, and waits until it has its share of the shards.
-    pub async fn open(&self, options: Options) -> Store {
+    pub async fn open(&self, options: Options) -> ClusterStorage {
         let store = self.try_open(options).await.unwrap();
         let nodes = || store.cluster().unwrap().view().nodes.len().max(1);
         until("the broker has its shards", async || served(&store) >= 1024 / nodes()).await;
@@ -174,7 +172,7 @@ pub fn shards(numbers: impl IntoIterator<Item = u64>) -> ShardSet {
 }
 
 /// How many shards a broker serves.
-pub fn served(store: &Store) -> usize {
+pub fn served(store: &ClusterStorage) -> usize {
     Shard::all().filter(|shard| store.cluster().unwrap().epoch(*shard).is_some()).count()
 }
 
@@ -192,12 +190,12 @@ pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 }
 
 /// Appends a batch with one record, and returns its offset.
-pub async fn append(store: &Store, log: &Arc<dyn Log>, value: &str) -> Result<i64, AppendError> {
+pub async fn append(store: &ClusterStorage, log: &Arc<dyn Log>, value: &str) -> Result<i64, AppendError> {
     append_record(store, log, &NewRecord { value: Some(value.as_bytes()), ..NewRecord::default() }).await
 }
 
 pub async fn append_record(
-    store: &Store,
+    store: &ClusterStorage,
     log: &Arc<dyn Log>,
     record: &NewRecord<'_>,
 ) -> Result<i64, AppendError> {
