@@ -7,7 +7,7 @@ use crate::compression::Decompressor;
 use crate::convert::{ConvertError, decompressed::DecompressedRecords};
 use crate::ids::{Offset, TimestampMs};
 use crate::memory::Memory;
-use crate::walk::Record;
+use crate::walk::{Base, Record};
 
 /// Finds the first record from offset `from` on whose timestamp is `at` or later. Returns its offset and its
 /// timestamp; `None` if the batch has no such record.
@@ -61,7 +61,7 @@ pub fn greatest_timestamp(
     Ok(greatest)
 }
 
-/// Calls `visit` with each record of a batch until it breaks with a value.
+/// Calls `visit` with each record of a batch until it breaks with a value. Large values may be left out.
 fn visit_records<T>(
     batch: &RecordBatch,
     memory_max: usize,
@@ -79,8 +79,9 @@ fn visit_records<T>(
         compression => {
             let (memory, mut decompressor) = (Memory::new(memory_max), Decompressor::new());
             let mut records = DecompressedRecords::new(batch, compression, &mut decompressor, &memory)?;
-            while let Some(record) = records.next()? {
-                if let ControlFlow::Break(value) = visit(record) {
+            let base = Base::of(batch.header());
+            while let Some((_, body)) = records.next_start()? {
+                if let ControlFlow::Break(value) = visit(base.record(body)) {
                     return Ok(Some(value));
                 }
             }

@@ -44,6 +44,8 @@ pub struct Headers<'a> {
 }
 
 impl<'a> Headers<'a> {
+    pub(crate) const NONE: Self = Self { left: 0, bytes: &[] };
+
     /// Checks that `bytes` consists of exactly `count` headers. Most records have none.
     #[inline(always)]
     fn check(count: usize, bytes: &'a [u8]) -> Result<Self, RecordFault> {

@@ -32,6 +32,8 @@ mod lz4;
 mod lz4_high;
 #[cfg(feature = "snappy")]
 mod snappy;
+#[cfg(feature = "snappy")]
+mod snappy_large;
 #[cfg(feature = "zstd")]
 mod zstd;
 

@@ -9,6 +9,7 @@
 use snap::raw;
 
 use super::decompressor::Fault;
+use super::snappy_large::LargeBlock;
 use super::{Block, Decode, Encode, EncodeFault, Room, take, take_array};
 use crate::memory::Memory;
 
@@ -65,6 +66,8 @@ pub(super) struct Decoder<'a> {
     empty: bool,
     framed: bool,
     block: Block<'a>,
+    /// Replaces `block` while the current block does not fit into memory.
+    large: Option<LargeBlock<'a>>,
 }
 
 impl<'a> Decoder<'a> {
@@ -74,6 +77,7 @@ impl<'a> Decoder<'a> {
             empty: records.is_empty(),
             framed: records.starts_with(&MAGIC),
             block: Block::new(block),
+            large: None,
         }
     }
 
@@ -104,10 +108,14 @@ impl Decode for Decoder<'_> {
             return Err(Fault::CutOff);
         }
         loop {
-            let given = self.block.give(piece);
+            let given = match &mut self.large {
+                Some(large) => large.decode(piece)?,
+                None => self.block.give(piece),
+            };
             if given > 0 {
                 return Ok(given);
             }
+            self.large = None;
             if self.framed {
                 self.skip_headers()?;
             }
@@ -115,13 +123,18 @@ impl Decode for Decoder<'_> {
                 return Ok(0);
             }
             let block = self.next_block()?;
-            let size = decompressed_size(block, room.output.min(room.memory))?;
+            let size = decompressed_size(block, room.output)?;
+            if size > room.memory {
+                self.large =
+                    Some(LargeBlock::new(block, size, room.memory.saturating_sub(self.allocated()))?);
+                continue;
+            }
             self.block.fill(size, |bytes| raw::Decoder::new().decompress(block, bytes)).map_err(fault)?;
         }
     }
 
     fn allocated(&self) -> usize {
-        self.block.allocated()
+        self.block.allocated() + self.large.as_ref().map_or(0, LargeBlock::allocated)
     }
 }
 

@@ -10,10 +10,22 @@ use crate::batch::{
     TimestampType, seal,
 };
 use crate::compression::{Decompressor, Lz4Checksum};
-use crate::ids::TimestampMs;
+use crate::ids::{Offset, TimestampMs};
 use crate::memory::Memory;
 use crate::varint;
 use crate::walk::{Base, Body, Record};
+
+/// The part of a record that decides whether compaction keeps it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordKey<'a> {
+    /// The record's offset.
+    pub offset: Offset,
+    /// Its key.
+    pub key: Option<&'a [u8]>,
+    /// False for a tombstone.
+    pub has_value: bool,
+}
 
 /// Reads and rewrites batches of any codec. The caller must have checked their CRCs.
 #[derive(Debug)]
@@ -39,11 +51,37 @@ impl BatchFilter {
         batch: &RecordBatch,
         each: &mut dyn FnMut(&Record<'_>),
     ) -> Result<(), ConvertError> {
+        self.visit(batch, true, each)
+    }
+
+    /// Calls `each` with the key of every record. Unlike [`for_each`](Self::for_each), this needs no memory for large values.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`for_each`](Self::for_each).
+    pub fn for_each_key(
+        &mut self,
+        batch: &RecordBatch,
+        each: &mut dyn FnMut(&RecordKey<'_>),
+    ) -> Result<(), ConvertError> {
+        self.visit(batch, false, &mut |record| {
+            each(&RecordKey { offset: record.offset, key: record.key, has_value: record.value.is_some() });
+        })
+    }
+
+    fn visit(
+        &mut self,
+        batch: &RecordBatch,
+        needs_values: bool,
+        each: &mut dyn FnMut(&Record<'_>),
+    ) -> Result<(), ConvertError> {
         let (header, memory) = (batch.header(), Memory::new(self.memory_max));
         let mut records =
             DecompressedRecords::new(batch, header.compression()?, &mut self.decompressor, &memory)?;
         let (base, mut index, mut last) = (Base::of(header), 0, -1);
-        while let Some((_, body)) = records.next_encoded()? {
+        while let Some((_, body)) =
+            if needs_values { records.next_encoded()? } else { records.next_start()? }
+        {
             let offset_delta = body.offset_delta;
             if offset_delta <= last || offset_delta > header.last_offset_delta {
                 return Err(
@@ -80,18 +118,18 @@ impl BatchFilter {
         let mut records = DecompressedRecords::new(batch, compression, &mut self.decompressor, &memory)?;
         let (mut newest, mut head) = (TimestampMs::NONE, Vec::new());
         for is_kept in kept {
-            let Some((bytes, body)) = records.next_encoded()?.filter(|_| *is_kept) else { continue };
+            let Some((bytes, body)) = records.next_start()?.filter(|_| *is_kept) else { continue };
             (new.record_count, newest) =
                 (new.record_count + 1, newest.max(body.timestamp(old.base_timestamp)));
             if horizon.is_none() {
                 output.extend(bytes)?;
-                continue;
+            } else {
+                let shift = old.base_timestamp.0.wrapping_sub(new.base_timestamp.0);
+                let rest = shift_time(bytes, &body, shift, &mut head).ok_or(ConvertError::TooLarge)?;
+                output.extend(&head)?;
+                output.extend(rest)?;
             }
-            let rest =
-                shift_time(bytes, &body, old.base_timestamp.0.wrapping_sub(new.base_timestamp.0), &mut head)
-                    .ok_or(ConvertError::TooLarge)?;
-            output.extend(&head)?;
-            output.extend(rest)?;
+            records.pass_rest(&mut |piece| output.extend(piece))?;
         }
         if old.timestamp_type() == TimestampType::CreateTime {
             new.max_timestamp = newest;
@@ -107,12 +145,14 @@ impl BatchFilter {
 
 /// Adds `shift` to the timestamp delta of a record. Writes the new start of the record to `head`, and returns the rest.
 fn shift_time<'a>(mut record: &'a [u8], body: &Body<'_>, shift: i64, head: &mut Vec<u8>) -> Option<&'a [u8]> {
-    varint::read_i32(&mut record)?;
+    let length = usize::try_from(varint::read_i32(&mut record)?).ok()?;
     let (attributes, mut rest) = record.split_first()?;
     varint::read_i64(&mut rest)?;
     let delta = body.timestamp_delta.wrapping_add(shift);
+    // `record` may end before the value.
+    let after_delta = length.checked_sub(record.len() - rest.len())?;
     head.clear();
-    varint::write_i32(i32::try_from(1 + varint::size_of_i64(delta) + rest.len()).ok()?, head);
+    varint::write_i32(i32::try_from(1 + varint::size_of_i64(delta) + after_delta).ok()?, head);
     head.push(*attributes);
     varint::write_i64(delta, head);
     Some(rest)

@@ -14,7 +14,7 @@
 //! | `input`, `decompressed` | decompress the input piece by piece, or record by record |
 //! | `output` | compresses the output piece by piece |
 //!
-//! Architecture invariants: a conversion holds some pieces, one record, the state of its codecs and the
+//! Architecture invariants: a conversion holds some pieces, at most one record, the state of its codecs and the
 //! result, whatever the decompressed size of the records. All of this stays within the `memory_max` of the
 //! call; otherwise the conversion fails with [`ConvertError::Memory`]. Its time grows with the decompressed
 //! size. Checksums are verified before new ones are computed, so damaged data never becomes valid.
@@ -39,7 +39,7 @@ use crate::memory::OutOfMemory;
 
 pub use down::downgrade;
 pub use fetched::FetchedMessages;
-pub use filter::BatchFilter;
+pub use filter::{BatchFilter, RecordKey};
 pub use message::MessageFault;
 pub use produced::{
     DECOMPRESSED_MAX, FAULTS_MAX, check_all_records, recompress_produced, usual_recompression_memory,

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::decompressed::DecompressedRecords;
+use super::decompressed::{DecompressedRecords, record_size};
 use super::output::{Output, trim};
 use super::{ConvertError, usual_memory};
 use crate::batch::{
@@ -135,8 +135,8 @@ fn check_each(
     let mut records = DecompressedRecords::new(batch, compression, &mut decompressor, memory)?;
     let (mut index, mut size, mut max_timestamp) = (0, 0, TimestampMs::NONE);
     let mut faults = Vec::new();
-    while let Some((bytes, record)) = records.next_encoded()? {
-        size += bytes.len();
+    while let Some((bytes, record)) = records.next_start()? {
+        size += record_size(bytes);
         if size > limit {
             return Err(ConvertError::Decompressed { limit });
         }
@@ -156,6 +156,7 @@ fn check_each(
         }
         if faults.is_empty() {
             valid(bytes)?;
+            records.pass_rest(&mut valid)?;
         }
         index += 1;
     }

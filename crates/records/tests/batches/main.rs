@@ -19,6 +19,7 @@ mod forge;
 mod golden;
 mod hostile;
 mod kafka_conversions;
+mod large_records;
 mod old_formats;
 mod produced;
 mod recompressed;

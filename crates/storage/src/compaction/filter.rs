@@ -3,7 +3,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use ottla_records::{ConvertError, Record, RecordBatch, TimestampMs, convert::BatchFilter};
+use ottla_records::{
+    ConvertError, RecordBatch, TimestampMs,
+    convert::{BatchFilter, RecordKey},
+};
 
 /// A [`BatchFilter`] whose memory counts against the budget.
 pub struct RecordFilter {
@@ -26,18 +29,18 @@ impl RecordFilter {
         Self { batches: BatchFilter::new(usual_bytes), borrow, usual_bytes, bytes_max, loan: None }
     }
 
-    /// Calls `each` once with every record.
+    /// Calls `each` once with the key of every record.
     ///
     /// # Errors
-    /// See [`BatchFilter::for_each`].
+    /// See [`BatchFilter::for_each_key`].
     pub fn for_each(
         &mut self,
         batch: &RecordBatch,
-        each: &mut dyn FnMut(&Record<'_>),
+        each: &mut dyn FnMut(&RecordKey<'_>),
     ) -> Result<(), ConvertError> {
         let mut last = None;
         self.with_memory(|batches| {
-            batches.for_each(batch, &mut |record| {
+            batches.for_each_key(batch, &mut |record| {
                 // A second attempt begins with the first record again.
                 if Some(record.offset) > last {
                     last = Some(record.offset);
@@ -87,12 +90,12 @@ mod tests {
     use crate::Budget;
 
     #[test]
-    fn a_large_record_borrows_memory_and_no_record_is_seen_twice() {
+    fn a_large_key_borrows_memory_and_no_record_is_seen_twice() {
         let budget = Budget::new(16 << 20);
         for (len, left) in [(1, 16 << 20), (2 << 20, 9 << 20)] {
             let mut builder = BatchBuilder::new();
-            for value in [vec![1], vec![2; len], vec![3]] {
-                builder.push(&NewRecord { value: Some(&value), ..NewRecord::default() }).unwrap();
+            for key in [vec![1], vec![2; len], vec![3]] {
+                builder.push(&NewRecord { key: Some(&key), ..NewRecord::default() }).unwrap();
             }
             let plain = RecordBatch::parse(builder.build().unwrap()).unwrap();
             let batch = RecordBatch::parse(recompress(&plain, Compression::Lz4, 16 << 20).unwrap()).unwrap();

@@ -97,7 +97,7 @@ impl CompactionRules {
             return Ok(false);
         }
         self.filter.for_each(batch, &mut |record| {
-            let is_tombstone = record.key.is_some() && record.value.is_none();
+            let is_tombstone = record.key.is_some() && !record.has_value;
             let goes = (is_tombstone && is_expired && record.offset != self.last)
                 || record.key.is_some_and(|key| self.keys.is_replaced(key, record.offset));
             has_tombstone |= is_tombstone && !goes;
