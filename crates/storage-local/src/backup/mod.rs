@@ -33,7 +33,11 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{Disk, TopicState};
 
 pub use self::error::BackupError;
-use self::{error::failed, files::remove_all_files, pinned::Version};
+use self::{
+    error::failed,
+    files::remove_all_files,
+    pinned::{OpenFiles, Version},
+};
 use crate::{
     checkpoint::{Checkpoint, Checkpoints},
     inspect::{ReadOnlyDisk, data_dir::check_no_repair},
@@ -91,8 +95,13 @@ pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> 
     }
     check_no_repair(&ReadOnlyDisk::new(), data)?;
     create_target(target)?;
-    pinned::raise_file_limit();
-    let mut backup = Backup { disk: Arc::new(ReadOnlyDisk::new()), data, target, cleaned: HashMap::new() };
+    let mut backup = Backup {
+        disk: Arc::new(ReadOnlyDisk::new()),
+        data,
+        target,
+        open_files: OpenFiles::within_limit(),
+        cleaned: HashMap::new(),
+    };
     let checkpoint = backup.copy_checkpoint()?;
     if let Some(checkpoint) = checkpoint {
         // Segments that are incomplete or missing after this are copied again below.
@@ -119,6 +128,7 @@ struct Backup<'a> {
     disk: Arc<dyn Disk>,
     data: &'a Path,
     target: &'a Path,
+    open_files: OpenFiles,
     /// The logs that are known to be compacted, and the versions of their cleaned segments in the copy.
     cleaned: HashMap<LogId, HashMap<Offset, Version>>,
 }

@@ -1,4 +1,5 @@
-//! Holds the files of a compacted log open, as they were at one moment.
+//! Holds the files of a compacted log open, as they were at one moment. Beyond the limit of open files, it remembers which
+//! files they were, and notices later if the broker has replaced one.
 //!
 //! Segments of different moments do not fit together: a newer one may have lost the tombstone for a value in an older one.
 
@@ -7,14 +8,15 @@ use std::{
     fs::{self, File, Metadata},
     io::{self, ErrorKind},
     os::unix::fs::MetadataExt,
-    path::Path,
+    path::{Path, PathBuf},
+    rc::Rc,
 };
 
 use ottla_records::Offset;
 use ottla_storage::Disk;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{BackupError, error::failed};
+use super::{BackupError, error::failed, open_if_exists};
 use crate::segment::{
     files::Part,
     swap::{self, SegmentPaths},
@@ -26,8 +28,68 @@ const ATTEMPTS: u32 = 1000;
 /// The segments of a log, by base offset.
 pub(super) type PinnedLog = BTreeMap<Offset, PinnedSegment>;
 
-/// The open files of a segment. The broker may still cut a large one after it has replaced it.
-pub(super) struct PinnedSegment(pub(super) Vec<(Part, File, Metadata)>);
+/// The files of a segment. The broker may still cut a large one after it has replaced it.
+pub(super) struct PinnedSegment(pub(super) Vec<PinnedFile>);
+
+/// A file of a segment.
+pub(super) struct PinnedFile {
+    pub(super) part: Part,
+    pub(super) about: Metadata,
+    path: PathBuf,
+    /// The file, and its place among the [`OpenFiles`].
+    open: Option<(File, Rc<()>)>,
+}
+
+/// Limits how many files are held open.
+pub(super) struct OpenFiles {
+    /// Each open file has a clone.
+    places: Rc<()>,
+    max: usize,
+}
+
+impl OpenFiles {
+    /// Raises the limit of this process as far as possible, and allows half of it.
+    pub(super) fn within_limit() -> Self {
+        let limit = getrlimit(Resource::Nofile);
+        // macOS reports no maximum, but may refuse more than 10,240.
+        let current = limit.maximum.or(limit.current.map(|files| files.max(10_240)));
+        // If this fails, the old limit stays.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
+        let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
+        Self { places: Rc::default(), max: files.unwrap_or(usize::MAX) / 2 }
+    }
+
+    fn pin(&self, part: Part, path: &Path) -> io::Result<PinnedFile> {
+        let file = File::open(path)?;
+        let about = file.metadata()?;
+        let open = (Rc::strong_count(&self.places) <= self.max).then(|| (file, self.places.clone()));
+        Ok(PinnedFile { part, about, path: path.to_path_buf(), open })
+    }
+}
+
+impl PinnedFile {
+    /// Whether the file was held open.
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Takes the file, or opens it again. `None` if the broker has replaced or removed it.
+    pub(super) fn take(&mut self, is_cleaned: bool) -> Result<Option<File>, BackupError> {
+        if let Some((file, _)) = self.open.take() {
+            return Ok(Some(file));
+        }
+        let Some(file) = open_if_exists(&self.path)? else { return Ok(None) };
+        let now = file.metadata().map_err(failed(&self.path))?;
+        // A replacement can get the inode of a removed file. It is always cleaned, and cleaned files never change.
+        let is_same = match is_cleaned {
+            true => Version::of(&now) == Version::of(&self.about),
+            false => {
+                now.ino() == self.about.ino() && !self.path.with_extension(Part::Cleaned.suffix()).exists()
+            }
+        };
+        Ok(is_same.then_some(file))
+    }
+}
 
 /// Tells apart the cleaned segments that have had the same name. An inode alone can be reused.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -37,33 +99,40 @@ pub(super) struct Version {
     modified: (i64, i64),
 }
 
+impl Version {
+    fn of(file: &Metadata) -> Self {
+        Self { inode: file.ino(), len: file.len(), modified: (file.mtime(), file.mtime_nsec()) }
+    }
+}
+
 impl PinnedSegment {
     /// `None` if the segment was never cleaned.
     pub(super) fn version(&self) -> Option<Version> {
-        let log = self.about(Part::Cleaned).and(self.about(Part::Log))?;
-        Some(Version { inode: log.ino(), len: log.len(), modified: (log.mtime(), log.mtime_nsec()) })
+        self.about(Part::Cleaned).and(self.about(Part::Log)).map(Version::of)
     }
 
     fn about(&self, part: Part) -> Option<&Metadata> {
-        self.0.iter().find(|it| it.0 == part).map(|it| &it.2)
+        self.0.iter().find(|it| it.part == part).map(|it| &it.about)
     }
 }
 
 /// Opens the segments up to the one at `last`.
-pub(super) fn pin(disk: &dyn Disk, dir: &Path, last: Offset) -> Result<PinnedLog, BackupError> {
+pub(super) fn pin(
+    disk: &dyn Disk,
+    open: &OpenFiles,
+    dir: &Path,
+    last: Offset,
+) -> Result<PinnedLog, BackupError> {
     undisturbed(dir, || {
         let (paths, mut pinned) = (paths_until(disk, dir, last)?, PinnedLog::new());
         // Retention removes the `.log` file first.
         for (base, parts) in paths.iter().skip_while(|(_, parts)| !parts.contains_key(&Part::Log)) {
-            let files = parts.iter().map(|(part, path)| {
-                let file = File::open(path)?;
-                file.metadata().map(|about| (*part, file, about))
-            });
+            let files = parts.iter().map(|(part, path)| open.pin(*part, path));
             pinned.insert(*base, PinnedSegment(files.collect::<io::Result<_>>()?));
         }
         let mut is_same = paths == paths_until(disk, dir, last)?;
         for (base, segment) in &pinned {
-            for (part, _, about) in &segment.0 {
+            for PinnedFile { part, about, .. } in &segment.0 {
                 is_same &= fs::metadata(&paths[base][part])?.ino() == about.ino();
             }
         }
@@ -77,15 +146,6 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path, last: Offset) -> Result<SegmentP
         let paths = paths_until(disk, dir, last)?;
         Ok((paths == paths_until(disk, dir, last)?).then_some(paths))
     })
-}
-
-/// Allows this process as many open files as possible.
-pub(super) fn raise_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    // macOS reports no maximum, but may refuse more than 10,240.
-    let current = limit.maximum.or(limit.current.map(|files| files.max(10_240)));
-    // If this fails, the old limit may still be enough.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
 }
 
 fn paths_until(disk: &dyn Disk, dir: &Path, last: Offset) -> io::Result<SegmentPaths> {

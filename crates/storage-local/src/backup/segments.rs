@@ -142,11 +142,18 @@ impl Backup<'_> {
         let mut is_whole = true;
         for (part, len) in parts(log, base, version.is_some()) {
             let name = file_name(base, part);
-            is_whole &= match segment.0.iter_mut().find(|it| it.0 == part) {
-                Some((_, file, about)) => {
-                    complete(&from.join(&name), file, &to.join(&name), len.unwrap_or(about.len()))?
-                }
-                None => !is_needed(part, len),
+            let Some(pinned) = segment.0.iter_mut().find(|it| it.part == part) else {
+                is_whole &= !is_needed(part, len);
+                continue;
+            };
+            let (copy, len) = (to.join(&name), len.unwrap_or(pinned.about.len()));
+            // Most files were copied ahead, so it does not matter if the broker has replaced them since.
+            if !pinned.is_open() && fs::metadata(&copy).is_ok_and(|copy| copy.len() == len) {
+                continue;
+            }
+            is_whole &= match pinned.take(version.is_some())? {
+                Some(mut file) => complete(&from.join(&name), &mut file, &copy, len)?,
+                None => false,
             };
         }
         Ok(is_whole)
@@ -154,7 +161,7 @@ impl Backup<'_> {
 
     fn pin(&self, id: LogId, log: &LogCheckpoint) -> Result<PinnedLog, BackupError> {
         match log.active.filter(|_| self.cleaned.contains_key(&id)) {
-            Some(active) => pinned::pin(self.disk.as_ref(), &self.dirs(id)[0], active.base),
+            Some(active) => pinned::pin(self.disk.as_ref(), &self.open_files, &self.dirs(id)[0], active.base),
             None => Ok(PinnedLog::new()),
         }
     }
