@@ -11,7 +11,7 @@ type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 /// The length of the number at the start of each value.
 const DIGITS: usize = 10;
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome {
     let load = Arc::new(Load {
         topic: env::var("TOPIC")?.into(),
