@@ -93,6 +93,12 @@ groups:
         annotations:
           summary: Over 90 % of the allowed files are open.
           description: Raise `ulimit -Hn`.
+      - alert: OttlaClientsWaitForMemory
+        expr: increase(ottla_memory_long_waits_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Clients have waited more than 5 s for memory.
+          description: The log names who held it. Fix slow clients or slow storage, or raise `memory.budget`.
       - alert: OttlaLoginsFail
         expr: increase(ottla_failed_logins_total[10m]) > 20
         labels: { severity: warning }

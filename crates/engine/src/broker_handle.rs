@@ -18,6 +18,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
     broker::Broker,
+    memory_waits::MemoryFor,
     topics::Topic,
     transactions::{Turn, partition_of},
 };
@@ -73,7 +74,7 @@ impl BrokerHandle {
 
     /// Waits until this many more bytes can be appended.
     pub async fn ready(&self, bytes: usize) {
-        self.appender.ready(bytes).await;
+        self.broker.wait_for_memory(MemoryFor::Records, self.appender.ready(bytes)).await;
     }
 
     /// The limits for a batch that is produced to a topic now.

@@ -15,6 +15,7 @@ mod create_topics;
 pub mod groups;
 mod internal;
 mod log_levels;
+mod memory_waits;
 pub mod metrics;
 mod names;
 mod notices;
@@ -35,6 +36,7 @@ pub use ottla_coordinator as coordinator;
 
 pub use internal::{MQTT_STATE_TOPIC, OwnTopicError, is_internal};
 pub use log_levels::{AUDIT, LogLevel, LogLevels};
+pub use memory_waits::MemoryFor;
 /// The rules of users and permissions.
 pub use ottla_security as rules;
 pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, user_row};

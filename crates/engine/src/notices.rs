@@ -61,6 +61,17 @@ impl Notices {
         }
     }
 
+    /// Logs that a client has waited long for a share of the memory budget.
+    pub(crate) fn long_wait(&self, share: &'static str, time: Duration, holders: impl FnOnce() -> String) {
+        if let Some(suppressed) = self.due(share) {
+            tracing::warn!(
+                suppressed,
+                "a client has waited {time:?} for {share} (memory.budget): {}",
+                holders()
+            );
+        }
+    }
+
     /// Logs that a new topic has fewer replicas than its client requested.
     pub fn fewer_replicas(&self, topic: &str, wanted: i16) {
         if let Some(suppressed) = self.due("fewer replicas") {

@@ -3,7 +3,13 @@
 //! A connection takes from the pools in the order of the fields of [`Memory`], so waiting cannot form a circle. While it
 //! holds memory and depends on a peer, it runs under [`hurry`], so no peer keeps memory from others for long.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{
+    future::{pending, poll_fn},
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use ottla_storage::{Budget, Reservation};
@@ -51,12 +57,24 @@ pub(crate) struct Pool {
 impl Pool {
     /// Waits for memory: first come, first served. Fails if the whole pool is too small.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<Reservation> {
-        if let Some(reservation) = self.budget.try_reserve(bytes) {
-            return Ok(reservation);
+        self.wait(self.budget.reserve(bytes)).await
+    }
+
+    /// See [`Budget::reserve_more`].
+    pub(crate) async fn reserve_more(&self, bytes: usize) -> Result<Reservation> {
+        self.wait(self.budget.reserve_more(bytes)).await
+    }
+
+    async fn wait(&self, reserving: impl Future<Output = Option<Reservation>>) -> Result<Reservation> {
+        let mut reserving = pin!(reserving);
+        if let Poll::Ready(reservation) =
+            poll_fn(|context| Poll::Ready(reserving.as_mut().poll(context))).await
+        {
+            return reservation.ok_or(Error::Memory);
         }
         self.waiting.send_modify(|count| *count += 1);
         let _waiter = Waiter(self);
-        self.budget.reserve(bytes).await.ok_or(Error::Memory)
+        reserving.await.ok_or(Error::Memory)
     }
 
     /// A frame that keeps a reservation of this pool.

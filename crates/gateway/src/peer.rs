@@ -113,7 +113,7 @@ impl Peer {
         while bytes.len() < size {
             tokio::select! {
                 biased;
-                step = arriving.reserve(size.min(2 * bytes.len()) - held.bytes()) => held.merge(step?),
+                step = arriving.reserve_more(size.min(2 * bytes.len()) - held.bytes()) => held.merge(step?),
                 whole = requests.reserve(size) => (pool, held) = (requests, whole?),
             }
             hurry(Some(pool), self.fill(&mut bytes, held.bytes())).await?;

@@ -158,10 +158,12 @@ async fn accept(shared: Arc<Shared>, port: usize, listener: TcpListener) {
             }
         };
         // Within this time, silent and stalled connections give up their memory.
-        let Ok(Ok(memory)) = timeout(2 * pool.patience, pool.reserve(shared.connection_bytes())).await else {
+        let Ok(Ok(mut memory)) = timeout(2 * pool.patience, pool.reserve(shared.connection_bytes())).await
+        else {
             shared.notices.warn(Some(client), &Error::Full);
             continue;
         };
+        memory.hand_over();
         let shared = shared.clone();
         tokio::spawn(async move {
             if let Err(error) = connection::serve(&shared, port, socket, client).await {

@@ -6,13 +6,14 @@
 
 use std::{panic::resume_unwind, sync::Arc, thread::available_parallelism, time::Duration};
 
+use ottla_engine::{Broker, MemoryFor};
 use ottla_records::convert::ConvertError;
 use ottla_storage::{Budget, Reservation};
 use thiserror::Error;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::spawn_blocking,
-    time::sleep,
+    time::timeout,
 };
 
 /// Conversions, and converted records that are not sent yet, may hold this fraction of the memory for
@@ -21,9 +22,8 @@ const SHARE: usize = 2;
 /// A conversion may wait for up to this fraction of the memory for responses: one quarter. Groups may hold
 /// the other three quarters, so only this part is sure to become free.
 const WAITED_FOR: usize = 4;
-/// The number of attempts to get more memory than that.
-const TRIES: usize = 10;
-const BETWEEN_TRIES: Duration = Duration::from_millis(50);
+/// How long a conversion waits for more than that. Responses drop their records within this time.
+const LARGE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Uncompressed input below this size is converted on the network thread, which takes less than a
 /// millisecond.
 const INLINE_BYTES: usize = 64 << 10;
@@ -31,14 +31,13 @@ const INLINE_BYTES: usize = 64 << 10;
 /// The limits that all conversions share.
 #[derive(Clone, Debug)]
 pub(crate) struct Conversions {
+    broker: Arc<Broker>,
     /// The memory for responses.
     responses: Budget,
     /// The part of it that conversions may hold.
     share: Budget,
     /// One permit per core.
     turns: Arc<Semaphore>,
-    /// The permit to try for much memory at once.
-    large: Arc<Semaphore>,
 }
 
 /// Why records were not converted.
@@ -53,11 +52,12 @@ pub(crate) enum Unconverted {
 }
 
 impl Conversions {
-    pub(crate) fn new(responses: Budget) -> Self {
+    pub(crate) fn new(broker: Arc<Broker>) -> Self {
+        let responses = broker.memory().clone();
         let cores = available_parallelism().map_or(1, usize::from);
         let share = Budget::new(responses.total() / SHARE);
         let turns = Arc::new(Semaphore::new(cores));
-        Self { responses, share, turns, large: Arc::new(Semaphore::new(1)) }
+        Self { broker, responses, share, turns }
     }
 
     /// The maximum size of the converted records in one response, in bytes.
@@ -67,8 +67,7 @@ impl Conversions {
 
     /// Whether a conversion waits for memory.
     pub(crate) fn is_short(&self) -> bool {
-        // A waiting conversion takes all memory that becomes free.
-        self.share.free() == 0
+        self.share.is_short()
     }
 
     /// Waits until another conversion may start. The caller must hold no memory for responses.
@@ -167,30 +166,19 @@ impl Turn {
     }
 
     async fn reserve(&self, bytes: usize) -> Result<Room, Unconverted> {
-        let Conversions { responses, share, large, .. } = &self.conversions;
+        let Conversions { broker, responses, share, .. } = &self.conversions;
         if self.holds_memory {
             return self.try_reserve(bytes).ok_or(Unconverted::Busy);
         }
-        if bytes > responses.total() / WAITED_FOR {
-            // Without an order, later conversions could always take the memory between two attempts.
-            let _permit = large.acquire().await;
-            return self.try_for_a_while(bytes).await;
-        }
-        let share = share.reserve(bytes).await.ok_or(Unconverted::Busy)?;
-        let responses = responses.reserve(bytes).await.ok_or(Unconverted::Busy)?;
-        Ok(Room { share, responses })
-    }
-
-    /// Retries instead of queueing for the memory. A queued request of this size would block all smaller ones
-    /// behind it.
-    async fn try_for_a_while(&self, bytes: usize) -> Result<Room, Unconverted> {
-        for _ in 0..TRIES {
-            if let Some(room) = self.try_reserve(bytes) {
-                return Ok(room);
-            }
-            sleep(BETWEEN_TRIES).await;
-        }
-        Err(Unconverted::Busy)
+        let reserving = async {
+            let share = share.reserve(bytes).await?;
+            let responses = match bytes > responses.total() / WAITED_FOR {
+                true => timeout(LARGE_WAIT_MAX, responses.reserve(bytes)).await.ok()?,
+                false => responses.reserve(bytes).await,
+            };
+            Some(Room { share, responses: responses? })
+        };
+        broker.wait_for_memory(MemoryFor::Responses, reserving).await.ok_or(Unconverted::Busy)
     }
 
     fn try_reserve(&self, bytes: usize) -> Option<Room> {

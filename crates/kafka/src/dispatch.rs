@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_protocol::{
-    ApiKey, EncodeError, RequestFrame, Response,
+    ApiKey, EncodeError, RequestFrame, RequestHeader, Response,
     messages::list_partition_reassignments::ListPartitionReassignmentsRequest,
 };
 
@@ -22,7 +22,8 @@ use crate::{
         sasl_authenticate, sasl_handshake, sync_group, telemetry, txn_offset_commit, update_features, users,
         write_txn_markers,
     },
-    reply::{Frame, Reply, RequestError, frame},
+    memory::{ResponseRoom, own_bytes},
+    reply::{Answer, Frame, Reply, RequestError, frame},
     throttle,
 };
 
@@ -231,21 +232,79 @@ impl Api {
     ];
 }
 
+/// The APIs that change nothing, and whose responses can be far larger than their requests. Metadata and OffsetFetch are
+/// such APIs too, but know the size of a response in advance.
+const LISTINGS: [ApiKey; 13] = [
+    ApiKey::CONSUMER_GROUP_DESCRIBE,
+    ApiKey::DESCRIBE_ACLS,
+    ApiKey::DESCRIBE_CLIENT_QUOTAS,
+    ApiKey::DESCRIBE_CONFIGS,
+    ApiKey::DESCRIBE_GROUPS,
+    ApiKey::DESCRIBE_LOG_DIRS,
+    ApiKey::DESCRIBE_PRODUCERS,
+    ApiKey::DESCRIBE_TOPIC_PARTITIONS,
+    ApiKey::DESCRIBE_TRANSACTIONS,
+    ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
+    ApiKey::LIST_CONFIG_RESOURCES,
+    ApiKey::LIST_GROUPS,
+    ApiKey::LIST_TRANSACTIONS,
+];
+/// The memory with which such a response begins.
+const LISTING_BYTES: usize = 64 << 10;
+
 /// Starts to answer a request.
 pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Reply, RequestError> {
     let (key, call) = (request.header.api_key, Call::from(&request.header));
+    let handler = match find_api(context, &request.header) {
+        Ok(api) => api.handler,
+        // Clients send this request first, and may be newer than the broker.
+        Err(_) if key == ApiKey::API_VERSIONS => return api_versions::refuse(call),
+        Err(error) => return Err(error),
+    };
+    throttle::start(context, &request.header, request.body.len(), |context| {
+        Ok(match handler(context, call, request)? {
+            Reply::Later(answer) if LISTINGS.contains(&key) => {
+                Reply::Later(Box::pin(within_budget(context.clone(), request.clone(), handler, answer)))
+            }
+            reply => reply,
+        })
+    })
+}
+
+/// Finds the API of a request, if the broker can answer it now.
+pub(crate) fn find_api(context: &Context, header: &RequestHeader) -> Result<&'static Api, RequestError> {
     // Its leaders, topics and permissions may be outdated. A client asks another broker when the connection closes.
-    if key != ApiKey::API_VERSIONS && !context.broker().is_in_touch() {
+    if header.api_key != ApiKey::API_VERSIONS && !context.broker().is_in_touch() {
         return Err(RequestError::OutOfTouch);
     }
-    match Api::TABLE.iter().find(|api| api.key == key) {
-        Some(api) if api.versions().contains(&call.version) => {
-            throttle::start(context, request, |context, request| (api.handler)(context, call, request))
-        }
-        // Clients send this request first, and may be newer than the broker.
-        Some(Api { key: ApiKey::API_VERSIONS, .. }) => api_versions::refuse(call),
+    match Api::TABLE.iter().find(|api| api.key == header.api_key) {
+        Some(api) if api.versions().contains(&header.api_version) => Ok(api),
         Some(api) => Err(RequestError::UnknownVersion(api.versions())),
         None => Err(RequestError::UnknownApi),
+    }
+}
+
+/// Takes memory before a listing is built. If the response turns out larger than the free memory, it is dropped, and built
+/// again when there is room.
+async fn within_budget(
+    context: Context,
+    request: RequestFrame,
+    handler: Handler,
+    mut answer: Answer,
+) -> Result<Frame, EncodeError> {
+    let mut bytes = LISTING_BYTES;
+    loop {
+        let mut room = ResponseRoom::wait(&context, bytes).await;
+        let frame = answer.await?;
+        bytes = own_bytes(&frame);
+        if !room.try_grow(&context.memory, bytes)
+            && let Ok(Reply::Later(again)) = handler(&context, Call::from(&request.header), &request)
+        {
+            // The listing may grow meanwhile.
+            (answer, bytes) = (again, bytes + bytes / 8);
+        } else {
+            return Ok(room.attach(frame));
+        }
     }
 }
 

@@ -1,8 +1,18 @@
-//! The memory of connections. Responses that do not fit into their share do not keep their records in memory, only where to
-//! read them again.
+//! The memory of connections, and the memory that a response takes before it is built.
+//!
+//! Records are counted when they are read. If they do not fit, a response keeps only where to read them again.
 
+use ottla_engine::MemoryFor;
 use ottla_network::FrameMemory;
-use ottla_storage::Budget;
+use ottla_storage::{Budget, Reservation};
+
+use crate::{
+    context::Context,
+    reply::{Frame, Part},
+};
+
+/// Up to this many bytes of a response are part of its connection's memory, and never wait.
+pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;
 
 /// The memory that all connections share.
 #[derive(Clone, Debug)]
@@ -11,6 +21,106 @@ pub(crate) struct Memory {
     pub(crate) frames: FrameMemory,
     /// For the data that responses hold until it is written. Groups share this budget.
     pub(crate) responses: Budget,
+    /// For small responses without records, so that consumers cannot make them wait.
+    pub(crate) small_responses: Budget,
     /// The maximum size of the decoded array elements of one request, in bytes.
     pub(crate) elements_max: usize,
+    /// The maximum size of a request, in bytes.
+    pub(crate) request_bytes_max: usize,
+    /// The maximum size of a batch, and of a request without records, in bytes.
+    pub(crate) batch_bytes_max: usize,
+}
+
+impl Memory {
+    /// Whether responses wait for memory, or will soon find none for their records.
+    pub(crate) fn are_responses_short(&self) -> bool {
+        self.responses.free() < self.responses.total() / 8
+    }
+
+    /// The memory that a response of this size takes. Groups may hold three quarters of the share, so a response could wait
+    /// for ever for more than the rest.
+    fn counted(&self, bytes: usize) -> usize {
+        bytes.min(self.responses.total() / 4)
+    }
+
+    fn is_small(&self, bytes: usize) -> bool {
+        bytes <= self.small_responses.total() / 3 * 2
+    }
+}
+
+/// The memory of one response, apart from its records.
+#[derive(Debug, Default)]
+pub(crate) struct ResponseRoom {
+    small: Option<Reservation>,
+    shared: Option<Reservation>,
+}
+
+impl ResponseRoom {
+    /// Waits for the memory of a response of this size. The caller must hold no memory for responses.
+    pub(crate) async fn wait(context: &Context, bytes: usize) -> Self {
+        let (mut room, memory) = (Self::default(), &context.memory);
+        if room.try_grow(memory, bytes) {
+            return room;
+        }
+        let bytes = memory.counted(bytes);
+        let reserving = async {
+            tokio::select! {
+                biased;
+                small = memory.small_responses.reserve(bytes), if memory.is_small(bytes) => Self { small, shared: None },
+                shared = memory.responses.reserve(bytes) => Self { small: None, shared },
+            }
+        };
+        context.broker().wait_for_memory(MemoryFor::Responses, reserving).await
+    }
+
+    /// Grows to this size, if the memory is free now.
+    pub(crate) fn try_grow(&mut self, memory: &Memory, bytes: usize) -> bool {
+        let missing = memory.counted(bytes).saturating_sub(self.bytes());
+        if missing == 0 || bytes <= UNCOUNTED_BYTES {
+            return true;
+        }
+        (memory.is_small(bytes) && try_add(&mut self.small, &memory.small_responses, missing))
+            || try_add(&mut self.shared, &memory.responses, missing)
+    }
+
+    /// Counts a response that was built without memory, if some is free. Waiting would only keep its bytes for longer.
+    pub(crate) fn for_built(memory: &Memory, bytes: usize) -> Self {
+        Self { small: None, shared: memory.responses.try_reserve(bytes) }
+    }
+
+    /// Makes an encoded response keep the memory that it needs, until it is written.
+    pub(crate) fn attach(mut self, mut frame: Frame) -> Frame {
+        let mut left = own_bytes(&frame);
+        if left > UNCOUNTED_BYTES {
+            for reservation in [&mut self.small, &mut self.shared].into_iter().flatten() {
+                reservation.shrink(left);
+                left -= reservation.bytes();
+            }
+            frame.push(Part::Counted(Box::new(self)));
+        }
+        frame
+    }
+
+    /// Whether it holds memory of the share that records use too.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.shared.is_some()
+    }
+
+    fn bytes(&self) -> usize {
+        self.small.iter().chain(&self.shared).map(Reservation::bytes).sum()
+    }
+}
+
+fn try_add(held: &mut Option<Reservation>, budget: &Budget, bytes: usize) -> bool {
+    let Some(more) = budget.try_reserve(bytes) else { return false };
+    match held {
+        Some(held) => held.merge(more),
+        None => *held = Some(more),
+    }
+    true
+}
+
+/// The size of these parts without their records.
+pub(crate) fn own_bytes<'a>(parts: impl IntoIterator<Item = &'a Part>) -> usize {
+    parts.into_iter().filter(|part| matches!(part, Part::Bytes(_))).map(Part::len).sum()
 }

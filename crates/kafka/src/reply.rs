@@ -9,7 +9,7 @@ use ottla_protocol::{ApiKey, DecodeError, EncodeError, Encoder, Piece, Response,
 use ottla_storage::{FileRange, Log, ReadError, ReadOrigin, Reservation};
 use thiserror::Error;
 
-use crate::{conversion::Room, metrics};
+use crate::{conversion::Room, memory::ResponseRoom, metrics};
 
 /// An error that closes the connection.
 #[derive(Debug, Error)]
@@ -33,6 +33,11 @@ pub(crate) enum RequestError {
     /// A batch of an idempotent producer must be sent again, and the batches behind it must not overtake it.
     #[error("too little memory is free to convert a batch, so the client must send it again (memory.budget)")]
     ConversionBusy,
+    /// A request that was appended in parts turned out to consist of copies.
+    #[error(
+        "a request whose batches keep their offsets must have one partition, or at most 4 MiB of batches"
+    )]
+    WideCopy,
     /// The broker's leaders, topics and permissions may be outdated.
     #[error(
         "this broker has lost its cluster's database, or is still catching up with it, so the client must ask another one"
@@ -76,6 +81,8 @@ pub(crate) enum Part {
         /// The number of bytes.
         len: usize,
     },
+    /// No bytes. It keeps the memory of the response that ends here.
+    Counted(Box<ResponseRoom>),
 }
 
 impl Part {
@@ -85,6 +92,7 @@ impl Part {
             Self::Bytes(bytes) | Self::Records { bytes, .. } | Self::Converted { bytes, .. } => bytes.len(),
             Self::File(range) => range.len as usize,
             Self::Reread { len, .. } => *len,
+            Self::Counted(_) => 0,
         }
     }
 
@@ -97,11 +105,11 @@ impl Part {
     pub(crate) fn in_memory(&self) -> Option<&Bytes> {
         match self {
             Self::Bytes(bytes) | Self::Records { bytes, .. } | Self::Converted { bytes, .. } => Some(bytes),
-            Self::File(_) | Self::Reread { .. } => None,
+            Self::File(_) | Self::Reread { .. } | Self::Counted(_) => None,
         }
     }
 
-    /// Removes the first `written` bytes of a part in memory.
+    /// Removes the first `written` bytes.
     pub(crate) fn advance(&mut self, written: usize) {
         match self {
             Self::Bytes(bytes) | Self::Converted { bytes, .. } => bytes.advance(written),
@@ -109,7 +117,13 @@ impl Part {
                 bytes.advance(written);
                 origin.skip += written as u64;
             }
-            Self::File(_) | Self::Reread { .. } => {}
+            Self::File(range) => {
+                (range.at, range.len) = (range.at + written as u64, range.len - written as u32)
+            }
+            Self::Reread { origin, len } => {
+                (origin.skip, *len) = (origin.skip + written as u64, *len - written)
+            }
+            Self::Counted(_) => {}
         }
     }
 
@@ -121,6 +135,7 @@ impl Part {
             }
             Self::File(range) => range.len = range.len.min(u32::try_from(len).unwrap_or(u32::MAX)),
             Self::Reread { len: old, .. } => *old = len.min(*old),
+            Self::Counted(_) => {}
         }
     }
 
@@ -147,12 +162,12 @@ impl Origin {
         Self { skip: self.skip + bytes as u64, ..self.clone() }
     }
 
-    /// Reads `len` bytes, starting `at` bytes after this position.
+    /// Reads up to `len` bytes from this position.
     ///
     /// # Errors
     /// The records no longer exist, or the disk cannot be read.
-    pub(crate) async fn read(&self, at: usize, len: usize) -> Result<Bytes, ReadError> {
-        self.log.clone().read_again(self.read.clone(), self.skip + at as u64, len).await
+    pub(crate) async fn read(&self, len: usize) -> Result<Bytes, ReadError> {
+        self.log.clone().read_again(self.read.clone(), self.skip, len).await
     }
 }
 

@@ -7,6 +7,7 @@ use ottla_engine::{
     metrics::{AdapterMemory, Listed},
 };
 use ottla_network::{Accepted, Incoming, Network, NetworkThread, Threads};
+use ottla_storage::Budget;
 use tokio::{sync::mpsc, task::spawn_local};
 
 use crate::{
@@ -47,7 +48,9 @@ pub fn serve(
     config: &ServerConfig,
 ) -> io::Result<()> {
     let (broker, frames) = (network.broker(), network.frames().clone());
-    let shares = broker.settings().memory_shares();
+    let settings = broker.settings();
+    let shares = settings.memory_shares();
+    let small_responses = Budget::new(shares.small_responses);
     let sessions =
         FetchSessions::new(broker.random().clone(), config.fetch_sessions_max, shares.session_partitions);
     let sessions = Arc::new(sessions);
@@ -56,13 +59,20 @@ pub fn serve(
         memory: Memory {
             frames: frames.clone(),
             responses: broker.memory().clone(),
+            small_responses: small_responses.clone(),
             elements_max: shares.request_arrays,
+            request_bytes_max: settings.socket_request_max_bytes as usize,
+            batch_bytes_max: settings.batch_bytes_max as usize,
         },
-        conversions: Conversions::new(broker.memory().clone()),
+        conversions: Conversions::new(broker.clone()),
         patience: config.patience,
     };
     let measured = sessions.clone();
-    let measure = move || AdapterMemory { requests: frames.used(), fetch_sessions: measured.memory_bytes() };
+    let measure = move || AdapterMemory {
+        requests: frames.used(),
+        small_responses: small_responses.used(),
+        fetch_sessions: measured.memory_bytes(),
+    };
     let _ = broker.metrics().adapter_memory.set(Box::new(measure));
     let (groups, identity) = (groups.clone(), config.identity.clone());
     network.add(listeners, Threads::All, move |network, incoming| {

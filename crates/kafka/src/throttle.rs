@@ -19,7 +19,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use ottla_engine::rules::QuotaKind;
-use ottla_protocol::{ApiKey, EncodeError, RequestFrame};
+use ottla_protocol::{ApiKey, EncodeError, RequestHeader};
 use tokio::time::Instant;
 
 use crate::{
@@ -105,18 +105,19 @@ impl Context {
     }
 }
 
-/// Starts a request, and counts what it uses.
+/// Starts a request of `bytes`, and counts what it uses.
 pub(crate) fn start(
     context: &Context,
-    request: &RequestFrame,
-    start: impl FnOnce(&Context, &RequestFrame) -> Result<Reply, RequestError>,
+    header: &RequestHeader,
+    bytes: usize,
+    start: impl FnOnce(&Context) -> Result<Reply, RequestError>,
 ) -> Result<Reply, RequestError> {
     if !context.broker().has_quotas() {
-        return start(context, request);
+        return start(context);
     }
-    let (key, version) = (request.header.api_key, request.header.api_version);
+    let (key, version) = (header.api_key, header.api_version);
     let quota = Rc::new(RequestQuota {
-        client_id: request.header.client_id.as_ref().map(ToString::to_string).unwrap_or_default(),
+        client_id: header.client_id.as_ref().map(ToString::to_string).unwrap_or_default(),
         is_strict: match key {
             ApiKey::CREATE_TOPICS => version >= 6,
             ApiKey::DELETE_TOPICS => version >= 5,
@@ -129,11 +130,11 @@ pub(crate) fn start(
     context.throttle.request = Some(quota.clone());
     let mut wait = Duration::ZERO;
     if key == ApiKey::PRODUCE {
-        wait = context.use_quota(&quota, QuotaKind::ProducerByteRate, request.body.len() as f64);
+        wait = context.use_quota(&quota, QuotaKind::ProducerByteRate, bytes as f64);
         context.throttle.wait(wait);
     }
     let begun = context.broker().clock().monotonic();
-    let reply = start(&context, request)?;
+    let reply = start(&context)?;
     let busy = context.broker().clock().monotonic().saturating_sub(begun);
     Ok(Metered { context, quota, key, version, wait, busy }.reply(reply))
 }

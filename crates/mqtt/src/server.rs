@@ -176,7 +176,7 @@ impl Server {
             packet_bytes_max: settings
                 .mqtt
                 .packet_bytes_max
-                .min(network.frames.frame_bytes_max())
+                .min(settings.batch_bytes_max as usize)
                 .min(memory_bytes / 8),
             expiry_max: u32::try_from(settings.mqtt.session_expiry_max.as_secs()).unwrap_or(u32::MAX),
             network,

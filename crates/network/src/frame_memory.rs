@@ -1,241 +1,304 @@
 //! Limits the memory of all frames that arrive.
 //!
-//! A frame takes memory as its bytes arrive, not by its announced length. If the pool for frames is
-//! exhausted, one frame at a time may use the reserve: the one that has waited longest. The reserve is as
-//! large as the largest allowed frame, so that frame can always be completed, whatever the others hold. If it
-//! then makes no progress, its connection is closed; see [`FrameMemory::is_short`].
+//! The memory is divided into pools, so that frames of one kind never stop all others:
+//!
+//! | pool | for |
+//! |---|---|
+//! | control | requests without records |
+//! | small | up to 64 KiB of records, and buffers that read ahead |
+//! | ordinary | records up to the default size of a batch, from senders that are not slow |
+//! | large | everything; the other kinds use it when their own pool is full |
+//!
+//! Invariant: a frame takes all its memory at once, and meanwhile its connection holds at most a buffer that reads ahead.
+//! Nobody has to wait for such a buffer. So frames cannot block each other, and a connection that stops sending is closed.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
-};
+use std::{future::pending, mem, sync::Arc, time::Duration};
 
+use bytes::BytesMut;
+use ottla_engine::settings::MemoryShares;
 use ottla_storage::{Budget, Reservation};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::spare_buffers::SpareBuffers;
+
+/// A buffer of this size is part of its connection's memory. So heartbeats and similar requests never wait.
+pub const TINY_BYTES: usize = 512;
+/// The size of the largest batch that Kafka accepts by default, and of the request around it.
+pub const ORDINARY_BYTES: usize = (1 << 20) + (64 << 10);
+const SMALL_BYTES: usize = 64 << 10;
+
+/// While others wait for its memory, a frame must grow by this many bytes within its connection's time limit.
+pub const PROGRESS_BYTES: usize = 1 << 10;
+/// A sender is slow if an ordinary frame takes longer than this to arrive.
+const SLOW_ARRIVAL: Duration = Duration::from_secs(1);
 
 /// The memory of request frames.
 #[derive(Clone, Debug)]
-pub struct FrameMemory {
-    pool: Budget,
-    frame_bytes_max: usize,
-    /// Held by the frame that may use the reserve.
-    turn: Arc<Semaphore>,
-    waiting: Arc<AtomicUsize>,
-    /// How much of the reserve the latest holder of the turn took.
-    reserve_used: Arc<AtomicUsize>,
+pub struct FrameMemory(Arc<Pools>);
+
+#[derive(Debug)]
+struct Pools {
+    control: Budget,
+    small: Budget,
+    ordinary: Budget,
+    large: Budget,
+    /// They take memory that is free in `large`.
+    spares: SpareBuffers,
 }
 
-/// The memory that a frame, or a buffer with several frames, holds.
-#[derive(Debug, Default)]
-pub struct Held {
-    reservation: Option<Reservation>,
-    turn: Option<OwnedSemaphorePermit>,
-    bytes: usize,
+/// The content of a frame, which decides the pools that it may use.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Content {
+    /// A request without records.
+    Control {
+        /// The memory that the request needs besides its frame, in bytes.
+        work: usize,
+    },
+    /// Records.
+    Records(Pace),
 }
 
-impl Held {
-    /// Its size.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
+/// Remembers whether the last large frame of a connection arrived slowly.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Pace {
+    is_slow: bool,
+}
 
-    /// Whether it uses the reserve.
-    pub fn has_turn(&self) -> bool {
-        self.turn.is_some()
-    }
-
-    /// Returns all memory above `bytes`.
-    pub fn shrink(&mut self, bytes: usize) {
-        if let Some(reservation) = &mut self.reservation {
-            reservation.shrink(bytes);
+impl Pace {
+    /// Notes how long a buffer took to fill.
+    pub fn note(&mut self, bytes: usize, time: Duration) {
+        if bytes > SMALL_BYTES {
+            self.is_slow = time > SLOW_ARRIVAL;
         }
-        self.bytes = self.bytes.min(bytes);
+    }
+}
+
+/// A buffer, and the memory of the budget that it holds. Drop it after the parts that were split off.
+#[derive(Debug, Default)]
+pub struct FrameBuffer {
+    /// The part that was not split off yet.
+    rest: BytesMut,
+    capacity: usize,
+    held: Option<(Reservation, Budget)>,
+    /// Where the buffer goes afterwards, if it is worth keeping.
+    spares: Option<SpareBuffers>,
+    was_awaited: bool,
+}
+
+impl FrameBuffer {
+    /// Splits off an empty part that has room for exactly `len` bytes.
+    ///
+    /// # Panics
+    /// If `len` exceeds [`room`](Self::room).
+    pub fn split(&mut self, len: usize) -> BytesMut {
+        let rest = self.rest.split_off(len);
+        mem::replace(&mut self.rest, rest)
     }
 
-    fn add(&mut self, more: Reservation) {
-        self.bytes += more.bytes();
-        match &mut self.reservation {
-            Some(reservation) => reservation.merge(more),
-            None => self.reservation = Some(more),
+    /// Takes the whole buffer.
+    pub fn take(&mut self) -> BytesMut {
+        mem::take(&mut self.rest)
+    }
+
+    /// How many bytes can still be split off.
+    pub fn room(&self) -> usize {
+        self.rest.capacity()
+    }
+
+    /// The memory that it holds, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.held.as_ref().map_or(self.capacity, |(reservation, _)| reservation.bytes())
+    }
+
+    /// Whether another frame waits for the pool that this memory comes from.
+    pub fn is_wanted(&self) -> bool {
+        self.held.as_ref().is_some_and(|(_, pool)| pool.is_short())
+    }
+
+    /// Whether its connection had to wait for it.
+    pub fn was_awaited(&self) -> bool {
+        self.was_awaited
+    }
+
+    /// Keeps only `work` bytes besides the buffer, and frees the connection to wait for its next frame.
+    pub fn hand_over(&mut self, work: usize) {
+        if let Some((reservation, _)) = &mut self.held {
+            reservation.shrink(self.capacity.saturating_add(work));
+            reservation.hand_over();
+        }
+    }
+
+    fn new(capacity: usize, held: Option<(Reservation, Budget)>) -> Self {
+        Self { rest: BytesMut::with_capacity(capacity), capacity, held, spares: None, was_awaited: false }
+    }
+}
+
+impl Drop for FrameBuffer {
+    fn drop(&mut self) {
+        if let Some(spares) = &self.spares
+            && self.rest.try_reclaim(self.capacity)
+        {
+            spares.put(mem::take(&mut self.rest));
         }
     }
 }
 
 impl FrameMemory {
-    /// A pool of `pool_bytes`, and a reserve for one frame of `frame_bytes_max`.
-    pub(crate) fn new(pool_bytes: usize, frame_bytes_max: usize) -> Self {
-        Self {
-            pool: Budget::new(pool_bytes),
-            frame_bytes_max,
-            turn: Arc::new(Semaphore::new(1)),
-            waiting: Arc::default(),
-            reserve_used: Arc::default(),
-        }
+    pub(crate) fn new(shares: &MemoryShares) -> Self {
+        let [control, small, ordinary] = [2, 2, 3].map(|sevenths| Budget::new(shares.frames / 7 * sevenths));
+        let large = Budget::new(shares.large_frames);
+        Self(Arc::new(Pools { control, small, ordinary, large, spares: SpareBuffers::default() }))
     }
 
-    /// Whether any connection waits for memory.
+    /// Whether any connection waits for memory. Each of them waits for the large pool too.
     pub fn is_short(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0
+        self.0.large.is_short()
     }
 
-    /// The memory of all frames, in bytes.
+    /// The memory of all frames and spare buffers, in bytes.
     pub fn used(&self) -> usize {
-        let is_reserve_used = self.turn.available_permits() == 0;
-        self.pool.used() + if is_reserve_used { self.reserve_used.load(Ordering::Relaxed) } else { 0 }
+        let Pools { control, small, ordinary, large, spares } = &*self.0;
+        control.used() + small.used() + ordinary.used() + large.used() + spares.bytes()
     }
 
-    /// The maximum size of a frame, in bytes.
-    pub fn frame_bytes_max(&self) -> usize {
-        self.frame_bytes_max
+    /// A buffer for at least `needed` bytes that may also read ahead, up to `usual` bytes. Returns `None` if those bytes need
+    /// a buffer of [their own](Self::take). While memory is short, connections read little ahead, because they may have to wait.
+    pub fn try_read_ahead(&self, needed: usize, usual: usize) -> Option<FrameBuffer> {
+        let (pool, capacity) = (&self.0.small, needed.max(usual));
+        if needed <= usual.max(SMALL_BYTES)
+            && !self.is_short()
+            && let Some(reservation) = pool.try_reserve(capacity)
+        {
+            return Some(FrameBuffer::new(capacity, Some((reservation, pool.clone()))));
+        }
+        (needed <= TINY_BYTES).then(|| FrameBuffer::new(TINY_BYTES, None))
     }
 
-    /// Grows `held` to `bytes` if that much memory is free now.
-    pub fn try_grow(&self, held: &mut Held, bytes: usize) -> bool {
-        let more = bytes.saturating_sub(held.bytes);
-        if more == 0 {
-            return true;
-        }
-        if held.has_turn() {
-            self.reserve_used.fetch_add(more, Ordering::Relaxed);
-            held.bytes = bytes;
-            return true;
-        }
-        let Some(reservation) = self.pool.try_reserve(more) else { return false };
-        held.add(reservation);
-        true
-    }
-
-    /// Grows `held` to `bytes`, and waits for the memory if necessary. `bytes` must not exceed the size of
-    /// the largest frame. Returns whether it had to wait.
-    pub async fn grow(&self, held: &mut Held, bytes: usize) -> bool {
-        if self.try_grow(held, bytes) {
-            return false;
-        }
-        let _waiting = Waiting::new(&self.waiting);
-        let more = bytes - held.bytes;
-        tokio::select! {
-            biased;
-            Some(reservation) = self.pool.reserve(more) => held.add(reservation),
-            // The semaphore is never closed.
-            Ok(turn) = self.turn.clone().acquire_owned() => {
-                held.turn = Some(turn);
-                self.reserve_used.store(more, Ordering::Relaxed);
-                held.bytes = bytes;
+    /// Takes memory for data that outlives its frame, if it is free now. This spares the large pool, so every frame still gets
+    /// its turn.
+    pub fn try_hold(&self, mut bytes: usize) -> Option<Vec<Reservation>> {
+        let mut held = Vec::new();
+        for pool in [&self.0.ordinary, &self.0.small, &self.0.control] {
+            if let Some(mut part) = pool.try_reserve(bytes.min(pool.free())).filter(|part| part.bytes() > 0) {
+                bytes -= part.bytes();
+                part.hand_over();
+                held.push(part);
             }
-            else => {}
         }
-        true
+        (bytes == 0).then_some(held)
+    }
+
+    /// Waits for a buffer of at least `len` bytes, which must not exceed the size of the largest batch. The caller may hold
+    /// a buffer that reads ahead, but no other.
+    pub async fn take(&self, len: usize, content: Content) -> FrameBuffer {
+        let Pools { control, small, ordinary, large, spares } = &*self.0;
+        let capacity = SpareBuffers::capacity_for(len).min(large.total()).max(len);
+        let (work, first, second) = match content {
+            Content::Control { work } if len + work <= control.total() / 2 => (work, None, Some(control)),
+            Content::Control { work } => (work, None, None),
+            Content::Records(_) if len <= SMALL_BYTES => (0, Some(small), Some(ordinary)),
+            Content::Records(Pace { is_slow: false }) if len <= ORDINARY_BYTES => (0, None, Some(ordinary)),
+            Content::Records(_) => (0, None, None),
+        };
+        let bytes = (capacity + work).min(large.total());
+        let mut pools = first.into_iter().chain(second).chain([large]);
+        let free = pools.find_map(|pool| Some((pool.try_reserve(bytes)?, pool.clone())));
+        let was_awaited = free.is_none();
+        let held = match free {
+            Some(held) => held,
+            None => tokio::select! {
+                biased;
+                held = reserved(first, |pool| pool.reserve_more(bytes)) => held,
+                held = reserved(second, |pool| pool.reserve(bytes)) => held,
+                held = reserved(Some(large), |pool| pool.reserve(bytes)) => held,
+            },
+        };
+        let rest = spares.take(capacity, large.free()).unwrap_or_else(|| BytesMut::with_capacity(capacity));
+        let spares = SpareBuffers::keeps(capacity).then(|| spares.clone());
+        FrameBuffer { rest, capacity, held: Some(held), spares, was_awaited }
     }
 }
 
-struct Waiting<'a>(&'a AtomicUsize);
-
-impl<'a> Waiting<'a> {
-    fn new(count: &'a AtomicUsize) -> Self {
-        count.fetch_add(1, Ordering::Relaxed);
-        Self(count)
+/// Completes with memory of this pool. It never completes if there is no pool, or if the pool is too small.
+async fn reserved<'a, F: Future<Output = Option<Reservation>>>(
+    pool: Option<&'a Budget>,
+    reserve: impl FnOnce(&'a Budget) -> F,
+) -> (Reservation, Budget) {
+    if let Some(pool) = pool
+        && let Some(reservation) = reserve(pool).await
+    {
+        return (reservation, pool.clone());
     }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// The size of the read buffer, which adapts to how much data arrives.
-#[derive(Debug)]
-pub struct ReadSize(usize);
-
-impl Default for ReadSize {
-    fn default() -> Self {
-        Self(Self::MIN)
-    }
-}
-
-impl ReadSize {
-    const MIN: usize = 4 << 10;
-    const MAX: usize = 256 << 10;
-
-    /// How many bytes to make room for.
-    pub fn get(&self) -> usize {
-        self.0
-    }
-
-    /// Adapts the size after `read` bytes were read into a buffer with `room` bytes.
-    pub fn note(&mut self, read: usize, room: usize) {
-        if read == room {
-            self.0 = (self.0 * 2).min(Self::MAX);
-        } else if read < self.0 / 8 {
-            self.0 = (self.0 / 2).max(Self::MIN);
-        }
-    }
+    pending().await
 }
 
 #[cfg(test)]
 mod tests {
     use std::{
-        future::Future,
-        pin::pin,
+        pin::{Pin, pin},
         task::{Context, Poll, Waker},
     };
 
     use super::*;
 
     const MIB: usize = 1 << 20;
+    const RECORDS: Content = Content::Records(Pace { is_slow: false });
+    const SLOW: Content = Content::Records(Pace { is_slow: true });
 
-    fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
-        future.poll(&mut Context::from_waker(Waker::noop()))
+    fn poll<F: Future>(future: Pin<&mut F>) -> Option<F::Output> {
+        match future.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(output) => Some(output),
+            Poll::Pending => None,
+        }
+    }
+
+    /// The smallest budget, with MQTT.
+    fn smallest() -> FrameMemory {
+        FrameMemory::new(&MemoryShares::of(32 << 20, true))
+    }
+
+    fn take_all(memory: &FrameMemory, len: usize, content: Content) -> Vec<FrameBuffer> {
+        std::iter::from_fn(|| poll(pin!(memory.take(len, content)))).collect()
     }
 
     #[test]
-    fn one_frame_can_always_be_completed() {
-        let memory = FrameMemory::new(4 * MIB, 8 * MIB);
-        let (mut liar, mut honest, mut third) = (Held::default(), Held::default(), Held::default());
-        assert!(memory.try_grow(&mut liar, 4 * MIB));
-        assert!(!memory.try_grow(&mut honest, 1));
+    fn each_kind_of_frame_has_room_that_larger_ones_cannot_take() {
+        let memory = smallest();
+        let control = Content::Control { work: 200_000 };
+        let kinds = [(MIB, SLOW), (ORDINARY_BYTES, RECORDS), (SMALL_BYTES, RECORDS), (30_000, control)];
+        let held = kinds.map(|(len, content)| take_all(&memory, len, content));
+        assert_eq!(held.each_ref().map(Vec::len), [6, 1, 13, 3]);
+        assert!(memory.used() <= 9 * MIB);
+        assert_eq!(memory.try_read_ahead(TINY_BYTES, SMALL_BYTES).unwrap().room(), TINY_BYTES);
+        assert!(memory.try_read_ahead(TINY_BYTES + 1, SMALL_BYTES).is_none());
+    }
+
+    #[test]
+    fn the_largest_frame_gets_its_turn() {
+        let memory = smallest();
+        let held = take_all(&memory, MIB, SLOW);
+        let mut largest = pin!(memory.take(6 * MIB, RECORDS));
+        assert!(poll(largest.as_mut()).is_none());
+        assert!(memory.is_short() && held[0].is_wanted());
+        let ordinary = poll(pin!(memory.take(MIB, RECORDS))).unwrap();
+        assert!(!ordinary.is_wanted());
+        drop(held);
+        assert!(poll(pin!(memory.take(MIB, SLOW))).is_none(), "a later frame does not overtake it");
+        assert!(poll(largest.as_mut()).unwrap().was_awaited());
         assert!(!memory.is_short());
-        assert!(poll(pin!(memory.grow(&mut honest, MIB))).is_ready());
-        assert!(honest.has_turn());
-        assert!(memory.try_grow(&mut honest, 8 * MIB));
-        {
-            let mut waits = pin!(memory.grow(&mut third, MIB));
-            assert!(poll(waits.as_mut()).is_pending());
-            assert!(memory.is_short());
-            drop(honest);
-            assert!(poll(waits.as_mut()).is_ready());
-        }
-        assert!(!memory.is_short());
-        assert!(third.has_turn());
-        drop((liar, third));
-        assert_eq!(memory.pool.free(), 4 * MIB);
     }
 
     #[test]
-    fn freed_memory_goes_to_the_waiting_frame() {
-        let memory = FrameMemory::new(4 * MIB, 8 * MIB);
-        let (mut first, mut second, mut third) = (Held::default(), Held::default(), Held::default());
-        assert!(memory.try_grow(&mut first, 4 * MIB));
-        assert!(poll(pin!(memory.grow(&mut second, MIB))).is_ready());
-        {
-            let mut waits = pin!(memory.grow(&mut third, 2 * MIB));
-            assert!(poll(waits.as_mut()).is_pending());
-            drop(first);
-            assert!(poll(waits.as_mut()).is_ready());
-        }
-        assert!(!third.has_turn() && third.bytes == 2 * MIB);
-    }
-
-    #[test]
-    fn the_read_size_follows_the_amount_of_data() {
-        let mut size = ReadSize::default();
-        for _ in 0..20 {
-            size.note(size.get(), size.get());
-        }
-        assert_eq!(size.get(), ReadSize::MAX);
-        for _ in 0..20 {
-            size.note(1, size.get());
-        }
-        assert_eq!(size.get(), ReadSize::MIN);
+    fn large_buffers_are_reused_within_the_budget() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let (_inside, memory) = (runtime.enter(), smallest());
+        let fill = |len| {
+            let mut buffer = poll(pin!(memory.take(len, RECORDS))).unwrap();
+            buffer.split(len).freeze().as_ptr()
+        };
+        let first = fill(4_000_000);
+        assert_eq!(memory.used(), 4 * MIB, "the buffer is kept");
+        assert_eq!(fill(4_000_100), first);
+        let _other = poll(pin!(memory.take(3 * MIB, RECORDS))).unwrap();
+        assert_eq!(memory.used(), 3 * MIB, "both would exceed the pool");
     }
 }

@@ -5,7 +5,7 @@
 //! | `threads` | [`Network`]: starts the threads, and runs each protocol on them |
 //! | `accept`, `connection_limits` | accept connections, within the limits |
 //! | `stream`, `tls` | a connection's bytes, with or without TLS |
-//! | `frame_memory` | the memory for the bytes that arrive |
+//! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
 //! | `probation`, `passwords` | limit what clients cost before they have authenticated |
 //! | [`runtime`] | runs the tasks of the binary's other threads |
 //!
@@ -16,16 +16,19 @@ mod connection_limits;
 mod frame_memory;
 mod passwords;
 mod probation;
+mod read_size;
 pub mod runtime;
+mod spare_buffers;
 mod stream;
 mod threads;
 mod tls;
 
 pub use accept::{Accepted, Incoming, Listener};
 pub use connection_limits::OpenConnection;
-pub use frame_memory::{FrameMemory, Held, ReadSize};
+pub use frame_memory::{Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, TINY_BYTES};
 pub use passwords::Passwords;
 pub use probation::{Probation, Probations};
+pub use read_size::ReadSize;
 pub use stream::{Reader, Stream, Writer};
 pub use threads::{Network, NetworkConfig, NetworkThread, Server, Threads};
 pub use tls::{HandshakeError, Tls};

@@ -67,7 +67,7 @@ struct Entry {
 }
 
 impl Probations {
-    /// `frame_bytes` is the memory for request frames. Half of it always remains for authenticated clients.
+    /// `frame_bytes` is the memory for small requests and responses. Unauthenticated clients may take half as much.
     pub(crate) fn new(frame_bytes: usize) -> Self {
         let bytes_max = SHARED_BYTES_MAX.min(frame_bytes / 2);
         Self(Arc::new(Mutex::new(Ledger { bytes_max, ..Ledger::default() })))

@@ -42,8 +42,6 @@ pub struct NetworkConfig {
     pub threads: usize,
     /// How many file descriptors connections may use. Storage fails if it gets none.
     pub sockets_max: usize,
-    /// The maximum size of a frame in bytes.
-    pub frame_bytes_max: usize,
 }
 
 /// The threads on which a protocol runs.
@@ -102,7 +100,7 @@ impl Network {
         Self {
             broker: broker.clone(),
             limits: ConnectionLimits::new(broker.clone(), config.sockets_max),
-            frames: FrameMemory::new(broker.settings().memory_shares().frames, config.frame_bytes_max),
+            frames: FrameMemory::new(&broker.settings().memory_shares()),
             threads: (0..config.threads.clamp(1, THREADS_MAX)).map(idle).collect(),
         }
     }
@@ -151,7 +149,8 @@ impl Network {
     /// A thread cannot be started.
     pub fn start(self) -> io::Result<Server> {
         let (stop, stopping) = watch::channel(false);
-        let probations = Probations::new(self.broker.settings().memory_shares().frames);
+        let shares = self.broker.settings().memory_shares();
+        let probations = Probations::new(shares.frames + shares.small_responses);
         let passwords = Passwords::new();
         let mut threads = Vec::new();
         for (number, tasks) in self.threads.into_iter().enumerate() {

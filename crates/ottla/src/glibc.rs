@@ -11,7 +11,17 @@ pub fn release_large_buffers() {
     }
 }
 
-/// The same for the gateway, from a smaller size. Its frames move between threads, and in glibc's heaps they took more than
+/// Keeps the heaps within a limit of the address space (`ulimit -v`). glibc gives each thread a heap, and reserves 64 MiB of
+/// addresses for each. With a limit, these leave none for buffers.
+pub fn limit_heaps() {
+    #[cfg(target_env = "gnu")]
+    if let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::As).current {
+        // SAFETY: the call takes no pointers, and no other thread runs yet.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, (limit >> 30).clamp(1, 64) as libc::c_int) };
+    }
+}
+
+/// Like [`release_large_buffers`], for the gateway, from a smaller size. Its frames move between threads, and in glibc's heaps they took more than
 /// the whole budget.
 pub fn release_frames() {
     // SAFETY: the call takes no pointers, and no other thread runs yet.

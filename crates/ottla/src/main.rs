@@ -39,6 +39,7 @@ use config::{Config, Machine};
 
 fn main() -> ExitCode {
     glibc::resolve_names_without_plugins();
+    glibc::limit_heaps();
     let matches =
         Args::command().try_get_matches().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit());
     if let Some(command) = cluster::find_command(&matches) {

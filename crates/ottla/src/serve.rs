@@ -48,6 +48,8 @@ const OPEN_FILES_MAX: usize = 16_384;
 const OTHER_FILES: usize = 64;
 /// File descriptors of each network thread.
 const THREAD_FILES: usize = 4;
+/// The address space for the program and the stacks of its threads, in bytes.
+const PROGRAM_ADDRESSES: u64 = 192 << 20;
 
 /// The reasons why the broker ends with an error. They have different exit codes.
 #[derive(Debug, Error)]
@@ -168,6 +170,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let faults = Arc::new(move |what: &str| drop(faults.send(what.to_owned())));
     let settings = &config.settings;
     let files = raise_file_limit();
+    warn_of_small_address_space(settings.memory_budget);
     let authenticates =
         secured.iter().any(|it| it.authenticates) || mqtt.shown.iter().any(|it| it.authenticates);
     let http = http::start(&config, &secured, authenticates, files)?;
@@ -225,8 +228,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     };
     let sockets_max =
         files.saturating_sub(storage_files + OTHER_FILES + http.files + THREAD_FILES * threads.min(64));
-    let frame_bytes_max = settings.socket_request_max_bytes as usize;
-    let mut network = Network::new(&broker, NetworkConfig { threads, sockets_max, frame_bytes_max });
+    let mut network = Network::new(&broker, NetworkConfig { threads, sockets_max });
     mqtt.serve(&config, &mut network).await?;
     // Register the signal handlers before the broker prints its addresses: a signal may follow at once.
     let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::System)?;
@@ -295,8 +297,21 @@ fn options(config: &Config, files: usize) -> Options {
         retention_disk_percent: settings.retention_disk_percent,
         producer_expiration: settings.producer_id_expiration,
         max_open_files: NonZeroUsize::new(OPEN_FILES_MAX.min(files / 2)).unwrap_or(NonZeroUsize::MIN),
-        max_batch: shares.largest_request,
+        max_batch: shares.large_frames,
         ..Options::default()
+    }
+}
+
+/// An allocation that fails ends the process, so the operator must hear of the limit before that.
+fn warn_of_small_address_space(budget: u64) {
+    let needed = budget.saturating_add(PROGRAM_ADDRESSES);
+    if let Some(limit) = getrlimit(Resource::As).current.filter(|limit| *limit < needed) {
+        tracing::warn!(
+            "the address space is limited to {} MiB, but the broker may need {} MiB and would then abort: \
+             lower memory.budget, or raise the limit (ulimit -v, or LimitAS)",
+            limit >> 20,
+            needed >> 20
+        );
     }
 }
 

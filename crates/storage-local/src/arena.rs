@@ -33,7 +33,7 @@ use tokio::sync::{self, Notify};
 
 use crate::aligned::Memory;
 
-/// Size of an ordinary block in the pool, in bytes. A larger batch gets a block of its own size.
+/// Size of an ordinary block in the pool, in bytes. A larger batch gets a block of its own.
 pub(crate) const ARENA_BLOCK: usize = 1 << 20;
 /// Two batches above half of [`ARENA_BLOCK`] do not fit into one block. Each gets a smaller block, whose size
 /// is a multiple of this, so that the pool can reuse such blocks.
@@ -48,7 +48,7 @@ pub(crate) struct Arena {
 }
 
 struct Pool {
-    /// Unused blocks of at most [`ARENA_BLOCK`] bytes. Their pages are resident.
+    /// Unused blocks. Their pages are resident.
     free: Mutex<Vec<Memory>>,
     /// Bytes of the blocks in use.
     held: AtomicUsize,
@@ -163,7 +163,8 @@ impl Arena {
         } else if len <= ARENA_BLOCK {
             len.next_multiple_of(SIZE_STEP)
         } else {
-            len.next_multiple_of(BLOCK)
+            // Batches of a similar size get the same blocks, which are at most an eighth too large.
+            len.next_multiple_of(len.next_power_of_two() / 16)
         };
         let pooled = self.pool.take_free(len);
         if pooled.is_none() {
@@ -346,7 +347,8 @@ impl Drop for Block {
     fn drop(&mut self) {
         let (Some(memory), Some(pool)) = (self.memory.take(), &self.pool) else { return };
         let len = memory.len();
-        if len <= ARENA_BLOCK {
+        // The limit is soft, and a large block may have exceeded it.
+        if len <= ARENA_BLOCK || pool.held.load(Ordering::Relaxed) <= pool.limit() {
             pool.free.lock().push(memory);
         }
         pool.held.fetch_sub(len, Ordering::SeqCst);
@@ -448,13 +450,17 @@ mod tests {
     }
 
     #[test]
-    fn a_large_batch_gets_a_block_of_its_own() {
+    fn the_block_of_a_large_batch_is_reused_within_the_limit() {
         let arena = Arena::new(8 << 20);
         let piece = arena.piece(3 * ARENA_BLOCK + 1);
-        assert_eq!(arena.held(), 3 * ARENA_BLOCK + BLOCK);
+        assert_eq!(arena.held(), 3 * ARENA_BLOCK + ARENA_BLOCK / 4);
         assert!(piece.len() > 3 * ARENA_BLOCK);
         drop(piece);
         assert_eq!(arena.held(), 0);
-        assert!(arena.pool.free.lock().is_empty());
+        let again = arena.piece(3 * ARENA_BLOCK + 100_000);
+        assert_eq!(arena.memory().spare, 0, "the block is used again");
+        drop(again);
+        drop(arena.piece(9 * ARENA_BLOCK));
+        assert_eq!(arena.memory().spare, 0, "no block beyond the limit is kept");
     }
 }

@@ -27,7 +27,7 @@ mod state_error;
 mod topics;
 mod transactions;
 
-pub use budget::{Budget, Reservation};
+pub use budget::{Budget, Reservation, as_own_holder};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use cluster::{
     Admission, Cluster, ClusterCall, ClusterView, Endpoint, Leader, Node, PendingOffsets, SHARDS, Shard,

@@ -181,7 +181,7 @@ pub enum AppendError {
     #[error("the partition has been deleted")]
     Deleted,
     /// The batch is too large for the store.
-    #[error("a batch of {bytes} bytes is larger than the store's limit of {limit} bytes")]
+    #[error("a batch of {bytes} bytes is too large: memory.budget limits batches to {limit} bytes")]
     TooLarge {
         /// The size of the batch.
         bytes: usize,

@@ -154,11 +154,8 @@ impl TestBroker {
             Listener { socket: listener, tls: setup.tls.clone(), security: Arc::new(setup.security.clone()) };
         let config = config(&broker.settings(), setup);
         let (groups, owner) = start_groups(&broker);
-        let frame_bytes_max = broker.settings().socket_request_max_bytes as usize;
-        let mut network = Network::new(
-            &broker,
-            NetworkConfig { threads: setup.threads, sockets_max: usize::MAX, frame_bytes_max },
-        );
+        let mut network =
+            Network::new(&broker, NetworkConfig { threads: setup.threads, sockets_max: usize::MAX });
         ottla_kafka::serve(&mut network, &groups, vec![listener], &config).expect("the listener works");
         let mqtt_address =
             setup.mqtt.clone().map(|mqtt| runtime.block_on(add_mqtt(&mut network, mqtt, setup)));

@@ -88,7 +88,9 @@ impl Share {
         self.granted_bytes() < self.held.min(self.max)
     }
 
-    fn take(&mut self, piece: Reservation) {
+    fn take(&mut self, mut piece: Reservation) {
+        // Groups stay within `max`, so their waits depend only on the memory of responses.
+        piece.hand_over();
         match &mut self.granted {
             Some(granted) => granted.merge(piece),
             granted @ None => *granted = Some(piece),

@@ -8,7 +8,7 @@ mod requests;
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
 use ottla_storage::Counter;
@@ -30,10 +30,14 @@ pub struct Metrics {
     pub refused_connections: Counter,
     /// The wrong passwords and tokens.
     pub failed_logins: Counter,
+    /// The waits for memory that took longer than five seconds.
+    pub long_memory_waits: Counter,
     /// The counters of the MQTT server.
     pub mqtt: Arc<MqttMetrics>,
     /// Measures the memory of the protocol adapter.
     pub adapter_memory: OnceLock<Box<dyn Fn() -> AdapterMemory + Send + Sync>>,
+    /// How many clients wait until the storage has room for their records.
+    pub(crate) waiting_for_storage: AtomicUsize,
     threads: Mutex<Vec<Arc<Mutex<RequestCounts>>>>,
     is_activity_awaited: AtomicBool,
     activity: Notify,
@@ -44,6 +48,8 @@ pub struct Metrics {
 pub struct AdapterMemory {
     /// For requests.
     pub requests: usize,
+    /// For small responses.
+    pub small_responses: usize,
     /// An estimate for fetch sessions.
     pub fetch_sessions: usize,
 }

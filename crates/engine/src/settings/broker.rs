@@ -19,7 +19,7 @@ use super::{
 };
 
 /// The upper limit for the size of a request, whatever the memory budget.
-const REQUEST_BYTES_MAX: usize = 100 << 20;
+const REQUEST_BYTES_MAX: u32 = 100 << 20;
 /// How many connections a loopback address may always have. An admin client needs several.
 const LOOPBACK_CONNECTIONS_MIN: u32 = 5;
 
@@ -123,8 +123,10 @@ pub struct BrokerSettings {
     pub sasl_mechanisms: Vec<String>,
     /// `connections.max.reauth.ms`. `None` means that sessions do not end.
     pub session: Option<Duration>,
-    /// `socket.request.max.bytes`, reduced to a quarter of the memory budget and to 100 MiB.
+    /// `socket.request.max.bytes`, reduced to 100 MiB.
     pub socket_request_max_bytes: u32,
+    /// The maximum size of a record batch, and of a request without records. Both must fit into memory as a whole.
+    pub batch_bytes_max: u32,
     /// `transaction.max.timeout.ms`.
     pub transaction_max_timeout: Duration,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
@@ -222,12 +224,14 @@ pub struct Reduced {
     pub given: u64,
     /// The effective value, in bytes.
     pub counts: u32,
+    /// The setting or program that sets the limit, and what it limits.
+    pub cause: &'static str,
 }
 
 impl fmt::Display for Reduced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, given, counts } = self;
-        write!(f, "{name} is {given}, but this memory.budget limits requests to {counts} bytes")
+        let Self { name, given, counts, cause } = self;
+        write!(f, "{name} is {given}, but {cause} to {counts} bytes")
     }
 }
 
@@ -323,14 +327,20 @@ impl BrokerSettings {
         GivenOrDefault(&self.given).number(name)
     }
 
-    /// The given sizes that were reduced because of the memory budget. They are printed at startup.
+    /// The given sizes that were reduced. They are printed at startup.
     pub fn reduced(&self) -> Vec<Reduced> {
+        let batch_cause = match self.batch_bytes_max < self.socket_request_max_bytes {
+            true => "this memory.budget limits batches",
+            false => "socket.request.max.bytes limits requests",
+        };
         let sizes = [
-            ("socket.request.max.bytes", self.socket_request_max_bytes),
-            ("message.max.bytes", self.message_max_bytes),
+            ("socket.request.max.bytes", self.socket_request_max_bytes, "Ottla limits requests"),
+            ("message.max.bytes", self.message_max_bytes, batch_cause),
         ];
-        let reduced = sizes.into_iter().filter_map(|(name, counts)| match self.given(name) {
-            Some(Value::Number(given)) => Some(Reduced { name, given: u64::try_from(*given).ok()?, counts }),
+        let reduced = sizes.into_iter().filter_map(|(name, counts, cause)| match self.given(name) {
+            Some(Value::Number(given)) => {
+                Some(Reduced { name, given: u64::try_from(*given).ok()?, counts, cause })
+            }
             _ => None,
         });
         reduced.filter(|reduced| reduced.given > reduced.counts.into()).collect()
@@ -360,10 +370,9 @@ impl BrokerSettings {
         let millis = |name| Duration::from_millis(values.number(name));
         let memory_budget: u64 = values.number("memory.budget");
         let mqtt = MqttSettings::of(&values);
-        let request_max = MemoryShares::of(memory_budget, !mqtt.listen.is_empty())
-            .largest_request
-            .min(REQUEST_BYTES_MAX) as u32;
-        let socket_request_max_bytes = request_max.min(values.number("socket.request.max.bytes"));
+        let socket_request_max_bytes = REQUEST_BYTES_MAX.min(values.number("socket.request.max.bytes"));
+        let large_frames = MemoryShares::of(memory_budget, !mqtt.listen.is_empty()).large_frames;
+        let batch_bytes_max = large_frames.min(socket_request_max_bytes as usize) as u32;
         let idle_ms: i64 = values.number("connections.max.idle.ms");
         let session_ms: i64 = values.number("connections.max.reauth.ms");
         let text = |name| values.value(name).map(|value| value.to_string()).unwrap_or_default();
@@ -409,7 +418,7 @@ impl BrokerSettings {
                 _ => BTreeMap::new(),
             },
             memory_budget,
-            message_max_bytes: socket_request_max_bytes.min(values.number("message.max.bytes")),
+            message_max_bytes: batch_bytes_max.min(values.number("message.max.bytes")),
             node_id: values.number("node.id"),
             network_threads: values
                 .value("num.network.threads")
@@ -441,6 +450,7 @@ impl BrokerSettings {
             },
             session: u64::try_from(session_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis),
             socket_request_max_bytes,
+            batch_bytes_max,
             strict_replication: values.boolean("strict.replication"),
             super_users: super_users(values.value("super.users")),
             wal_bypass_bytes: values.value("wal.bypass.bytes").map(|_| values.number("wal.bypass.bytes")),
@@ -555,8 +565,9 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_budget_limits_requests() {
-        let request_max = |given: &[_]| with(given).socket_request_max_bytes;
+    fn the_memory_budget_limits_batches() {
+        assert_eq!(with(&[("memory.budget", "32MiB")]).socket_request_max_bytes, 100 << 20);
+        let request_max = |given: &[_]| with(given).batch_bytes_max;
         assert_eq!(request_max(&[]), 64 << 20);
         assert_eq!(request_max(&[("memory.budget", "32MiB")]), 8 << 20);
         assert_eq!(request_max(&[("memory.budget", "1GiB")]), 100 << 20);
@@ -567,7 +578,7 @@ mod tests {
         assert_eq!(settings.message_max_bytes, 8 << 20);
         assert_eq!(
             settings.reduced().iter().map(Reduced::to_string).collect::<Vec<_>>(),
-            ["message.max.bytes is 50000000, but this memory.budget limits requests to 8388608 bytes"],
+            ["message.max.bytes is 50000000, but this memory.budget limits batches to 8388608 bytes"],
         );
     }
 

@@ -1,7 +1,7 @@
-//! How `memory.budget` is divided. Only conversions divide their share further, in `crates/kafka/src/conversion.rs`.
+//! How `memory.budget` is divided. Frames and conversions divide their shares further.
 
-/// The shares of `memory.budget`, in bytes. `mqtt`, `arena`, `responses`, `frames` and `largest_request` add up to the
-/// budget. `producers`, `cleaner` and `groups` are parts of them. The others are limits, whose memory is not reserved.
+/// The shares of `memory.budget`, in bytes. `mqtt`, `arena`, `responses`, `small_responses`, `frames` and `large_frames`
+/// add up to the budget. `producers`, `cleaner` and `groups` are parts of them. The others are limits, whose memory is not reserved.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MemoryShares {
     /// For the sessions and messages of MQTT. The other shares divide the rest.
@@ -16,11 +16,12 @@ pub struct MemoryShares {
     pub responses: usize,
     /// The part of `responses` that groups may take.
     pub groups: usize,
-    /// For request frames.
+    /// For responses that are small, and have no records.
+    pub small_responses: usize,
+    /// For request frames of up to about 1 MiB.
     pub frames: usize,
-    /// Reserved for one request of the largest size, so that it can always be finished. No request and no batch
-    /// is larger.
-    pub largest_request: usize,
+    /// For request frames of any size. No batch is larger.
+    pub large_frames: usize,
     /// The limit for the arrays of one request.
     pub request_arrays: usize,
     /// How many partitions all fetch sessions may hold together. They take at most about a sixteenth of the
@@ -45,8 +46,9 @@ impl MemoryShares {
             cleaner: budget / 8,
             responses,
             groups: responses / 4 * 3,
-            frames: budget / 8,
-            largest_request: budget / 4,
+            small_responses: budget / 64,
+            frames: budget / 64 * 7,
+            large_frames: budget / 4,
             request_arrays: budget / 32,
             session_partitions: budget / (4 << 10),
             stored: budget / 16,
@@ -64,7 +66,12 @@ mod tests {
         for (budget, serves_mqtt) in [(32 * MIB, true), (256 * MIB, false), (1000 * MIB, true)] {
             let shares = MemoryShares::of(budget as u64, serves_mqtt);
             assert_eq!(
-                shares.mqtt + shares.arena + shares.responses + shares.frames + shares.largest_request,
+                shares.mqtt
+                    + shares.arena
+                    + shares.responses
+                    + shares.small_responses
+                    + shares.frames
+                    + shares.large_frames,
                 budget
             );
         }
@@ -75,8 +82,9 @@ mod tests {
             producers: 32 * MIB,
             responses: 64 * MIB,
             groups: 48 * MIB,
-            frames: 32 * MIB,
-            largest_request: 64 * MIB,
+            small_responses: 4 * MIB,
+            frames: 28 * MIB,
+            large_frames: 64 * MIB,
             request_arrays: 8 * MIB,
             session_partitions: 65_536,
             stored: 16 * MIB,

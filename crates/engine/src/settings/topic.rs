@@ -122,7 +122,7 @@ impl TopicSettings {
             segment_jitter_ms: values.number("segment.jitter.ms"),
             index_interval_bytes: values.number("index.interval.bytes"),
             compression: values.compression(),
-            max_message_bytes: broker.socket_request_max_bytes.min(values.number("max.message.bytes")),
+            max_message_bytes: broker.batch_bytes_max.min(values.number("max.message.bytes")),
             downconversion: values.boolean("message.downconversion.enable"),
             timestamp_type: if append_time { TimestampType::AppendTime } else { TimestampType::CreateTime },
             timestamp_before_max_ms: values.number("message.timestamp.before.max.ms"),

@@ -109,6 +109,12 @@ impl Findings<'_> {
             );
             self.add("warning", "There are too many idempotent producers", &detail, more_memory());
         }
+        if let count @ 1.. = history.recent("long_memory_waits") {
+            let detail = format!(
+                "Waits of more than 5 s in the last ten minutes: {count}. The broker's log names who held the memory. Fix slow clients or slow storage, or restart the broker with a larger budget."
+            );
+            self.add("warning", "Clients wait for memory", &detail, more_memory());
+        }
         if let count @ 1.. = history.recent("refused_connections") {
             let detail = format!(
                 "The broker refused {count} in the last ten minutes. Its log names the limit: max.connections, max.connections.per.ip, a quota, or the limit of open files."

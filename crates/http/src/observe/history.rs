@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The series that show the growth of a counter per second.
-const RATES: [&str; 8] = [
+const RATES: [&str; 9] = [
     "bytes_in",
     "bytes_out",
     "records_in",
@@ -24,6 +24,7 @@ const RATES: [&str; 8] = [
     "refused_connections",
     "failed_logins",
     "forgotten_producers",
+    "long_memory_waits",
 ];
 /// The series that show the greatest value in a step.
 const LEVELS: [&str; 4] = ["lag", "connections", "resident", "memory_used"];
@@ -58,6 +59,7 @@ impl Sample {
                 gauges.counters.refused_connections.get(),
                 gauges.counters.failed_logins.get(),
                 gauges.storage.forgotten_producers,
+                gauges.counters.long_memory_waits.get(),
             ],
             levels: [
                 lag.map(|lag| lag.pairs().fold(0, |sum: u64, (.., lag)| sum.saturating_add_signed(lag))),

@@ -37,6 +37,7 @@ pub(super) fn of_budget(gauges: &Gauges<'_>) -> usize {
         + producers
         + compaction
         + gauges.adapter.requests
+        + gauges.adapter.small_responses
         + gauges.shared_bytes
         + gauges.counters.mqtt.memory_bytes.get()
 }
@@ -46,7 +47,7 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
     let Facts { gauges, group_bytes, transactions, .. } = facts;
     let (shares, storage, adapter) = (facts.settings.memory_shares(), gauges.storage.memory, gauges.adapter);
     let inside = |name, bytes, limit, doc| Use { name, bytes, limit, doc, in_budget: true };
-    let responses = gauges.shared_bytes.saturating_sub(*group_bytes);
+    let responses = gauges.shared_bytes.saturating_sub(*group_bytes) + adapter.small_responses;
     let topics = facts.topics.iter().map(|topic| topic.memory.state).sum();
     let connections = gauges.connections.iter().map(|it| idle_bytes(it)).sum();
     let mqtt = inside(
@@ -63,10 +64,15 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
         inside(
             "requests",
             adapter.requests,
-            Some(shares.frames + shares.largest_request),
+            Some(shares.frames + shares.large_frames),
             "requests that arrive or wait",
         ),
-        inside("responses", responses, Some(shares.responses), "unsent responses, and conversions"),
+        inside(
+            "responses",
+            responses,
+            Some(shares.responses + shares.small_responses),
+            "unsent responses, and conversions",
+        ),
         inside("groups", *group_bytes, Some(shares.groups), "the members of groups, and their assignments"),
         Use {
             limit: Some(shares.stored),

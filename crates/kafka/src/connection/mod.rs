@@ -6,14 +6,17 @@
 //! when a client does not read its responses, the broker stops reading its requests. Appends start as soon as
 //! they are read; other requests start when their turn comes.
 
+mod input;
 mod queue;
 mod read;
+mod wide_produce;
 mod write;
 
-use std::{future::Future, io, pin::pin, rc::Rc, time::Duration};
+use std::{future::Future, io, pin::pin, time::Duration};
 
-use ottla_network::{HandshakeError, Held, Stream, Tls};
+use ottla_network::{FrameBuffer, HandshakeError, Stream, Tls};
 use ottla_protocol::ApiKey;
+use ottla_storage::as_own_holder;
 use tokio::{
     net::TcpStream,
     time::{Instant, timeout},
@@ -31,8 +34,8 @@ pub struct Patience {
     /// While memory is short: the time limit for an unfinished request, or for a response that the client
     /// does not read.
     pub stalled: Duration,
-    /// How long a response keeps its records in memory while the client does not read them. After that, they
-    /// are dropped and read again later.
+    /// How long a response keeps its records in memory while the client does not read them, or while others need the
+    /// memory. After that, they are dropped and read again later.
     pub records: Duration,
 }
 
@@ -61,7 +64,7 @@ struct Pending {
     /// The API of the request, and when it was complete. `None` for a bare message of SASL.
     arrived: Option<(ApiKey, Instant)>,
     /// The memory of the frame and of its decoded elements, if the request's handler has yet to run.
-    request: Option<(Rc<Held>, Held)>,
+    request: Option<Box<FrameBuffer>>,
 }
 
 /// Serves a connection until it ends, or until `stopping` completes and the pending requests are answered.
@@ -112,8 +115,8 @@ async fn exchange(
 ) -> Result<(), Ended> {
     let Stream { reader, writer } = stream;
     let queue = Queue::default();
-    let mut answers = Answers::new(writer, &queue, limits, &context.session.connection.usage);
-    let mut writing = pin!(answers.write());
+    let mut answers = Answers::new(writer, &queue, limits, context);
+    let mut writing = pin!(as_own_holder(answers.write()));
     let read = tokio::select! {
         ended = Requests::new(reader, context, limits).read(&queue) => ended,
         ended = &mut writing => return ended,

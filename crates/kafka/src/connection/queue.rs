@@ -41,10 +41,9 @@ impl Queue {
         self.pending.borrow().front().is_some_and(|next| next.request.is_some())
     }
 
-    /// Whether memory for frames stays in use until the writer continues. At a full queue, the reader holds some.
-    pub(super) fn holds_frames(&self) -> bool {
-        let pending = self.pending.borrow();
-        pending.len() > PENDING_MAX || pending.iter().any(|it| it.request.is_some())
+    /// Whether others wait for the memory of frames that stay here until the writer continues.
+    pub(super) fn holds_wanted_frames(&self) -> bool {
+        self.pending.borrow().iter().any(|it| it.request.as_ref().is_some_and(|frame| frame.is_wanted()))
     }
 
     /// Waits for a request. `None` if the queue is closed and empty.

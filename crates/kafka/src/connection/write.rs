@@ -1,40 +1,42 @@
 //! The writing side of a connection: awaits each response in turn, and writes those that are ready.
 //!
-//! A client that does not read costs little memory: records that are not written within a second are dropped.
-//! They are read again, in small pieces, when the client continues.
+//! A client that reads slowly costs little memory. Records are dropped if the client reads nothing for a second, or if they
+//! are a second old and others need their memory. They are read again, in small pieces, when their turn comes.
 //!
 //! Such a client holds no lock either: no handler runs while the connection waits for its socket. A handler that
 //! nobody polls would keep its locks, and also each fair lock that it has queued for.
 
 use std::{
+    collections::VecDeque,
     future::poll_fn,
     io::{self, IoSlice},
-    pin::pin,
     sync::atomic::Ordering,
     task::Poll,
     time::Duration,
 };
 
 use bytes::{Buf, Bytes};
-use ottla_engine::metrics::ConnectionUsage;
 use ottla_network::Writer;
-use ottla_storage::{FileRange, Reservation};
-use tokio::time::timeout;
+use ottla_storage::Reservation;
+use tokio::time::{Instant, timeout};
 
 use super::{Ended, Limits, queue::Queue};
 use crate::{
+    context::Context,
+    memory::{ResponseRoom, UNCOUNTED_BYTES, own_bytes},
     metrics,
-    reply::{Frame, Part},
+    reply::{Frame, Origin, Part},
 };
 
 /// Responses are combined up to this size before they are written.
 const GATHER_BYTES: usize = 256 << 10;
 /// The maximum number of buffers in one vectored write.
 const SLICES_MAX: usize = 256;
-/// How much of the dropped records is read at a time.
+/// How much of the dropped records is read at a time. In a cluster, each read may cost a download.
 const REREAD_BYTES: usize = 256 << 10;
-/// A response whose bytes, apart from records, exceed this size counts against the memory for responses.
-const SMALL_ANSWER: usize = 16 << 10;
+const CLUSTER_REREAD_BYTES: usize = 1 << 20;
+/// A client that reads nothing may keep this many bytes besides records. A slow one can look the same for many seconds.
+const KEPT_BYTES_MAX: usize = 128 << 10;
 /// A connection without requests keeps room for this many parts.
 const KEPT_PARTS: usize = 4;
 
@@ -43,20 +45,15 @@ pub(super) struct Answers<'a> {
     stream: Writer,
     requests: &'a Queue,
     limits: &'a Limits,
-    usage: &'a ConnectionUsage,
+    context: &'a Context,
     /// The parts to write next.
-    ready: Frame,
+    ready: VecDeque<Part>,
     bytes: usize,
 }
 
 impl<'a> Answers<'a> {
-    pub(super) fn new(
-        stream: Writer,
-        requests: &'a Queue,
-        limits: &'a Limits,
-        usage: &'a ConnectionUsage,
-    ) -> Self {
-        Self { stream, requests, limits, usage, ready: Vec::new(), bytes: 0 }
+    pub(super) fn new(stream: Writer, requests: &'a Queue, limits: &'a Limits, context: &'a Context) -> Self {
+        Self { stream, requests, limits, context, ready: VecDeque::new(), bytes: 0 }
     }
 
     /// Writes the responses to all requests from the queue.
@@ -103,185 +100,156 @@ impl<'a> Answers<'a> {
         }
     }
 
-    async fn add(&mut self, frame: Frame) -> Result<(), Ended> {
-        let own = frame.iter().map(|part| if let Part::Bytes(bytes) = part { bytes.len() } else { 0 });
-        let own: usize = own.sum();
+    async fn add(&mut self, mut frame: Frame) -> Result<(), Ended> {
+        let own = own_bytes(&frame);
+        if own > UNCOUNTED_BYTES && !matches!(frame.last(), Some(Part::Counted(_))) {
+            frame = ResponseRoom::for_built(&self.limits.memory, own).attach(frame);
+        }
         self.bytes += frame.iter().map(Part::len).sum::<usize>();
         self.ready.extend(frame);
-        if own > SMALL_ANSWER {
-            let _counted = self.count(own).await;
-            return self.flush().await;
-        }
-        if self.bytes >= GATHER_BYTES || self.ready.len() >= SLICES_MAX { self.flush().await } else { Ok(()) }
-    }
-
-    /// Reserves memory for the bytes of a response. If it has to wait, it first drops the records that are
-    /// ready to be written. Otherwise two connections that hold records could wait for each other.
-    async fn count(&mut self, bytes: usize) -> Option<Reservation> {
-        let responses = &self.limits.memory.responses;
-        let counted = responses.try_reserve(bytes);
-        if counted.is_some() || self.ready.iter().any(Part::is_converted) {
-            return counted;
-        }
-        self.ready.iter_mut().for_each(Part::forget);
-        responses.reserve(bytes).await
+        let is_enough = own > UNCOUNTED_BYTES || self.bytes >= GATHER_BYTES || self.ready.len() >= SLICES_MAX;
+        if is_enough { self.flush().await } else { Ok(()) }
     }
 
     /// Writes everything that is ready.
     async fn flush(&mut self) -> Result<(), Ended> {
-        self.usage.bytes_out.add(std::mem::take(&mut self.bytes) as u64);
-        self.report_memory(&self.ready);
-        let mut parts = std::mem::take(&mut self.ready);
-        let mut next = 0;
-        let last_converted = parts.iter().rposition(Part::is_converted);
-        while next < parts.len() {
-            let stall = self.stall(last_converted.is_some_and(|last| next <= last));
-            next += match &parts[next] {
-                Part::Bytes(_) | Part::Records { .. } | Part::Converted { .. } => {
-                    self.write_memory(&mut parts[next..]).await?
-                }
-                Part::File(range) => self.send_file(range, stall).await?,
-                Part::Reread { origin, len } => {
-                    let (origin, len) = (origin.clone(), *len);
-                    let mut written = 0;
-                    while written < len {
-                        stall.wait(self.stream.writable()).await?;
-                        let some = REREAD_BYTES.min(len - written);
-                        let _counted = self.limits.memory.responses.reserve(some).await;
-                        let bytes = origin.read(written, some).await.map_err(gone)?;
-                        written += self.write_some(bytes).await?;
-                    }
-                    1
-                }
+        self.context.session.connection.usage.bytes_out.add(std::mem::take(&mut self.bytes) as u64);
+        self.report_memory();
+        let patience = self.limits.patience.records;
+        let (mut stalled, mut records_until) = (Duration::ZERO, None);
+        self.advance(0);
+        while !self.ready.is_empty() {
+            let written = match &self.ready[0] {
+                // In a box, so that it does not enlarge the task of every connection.
+                Part::Reread { origin, len } => Box::pin(self.reread(origin.clone(), *len)).await?,
+                _ => self.write_next().await?,
             };
+            self.advance(written);
+            stalled = if written == 0 { stalled + patience } else { Duration::ZERO };
+            if written == 0 {
+                self.forget_records();
+                self.check_stall(stalled)?;
+            } else if !self.ready.is_empty() {
+                let now = Instant::now();
+                if now >= *records_until.get_or_insert(now + patience) && self.are_records_wanted() {
+                    self.forget_records();
+                    records_until = None;
+                }
+            }
         }
-        if self.stream.needs_flush() {
-            self.stall(false).wait(self.stream.writable()).await?;
+        while self.stream.needs_flush()
+            && timeout(patience, self.stream.writable()).await.ok().transpose()?.is_none()
+        {
+            stalled += patience;
+            self.check_stall(stalled)?;
         }
-        parts.clear();
-        self.report_memory(&parts);
-        // The list keeps its allocation for the next responses.
-        self.ready = parts;
+        self.report_memory();
         Ok(())
     }
 
-    fn report_memory(&self, parts: &[Part]) {
-        let bytes = parts.iter().filter_map(Part::in_memory).map(Bytes::len).sum();
-        self.usage.response_bytes.store(bytes, Ordering::Relaxed);
+    /// Writes from the next parts in memory, or from the next file. Returns how many bytes the client took in time.
+    async fn write_next(&mut self) -> Result<usize, Ended> {
+        let patience = self.limits.patience.records;
+        let written = if let Part::File(range) = &self.ready[0] {
+            timeout(patience, self.stream.send_file(range, range.at, range.len as usize)).await
+        } else {
+            let in_memory = self.ready.iter().map_while(Part::in_memory).take(SLICES_MAX);
+            let slices = Vec::from_iter(in_memory.map(|bytes| IoSlice::new(bytes)));
+            timeout(patience, self.stream.write_vectored(&slices)).await
+        };
+        written.map_or(Ok(0), progress)
     }
 
-    /// Writes parts that are in memory, and returns how many. Parts that are not written in time are dropped
-    /// and left to be read again.
-    async fn write_memory(&mut self, parts: &mut [Part]) -> Result<usize, Ended> {
-        let (mut done, mut stalled) = (0, Duration::ZERO);
-        loop {
-            while parts.get(done).is_some_and(|part| part.in_memory().is_some_and(Bytes::is_empty)) {
-                done += 1;
-            }
-            let slices: Vec<IoSlice<'_>> = parts[done..]
-                .iter()
-                .map_while(Part::in_memory)
-                .take(SLICES_MAX)
-                .map(|bytes| IoSlice::new(bytes))
-                .collect();
-            if slices.is_empty() {
-                return Ok(done);
-            }
-            let Ok(written) =
-                timeout(self.limits.patience.records, self.stream.write_vectored(&slices)).await
-            else {
-                parts.iter_mut().for_each(Part::forget);
-                self.report_memory(parts);
-                stalled += self.limits.patience.records;
-                let is_short = self.limits.memory.responses.free() < SMALL_ANSWER;
-                self.stall(parts[done..].iter().any(Part::is_converted)).check(stalled, is_short)?;
-                continue;
-            };
-            stalled = Duration::ZERO;
-            let mut written = written?;
-            if written == 0 {
-                return Err(io::Error::from(io::ErrorKind::WriteZero).into());
-            }
-            while written > 0 {
-                let len = parts[done].len().min(written);
-                parts[done].advance(len);
-                written -= len;
-                if parts[done].len() == 0 {
-                    done += 1;
-                }
-            }
-        }
-    }
-
-    /// Writes as much of `bytes` as the client accepts before the time limit for records.
-    async fn write_some(&mut self, mut bytes: Bytes) -> Result<usize, Ended> {
+    /// Reads some of the `len` bytes that were dropped, and writes them. Returns how many the client took in time.
+    async fn reread(&mut self, origin: Origin, len: usize) -> Result<usize, Ended> {
+        let patience = self.limits.patience.records;
+        let Ok(writable) = timeout(patience, self.stream.writable()).await else { return Ok(0) };
+        writable?;
+        let most =
+            if self.context.broker().cluster().is_some() { CLUSTER_REREAD_BYTES } else { REREAD_BYTES };
+        let memory = self.memory_to_reread(len.min(most)).await;
+        let len = memory.as_ref().map_or(len.min(UNCOUNTED_BYTES), Reservation::bytes);
+        let mut bytes = origin.read(len).await.map_err(gone)?;
         let len = bytes.len();
-        while !bytes.is_empty() {
-            match timeout(self.limits.patience.records, self.stream.write(&bytes)).await {
-                Ok(Ok(0)) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
-                Ok(written) => bytes.advance(written?),
-                Err(_) => break,
+        let writing = async {
+            while !bytes.is_empty() {
+                bytes.advance(progress(self.stream.write(&bytes).await)?);
             }
-        }
+            Ok::<_, Ended>(())
+        };
+        timeout(patience, writing).await.unwrap_or(Ok(()))?;
         Ok(len - bytes.len())
     }
 
-    fn stall(&self, has_converted: bool) -> Stall<'a> {
-        Stall { limits: self.limits, requests: self.requests, has_converted }
-    }
-
-    /// Sends a range of a file. Returns 1, the number of parts written.
-    async fn send_file(&mut self, range: &FileRange, stall: Stall<'_>) -> Result<usize, Ended> {
-        let (mut at, mut left) = (range.at, range.len as usize);
-        while left > 0 {
-            let sent = stall.wait(self.stream.send_file(range, at, left)).await?;
-            if sent == 0 {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-            }
-            at += sent as u64;
-            left -= sent;
+    /// Takes memory for records that are read again. Without it, the connection goes on in pieces that are not counted.
+    async fn memory_to_reread(&mut self, bytes: usize) -> Option<Reservation> {
+        let responses = &self.limits.memory.responses;
+        if bytes <= UNCOUNTED_BYTES {
+            return None;
         }
-        Ok(1)
+        if let Some(memory) = responses.try_reserve(bytes) {
+            return Some(memory);
+        }
+        // Connections that wait while they hold records would wait for each other.
+        self.forget_records();
+        let holds_memory =
+            |part: &Part| part.is_converted() || matches!(part, Part::Counted(it) if it.is_shared());
+        if self.ready.iter().any(holds_memory) {
+            return responses.try_reserve(bytes);
+        }
+        timeout(self.limits.patience.stalled, responses.reserve(bytes)).await.ok().flatten()
     }
-}
 
-/// Decides how long a client may accept nothing of its response.
-#[derive(Clone, Copy)]
-struct Stall<'a> {
-    limits: &'a Limits,
-    requests: &'a Queue,
-    /// Whether converted records wait to be written. They cannot be dropped and read again.
-    has_converted: bool,
-}
-
-impl Stall<'_> {
-    /// Waits for an operation on the socket.
-    async fn wait<T>(self, operation: impl Future<Output = io::Result<T>>) -> Result<T, Ended> {
-        let (mut operation, mut stalled) = (pin!(operation), Duration::ZERO);
-        loop {
-            if let Ok(outcome) = timeout(self.limits.patience.records, &mut operation).await {
-                return Ok(outcome?);
+    /// Removes the bytes that were written, and frees their memory.
+    fn advance(&mut self, mut written: usize) {
+        while let Some(part) = self.ready.front_mut() {
+            if written < part.len() {
+                return part.advance(written);
             }
-            stalled += self.limits.patience.records;
-            self.check(stalled, false)?;
+            written -= part.len();
+            self.ready.pop_front();
         }
     }
 
-    /// Ends the connection if its client has accepted nothing for `stalled` and others need its memory.
-    fn check(self, stalled: Duration, are_responses_short: bool) -> Result<(), Ended> {
+    fn forget_records(&mut self) {
+        self.ready.iter_mut().for_each(Part::forget);
+        self.report_memory();
+    }
+
+    fn are_records_wanted(&self) -> bool {
+        self.limits.memory.are_responses_short() || self.context.broker().is_storage_memory_short()
+    }
+
+    /// Ends the connection if its client has accepted nothing for `stalled`, and others need memory that it cannot give up.
+    fn check_stall(&self, stalled: Duration) -> Result<(), Ended> {
         let Limits { idle, memory, conversions, patience } = self.limits;
         if idle.is_some_and(|idle| stalled >= idle) {
             return Err(Ended::Idle);
         }
-        let is_short = are_responses_short
-            || (self.has_converted && conversions.is_short())
-            || (memory.frames.is_short() && self.requests.holds_frames());
-        if stalled >= patience.stalled && is_short {
+        let are_responses_wanted = memory.responses.is_short() || memory.responses.free() < UNCOUNTED_BYTES;
+        let is_wanted = (are_responses_wanted && own_bytes(&self.ready) > KEPT_BYTES_MAX)
+            || ((are_responses_wanted || conversions.is_short())
+                && self.ready.iter().any(Part::is_converted))
+            || self.requests.holds_wanted_frames();
+        if stalled >= patience.stalled && is_wanted {
             let what =
                 format!("memory is short, and the client read nothing of its response for {stalled:?}");
             return Err(Ended::misbehaved("an answer that stalls", what));
         }
         Ok(())
+    }
+
+    fn report_memory(&self) {
+        let bytes = self.ready.iter().filter_map(Part::in_memory).map(Bytes::len).sum();
+        self.context.session.connection.usage.response_bytes.store(bytes, Ordering::Relaxed);
+    }
+}
+
+/// The number of bytes that a write has taken. None at all means that the socket or the file has ended.
+fn progress(written: io::Result<usize>) -> Result<usize, Ended> {
+    match written? {
+        0 => Err(io::Error::from(io::ErrorKind::WriteZero).into()),
+        written => Ok(written),
     }
 }
 

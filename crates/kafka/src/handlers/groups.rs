@@ -3,9 +3,8 @@
 use std::{collections::HashSet, fmt};
 
 use ottla_engine::{Broker, groups::GroupError};
-use ottla_network::Held;
 use ottla_protocol::{ErrorCode, Str};
-use ottla_storage::Random;
+use ottla_storage::{Random, Reservation};
 use tokio::sync::watch;
 
 use crate::{context::Context, errors};
@@ -46,9 +45,8 @@ pub(super) fn uuid(random: &dyn Random) -> String {
 /// Reserves memory for the data of a request that waits for other members. This data may be large, and the
 /// memory of the frame is released during the wait. Returns `None` if memory is short; the client must then
 /// try again. Waiting for memory here could block the frames of other clients for an unknown time.
-pub(super) fn hold(context: &Context, bytes: usize) -> Option<Held> {
-    let mut held = Held::default();
-    context.memory.frames.try_grow(&mut held, bytes).then_some(held)
+pub(super) fn hold(context: &Context, bytes: usize) -> Option<Vec<Reservation>> {
+    context.memory.frames.try_hold(bytes)
 }
 
 /// Awaits a response that depends on other members. Ends early if the broker stops, because the broker does

@@ -21,6 +21,7 @@ use ottla_storage::Log;
 use crate::{
     context::{Call, Context},
     errors,
+    memory::ResponseRoom,
     permissions::{CLUSTER, OPERATIONS_UNKNOWN},
     placement::{Place, Placement, Reachable},
     reply::{Frame, Reply, frame},
@@ -28,6 +29,9 @@ use crate::{
 
 /// The first version in which topics can be requested by id.
 const BY_ID_FROM: i16 = 12;
+/// The memory of a topic and of a partition while the response is built and encoded, in bytes.
+const TOPIC_BYTES: usize = 300;
+const PARTITION_BYTES: usize = 200;
 
 pub(crate) fn handle(context: &Context, call: Call, request: MetadataRequest) -> Reply {
     Reply::Later(Box::pin(answer(context.clone(), call, request)))
@@ -44,13 +48,13 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
     if context.broker().cluster().is_some() && request.topics.iter().flatten().any(is_unknown) {
         context.look_for_new_topics().await;
     }
-    let (placement, mut topics) = (context.placement(), Vec::new());
+    let mut found_topics = Vec::new();
     if all {
         let known = context.broker().topics();
         let visible = known
             .listed()
             .filter(|topic| context.allows_silently(Operation::Describe, ResourceKind::Topic, &topic.name));
-        topics.extend(visible.map(|topic| describe(&context, &placement, topic, operations)));
+        found_topics.extend(visible.map(|topic| Ok(topic.clone())));
     }
     // A topic that is listed several times is described once, because a description is far longer than its
     // request.
@@ -64,18 +68,26 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
         } else {
             find(&context, &asked, request.allow_auto_topic_creation).await
         };
-        topics.push(match found {
-            Ok(topic) => describe(&context, &placement, &topic, operations),
-            Err(error_code) => MetadataResponseTopic {
+        found_topics.push(found.map_err(|error_code| {
+            Box::new(MetadataResponseTopic {
                 error_code,
                 // In these versions, the name cannot be null in the response either.
                 name: if call.version < BY_ID_FROM { asked.name.or(Some(Str::EMPTY)) } else { asked.name },
                 topic_id: asked.topic_id,
                 topic_authorized_operations: OPERATIONS_UNKNOWN,
                 ..MetadataResponseTopic::default()
-            },
-        });
+            })
+        }));
     }
+    let partitions: usize = found_topics.iter().flatten().map(|topic| topic.partitions.len()).sum();
+    let room =
+        ResponseRoom::wait(&context, found_topics.len() * TOPIC_BYTES + partitions * PARTITION_BYTES).await;
+    let placement = context.placement();
+    let topics = found_topics.into_iter().map(|found| match found {
+        Ok(topic) => describe(&context, &placement, &topic, operations),
+        Err(refusal) => *refusal,
+    });
+    let topics = topics.collect();
     let broker = |Reachable { node_id, host, port, rack, .. }| MetadataResponseBroker {
         node_id,
         host,
@@ -92,7 +104,7 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
             .cluster_operations(request.include_cluster_authorized_operations),
         ..MetadataResponse::default()
     };
-    frame(call.correlation_id, call.version, &response)
+    Ok(room.attach(frame(call.correlation_id, call.version, &response)?))
 }
 
 async fn find(

@@ -32,6 +32,7 @@ use ottla_storage::{OffsetKey, OffsetRow};
 use super::groups::code;
 use crate::{
     context::{Call, Context},
+    memory::ResponseRoom,
     reply::{Frame, Reply, frame},
 };
 
@@ -45,6 +46,8 @@ const BY_ID_FROM: i16 = 10;
 const PAGE: usize = 1000;
 /// The estimated size of a partition in the response, in bytes, without its metadata.
 const PARTITION_BYTES: usize = 64;
+/// A response is in memory twice while it is encoded.
+const BUILDING_FACTOR: usize = 2;
 
 pub(crate) fn handle(context: &Context, call: Call, request: OffsetFetchRequest) -> Reply {
     let context = context.clone();
@@ -52,9 +55,25 @@ pub(crate) fn handle(context: &Context, call: Call, request: OffsetFetchRequest)
 }
 
 async fn answer(context: Context, call: Call, request: OffsetFetchRequest) -> Result<Frame, EncodeError> {
-    let bytes_left = context.memory.responses.total() / 2;
-    let mut fetch =
-        Fetch { context, call, bytes_left, listed: HashSet::new(), require_stable: request.require_stable };
+    let old = request.topics.iter().flatten().map(|topic| topic.partition_indexes.len());
+    let new = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
+    let asked: usize = old.chain(new.map(|topic| topic.partition_indexes.len())).sum();
+    let mut bytes = asked * BUILDING_FACTOR * PARTITION_BYTES;
+    loop {
+        let room = ResponseRoom::wait(&context, bytes).await;
+        let (context, listed, require_stable) = (context.clone(), HashSet::new(), request.require_stable);
+        let mut fetch = Fetch { context, call, bytes: 0, room: Some(room), listed, require_stable };
+        let response = respond(&mut fetch, request.clone()).await;
+        match fetch.room {
+            Some(room) => return Ok(room.attach(frame(call.correlation_id, call.version, &response)?)),
+            // The response holds nothing while it waits for more, and then begins again.
+            None => bytes = 2 * bytes.max(BUILDING_FACTOR * fetch.bytes),
+        }
+    }
+}
+
+async fn respond(fetch: &mut Fetch, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let call = fetch.call;
     let mut response = OffsetFetchResponse::default();
     if call.version >= SEVERAL_FROM {
         for group in request.groups {
@@ -73,15 +92,17 @@ async fn answer(context: Context, call: Call, request: OffsetFetchRequest) -> Re
             response.topics = group.topics.into_iter().map(old_topic).collect();
         }
     }
-    frame(call.correlation_id, call.version, &response)
+    response
 }
 
 /// A request in progress.
 struct Fetch {
     context: Context,
     call: Call,
-    /// How many bytes may still be added to the response.
-    bytes_left: usize,
+    /// The size of the offsets so far.
+    bytes: usize,
+    /// Their memory. `None` if no more was free.
+    room: Option<ResponseRoom>,
     /// Groups for which the response already lists all offsets.
     listed: HashSet<Str>,
     require_stable: bool,
@@ -91,6 +112,8 @@ struct Fetch {
 enum Failed {
     Group(GroupError),
     TooLarge,
+    /// The response must be built again with more memory.
+    NoMemory,
     /// The client lacks a permission.
     Denied(ErrorCode),
 }
@@ -265,9 +288,13 @@ impl Fetch {
 
     /// Counts the bytes that an offset adds to the response.
     fn count(&mut self, row: &OffsetRow) -> Result<(), Failed> {
-        let bytes = PARTITION_BYTES + row.metadata.len();
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Failed::TooLarge)?;
-        Ok(())
+        let memory = &self.context.memory;
+        self.bytes += PARTITION_BYTES + row.metadata.len();
+        if self.bytes > memory.responses.total() / 2 {
+            return Err(Failed::TooLarge);
+        }
+        self.room.take_if(|room| !room.try_grow(memory, BUILDING_FACTOR * self.bytes));
+        if self.room.is_some() { Ok(()) } else { Err(Failed::NoMemory) }
     }
 
     fn code(&self, failed: Failed) -> ErrorCode {
@@ -280,6 +307,7 @@ impl Fetch {
                 code => code,
             },
             Failed::Denied(code) => code,
+            Failed::NoMemory => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             Failed::TooLarge => {
                 let why = "the response would be too large: request fewer partitions at a time";
                 broker.notices().failed("returning committed offsets", &why);

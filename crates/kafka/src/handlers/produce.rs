@@ -7,6 +7,7 @@
 
 mod convert;
 mod copy;
+mod parts;
 mod transaction;
 
 use std::{iter, sync::Arc, vec};
@@ -31,6 +32,7 @@ use ottla_records::{
 use ottla_storage::{AppendError, Appended, Ticket};
 
 use self::convert::Conversion;
+pub(crate) use self::parts::Parts;
 use super::storage_error_known_from;
 use crate::{
     context::{Call, Context},
@@ -41,9 +43,9 @@ use crate::{
 };
 
 /// The first version whose clients write record batches.
-const BATCHES_FROM: i16 = 3;
+pub(crate) const BATCHES_FROM: i16 = 3;
 /// The first version that identifies topics by id.
-const BY_ID_FROM: i16 = 13;
+pub(crate) const BY_ID_FROM: i16 = 13;
 /// The first version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 4;
 /// The first version whose clients know zstd (KIP-110).
@@ -79,18 +81,9 @@ struct Started {
 }
 
 pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
-    let is_unknown = |data: &TopicProduceData| {
-        let topics = context.broker().topics();
-        let topic = match call.version {
-            BY_ID_FROM.. => topics.with_id(TopicId(data.topic_id.into())),
-            _ => topics.named(&data.name),
-        };
-        topic.is_none_or(|topic| data.partition_data.iter().any(|it| topic.partition(it.index).is_none()))
-    };
-    if context.broker().cluster().is_none() || !request.topic_data.iter().any(is_unknown) {
+    if !may_be_new(context, call, &request) {
         return handle_known(context, call, request);
     }
-    // Another broker may have just created the partition. If only this batch were refused, the next could overtake it.
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
         context.look_for_new_topics().await;
@@ -101,24 +94,31 @@ pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> 
     })))
 }
 
+/// Whether the request has a partition that another broker may have just created. If only its batch were refused, the next
+/// one could overtake it.
+fn may_be_new(context: &Context, call: Call, request: &ProduceRequest) -> bool {
+    let is_unknown = |data: &TopicProduceData| {
+        let topics = context.broker().topics();
+        let topic = match call.version {
+            BY_ID_FROM.. => topics.with_id(TopicId(data.topic_id.into())),
+            _ => topics.named(&data.name),
+        };
+        topic.is_none_or(|topic| data.partition_data.iter().any(|it| topic.partition(it.index).is_none()))
+    };
+    context.broker().cluster().is_some() && request.topic_data.iter().any(is_unknown)
+}
+
 fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
     if request.unknown_tagged_fields.get(KEEP_OFFSETS).is_some() {
         return copy::handle(context, call, &request);
     }
-    let sender =
-        request.topic_data.iter().flat_map(|topic| &topic.partition_data).find_map(transaction::sender);
-    let Some(sender) = sender else { return start_all(context, call, request, Ok(None)) };
+    let Some(sender) = transaction::first_sender(&request) else {
+        return start_all(context, call, request, Ok(None));
+    };
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
-        match transaction::enter(&context, call, &request, sender).await {
-            // A log accepts any sequence from a new producer, so the next batch could overtake this one.
-            Err(Refusal {
-                code: ErrorCode::CONCURRENT_TRANSACTIONS | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-                why,
-                ..
-            }) => Err(RequestError::TransactionBusy(why)),
-            turn => start_all(&context, call, request, turn),
-        }
+        let turn = transaction::enter_in_order(&context, call, &request, sender).await?;
+        start_all(&context, call, request, turn)
     })))
 }
 
@@ -130,7 +130,8 @@ fn start_all(
     turn: Result<Option<Turn>, Refusal>,
 ) -> Result<Reply, RequestError> {
     let topics = context.broker().topics();
-    let mut producing = Producing { call, acks: request.acks, turn, to_name: NAMED_RECORDS_MAX };
+    let mut producing =
+        Producing { call, acks: request.acks, turn, to_name: NAMED_RECORDS_MAX, unread: None };
     let mut started = Vec::with_capacity(request.topic_data.len());
     let mut rest = request.topic_data.into_iter();
     while let Some(data) = rest.as_slice().first() {
@@ -138,8 +139,11 @@ fn start_all(
             .then(|| find(context, &topics, call, data))
             .filter(|topic| !topic.is_ok_and(|topic| needs_conversion(call, topic, data)));
         let Some(topic) = topic else {
-            let rest = convert_and_append(context.clone(), producing, started, rest);
-            return Ok(Reply::First(Box::pin(rest)));
+            let context = context.clone();
+            return Ok(Reply::First(Box::pin(async move {
+                convert_and_append(&context, &mut producing, &mut started, rest).await?;
+                reply(call, producing.acks, started)
+            })));
         };
         let start =
             |partition: &PartitionProduceData| (partition.index, producing.start(context, topic, partition));
@@ -175,14 +179,14 @@ fn needs_conversion(call: Call, topic: &Topic, data: &TopicProduceData) -> bool 
 /// Appends the `rest` of a request, and converts the records that need it first. Only one partition is
 /// converted at a time, so the others need no memory yet.
 async fn convert_and_append(
-    context: Context,
-    mut producing: Producing,
-    mut started: Vec<Started>,
+    context: &Context,
+    producing: &mut Producing,
+    started: &mut Vec<Started>,
     rest: vec::IntoIter<TopicProduceData>,
-) -> Result<Reply, RequestError> {
+) -> Result<(), RequestError> {
     let call = producing.call;
     for mut data in rest {
-        let topic = find(&context, &context.broker().topics(), call, &data).cloned();
+        let topic = find(context, &context.broker().topics(), call, &data).cloned();
         let topic = topic.as_ref().map_err(|code| *code);
         let is_denied = matches!(topic, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
         let mut outcomes = Vec::with_capacity(data.partition_data.len());
@@ -196,17 +200,17 @@ async fn convert_and_append(
                     Ok(Ticket::nothing_appended())
                 }
                 (_, Some(conversion)) => {
-                    let outcome = producing.convert_and_start(&context, topic, partition, conversion).await?;
-                    outcome.inspect_err(|_| producing.note_refused(&context, topic, partition))
+                    let outcome = producing.convert_and_start(context, topic, partition, conversion).await?;
+                    outcome.inspect_err(|_| producing.note_refused(context, topic, partition))
                 }
-                (_, None) => producing.start(&context, topic, partition),
+                (_, None) => producing.start(context, topic, partition),
             };
             partition.records = Records::default();
             outcomes.push((partition.index, outcome));
         }
         started.push(Started { name: data.name.detached(), topic_id: data.topic_id, outcomes });
     }
-    reply(call, producing.acks, started)
+    Ok(())
 }
 
 /// The values that all partitions of a request share.
@@ -217,6 +221,8 @@ struct Producing {
     turn: Result<Option<Turn>, Refusal>,
     /// How many more invalid records the response may list.
     to_name: usize,
+    /// Why the batch was not read, apart from its header.
+    unread: Option<Refusal>,
 }
 
 impl Producing {
@@ -275,6 +281,15 @@ impl Producing {
             }
             // A log accepts any sequence from a new producer, so it would not notice the gap.
             Err(Unconverted::Busy) if is_idempotent() => return Err(RequestError::ConversionBusy),
+            Err(error @ Unconverted::Impossible(ConvertError::Memory)) => {
+                let why = format!(
+                    "a batch of {} bytes for topic {} needs more memory to be checked or converted than memory.budget allows",
+                    records.len(),
+                    topic.name
+                );
+                context.broker().notices().failed("accepting a batch", &why);
+                return Ok(Err(Refusal::new(errors::unconverted(&error), why)));
+            }
             Err(error) => return Ok(Err(Refusal::new(errors::unconverted(&error), error.to_string()))),
         };
         // The connection has only waited for room for the records as they arrived.
@@ -303,6 +318,7 @@ impl Producing {
         let Records::Bytes(records) = &partition.records else {
             return Err(Refusal::new(ErrorCode::INVALID_RECORD, "the partition has no records"));
         };
+        self.unread.clone().map_or(Ok(()), Err)?;
         check_offered(call, records)?;
         Ok((topic, records))
     }

@@ -55,3 +55,4 @@ mod support;
 mod sync_group;
 mod tls;
 mod transactions;
+mod wide_produce;

@@ -3,6 +3,7 @@
 use std::{
     io::{ErrorKind, Read, Write},
     net::TcpStream,
+    sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
 };
@@ -14,19 +15,22 @@ use ottla_protocol::{
     messages::{
         api_versions::ApiVersionsRequest,
         describe_groups::DescribeGroupsRequest,
+        describe_log_dirs::DescribeLogDirsRequest,
         fetch::{FetchPartition, FetchRequest, FetchTopic},
+        metadata::MetadataRequest,
+        offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
     },
 };
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
-use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually, request_frame};
 
-use crate::support::{CREATED, Topic, create_with, produce};
+use crate::support::{CREATED, Topic, create_with, partitions, produce, produce_request};
 
 const MIB: usize = 1 << 20;
 const SHORT: Patience = Patience { stalled: Duration::from_millis(300), records: Duration::from_millis(30) };
 
-fn large_batch(bytes: usize, fill: u8) -> Bytes {
+pub fn large_batch(bytes: usize, fill: u8) -> Bytes {
     let value = vec![fill; bytes];
     let mut builder = BatchBuilder::new();
     let record = NewRecord { timestamp: TimestampMs(CREATED), value: Some(&value), ..NewRecord::default() };
@@ -38,6 +42,8 @@ fn large_batch(bytes: usize, fill: u8) -> Bytes {
 fn lie(client: &TestClient) {
     let mut stream = client.stream();
     stream.write_all(&i32::try_from(60 * MIB).unwrap().to_be_bytes()).unwrap();
+    // Metadata. Such a request must arrive whole.
+    stream.write_all(&[0, 3]).unwrap();
     stream.set_nonblocking(true).unwrap();
     let mut left = 2 * MIB;
     while left > 0 {
@@ -73,7 +79,7 @@ fn large_requests_complete_although_others_stall() {
     let mut client = broker.client();
     let topic = create_with(&mut client, "large", 1, &[("max.message.bytes", "60000000")]);
 
-    let liars: Vec<TestClient> = (0..20).map(|_| broker.client()).collect();
+    let liars: Vec<TestClient> = (0..8).map(|_| broker.client()).collect();
     liars.iter().for_each(lie);
     let honest: Vec<_> = (0..2)
         .map(|_| {
@@ -219,7 +225,7 @@ fn requests_behind_unread_responses_give_their_memory_back() {
     for _ in 0..30 {
         let _ = stalled.send(4, &fetch_request(&topic, 0..1));
     }
-    // This exceeds the pool for frames, so it needs the one reserve.
+    // This exceeds the pool for frames, so it needs the one for large frames.
     let groups = vec!["g".repeat(30_000).into(); 300];
     let _ = stalled.send(0, &DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() });
     thread::park_timeout(SHORT.stalled);
@@ -246,4 +252,92 @@ fn slow_readers_of_a_data_directory_get_every_byte() {
     let topic = create_with(&mut client, "slow", PARTITIONS, &[]);
     let all = fill(&mut client, &topic);
     check_slow_readers(&broker, &topic, &all);
+}
+
+/// The records of one response exceed the memory for responses, so it keeps some and reads the others again.
+#[test]
+fn consumers_that_catch_up_get_their_whole_response() {
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "fresh", 120, &[]);
+    for partition in 0..120 {
+        let batch = large_batch(if partition < 90 { 100_000 } else { 300_000 }, 7);
+        assert_eq!(produce(&mut client, 9, &topic, partition, &batch).error_code, ErrorCode::NONE);
+    }
+    let read = || {
+        let got = broker.client().call(4, &fetch_request(&topic, 0..120));
+        got.responses[0].partitions.iter().map(|partition| partition.records.len()).sum::<usize>()
+    };
+    thread::scope(|scope| {
+        for consumer in [(); 3].map(|()| scope.spawn(read)) {
+            assert!(consumer.join().unwrap() > 18_000_000);
+        }
+    });
+}
+
+#[test]
+fn slow_uploads_stop_nobody_else_and_are_not_closed() {
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "large", 1000, &[("max.message.bytes", "8000000")]);
+    let frame = request_frame(1, 9, &produce_request(9, &topic, &[(0, large_batch(7_000_000, 7))]));
+    let others_are_done = AtomicBool::new(false);
+    let upload = || {
+        let (mut client, mut rest) = (broker.client(), &frame[..]);
+        while !others_are_done.load(Ordering::Relaxed) && rest.len() > 2000 {
+            client.write(&rest[..2000]);
+            rest = &rest[2000..];
+            thread::park_timeout(Duration::from_millis(50));
+        }
+        client.write(rest);
+        assert!(client.receive_frame().is_some(), "the broker has closed a client that never paused");
+    };
+    thread::scope(|scope| {
+        let uploads = [(); 3].map(|()| scope.spawn(upload));
+        let waits = || broker.broker().metrics().long_memory_waits.get();
+        assert!(eventually(|| waits() == 2), "one upload has the memory, and the others wait");
+        for bytes in [100, 30_000, 1_000_000, 1_000_000] {
+            assert_eq!(
+                produce(&mut client, 9, &topic, 1, &large_batch(bytes, 7)).error_code,
+                ErrorCode::NONE
+            );
+        }
+        let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
+        assert_eq!(client.call(9, &all).topics[0].partitions.len(), 1000);
+        let fetched = client.call(4, &fetch_request(&topic, 0..1000));
+        assert_eq!(fetched.responses[0].partitions[0].records.len(), 0, "no upload has ended");
+        others_are_done.store(true, Ordering::Relaxed);
+        uploads.into_iter().for_each(|upload| upload.join().unwrap());
+    });
+    let answers = partitions(client.call(9, &produce_request(9, &topic, &[(0, large_batch(1, 7))])));
+    assert_eq!(answers[0].base_offset, 3);
+}
+
+#[test]
+fn large_responses_wait_for_memory_and_small_ones_do_not() {
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    create_with(&mut client, "small", 1000, &[]);
+    for name in ["a", "b"] {
+        create_with(&mut client, name, 10_000, &[]);
+    }
+    let memory = broker.broker().memory();
+    let taken = memory.try_reserve(memory.free()).unwrap();
+    let (mut metadata, mut offsets, mut dirs) = (broker.client(), broker.client(), broker.client());
+    let all = metadata.send(9, &MetadataRequest { topics: None, ..MetadataRequest::default() });
+    let asked = |name: &str, count| {
+        let partition_indexes = (0..count).collect();
+        let topic = OffsetFetchRequestTopic { name: name.into(), partition_indexes, ..Default::default() };
+        OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() }
+    };
+    let committed = offsets.send(5, &asked("a", 10_000));
+    let sizes = dirs.send(1, &DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() });
+    assert!(eventually(|| broker.broker().metrics().long_memory_waits.get() == 3));
+    assert!(!metadata.has_answer() && !offsets.has_answer() && !dirs.has_answer());
+    assert_eq!(client.call(5, &asked("small", 1000)).topics[0].partitions.len(), 1000);
+
+    drop(taken);
+    assert_eq!(metadata.receive(all).topics.iter().filter(|topic| !topic.is_internal).count(), 3);
+    assert_eq!(offsets.receive(committed).topics[0].partitions.len(), 10_000);
+    assert!(dirs.receive(sizes).results[0].topics.iter().any(|topic| topic.partitions.len() == 10_000));
 }

@@ -67,8 +67,11 @@ async fn handshake(
         check_start(input.bytes())?;
         match input.packet(CONNECT_BYTES_MAX)? {
             Some(packet) => break packet.len(),
-            None => probation
-                .charge(2 * poll_fn(|context| input.poll_fill(context, &server.network.frames)).await?),
+            None => {
+                let before = input.held().bytes();
+                let read = poll_fn(|context| input.poll_fill(context, &server.network)).await?;
+                probation.charge(read + input.held().bytes().saturating_sub(before));
+            }
         }
     };
     let packet = &input.bytes()[..len];

@@ -1,4 +1,4 @@
-//! The bytes that a client has sent. An idle connection has no buffer, and a buffer grows with the bytes that arrive.
+//! The bytes that a client has sent. An idle connection has no buffer.
 
 use std::{
     io,
@@ -7,8 +7,10 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
+use ottla_engine::MemoryFor;
 use ottla_mqtt_protocol::{Reason, packet_len};
-use ottla_network::{FrameMemory, Held, ReadSize, Reader};
+use ottla_network::{Content, FrameBuffer, NetworkThread, Pace, ReadSize, Reader};
+use tokio::time::Instant;
 
 use crate::hub::Ending;
 
@@ -19,10 +21,13 @@ const READ_BYTES_MAX: usize = 32 << 10;
 pub(super) struct Input {
     reader: Reader,
     buffer: BytesMut,
-    held: Held,
+    held: FrameBuffer,
     read_size: ReadSize,
+    pace: Pace,
+    /// When the current packet got a buffer of its own.
+    arriving_since: Option<Instant>,
     /// Waits for the memory of a larger buffer.
-    growing: Option<Pin<Box<dyn Future<Output = Held>>>>,
+    growing: Option<Pin<Box<dyn Future<Output = FrameBuffer>>>>,
 }
 
 impl Input {
@@ -30,8 +35,10 @@ impl Input {
         Self {
             reader,
             buffer: BytesMut::new(),
-            held: Held::default(),
+            held: FrameBuffer::default(),
             read_size: ReadSize::default(),
+            pace: Pace::default(),
+            arriving_since: None,
             growing: None,
         }
     }
@@ -60,7 +67,7 @@ impl Input {
     }
 
     /// Its memory.
-    pub(super) fn held(&self) -> &Held {
+    pub(super) fn held(&self) -> &FrameBuffer {
         &self.held
     }
 
@@ -76,44 +83,48 @@ impl Input {
     pub(super) fn poll_fill(
         &mut self,
         context: &mut Context<'_>,
-        frames: &FrameMemory,
+        network: &NetworkThread,
     ) -> Poll<Result<usize, Ending>> {
         ready!(self.poll_readable(context))?;
         if self.buffer.len() == self.buffer.capacity() {
-            ready!(self.poll_grow(context, frames));
+            ready!(self.poll_grow(context, network));
         }
         let room = self.buffer.capacity() - self.buffer.len();
         let read = self.reader.poll_read(context, &mut self.buffer);
         self.release();
         let read = ready!(read)?;
         self.read_size.note(read, room);
+        if let Some(since) = self.arriving_since.take_if(|_| read == room) {
+            self.pace.note(self.buffer.len(), since.elapsed());
+        }
         Poll::Ready(if read == 0 { Err(Ending::Left) } else { Ok(read) })
     }
 
-    /// Makes room for four times the bytes of the packet that have arrived, but not for more than the whole packet.
-    fn poll_grow(&mut self, context: &mut Context<'_>, frames: &FrameMemory) -> Poll<()> {
-        let (have, whole) = (self.buffer.len(), packet_len(&self.buffer).ok().flatten().unwrap_or(0));
-        let wanted = whole.min(4 * have).max(have + self.read_size.get().min(READ_BYTES_MAX));
-        // A busy client's buffer may never be empty, but others wait for the reserve.
-        let mut from_pool = Held::default();
-        if self.held.has_turn() && frames.try_grow(&mut from_pool, wanted) {
-            self.held = from_pool;
-        }
-        if self.growing.is_some() || !frames.try_grow(&mut self.held, wanted) {
-            let growing = self.growing.get_or_insert_with(|| {
-                let (frames, mut held) = (frames.clone(), std::mem::take(&mut self.held));
-                Box::pin(async move {
-                    frames.grow(&mut held, wanted).await;
-                    held
-                })
-            });
-            self.held = ready!(growing.as_mut().poll(context));
-            self.growing = None;
-        }
-        self.held.shrink(wanted);
-        let mut buffer = BytesMut::with_capacity(wanted);
+    /// Replaces the full buffer by one that has room for the whole packet, as far as its length is known.
+    fn poll_grow(&mut self, context: &mut Context<'_>, network: &NetworkThread) -> Poll<()> {
+        let have = self.buffer.len();
+        let needed = packet_len(&self.buffer).ok().flatten().unwrap_or(have + 1);
+        let usual = have + self.read_size.get().min(READ_BYTES_MAX);
+        let read_ahead =
+            if self.growing.is_none() { network.frames.try_read_ahead(needed, usual) } else { None };
+        let (mut buffer, held) = match read_ahead {
+            Some(mut held) => (held.take(), held),
+            None => {
+                let growing = self.growing.get_or_insert_with(|| {
+                    let (frames, broker) = (network.frames.clone(), network.handle.broker().clone());
+                    let content = Content::Records(self.pace);
+                    Box::pin(async move {
+                        broker.wait_for_memory(MemoryFor::Requests, frames.take(needed, content)).await
+                    })
+                });
+                let mut held = ready!(growing.as_mut().poll(context));
+                (self.growing, self.arriving_since) = (None, Some(Instant::now()));
+                // The buffer ends with the packet, so it is released before the connection waits for another.
+                (held.split(needed), held)
+            }
+        };
         buffer.extend_from_slice(&self.buffer);
-        self.buffer = buffer;
+        (self.buffer, self.held) = (buffer, held);
         Poll::Ready(())
     }
 

@@ -26,6 +26,7 @@ use std::{
 
 use ottla_engine::metrics::Listed;
 use ottla_mqtt_protocol::{Ack, DecodeError, Packet, Property, Reason, Version, encode};
+use ottla_network::PROGRESS_BYTES;
 use ottla_network::{Accepted, OpenConnection};
 use tokio::{
     sync::mpsc,
@@ -48,10 +49,9 @@ const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const ALIASES_MAX: u16 = 32;
 /// The time limit for sending the last packets of a closing connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// While memory is short, a connection that holds some must move this many bytes, or a whole packet, within the time.
-const PROGRESS_BYTES: usize = 64 << 10;
+/// While memory is short, a connection that holds some must move [`PROGRESS_BYTES`], or a whole packet, within this time.
 const PROGRESS_TIME: Duration = Duration::from_secs(5);
-/// The interval of that check. It is also the time limit for the connection that holds the frame reserve.
+/// The interval of that check.
 const PROGRESS_CHECK: Duration = Duration::from_millis(500);
 /// The time to the next check if there is nothing to check.
 const NO_CHECK: Duration = Duration::from_secs(24 * 3600);
@@ -210,7 +210,7 @@ impl Connection {
             } else if has_read {
                 return self.input.poll_readable(context).map(|_| Ok(()));
             } else {
-                let read = ready!(self.input.poll_fill(context, &server.network.frames))?;
+                let read = ready!(self.input.poll_fill(context, &server.network))?;
                 (has_read, self.heard_at) = (true, now);
                 self.reading.add(read, now);
                 self.client.listed.usage.bytes_in.add(read as u64);
@@ -256,8 +256,7 @@ impl Connection {
                 ));
             }
             let server = &self.client.server;
-            let patience = if self.input.held().has_turn() { PROGRESS_CHECK } else { PROGRESS_TIME };
-            if (server.network.frames.is_short() && now - self.reading.since > patience)
+            if (self.input.held().is_wanted() && now - self.reading.since > PROGRESS_TIME)
                 || (server.memory.is_short() && now - self.writing.since > PROGRESS_TIME)
             {
                 return Err(Ending::Refused(

@@ -267,3 +267,23 @@ fn compaction_counts_its_bytes_and_its_failures() {
     run(&web, "ottla topic delete a --yes");
     until(|| scrape(&web)["ottla_compaction_failing_partitions"] == 0.0);
 }
+
+#[test]
+fn a_long_wait_for_memory_is_counted_and_names_who_holds_it() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    // The start of a Metadata request of 8 MB. One such request takes the memory for large frames.
+    let start = [0, 0x7a, 0x12, 0, 0, 3];
+    let mut clients = [(); 2].map(|()| web.broker.client());
+    clients.iter_mut().for_each(|client| client.write(&start));
+    until(|| {
+        clients.iter_mut().for_each(|client| client.write(&[0; 500]));
+        scrape(&web)["ottla_memory_long_waits_total"] > 0.0
+    });
+    assert_eq!(finding(&web, "Clients wait for memory")["command"], "ottla serve --memory 64MiB");
+    let log = fs::read_to_string(web.dir.path().join("log")).unwrap();
+    let line = log.lines().find(|line| line.contains("has waited 5s for memory for requests")).expect(&log);
+    assert!(
+        clients.iter().any(|it| line.contains(&format!("at {} holds 8192 KiB", it.local_address()))),
+        "{line}"
+    );
+}

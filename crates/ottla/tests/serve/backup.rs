@@ -3,9 +3,10 @@
 use std::{fs, process::Command, thread};
 
 use ottla_client::{Kafka, Record, admin::NewTopic, block_on, consumer::StartAt};
+use ottla_testing_internal::eventually;
 use rustix::process::Signal;
 
-use super::process::{Ottla, dir};
+use super::process::{Ottla, dir, limited};
 
 /// Runs the command with the broker's working directory. Returns its exit code and output.
 fn back_up(dir: &std::path::Path, args: &[&str]) -> (Option<i32>, String) {
@@ -65,4 +66,40 @@ fn a_broker_starts_from_the_copy_of_another_that_keeps_running() {
     assert_eq!(code, Some(4));
     assert!(text.contains("missing is not a data directory"), "{text}");
     assert!(!fs::exists(dir.path().join("other")).unwrap());
+}
+
+#[test]
+fn a_backup_of_compacted_topics_needs_no_more_open_files_than_the_broker() {
+    const PARTITIONS: i32 = 40;
+    const LIMIT: &str = "ulimit -n 200";
+    let dir = dir();
+    let broker = Ottla::start_limited(dir.path(), LIMIT, &["--set", "log.cleaner.backoff.ms=50"]);
+    let kafka = Kafka::builder([broker.addresses[0].to_string()]).build().unwrap();
+    let topic = NewTopic::new("state").partitions(PARTITIONS).setting("cleanup.policy", "compact");
+    let topic = topic.setting("max.compaction.lag.ms", "100").setting("min.cleanable.dirty.ratio", "0");
+    block_on(kafka.admin().create_topics([topic])).unwrap().remove(0).1.unwrap();
+    let producer = kafka.producer().build().unwrap();
+    let send = |key: &'static str| {
+        let record = |partition| Record::new("state").partition(partition).key(key).value(key);
+        let deliveries = Vec::from_iter((0..PARTITIONS).map(|it| producer.try_send(record(it)).unwrap()));
+        deliveries.into_iter().for_each(|delivery| drop(block_on(delivery).unwrap()));
+    };
+    let files = |root: &str, extension: &str| {
+        let logs = fs::read_dir(dir.path().join(root).join("logs")).unwrap();
+        let files = logs.flat_map(|log| fs::read_dir(log.unwrap().path()).unwrap());
+        files
+            .filter(|file| file.as_ref().unwrap().path().extension().is_some_and(|it| it == extension))
+            .count()
+    };
+    send("first");
+    assert!(eventually(|| files("ottla-data", "cleaned") == PARTITIONS as usize));
+    send("second");
+    broker.stop(Signal::TERM);
+
+    let copied = limited(dir.path(), LIMIT).args(["storage", "backup", "copy"]).output().unwrap();
+    assert!(copied.status.success(), "{copied:?}");
+    assert_eq!(files("copy", "cleaned"), files("ottla-data", "cleaned"));
+    let mut values = read(&Ottla::start(dir.path(), &["--data", "copy"]), "state", 2 * PARTITIONS as usize);
+    values.sort();
+    assert_eq!(values, [["first"; PARTITIONS as usize], ["second"; PARTITIONS as usize]].concat());
 }

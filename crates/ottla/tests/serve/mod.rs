@@ -11,6 +11,7 @@ mod health;
 mod hostile_groups;
 mod hostile_peers;
 mod mqtt;
+mod ordinary_use;
 pub(crate) mod process;
 mod released_data;
 mod security;
@@ -180,16 +181,31 @@ fn the_startup_output_names_settings_without_effect() {
 #[cfg(target_os = "linux")]
 fn the_limit_of_open_files_is_raised() {
     let dir = dir();
-    let broker = command(dir.path(), &["--listen", "127.0.0.1:0"]);
-    // A shell with a low limit that can be raised, as is usual for services.
-    let mut shell = std::process::Command::new("sh");
-    let script = "ulimit -Sn 64; ulimit -Hn 512; exec \"$@\"";
-    shell.args(["-c", script, "sh"]).arg(broker.get_program()).args(broker.get_args());
-    shell.current_dir(dir.path()).stdin(Stdio::null()).stderr(Stdio::null());
-    let broker = Ottla::spawn(dir.path(), &mut shell);
+    // A low limit that can be raised, as is usual for services.
+    let broker = Ottla::start_limited(dir.path(), "ulimit -Sn 64; ulimit -Hn 512", &[]);
     let limits = fs::read_to_string(broker.proc("limits")).unwrap();
     let files = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
     assert_eq!(files.split_whitespace().skip(3).take(2).collect::<Vec<_>>(), ["512", "512"], "{files}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_limit_of_the_address_space_is_enough_if_it_has_room_for_the_budget() {
+    let dir = dir();
+    let args =
+        ["--memory", "128MiB", "--set", "num.network.threads=8", "--set", "message.max.bytes=30000000"];
+    let broker = Ottla::start_limited(dir.path(), "ulimit -v 524288", &args);
+    create(&mut broker.client(), "a");
+    // Each thread allocates, and then one needs a large buffer.
+    for offset in 0..8 {
+        check_produced(&mut broker.client(), "a", &["small"], offset);
+    }
+    check_produced(&mut broker.client(), "a", &[&"x".repeat(29_000_000)], 8);
+    broker.stop(Signal::TERM);
+    let log = || fs::read_to_string(dir.path().join("log")).unwrap();
+    assert!(!log().contains("address space"), "{}", log());
+    Ottla::start_limited(dir.path(), "ulimit -v 524288", &["--memory", "1GiB"]).stop(Signal::TERM);
+    assert!(log().contains("the address space is limited to 512 MiB"), "{}", log());
 }
 
 #[test]

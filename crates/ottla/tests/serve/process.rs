@@ -27,6 +27,14 @@ pub fn command(dir: &Path, args: &[&str]) -> Command {
     command
 }
 
+/// The binary in a shell that first runs `limits`, such as `ulimit -n 64`.
+pub fn limited(dir: &Path, limits: &str) -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("{limits}; exec \"$@\""), "sh", env!("CARGO_BIN_EXE_ottla")]);
+    shell.current_dir(dir).stdin(Stdio::null()).env_remove("OTTLA_LOG");
+    shell
+}
+
 /// A running broker with its own directory. Dropping it kills the broker.
 pub struct Ottla {
     child: Child,
@@ -40,6 +48,15 @@ impl Ottla {
     /// Starts a broker with its data in `dir`, on a free port of the loopback interface.
     pub fn start(dir: &Path, args: &[&str]) -> Self {
         Self::start_on(dir, &[&["--listen", "127.0.0.1:0"], args].concat())
+    }
+
+    /// Starts a broker within these [limits](limited).
+    pub fn start_limited(dir: &Path, limits: &str, args: &[&str]) -> Self {
+        let log = File::options().create(true).append(true).open(dir.join("log")).unwrap();
+        Self::spawn(
+            dir,
+            limited(dir, limits).args(["serve", "--listen", "127.0.0.1:0"]).args(args).stderr(log),
+        )
     }
 
     pub fn start_on(dir: &Path, args: &[&str]) -> Self {

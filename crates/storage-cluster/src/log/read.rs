@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use ottla_records::{BatchHeader, Batches, Offset};
-use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest};
+use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, as_own_holder};
 
 use super::{ClusterLog, fetch::FetchError};
 use crate::{
@@ -122,7 +122,7 @@ impl ClusterLog {
         let fetch = |placed: Placed| {
             let ahead = segment_size.map_or(0, |size| ahead.min(size - placed.run.range().end));
             let life = &life;
-            async move { (placed, self.shared.fetch_run(life, &placed, ahead).await) }
+            as_own_holder(async move { (placed, self.shared.fetch_run(life, &placed, ahead).await) })
         };
         let mut collector = Collector::new(request, bounds, end);
         let mut fetched = stream::iter(runs).map(fetch).buffered(DOWNLOADED_RUNS_MAX);

@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use futures_util::{StreamExt, stream};
 use ottla_records::{LogId, TimestampMs, TimestampType};
-use ottla_storage::{ProducerEntry, Shard, Tenure};
+use ottla_storage::{ProducerEntry, Shard, Tenure, as_own_holder};
 
 use crate::{
     content::{Content, Placed},
@@ -51,8 +51,9 @@ pub(super) async fn load(shared: &Shared, life: &Life, shards: ShardSet) -> Resu
     let (mut objects, mut after, mut failure) = (Vec::new(), ObjectId::default(), None);
     while let rows @ [.., last] = &life.meta.objects(shards, after).await?[..] {
         after = last.id;
-        let reads =
-            Vec::from_iter(rows.iter().map(|row| async move { (row, directory(shared, life, row).await) }));
+        let reads = Vec::from_iter(
+            rows.iter().map(|row| as_own_holder(async move { (row, directory(shared, life, row).await) })),
+        );
         let mut directories = stream::iter(reads).buffered(DOWNLOADS);
         while let Some((row, directory)) = directories.next().await {
             match directory {

@@ -10,7 +10,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use ottla_records::{LogId, TimestampMs, crc::crc32c};
-use ottla_storage::{PRODUCER_BYTES, Reservation, Shard};
+use ottla_storage::{PRODUCER_BYTES, Reservation, Shard, as_own_holder};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -77,7 +77,8 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
             }
             job.runs.retain(is_intact);
         }
-        let merges = Vec::from_iter(jobs.into_iter().map(|job| merge(shared, life, job, &spare)));
+        let merges =
+            Vec::from_iter(jobs.into_iter().map(|job| as_own_holder(merge(shared, life, job, &spare))));
         let mut outcomes = stream::iter(merges).buffer_unordered(shared.limits.merges);
         let mut has_merged = false;
         while let Some(outcome) = outcomes.next().await {
@@ -237,7 +238,7 @@ async fn gather(
         let part = shared.download(life, object, is_inline, download.range.clone()).await;
         (download, part, memory)
     });
-    let mut parts = stream::iter(Vec::from_iter(downloads)).buffer_unordered(DOWNLOADS);
+    let mut parts = stream::iter(Vec::from_iter(downloads.map(as_own_holder))).buffer_unordered(DOWNLOADS);
     while let Some((download, part, _memory)) = parts.next().await {
         let part = part?;
         for (placed, at) in download.runs {

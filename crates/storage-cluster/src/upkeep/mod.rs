@@ -19,6 +19,8 @@ mod sweep;
 use std::{convert::Infallible, sync::Arc};
 
 pub(crate) use self::{compact::Cleaning, retention::delete_records};
+use ottla_storage::as_own_holder;
+
 use crate::{
     meta::Lost,
     shared::{Life, Shared},
@@ -28,9 +30,9 @@ use crate::{
 pub(crate) async fn run(shared: &Arc<Shared>, life: &Life) -> Result<Infallible, Lost> {
     tokio::select! {
         biased;
-        lost = merge::keep_merging(shared, life) => lost,
-        lost = retention::keep_retention(shared, life) => lost,
-        lost = compact::keep_compacting(shared, life) => lost,
-        lost = sweep::keep_sweeping(shared, life) => lost,
+        lost = as_own_holder(merge::keep_merging(shared, life)) => lost,
+        lost = as_own_holder(retention::keep_retention(shared, life)) => lost,
+        lost = as_own_holder(compact::keep_compacting(shared, life)) => lost,
+        lost = as_own_holder(sweep::keep_sweeping(shared, life)) => lost,
     }
 }

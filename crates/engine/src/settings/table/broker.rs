@@ -310,8 +310,8 @@ pub static BROKER: &[Setting] = &[
         .valid(Valid::AtLeast(0))
         .doc("The maximum number of incremental fetch sessions (KIP-227) that the broker keeps."),
     broker("message.max.bytes", Kind::Int, "1048588").valid(Valid::AtLeast(0)).dynamic().doc(
-        "The `max.message.bytes` of topics that do not set it. Values above `socket.request.max.bytes` \
-         count as that value.",
+        "The `max.message.bytes` of topics that do not set it. Values above the [limit for batches](operating.md#limits) \
+         count as that limit.",
     ),
     broker("min.insync.replicas", Kind::Int, "1")
         .valid(Valid::AtLeast(1))
@@ -388,8 +388,7 @@ pub static BROKER: &[Setting] = &[
     broker("sasl.oauthbearer.sub.claim.name", Kind::String, "sub")
         .doc("The claim with the name of the user."),
     broker("socket.request.max.bytes", Kind::Int, "104857600").valid(Valid::AtLeast(1)).doc(
-        "The maximum size of a request, in bytes. It is also limited to a quarter of `memory.budget` and \
-         to 100 MiB.",
+        "The maximum size of a request, in bytes. It is at most 100 MiB.",
     ),
     broker("ssl.cipher.suites", Kind::List, "").doc(
         "The cipher suites that clients may use, by their IANA names. By default, these are all that Ottla has: \

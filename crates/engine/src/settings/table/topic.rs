@@ -109,7 +109,7 @@ pub static TOPIC: &[Setting] = &[
         .broker(&["message.max.bytes"])
         .doc(
             "The maximum size of a record batch as the producer sends it, compressed or not, in bytes. \
-             Values above the maximum size of a request count as that size.",
+             Values above the [limit for batches](operating.md#limits) count as that limit.",
         ),
     topic("message.downconversion.enable", Kind::Boolean, "true")
         .broker(&["log.message.downconversion.enable"])

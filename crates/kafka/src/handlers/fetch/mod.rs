@@ -42,6 +42,11 @@ use crate::{
 /// The maximum wait of a fetch, whatever the client requests.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
+/// A fetch for this many partitions may hold memory for frames. It ends its wait early if other requests need that memory.
+const LARGE_PARTITIONS: usize = 8;
+/// How often it checks that.
+const MEMORY_CHECK: Duration = Duration::from_millis(500);
+
 /// How many partitions of a fetch wait for a cluster's bucket at a time.
 const READS_AT_ONCE: usize = 16;
 
@@ -147,7 +152,7 @@ async fn read_when_ready(
     let watch = context.broker_handle.watch(slots.iter().filter_map(|slot| slot.log.as_ref().ok()));
     // From here on, the watch reports every append and every deletion. This finds those that happened before.
     slots.iter_mut().for_each(Slot::mark_if_changed);
-    let mut stopping = context.stopping.clone();
+    let (mut stopping, is_large) = (context.stopping.clone(), slots.len() >= LARGE_PARTITIONS);
     loop {
         read(context, request, readable, fetching, slots).await;
         if enough(slots, min_bytes) {
@@ -155,13 +160,15 @@ async fn read_when_ready(
         }
         // The response holds no records while it waits.
         slots.iter_mut().filter(|slot| !slot.result.parts.is_empty()).for_each(Slot::drop_records);
+        let check_at = if is_large { deadline.min(Instant::now() + MEMORY_CHECK) } else { deadline };
         let advanced = tokio::select! {
-            advanced = timeout_at(deadline, watch.advanced()) => advanced,
+            advanced = timeout_at(check_at, watch.advanced()) => advanced,
             _ = stopping.wait_for(|stop| *stop) => Ok(Vec::new()),
         };
         match advanced {
             Ok(advanced) if !advanced.is_empty() => mark(slots, &advanced),
-            // The deadline has passed, or the broker stops.
+            Err(_) if check_at < deadline && !context.memory.frames.is_short() => {}
+            // The deadline has passed, other requests need this one's memory, or the broker stops.
             _ => return read(context, request, readable, fetching, slots).await,
         }
     }
@@ -252,8 +259,13 @@ async fn read(
     let mut room = usize::try_from(request.max_bytes).unwrap_or(0).min(most).min(quota);
     let mut at_least_one = quota > 0;
     // The logs of a cluster are far away, so several are read at once.
-    let mut prepared = if context.broker().cluster().is_some() { 0 } else { slots.len() };
+    let is_cluster = context.broker().cluster().is_some();
+    let mut prepared = if is_cluster { 0 } else { slots.len() };
     for (index, wanted) in fetching.partitions.iter().enumerate() {
+        // Records that find no memory would be downloaded twice. The client gets them with its next request instead.
+        if is_cluster && !at_least_one && context.memory.are_responses_short() {
+            room = 0;
+        }
         while prepared < slots.len().min(index + READS_AT_ONCE) && room > 0 {
             if let (true, Ok(log)) = (slots[prepared].stale && prepared > index, &slots[prepared].log) {
                 log.prepare_read(read_request(&fetching.partitions[prepared].from, room, false));

@@ -72,7 +72,9 @@ impl Conversion {
             Self::Upgrade(Some(level)) | Self::Recompress(level) => {
                 Some(usual_recompression_memory(level, size))
             }
-            Self::Upgrade(None) | Self::Check => compressed.then(|| usual_memory(size)),
+            Self::Upgrade(None) => compressed.then(|| usual_memory(size)),
+            // It usually makes no new batch.
+            Self::Check => Some(usual_memory(0)),
         };
         let (records, limits) = (records.clone(), *limits);
         let mut turn = context.conversions.turn().await;

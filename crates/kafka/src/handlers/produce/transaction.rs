@@ -17,21 +17,45 @@ use crate::{
     context::{Call, Context},
     handlers::transactions::Codes,
     permissions::DENIED,
+    reply::RequestError,
 };
 
 const CODES: Codes = Codes { fenced_from: i16::MAX, abortable_from: 11 };
 /// The first version whose partitions join the transaction by themselves (KIP-890).
 const JOINS_FROM: i16 = 12;
 
+/// The producer of the request's first transactional batch.
+pub(super) fn first_sender(request: &ProduceRequest) -> Option<ProducerInstance> {
+    request.topic_data.iter().flat_map(|topic| &topic.partition_data).find_map(sender)
+}
+
+/// Like [`enter`], but closes the connection if the client must send the batch again. A log accepts any sequence from a new
+/// producer, so the next batch could overtake this one.
+pub(super) async fn enter_in_order(
+    context: &Context,
+    call: Call,
+    request: &ProduceRequest,
+    producer: ProducerInstance,
+) -> Result<Result<Option<Turn>, Refusal>, RequestError> {
+    match enter(context, call, request, producer).await {
+        Err(Refusal {
+            code: ErrorCode::CONCURRENT_TRANSACTIONS | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            why,
+            ..
+        }) => Err(RequestError::TransactionBusy(why)),
+        turn => Ok(turn),
+    }
+}
+
 /// The producer of a transactional batch. `None` for other records.
-pub(super) fn sender(partition: &PartitionProduceData) -> Option<ProducerInstance> {
+fn sender(partition: &PartitionProduceData) -> Option<ProducerInstance> {
     let Records::Bytes(records) = &partition.records else { return None };
     let header = BatchHeader::parse(records).ok()?;
     (header.is_transactional() && header.has_producer_id()).then(|| ProducerInstance::of(&header))
 }
 
 /// Waits for the turn of the request's transactional id. In a cluster there is none: the storage verifies the batches.
-pub(super) async fn enter(
+async fn enter(
     context: &Context,
     call: Call,
     request: &ProduceRequest,

@@ -2,10 +2,22 @@
 //!
 //! Dropping a [`Reservation`] returns its bytes, so no code path can forget to. Waiting is fair: small
 //! reservations do not overtake a large one.
+//!
+//! Invariant: nothing waits for a budget while it holds a part of that budget. Several such holders could wait for each other
+//! for ever. Debug builds check this in [`Budget::reserve`], even if memory is free. A holder is a task, or a future in
+//! [`as_own_holder`].
 
-use std::sync::Arc;
+mod holders;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
+
+pub use self::holders::as_own_holder;
+use self::holders::{Holders, Holding};
 
 /// Bytes are counted in units of this size, so that budgets of terabytes fit into the semaphore's counter.
 const UNIT: usize = 64;
@@ -15,13 +27,20 @@ const UNIT: usize = 64;
 pub struct Budget {
     units: Arc<Semaphore>,
     total: usize,
+    waiting: Arc<AtomicUsize>,
+    holders: Holders,
 }
 
 impl Budget {
     /// A budget of `bytes`, rounded down to a multiple of 64.
     pub fn new(bytes: usize) -> Self {
         let units = (bytes / UNIT).min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
-        Self { units: Arc::new(Semaphore::new(units)), total: units * UNIT }
+        Self {
+            units: Arc::new(Semaphore::new(units)),
+            total: units * UNIT,
+            waiting: Arc::default(),
+            holders: Holders::default(),
+        }
     }
 
     /// The size of the budget in bytes.
@@ -39,23 +58,52 @@ impl Budget {
         self.total - self.free()
     }
 
+    /// Whether somebody waits for a reservation.
+    pub fn is_short(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed) > 0
+    }
+
     /// Reserves `bytes` if they are free now and no other task waits for them. Fails if they exceed the whole
     /// budget.
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         match self.units.clone().try_acquire_many_owned(units_of(bytes)?) {
-            Ok(permit) => Some(Reservation { permit, bytes }),
+            Ok(permit) => Some(Reservation { permit, bytes, holding: self.holders.add() }),
             Err(TryAcquireError::NoPermits | TryAcquireError::Closed) => None,
         }
     }
 
     /// Waits for `bytes`, first come, first served. Returns `None` if they exceed the whole budget, because
     /// waiting would never end.
+    ///
+    /// # Panics
+    /// In debug builds, if the caller holds a part of this budget.
     pub async fn reserve(&self, bytes: usize) -> Option<Reservation> {
+        assert!(!self.holders.has_current(), "the caller waits for a budget of which it holds a part");
+        self.reserve_more(bytes).await
+    }
+
+    /// Like [`reserve`](Self::reserve), for a caller that may hold a part of this budget. It must wait for another budget at
+    /// the same time, of which it holds nothing.
+    pub async fn reserve_more(&self, bytes: usize) -> Option<Reservation> {
         if bytes > self.total {
             return None;
         }
+        if let Some(reservation) = self.try_reserve(bytes) {
+            return Some(reservation);
+        }
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let _waiter = Waiter(&self.waiting);
         let permit = self.units.clone().acquire_many_owned(units_of(bytes)?).await.ok()?;
-        Some(Reservation { permit, bytes })
+        Some(Reservation { permit, bytes, holding: self.holders.add() })
+    }
+}
+
+/// Counts as waiting until it is dropped.
+struct Waiter<'a>(&'a AtomicUsize);
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -68,9 +116,15 @@ fn units_of(bytes: usize) -> Option<u32> {
 pub struct Reservation {
     permit: OwnedSemaphorePermit,
     bytes: usize,
+    holding: Holding,
 }
 
 impl Reservation {
+    /// Declares that this memory is freed, or needed, whether or not the caller continues. The caller may then wait for more.
+    pub fn hand_over(&mut self) {
+        self.holding = Holding::default();
+    }
+
     /// The number of reserved bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -98,6 +152,8 @@ impl Reservation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    #[cfg(debug_assertions)]
+    use crate::BoxFuture;
 
     #[test]
     fn what_is_dropped_is_free_again() {
@@ -119,6 +175,24 @@ mod tests {
         assert_eq!((held.bytes(), budget.free()), (100, 1024 - 128));
         drop(held);
         assert_eq!(budget.free(), 1024);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    fn a_holder_must_not_wait_for_the_same_budget() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let panics = |task: BoxFuture<()>| runtime.block_on(runtime.spawn(task)).is_err();
+        let (budget, other) = (Budget::new(1024), Budget::new(1024));
+        let (same, again) = (budget.clone(), budget.clone());
+        assert!(panics(Box::pin(async move { drop((same.try_reserve(1), same.reserve(1).await)) })));
+        assert!(!panics(Box::pin(async move { drop((again.try_reserve(1), other.reserve(1).await)) })));
+        assert!(!panics(Box::pin(async move {
+            drop(budget.reserve(1).await);
+            let mut held = budget.reserve(1).await.unwrap();
+            drop(as_own_holder(budget.reserve(1)).await);
+            held.hand_over();
+            drop(budget.reserve(1).await);
+        })));
     }
 
     #[test]

@@ -1,0 +1,108 @@
+//! Reports waits for memory that take long, and names who holds the memory.
+
+use std::{
+    cmp::Reverse,
+    future::poll_fn,
+    pin::pin,
+    sync::atomic::{AtomicUsize, Ordering},
+    task::Poll,
+    time::Duration,
+};
+
+use tokio::time::timeout;
+
+use crate::{broker::Broker, metrics::ConnectionUsage};
+
+/// A longer wait is logged and counted.
+const LONG_WAIT: Duration = Duration::from_secs(5);
+/// How many connections the log names.
+const HOLDERS_NAMED: usize = 3;
+
+/// The share of the budget that a client waits for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum MemoryFor {
+    /// Requests that arrive.
+    Requests,
+    /// Responses and conversions.
+    Responses,
+    /// Records that the storage has not finished with.
+    Records,
+}
+
+impl Broker {
+    /// Runs a wait for memory, and reports it once if it takes long.
+    pub async fn wait_for_memory<T>(&self, share: MemoryFor, wait: impl Future<Output = T>) -> T {
+        let mut wait = pin!(wait);
+        if let Poll::Ready(memory) = poll_fn(|context| Poll::Ready(wait.as_mut().poll(context))).await {
+            return memory;
+        }
+        let _waiter = (share == MemoryFor::Records).then(|| Waiter::new(&self.metrics().waiting_for_storage));
+        if let Ok(memory) = timeout(LONG_WAIT, &mut wait).await {
+            return memory;
+        }
+        self.metrics().long_memory_waits.add(1);
+        self.notices().long_wait(share.name(), LONG_WAIT, || self.holders(share));
+        wait.await
+    }
+
+    /// Whether a producer waits until the storage has room. Unsent responses can keep that room occupied.
+    pub fn is_storage_memory_short(&self) -> bool {
+        self.metrics().waiting_for_storage.load(Ordering::Relaxed) > 0
+    }
+
+    fn holders(&self, share: MemoryFor) -> String {
+        match share {
+            MemoryFor::Requests => self.largest_connections(|usage| &usage.request_bytes),
+            MemoryFor::Responses => format!(
+                "groups, conversions and responses hold {} KiB; {}",
+                self.memory().used() >> 10,
+                self.largest_connections(|usage| &usage.response_bytes)
+            ),
+            MemoryFor::Records => format!(
+                "records that wait for the {} hold {} KiB",
+                if self.cluster().is_some() { "bucket" } else { "disk" },
+                self.storage().metrics().memory.records >> 10
+            ),
+        }
+    }
+
+    fn largest_connections(&self, bytes: fn(&ConnectionUsage) -> &AtomicUsize) -> String {
+        let all = self.metrics().connections.all().into_iter();
+        let mut holders: Vec<_> = all.map(|it| (bytes(&it.usage).load(Ordering::Relaxed), it)).collect();
+        holders.retain(|(bytes, _)| *bytes >= 1 << 10);
+        holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
+        let named = holders.iter().take(HOLDERS_NAMED).map(|(bytes, connection)| {
+            let client = connection.names.lock().client_id.clone().unwrap_or_default();
+            format!("client {client:?} at {} holds {} KiB", connection.peer, bytes >> 10)
+        });
+        let mut parts = Vec::from_iter(named);
+        parts.push(format!("{} connections hold some", holders.len()));
+        parts.join(", ")
+    }
+}
+
+impl MemoryFor {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Requests => "memory for requests",
+            Self::Responses => "memory for responses",
+            Self::Records => "memory for records",
+        }
+    }
+}
+
+/// Counts as waiting until it is dropped.
+struct Waiter<'a>(&'a AtomicUsize);
+
+impl<'a> Waiter<'a> {
+    fn new(count: &'a AtomicUsize) -> Self {
+        count.fetch_add(1, Ordering::Relaxed);
+        Self(count)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

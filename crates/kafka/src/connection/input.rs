@@ -1,0 +1,282 @@
+//! The bytes that arrive on a connection, and their memory.
+//!
+//! Small frames pass through a buffer that reads ahead. A larger one is read into a buffer of its own, for which the
+//! connection may have to wait. An idle connection holds neither. A connection that holds memory which others wait for is
+//! closed if its client stops sending.
+
+use std::{io, mem, sync::atomic::Ordering, time::Duration};
+
+use bytes::{Buf, Bytes, BytesMut};
+use ottla_engine::MemoryFor;
+use ottla_network::{Content, FrameBuffer, PROGRESS_BYTES, Pace, ReadSize, Reader, TINY_BYTES};
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use super::{Ended, Limits};
+use crate::context::Context;
+
+/// After this many bytes, the reader yields to the thread's other tasks. Otherwise responses would wait until everything
+/// that a busy client has sent is read.
+pub(super) const TURN_BYTES: usize = 256 << 10;
+/// From this size on, the rest of a frame is read directly into its own buffer.
+const DIRECT_BYTES: usize = 4 << 10;
+
+/// While a client has to wait, how often the broker checks whether it has gone.
+const CLOSED_CHECK: Duration = Duration::from_millis(500);
+/// The longest wait for which the requests of a client that has gone are kept. With `acks=0`, it expects them to be read.
+const CLOSED_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The reading half of a connection.
+pub(super) struct Input<'a> {
+    stream: Reader,
+    context: &'a Context,
+    limits: &'a Limits,
+    /// The bytes that were read ahead.
+    ahead: BytesMut,
+    ahead_memory: FrameBuffer,
+    /// The buffer of the current frame, if it has its own, and since when.
+    own: Option<(FrameBuffer, Instant)>,
+    read_size: ReadSize,
+    pace: Pace,
+    /// Since when the current frame has been arriving, and how many bytes came. `None` starts a new measurement.
+    progress: Option<(Instant, usize)>,
+}
+
+impl<'a> Input<'a> {
+    pub(super) fn new(stream: Reader, context: &'a Context, limits: &'a Limits) -> Self {
+        let (ahead, ahead_memory, read_size, pace) = Default::default();
+        Self { stream, context, limits, ahead, ahead_memory, own: None, read_size, pace, progress: None }
+    }
+
+    /// Waits as long as the client is over a quota. If it closes its side during a long wait, its unread requests are dropped.
+    pub(super) async fn pause(&mut self) -> Result<(), Ended> {
+        while let Some(left) = self.context.throttle.left() {
+            self.shrink_ahead();
+            if left > CLOSED_WAIT_MAX && self.stream.has_closed().await {
+                return Err(io::Error::from(io::ErrorKind::ConnectionAborted).into());
+            }
+            sleep(left.min(CLOSED_CHECK)).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the next frame begins. Returns false if the client has closed its side instead.
+    pub(super) async fn next_frame_begins(&mut self) -> Result<bool, Ended> {
+        self.progress = None;
+        while self.ahead.is_empty() {
+            self.shrink_ahead();
+            match self.limits.idle {
+                Some(idle) => timeout(idle, self.stream.readable()).await.map_err(|_| Ended::Idle)?,
+                None => self.stream.readable().await,
+            }?;
+            self.make_room(1);
+            if self.read(None).await? == Some(0) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns at least the next `len` bytes, without consuming them. `len` must not exceed [`TINY_BYTES`].
+    pub(super) async fn peek(&mut self, len: usize) -> Result<&[u8], Ended> {
+        debug_assert!(len <= TINY_BYTES);
+        self.try_fill(len).await?;
+        Ok(&self.ahead)
+    }
+
+    /// Consumes bytes that [`peek`](Self::peek) has returned.
+    pub(super) fn advance(&mut self, len: usize) {
+        self.ahead.advance(len);
+    }
+
+    /// Consumes the next `len` bytes without keeping them.
+    pub(super) async fn skip(&mut self, mut len: usize) -> Result<(), Ended> {
+        while len > 0 {
+            let some = self.peek(1).await?.len().min(len);
+            self.advance(some);
+            len -= some;
+        }
+        Ok(())
+    }
+
+    /// Takes the next `len` bytes from the buffer that reads ahead, if they fit there. The caller must drop them before it
+    /// reads on.
+    pub(super) async fn try_take_in_place(&mut self, len: usize) -> Result<Option<Bytes>, Ended> {
+        Ok(self.try_fill(len).await?.then(|| self.ahead.split_to(len).freeze()))
+    }
+
+    /// Waits for a buffer in which [`take`](Self::take) has room for `len` bytes. The last one must be released.
+    pub(super) async fn reserve(&mut self, len: usize, content: Content) {
+        debug_assert!(self.own.is_none());
+        if self.limits.memory.frames.is_short() {
+            self.shrink_ahead();
+        }
+        self.charge(len);
+        let taking = self.limits.memory.frames.take(len, content);
+        // In a box, so that it does not enlarge the task of every connection.
+        let buffer = Box::pin(self.context.broker().wait_for_memory(MemoryFor::Requests, taking)).await;
+        (self.own, self.progress) = (Some((buffer, Instant::now())), None);
+        self.report_memory();
+    }
+
+    /// The content of a buffer for this client's records.
+    pub(super) fn records(&self) -> Content {
+        Content::Records(self.pace)
+    }
+
+    /// How many bytes are left in the reserved buffer.
+    pub(super) fn room(&self) -> usize {
+        self.own.as_ref().map_or(0, |(buffer, _)| buffer.room())
+    }
+
+    /// Reads the next `len` bytes into the reserved buffer.
+    pub(super) async fn take(&mut self, len: usize) -> Result<Bytes, Ended> {
+        let Some((buffer, since)) = &mut self.own else { return self.copy(len).await };
+        let (part, since) = (buffer.split(len), *since);
+        let bytes = self.read_into(part, len).await?;
+        let used = self.own.as_ref().map_or(0, |(buffer, _)| buffer.bytes().saturating_sub(buffer.room()));
+        self.pace.note(used, since.elapsed());
+        Ok(bytes)
+    }
+
+    /// Reads the next `len` bytes into a buffer that is not counted. So they must be few.
+    pub(super) async fn copy(&mut self, len: usize) -> Result<Bytes, Ended> {
+        self.read_into(BytesMut::with_capacity(len), len).await
+    }
+
+    /// Gives up the reserved buffer.
+    pub(super) fn release(&mut self) -> Option<FrameBuffer> {
+        self.progress = None;
+        let (buffer, _) = self.own.take()?;
+        self.report_memory();
+        Some(buffer)
+    }
+
+    /// Frees the part of the buffer for reading ahead that is empty. Call it before a long wait.
+    pub(super) fn shrink_ahead(&mut self) {
+        if self.ahead.is_empty() {
+            (self.ahead, self.ahead_memory) = Default::default();
+            self.report_memory();
+        } else if self.ahead.len() <= TINY_BYTES && self.ahead_memory.bytes() > TINY_BYTES {
+            (self.ahead, self.ahead_memory) = (BytesMut::from(&self.ahead[..]), FrameBuffer::default());
+            self.report_memory();
+        }
+    }
+
+    /// Fills a buffer whose capacity is `len`.
+    async fn read_into(&mut self, mut buffer: BytesMut, len: usize) -> Result<Bytes, Ended> {
+        let mut turn_end = TURN_BYTES;
+        while buffer.len() < len {
+            let missing = len - buffer.len();
+            if self.ahead.is_empty() && missing >= DIRECT_BYTES {
+                self.shrink_ahead();
+                self.read_more(Some(&mut buffer)).await?;
+            } else {
+                let ahead = self.peek(1).await?;
+                let some = ahead.len().min(missing);
+                buffer.extend_from_slice(&ahead[..some]);
+                self.advance(some);
+            }
+            if (turn_end..len).contains(&buffer.len()) {
+                turn_end = buffer.len() + 4 * TURN_BYTES;
+                yield_now().await;
+            }
+        }
+        Ok(buffer.freeze())
+    }
+
+    /// Reads ahead until `len` bytes are there. Returns false if they need a buffer of their own.
+    async fn try_fill(&mut self, len: usize) -> Result<bool, Ended> {
+        if self.ahead.capacity() < len && !self.make_room(len) {
+            return Ok(false);
+        }
+        while self.ahead.len() < len {
+            self.read_more(None).await?;
+        }
+        Ok(true)
+    }
+
+    /// Replaces the buffer for reading ahead by one for at least `len` bytes, if that is possible without waiting.
+    fn make_room(&mut self, len: usize) -> bool {
+        let Some(mut memory) = self.limits.memory.frames.try_read_ahead(len, self.read_size.get()) else {
+            return false;
+        };
+        self.charge(memory.bytes() - self.ahead.len());
+        let old = mem::replace(&mut self.ahead, memory.take());
+        self.ahead.extend_from_slice(&old);
+        self.ahead_memory = memory;
+        self.report_memory();
+        true
+    }
+
+    /// Waits for more bytes of the current frame, and reads them.
+    async fn read_more(&mut self, own: Option<&mut BytesMut>) -> Result<(), Ended> {
+        self.wait().await?;
+        match self.read(own).await? {
+            Some(0) => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads what has arrived into `own`, or else ahead. Returns how many bytes, and 0 at the end.
+    async fn read(&mut self, own: Option<&mut BytesMut>) -> Result<Option<usize>, Ended> {
+        let room = own.is_none().then(|| self.ahead.capacity() - self.ahead.len());
+        // A socket can seem readable and have nothing. This must not wait, because it has no time limit.
+        let Some(read) = self.stream.read_now(own.unwrap_or(&mut self.ahead)).await? else {
+            yield_now().await;
+            return Ok(None);
+        };
+        if let Some(room) = room.filter(|room| *room > TINY_BYTES) {
+            self.read_size.note(read, room);
+        }
+        self.context.session.connection.usage.bytes_in.add(read as u64);
+        if let Some((_, bytes)) = &mut self.progress {
+            *bytes += read;
+        }
+        Ok(Some(read))
+    }
+
+    /// Waits until the current frame continues.
+    async fn wait(&mut self) -> Result<(), Ended> {
+        let (begun, Limits { idle, patience, .. }) = (Instant::now(), self.limits);
+        // Several suspended clients may be queued for the memory. Their sockets had time to fill while they waited.
+        let was_awaited = self.own.as_ref().is_some_and(|(buffer, _)| buffer.was_awaited());
+        let stalled = if was_awaited { patience.stalled * 2 / 5 } else { patience.stalled };
+        loop {
+            let (since, bytes) = *self.progress.get_or_insert_with(|| (Instant::now(), 0));
+            let check_at = idle.map_or(since + stalled, |idle| (since + stalled).min(begun + idle));
+            let readable = timeout_at(check_at, self.stream.readable()).await;
+            // A thread that was busy must not blame a client whose bytes are waiting.
+            if let Ok(readable) = readable
+                && (bytes == 0 || Instant::now() < check_at)
+            {
+                return Ok(readable?);
+            }
+            if idle.is_some_and(|idle| begun.elapsed() >= idle) {
+                return Err(Ended::Idle);
+            }
+            let is_wanted = self.own.iter().any(|(own, _)| own.is_wanted()) || self.ahead_memory.is_wanted();
+            if is_wanted && bytes < PROGRESS_BYTES {
+                let what = format!(
+                    "others wait for memory, and only {bytes} bytes of the client's request arrived in {stalled:?}"
+                );
+                return Err(Ended::misbehaved("a frame that stalls", what));
+            }
+            self.progress = None;
+        }
+    }
+
+    /// Counts memory of a client that has not authenticated yet.
+    fn charge(&self, bytes: usize) {
+        if let Some(probation) = self.context.session.probation() {
+            probation.charge(bytes);
+        }
+    }
+
+    fn report_memory(&self) {
+        let bytes = self.ahead_memory.bytes() + self.own.as_ref().map_or(0, |(buffer, _)| buffer.bytes());
+        self.context.session.connection.usage.request_bytes.store(bytes, Ordering::Relaxed);
+    }
+}

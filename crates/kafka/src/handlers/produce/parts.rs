@@ -1,0 +1,75 @@
+//! Appends a request in parts while it arrives, and answers for all of them together.
+
+use ottla_protocol::{ErrorCode, messages::produce::ProduceRequest};
+
+use super::{
+    NAMED_RECORDS_MAX, Producing, Refusal, Started, convert_and_append, copy, may_be_new, reply, transaction,
+};
+use crate::{
+    context::{Call, Context},
+    reply::{Reply, RequestError},
+};
+
+/// The parts of a request that were appended so far. Each part begins with the last topic of the part before.
+pub(crate) struct Parts {
+    call: Call,
+    started: Vec<Started>,
+    to_name: usize,
+}
+
+impl Parts {
+    pub(crate) fn new(call: Call) -> Self {
+        Self { call, started: Vec::new(), to_name: NAMED_RECORDS_MAX }
+    }
+
+    /// Starts to append the next part. With `skipped`, it has only the header of one batch, which had this many bytes.
+    pub(crate) async fn append(
+        &mut self,
+        context: &Context,
+        part: ProduceRequest,
+        skipped: Option<usize>,
+    ) -> Result<(), RequestError> {
+        let Self { call, to_name, .. } = *self;
+        if may_be_new(context, call, &part) {
+            context.look_for_new_topics().await;
+        }
+        let turn = match transaction::first_sender(&part) {
+            Some(sender) => transaction::enter_in_order(context, call, &part, sender).await?,
+            None => Ok(None),
+        };
+        let unread = skipped.map(|bytes| too_large(context, bytes));
+        let (mut producing, mut started) =
+            (Producing { call, acks: part.acks, turn, to_name, unread }, Vec::new());
+        convert_and_append(context, &mut producing, &mut started, part.topic_data.into_iter()).await?;
+        self.to_name = producing.to_name;
+        let mut started = started.into_iter();
+        if let Some(last) = self.started.last_mut() {
+            last.outcomes.extend(started.next().into_iter().flat_map(|same| same.outcomes));
+        }
+        self.started.extend(started);
+        Ok(())
+    }
+
+    /// The reply for all parts.
+    pub(crate) fn reply(self, acks: i16) -> Result<Reply, RequestError> {
+        reply(self.call, acks, self.started)
+    }
+
+    /// Handles the only part of a request whose batches keep their offsets.
+    pub(crate) fn copy(self, context: &Context, part: &ProduceRequest) -> Result<Reply, RequestError> {
+        if self.started.is_empty() {
+            copy::handle(context, self.call, part)
+        } else {
+            Err(RequestError::WideCopy)
+        }
+    }
+}
+
+fn too_large(context: &Context, bytes: usize) -> Refusal {
+    let why = format!(
+        "the batch has {bytes} bytes, but memory.budget limits batches to {} bytes, whatever max.message.bytes allows",
+        context.memory.batch_bytes_max
+    );
+    context.broker().notices().failed("accepting a batch", &why);
+    Refusal::new(ErrorCode::MESSAGE_TOO_LARGE, why)
+}
