@@ -21,17 +21,23 @@ func saramaConfig() *sarama.Config {
 }
 
 func produceWithSarama(first, end int) {
-	producer := must(sarama.NewAsyncProducer([]string{address}, saramaConfig()))
+	// Closing the producer fails the batches that it is retrying, so the driver must count the acknowledgements first.
+	config := saramaConfig()
+	config.Producer.Return.Successes = true
+	producer := must(sarama.NewAsyncProducer([]string{address}, config))
 	go func() {
 		for number := first; number < end; number++ {
 			producer.Input() <- &sarama.ProducerMessage{Topic: topic, Partition: int32(number % partitions), Value: sarama.ByteEncoder(value(number))}
 		}
-		producer.AsyncClose()
 	}()
-	// The channel closes when every record has an outcome.
-	for failure := range producer.Errors() {
-		log.Fatal(failure)
+	for number := first; number < end; number++ {
+		select {
+		case <-producer.Successes():
+		case failure := <-producer.Errors():
+			log.Fatal(failure)
+		}
 	}
+	check(producer.Close())
 }
 
 func startSaramaReader(reader int, assigned []int32) {
