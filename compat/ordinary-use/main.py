@@ -26,7 +26,7 @@ def main() -> int:
     parser.add_argument("--only", action="append", default=[], metavar="REGEX", help="the cases whose names match; may be repeated")
     parser.add_argument("--list", action="store_true", help="print the cases and their volumes, and run nothing")
     parser.add_argument("--scale", type=float, default=1, metavar="FACTOR", help="multiplies the number of records")
-    parser.add_argument("--limit", type=float, default=120, metavar="SECONDS", help="the time limit of a case (default: 60)")
+    parser.add_argument("--limit", type=float, default=120, metavar="SECONDS", help="the time limit of a case (default: 120)")
     options = parser.parse_args()
     cases = [it for it in all_cases() if re.search("|".join(options.only), it.name)]
     if not cases:

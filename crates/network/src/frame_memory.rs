@@ -81,7 +81,6 @@ pub struct FrameBuffer {
     held: Option<(Reservation, Budget)>,
     /// Where the buffer goes afterwards, if it is worth keeping.
     spares: Option<SpareBuffers>,
-    was_awaited: bool,
 }
 
 impl FrameBuffer {
@@ -114,11 +113,6 @@ impl FrameBuffer {
         self.held.as_ref().is_some_and(|(_, pool)| pool.is_short())
     }
 
-    /// Whether its connection had to wait for it.
-    pub fn was_awaited(&self) -> bool {
-        self.was_awaited
-    }
-
     /// Keeps only `work` bytes besides the buffer, and frees the connection to wait for its next frame.
     pub fn hand_over(&mut self, work: usize) {
         if let Some((reservation, _)) = &mut self.held {
@@ -128,7 +122,7 @@ impl FrameBuffer {
     }
 
     fn new(capacity: usize, held: Option<(Reservation, Budget)>) -> Self {
-        Self { rest: BytesMut::with_capacity(capacity), capacity, held, spares: None, was_awaited: false }
+        Self { rest: BytesMut::with_capacity(capacity), capacity, held, spares: None }
     }
 }
 
@@ -161,11 +155,12 @@ impl FrameMemory {
     }
 
     /// A buffer for at least `needed` bytes that may also read ahead, up to `usual` bytes. Returns `None` if those bytes need
-    /// a buffer of [their own](Self::take). While memory is short, connections read little ahead, because they may have to wait.
+    /// a buffer of [their own](Self::take). While frames wait, such buffers leave half of their pool free, because their
+    /// connections may have to wait too.
     pub fn try_read_ahead(&self, needed: usize, usual: usize) -> Option<FrameBuffer> {
         let (pool, capacity) = (&self.0.small, needed.max(usual));
         if needed <= usual.max(SMALL_BYTES)
-            && !self.is_short()
+            && (!self.is_short() || pool.used() + capacity <= pool.total() / 2)
             && let Some(reservation) = pool.try_reserve(capacity)
         {
             return Some(FrameBuffer::new(capacity, Some((reservation, pool.clone()))));
@@ -177,7 +172,7 @@ impl FrameMemory {
     /// its turn.
     pub fn try_hold(&self, mut bytes: usize) -> Option<Vec<Reservation>> {
         let mut held = Vec::new();
-        for pool in [&self.0.ordinary, &self.0.small, &self.0.control] {
+        for pool in [&self.0.small, &self.0.ordinary, &self.0.control] {
             if let Some(mut part) = pool.try_reserve(bytes.min(pool.free())).filter(|part| part.bytes() > 0) {
                 bytes -= part.bytes();
                 part.hand_over();
@@ -202,7 +197,6 @@ impl FrameMemory {
         let bytes = (capacity + work).min(large.total());
         let mut pools = first.into_iter().chain(second).chain([large]);
         let free = pools.find_map(|pool| Some((pool.try_reserve(bytes)?, pool.clone())));
-        let was_awaited = free.is_none();
         let held = match free {
             Some(held) => held,
             None => tokio::select! {
@@ -214,7 +208,7 @@ impl FrameMemory {
         };
         let rest = spares.take(capacity, large.free()).unwrap_or_else(|| BytesMut::with_capacity(capacity));
         let spares = SpareBuffers::keeps(capacity).then(|| spares.clone());
-        FrameBuffer { rest, capacity, held: Some(held), spares, was_awaited }
+        FrameBuffer { rest, capacity, held: Some(held), spares }
     }
 }
 
@@ -283,7 +277,7 @@ mod tests {
         assert!(!ordinary.is_wanted());
         drop(held);
         assert!(poll(pin!(memory.take(MIB, SLOW))).is_none(), "a later frame does not overtake it");
-        assert!(poll(largest.as_mut()).unwrap().was_awaited());
+        assert!(poll(largest.as_mut()).is_some());
         assert!(!memory.is_short());
     }
 

@@ -11,6 +11,7 @@ use ottla_records::{
 use thiserror::Error;
 
 /// A request grows to this size, unless one batch is larger.
+/// A larger request must have only one partition, because an Ottla broker splits it (`WHOLE_BYTES_MAX`).
 pub const REQUEST_BYTES: usize = 4 << 20;
 /// The size of a new batch before compression.
 const BATCH_BYTES: usize = 512 << 10;

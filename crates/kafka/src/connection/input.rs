@@ -9,6 +9,7 @@ use std::{io, mem, sync::atomic::Ordering, time::Duration};
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_engine::MemoryFor;
 use ottla_network::{Content, FrameBuffer, PROGRESS_BYTES, Pace, ReadSize, Reader, TINY_BYTES};
+use ottla_storage::Reservation;
 use tokio::{
     task::yield_now,
     time::{Instant, sleep, timeout, timeout_at},
@@ -38,16 +39,29 @@ pub(super) struct Input<'a> {
     ahead_memory: FrameBuffer,
     /// The buffer of the current frame, if it has its own, and since when.
     own: Option<(FrameBuffer, Instant)>,
+    /// The memory for what was decoded of the current frame, if it is read in parts.
+    decoded: Vec<Reservation>,
     read_size: ReadSize,
     pace: Pace,
-    /// Since when the current frame has been arriving, and how many bytes came. `None` starts a new measurement.
+    /// Since when fewer than [`PROGRESS_BYTES`] have arrived, and how many. `None` starts a new measurement.
     progress: Option<(Instant, usize)>,
 }
 
 impl<'a> Input<'a> {
     pub(super) fn new(stream: Reader, context: &'a Context, limits: &'a Limits) -> Self {
-        let (ahead, ahead_memory, read_size, pace) = Default::default();
-        Self { stream, context, limits, ahead, ahead_memory, own: None, read_size, pace, progress: None }
+        let (ahead, ahead_memory, decoded, read_size, pace) = Default::default();
+        Self {
+            stream,
+            context,
+            limits,
+            ahead,
+            ahead_memory,
+            own: None,
+            decoded,
+            read_size,
+            pace,
+            progress: None,
+        }
     }
 
     /// Waits as long as the client is over a quota. If it closes its side during a long wait, its unread requests are dropped.
@@ -64,7 +78,7 @@ impl<'a> Input<'a> {
 
     /// Waits until the next frame begins. Returns false if the client has closed its side instead.
     pub(super) async fn next_frame_begins(&mut self) -> Result<bool, Ended> {
-        self.progress = None;
+        (self.progress, self.decoded) = Default::default();
         while self.ahead.is_empty() {
             self.shrink_ahead();
             match self.limits.idle {
@@ -144,6 +158,11 @@ impl<'a> Input<'a> {
     /// Reads the next `len` bytes into a buffer that is not counted. So they must be few.
     pub(super) async fn copy(&mut self, len: usize) -> Result<Bytes, Ended> {
         self.read_into(BytesMut::with_capacity(len), len).await
+    }
+
+    /// Takes memory for decoded fields until the next frame begins, if it is free now.
+    pub(super) fn try_hold(&mut self, bytes: usize) -> bool {
+        self.limits.memory.frames.try_hold(bytes).map(|more| self.decoded.extend(more)).is_some()
     }
 
     /// Gives up the reserved buffer.
@@ -232,18 +251,16 @@ impl<'a> Input<'a> {
             self.read_size.note(read, room);
         }
         self.context.session.connection.usage.bytes_in.add(read as u64);
-        if let Some((_, bytes)) = &mut self.progress {
-            *bytes += read;
-        }
+        self.progress = self
+            .progress
+            .map(|(since, bytes)| (since, bytes + read))
+            .filter(|(_, bytes)| *bytes < PROGRESS_BYTES);
         Ok(Some(read))
     }
 
     /// Waits until the current frame continues.
     async fn wait(&mut self) -> Result<(), Ended> {
-        let (begun, Limits { idle, patience, .. }) = (Instant::now(), self.limits);
-        // Several suspended clients may be queued for the memory. Their sockets had time to fill while they waited.
-        let was_awaited = self.own.as_ref().is_some_and(|(buffer, _)| buffer.was_awaited());
-        let stalled = if was_awaited { patience.stalled * 2 / 5 } else { patience.stalled };
+        let (begun, idle, stalled) = (Instant::now(), self.limits.idle, self.limits.patience.stalled);
         loop {
             let (since, bytes) = *self.progress.get_or_insert_with(|| (Instant::now(), 0));
             let check_at = idle.map_or(since + stalled, |idle| (since + stalled).min(begun + idle));
@@ -257,8 +274,7 @@ impl<'a> Input<'a> {
             if idle.is_some_and(|idle| begun.elapsed() >= idle) {
                 return Err(Ended::Idle);
             }
-            let is_wanted = self.own.iter().any(|(own, _)| own.is_wanted()) || self.ahead_memory.is_wanted();
-            if is_wanted && bytes < PROGRESS_BYTES {
+            if self.holds_wanted_memory() {
                 let what = format!(
                     "others wait for memory, and only {bytes} bytes of the client's request arrived in {stalled:?}"
                 );
@@ -266,6 +282,12 @@ impl<'a> Input<'a> {
             }
             self.progress = None;
         }
+    }
+
+    fn holds_wanted_memory(&self) -> bool {
+        self.own.iter().any(|(own, _)| own.is_wanted())
+            || self.ahead_memory.is_wanted()
+            || (!self.decoded.is_empty() && self.limits.memory.frames.is_short())
     }
 
     /// Counts memory of a client that has not authenticated yet.

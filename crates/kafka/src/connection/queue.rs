@@ -28,7 +28,7 @@ impl Queue {
     pub(super) fn push(&self, pending: Pending) -> impl Future<Output = ()> {
         self.pending.borrow_mut().push_back(pending);
         self.wake();
-        self.until(|queue| queue.pending.borrow().len() <= PENDING_MAX)
+        self.until(|queue| !queue.is_full())
     }
 
     /// Takes the oldest request, if there is one.
@@ -44,6 +44,11 @@ impl Queue {
     /// Whether others wait for the memory of frames that stay here until the writer continues.
     pub(super) fn holds_wanted_frames(&self) -> bool {
         self.pending.borrow().iter().any(|it| it.request.as_ref().is_some_and(|frame| frame.is_wanted()))
+    }
+
+    /// Whether the reader waits for room here. It then keeps the buffer in which it has read ahead.
+    pub(super) fn is_full(&self) -> bool {
+        self.pending.borrow().len() > PENDING_MAX
     }
 
     /// Waits for a request. `None` if the queue is closed and empty.

@@ -30,6 +30,8 @@ use crate::{
 /// Requests up to this size are read whole. Those of `ottla mirror` have up to 4 MiB of batches, and must not be split: only
 /// their last field says that the batches keep their offsets.
 pub(super) const WHOLE_BYTES_MAX: usize = 5_500_000;
+/// The names and outcomes of a request take their memory in steps of this size. The first step is not counted.
+const MEMORY_STEP: usize = 128 << 10;
 
 /// Reads a produce request of `len` bytes, and starts to append its batches.
 pub(super) async fn read(
@@ -38,7 +40,7 @@ pub(super) async fn read(
     len: usize,
 ) -> Result<(RequestHeader, Reply), Ended> {
     let mut fields =
-        Fields { input, left: len, is_flexible: false, memory_left: context.memory.elements_max };
+        Fields { input, left: len, is_flexible: false, memory: 0, memory_max: context.memory.elements_max };
     let header = fields.header().await?;
     admit(context, &header)?;
     find_api(context, &header).map_err(|error| refused(&header, &error))?;
@@ -187,8 +189,9 @@ struct Fields<'a, 'b> {
     /// The number of bytes to the end of the frame.
     left: usize,
     is_flexible: bool,
-    /// How much more memory the names and the outcomes of partitions may take.
-    memory_left: usize,
+    /// The memory for the names and for the outcomes of partitions, and its limit.
+    memory: usize,
+    memory_max: usize,
 }
 
 impl Fields<'_, '_> {
@@ -270,9 +273,16 @@ impl Fields<'_, '_> {
     }
 
     fn charge(&mut self, bytes: usize) -> Result<(), Ended> {
-        let left = self.memory_left.checked_sub(bytes);
-        self.memory_left =
-            left.ok_or_else(|| invalid("it has more topics and partitions than memory.budget allows"))?;
+        let steps_before = self.memory / MEMORY_STEP;
+        self.memory = self.memory.saturating_add(bytes);
+        if self.memory > self.memory_max {
+            return Err(invalid("it has more topics and partitions than memory.budget allows"));
+        }
+        let more = (self.memory / MEMORY_STEP - steps_before) * MEMORY_STEP;
+        if more > 0 && !self.input.try_hold(more) {
+            let what = "too little memory is free for the partitions of a Produce request, so the client must send it again (memory.budget)";
+            return Err(Ended::misbehaved("a wide request", what));
+        }
         Ok(())
     }
 }

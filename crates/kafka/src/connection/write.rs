@@ -16,6 +16,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
+use ottla_engine::MemoryFor;
 use ottla_network::Writer;
 use ottla_storage::Reservation;
 use tokio::time::{Instant, timeout};
@@ -35,6 +36,8 @@ const SLICES_MAX: usize = 256;
 /// How much of the dropped records is read at a time. In a cluster, each read may cost a download.
 const REREAD_BYTES: usize = 256 << 10;
 const CLUSTER_REREAD_BYTES: usize = 1 << 20;
+/// How long a response waits for the memory of such a piece. The broker reports the wait before it ends.
+const REREAD_WAIT_MAX: Duration = Duration::from_secs(6);
 /// A client that reads nothing may keep this many bytes besides records. A slow one can look the same for many seconds.
 const KEPT_BYTES_MAX: usize = 128 << 10;
 /// A connection without requests keeps room for this many parts.
@@ -49,11 +52,21 @@ pub(super) struct Answers<'a> {
     /// The parts to write next.
     ready: VecDeque<Part>,
     bytes: usize,
+    /// Whether these parts have found no memory to read their records again.
+    has_waited_in_vain: bool,
 }
 
 impl<'a> Answers<'a> {
     pub(super) fn new(stream: Writer, requests: &'a Queue, limits: &'a Limits, context: &'a Context) -> Self {
-        Self { stream, requests, limits, context, ready: VecDeque::new(), bytes: 0 }
+        Self {
+            stream,
+            requests,
+            limits,
+            context,
+            ready: VecDeque::new(),
+            bytes: 0,
+            has_waited_in_vain: false,
+        }
     }
 
     /// Writes the responses to all requests from the queue.
@@ -117,6 +130,7 @@ impl<'a> Answers<'a> {
         self.report_memory();
         let patience = self.limits.patience.records;
         let (mut stalled, mut records_until) = (Duration::ZERO, None);
+        self.has_waited_in_vain = false;
         self.advance(0);
         while !self.ready.is_empty() {
             let written = match &self.ready[0] {
@@ -194,10 +208,13 @@ impl<'a> Answers<'a> {
         self.forget_records();
         let holds_memory =
             |part: &Part| part.is_converted() || matches!(part, Part::Counted(it) if it.is_shared());
-        if self.ready.iter().any(holds_memory) {
+        if self.has_waited_in_vain || self.ready.iter().any(holds_memory) {
             return responses.try_reserve(bytes);
         }
-        timeout(self.limits.patience.stalled, responses.reserve(bytes)).await.ok().flatten()
+        let waiting = self.context.broker().wait_for_memory(MemoryFor::Responses, responses.reserve(bytes));
+        let memory = timeout(REREAD_WAIT_MAX, waiting).await.ok().flatten();
+        self.has_waited_in_vain = memory.is_none();
+        memory
     }
 
     /// Removes the bytes that were written, and frees their memory.
@@ -230,7 +247,8 @@ impl<'a> Answers<'a> {
         let is_wanted = (are_responses_wanted && own_bytes(&self.ready) > KEPT_BYTES_MAX)
             || ((are_responses_wanted || conversions.is_short())
                 && self.ready.iter().any(Part::is_converted))
-            || self.requests.holds_wanted_frames();
+            || self.requests.holds_wanted_frames()
+            || (self.requests.is_full() && memory.frames.is_short());
         if stalled >= patience.stalled && is_wanted {
             let what =
                 format!("memory is short, and the client read nothing of its response for {stalled:?}");

@@ -62,7 +62,8 @@ fn the_report_accounts_for_partitions_records_and_requests() {
     for sent in [(); 40].map(|()| client.send(9, &request)) {
         client.receive(sent);
     }
-    slow.write(&[&(40_i32 << 20).to_be_bytes()[..], &vec![0; 39 << 20]].concat());
+    // Most of a Metadata request. Its arrays may take 8 MiB more.
+    slow.write(&[&(40_i32 << 20).to_be_bytes()[..], &[0, 3], &vec![0; 39 << 20]].concat());
     until(|| scrape(&web)[r#"ottla_memory_bytes{use="requests"}"#] >= f64::from(40 << 20));
     check_accounted(&web);
 
@@ -73,7 +74,7 @@ fn the_report_accounts_for_partitions_records_and_requests() {
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     for expected in
-        ["requests          40.0 MiB    96.0 MiB", &format!("MiB  {}", slow.local_address()), "MiB  wide"]
+        ["requests          48.0 MiB    92.0 MiB", &format!("MiB  {}", slow.local_address()), "MiB  wide"]
     {
         assert!(text.contains(expected), "{expected}: {output:?}");
     }

@@ -172,7 +172,8 @@ fn watch(broker: &Ottla, is_over: &AtomicBool) -> (Duration, usize) {
     let (mut slowest, mut peak) = (Duration::ZERO, 0);
     while !is_over.load(Ordering::Relaxed) {
         let begun = clock.monotonic();
-        assert_eq!(client.call(9, &MetadataRequest { topics: None, ..Default::default() }).topics.len(), 1);
+        let metadata = client.call(9, &MetadataRequest { topics: None, ..Default::default() });
+        assert!(metadata.topics.iter().any(|topic| topic.name.as_deref() == Some("load")));
         slowest = slowest.max(clock.monotonic() - begun);
         if cfg!(target_os = "linux") {
             peak = peak.max(broker.anonymous_bytes());

@@ -153,6 +153,8 @@ async fn read_when_ready(
     // From here on, the watch reports every append and every deletion. This finds those that happened before.
     slots.iter_mut().for_each(Slot::mark_if_changed);
     let (mut stopping, is_large) = (context.stopping.clone(), slots.len() >= LARGE_PARTITIONS);
+    let next_check = || if is_large { deadline.min(Instant::now() + MEMORY_CHECK) } else { deadline };
+    let mut check_at = next_check();
     loop {
         read(context, request, readable, fetching, slots).await;
         if enough(slots, min_bytes) {
@@ -160,14 +162,13 @@ async fn read_when_ready(
         }
         // The response holds no records while it waits.
         slots.iter_mut().filter(|slot| !slot.result.parts.is_empty()).for_each(Slot::drop_records);
-        let check_at = if is_large { deadline.min(Instant::now() + MEMORY_CHECK) } else { deadline };
         let advanced = tokio::select! {
             advanced = timeout_at(check_at, watch.advanced()) => advanced,
             _ = stopping.wait_for(|stop| *stop) => Ok(Vec::new()),
         };
         match advanced {
             Ok(advanced) if !advanced.is_empty() => mark(slots, &advanced),
-            Err(_) if check_at < deadline && !context.memory.frames.is_short() => {}
+            Err(_) if check_at < deadline && !context.memory.frames.is_short() => check_at = next_check(),
             // The deadline has passed, other requests need this one's memory, or the broker stops.
             _ => return read(context, request, readable, fetching, slots).await,
         }
