@@ -72,8 +72,9 @@ impl Broker {
         holders.retain(|(bytes, _)| *bytes >= 1 << 10);
         holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
         let named = holders.iter().take(HOLDERS_NAMED).map(|(bytes, connection)| {
-            let client = connection.names.lock().client_id.clone().unwrap_or_default();
-            format!("client {client:?} at {} holds {} KiB", connection.peer, bytes >> 10)
+            let client = connection.names.lock().client_id.clone();
+            let client = client.map_or("a client".into(), |id| format!("client {id:?}"));
+            format!("{client} at {} holds {} KiB", connection.peer, bytes >> 10)
         });
         let mut parts = Vec::from_iter(named);
         parts.push(format!("{} connections hold some", holders.len()));

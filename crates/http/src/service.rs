@@ -29,6 +29,8 @@ use crate::{
 const SMALL_BODY_BYTES: usize = 64 << 10;
 /// A body with records may take this part of the memory for responses: 4 MiB by default.
 const BODY_SHARE: usize = 16;
+/// With a small budget, it may still hold a record of the default size, in Base64.
+const BODY_BYTES_MIN: usize = 1536 << 10;
 /// A body counts this many times, for its parsed form and the records made of it.
 const BODY_COPIES: usize = 3;
 /// How long a body may take to arrive.
@@ -81,7 +83,7 @@ impl Service {
             return Err(Error::invalid(format!("{method} takes no parameters in the URL")));
         }
         let memory = services.broker().memory().clone();
-        let most = if endpoint.takes_records() { memory.total() / BODY_SHARE } else { SMALL_BODY_BYTES };
+        let most = if endpoint.takes_records() { body_bytes_max(&memory) } else { SMALL_BODY_BYTES };
         let too_slow = |_| {
             Error::new(
                 StatusCode::REQUEST_TIMEOUT,
@@ -121,6 +123,11 @@ impl Service {
         let held = try_reserve(&memory, reply.len().saturating_sub(UNCOUNTED_BYTES))?;
         Ok(reply.holding(held))
     }
+}
+
+/// The maximum size of a body with records. Its copies must fit into the memory for responses.
+fn body_bytes_max(memory: &Budget) -> usize {
+    (memory.total() / BODY_SHARE).max(BODY_BYTES_MIN.min(memory.total() / 5))
 }
 
 /// Reads a body. It takes memory as its bytes arrive, and holds it until it is dropped. Without `memory`, the bytes are discarded.

@@ -3,7 +3,7 @@
 //! Records are counted when they are read. If they do not fit, a response keeps only where to read them again.
 
 use ottla_engine::MemoryFor;
-use ottla_network::FrameMemory;
+use ottla_network::{FrameMemory, Spool};
 use ottla_storage::{Budget, Reservation};
 
 use crate::{
@@ -14,13 +14,20 @@ use crate::{
 /// Up to this many bytes of a response are part of its connection's memory, and never wait.
 pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;
 
+/// The size of the only reservation that fits into [`Memory::oversized`].
+pub(crate) const OVERSIZED_TOKEN: usize = 64;
+
 /// The memory that all connections share.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory {
     /// For request frames.
     pub(crate) frames: FrameMemory,
+    /// For request frames that arrive slowly.
+    pub(crate) spool: Spool,
     /// For the data that responses hold until it is written. Groups share this budget.
     pub(crate) responses: Budget,
+    /// Held by the one response that may be larger than it [counts](Self::counted).
+    pub(crate) oversized: Budget,
     /// For small responses without records, so that consumers cannot make them wait.
     pub(crate) small_responses: Budget,
     /// The maximum size of the decoded array elements of one request, in bytes.
@@ -53,6 +60,7 @@ impl Memory {
 pub(crate) struct ResponseRoom {
     small: Option<Reservation>,
     shared: Option<Reservation>,
+    oversized: Option<Reservation>,
 }
 
 impl ResponseRoom {
@@ -62,12 +70,14 @@ impl ResponseRoom {
         if room.try_grow(memory, bytes) {
             return room;
         }
-        let bytes = memory.counted(bytes);
+        drop(room);
+        let (is_oversized, bytes) = (memory.counted(bytes) < bytes, memory.counted(bytes));
         let reserving = async {
+            let oversized = if is_oversized { memory.oversized.reserve(OVERSIZED_TOKEN).await } else { None };
             tokio::select! {
                 biased;
-                small = memory.small_responses.reserve(bytes), if memory.is_small(bytes) => Self { small, shared: None },
-                shared = memory.responses.reserve(bytes) => Self { small: None, shared },
+                small = memory.small_responses.reserve(bytes), if memory.is_small(bytes) => Self { small, shared: None, oversized },
+                shared = memory.responses.reserve(bytes) => Self { small: None, shared, oversized },
             }
         };
         context.broker().wait_for_memory(MemoryFor::Responses, reserving).await
@@ -75,6 +85,12 @@ impl ResponseRoom {
 
     /// Grows to this size, if the memory is free now.
     pub(crate) fn try_grow(&mut self, memory: &Memory, bytes: usize) -> bool {
+        if memory.counted(bytes) < bytes
+            && self.oversized.is_none()
+            && !try_add(&mut self.oversized, &memory.oversized, OVERSIZED_TOKEN)
+        {
+            return false;
+        }
         let missing = memory.counted(bytes).saturating_sub(self.bytes());
         if missing == 0 || bytes <= UNCOUNTED_BYTES {
             return true;
@@ -85,13 +101,16 @@ impl ResponseRoom {
 
     /// Counts a response that was built without memory, if some is free. Waiting would only keep its bytes for longer.
     pub(crate) fn for_built(memory: &Memory, bytes: usize) -> Self {
-        Self { small: None, shared: memory.responses.try_reserve(bytes) }
+        Self { small: None, shared: memory.responses.try_reserve(bytes), oversized: None }
     }
 
     /// Makes an encoded response keep the memory that it needs, until it is written.
     pub(crate) fn attach(mut self, mut frame: Frame) -> Frame {
         let mut left = own_bytes(&frame);
         if left > UNCOUNTED_BYTES {
+            if left <= self.bytes() {
+                self.oversized = None;
+            }
             for reservation in [&mut self.small, &mut self.shared].into_iter().flatten() {
                 reservation.shrink(left);
                 left -= reservation.bytes();

@@ -15,7 +15,7 @@ use crate::{
     context::{Context, Identity},
     conversion::Conversions,
     fetch_session::FetchSessions,
-    memory::Memory,
+    memory::{Memory, OVERSIZED_TOKEN},
     metrics,
     session::{ListenerSecurity, Session},
     throttle::Throttle,
@@ -58,7 +58,9 @@ pub fn serve(
         idle: config.connections_max_idle,
         memory: Memory {
             frames: frames.clone(),
+            spool: network.new_spool(),
             responses: broker.memory().clone(),
+            oversized: Budget::new(OVERSIZED_TOKEN),
             small_responses: small_responses.clone(),
             elements_max: shares.request_arrays,
             request_bytes_max: settings.socket_request_max_bytes as usize,

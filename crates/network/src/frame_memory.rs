@@ -29,7 +29,7 @@ const SMALL_BYTES: usize = 64 << 10;
 /// While others wait for its memory, a frame must grow by this many bytes within its connection's time limit.
 pub const PROGRESS_BYTES: usize = 1 << 10;
 /// A sender is slow if an ordinary frame takes longer than this to arrive.
-const SLOW_ARRIVAL: Duration = Duration::from_secs(1);
+pub const SLOW_ARRIVAL: Duration = Duration::from_secs(1);
 
 /// The memory of request frames.
 #[derive(Clone, Debug)]
@@ -64,6 +64,11 @@ pub struct Pace {
 }
 
 impl Pace {
+    /// Whether the last large frame arrived slowly.
+    pub fn is_slow(self) -> bool {
+        self.is_slow
+    }
+
     /// Notes how long a buffer took to fill.
     pub fn note(&mut self, bytes: usize, time: Duration) {
         if bytes > SMALL_BYTES {
@@ -96,6 +101,11 @@ impl FrameBuffer {
     /// Takes the whole buffer.
     pub fn take(&mut self) -> BytesMut {
         mem::take(&mut self.rest)
+    }
+
+    /// Whether nothing was split off yet.
+    pub fn is_unused(&self) -> bool {
+        self.room() == self.capacity
     }
 
     /// How many bytes can still be split off.

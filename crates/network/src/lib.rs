@@ -6,6 +6,7 @@
 //! | `accept`, `connection_limits` | accept connections, within the limits |
 //! | `stream`, `tls` | a connection's bytes, with or without TLS |
 //! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
+//! | `spool` | keeps frames that arrive slowly in a file instead |
 //! | `probation`, `passwords` | limit what clients cost before they have authenticated |
 //! | [`runtime`] | runs the tasks of the binary's other threads |
 //!
@@ -19,16 +20,20 @@ mod probation;
 mod read_size;
 pub mod runtime;
 mod spare_buffers;
+mod spool;
 mod stream;
 mod threads;
 mod tls;
 
 pub use accept::{Accepted, Incoming, Listener};
 pub use connection_limits::OpenConnection;
-pub use frame_memory::{Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, TINY_BYTES};
+pub use frame_memory::{
+    Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, SLOW_ARRIVAL, TINY_BYTES,
+};
 pub use passwords::Passwords;
 pub use probation::{Probation, Probations};
 pub use read_size::ReadSize;
+pub use spool::{Spool, Spooled};
 pub use stream::{Reader, Stream, Writer};
 pub use threads::{Network, NetworkConfig, NetworkThread, Server, Threads};
 pub use tls::{HandshakeError, Tls};

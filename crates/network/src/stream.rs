@@ -117,6 +117,19 @@ impl Reader {
     }
 }
 
+#[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
+fn unsent_bytes(socket: &TcpStream) -> Option<i32> {
+    use rustix::ioctl::{Getter, Opcode, ioctl};
+    const SIOCOUTQ: Opcode = 0x5411;
+    // SAFETY: on these systems, this request writes one C integer.
+    unsafe { ioctl(socket, Getter::<SIOCOUTQ, i32>::new()) }.ok()
+}
+
+#[cfg(not(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"))))]
+fn unsent_bytes(_: &TcpStream) -> Option<i32> {
+    None
+}
+
 /// Waits for decrypted bytes, and moves as many to the buffer as fit into its capacity.
 fn poll_decrypted(
     stream: &Shared,
@@ -174,6 +187,15 @@ impl Writer {
         match &self.0 {
             Half::Plain(writer) => writer.writable().await,
             Half::Tls(_) => poll_fn(|context| self.poll_flush(context)).await,
+        }
+    }
+
+    /// How many bytes the client has not taken from the socket yet, if the system tells. A socket has room for megabytes, so it
+    /// becomes writable only seldom for a slow client.
+    pub fn unsent_bytes(&self) -> Option<i32> {
+        match &self.0 {
+            Half::Plain(writer) => unsent_bytes(writer.as_ref()),
+            Half::Tls(stream) => unsent_bytes(&stream.borrow().get_ref().0.stream),
         }
     }
 

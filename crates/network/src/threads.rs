@@ -26,6 +26,7 @@ use crate::{
     frame_memory::FrameMemory,
     passwords::Passwords,
     probation::Probations,
+    spool::Spool,
 };
 
 /// When the server stops, how long pending requests may take to be answered.
@@ -113,6 +114,12 @@ impl Network {
     /// The memory for the bytes that arrive.
     pub fn frames(&self) -> &FrameMemory {
         &self.frames
+    }
+
+    /// A file for frames that arrive slowly: in the data directory, or else in the system's directory for temporary files.
+    pub fn new_spool(&self) -> Spool {
+        let data = self.broker.storage().data_dir().map(|dir| dir.path);
+        Spool::new(data.into_iter().chain([std::env::temp_dir()]).collect())
     }
 
     /// Adds a protocol. `serve` runs once on each of its threads. It must return soon after the last connection.

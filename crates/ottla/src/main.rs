@@ -20,6 +20,7 @@ mod log;
 mod log_levels;
 mod manual;
 mod mqtt;
+mod program_pages;
 mod repair;
 mod serve;
 mod start_output;

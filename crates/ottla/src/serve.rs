@@ -39,6 +39,7 @@ use crate::{
     listener_security::{self, Secured},
     log,
     mqtt::MqttListeners,
+    program_pages,
     start_output::{self, Kept},
 };
 
@@ -245,6 +246,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     if config.image.as_ref().is_some_and(|image| image.replaces_kafka) {
         start_output::print_kafkas_lines(settings.node_id);
     }
+    program_pages::unmap();
 
     let fault = tokio::select! {
         _ = terminate.recv() => None,

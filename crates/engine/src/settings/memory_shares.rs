@@ -49,7 +49,7 @@ impl MemoryShares {
             small_responses: budget / 64,
             frames: budget / 64 * 7,
             large_frames: budget / 4,
-            request_arrays: budget / 32,
+            request_arrays: (budget / 32).max(4 << 20),
             session_partitions: budget / (4 << 10),
             stored: budget / 16,
         }

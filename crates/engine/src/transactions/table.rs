@@ -25,6 +25,8 @@ use crate::Topics;
 const ID_BYTES: usize = 1024;
 /// The memory for a partition of a transaction, which includes its marker and its refused sequence.
 const PARTITION_BYTES: usize = 320;
+/// The size of the only reservation that fits into [`Transactions::overdraft`].
+const OVERDRAFT_TOKEN: usize = 64;
 
 /// The lock of a slot is the turn of its id.
 pub(super) type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
@@ -40,7 +42,7 @@ pub(super) struct Slot {
     pub(super) tenure: Tenure,
     pub(super) used_at: Duration,
     /// The memory for the partitions.
-    pub(super) partitions: Option<Reservation>,
+    pub(super) partitions: PartitionMemory,
     /// For partitions of the open transaction: the first sequence that was refused and has not been sent again.
     pub(super) refused: BTreeMap<TopicPartition, Sequence>,
     /// Has a receiver for each batch that is on its way to the disk.
@@ -48,11 +50,31 @@ pub(super) struct Slot {
     _memory: Option<Reservation>,
 }
 
+/// The memory for the partitions of a transaction.
+#[derive(Default)]
+pub(super) struct PartitionMemory {
+    bytes: usize,
+    reservation: Option<Reservation>,
+    /// The right to grow beyond the limit of all transactions.
+    overdraft: Option<Reservation>,
+}
+
+impl PartitionMemory {
+    pub(super) fn merge(&mut self, more: Self) {
+        self.bytes += more.bytes;
+        self.overdraft = self.overdraft.take().or(more.overdraft);
+        match (&mut self.reservation, more.reservation) {
+            (Some(held), Some(more)) => held.merge(more),
+            (held, more) => *held = held.take().or(more),
+        }
+    }
+}
+
 impl Slot {
     fn shared(
         transaction: Option<Transaction>,
         memory: Option<Reservation>,
-        partitions: Option<Reservation>,
+        partitions: PartitionMemory,
         tenure: Tenure,
     ) -> SharedSlot {
         let appending = watch::Sender::new(());
@@ -82,6 +104,8 @@ impl Slot {
 pub(crate) struct Transactions {
     slots: Mutex<HashMap<Arc<str>, SharedSlot>>,
     memory: Budget,
+    /// One open transaction at a time may exceed `memory`. Otherwise all of them could wait for each other until they time out.
+    overdraft: Budget,
     /// Held while ids are listed, which can take much time and memory.
     pub(super) listing: tokio::sync::Mutex<()>,
 }
@@ -120,7 +144,9 @@ impl Transactions {
                 let stored = rows::partitions(storage.groups(), &id).await?;
                 let mut transaction = Transaction::restore(record, stored, now(clock));
                 transaction.adopt(open, now(clock));
-                let partitions = memory.try_reserve(transaction.partitions().count() * PARTITION_BYTES);
+                let bytes = transaction.partitions().count() * PARTITION_BYTES;
+                let partitions =
+                    PartitionMemory { bytes, reservation: memory.try_reserve(bytes), overdraft: None };
                 let slot = Slot::shared(
                     Some(transaction),
                     memory.try_reserve(ID_BYTES + id.len()),
@@ -139,7 +165,12 @@ impl Transactions {
                  `ottla transaction abort --topic TOPIC` ends it"
             );
         }
-        Ok(Self { slots: Mutex::new(slots), memory, listing: tokio::sync::Mutex::default() })
+        Ok(Self {
+            slots: Mutex::new(slots),
+            memory,
+            overdraft: Budget::new(OVERDRAFT_TOKEN),
+            listing: tokio::sync::Mutex::default(),
+        })
     }
 
     /// The slot of an id that is in memory.
@@ -157,7 +188,7 @@ impl Transactions {
             .slots
             .lock()
             .entry(id.clone())
-            .or_insert_with(|| Slot::shared(None, Some(memory), None, tenure))
+            .or_insert_with(|| Slot::shared(None, Some(memory), PartitionMemory::default(), tenure))
             .clone())
     }
 
@@ -186,11 +217,10 @@ impl Transactions {
         &self,
         slot: &Slot,
         partitions: &[TopicPartition],
-    ) -> Result<Option<Reservation>, TransactionError> {
-        let (held, more) =
-            (slot.partitions.as_ref().map_or(0, Reservation::bytes), partitions.len() * PARTITION_BYTES);
+    ) -> Result<PartitionMemory, TransactionError> {
+        let (held, more) = (slot.partitions.bytes, partitions.len() * PARTITION_BYTES);
         if more == 0 {
-            return Ok(None);
+            return Ok(PartitionMemory::default());
         }
         // The requests for offsets have no error code that tells every producer to abort.
         if partitions != [OFFSETS_PARTITION] && held + more > self.memory.total() / 2 {
@@ -201,7 +231,15 @@ impl Transactions {
         if !has_room() {
             self.evict(Duration::MAX);
         }
-        if has_room() { self.reserve(more).map(Some) } else { Err(TransactionError::NoMemory) }
+        if !has_room() {
+            return Err(TransactionError::NoMemory);
+        }
+        let (reservation, overdraft) = match self.reserve(more) {
+            Ok(reservation) => (Some(reservation), None),
+            Err(_) if slot.partitions.overdraft.is_some() => (None, None),
+            Err(error) => (None, Some(self.overdraft.try_reserve(OVERDRAFT_TOKEN).ok_or(error)?)),
+        };
+        Ok(PartitionMemory { bytes: more, reservation, overdraft })
     }
 
     /// Reserves memory. Idle ids make room for it.

@@ -10,7 +10,10 @@ use ottla_records::{BatchHeader, Marker, ProducerInstance, Sequence};
 use ottla_storage::{AppendError, Log, Produced, Stamp, StateStoreError, Ticket};
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
-use super::{TransactionError, now, rows, table::Slot};
+use super::{
+    TransactionError, now, rows,
+    table::{PartitionMemory, Slot},
+};
 use crate::Broker;
 
 /// How many markers are appended before other tasks get the thread.
@@ -185,12 +188,7 @@ impl Turn {
             self.slot.refused.clear();
         }
         let now = self.now();
-        if let Some(more) = memory {
-            match &mut self.slot.partitions {
-                Some(held) => held.merge(more),
-                none => *none = Some(more),
-            }
-        }
+        self.slot.partitions.merge(memory);
         match &mut self.slot.transaction {
             Some(transaction) => transaction.apply(change, now),
             new => *new = Some(Transaction::restore(change.record, change.partitions, now)),
@@ -204,7 +202,7 @@ impl Turn {
         if self.broker.cluster().is_some() {
             if let Some(transaction) = self.slot.transaction.as_mut().filter(|it| !it.markers().is_empty()) {
                 transaction.markers_left(Vec::new());
-                (self.slot.awaits_markers, self.slot.partitions) = (true, None);
+                (self.slot.awaits_markers, self.slot.partitions) = (true, PartitionMemory::default());
             }
             return self.await_markers().await;
         }
@@ -235,7 +233,7 @@ impl Turn {
         }
         transaction.markers_left(left);
         if slot.is_idle() {
-            slot.partitions = None;
+            slot.partitions = PartitionMemory::default();
         }
     }
 }

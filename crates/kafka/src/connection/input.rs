@@ -1,14 +1,16 @@
 //! The bytes that arrive on a connection, and their memory.
 //!
 //! Small frames pass through a buffer that reads ahead. A larger one is read into a buffer of its own, for which the
-//! connection may have to wait. An idle connection holds neither. A connection that holds memory which others wait for is
-//! closed if its client stops sending.
+//! connection may have to wait. An idle connection holds neither. If others wait for a connection's memory, records that
+//! arrive slowly move to the spool, and a client that stops sending loses its connection.
 
 use std::{io, mem, sync::atomic::Ordering, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_engine::MemoryFor;
-use ottla_network::{Content, FrameBuffer, PROGRESS_BYTES, Pace, ReadSize, Reader, TINY_BYTES};
+use ottla_network::{
+    Content, FrameBuffer, PROGRESS_BYTES, Pace, ReadSize, Reader, SLOW_ARRIVAL, Spooled, TINY_BYTES,
+};
 use ottla_storage::Reservation;
 use tokio::{
     task::yield_now,
@@ -23,6 +25,8 @@ use crate::context::Context;
 pub(super) const TURN_BYTES: usize = 256 << 10;
 /// From this size on, the rest of a frame is read directly into its own buffer.
 const DIRECT_BYTES: usize = 4 << 10;
+/// How many bytes go to the spool at a time.
+const SPOOL_PIECE_BYTES: usize = 16 << 10;
 
 /// While a client has to wait, how often the broker checks whether it has gone.
 const CLOSED_CHECK: Duration = Duration::from_millis(500);
@@ -37,14 +41,21 @@ pub(super) struct Input<'a> {
     /// The bytes that were read ahead.
     ahead: BytesMut,
     ahead_memory: FrameBuffer,
-    /// The buffer of the current frame, if it has its own, and since when.
-    own: Option<(FrameBuffer, Instant)>,
+    /// The buffer of the current frame, if it has its own.
+    own: Option<Own>,
     /// The memory for what was decoded of the current frame, if it is read in parts.
     decoded: Vec<Reservation>,
     read_size: ReadSize,
     pace: Pace,
     /// Since when fewer than [`PROGRESS_BYTES`] have arrived, and how many. `None` starts a new measurement.
     progress: Option<(Instant, usize)>,
+}
+
+/// A buffer for one frame, or for a part of a wide one.
+struct Own {
+    buffer: FrameBuffer,
+    since: Instant,
+    has_records: bool,
 }
 
 impl<'a> Input<'a> {
@@ -128,10 +139,11 @@ impl<'a> Input<'a> {
             self.shrink_ahead();
         }
         self.charge(len);
+        let has_records = matches!(content, Content::Records(_));
         let taking = self.limits.memory.frames.take(len, content);
         // In a box, so that it does not enlarge the task of every connection.
         let buffer = Box::pin(self.context.broker().wait_for_memory(MemoryFor::Requests, taking)).await;
-        (self.own, self.progress) = (Some((buffer, Instant::now())), None);
+        (self.own, self.progress) = (Some(Own { buffer, since: Instant::now(), has_records }), None);
         self.report_memory();
     }
 
@@ -142,22 +154,66 @@ impl<'a> Input<'a> {
 
     /// How many bytes are left in the reserved buffer.
     pub(super) fn room(&self) -> usize {
-        self.own.as_ref().map_or(0, |(buffer, _)| buffer.room())
+        self.own.as_ref().map_or(0, |own| own.buffer.room())
     }
 
-    /// Reads the next `len` bytes into the reserved buffer.
+    /// Whether the client sends so slowly that a buffer should hold only one batch.
+    pub(super) fn is_slow(&self) -> bool {
+        self.pace.is_slow()
+    }
+
+    /// Reads the next `len` bytes into the reserved buffer. If they are its first and arrive slowly, they may go through the
+    /// spool. The connection then has another buffer.
     pub(super) async fn take(&mut self, len: usize) -> Result<Bytes, Ended> {
-        let Some((buffer, since)) = &mut self.own else { return self.copy(len).await };
-        let (part, since) = (buffer.split(len), *since);
-        let bytes = self.read_into(part, len).await?;
-        let used = self.own.as_ref().map_or(0, |(buffer, _)| buffer.bytes().saturating_sub(buffer.room()));
+        let Some(Own { buffer, since, has_records }) = &mut self.own else { return self.copy(len).await };
+        let (since, mut may_spool) = (*since, *has_records && buffer.is_unused());
+        let (mut part, mut turn_end) = (buffer.split(len), TURN_BYTES);
+        while part.len() < len {
+            if may_spool
+                && self.own.as_ref().is_some_and(|own| own.buffer.is_wanted())
+                && since.elapsed() > SLOW_ARRIVAL
+            {
+                match Box::pin(self.limits.memory.spool.begin(len, part)).await {
+                    Ok(spooled) => return Box::pin(self.finish_in_spool(spooled, len)).await,
+                    Err(Some(same)) => (part, may_spool) = (same, false),
+                    Err(None) => return Err(io::Error::other("the broker is stopping").into()),
+                }
+            }
+            self.read_some(&mut part, len).await?;
+            if (turn_end..len).contains(&part.len()) {
+                turn_end = part.len() + 4 * TURN_BYTES;
+                yield_now().await;
+            }
+        }
+        let used = self.own.as_ref().map_or(0, |own| own.buffer.bytes().saturating_sub(own.buffer.room()));
         self.pace.note(used, since.elapsed());
-        Ok(bytes)
+        Ok(part.freeze())
     }
 
     /// Reads the next `len` bytes into a buffer that is not counted. So they must be few.
     pub(super) async fn copy(&mut self, len: usize) -> Result<Bytes, Ended> {
-        self.read_into(BytesMut::with_capacity(len), len).await
+        let mut buffer = BytesMut::with_capacity(len);
+        while buffer.len() < len {
+            self.read_some(&mut buffer, len).await?;
+        }
+        Ok(buffer.freeze())
+    }
+
+    /// Gives up the buffer until all `len` bytes have arrived, and then reads them back.
+    async fn finish_in_spool(&mut self, mut spooled: Spooled, len: usize) -> Result<Bytes, Ended> {
+        let failed = |error| {
+            Ended::misbehaved("the spool", format!("a slow request cannot be kept in a file: {error}"))
+        };
+        self.release();
+        while spooled.bytes() < len {
+            let piece = self.copy((len - spooled.bytes()).min(SPOOL_PIECE_BYTES)).await?;
+            spooled.append(piece).await.map_err(failed)?;
+        }
+        // The frame now fills its buffer at once.
+        self.reserve(len, Content::Records(Pace::default())).await;
+        self.pace.note(len, Duration::MAX);
+        let buffer = self.own.as_mut().map(|own| own.buffer.split(len)).unwrap_or_default();
+        spooled.read(buffer).await.map_err(failed)
     }
 
     /// Takes memory for decoded fields until the next frame begins, if it is free now.
@@ -168,7 +224,7 @@ impl<'a> Input<'a> {
     /// Gives up the reserved buffer.
     pub(super) fn release(&mut self) -> Option<FrameBuffer> {
         self.progress = None;
-        let (buffer, _) = self.own.take()?;
+        let Own { buffer, .. } = self.own.take()?;
         self.report_memory();
         Some(buffer)
     }
@@ -184,26 +240,18 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Fills a buffer whose capacity is `len`.
-    async fn read_into(&mut self, mut buffer: BytesMut, len: usize) -> Result<Bytes, Ended> {
-        let mut turn_end = TURN_BYTES;
-        while buffer.len() < len {
-            let missing = len - buffer.len();
-            if self.ahead.is_empty() && missing >= DIRECT_BYTES {
-                self.shrink_ahead();
-                self.read_more(Some(&mut buffer)).await?;
-            } else {
-                let ahead = self.peek(1).await?;
-                let some = ahead.len().min(missing);
-                buffer.extend_from_slice(&ahead[..some]);
-                self.advance(some);
-            }
-            if (turn_end..len).contains(&buffer.len()) {
-                turn_end = buffer.len() + 4 * TURN_BYTES;
-                yield_now().await;
-            }
+    /// Adds bytes to a buffer whose capacity is `len`.
+    async fn read_some(&mut self, buffer: &mut BytesMut, len: usize) -> Result<(), Ended> {
+        let missing = len - buffer.len();
+        if self.ahead.is_empty() && missing >= DIRECT_BYTES {
+            self.shrink_ahead();
+            return self.read_more(Some(buffer)).await;
         }
-        Ok(buffer.freeze())
+        let ahead = self.peek(1).await?;
+        let some = ahead.len().min(missing);
+        buffer.extend_from_slice(&ahead[..some]);
+        self.advance(some);
+        Ok(())
     }
 
     /// Reads ahead until `len` bytes are there. Returns false if they need a buffer of their own.
@@ -285,7 +333,7 @@ impl<'a> Input<'a> {
     }
 
     fn holds_wanted_memory(&self) -> bool {
-        self.own.iter().any(|(own, _)| own.is_wanted())
+        self.own.iter().any(|own| own.buffer.is_wanted())
             || self.ahead_memory.is_wanted()
             || (!self.decoded.is_empty() && self.limits.memory.frames.is_short())
     }
@@ -298,7 +346,7 @@ impl<'a> Input<'a> {
     }
 
     fn report_memory(&self) {
-        let bytes = self.ahead_memory.bytes() + self.own.as_ref().map_or(0, |(buffer, _)| buffer.bytes());
+        let bytes = self.ahead_memory.bytes() + self.own.as_ref().map_or(0, |own| own.buffer.bytes());
         self.context.session.connection.usage.request_bytes.store(bytes, Ordering::Relaxed);
     }
 }

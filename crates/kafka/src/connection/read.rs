@@ -2,7 +2,9 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_network::{Content, Reader, TINY_BYTES};
-use ottla_protocol::{ApiKey, ELEMENT_BYTES_MIN, ELEMENT_BYTES_PER_BYTE, RequestFrame, RequestHeader};
+use ottla_protocol::{
+    ApiKey, DecodeErrorKind, ELEMENT_BYTES_MIN, ELEMENT_BYTES_PER_BYTE, RequestFrame, RequestHeader,
+};
 use tokio::{task::yield_now, time::Instant};
 
 use super::{
@@ -232,5 +234,11 @@ pub(super) fn refused(header: &RequestHeader, error: &RequestError) -> Ended {
         _ => api,
     };
     let version = header.api_version;
-    Ended::misbehaved(kind, format!("client {client:?} sent {api} in version {version}: {error}"))
+    let setting = match error {
+        RequestError::Decode(error) if matches!(error.kind(), DecodeErrorKind::TooManyElements { .. }) => {
+            " (memory.budget)"
+        }
+        _ => "",
+    };
+    Ended::misbehaved(kind, format!("client {client:?} sent {api} in version {version}: {error}{setting}"))
 }

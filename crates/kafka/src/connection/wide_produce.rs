@@ -106,7 +106,9 @@ impl Wide<'_, '_> {
     async fn read_partition(&mut self) -> Result<(), Ended> {
         let index = i32::from_be_bytes(self.fields.array().await?);
         let len = self.fields.length().await?;
-        if self.skipped.is_some() || len.is_some_and(|len| len > self.fields.input.room()) {
+        // Only a buffer with a single batch can move to the spool.
+        let input = &self.fields.input;
+        if self.skipped.is_some() || input.is_slow() || len.is_some_and(|len| len > input.room()) {
             self.append_part().await.map_err(|error| refused(self.header, &error))?;
         }
         let records = match len {
@@ -135,7 +137,8 @@ impl Wide<'_, '_> {
             return Ok(header);
         }
         if len > input.room() {
-            input.reserve(len.max(ORDINARY_BYTES.min(len + *left)), input.records()).await;
+            let further = if input.is_slow() { 0 } else { *left };
+            input.reserve(len.max(ORDINARY_BYTES.min(len + further)), input.records()).await;
         }
         self.bytes += len;
         input.take(len).await

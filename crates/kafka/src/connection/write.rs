@@ -129,7 +129,7 @@ impl<'a> Answers<'a> {
         self.context.session.connection.usage.bytes_out.add(std::mem::take(&mut self.bytes) as u64);
         self.report_memory();
         let patience = self.limits.patience.records;
-        let (mut stalled, mut records_until) = (Duration::ZERO, None);
+        let (mut stalled, mut records_until, mut unsent) = (Duration::ZERO, None, None);
         self.has_waited_in_vain = false;
         self.advance(0);
         while !self.ready.is_empty() {
@@ -139,7 +139,11 @@ impl<'a> Answers<'a> {
                 _ => self.write_next().await?,
             };
             self.advance(written);
-            stalled = if written == 0 { stalled + patience } else { Duration::ZERO };
+            stalled = if written == 0 && !self.is_draining(&mut unsent) {
+                stalled + patience
+            } else {
+                Duration::ZERO
+            };
             if written == 0 {
                 self.forget_records();
                 self.check_stall(stalled)?;
@@ -154,7 +158,7 @@ impl<'a> Answers<'a> {
         while self.stream.needs_flush()
             && timeout(patience, self.stream.writable()).await.ok().transpose()?.is_none()
         {
-            stalled += patience;
+            stalled = if self.is_draining(&mut unsent) { Duration::ZERO } else { stalled + patience };
             self.check_stall(stalled)?;
         }
         self.report_memory();
@@ -228,6 +232,12 @@ impl<'a> Answers<'a> {
         }
     }
 
+    /// Whether the client has taken bytes from the socket since the last call.
+    fn is_draining(&self, unsent: &mut Option<i32>) -> bool {
+        let before = std::mem::replace(unsent, self.stream.unsent_bytes());
+        before.is_some() && before != *unsent
+    }
+
     fn forget_records(&mut self) {
         self.ready.iter_mut().for_each(Part::forget);
         self.report_memory();
@@ -243,7 +253,9 @@ impl<'a> Answers<'a> {
         if idle.is_some_and(|idle| stalled >= idle) {
             return Err(Ended::Idle);
         }
-        let are_responses_wanted = memory.responses.is_short() || memory.responses.free() < UNCOUNTED_BYTES;
+        let are_responses_wanted = memory.responses.is_short()
+            || memory.oversized.is_short()
+            || memory.responses.free() < UNCOUNTED_BYTES;
         let is_wanted = (are_responses_wanted && own_bytes(&self.ready) > KEPT_BYTES_MAX)
             || ((are_responses_wanted || conversions.is_short())
                 && self.ready.iter().any(Part::is_converted))

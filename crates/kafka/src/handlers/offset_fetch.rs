@@ -43,7 +43,7 @@ const SEVERAL_FROM: i16 = 8;
 /// The first version in which topics are identified by id.
 const BY_ID_FROM: i16 = 10;
 /// The number of offsets to read at a time.
-const PAGE: usize = 1000;
+const PAGE: usize = 250;
 /// The estimated size of a partition in the response, in bytes, without its metadata.
 const PARTITION_BYTES: usize = 64;
 /// A response is in memory twice while it is encoded.
@@ -309,7 +309,7 @@ impl Fetch {
             Failed::Denied(code) => code,
             Failed::NoMemory => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             Failed::TooLarge => {
-                let why = "the response would be too large: request fewer partitions at a time";
+                let why = "the response would exceed an eighth of memory.budget: raise it, or request fewer partitions at a time";
                 broker.notices().failed("returning committed offsets", &why);
                 ErrorCode::INVALID_REQUEST
             }

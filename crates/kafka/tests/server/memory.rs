@@ -294,9 +294,12 @@ fn slow_uploads_stop_nobody_else_and_are_not_closed() {
     };
     thread::scope(|scope| {
         let uploads = [(); 3].map(|()| scope.spawn(upload));
-        let waits = || broker.broker().metrics().long_memory_waits.get();
-        assert!(eventually(|| waits() == 2), "one upload has the memory, and the others wait");
-        for bytes in [100, 30_000, 1_000_000, 1_000_000] {
+        let connections = || broker.broker().metrics().connections.all().into_iter();
+        let is_uploading = |bytes: &u64| (100_000..7_000_000).contains(bytes);
+        assert!(eventually(
+            || connections().map(|it| it.usage.bytes_in.get()).filter(is_uploading).count() == 3
+        ));
+        for bytes in [100, 30_000, 1_000_000, 7_000_000] {
             assert_eq!(
                 produce(&mut client, 9, &topic, 1, &large_batch(bytes, 7)).error_code,
                 ErrorCode::NONE
@@ -310,7 +313,7 @@ fn slow_uploads_stop_nobody_else_and_are_not_closed() {
         uploads.into_iter().for_each(|upload| upload.join().unwrap());
     });
     let answers = partitions(client.call(9, &produce_request(9, &topic, &[(0, large_batch(1, 7))])));
-    assert_eq!(answers[0].base_offset, 3);
+    assert_eq!(answers[0].base_offset, 3, "the uploads have arrived undamaged");
 }
 
 #[test]

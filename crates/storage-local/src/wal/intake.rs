@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::{
-    arena::{Arena, Piece},
+    arena::{ARENA_BLOCK, Arena, Piece},
     log::LocalLog,
     segment::ActiveSegment,
     space::Space,
@@ -231,7 +231,8 @@ impl LocalAppender {
         buffer.used += len;
         buffer.appends.push(Append { appender: self.number(), log, at, header, stamp: batch.stamp, ticket });
         if len >= OWN_PARCEL_BYTES {
-            self.intake.seal(&mut buffer, true);
+            // The rest of a large block would keep all of it in use until further batches have filled it.
+            self.intake.seal(&mut buffer, len <= ARENA_BLOCK);
         }
         Ok(())
     }

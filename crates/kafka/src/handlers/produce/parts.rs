@@ -67,7 +67,7 @@ impl Parts {
 
 fn too_large(context: &Context, bytes: usize) -> Refusal {
     let why = format!(
-        "the batch has {bytes} bytes, but memory.budget limits batches to {} bytes, whatever max.message.bytes allows",
+        "the batch has {bytes} bytes, but memory.budget limits batches to {} bytes; the topic's max.message.bytes must allow it too",
         context.memory.batch_bytes_max
     );
     context.broker().notices().failed("accepting a batch", &why);

@@ -414,6 +414,26 @@ fn idle_ids_leave_memory_and_open_transactions_are_limited() {
 }
 
 #[test]
+fn transactions_that_have_used_up_their_memory_can_end_one_by_one() {
+    let (_broker, ref mut client, ..) = start(MemoryOptions::default(), &["memory.budget=32MiB"]);
+    let (topic, partitions) = (crate::support::create(client, "wide", 1000), Vec::from_iter(0..1000));
+    let mut open =
+        Vec::from_iter((0..16).map(|number| (Producer::start(client, format!("{number}").leak()), 0)));
+    let mut refusals = 0;
+    while !open.is_empty() {
+        let mut has_progress = false;
+        for (producer, added) in &mut open {
+            let is_added = producer.add(client, 3, &topic, &partitions[*added..][..250])[0] == Code::NONE;
+            *added += if is_added { 250 } else { 0 };
+            (has_progress, refusals) = (has_progress || is_added, refusals + usize::from(!is_added));
+        }
+        assert!(has_progress, "{} transactions wait for each other", open.len());
+        open.retain(|(producer, added)| *added < 1000 || producer.end(client, 3, true).is_err());
+    }
+    assert!(refusals > 0, "the limit was not reached");
+}
+
+#[test]
 fn operators_list_and_describe() {
     let (_broker, ref mut client, ref topic, clock) = usual();
     let [old, young, done] = ["alt-ä", "young", "done"].map(|name| Producer::start(client, name));
