@@ -21,6 +21,19 @@ pub fn limit_heaps() {
     }
 }
 
+/// Makes all threads share one heap, if the budget is small. Each heap keeps the memory of its own peak: with a budget of 32 MiB,
+/// three heaps kept 12 MiB each.
+pub fn share_heap_if_small(budget_bytes: u64) {
+    const SEPARATE_FROM: u64 = 256 << 20;
+    if budget_bytes < SEPARATE_FROM {
+        // SAFETY: the call takes no pointers, and no other thread runs yet.
+        #[cfg(target_env = "gnu")]
+        unsafe {
+            libc::mallopt(libc::M_ARENA_MAX, 1);
+        }
+    }
+}
+
 /// Like [`release_large_buffers`], for the gateway, from a smaller size. Its frames move between threads, and in glibc's heaps they took more than
 /// the whole budget.
 pub fn release_frames() {

@@ -73,6 +73,7 @@ fn serve(args: &ServeArgs) -> ExitCode {
     if args.show_config {
         return show(&config);
     }
+    glibc::share_heap_if_small(config.settings.memory_budget);
     match serve::serve(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
