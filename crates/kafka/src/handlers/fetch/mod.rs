@@ -49,6 +49,8 @@ const MEMORY_CHECK: Duration = Duration::from_millis(500);
 
 /// How many partitions of a fetch wait for a cluster's bucket at a time.
 const READS_AT_ONCE: usize = 16;
+/// After this time, a fetch in a cluster that has records reads no further partition.
+const DOWNLOADS_TIME: Duration = Duration::from_secs(1);
 
 /// The first version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
@@ -262,9 +264,13 @@ async fn read(
     // The logs of a cluster are far away, so several are read at once.
     let is_cluster = context.broker().cluster().is_some();
     let mut prepared = if is_cluster { 0 } else { slots.len() };
+    let downloads_end = is_cluster.then(|| Instant::now() + DOWNLOADS_TIME);
     for (index, wanted) in fetching.partitions.iter().enumerate() {
-        // Records that find no memory would be downloaded twice. The client gets them with its next request instead.
-        if is_cluster && !at_least_one && context.memory.are_responses_short() {
+        // Records that find no memory would be downloaded twice, and hundreds of downloads could outlast the client's time-out.
+        // The client gets the other partitions with its next request instead.
+        if !at_least_one
+            && downloads_end.is_some_and(|end| Instant::now() >= end || context.memory.are_responses_short())
+        {
             room = 0;
         }
         while prepared < slots.len().min(index + READS_AT_ONCE) && room > 0 {
