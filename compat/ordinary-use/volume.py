@@ -56,4 +56,7 @@ def affordable_count(case: Case) -> int:
     ]
     if case.clients * case.partitions >= BATCHES_MAX:
         limits.append(min(BATCHES_MAX, speed.records_max // 5))
+    if (case.client, case.codec) == ("kafkajs", "lz4"):
+        # The add-on allocates megabytes for each batch, so a response with a thousand batches keeps it busy for ten seconds.
+        limits.append(4000)
     return min(limits)
