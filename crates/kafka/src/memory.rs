@@ -26,7 +26,7 @@ pub(crate) struct Memory {
     pub(crate) spool: Spool,
     /// For the data that responses hold until it is written. Groups share this budget.
     pub(crate) responses: Budget,
-    /// Held by the one response that may be larger than it [counts](Self::counted).
+    /// Only the response that holds this may be larger than its [reservation](Self::counted).
     pub(crate) oversized: Budget,
     /// For small responses without records, so that consumers cannot make them wait.
     pub(crate) small_responses: Budget,

@@ -40,7 +40,7 @@ pub(crate) struct Throttle {
     request: Option<Rc<RequestQuota>>,
 }
 
-/// What a handler needs to know about the quotas for its request.
+/// The quota state of one request.
 #[derive(Debug)]
 struct RequestQuota {
     client_id: String,

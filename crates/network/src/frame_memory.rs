@@ -123,7 +123,7 @@ impl FrameBuffer {
         self.held.as_ref().is_some_and(|(_, pool)| pool.is_short())
     }
 
-    /// Keeps only `work` bytes besides the buffer, and frees the connection to wait for its next frame.
+    /// Shrinks the reservation to the buffer and `work` bytes. The connection may then wait for its next frame.
     pub fn hand_over(&mut self, work: usize) {
         if let Some((reservation, _)) = &mut self.held {
             reservation.shrink(self.capacity.saturating_add(work));

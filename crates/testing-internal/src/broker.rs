@@ -42,7 +42,7 @@ pub struct Setup<'a> {
     /// The number of network threads. The default is more than one, so that connections are on different
     /// threads.
     pub threads: usize,
-    /// What clients must do to become known.
+    /// How clients authenticate.
     pub security: ListenerSecurity,
     /// TLS, if the listener has it.
     pub tls: Option<Arc<Tls>>,

@@ -52,7 +52,7 @@ pub(super) struct Answers<'a> {
     /// The parts to write next.
     ready: VecDeque<Part>,
     bytes: usize,
-    /// Whether these parts have found no memory to read their records again.
+    /// Whether a wait for the memory to reread records has timed out since the last flush began.
     has_waited_in_vain: bool,
 }
 

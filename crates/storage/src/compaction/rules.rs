@@ -51,7 +51,7 @@ impl CompactionRules {
         Self { keys, filter, now, delete_retention, last, with_records: HashSet::new(), kept: Vec::new() }
     }
 
-    /// What stays of a batch that is not aborted.
+    /// Compacts a batch that is not aborted. Returns `None` if no record stays.
     ///
     /// # Errors
     /// If its records cannot be read or compressed.
