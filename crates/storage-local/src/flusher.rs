@@ -371,6 +371,7 @@ mod tests {
         num::NonZeroUsize,
         panic::{AssertUnwindSafe, catch_unwind},
         path::Path,
+        sync::mpsc,
     };
 
     use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, TimestampMs};
@@ -438,6 +439,43 @@ mod tests {
         assert_eq!(log.with(|view| view.flushed_end), Offset(1));
         assert!(dirty.logs.contains_key(&LOG), "no checkpoint would record the new position");
         assert!(dirty.segments.contains(&(LOG, Offset(0))), "no checkpoint would sync the batch");
+    }
+
+    /// A thread of the bypass emptied a tail, and marked the log afterwards. In between, the flusher found nothing to
+    /// write. So a checkpoint could free the WAL file of acknowledged batches without recording their segment.
+    #[test]
+    fn a_tail_is_not_seen_empty_before_its_log_is_marked() {
+        let root = Path::new("/logs");
+        let disk = SimDisk::recording(root);
+        let (log, mut writer) = log_with_a_batch(&disk, root, LOG);
+        let flush_queue = writer.flush_queue.clone();
+        let (tell, seen_empty) = mpsc::channel();
+        disk.hold_writes(&root.join("1"));
+        thread::scope(|scope| {
+            scope.spawn(|| writer.flush_log(&log, 0).unwrap());
+            while !disk.holds_a_write() {
+                thread::yield_now();
+            }
+            flush_queue.take_dirty();
+            // The log's lock stops the writer after it has marked the segment. The queue's lock then stops it
+            // before it marks the log.
+            let marks = log.with(|_| {
+                disk.release_writes();
+                while flush_queue.state.lock().dirty.segments.is_empty() {
+                    thread::yield_now();
+                }
+                flush_queue.state.lock()
+            });
+            scope.spawn(|| {
+                while !log.with(|view| view.tail.is_empty()) {
+                    thread::yield_now();
+                }
+                tell.send(()).unwrap();
+            });
+            let is_empty = seen_empty.recv_timeout(Duration::from_millis(200)).is_ok();
+            assert!(!is_empty || marks.dirty.logs.contains_key(&LOG), "a checkpoint would miss the batch");
+        });
+        assert!(flush_queue.take_dirty().logs.contains_key(&LOG));
     }
 
     /// A full disk at the first writer must not hide a fatal error at the second. Otherwise the flusher

@@ -312,6 +312,27 @@ fn a_gap_in_the_write_ahead_log_is_not_its_end() {
     assert!(matches!(refused, BackupError::TooBusy), "{refused}");
 }
 
+/// The checkpoint is from before the first record, and the first file was reused before it was copied.
+#[test]
+fn a_later_file_of_the_write_ahead_log_is_not_its_beginning() {
+    let [running, data, copy] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
+    let store = fixture::try_open_with(running.path(), &options).unwrap();
+    let topic = run(store.topics().create(conformance::topic(1, 1))).unwrap();
+    run(Writer::new(&store).write(&store.open_log(topic.logs[0], settings(0)), batch(0)));
+    fixture::copy(running.path(), data.path());
+    run(store.close()).unwrap();
+    let files = fixture::contents(&data.path().join("wal"));
+    let (first, mut header) = files.into_iter().find(|(_, bytes)| bytes.starts_with(b"OTTLAWAL")).unwrap();
+    assert_eq!(header[SEQUENCE_AT], 1);
+    header[SEQUENCE_AT] = 2;
+    let crc = crc32c::crc32c(&header[12..56]);
+    header[8..12].copy_from_slice(&crc.to_le_bytes());
+    fs::write(first, &header[..4096]).unwrap();
+    let refused = backup(data.path(), copy.path()).unwrap_err();
+    assert!(matches!(refused, BackupError::TooBusy), "{refused}");
+}
+
 /// Runs transactions as the broker does in the older protocol. Each writes one record, and every third one aborts.
 /// The timeout in the row counts them.
 async fn transact(store: &LocalStorage, log: &Arc<dyn Log>, id: i64, done: &AtomicI64, stop: &AtomicBool) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{AppendError, LogSettings, ReadError, ReadRequest, Storage};
 use ottla_storage_cluster::Options;
-use ottla_storage_sim::{RowCounts, SimCluster};
+use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
 use tokio::time::sleep;
 
 use super::broker::{Broker, LARGE, batch, cluster, millis, options, seconds, tiny, within};
@@ -79,6 +79,29 @@ async fn orphans_and_replaced_objects_leave_the_bucket_after_the_delay() {
     let RowCounts { uploaded, merged, segments, dead, .. } = cluster.rows();
     assert_eq!((cluster.keys().len(), dead), (uploaded + merged + segments, 0));
     assert_eq!(broker.numbers(log).await, Vec::from_iter(0..40));
+}
+
+/// The two runs cannot become one. They were merged again and again, each time into a new object.
+#[tokio::test(start_paused = true)]
+async fn runs_beside_a_lost_row_are_merged_only_once() {
+    let (cluster, topic) = cluster(1).await;
+    let uploading = || Options { inline_bytes_per_second: 0, ..tiny(1) };
+    let (broker, log) = (Broker::start(&cluster, &topic, uploading()).await, topic.logs[0]);
+    for (number, flaw) in [None, Some(Flaw::EarlyAnswer), None].into_iter().enumerate() {
+        cluster.set_flaw(flaw);
+        broker.write(log, batch(number, 10)).await.unwrap();
+    }
+    let without_second = cluster.backup();
+    broker.host.kill();
+    cluster.restore(without_second);
+
+    // Calls must take time, or endless merging would stop the simulated clock.
+    cluster.set_faults(Faults { latency: millis(10), ..Faults::default() });
+    let _broker = Broker::start(&cluster, &topic, uploading()).await;
+    assert!(within(seconds(10), || cluster.rows().merged > 0).await, "{:?}", cluster.rows());
+    sleep(seconds(3)).await;
+    assert_eq!(cluster.rows(), RowCounts { merged: 1, dead: 2, ..RowCounts::default() });
+    assert!(cluster.check().await.unwrap().problems[&log].contains("no row has the offsets from 1"));
 }
 
 #[tokio::test(start_paused = true)]
