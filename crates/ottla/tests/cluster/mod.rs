@@ -7,6 +7,7 @@
 
 mod clients;
 mod costs;
+mod data_of_3d8350f;
 mod faults;
 mod load;
 mod start;

@@ -49,6 +49,8 @@ pub struct World {
     pub s3: S3Server,
     pub database: String,
     pub bucket: String,
+    /// More arguments for each broker that starts.
+    pub arguments: &'static [&'static str],
     memory: &'static str,
     _logs: TempDir,
     /// The tests measure pauses, so they take turns.
@@ -62,6 +64,13 @@ impl World {
     }
 
     pub fn start_with(brokers: i32, memory: &'static str) -> Self {
+        let mut world = Self::prepare(brokers, memory);
+        world.start_missing();
+        world
+    }
+
+    /// Starts only the servers. [`start_missing`](Self::start_missing) starts the brokers.
+    pub fn prepare(brokers: i32, memory: &'static str) -> Self {
         static TURNS: Mutex<()> = Mutex::new(());
         let _alone = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
         let (postgres, s3, logs) = (PostgresServer::start(), S3Server::start(), tempfile::tempdir().unwrap());
@@ -75,9 +84,7 @@ impl World {
         };
         let (brokers, database, bucket) =
             ((1..=brokers).map(broker).collect(), postgres.create_database(), s3.new_url());
-        let mut world = Self { brokers, postgres, s3, database, bucket, memory, _logs: logs, _alone };
-        world.start_missing();
-        world
+        Self { brokers, postgres, s3, database, bucket, arguments: &[], memory, _logs: logs, _alone }
     }
 
     /// Starts the brokers that do not run, and waits until all know each other.
@@ -86,7 +93,7 @@ impl World {
             let url = PostgresServer::url_at(&[broker.to_postgres.address()], &self.database);
             let output = File::create(&broker.output).unwrap();
             let mut command = ottla(&["serve", "--cluster", &url, "--bucket", &self.bucket]);
-            command.args(["--memory", self.memory]);
+            command.args(["--memory", self.memory]).args(self.arguments);
             command.args(["--node-id", &broker.id.to_string(), "--zone", &format!("zone-{}", broker.id)]);
             command.args(["--listen", &broker.address.to_string(), "--set", "http.listen=off"]);
             command.args([

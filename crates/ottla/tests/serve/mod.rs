@@ -5,6 +5,7 @@ mod backup;
 #[path = "../../../mqtt/tests/mqtt/client.rs"]
 mod client;
 mod configuration;
+pub(crate) mod data_of_3d8350f;
 #[path = "../../../mqtt/tests/mqtt/device.rs"]
 mod device;
 mod health;

@@ -15,7 +15,7 @@ use super::{
 
 const MQTT: [&str; 2] = ["--mqtt", "127.0.0.1:0"];
 
-fn address(broker: &Ottla) -> SocketAddr {
+pub(super) fn address(broker: &Ottla) -> SocketAddr {
     broker.line("mqtt").unwrap().split(' ').next().unwrap().parse().unwrap()
 }
 
