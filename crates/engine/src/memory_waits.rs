@@ -6,15 +6,12 @@ use std::{
     pin::pin,
     sync::atomic::{AtomicUsize, Ordering},
     task::Poll,
-    time::Duration,
 };
 
-use tokio::time::timeout;
+use ottla_storage::{LONG_WAIT, Waiter, report_long_wait};
 
 use crate::{broker::Broker, metrics::ConnectionUsage};
 
-/// A longer wait is logged and counted.
-const LONG_WAIT: Duration = Duration::from_secs(5);
 /// How many connections the log names.
 const HOLDERS_NAMED: usize = 3;
 
@@ -37,12 +34,11 @@ impl Broker {
             return memory;
         }
         let _waiter = (share == MemoryFor::Records).then(|| Waiter::new(&self.metrics().waiting_for_storage));
-        if let Ok(memory) = timeout(LONG_WAIT, &mut wait).await {
-            return memory;
-        }
-        self.metrics().long_memory_waits.add(1);
-        self.notices().long_wait(share.name(), LONG_WAIT, || self.holders(share));
-        wait.await
+        let report = || {
+            self.metrics().long_memory_waits.add(1);
+            self.notices().long_wait(share.name(), LONG_WAIT, || self.holders(share));
+        };
+        report_long_wait(wait, report).await
     }
 
     /// Whether a producer waits until the storage has room. Unsent responses can keep that room occupied.
@@ -89,21 +85,5 @@ impl MemoryFor {
             Self::Responses => "memory for responses",
             Self::Records => "memory for records",
         }
-    }
-}
-
-/// Counts as waiting until it is dropped.
-struct Waiter<'a>(&'a AtomicUsize);
-
-impl<'a> Waiter<'a> {
-    fn new(count: &'a AtomicUsize) -> Self {
-        count.fetch_add(1, Ordering::Relaxed);
-        Self(count)
-    }
-}
-
-impl Drop for Waiter<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 
 use ottla_protocol::{ApiKey, DecodeError, DecodeErrorKind, EncodeError};
 use ottla_records::ConvertError;
+use ottla_storage::LONG_WAIT;
 
 pub(crate) type Result<T = (), E = Error> = std::result::Result<T, E>;
 
@@ -37,6 +38,8 @@ pub(crate) enum Error {
     Memory,
     #[error("the memory budget allows no more connections: raise --memory")]
     Full,
+    #[error("a client has waited {LONG_WAIT:?} for memory, because {0} hold {1} KiB: raise --memory")]
+    LongWait(&'static str, usize),
     #[error("closed a slow connection, because others wait for its memory")]
     Slow,
     #[error("no port is left for broker {0}, so clients cannot reach it: raise --broker-ports")]

@@ -12,10 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_storage::{Budget, Reservation};
+use ottla_storage::{Budget, Reservation, report_long_wait};
 use tokio::{sync::watch, time::sleep};
 
-use crate::error::{Error, Result};
+use crate::{
+    error::{Error, Result},
+    notices::Notices,
+};
 
 /// Frames up to this size are part of the memory of their connection, and never wait.
 pub(crate) const SMALL_BYTES: usize = 8 << 10;
@@ -37,11 +40,21 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn new(bytes: usize, patience: Duration) -> Self {
-        let [connections, arriving, requests, responses, translations] = [6, 1, 1, 2, 5].map(|sixteenths| {
-            Pool { budget: Budget::new(bytes / 16 * sixteenths), waiting: watch::Sender::new(0), patience }
-        });
-        Self { connections, arriving, requests, responses, translations }
+    pub(crate) fn new(bytes: usize, patience: Duration, notices: &Arc<Notices>) -> Self {
+        let pool = |holders, sixteenths| Pool {
+            budget: Budget::new(bytes / 16 * sixteenths),
+            holders,
+            waiting: watch::Sender::new(0),
+            patience,
+            notices: notices.clone(),
+        };
+        Self {
+            connections: pool("connections", 6),
+            arriving: pool("arriving requests", 1),
+            requests: pool("requests", 1),
+            responses: pool("responses", 2),
+            translations: pool("translations", 5),
+        }
     }
 }
 
@@ -49,9 +62,12 @@ impl Memory {
 #[derive(Clone)]
 pub(crate) struct Pool {
     pub(crate) budget: Budget,
+    /// What takes its memory, for the log.
+    holders: &'static str,
     /// How many tasks wait for memory.
     waiting: watch::Sender<usize>,
     pub(crate) patience: Duration,
+    notices: Arc<Notices>,
 }
 
 impl Pool {
@@ -74,7 +90,8 @@ impl Pool {
         }
         self.waiting.send_modify(|count| *count += 1);
         let _waiter = Waiter(self);
-        reserving.await.ok_or(Error::Memory)
+        let report = || self.notices.warn(None, &Error::LongWait(self.holders, self.budget.used() >> 10));
+        report_long_wait(reserving, report).await.ok_or(Error::Memory)
     }
 
     /// A frame that keeps a reservation of this pool.

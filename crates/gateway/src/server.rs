@@ -60,7 +60,7 @@ pub(crate) struct Shared {
     pub(crate) cluster: Cluster,
     pub(crate) memory: Memory,
     pub(crate) translator: Translator,
-    pub(crate) notices: Notices,
+    pub(crate) notices: Arc<Notices>,
 }
 
 impl Gateway {
@@ -80,8 +80,9 @@ impl Gateway {
             return Err(io::Error::other("a gateway needs a bootstrap port and a port for each broker"));
         }
         let cluster = Cluster::new(links, seeds, listeners.len() - 1, state)?;
-        let memory = Memory::new(config.memory_bytes, config.patience);
-        let (translator, notices) = (Translator::new(memory.translations.clone()), Notices::default());
+        let notices = Arc::new(Notices::default());
+        let memory = Memory::new(config.memory_bytes, config.patience, &notices);
+        let translator = Translator::new(memory.translations.clone());
         Ok(Self {
             listeners,
             shared: Arc::new(Shared { addresses, advertise, tls, cluster, memory, translator, notices }),

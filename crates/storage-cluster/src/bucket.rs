@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_storage::{Budget, Reservation};
+use ottla_storage::{Budget, Counter, LONG_WAIT, Reservation, report_long_wait};
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},
@@ -41,6 +41,8 @@ pub(crate) struct Bucket {
     /// Whether tests of the bucket fail.
     is_failing: AtomicBool,
     loading: Budget,
+    /// How many downloads have waited long for their memory.
+    pub(crate) long_waits: Counter,
 }
 
 impl Bucket {
@@ -50,6 +52,7 @@ impl Bucket {
             doubts: Notify::new(),
             is_failing: AtomicBool::new(false),
             loading: Budget::new(loading_bytes),
+            long_waits: Counter::default(),
         }
     }
 
@@ -63,7 +66,19 @@ impl Bucket {
 
     /// Waits for the memory of a download. One that is larger than the limit runs alone.
     pub(crate) async fn reserve(&self, bytes: usize) -> Option<Reservation> {
-        self.loading.reserve(bytes.min(self.loading.total())).await
+        let report = || {
+            self.long_waits.add(1);
+            // Hundreds of downloads can wait at once.
+            let waits = self.long_waits.get();
+            if waits.is_power_of_two() {
+                let held = self.loading.used() >> 10;
+                tracing::warn!(
+                    waits,
+                    "a download has waited {LONG_WAIT:?} for memory (memory.budget): other downloads from the bucket hold {held} KiB"
+                );
+            }
+        };
+        report_long_wait(self.loading.reserve(bytes.min(self.loading.total())), report).await
     }
 
     /// Uploads batches with their directory, and tries until that succeeds. The same key always gets the same bytes.

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use ottla_storage::{Clock, Node, PRODUCER_BYTES, Random};
+use ottla_storage::{Clock, Node, PRODUCER_ENTRY_BYTES, Random};
 
 use crate::{content::RUN_BYTES, meta::Database, objects::Objects};
 
@@ -86,8 +86,7 @@ impl Options {
             cache: third / 4 * 3,
             read_ahead: (third / 8).min(8 * MIB),
             runs: third / 4 / RUN_BYTES,
-            // This storage keeps no second copy of a producer.
-            producers: third / 4 / (PRODUCER_BYTES / 2),
+            producers: third / 4 / PRODUCER_ENTRY_BYTES,
         }
     }
 }
@@ -113,6 +112,6 @@ pub(crate) struct Limits {
     pub(crate) read_ahead: usize,
     /// At this number of runs, producers wait for merging.
     pub(crate) runs: usize,
-    /// How many idempotent producers are remembered.
+    /// How many idempotent producers fit into their table.
     pub(crate) producers: usize,
 }

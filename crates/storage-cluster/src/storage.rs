@@ -11,9 +11,9 @@ use async_trait::async_trait;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     Admission, AppendError, Appender, BoxFuture, CleanerPace, Cluster, ClusterCall, ClusterView, DataDir,
-    DeliveryReceiver, GroupStore, Log, LogSettings, PRODUCER_BYTES, PendingOffsets, Produced, ProducerEntry,
-    SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
-    StorageMetrics, Tenure, Ticket, TopicStore, Versions,
+    DeliveryReceiver, GroupStore, Log, LogSettings, PendingOffsets, Produced, ProducerEntry, SecurityStore,
+    SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory, StorageMetrics, Tenure,
+    Ticket, TopicStore, Versions,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -209,11 +209,12 @@ impl Storage for ClusterStorage {
         StorageMetrics {
             memory: StorageMemory {
                 records: state.intake.pending_bytes + cached + state.runs * RUN_BYTES,
-                producers: state.producers.len() * PRODUCER_BYTES / 2,
+                producers: state.producers.bytes(),
                 ..cleaning.memory
             },
             wal_commits: state.commit_times.clone(),
             forgotten_producers: state.forgotten_producers,
+            long_memory_waits: self.shared.bucket.long_waits.get(),
             ..cleaning
         }
     }

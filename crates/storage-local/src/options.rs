@@ -39,7 +39,7 @@ pub struct Options {
     /// After this time without writes, a producer is forgotten (`producer.id.expiration.ms`).
     pub producer_expiration: Duration,
     /// The part of the arena that idempotent producers may use, in bytes, over all logs. Each takes
-    /// [`PRODUCER_BYTES`]. If the limit is reached, the producer that was silent longest is forgotten. At
+    /// [`PRODUCER_BYTES`]. If the limit is reached, the producer that was silent longest is evicted. At
     /// most half of the arena is used.
     pub producer_bytes: usize,
     /// The part of the arena that compaction may use for its keys, in bytes.

@@ -84,13 +84,14 @@ async fn the_longest_silent_of_all_logs_goes_when_memory_is_full() {
     write(&mut store, &first, 0..5).await;
     write(&mut store, &second, 0..6).await;
     assert_eq!(write(&mut store, &first, 1..5).await, [1, 2, 3, 4].map(|at| (Offset(at), true)));
-    assert_eq!(write(&mut store, &first, 0..1).await, [(Offset(5), false)], "it was silent longest");
+    assert_eq!(write(&mut store, &first, 0..1).await, [(Offset(0), true)], "it was evicted");
     store.close();
     let mut store = open(dir.path(), 10);
     let (first, second) = (store.log(1), store.log(2));
-    assert_eq!(write(&mut store, &first, 2..5).await, [2, 3, 4].map(|at| (Offset(at), true)));
+    assert_eq!(write(&mut store, &first, 1..5).await, [1, 2, 3, 4].map(|at| (Offset(at), true)));
     assert_eq!(write(&mut store, &second, 0..6).await, [0, 1, 2, 3, 4, 5].map(|at| (Offset(at), true)));
-    assert_eq!(write(&mut store, &first, 1..2).await, [(Offset(6), false)], "it was silent longest");
+    write(&mut store, &second, 6..1000).await;
+    assert_eq!(write(&mut store, &first, 1..2).await, [(Offset(5), false)], "it was silent longest");
     store.close();
 }
 

@@ -27,7 +27,7 @@ mod state_error;
 mod topics;
 mod transactions;
 
-pub use budget::{Budget, Reservation, as_own_holder};
+pub use budget::{Budget, LONG_WAIT, Reservation, Waiter, as_own_holder, report_long_wait};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use cluster::{
     Admission, Cluster, ClusterCall, ClusterView, Endpoint, Leader, Node, PendingOffsets, SHARDS, Shard,
@@ -49,8 +49,8 @@ pub use offsets::{
     OffsetTopic,
 };
 pub use producers::{
-    Forgotten, PRODUCER_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES, Sequenced,
-    UndoProducer,
+    PRODUCER_BYTES, PRODUCER_ENTRY_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES,
+    Sequenced, UndoProducer,
 };
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use security::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow};

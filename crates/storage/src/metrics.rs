@@ -137,6 +137,8 @@ pub struct StorageMetrics {
     pub wal_bytes_max: u64,
     /// How many idempotent producers it forgot for lack of memory.
     pub forgotten_producers: u64,
+    /// How many of its own waits for memory took long.
+    pub long_memory_waits: u64,
     /// The length of the segments that compaction has worked on.
     pub compacted_bytes: u64,
     /// How much of that it removed.

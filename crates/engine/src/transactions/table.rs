@@ -13,7 +13,7 @@ use ottla_coordinator::{
 use ottla_records::Sequence;
 use ottla_storage::{Budget, Clock, Reservation, StateStoreError, Storage, Tenure};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{
     OFFSETS_PARTITION, TransactionError, TransactionMetrics, now, partition_of,
@@ -25,8 +25,6 @@ use crate::Topics;
 const ID_BYTES: usize = 1024;
 /// The memory for a partition of a transaction, which includes its marker and its refused sequence.
 const PARTITION_BYTES: usize = 320;
-/// The size of the only reservation that fits into [`Transactions::overdraft`].
-const OVERDRAFT_TOKEN: usize = 64;
 
 /// The lock of a slot is the turn of its id.
 pub(super) type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
@@ -56,7 +54,7 @@ pub(super) struct PartitionMemory {
     bytes: usize,
     reservation: Option<Reservation>,
     /// The right to grow beyond the limit of all transactions.
-    overdraft: Option<Reservation>,
+    overdraft: Option<OwnedSemaphorePermit>,
 }
 
 impl PartitionMemory {
@@ -105,7 +103,7 @@ pub(crate) struct Transactions {
     slots: Mutex<HashMap<Arc<str>, SharedSlot>>,
     memory: Budget,
     /// One open transaction at a time may exceed `memory`. Otherwise all of them could wait for each other until they time out.
-    overdraft: Budget,
+    overdraft: Arc<Semaphore>,
     /// Held while ids are listed, which can take much time and memory.
     pub(super) listing: tokio::sync::Mutex<()>,
 }
@@ -168,7 +166,7 @@ impl Transactions {
         Ok(Self {
             slots: Mutex::new(slots),
             memory,
-            overdraft: Budget::new(OVERDRAFT_TOKEN),
+            overdraft: Arc::new(Semaphore::new(1)),
             listing: tokio::sync::Mutex::default(),
         })
     }
@@ -237,7 +235,7 @@ impl Transactions {
         let (reservation, overdraft) = match self.reserve(more) {
             Ok(reservation) => (Some(reservation), None),
             Err(_) if slot.partitions.overdraft.is_some() => (None, None),
-            Err(error) => (None, Some(self.overdraft.try_reserve(OVERDRAFT_TOKEN).ok_or(error)?)),
+            Err(error) => (None, Some(self.overdraft.clone().try_acquire_owned().map_err(|_| error)?)),
         };
         Ok(PartitionMemory { bytes: more, reservation, overdraft })
     }

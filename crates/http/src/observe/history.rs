@@ -59,7 +59,7 @@ impl Sample {
                 gauges.counters.refused_connections.get(),
                 gauges.counters.failed_logins.get(),
                 gauges.storage.forgotten_producers,
-                gauges.counters.long_memory_waits.get(),
+                gauges.counters.long_memory_waits.get() + gauges.storage.long_memory_waits,
             ],
             levels: [
                 lag.map(|lag| lag.pairs().fold(0, |sum: u64, (.., lag)| sum.saturating_add_signed(lag))),

@@ -87,7 +87,7 @@ fn clients(out: &mut Exposition, facts: &Facts<'_>) {
     out.counter("ottla_failed_logins_total", "Wrong passwords and tokens.")
         .value(&counters.failed_logins.get());
     out.counter("ottla_memory_long_waits_total", "Waits of clients for memory that took more than 5 s.")
-        .value(&counters.long_memory_waits.get());
+        .value(&(counters.long_memory_waits.get() + facts.gauges.storage.long_memory_waits));
 }
 
 fn mqtt(out: &mut Exposition, mqtt: &MqttMetrics) {

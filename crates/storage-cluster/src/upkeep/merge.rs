@@ -10,7 +10,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use ottla_records::{LogId, TimestampMs, crc::crc32c};
-use ottla_storage::{PRODUCER_BYTES, Reservation, Shard, as_own_holder};
+use ottla_storage::{Reservation, Shard, as_own_holder};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -63,7 +63,7 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
             let mut state = shared.state.lock();
             let age_max = i64::try_from(state.producer_expiration.as_millis()).unwrap_or(i64::MAX);
             state.producers.expire(shared.world.clock.wall(), age_max);
-            let index_bytes = state.runs * RUN_BYTES + state.producers.len() * PRODUCER_BYTES / 2;
+            let index_bytes = state.runs * RUN_BYTES + state.producers.bytes();
             shared
                 .cache
                 .set_size(shared.limits.cache.saturating_sub(index_bytes + shared.cleaning.borrowed()));

@@ -240,7 +240,7 @@ impl Shared {
                 state.producers.apply(log, &header, base_offset, append_time, self.world.clock.wall());
         }
         state.producers.follow_transaction(log, &header);
-        state.forgotten_producers += state.producers.forget_excess().producers as u64;
+        state.forgotten_producers += state.producers.forget_excess() as u64;
         content.next = header.next_offset();
         state.intake.pending_bytes += append.memory();
         let mut bytes = std::mem::take(&mut append.bytes);

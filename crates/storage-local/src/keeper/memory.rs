@@ -8,8 +8,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_records::TimestampMs;
-
 use crate::{
     arena::Arena,
     wal::inbox::{Control, WalInbox},
@@ -39,14 +37,14 @@ impl MemoryKeeper {
         Self { arena, inbox, producer_max_age_ms, last_expiry, last_busy, last_warning: None }
     }
 
-    /// Does what is due at `now`. `wall` is the same moment as a timestamp.
-    pub(super) fn run(&mut self, now: Duration, wall: TimestampMs) {
+    /// Does what is due at `now`.
+    pub(super) fn run(&mut self, now: Duration) {
         if now >= self.last_expiry + EXPIRE_INTERVAL {
             let max_age_ms = self.producer_max_age_ms.load(Ordering::Relaxed);
             self.inbox.send(Control::ExpireProducers { max_age_ms });
             self.last_expiry = now;
         }
-        self.warn_of_forgotten_producers(now, wall);
+        self.warn_of_forgotten_producers(now);
         if self.arena.held() > 2 * IDLE_ARENA {
             self.last_busy = now;
         } else if now >= self.last_busy + Duration::from_secs(60) {
@@ -55,14 +53,12 @@ impl MemoryKeeper {
         }
     }
 
-    fn warn_of_forgotten_producers(&mut self, now: Duration, wall: TimestampMs) {
+    fn warn_of_forgotten_producers(&mut self, now: Duration) {
         if self.last_warning.is_none_or(|last| now >= last + FORGOTTEN_INTERVAL)
-            && let Some(forgotten) = self.inbox.take_forgotten()
+            && let producers @ 1.. = self.inbox.take_forgotten()
         {
-            let silent_ms = wall.0.saturating_sub(forgotten.last_write.0);
             tracing::warn!(
-                producers = forgotten.producers,
-                silent_ms,
+                producers,
                 "forgot the idempotent producers that were silent longest, because the memory for them is \
                  full; a batch that they retry is written twice; a larger memory.budget allows for more \
                  producers"

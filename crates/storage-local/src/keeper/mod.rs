@@ -109,7 +109,7 @@ impl Keeper {
         {
             self.checkpoint(sequence, now)?;
         }
-        self.memory.run(now, self.clock.wall());
+        self.memory.run(now);
         Ok(())
     }
 

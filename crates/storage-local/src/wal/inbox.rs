@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_records::{LogId, Offset, ProducerId};
-use ottla_storage::{AppendError, Forgotten};
+use ottla_storage::AppendError;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -49,7 +49,7 @@ pub(crate) struct WalInbox {
     intakes: Mutex<Vec<Arc<Intake>>>,
     controls: Mutex<Controls>,
     /// The producers that were forgotten since the keeper last asked.
-    forgotten: Mutex<Option<Forgotten>>,
+    forgotten: Mutex<usize>,
     pub(crate) doorbell: Arc<Doorbell>,
 }
 
@@ -92,16 +92,14 @@ impl WalInbox {
         })
     }
 
-    /// Returns the producers that were forgotten for lack of memory since the last call.
-    pub(crate) fn take_forgotten(&self) -> Option<Forgotten> {
-        self.forgotten.lock().take()
+    /// Returns how many producers were forgotten for lack of memory since the last call.
+    pub(crate) fn take_forgotten(&self) -> usize {
+        std::mem::take(&mut self.forgotten.lock())
     }
 
     /// Adds producers that were forgotten for lack of memory.
-    pub(super) fn note_forgotten(&self, more: Forgotten) {
-        let mut forgotten = self.forgotten.lock();
-        let before = forgotten.map_or(0, |forgotten| forgotten.producers);
-        *forgotten = Some(Forgotten { producers: before + more.producers, ..more });
+    pub(super) fn note_forgotten(&self, more: usize) {
+        *self.forgotten.lock() += more;
     }
 
     /// Whether any requests are waiting.

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, ProducerId, TimestampMs};
 use ottla_storage::{
-    AppendError, Copies, Forgotten, ProducerEntry, Producers, Sequenced, Stamp, UndoProducer,
+    AppendError, Copies, PRODUCER_ENTRY_BYTES, ProducerEntry, Producers, Sequenced, Stamp, UndoProducer,
 };
 
 /// The most producers, or logs, returned at a time. That takes well below a millisecond.
@@ -117,12 +117,9 @@ impl Sequencer {
         places
     }
 
-    /// Confirms the places of these batches, which are all since the last commit. Returns the producers that were
+    /// Confirms the places of these batches, which are all since the last commit. Returns how many producers were
     /// forgotten to make room for new ones.
-    pub(crate) fn committed<'a>(
-        &mut self,
-        batches: impl Iterator<Item = (LogId, &'a BatchHeader)>,
-    ) -> Forgotten {
+    pub(crate) fn committed<'a>(&mut self, batches: impl Iterator<Item = (LogId, &'a BatchHeader)>) -> usize {
         batches.for_each(|(log, header)| self.producers.follow_transaction(log, header));
         self.undo.clear();
         self.producers.forget_excess()
@@ -163,9 +160,9 @@ impl Sequencer {
         states
     }
 
-    /// How many producers are remembered in all logs.
-    pub(crate) fn producers(&self) -> usize {
-        self.producers.len()
+    /// The memory for the producers of all logs, with their copy in a checkpoint.
+    pub(crate) fn producer_bytes(&self) -> usize {
+        self.producers.bytes() + self.producers.len() * PRODUCER_ENTRY_BYTES
     }
 
     /// Forgets producers that have not written for longer than `max_age_ms`.

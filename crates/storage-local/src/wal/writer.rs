@@ -13,7 +13,7 @@ use std::{
 };
 
 use ottla_records::{Offset, Outcome, batch::HEADER_SIZE};
-use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, PRODUCER_BYTES, StorageMetrics};
+use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, StorageMetrics};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -192,7 +192,7 @@ impl WalThread {
     }
 
     fn count_producers(&self) {
-        self.arena.lend(self.sequencer.producers() * PRODUCER_BYTES);
+        self.arena.lend(self.sequencer.producer_bytes());
     }
 
     /// Writes one record with these batches and log starts. After `Err`, the store must stop; everything in
@@ -238,8 +238,8 @@ impl WalThread {
                 let forgotten = self
                     .sequencer
                     .committed(placements.iter().map(|it| (it.append.log.id(), &it.append.header)));
-                if forgotten.producers > 0 {
-                    self.metrics.lock().forgotten_producers += forgotten.producers as u64;
+                if forgotten > 0 {
+                    self.metrics.lock().forgotten_producers += forgotten as u64;
                     self.inbox.note_forgotten(forgotten);
                 }
                 self.count_producers();

@@ -8,6 +8,7 @@
 //! [`as_own_holder`].
 
 mod holders;
+mod waits;
 
 use std::sync::{
     Arc,
@@ -16,8 +17,11 @@ use std::sync::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
-pub use self::holders::as_own_holder;
 use self::holders::{Holders, Holding};
+pub use self::{
+    holders::as_own_holder,
+    waits::{LONG_WAIT, Waiter, report_long_wait},
+};
 
 /// Bytes are counted in units of this size, so that budgets of terabytes fit into the semaphore's counter.
 const UNIT: usize = 64;
@@ -91,19 +95,9 @@ impl Budget {
         if let Some(reservation) = self.try_reserve(bytes) {
             return Some(reservation);
         }
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waiter = Waiter(&self.waiting);
+        let _waiter = Waiter::new(&self.waiting);
         let permit = self.units.clone().acquire_many_owned(units_of(bytes)?).await.ok()?;
         Some(Reservation { permit, bytes, holding: self.holders.add() })
-    }
-}
-
-/// Counts as waiting until it is dropped.
-struct Waiter<'a>(&'a AtomicUsize);
-
-impl Drop for Waiter<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

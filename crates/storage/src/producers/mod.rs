@@ -4,27 +4,38 @@
 //! epoch and the last five batches. With these it distinguishes a new batch from a retry, and from a batch
 //! that leaves a gap.
 //!
-//! The memory for producers of all logs together is limited. When it is full, the producer that has been
-//! inactive longest is dropped. A retry from a dropped producer cannot be recognised and is written again.
-//! Producers with an open transaction are pinned: they are never dropped. The coordinator limits their number.
+//! The memory for producers of all logs together is limited. When the table is full, the producer that has been
+//! inactive longest is evicted. A smaller form of its batches stays in [`evicted`], so that a retry is still recognised.
+//! Producers with an open transaction are pinned: they are never evicted. The coordinator limits their number.
 //!
 //! This is a pure state machine. Applied batches can be undone in reverse order.
+
+mod evicted;
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     ops::Bound,
 };
 
-use ottla_records::{BatchHeader, LogId, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use ottla_records::{
+    BatchHeader, LogId, Offset, ProducerEpoch, ProducerId, ProducerInstance, Sequence, TimestampMs,
+};
 
+use self::evicted::EvictedBatches;
 use crate::AppendError;
 
 /// How many batches of a producer are remembered: as many as a client may have in flight.
 pub const REMEMBERED_BATCHES: usize = 5;
 
-/// The memory for one producer of one log, in bytes: about 300 here, and as much again while a checkpoint is
-/// written.
-pub const PRODUCER_BYTES: usize = 640;
+/// The memory for one producer of one log in the table, in bytes.
+pub const PRODUCER_ENTRY_BYTES: usize = 320;
+
+/// How many batches of evicted producers are kept for each place in the table.
+const EVICTED_BATCHES_PER_ENTRY: usize = 12;
+
+/// The most memory for one place in the table, in bytes: the entry, its copy while a checkpoint is written, and its share
+/// of the evicted batches.
+pub const PRODUCER_BYTES: usize = 2 * PRODUCER_ENTRY_BYTES + EVICTED_BATCHES_PER_ENTRY * evicted::BATCH_BYTES;
 
 /// A batch written by a producer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -76,6 +87,7 @@ pub struct Producers {
     /// The same producers in the order of their last writes. Writes are numbered. Pinned ones may be missing.
     by_last_write: BTreeMap<u64, Key>,
     pinned: BTreeSet<Key>,
+    evicted: EvictedBatches,
     next_write: u64,
     max: usize,
 }
@@ -87,15 +99,6 @@ pub struct UndoProducer {
     key: Key,
     written: u64,
     before: Option<Producer>,
-}
-
-/// Producers that were dropped because the memory for them was full.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Forgotten {
-    /// The number of dropped producers.
-    pub producers: usize,
-    /// The latest time at which any of them wrote.
-    pub last_write: TimestampMs,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -123,6 +126,7 @@ impl Producers {
             known: BTreeMap::new(),
             by_last_write: BTreeMap::new(),
             pinned: BTreeSet::new(),
+            evicted: EvictedBatches::new(max.saturating_mul(EVICTED_BATCHES_PER_ENTRY)),
             next_write: 0,
             max: max.max(1),
         }
@@ -184,6 +188,11 @@ impl Producers {
         self.known.len()
     }
 
+    /// Its memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.known.len() * PRODUCER_ENTRY_BYTES + self.evicted.bytes()
+    }
+
     /// Whether no producer is known.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
@@ -208,7 +217,13 @@ impl Producers {
         if !header.is_transactional() && self.pinned.contains(&(log, header.producer_id)) {
             return Err(AppendError::InTransaction);
         }
-        let Some(producer) = self.known.get(&(log, header.producer_id)) else { return Ok(Sequenced::New) };
+        let evicted = || {
+            let base_offset = self.evicted.find(log, header)?;
+            Some(Sequenced::Duplicate { base_offset, append_time: None })
+        };
+        let Some(producer) = self.known.get(&(log, header.producer_id)) else {
+            return Ok(evicted().unwrap_or(Sequenced::New));
+        };
         let out_of_order = |expected| AppendError::OutOfOrderSequence {
             producer: header.producer_id.0,
             expected,
@@ -234,7 +249,7 @@ impl Producers {
         }
         match producer.batches().last() {
             Some(last) if last.last_sequence.plus(1) != header.base_sequence => {
-                Err(out_of_order(last.last_sequence.plus(1)))
+                evicted().ok_or_else(|| out_of_order(last.last_sequence.plus(1)))
             }
             _ => Ok(Sequenced::New),
         }
@@ -323,18 +338,20 @@ impl Producers {
         }
     }
 
-    /// Drops the producers that have been inactive longest, until the maximum is kept. An earlier
-    /// [`apply`](Self::apply) can no longer be undone after this.
-    pub fn forget_excess(&mut self) -> Forgotten {
-        let mut forgotten = Forgotten { producers: 0, last_write: TimestampMs::NONE };
+    /// Evicts the producers that have been inactive longest, until the maximum is kept. An earlier
+    /// [`apply`](Self::apply) can no longer be undone after this. Returns for how many producers it no longer
+    /// recognises a retry.
+    pub fn forget_excess(&mut self) -> usize {
+        let mut forgotten = 0;
         while self.by_last_write.len() > self.max
             && let Some((_, key)) = self.by_last_write.pop_first()
         {
             if !self.pinned.contains(&key)
                 && let Some(producer) = self.known.remove(&key)
             {
-                forgotten.producers += 1;
-                forgotten.last_write = forgotten.last_write.max(producer.last_timestamp);
+                let (log, id) = key;
+                let instance = ProducerInstance { id, epoch: producer.epoch };
+                forgotten += self.evicted.add(log, instance, producer.batches());
             }
         }
         forgotten
@@ -357,6 +374,7 @@ impl Producers {
     /// Drops the producers of a deleted log.
     pub fn forget_log(&mut self, log: LogId) {
         let all = (log, ProducerId(i64::MIN))..=(log, ProducerId(i64::MAX));
+        self.evicted.forget_log(log);
         self.pinned.extract_if(all.clone(), |_| true).for_each(drop);
         let gone: Vec<(Key, u64)> =
             self.known.range(all).map(|(key, producer)| (*key, producer.written)).collect();
@@ -448,7 +466,8 @@ mod tests {
         producers.follow_transaction(LOG, &open);
         assert_eq!(producers.check(LOG, &header(1, 0, 1, 1)), Err(AppendError::InTransaction));
         let _ = [2, 3].map(|id| write(&mut producers, &header(id, 0, 0, 1), id));
-        assert_eq!(producers.forget_excess().producers, 1);
+        producers.forget_excess();
+        assert_eq!(producers.len(), 2);
         producers.expire(TimestampMs(1000), 1);
         assert!(matches!(producers.check(LOG, &open), Ok(Sequenced::Duplicate { .. })));
         producers.follow_transaction(LOG, &BatchHeader { attributes: 0x30, ..open });
@@ -499,8 +518,7 @@ mod tests {
             let _ = write_to(log, &mut producers, &header(at, 0, 0, 1), at);
         }
         let _ = write_to(LogId(1), &mut producers, &header(0, 0, 1, 1), 4);
-        let forgotten = producers.forget_excess();
-        assert_eq!(forgotten, Forgotten { producers: 1, last_write: TimestampMs(1) });
+        producers.forget_excess();
         let left: Vec<_> = all(&producers).iter().map(|(log, entry)| (log.0, entry.producer_id.0)).collect();
         assert_eq!(left, [(1, 0), (1, 2), (3, 3)]);
         producers.expire(TimestampMs(103), 100);
@@ -525,7 +543,47 @@ mod tests {
         undos.into_iter().rev().for_each(|undo| producers.undo(undo));
         assert_eq!(all(&producers), before);
         let _ = write(&mut producers, &header(6, 0, 0, 1), 5);
-        assert_eq!(producers.forget_excess(), Forgotten { producers: 1, last_write: TimestampMs(0) });
+        producers.forget_excess();
+        assert_eq!(producers.epoch(LOG, ProducerId(0)), None);
+    }
+
+    /// The table has the size that the smallest budget gives it. One producer loses its connection, and the others go on.
+    #[test]
+    fn a_late_retry_is_recognised_beside_24_producers_on_1000_partitions() {
+        let (mut producers, mut forgotten) = (Producers::new((4 << 20) / PRODUCER_BYTES), 0);
+        for (sequence, id) in (0..4).flat_map(|sequence| (0..24).map(move |id| (sequence, id))) {
+            let header = header(id, 0, sequence, 1);
+            for log in (0..1000).filter(|_| id > 0 || sequence == 0) {
+                let _ = write_to(LogId(log), &mut producers, &header, 100 * i64::from(sequence) + id);
+                forgotten += producers.forget_excess();
+            }
+        }
+        assert_eq!(forgotten, 0);
+        assert!(producers.bytes() <= 4 << 20);
+        let (first, second) = (header(0, 0, 0, 1), header(0, 0, 1, 1));
+        for log in (0..1000).map(LogId) {
+            let duplicate = Ok(Sequenced::Duplicate { base_offset: Offset(0), append_time: None });
+            assert_eq!(producers.check(log, &first), duplicate);
+            let _ = write_to(log, &mut producers, &second, 500);
+            assert_eq!(producers.check(log, &first), duplicate, "the table has only the second batch");
+        }
+    }
+
+    #[test]
+    fn only_the_same_batch_of_an_evicted_producer_is_a_retry() {
+        let mut producers = Producers::new(1);
+        let _ = [1, 2].map(|id| write(&mut producers, &header(id, 0, 0, 2), id));
+        producers.forget_excess();
+        assert!(matches!(producers.check(LOG, &header(1, 0, 0, 2)), Ok(Sequenced::Duplicate { .. })));
+        for other in [header(1, 0, 0, 1), header(1, 0, 2, 2), header(1, 1, 0, 2), header(3, 0, 0, 2)] {
+            assert_eq!(producers.check(LOG, &other), Ok(Sequenced::New));
+        }
+        producers.forget_log(LOG);
+        let _ = [4, 5].map(|id| write(&mut producers, &header(id, 0, 0, 2), id));
+        producers.forget_excess();
+        assert_eq!(producers.check(LOG, &header(1, 0, 0, 2)), Ok(Sequenced::New));
+        let _ = (6..106).map(|id| write(&mut producers, &header(id, 0, 0, 2), id)).count();
+        assert_eq!(producers.forget_excess(), 100 + 2 - 64, "two batches were evicted before");
     }
 
     #[test]
