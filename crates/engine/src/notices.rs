@@ -72,6 +72,17 @@ impl Notices {
         }
     }
 
+    /// Logs that an upload must keep its memory.
+    pub fn unspooled(&self, error: &dyn fmt::Display) {
+        if let Some(suppressed) = self.due("the spool") {
+            tracing::warn!(
+                suppressed,
+                "slow uploads can delay other producers, because the temporary file for them cannot be used: {error}; make room \
+                 in the data directory, or for a cluster in TMPDIR"
+            );
+        }
+    }
+
     /// Logs that a new topic has fewer replicas than its client requested.
     pub fn fewer_replicas(&self, topic: &str, wanted: i16) {
         if let Some(suppressed) = self.due("fewer replicas") {

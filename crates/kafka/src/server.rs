@@ -58,7 +58,7 @@ pub fn serve(
         idle: config.connections_max_idle,
         memory: Memory {
             frames: frames.clone(),
-            spool: network.new_spool(),
+            spool: network.spool().clone(),
             responses: broker.memory().clone(),
             oversized: Budget::new(OVERSIZED_TOKEN),
             small_responses: small_responses.clone(),

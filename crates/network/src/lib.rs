@@ -33,7 +33,7 @@ pub use frame_memory::{
 pub use passwords::Passwords;
 pub use probation::{Probation, Probations};
 pub use read_size::ReadSize;
-pub use spool::{Spool, Spooled};
+pub use spool::{SPOOL_AFTER, SPOOL_PIECE_BYTES, Spool, Spooled, Unspooled};
 pub use stream::{Reader, Stream, Writer};
 pub use threads::{Network, NetworkConfig, NetworkThread, Server, Threads};
 pub use tls::{HandshakeError, Tls};

@@ -61,6 +61,8 @@ pub struct NetworkThread {
     pub handle: Rc<BrokerHandle>,
     /// The memory for the bytes that arrive.
     pub frames: FrameMemory,
+    /// The file for frames that arrive slowly.
+    pub spool: Spool,
     /// The connections whose clients have not authenticated yet.
     pub probations: Probations,
     /// Checks passwords.
@@ -84,6 +86,7 @@ pub struct Network {
     broker: Arc<Broker>,
     limits: ConnectionLimits,
     frames: FrameMemory,
+    spool: Spool,
     threads: Vec<Tasks>,
 }
 
@@ -98,7 +101,9 @@ impl Network {
     /// Prepares the threads of a broker.
     pub fn new(broker: &Arc<Broker>, config: NetworkConfig) -> Self {
         let idle = |_| Tasks { listeners: Vec::new(), protocols: Vec::new() };
+        let data = broker.storage().data_dir().map(|dir| dir.path);
         Self {
+            spool: Spool::new(data.into_iter().chain([std::env::temp_dir()]).collect()),
             broker: broker.clone(),
             limits: ConnectionLimits::new(broker.clone(), config.sockets_max),
             frames: FrameMemory::new(&broker.settings().memory_shares()),
@@ -116,10 +121,9 @@ impl Network {
         &self.frames
     }
 
-    /// A file for frames that arrive slowly: in the data directory, or else in the system's directory for temporary files.
-    pub fn new_spool(&self) -> Spool {
-        let data = self.broker.storage().data_dir().map(|dir| dir.path);
-        Spool::new(data.into_iter().chain([std::env::temp_dir()]).collect())
+    /// The file for frames that arrive slowly.
+    pub fn spool(&self) -> &Spool {
+        &self.spool
     }
 
     /// Adds a protocol. `serve` runs once on each of its threads. It must return soon after the last connection.
@@ -162,7 +166,7 @@ impl Network {
         let mut threads = Vec::new();
         for (number, tasks) in self.threads.into_iter().enumerate() {
             let (broker, frames, stopping) = (self.broker.clone(), self.frames.clone(), stopping.clone());
-            let (probations, passwords) = (probations.clone(), passwords.clone());
+            let (spool, probations, passwords) = (self.spool.clone(), probations.clone(), passwords.clone());
             // Without one of its threads, the broker would lose a part of the connections.
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let run = move || {
@@ -174,7 +178,7 @@ impl Network {
                     let (handle, advances) = BrokerHandle::open(broker);
                     spawn_local(advances.run());
                     let handle = Rc::new(handle);
-                    tasks.run(NetworkThread { handle, frames, probations, passwords, stopping }).await;
+                    tasks.run(NetworkThread { handle, frames, spool, probations, passwords, stopping }).await;
                 });
             };
             threads.push(thread::Builder::new().name(format!("network-{number}")).spawn(run)?);

@@ -1,15 +1,17 @@
 //! The bytes that arrive on a connection, and their memory.
 //!
 //! Small frames pass through a buffer that reads ahead. A larger one is read into a buffer of its own, for which the
-//! connection may have to wait. An idle connection holds neither. If others wait for a connection's memory, records that
-//! arrive slowly move to the spool, and a client that stops sending loses its connection.
+//! connection may have to wait. An idle connection holds neither. Records that find no memory arrive in the spool. If
+//! others wait for a connection's memory, records that arrive slowly move there too, and a client that stops sending loses
+//! its connection.
 
 use std::{io, mem, sync::atomic::Ordering, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_engine::MemoryFor;
 use ottla_network::{
-    Content, FrameBuffer, PROGRESS_BYTES, Pace, ReadSize, Reader, SLOW_ARRIVAL, Spooled, TINY_BYTES,
+    Content, FrameBuffer, PROGRESS_BYTES, Pace, ReadSize, Reader, SLOW_ARRIVAL, SPOOL_AFTER,
+    SPOOL_PIECE_BYTES, Spooled, TINY_BYTES, Unspooled,
 };
 use ottla_storage::Reservation;
 use tokio::{
@@ -25,8 +27,6 @@ use crate::context::Context;
 pub(super) const TURN_BYTES: usize = 256 << 10;
 /// From this size on, the rest of a frame is read directly into its own buffer.
 const DIRECT_BYTES: usize = 4 << 10;
-/// How many bytes go to the spool at a time.
-const SPOOL_PIECE_BYTES: usize = 16 << 10;
 
 /// While a client has to wait, how often the broker checks whether it has gone.
 const CLOSED_CHECK: Duration = Duration::from_millis(500);
@@ -43,6 +43,8 @@ pub(super) struct Input<'a> {
     ahead_memory: FrameBuffer,
     /// The buffer of the current frame, if it has its own.
     own: Option<Own>,
+    /// Whether the next records found no memory in time.
+    must_spool: bool,
     /// The memory for what was decoded of the current frame, if it is read in parts.
     decoded: Vec<Reservation>,
     read_size: ReadSize,
@@ -68,6 +70,7 @@ impl<'a> Input<'a> {
             ahead,
             ahead_memory,
             own: None,
+            must_spool: false,
             decoded,
             read_size,
             pace,
@@ -132,13 +135,23 @@ impl<'a> Input<'a> {
         Ok(self.try_fill(len).await?.then(|| self.ahead.split_to(len).freeze()))
     }
 
-    /// Waits for a buffer in which [`take`](Self::take) has room for `len` bytes. The last one must be released.
+    /// Waits for a buffer in which [`take`](Self::take) has room for `len` bytes. The last one must be released. Records
+    /// wait only briefly. The caller must then take them at once.
     pub(super) async fn reserve(&mut self, len: usize, content: Content) {
+        self.charge(len);
+        match content {
+            Content::Records(_) => {
+                self.must_spool = timeout(SPOOL_AFTER, self.wait_for_buffer(len, content)).await.is_err()
+            }
+            Content::Control { .. } => self.wait_for_buffer(len, content).await,
+        }
+    }
+
+    async fn wait_for_buffer(&mut self, len: usize, content: Content) {
         debug_assert!(self.own.is_none());
         if self.limits.memory.frames.is_short() {
             self.shrink_ahead();
         }
-        self.charge(len);
         let has_records = matches!(content, Content::Records(_));
         let taking = self.limits.memory.frames.take(len, content);
         // In a box, so that it does not enlarge the task of every connection.
@@ -165,6 +178,13 @@ impl<'a> Input<'a> {
     /// Reads the next `len` bytes into the reserved buffer. If they are its first and arrive slowly, they may go through the
     /// spool. The connection then has another buffer.
     pub(super) async fn take(&mut self, len: usize) -> Result<Bytes, Ended> {
+        if mem::take(&mut self.must_spool) {
+            let since = Instant::now();
+            match Box::pin(self.begin_in_spool(len, BytesMut::new())).await? {
+                Ok(spooled) => return Box::pin(self.finish_in_spool(spooled, len, since)).await,
+                Err(_) => self.wait_for_buffer(len, self.records()).await,
+            }
+        }
         let Some(Own { buffer, since, has_records }) = &mut self.own else { return self.copy(len).await };
         let (since, mut may_spool) = (*since, *has_records && buffer.is_unused());
         let (mut part, mut turn_end) = (buffer.split(len), TURN_BYTES);
@@ -173,10 +193,9 @@ impl<'a> Input<'a> {
                 && self.own.as_ref().is_some_and(|own| own.buffer.is_wanted())
                 && since.elapsed() > SLOW_ARRIVAL
             {
-                match Box::pin(self.limits.memory.spool.begin(len, part)).await {
-                    Ok(spooled) => return Box::pin(self.finish_in_spool(spooled, len)).await,
-                    Err(Some(same)) => (part, may_spool) = (same, false),
-                    Err(None) => return Err(io::Error::other("the broker is stopping").into()),
+                match Box::pin(self.begin_in_spool(len, part)).await? {
+                    Ok(spooled) => return Box::pin(self.finish_in_spool(spooled, len, since)).await,
+                    Err(same) => (part, may_spool) = (same, false),
                 }
             }
             self.read_some(&mut part, len).await?;
@@ -199,21 +218,43 @@ impl<'a> Input<'a> {
         Ok(buffer.freeze())
     }
 
-    /// Gives up the buffer until all `len` bytes have arrived, and then reads them back.
-    async fn finish_in_spool(&mut self, mut spooled: Spooled, len: usize) -> Result<Bytes, Ended> {
-        let failed = |error| {
-            Ended::misbehaved("the spool", format!("a slow request cannot be kept in a file: {error}"))
-        };
-        self.release();
-        while spooled.bytes() < len {
-            let piece = self.copy((len - spooled.bytes()).min(SPOOL_PIECE_BYTES)).await?;
-            spooled.append(piece).await.map_err(failed)?;
+    /// Moves the first bytes of a frame to the spool. Returns them if it has no room.
+    async fn begin_in_spool(&self, len: usize, first: BytesMut) -> io::Result<Result<Spooled, BytesMut>> {
+        match self.limits.memory.spool.begin(len, first).await {
+            Ok(spooled) => Ok(Ok(spooled)),
+            Err(Unspooled { bytes, error }) => {
+                self.context.broker().notices().unspooled(&error);
+                bytes.map(Err).ok_or(error)
+            }
         }
-        // The frame now fills its buffer at once.
-        self.reserve(len, Content::Records(Pace::default())).await;
-        self.pace.note(len, Duration::MAX);
+    }
+
+    /// Gives up the buffer until all `len` bytes have arrived, or the spool fails. Then reads them back.
+    async fn finish_in_spool(
+        &mut self,
+        mut spooled: Spooled,
+        len: usize,
+        since: Instant,
+    ) -> Result<Bytes, Ended> {
+        self.release();
+        let mut unwritten = Bytes::new();
+        while spooled.bytes() < len && unwritten.is_empty() {
+            let piece = self.copy((len - spooled.bytes()).min(SPOOL_PIECE_BYTES)).await?;
+            if let Err(error) = spooled.append(piece.clone()).await {
+                self.context.broker().notices().unspooled(&error);
+                unwritten = piece;
+            }
+        }
+        self.pace.note(len, since.elapsed());
+        // A complete frame fills its buffer at once.
+        self.wait_for_buffer(len, Content::Records(Pace::default())).await;
         let buffer = self.own.as_mut().map(|own| own.buffer.split(len)).unwrap_or_default();
-        spooled.read(buffer).await.map_err(failed)
+        let mut frame = spooled.read(buffer).await?;
+        frame.extend_from_slice(&unwritten);
+        while frame.len() < len {
+            self.read_some(&mut frame, len).await?;
+        }
+        Ok(frame.freeze())
     }
 
     /// Takes memory for decoded fields until the next frame begins, if it is free now.

@@ -344,3 +344,32 @@ fn large_responses_wait_for_memory_and_small_ones_do_not() {
     assert_eq!(offsets.receive(committed).topics[0].partitions.len(), 10_000);
     assert!(dirs.receive(sizes).results[0].topics.iter().any(|topic| topic.partitions.len() == 10_000));
 }
+
+/// Each slow upload in the queue for memory once cost those behind it a second.
+#[test]
+fn a_fast_producer_does_not_wait_for_a_queue_of_slow_uploads() {
+    const UPLOADS: usize = 30;
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "large", 1, &[("max.message.bytes", "8000000")]);
+    let batch = large_batch(5_000_000, 7);
+    let frame = request_frame(1, 9, &produce_request(9, &topic, &[(0, batch.clone())]));
+    let (mut uploads, is_done) = ([(); UPLOADS].map(|()| broker.client()), AtomicBool::new(false));
+    let connections = || broker.broker().metrics().connections.all().into_iter();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for piece in frame.chunks(2000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                uploads.iter_mut().for_each(|upload| upload.write(piece));
+                thread::park_timeout(Duration::from_millis(100));
+            }
+        });
+        let all_arrive =
+            eventually(|| connections().filter(|it| it.usage.bytes_in.get() > 20_000).count() == UPLOADS);
+        let answer = produce(&mut client, 9, &topic, 0, &batch);
+        is_done.store(true, Ordering::Relaxed);
+        assert!(all_arrive);
+        assert_eq!((answer.error_code, answer.base_offset), (ErrorCode::NONE, 0));
+    });
+    let long_waits = broker.broker().metrics().long_memory_waits.get();
+    assert!(long_waits <= 1, "{long_waits} uploads have queued for memory");
+}

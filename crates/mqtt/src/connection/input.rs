@@ -1,16 +1,22 @@
 //! The bytes that a client has sent. An idle connection has no buffer.
+//!
+//! A packet arrives in the spool if it finds no memory, or if it is slow while others wait for its memory.
 
 use std::{
-    io,
+    io, mem,
     pin::Pin,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use ottla_engine::MemoryFor;
 use ottla_mqtt_protocol::{Reason, packet_len};
-use ottla_network::{Content, FrameBuffer, NetworkThread, Pace, ReadSize, Reader};
-use tokio::time::Instant;
+use ottla_network::{
+    Content, FrameBuffer, NetworkThread, Pace, ReadSize, Reader, SLOW_ARRIVAL, SPOOL_AFTER,
+    SPOOL_PIECE_BYTES, Spooled, Unspooled,
+};
+use tokio::time::{Instant, timeout};
 
 use crate::hub::Ending;
 
@@ -24,10 +30,21 @@ pub(super) struct Input {
     held: FrameBuffer,
     read_size: ReadSize,
     pace: Pace,
-    /// When the current packet got a buffer of its own.
+    /// When the current packet got a buffer of its own, unless it must stay there.
     arriving_since: Option<Instant>,
-    /// Waits for the memory of a larger buffer.
-    growing: Option<Pin<Box<dyn Future<Output = FrameBuffer>>>>,
+    /// The current packet and its whole length, while it arrives in the spool.
+    spooled: Option<(Spooled, usize)>,
+    /// Waits for memory or for the spool.
+    moving: Option<Pin<Box<dyn Future<Output = io::Result<Place>>>>>,
+}
+
+/// Where a packet continues to arrive.
+enum Place {
+    /// In a new buffer, from which it may move to the spool.
+    Buffer(BytesMut, FrameBuffer),
+    /// In a buffer in which it stays. `None` keeps the memory that the connection holds.
+    LastBuffer(BytesMut, Option<FrameBuffer>),
+    Spool(Spooled, usize),
 }
 
 impl Input {
@@ -39,7 +56,8 @@ impl Input {
             read_size: ReadSize::default(),
             pace: Pace::default(),
             arriving_since: None,
-            growing: None,
+            spooled: None,
+            moving: None,
         }
     }
 
@@ -72,23 +90,37 @@ impl Input {
     }
 
     pub(super) fn waits_for_memory(&self) -> bool {
-        self.growing.is_some()
+        self.moving.is_some()
     }
 
     pub(super) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.reader.poll_readable(context)
+        if self.moving.is_some() { Poll::Ready(Ok(())) } else { self.reader.poll_readable(context) }
     }
 
-    /// Reads once, and returns how many bytes came. The next packet must be incomplete.
+    /// Reads once, or moves the packet. Returns how many bytes came. The next packet must be incomplete.
     pub(super) fn poll_fill(
         &mut self,
         context: &mut Context<'_>,
         network: &NetworkThread,
     ) -> Poll<Result<usize, Ending>> {
         ready!(self.poll_readable(context))?;
-        if self.buffer.len() == self.buffer.capacity() {
-            ready!(self.poll_grow(context, network));
+        if self.moving.is_none() && self.spooled.is_none() {
+            self.make_room(network);
         }
+        if let Some(moving) = &mut self.moving {
+            let place = ready!(moving.as_mut().poll(context));
+            self.moving = None;
+            self.continue_in(place?);
+            return Poll::Ready(Ok(0));
+        }
+        let read = match self.spooled.is_some() {
+            true => ready!(self.poll_read_for_spool(context, network)),
+            false => ready!(self.poll_read(context)),
+        }?;
+        Poll::Ready(if read == 0 { Err(Ending::Left) } else { Ok(read) })
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let room = self.buffer.capacity() - self.buffer.len();
         let read = self.reader.poll_read(context, &mut self.buffer);
         self.release();
@@ -97,35 +129,64 @@ impl Input {
         if let Some(since) = self.arriving_since.take_if(|_| read == room) {
             self.pace.note(self.buffer.len(), since.elapsed());
         }
-        Poll::Ready(if read == 0 { Err(Ending::Left) } else { Ok(read) })
+        Poll::Ready(Ok(read))
     }
 
-    /// Replaces the full buffer by one that has room for the whole packet, as far as its length is known.
-    fn poll_grow(&mut self, context: &mut Context<'_>, network: &NetworkThread) -> Poll<()> {
+    fn poll_read_for_spool(
+        &mut self,
+        context: &mut Context<'_>,
+        network: &NetworkThread,
+    ) -> Poll<io::Result<usize>> {
+        let missing = self.spooled.as_ref().map_or(0, |(spooled, len)| len - spooled.bytes());
+        let mut piece = BytesMut::with_capacity(missing.min(SPOOL_PIECE_BYTES));
+        let read = ready!(self.reader.poll_read(context, &mut piece))?;
+        if let Some((spooled, len)) = self.spooled.take() {
+            self.moving = Some(Box::pin(append_to_spool(network.clone(), spooled, len, piece.freeze())));
+        }
+        Poll::Ready(Ok(read))
+    }
+
+    /// Replaces a full buffer by one that has room for the whole packet, as far as its length is known. Gives up a buffer
+    /// that fills slowly while others wait.
+    fn make_room(&mut self, network: &NetworkThread) {
         let have = self.buffer.len();
-        let needed = packet_len(&self.buffer).ok().flatten().unwrap_or(have + 1);
-        let usual = have + self.read_size.get().min(READ_BYTES_MAX);
-        let read_ahead =
-            if self.growing.is_none() { network.frames.try_read_ahead(needed, usual) } else { None };
-        let (mut buffer, held) = match read_ahead {
-            Some(mut held) => (held.take(), held),
-            None => {
-                let growing = self.growing.get_or_insert_with(|| {
-                    let (frames, broker) = (network.frames.clone(), network.handle.broker().clone());
-                    let content = Content::Records(self.pace);
-                    Box::pin(async move {
-                        broker.wait_for_memory(MemoryFor::Requests, frames.take(needed, content)).await
-                    })
-                });
-                let mut held = ready!(growing.as_mut().poll(context));
-                (self.growing, self.arriving_since) = (None, Some(Instant::now()));
-                // The buffer ends with the packet, so it is released before the connection waits for another.
-                (held.split(needed), held)
+        if have < self.buffer.capacity() {
+            if self.held.is_wanted()
+                && self.arriving_since.take_if(|since| since.elapsed() > SLOW_ARRIVAL).is_some()
+            {
+                let (network, len, first) =
+                    (network.clone(), self.buffer.capacity(), mem::take(&mut self.buffer));
+                self.pace.note(len, Duration::MAX);
+                self.moving = Some(Box::pin(async move { begin_in_spool(&network, len, first).await }));
             }
-        };
-        buffer.extend_from_slice(&self.buffer);
-        (self.buffer, self.held) = (buffer, held);
-        Poll::Ready(())
+            return;
+        }
+        let needed = packet_len(&self.buffer).ok().flatten().unwrap_or(have + 1);
+        match network.frames.try_read_ahead(needed, have + self.read_size.get().min(READ_BYTES_MAX)) {
+            Some(mut held) => {
+                let mut buffer = held.take();
+                buffer.extend_from_slice(&self.buffer);
+                (self.buffer, self.held) = (buffer, held);
+            }
+            None => {
+                let first = mem::take(&mut self.buffer);
+                self.moving = Some(Box::pin(grow(network.clone(), needed, self.pace, first)));
+            }
+        }
+    }
+
+    fn continue_in(&mut self, place: Place) {
+        match place {
+            Place::Buffer(buffer, held) => {
+                (self.buffer, self.held, self.arriving_since) = (buffer, held, Some(Instant::now()));
+            }
+            Place::LastBuffer(buffer, held) => {
+                (self.buffer, self.held) = (buffer, held.unwrap_or_else(|| mem::take(&mut self.held)));
+            }
+            Place::Spool(spooled, len) => {
+                (self.spooled, self.held) = (Some((spooled, len)), FrameBuffer::default())
+            }
+        }
     }
 
     fn release(&mut self) {
@@ -133,4 +194,55 @@ impl Input {
             (self.buffer, self.held) = Default::default();
         }
     }
+}
+
+/// Finds room for a packet of `len` bytes that begins with `first`: in memory, or else in the spool.
+async fn grow(network: NetworkThread, len: usize, pace: Pace, mut first: BytesMut) -> io::Result<Place> {
+    let mut held = match timeout(SPOOL_AFTER, wait_for_buffer(&network, len, pace)).await {
+        Ok(held) => held,
+        Err(_) => {
+            match begin_in_spool(&network, len, first).await? {
+                Place::LastBuffer(same, _) => first = same,
+                spool => return Ok(spool),
+            }
+            wait_for_buffer(&network, len, pace).await
+        }
+    };
+    // The buffer ends with the packet, so it is released before the connection waits for another.
+    let mut buffer = held.split(len);
+    buffer.extend_from_slice(&first);
+    Ok(Place::Buffer(buffer, held))
+}
+
+async fn begin_in_spool(network: &NetworkThread, len: usize, first: BytesMut) -> io::Result<Place> {
+    match network.spool.begin(len, first).await {
+        Ok(spooled) => Ok(Place::Spool(spooled, len)),
+        Err(Unspooled { bytes, error }) => {
+            network.handle.broker().notices().unspooled(&error);
+            Ok(Place::LastBuffer(bytes.ok_or(error)?, None))
+        }
+    }
+}
+
+/// Adds a piece. The packet returns to memory if it is complete, or if the spool fails.
+async fn append_to_spool(
+    network: NetworkThread,
+    mut spooled: Spooled,
+    len: usize,
+    mut piece: Bytes,
+) -> io::Result<Place> {
+    match spooled.append(piece.clone()).await {
+        Ok(()) if spooled.bytes() < len => return Ok(Place::Spool(spooled, len)),
+        Ok(()) => piece.clear(),
+        Err(error) => network.handle.broker().notices().unspooled(&error),
+    }
+    let mut held = wait_for_buffer(&network, len, Pace::default()).await;
+    let mut packet = spooled.read(held.split(len)).await?;
+    packet.extend_from_slice(&piece);
+    Ok(Place::LastBuffer(packet, Some(held)))
+}
+
+async fn wait_for_buffer(network: &NetworkThread, len: usize, pace: Pace) -> FrameBuffer {
+    let taking = network.frames.take(len, Content::Records(pace));
+    network.handle.broker().wait_for_memory(MemoryFor::Requests, taking).await
 }

@@ -1,10 +1,21 @@
 //! Limits, slow clients and protocol errors.
 
+use std::{
+    io::{self, Read, Write},
+    net::TcpStream,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
 use ottla_testing_internal::TestBroker;
 
 use crate::{
     client::{Client, Got, Hello, Message, PUBACK, property, string},
-    support::{connect, publish, records, settle, setup, start, subscriber},
+    support::{connect, publish, records, settle, setup, start, subscriber, until},
 };
 
 #[test]
@@ -130,4 +141,55 @@ fn subscribers_that_do_not_read_cannot_stop_the_others() {
     publish(&broker, "a", "through");
     quick.expect(&["through"]);
     assert!(broker.broker().metrics().mqtt.memory_bytes.get() <= 9 << 20);
+}
+
+/// A link that sends 20 kB a second until its flag is set.
+struct SlowLink(TcpStream, Arc<AtomicBool>);
+
+impl Read for SlowLink {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
+impl Write for SlowLink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.1.load(Ordering::Relaxed) {
+            return self.0.write(bytes);
+        }
+        thread::park_timeout(Duration::from_millis(50));
+        self.0.write(&bytes[..bytes.len().min(1000)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn slow_uploads_stop_nobody_else_and_arrive_whole() {
+    const UPLOADS: usize = 9;
+    let (broker, is_fast) = (start(&setup(&["memory.budget=32MiB"])), Arc::new(AtomicBool::new(false)));
+    let payload = String::from_iter((0..140_000).map(|number| format!("{number:07}")));
+    let message = Message::new("large", &payload, 1);
+    thread::scope(|scope| {
+        for number in 0..UPLOADS {
+            let link = SlowLink(TcpStream::connect(broker.mqtt_address()).unwrap(), is_fast.clone());
+            let message = &message;
+            scope.spawn(move || {
+                let mut client = Client::greet(link, &Hello::new(&number.to_string()));
+                assert_eq!(client.code(), 0);
+                client.publish(message);
+            });
+        }
+        // The memory has room for seven of them.
+        let connections = || broker.broker().metrics().connections.all().into_iter();
+        until(|| connections().filter(|it| it.usage.bytes_in.get() > 70_000).count() == UPLOADS);
+        connect(&broker, "fast").publish(&message);
+        let stored = records(&broker, "mqtt").len();
+        is_fast.store(true, Ordering::Relaxed);
+        assert_eq!(stored, 1, "no slow upload has ended");
+    });
+    let whole = records(&broker, "mqtt").into_iter().filter(|it| it.value.as_ref() == Some(&payload));
+    assert_eq!(whole.count(), UPLOADS + 1);
 }
