@@ -6,9 +6,11 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use ottla_records::{LeaderEpoch, ProducerId, TopicId};
+use ottla_records::{LeaderEpoch, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, Budget, Clock, Random, StateStoreError, Storage, StorageError, TopicRow, TopicState, Versions,
+    BoxFuture, Budget, Clock, Random, StateStoreError, Storage, StorageError, StoredSettings, TopicRow,
+    TopicState, Versions,
+    clock_numbers::{lowest_epoch, lowest_producer_id},
 };
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -28,6 +30,8 @@ use crate::{
 
 /// How many producer ids are reserved at a time.
 const PRODUCER_ID_BLOCK: u32 = 1000;
+/// If the stored producer ids are ahead of the clock by more than this many milliseconds, the clock was set back.
+const CLOCK_BEHIND_MS: i64 = 60_000;
 
 /// The reasons why a broker cannot start.
 #[derive(Debug, Error)]
@@ -52,6 +56,9 @@ pub struct Broker {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     cluster_id: String,
+    started_at: TimestampMs,
+    /// See [`kept_settings`](Self::kept_settings).
+    kept_settings: Option<StoredSettings>,
     topics: RwLock<Arc<Topics>>,
     /// Counts the changes to topics.
     topic_changes: watch::Sender<u64>,
@@ -87,7 +94,7 @@ impl Broker {
 
     async fn load(
         storage: Box<dyn Storage>,
-        settings: BrokerSettings,
+        mut settings: BrokerSettings,
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Result<Self, StartError> {
@@ -96,6 +103,7 @@ impl Broker {
             Some(cluster) => cluster.versions().await?,
             None => Versions::default(),
         };
+        let kept_settings = remember_configured(&*storage, &mut settings).await?;
         let client_settings = ClientSettings::load(&*storage, settings).await?;
         let settings = client_settings.broker();
         storage.set_producer_expiration(settings.producer_id_expiration);
@@ -113,6 +121,8 @@ impl Broker {
         let notices = Notices::new(clock.clone());
         let memory = Budget::new(settings.memory_shares().responses);
         Ok(Self {
+            started_at: clock.wall(),
+            kept_settings,
             storage,
             client_settings,
             security,
@@ -142,6 +152,12 @@ impl Broker {
     /// The current settings.
     pub fn settings(&self) -> Arc<BrokerSettings> {
         self.client_settings.broker()
+    }
+
+    /// The settings that the start took from an earlier one, because the configuration lacks them. `None` if no earlier start has
+    /// stored its settings.
+    pub fn kept_settings(&self) -> Option<&StoredSettings> {
+        self.kept_settings.as_ref()
     }
 
     /// The clock.
@@ -179,7 +195,7 @@ impl Broker {
         &self.cluster_id
     }
 
-    /// The leader epoch. It rises after an unclean stop. In a cluster, only [`leader_epoch_of`](Self::leader_epoch_of) has a meaning.
+    /// The leader epoch. It rises with each start. In a cluster, only [`leader_epoch_of`](Self::leader_epoch_of) has a meaning.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.storage.leader_epoch()
     }
@@ -239,14 +255,34 @@ impl Broker {
         self.topic_changes.send_modify(|changes| *changes += 1);
     }
 
-    /// A new producer id, unique forever.
+    /// The lowest generation or epoch that a group may begin. The stored ones may come from a copy whose original has gone on.
+    pub(crate) fn lowest_group_epoch(&self) -> i32 {
+        if self.cluster().is_some() { lowest_epoch(self.started_at) } else { self.leader_epoch().0 }
+    }
+
+    /// Whether a producer id was given out before this start. If so, an original of the stored state may have raised its epoch.
+    pub(crate) fn is_inherited(&self, id: ProducerId) -> bool {
+        id < lowest_producer_id(self.started_at)
+    }
+
+    /// A new producer id, unique forever. Even a restored copy does not give it out again.
     ///
     /// # Errors
     /// If the next block of ids cannot be stored.
     pub async fn next_producer_id(&self) -> Result<ProducerId, StateStoreError> {
         let mut ids = self.producer_ids.lock().await;
         if ids.1 == 0 {
-            let block = self.storage.topics().reserve_producer_ids(PRODUCER_ID_BLOCK).await?;
+            let (store, now) = (self.storage.topics(), self.clock.wall().max(self.started_at));
+            let mut block = store.reserve_producer_ids(PRODUCER_ID_BLOCK, lowest_producer_id(now)).await?;
+            // Without a clock to rely on, a random leap makes it unlikely that a copy meets the ids of its original.
+            if ids.0 == 0
+                && block.first > lowest_producer_id(TimestampMs(now.0.saturating_add(CLOCK_BEHIND_MS)))
+            {
+                let leap = i64::from(self.random.next_u64() as u32);
+                block = store
+                    .reserve_producer_ids(PRODUCER_ID_BLOCK, ProducerId(block.first.0.saturating_add(leap)))
+                    .await?;
+            }
             *ids = (block.first.0, block.count);
         }
         let id = ids.0;
@@ -259,6 +295,26 @@ impl fmt::Debug for Broker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Broker").field("cluster_id", &self.cluster_id).finish_non_exhaustive()
     }
+}
+
+/// Adds the settings of an earlier start that must not get lost, and stores those of this one. Returns the added ones.
+async fn remember_configured(
+    storage: &dyn Storage,
+    settings: &mut BrokerSettings,
+) -> Result<Option<StoredSettings>, StateStoreError> {
+    let earlier = storage.settings().load_configured().await?;
+    let kept = earlier.as_ref().map(|earlier| settings.keep_remembered(earlier));
+    let configured = settings.to_remember();
+    if earlier.as_ref() != Some(&configured) {
+        match storage.settings().store_configured(configured).await {
+            // The broker must start, so that somebody can delete topics.
+            Err(error @ StateStoreError::DiskFull) => {
+                tracing::warn!("the configured retention is not stored: {error}")
+            }
+            stored => stored?,
+        }
+    }
+    Ok(kept)
 }
 
 fn open(storage: &dyn Storage, settings: &BrokerSettings, row: TopicRow) -> Result<Topic, StartError> {

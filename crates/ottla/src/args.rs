@@ -175,6 +175,15 @@ pub enum StorageCommand {
         #[arg(long, value_name = "DIR", default_value = "ottla-data")]
         data: PathBuf,
     },
+    /// Make a new data directory from a backup, a copy or a snapshot, and check it.
+    Restore {
+        /// The backup. It stays as it is
+        #[arg(value_name = "DIR")]
+        source: PathBuf,
+        /// The new data directory, missing or empty
+        #[arg(long, value_name = "DIR", default_value = "ottla-data")]
+        data: PathBuf,
+    },
     /// Check all files of a data directory and report any damage. No broker may be using it.
     Check {
         #[command(flatten)]

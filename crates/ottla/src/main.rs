@@ -21,6 +21,7 @@ mod log_levels;
 mod manual;
 mod mqtt;
 mod program_pages;
+mod progress;
 mod repair;
 mod serve;
 mod start_output;

@@ -3,11 +3,12 @@
 use std::{
     fs,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
 };
 
 use ottla_engine::settings::Durability;
 use ottla_engine::{
-    Broker,
+    Broker, Topic,
     settings::{BROKER, Source},
 };
 use ottla_kafka::SaslMechanism;
@@ -108,6 +109,27 @@ pub fn print(
         println!("  note         {note}");
     }
     let settings = broker.settings();
+    for (name, value) in broker.kept_settings().into_iter().flatten() {
+        println!(
+            "  kept         {name}={value} from an earlier start, so that no data is deleted early; set it to change it"
+        );
+    }
+    let has_retention = settings
+        .given("log.retention.ms")
+        .or(settings.given("log.retention.minutes"))
+        .or(settings.given("log.retention.hours"));
+    let uses_default = |topic: &Arc<Topic>| {
+        topic.given.given("retention.ms").is_none() && topic.settings.retention_age.is_some()
+    };
+    if broker.kept_settings().is_none() && has_retention.is_none() && broker.topics().all().any(uses_default)
+    {
+        println!(
+            "  warning      this data does not tell its earlier retention. Records older than 7 days will be deleted, unless"
+        );
+        println!(
+            "               their topic has retention.ms. To keep them, restart now with --set log.retention.ms=-1"
+        );
+    }
     let is_changed =
         |name: &&str| settings.sources(name).any(|(source, _)| source != Source::StaticBrokerConfig);
     let changed: Vec<&str> = BROKER.iter().map(|setting| setting.name).filter(is_changed).collect();

@@ -8,13 +8,15 @@ use std::{
 
 use ottla_storage::{Clock, SystemClock, SystemRandom};
 use ottla_storage_local::{
-    backup,
+    BackupError, backup,
     inspect::{self, InspectError},
+    restore,
 };
 use ottla_transfer::{Job, Summary, TransferError, export, import};
 
 use crate::{
     args::{StorageCommand, TransferArgs},
+    progress,
     repair::{Outcome, repair},
 };
 
@@ -30,14 +32,23 @@ pub fn run(command: &StorageCommand) -> ExitCode {
         StorageCommand::Dump { path } => dump(path),
         StorageCommand::Check { dir } => check(dir.path()),
         StorageCommand::Backup { target, data } => return back_up(data, target),
+        StorageCommand::Restore { source, data } => return run_restore(source, data),
         StorageCommand::Repair { dir, yes } => return run_repair(dir.path(), *yes),
         StorageCommand::Import { sources, shared, accept_loss } => {
-            return transfer(shared, "imported", &|job| import(job, sources, *accept_loss));
+            return transfer(shared, "imported", &|job| {
+                progress::show("importing", sources, || import(job, sources, *accept_loss))
+            });
         }
         StorageCommand::Export { target, shared, node_id } => {
-            return transfer(shared, "exported", &|job| export(job, target, *node_id));
+            return transfer(shared, "exported", &|job| {
+                progress::show("exporting", &[job.data], || export(job, target, *node_id))
+            });
         }
     };
+    exit_code(done)
+}
+
+fn exit_code(done: Result<ExitCode, InspectError>) -> ExitCode {
     match done {
         Ok(code) => code,
         // The reader of the output has closed the pipe.
@@ -50,7 +61,7 @@ pub fn run(command: &StorageCommand) -> ExitCode {
 }
 
 fn back_up(data: &Path, target: &Path) -> ExitCode {
-    match backup(data, target) {
+    match progress::show("copying", &[data], || backup(data, target)) {
         Ok(summary) => {
             println!("copied {} to {}: {summary}", data.display(), target.display());
             ExitCode::SUCCESS
@@ -60,6 +71,32 @@ fn back_up(data: &Path, target: &Path) -> ExitCode {
             ExitCode::from(UNUSABLE)
         }
     }
+}
+
+fn run_restore(source: &Path, data: &Path) -> ExitCode {
+    let (from, to) = (source.display(), data.display());
+    let error = match progress::show("copying", &[source], || restore(source, data)) {
+        Ok(summary) => {
+            println!("restored {from} to {to}: {summary}");
+            if summary.keeps_all_records {
+                println!(
+                    "note: the backup does not tell its retention. The broker keeps all records until you configure one"
+                );
+            }
+            return exit_code(check(data));
+        }
+        Err(BackupError::NoDataDirectory { .. }) => {
+            format!("{from} is not a complete backup: it has no state.db")
+        }
+        Err(BackupError::NotEmpty { .. }) => {
+            format!(
+                "{to} is not empty: move it away, or name a new directory with --data; nothing was changed"
+            )
+        }
+        Err(error) => error.to_string(),
+    };
+    eprintln!("ottla: {error}");
+    ExitCode::from(UNUSABLE)
 }
 
 fn transfer(
@@ -107,10 +144,12 @@ fn dump(path: &Path) -> Result<ExitCode, InspectError> {
 fn check(data: &Path) -> Result<ExitCode, InspectError> {
     let mut out = io::stdout().lock();
     let mut written = Ok(());
-    let summary = inspect::check(data, &mut |problem| {
-        if written.is_ok() {
-            written = writeln!(out, "problem: {problem}");
-        }
+    let summary = progress::show("checking", &[data], || {
+        inspect::check(data, &mut |problem| {
+            if written.is_ok() {
+                written = writeln!(out, "problem: {problem}");
+            }
+        })
     })?;
     written.and_then(|()| writeln!(out, "{summary}")).map_err(InspectError::Output)?;
     Ok(if summary.problems == 0 { ExitCode::SUCCESS } else { ExitCode::from(DAMAGED) })

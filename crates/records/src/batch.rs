@@ -307,6 +307,16 @@ impl BatchHeader {
         self.has(DELETE_HORIZON_FLAG)
     }
 
+    /// Whether the greatest timestamp cannot be that of the records, because the first record has a later one. sarama up to
+    /// version 1.45.0 leaves it at -1.
+    #[must_use]
+    pub fn lacks_max_timestamp(&self) -> bool {
+        self.max_timestamp < self.base_timestamp
+            && self.timestamp_type() == TimestampType::CreateTime
+            && !self.has_delete_horizon()
+            && self.record_count > 0
+    }
+
     /// Whether an idempotent or transactional producer wrote the batch.
     #[must_use]
     pub fn has_producer_id(&self) -> bool {

@@ -25,7 +25,7 @@ pub fn find_by_time(
     memory_max: usize,
 ) -> Result<Option<(Offset, TimestampMs)>, ConvertError> {
     let header = batch.header();
-    if header.last_offset() < from || header.max_timestamp < at {
+    if header.last_offset() < from || (header.max_timestamp < at && !header.lacks_max_timestamp()) {
         return Ok(None);
     }
     if header.timestamp_type() == TimestampType::AppendTime {

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 
 use ottla_records::{LeaderEpoch, Offset};
-use ottla_storage::{Aborted, EpochEnd, LogBounds, OpenTransactions};
+use ottla_storage::{Aborted, EpochEnd, LogBounds, OpenTransactions, clock_numbers::is_from_clock};
 
 use crate::{
     format::{Note, Run},
@@ -68,6 +68,15 @@ pub(crate) struct Content {
 }
 
 impl Content {
+    /// The offset from which on all batches have their greatest timestamp in the header. Versions up to 0.2.0 did not fill it in.
+    pub(crate) fn timestamps_known_from(&self) -> Offset {
+        match self.epochs.iter().position(|(epoch, _)| is_from_clock(*epoch)) {
+            Some(0) => Offset::ZERO,
+            Some(first) => self.epochs[first].1,
+            None => self.end,
+        }
+    }
+
     pub(crate) fn empty() -> Self {
         Self {
             start: Offset::ZERO,

@@ -289,8 +289,8 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Notes that the bucket has the token.
     async fn confirm_bucket(&self) -> Result<(), Lost>;
 
-    /// Takes those of these shards that have no owner. Returns them with their new epochs.
-    async fn claim(&self, shards: ShardSet) -> Result<Vec<(Shard, LeaderEpoch)>, Lost>;
+    /// Takes those of these shards that have no owner. Returns them with their new epochs, none of which is below `lowest`.
+    async fn claim(&self, shards: ShardSet, lowest: LeaderEpoch) -> Result<Vec<(Shard, LeaderEpoch)>, Lost>;
 
     /// Frees shards, after all changes of groups and transactions that were begun before this call.
     async fn release(&self, shards: ShardSet) -> Result<(), Lost>;

@@ -12,7 +12,7 @@ use std::{
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
     AppendError, Budget, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers, SHARDS, Shard,
-    Tenure,
+    Tenure, WallClock,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -37,6 +37,7 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) limits: Limits,
     pub(crate) bucket: Bucket,
+    pub(crate) retention_clock: Mutex<WallClock>,
     pub(crate) cache: Cache,
     /// The memory that merges and compaction share.
     pub(crate) merging: Budget,
@@ -176,6 +177,7 @@ impl Shared {
             commit_times: Histogram::default(),
         };
         Self {
+            retention_clock: WallClock::new(world.clock.clone(), "retention by time").into(),
             bucket: Bucket::new(world.objects.clone(), limits.loading),
             cache: Cache::new(limits.cache),
             merging: Budget::new(limits.merging),
@@ -301,7 +303,7 @@ impl StorageState {
         let Some(content) = self.logs.remove(&log) else { return };
         self.uncount_runs(content.runs);
         for (_, answer) in content.answers {
-            self.intake.note_refusal(log, answer.sender, error);
+            self.intake.refusals.note(log, answer.sender, error);
             self.outbox.answer(answer.reply, Err(error.clone()));
         }
         for append in content.parked {

@@ -148,7 +148,7 @@ impl Cluster for Shared {
     }
 
     fn note_refused(&self, log: LogId, header: &BatchHeader) {
-        self.state.lock().intake.note_refused_early(log, header);
+        self.state.lock().intake.refusals.note_early(log, header);
     }
 
     fn fail(&self, reason: &str) {

@@ -56,3 +56,11 @@ fn newest(dir: &Path, number_of: impl Fn(&Path) -> Option<u64>) -> Result<Option
     }
     Ok(newest)
 }
+
+/// Whether a directory is missing, or is as empty as a new mount.
+pub(crate) fn is_unused(dir: &Path) -> bool {
+    match fs::read_dir(dir) {
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}

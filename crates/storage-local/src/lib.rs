@@ -33,6 +33,7 @@ mod local;
 mod log;
 pub mod offline;
 mod options;
+mod progress;
 mod recovery;
 pub mod repair;
 mod retention;
@@ -47,7 +48,7 @@ mod watched_disk;
 #[cfg(test)]
 mod write_errors;
 
-pub use backup::{BackupError, BackupSummary, backup};
+pub use backup::{BackupError, BackupSummary, backup, restore};
 pub use checkpoint::CheckpointError;
 pub use disk::RealDisk;
 pub use faults::FaultHandler;
@@ -56,6 +57,7 @@ pub use keeper::GoneHandler;
 pub use local::{LocalStorage, LocalStorageError, STATE_FILE};
 pub use log::LocalLog;
 pub use options::Options;
+pub use progress::SEGMENT_BYTES_DONE;
 pub use recovery::{KnownLogs, RecoveryError};
 pub use state::{StateDb, StateError, StateProblem};
 pub use store::{LogStore, OpenError, World};

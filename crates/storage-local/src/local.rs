@@ -36,7 +36,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     backup::{DELETE_INCOMPLETE, is_incomplete},
-    data_dir_parts::DataDirParts,
+    data_dir_parts::{DataDirParts, is_unused},
     dir_lock::DirLock,
     faults::{FaultHandler, Faults},
     options::Options,
@@ -45,6 +45,7 @@ use crate::{
     space::{RESERVE_FILE, Space},
     state::{StateDb, StateError},
     store::{LogStore, World},
+    system::mapped_pages::{AwaitRoom, guard_mapped_pages},
     watched_disk::WatchedDisk,
 };
 
@@ -179,8 +180,14 @@ impl LocalStorage {
                 space.release_reserve(purpose)
             })
         };
-        let state = Arc::new(StateDb::open_with(&path, handler.clone(), make_room)?);
-        let (topics, next_log) = StateDb::read_open_topics(&path)?;
+        let await_room: AwaitRoom = {
+            let space = space.clone();
+            Arc::new(move || space.await_room_for_page())
+        };
+        let (state, (topics, next_log)) = guard_mapped_pages(await_room.clone(), || {
+            let state = StateDb::open_with(&path, handler.clone(), make_room, await_room)?;
+            Ok::<_, StateError>((Arc::new(state), StateDb::read_open_topics(&path)?))
+        })?;
         refuse_if(!topics.is_empty())?;
         let known = known_logs(&topics, next_log);
         let gone = {
@@ -315,7 +322,7 @@ pub(crate) fn state_file(dir: &Path) -> Result<PathBuf, LocalStorageError> {
     let path = dir.join(STATE_FILE);
     // The first start creates the database before anything else. So if it is missing here, the topics are
     // lost.
-    if !path.exists() && ["checkpoint", "wal", "logs"].iter().any(|part| dir.join(part).exists()) {
+    if !path.exists() && ["checkpoint", "wal", "logs"].iter().any(|part| !is_unused(&dir.join(part))) {
         return Err(LocalStorageError::StateMissing { path });
     }
     Ok(path)

@@ -15,7 +15,7 @@ use std::{
 };
 
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{BLOCK, Disk, Producers};
+use ottla_storage::{BLOCK, Disk, Producers, clock_numbers::lowest_epoch};
 
 pub use self::error::RecoveryError;
 pub(crate) use self::log::{RecoveredLog, RecoveringLog};
@@ -109,7 +109,8 @@ fn recover_from(
         clear_write_errors(files, &logs);
     }
     let first_life = checkpoints.is_new() && wal.live.is_empty();
-    let epoch = if first_life || checkpoint.clean { checkpoint.epoch } else { checkpoint.epoch + 1 };
+    // Even a directory that was shut down cleanly may be a copy, whose original has gone on.
+    let epoch = if first_life { checkpoint.epoch } else { lowest_epoch(now).max(checkpoint.epoch + 1) };
     let mut recovered = HashMap::with_capacity(logs.len());
     for id in &known.live {
         let recovering = logs.remove(id).unwrap_or_else(RecoveringLog::empty);

@@ -44,6 +44,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// If the disk is full again within this time, the log does not repeat the warning.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
+/// If a mapped page fails this often within ten seconds although the disk has room, the cause is another.
+const FAULTS_WITH_ROOM_MAX: u32 = 100;
+
 /// What the space is needed for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Purpose {
@@ -79,13 +82,15 @@ struct Reserve {
     reported_at: Option<Duration>,
     /// Whether the last message in the log says that the disk is full.
     reported: bool,
+    /// How often a mapped page has failed lately although the disk had room, and since when.
+    faults_with_room: Option<(Duration, u32)>,
     stopped: bool,
 }
 
 impl Space {
-    /// The data directory and its file system.
+    /// The data directory, and the file system of its logs.
     pub(crate) fn data_dir(&self) -> io::Result<DataDir> {
-        let (free_bytes, total_bytes) = self.disk.space(&self.root)?;
+        let (free_bytes, total_bytes) = self.disk.space(&self.root.join("logs"))?;
         Ok(DataDir { path: path::absolute(&self.root)?, free_bytes, total_bytes })
     }
 
@@ -116,7 +121,8 @@ impl Space {
             Ok(file) => {
                 let len = file.len()?;
                 reserve.file = Some(file);
-                // If the file was copied, it may be sparse. Allocate its blocks again.
+                // If the file was copied, it may be sparse or lie in one extent. Allocate its blocks again.
+                reserve.cut(0)?;
                 match reserve.grow(len) {
                     Err(error) if is_full(&error) => {}
                     grown => grown?,
@@ -177,6 +183,30 @@ impl Space {
         let mut reserve = self.reserve.lock();
         let left = reserve.held.saturating_sub(STEP).max(keep);
         left < reserve.held && reserve.cut(left).is_ok()
+    }
+
+    /// Makes room for a page of a mapped file, or waits a moment for it. Returns `false` if room does not seem to help.
+    pub(crate) fn await_room_for_page(&self) -> bool {
+        let (now, mut reserve) = (self.clock.monotonic(), self.reserve.lock());
+        match self.try_room(STEP) {
+            Ok(()) => {
+                let (since, faults) = reserve
+                    .faults_with_room
+                    .filter(|(since, _)| now < *since + PAUSE * 10)
+                    .unwrap_or((now, 0));
+                reserve.faults_with_room = Some((since, faults + 1));
+                faults < FAULTS_WITH_ROOM_MAX
+            }
+            Err(error) if is_full(&error) => {
+                drop(reserve);
+                self.ran_out();
+                if !self.release_reserve(Purpose::Deletion) {
+                    self.changed.wait_for(&mut self.reserve.lock(), PAUSE / 10);
+                }
+                true
+            }
+            Err(_) => false,
+        }
     }
 
     /// Stops the thread.
@@ -264,7 +294,10 @@ impl Reserve {
         if more == 0 {
             return Ok(());
         }
-        let grown = allocate(file.as_ref(), self.held, more);
+        // btrfs frees an extent only as a whole, so each step needs one of its own.
+        let mut steps = (0..more).step_by(STEP as usize);
+        let grown =
+            steps.try_for_each(|done| allocate(file.as_ref(), self.held + done, STEP.min(more - done)));
         match grown {
             Ok(()) => self.held += more,
             // A part may have been allocated.

@@ -18,7 +18,7 @@ use std::{
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BLOCK, CleanerPace, Clock, DeliveryReceiver, Disk, Log, LogSettings, Produced,
-    ProducerEntry, Random, StorageError, StorageMetrics, Ticket,
+    ProducerEntry, Random, StorageError, StorageMetrics, Ticket, WallClock, log_deletion,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -35,7 +35,7 @@ use crate::{
     log::{LocalLog, Readers, view::LogView},
     options::Options,
     recovery::{KnownLogs, Recovered, RecoveryError, recover},
-    retention::{DiskLimit, Retention, RetentionQueue, RetentionSchedule, WallClock},
+    retention::{DiskLimit, Retention, RetentionQueue, RetentionSchedule},
     segment::{
         files::SegmentFiles,
         freeing::Freeing,
@@ -142,7 +142,7 @@ impl LogStore {
             recover(&disk, &files, wal_dir.clone(), checkpoint_dir, known, options, clock.wall())?;
         let wal_max = match options.wal_max {
             Some(bytes) => bytes,
-            None => default_wal_max(disk.as_ref(), root).map_err(io(root))?,
+            None => default_wal_max(disk.as_ref(), &wal_dir).map_err(io(root))?,
         };
         let prepared =
             PreparedStart { disk, clock, random, faults: Faults::new(faults), files, wal_dir, wal_max };
@@ -228,8 +228,7 @@ impl LogStore {
         };
         let bypass_threads = BypassThreads::new(run_writer.clone(), inbox.doorbell.clone());
         let (markers, marker_intake) = inbox.add_intake(|number| {
-            let (appender, intake, _) =
-                LocalAppender::new(number, arena.clone(), inbox.doorbell.clone(), usize::MAX);
+            let (appender, intake, _) = LocalAppender::new(number, arena.clone(), &inbox, usize::MAX);
             (intake.clone(), (appender, intake))
         });
         let metrics = Arc::<Mutex<StorageMetrics>>::default();
@@ -243,7 +242,7 @@ impl LogStore {
             clock: clock.clone(),
             flush_queue: flush_queue.clone(),
             faults: faults.clone(),
-            sequencer: Sequencer::new(next, producers, LeaderEpoch(epoch)),
+            sequencer: Sequencer::new(next, producers, inbox.refusals.clone(), LeaderEpoch(epoch)),
             next_lsn: wal.next_lsn,
             next_sequence: wal.next_sequence,
             next_file_wanted: resume
@@ -273,7 +272,7 @@ impl LogStore {
         };
         let disk_limit = options.retention_disk_percent.map(|percent| DiskLimit {
             disk: disk.clone(),
-            root: root.to_path_buf(),
+            root: files.root().into(),
             percent,
             reported: false,
         });
@@ -331,6 +330,7 @@ impl LogStore {
             flush_queue: flush_queue.clone(),
             removals: removals.clone(),
             faults: faults.clone(),
+            writer: run_writer(),
             wall_clock,
             disk_limit,
         };
@@ -408,9 +408,8 @@ impl LogStore {
     /// Creates an appender, and the receiver of its responses.
     pub fn appender(&self) -> (LocalAppender, DeliveryReceiver) {
         self.inbox.add_intake(|number| {
-            let doorbell = self.inbox.doorbell.clone();
             let (appender, intake, receiver) =
-                LocalAppender::new(number, self.arena.clone(), doorbell, self.max_batch);
+                LocalAppender::new(number, self.arena.clone(), &self.inbox, self.max_batch);
             (intake, (appender, receiver))
         })
     }
@@ -519,6 +518,7 @@ impl LogStore {
             if let Some(moved) = moved {
                 let stopped = |_| AppendError::Failed("the store was shut down".into());
                 moved.await.map_err(stopped)??;
+                log_deletion(&log.name(), bounds.log_start..log.bounds().log_start, "a client's request");
                 retention.remove_segments(log.clone());
             }
             Ok(log.bounds().log_start)
@@ -570,8 +570,8 @@ struct PreparedStart {
     wal_max: u64,
 }
 
-fn default_wal_max(disk: &dyn Disk, root: &Path) -> io::Result<u64> {
-    let (_, size) = disk.space(root)?;
+fn default_wal_max(disk: &dyn Disk, wal_dir: &Path) -> io::Result<u64> {
+    let (_, size) = disk.space(wal_dir)?;
     Ok((size / 20).clamp(32 << 20, 1 << 30))
 }
 

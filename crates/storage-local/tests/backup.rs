@@ -13,8 +13,8 @@ use std::{
 
 use bytes::Bytes;
 use ottla_records::{
-    BatchBuilder, Batches, LeaderEpoch, NewRecord, Offset, Outcome, PartitionIndex, ProducerInstance,
-    TimestampMs, TopicId,
+    BatchBuilder, Batches, LeaderEpoch, NewRecord, Offset, Outcome, PartitionIndex, ProducerId,
+    ProducerInstance, TimestampMs, TopicId,
 };
 use ottla_storage::{Log, LogSettings, OffsetKey, OffsetRow, Storage, SystemClock, SystemRandom, TopicRow};
 use ottla_storage_local::{
@@ -274,7 +274,7 @@ fn a_copy_made_while_a_segment_is_removed_can_be_used() {
     run(store.close()).unwrap();
     fs::remove_file(data.join(format!("logs/{}/00000000000000000000.log", log.id()))).unwrap();
     let refused = backup(&data, &dir.path().join("copy")).unwrap_err();
-    assert!(matches!(refused, BackupError::TooBusy), "{refused}");
+    assert!(matches!(refused, BackupError::Incomplete { .. }), "{refused}");
 }
 
 /// The broker goes on giving out producer ids after the copy.
@@ -284,9 +284,9 @@ fn a_copy_gives_out_no_producer_id_again() {
     let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
     let (store, _) = filled(&data);
     backup(&data, &copy).unwrap();
-    let last = run(store.topics().reserve_producer_ids(1_000_000)).unwrap();
+    let last = run(store.topics().reserve_producer_ids(1_000_000, ProducerId(0))).unwrap();
     let restored = try_open(&copy).unwrap();
-    let first = run(restored.topics().reserve_producer_ids(1)).unwrap().first;
+    let first = run(restored.topics().reserve_producer_ids(1, ProducerId(0))).unwrap().first;
     assert!(first.0 >= last.first.0 + i64::from(last.count), "{first} after {last:?}");
     run(restored.close()).unwrap();
     run(store.close()).unwrap();
@@ -309,7 +309,7 @@ fn a_gap_in_the_write_ahead_log_is_not_its_end() {
     header[8..12].copy_from_slice(&crc.to_le_bytes());
     fs::write(data.join("wal/0000000099.wal"), &header[..4096]).unwrap();
     let refused = backup(&data, &dir.path().join("copy")).unwrap_err();
-    assert!(matches!(refused, BackupError::TooBusy), "{refused}");
+    assert!(matches!(refused, BackupError::Incomplete { .. }), "{refused}");
 }
 
 /// The checkpoint is from before the first record, and the first file was reused before it was copied.
@@ -330,7 +330,31 @@ fn a_later_file_of_the_write_ahead_log_is_not_its_beginning() {
     header[8..12].copy_from_slice(&crc.to_le_bytes());
     fs::write(first, &header[..4096]).unwrap();
     let refused = backup(data.path(), copy.path()).unwrap_err();
-    assert!(matches!(refused, BackupError::TooBusy), "{refused}");
+    assert!(matches!(refused, BackupError::Incomplete { .. }), "{refused}");
+}
+
+#[test]
+fn damage_in_the_write_ahead_log_is_not_its_end() {
+    let [data, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
+    let store = fixture::try_open_with(data.path(), &options).unwrap();
+    let topic = run(store.topics().create(conformance::topic(1, 1))).unwrap();
+    let (log, mut writer) = (store.open_log(topic.logs[0], settings(0)), Writer::new(&store));
+    for value in ["first", "damaged", "later"] {
+        run(writer.write(&log, crate::harness::batch(value, 1)));
+    }
+    let find = |(path, bytes): (_, Vec<u8>)| Some((path, bytes.windows(7).position(|it| it == b"damaged")?));
+    let (path, at) = fixture::contents(&data.path().join("wal")).into_iter().find_map(find).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(
+        &fs::File::options().write(true).open(path).unwrap(),
+        b"D",
+        at as u64,
+    )
+    .unwrap();
+    let refused = backup(data.path(), copy.path()).unwrap_err();
+    assert!(matches!(refused, BackupError::Damaged { .. }), "{refused}");
+    assert!(try_open(copy.path()).is_err(), "the copy is incomplete");
+    run(store.close()).unwrap();
 }
 
 /// Runs transactions as the broker does in the older protocol. Each writes one record, and every third one aborts.
@@ -357,10 +381,12 @@ async fn check_transactions(dir: &Path, topic: &TopicRow) {
     inspect::check(dir, &mut |problem| panic!("{problem}")).unwrap();
     let store = try_open(dir).unwrap();
     for row in store.groups().load_transactions("", 100).await.unwrap() {
-        let log = store.open_log(topic.logs[row.producer.id.0 as usize], LogSettings::default());
+        let log = store.open_log(topic.logs[row.previous.unwrap().id.0 as usize], LogSettings::default());
         let end = log.bounds().high_watermark.0;
-        let least = i64::from(row.timeout_ms - 1) * 2 + i64::from(row.outcome.is_some());
-        assert!((least..=least + 1).contains(&end), "the log ends at {end}: {row:?}");
+        assert!(row.outcome.is_some() && row.is_previous_fenced, "the backup ends each transaction: {row:?}");
+        let before = i64::from(row.timeout_ms - 1) * 2;
+        let least = before + i64::from(row.outcome == Some(Outcome::Commit));
+        assert!((least..=before + 2).contains(&end), "the log ends at {end}: {row:?}");
         let committed =
             Vec::from_iter(transactions::committed(&log).await.iter().map(|it| it.base_offset.0 / 2));
         assert_eq!(committed, Vec::from_iter((0..end / 2).filter(|number| number % 3 > 0)));

@@ -118,7 +118,7 @@ async fn check_logs(dir: &Path) {
     let expected = BTreeMap::from(expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
     assert_eq!(topic.settings, expected);
     assert_eq!(store.topics().cluster_id("another").await.unwrap(), "golden-cluster");
-    assert_eq!(store.topics().reserve_producer_ids(1).await.unwrap().first, ProducerId(1000));
+    assert_eq!(store.topics().reserve_producer_ids(1, ProducerId(0)).await.unwrap().first, ProducerId(1000));
 
     let mut writer = Writer::new(&store);
     for id in [LogId(1), LogId(2)] {
@@ -270,7 +270,7 @@ async fn write_another() {
     };
     store.topics().create(topic).await.unwrap();
     store.topics().cluster_id("golden-cluster").await.unwrap();
-    store.topics().reserve_producer_ids(1000).await.unwrap();
+    store.topics().reserve_producer_ids(1000, ProducerId(0)).await.unwrap();
     let member = GroupChange::PutMember { group: "workers".into(), member: member_row() };
     store.groups().change_groups(vec![GroupChange::PutGroup(group_row()), member]).await.unwrap();
     store.groups().commit_offsets("workers", vec![offset_row(0, 40), offset_row(1, 44)]).await.unwrap();

@@ -14,7 +14,7 @@ use crate::harness::Store;
 
 /// Creates a record of a producer. Its timestamp is from 1970, because timestamps from clients do not say
 /// when they wrote.
-fn batch(producer: i64, sequence: i32, value: &[u8]) -> Bytes {
+pub fn batch(producer: i64, sequence: i32, value: &[u8]) -> Bytes {
     let mut builder =
         BatchBuilder::new().producer(ProducerId(producer), ProducerEpoch(0), Sequence(sequence));
     let record = NewRecord { timestamp: TimestampMs(1), key: None, value: Some(value), headers: &[] };

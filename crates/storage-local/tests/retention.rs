@@ -3,7 +3,7 @@
 use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, TimestampMs};
+use ottla_records::{BatchBuilder, BatchMut, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{CleanerPace, Compaction, Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
@@ -27,12 +27,17 @@ struct World {
 impl World {
     /// Opens a store with two logs.
     fn new(disk_percent: Option<u8>) -> Self {
+        Self::with_runs(disk_percent, 1)
+    }
+
+    /// Batches stay in the write-ahead log until they have `run_bytes` together.
+    fn with_runs(disk_percent: Option<u8>, run_bytes: usize) -> Self {
         let disk = SimDisk::recording(Path::new(ROOT));
         let clock = Arc::new(ManualClock::at(NOW));
         let known = KnownLogs { live: [LogId(1), LogId(2)].into(), deleting: HashSet::new(), next: None };
         let options = Options {
             arena_bytes: 16 << 20,
-            run_bytes: 1,
+            run_bytes,
             full_disk_pause: Duration::from_millis(10),
             retention_interval: Duration::from_secs(60),
             retention_disk_percent: disk_percent,
@@ -203,4 +208,59 @@ async fn old_records_are_deleted_from_a_full_disk() {
     world.fill(&log, NOW + HOUR_MS).await;
     assert_eq!(world.store.read_all(&log).await.len(), 10);
     world.store.close();
+}
+
+/// The batches are too few for the flusher.
+#[tokio::test]
+async fn a_trickle_of_records_expires_with_or_without_timestamps() {
+    for has_timestamps in [true, false] {
+        let mut world = World::with_runs(None, 1 << 20);
+        let settings =
+            LogSettings { segment_age: HOUR / 2, retention_age: Some(2 * HOUR), ..LogSettings::default() };
+        let log = world.store.store.open_log(LogId(1), settings);
+        world.disk.report_modified(TimestampMs(NOW));
+        for hour in 0..2 {
+            world
+                .store
+                .append(&log, batch(if has_timestamps { NOW + hour * HOUR_MS } else { -1 }))
+                .await
+                .unwrap();
+            world.clock.advance(HOUR * 3 / 4);
+            if hour > 0 || !has_timestamps {
+                world.store.wait_until(|| world.log_bytes(&log) > 5000 * (hour as u64 + 1)).await;
+            }
+        }
+        let bases = Vec::from_iter(log.clone().segments().await.unwrap().into_iter().map(|(base, _)| base.0));
+        assert_eq!(bases, [0, 1], "timestamps: {has_timestamps}");
+        world.store.append(&log, batch(NOW + 2 * HOUR_MS)).await.unwrap();
+        world.clock.advance(HOUR);
+        world.store.wait_until(|| log.bounds().log_start >= Offset(1)).await;
+        assert!(log.bounds().log_start <= Offset(2));
+        world.store.close();
+    }
+}
+
+/// Versions up to 0.2.0 stored such batches from sarama.
+#[tokio::test]
+async fn a_young_batch_without_a_greatest_timestamp_keeps_its_old_segment() {
+    let mut lacking = batch(NOW).to_vec();
+    BatchMut::parse(&mut lacking).unwrap().set_max_timestamp(TimestampMs::NONE);
+    for young in [lacking.into(), batch(-1)] {
+        let mut world = World::new(None);
+        let settings =
+            LogSettings { segment_bytes: 11_000, segment_age: Duration::MAX, ..LogSettings::default() };
+        let log = world.store.store.open_log(LogId(1), settings.clone());
+        world.disk.report_modified(TimestampMs(NOW));
+        for batch in [batch(0), batch(0), batch(0), young, batch(0)] {
+            world.store.append(&log, batch).await.unwrap();
+        }
+        world.store.wait_until(|| world.log_bytes(&log) > 25_000).await;
+        log.set_settings(LogSettings { retention_age: Some(HOUR), ..settings });
+        world.clock.advance(HOUR / 2);
+        world.store.wait_until(|| log.bounds().log_start > Offset(0)).await;
+        assert_eq!(log.bounds().log_start, Offset(2));
+        world.clock.advance(HOUR);
+        world.store.wait_until(|| log.bounds().log_start == Offset(5)).await;
+        world.store.close();
+    }
 }

@@ -57,6 +57,27 @@ async fn a_batch_that_does_not_fit_on_the_disk_is_refused_alone() {
     store.close();
 }
 
+/// The log does not know the producer yet, so it would accept any sequence.
+#[tokio::test]
+async fn no_batch_overtakes_one_that_found_the_disk_full() {
+    let root = Path::new("/data");
+    let options = Options { arena_bytes: 16 << 20, wal_file_bytes: 64 << 10, ..Options::default() };
+    let disk = SimDisk::recording(root);
+    let mut store = Store::on(Arc::new(disk.clone()), root, &KnownLogs::default(), &options).unwrap();
+    let log = store.store.open_log(LogId(1), LogSettings::default());
+    let [large, small] =
+        [(0, 1 << 20), (1, 1)].map(|(sequence, len)| crate::producers::batch(7, sequence, &vec![0; len]));
+    disk.report_free(1 << 20);
+    for batch in [&large, &small] {
+        assert_eq!(store.append(&log, batch.clone()).await, Err(AppendError::DiskFull));
+    }
+    disk.report_free(2 << 20);
+    for (offset, batch) in (0..).zip([large, small]) {
+        assert_eq!(store.append(&log, batch).await.unwrap().base_offset.0, offset);
+    }
+    store.close();
+}
+
 /// Each large batch gets a file of its own. These files must not accumulate.
 #[tokio::test]
 async fn large_batches_keep_the_write_ahead_log_within_its_limit() {

@@ -105,8 +105,12 @@ impl TopicsState {
         Some(logs)
     }
 
-    fn reserve_producer_ids(&mut self, count: u32) -> Result<ProducerIdBlock, StateStoreError> {
-        let first = self.next_producer_id;
+    fn reserve_producer_ids(
+        &mut self,
+        count: u32,
+        lowest: ProducerId,
+    ) -> Result<ProducerIdBlock, StateStoreError> {
+        let first = self.next_producer_id.max(lowest.0);
         let next = first.checked_add(count.into());
         self.next_producer_id =
             next.ok_or_else(|| StateStoreError::Refused("all producer ids are used up".into()))?;
@@ -149,8 +153,12 @@ impl TopicStore for MemoryTopics {
         Ok(())
     }
 
-    async fn reserve_producer_ids(&self, count: u32) -> Result<ProducerIdBlock, StateStoreError> {
-        self.change(|state| state.reserve_producer_ids(count)).await
+    async fn reserve_producer_ids(
+        &self,
+        count: u32,
+        lowest: ProducerId,
+    ) -> Result<ProducerIdBlock, StateStoreError> {
+        self.change(|state| state.reserve_producer_ids(count, lowest)).await
     }
 
     async fn cluster_id(&self, proposed: &str) -> Result<String, StateStoreError> {

@@ -40,6 +40,7 @@ pub(crate) struct HostState {
     pub(crate) stalled_prefix: Option<String>,
     pub(crate) answer_delay: Duration,
     clock_error_ms: i64,
+    skipped_ms: i64,
     tasks: Vec<AbortHandle>,
     /// The tasks that were woken while the process was frozen.
     frozen: Vec<Waker>,
@@ -145,6 +146,12 @@ impl SimHost {
         self.state.lock().clock_error_ms = error_ms;
     }
 
+    /// Makes the host believe that this much more time has passed, as after a suspension.
+    pub fn set_skipped_time(&self, skipped_ms: i64) {
+        let mut state = self.state.lock();
+        (state.clock_error_ms, state.skipped_ms) = (skipped_ms, skipped_ms);
+    }
+
     /// The reason that the storage has given for stopping the broker.
     pub fn stop_reason(&self) -> Option<String> {
         self.state.lock().stop_reason.clone()
@@ -171,5 +178,9 @@ impl Clock for SimHost {
 
     fn monotonic(&self) -> Duration {
         self.cluster.began.elapsed()
+    }
+
+    fn with_suspensions(&self) -> Duration {
+        self.monotonic() + Duration::from_millis(self.state.lock().skipped_ms.unsigned_abs())
     }
 }

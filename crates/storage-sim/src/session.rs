@@ -240,8 +240,8 @@ impl Meta for Session {
             .await
     }
 
-    async fn claim(&self, shards: ShardSet) -> Result<Vec<(Shard, LeaderEpoch)>, Lost> {
-        self.write(move |tables, life| tables.claim(life, shards)).await
+    async fn claim(&self, shards: ShardSet, lowest: LeaderEpoch) -> Result<Vec<(Shard, LeaderEpoch)>, Lost> {
+        self.write(move |tables, life| tables.claim(life, shards, lowest)).await
     }
 
     async fn release(&self, shards: ShardSet) -> Result<(), Lost> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, future::ready, sync::Arc};
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
-use ottla_records::{LogId, TopicId};
+use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
     BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing,
     GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic,
@@ -98,8 +98,8 @@ impl TopicStore for SimStores {
         self.change(|tables| at_once(tables.topics.drop_deleted(id)))
     }
 
-    async fn reserve_producer_ids(&self, count: u32) -> Stored<ProducerIdBlock> {
-        self.change(|tables| at_once(tables.topics.reserve_producer_ids(count)))
+    async fn reserve_producer_ids(&self, count: u32, lowest: ProducerId) -> Stored<ProducerIdBlock> {
+        self.change(|tables| at_once(tables.topics.reserve_producer_ids(count, lowest)))
     }
 
     async fn cluster_id(&self, proposed: &str) -> Stored<String> {
@@ -236,6 +236,14 @@ impl SettingStore for SimStores {
             tables.hint();
             at_once(tables.settings.replace_settings(owner, settings, seen))
         })
+    }
+
+    async fn load_configured(&self) -> Stored<Option<StoredSettings>> {
+        self.read(async |tables| tables.settings.load_configured().await)
+    }
+
+    async fn store_configured(&self, settings: StoredSettings) -> Stored<()> {
+        self.change(|tables| at_once(tables.settings.store_configured(settings)))
     }
 }
 

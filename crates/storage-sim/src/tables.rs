@@ -143,11 +143,16 @@ impl Tables {
         true
     }
 
-    pub(crate) fn claim(&mut self, life: LifeId, shards: ShardSet) -> Vec<(Shard, LeaderEpoch)> {
+    pub(crate) fn claim(
+        &mut self,
+        life: LifeId,
+        shards: ShardSet,
+        lowest: LeaderEpoch,
+    ) -> Vec<(Shard, LeaderEpoch)> {
         self.hint();
         let claim = |shard: Shard| {
             let row = self.shards.get_mut(shard.index()).filter(|(owner, _)| owner.is_none())?;
-            *row = (Some(life), LeaderEpoch(row.1.0 + 1));
+            *row = (Some(life), LeaderEpoch(row.1.0 + 1).max(lowest));
             Some((shard, row.1))
         };
         shards.iter().filter_map(claim).collect()

@@ -10,6 +10,7 @@
 
 mod budget;
 mod clock;
+pub mod clock_numbers;
 mod cluster;
 mod compaction;
 mod copies;
@@ -26,6 +27,7 @@ mod settings;
 mod state_error;
 mod topics;
 mod transactions;
+mod wall_clock;
 
 pub use budget::{Budget, LONG_WAIT, Reservation, Waiter, as_own_holder, report_long_wait};
 pub use clock::{Clock, ManualClock, SystemClock};
@@ -40,7 +42,7 @@ pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, Mem
 pub use log::{
     AppendError, Appended, Appender, BoxFuture, DataDir, Delivery, DeliveryReceiver, EpochEnd, FileRange,
     FoundRecord, Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
-    Stamp, Storage, StorageError, Ticket, TicketSender, TimeQuery,
+    Stamp, Storage, StorageError, Ticket, TicketSender, TimeQuery, log_deletion,
 };
 pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
 pub use metrics::{Counter, Histogram, LogMemory, LogTraffic, StorageMemory, StorageMetrics};
@@ -50,11 +52,12 @@ pub use offsets::{
 };
 pub use producers::{
     PRODUCER_BYTES, PRODUCER_ENTRY_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES,
-    Sequenced, UndoProducer,
+    Refusals, Sender, Sequenced, UndoProducer,
 };
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use security::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow};
-pub use settings::{SettingStore, SettingsOwner, StoredSettings};
+pub use settings::{SettingStore, SettingsOwner, StoredSettings, settings_from_text, settings_to_text};
 pub use state_error::StateStoreError;
 pub use topics::{CreateTopicError, NewTopic, ProducerIdBlock, TopicRow, TopicState, TopicStore};
 pub use transactions::{TransactionChange, TransactionRow, TransactionStore};
+pub use wall_clock::WallClock;

@@ -11,6 +11,7 @@ use std::{
     fmt,
     future::Future,
     io,
+    ops::Range,
     path::PathBuf,
     pin::Pin,
     sync::Arc,
@@ -68,6 +69,29 @@ impl Default for LogSettings {
             is_expendable: false,
             compaction: None,
         }
+    }
+}
+
+impl LogSettings {
+    /// The settings that limit what the log keeps, for messages.
+    pub fn retention_names(&self) -> &'static str {
+        match (self.retention_age, self.retention_bytes) {
+            (Some(_), Some(_)) => "retention.ms or retention.bytes",
+            (None, Some(_)) => "retention.bytes",
+            (_, None) => "retention.ms",
+        }
+    }
+}
+
+/// Logs that a partition's records at these offsets were deleted, if there were any.
+pub fn log_deletion(partition: &str, deleted: Range<Offset>, cause: &str) {
+    if !deleted.is_empty() {
+        let offsets = deleted.end.0 - deleted.start.0;
+        tracing::info!(
+            offsets,
+            "{partition}: deleted the records before offset {}, because of {cause}",
+            deleted.end
+        );
     }
 }
 

@@ -15,6 +15,11 @@ use ottla_records::BatchHeader;
 pub struct Counter(AtomicU64);
 
 impl Counter {
+    /// A counter at 0.
+    pub const fn new() -> Self {
+        Self(AtomicU64::new(0))
+    }
+
     /// Adds to it.
     #[inline]
     pub fn add(&self, more: u64) {

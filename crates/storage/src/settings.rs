@@ -1,4 +1,5 @@
-//! The store of settings that clients changed while the broker ran, except those of topics.
+//! The store of settings that clients changed while the broker ran, except those of topics. It also keeps
+//! some configured settings for the next start.
 
 use std::collections::BTreeMap;
 
@@ -38,4 +39,23 @@ pub trait SettingStore: Send + Sync + 'static {
         settings: StoredSettings,
         seen: u64,
     ) -> Result<bool, StateStoreError>;
+
+    /// The configured settings that an earlier start has stored. `None` if no start has stored any.
+    async fn load_configured(&self) -> Result<Option<StoredSettings>, StateStoreError>;
+
+    /// Replaces these settings. Their values have no line breaks.
+    async fn store_configured(&self, settings: StoredSettings) -> Result<(), StateStoreError>;
+}
+
+/// Settings as lines of the form `name=value`.
+pub fn settings_to_text(settings: &StoredSettings) -> String {
+    settings.iter().map(|(name, value)| format!("{name}={value}\n")).collect()
+}
+
+/// Reads the result of [`settings_to_text`].
+pub fn settings_from_text(text: &str) -> StoredSettings {
+    text.lines()
+        .filter_map(|line| line.split_once('='))
+        .map(|(name, value)| (name.into(), value.into()))
+        .collect()
 }

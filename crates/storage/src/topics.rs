@@ -111,8 +111,12 @@ pub trait TopicStore: Send + Sync + 'static {
     /// [`Storage::delete_log`](crate::Storage::delete_log) for each log.
     async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError>;
 
-    /// Reserves `count` producer ids.
-    async fn reserve_producer_ids(&self, count: u32) -> Result<ProducerIdBlock, StateStoreError>;
+    /// Reserves `count` producer ids, none of which is below `lowest`.
+    async fn reserve_producer_ids(
+        &self,
+        count: u32,
+        lowest: ProducerId,
+    ) -> Result<ProducerIdBlock, StateStoreError>;
 
     /// The stored cluster id. If there is none, `proposed` is stored and returned.
     async fn cluster_id(&self, proposed: &str) -> Result<String, StateStoreError>;

@@ -11,7 +11,7 @@ use std::{
 
 use ottla_engine::validate;
 use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, Offset, RecordBatch, TopicId};
-use ottla_storage::{SettingsOwner, StoredSettings, TopicRow};
+use ottla_storage::{SettingsOwner, StoredSettings, TopicRow, settings_to_text};
 use ottla_storage_local::offline::{LogWriter, StoredData, WrittenLog, failed, sync_dir};
 
 use crate::{
@@ -40,7 +40,7 @@ pub fn export(job: &Job<'_>, target: &Path, node_id: i32) -> Result<Summary> {
         return Err(Refused(format!("{} is not empty: use a new directory", target.display())));
     }
     // If two exports begin at once, only one passes this.
-    write_file(&dir.join("server.properties"), &server_properties(dir, node_id))?;
+    write_file(&dir.join("server.properties"), &server_properties(dir, node_id, source.configured.as_ref()))?;
     let directory_id = TopicId(job.random.next_16());
     let metadata = NewMetadata::new(node_id, directory_id, source.epoch, source.next_producer_id);
     let (copied, starts, ends) = Default::default();
@@ -85,7 +85,9 @@ impl Export<'_> {
         write_file(&dir.join(log_dir::META), &meta)?;
         sync_dir(dir)?;
         sync_dir(&dir.join(".."))?;
-        settings::note_default_retention(job, &mut settings.iter());
+        if source.configured.is_none() {
+            settings::note_default_retention(job, &mut settings.iter());
+        }
         job.note(&format!(
             "start Kafka without formatting: kafka-server-start.sh {}/server.properties",
             dir.display()
@@ -98,8 +100,12 @@ impl Export<'_> {
         let (job, source, name) = (self.job, self.source, &topic.name);
         validate(name)
             .map_err(|error| Refused(format!("the state database has the topic {name:?}, but {error}")))?;
-        let brokers =
-            [SettingsOwner::ThisBroker, SettingsOwner::AllBrokers].map(|it| source.settings.get(&it));
+        let changed = |whose| source.settings.get(&whose);
+        let brokers = [
+            changed(SettingsOwner::ThisBroker),
+            changed(SettingsOwner::AllBrokers),
+            source.configured.as_ref(),
+        ];
         let settings =
             settings::for_kafka(job, name, settings::with_defaults(topic.settings.clone(), &brokers));
         self.metadata.add_topic(name, topic.id, topic.logs.len(), &settings);
@@ -216,20 +222,24 @@ fn write_file(path: &Path, text: &str) -> Result<()> {
     Ok(file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed(path))?)
 }
 
-fn server_properties(dir: &Path, node_id: i32) -> String {
+fn server_properties(dir: &Path, node_id: i32, configured: Option<&StoredSettings>) -> String {
     // Java reads the file as Latin-1.
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
         _ => format!("\\u{unit:04x}"),
     };
     let dir: String = dir.to_string_lossy().encode_utf16().map(escape).collect();
+    // Topics carry their own settings. These decide when offsets, transactional ids and producers expire.
+    let mut expiry = configured.cloned().unwrap_or_default();
+    expiry.retain(|name, _| !name.starts_with("log.") && !name.starts_with("mqtt."));
+    let expiry = settings_to_text(&expiry);
     format!(
         "# The exported files need these settings. The path and the address may change.
 process.roles=broker,controller
 node.id={node_id}
 controller.quorum.voters={node_id}@127.0.0.1:9093
 log.dirs={dir}
-
+{expiry}
 # One broker that only this machine can reach.
 listeners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093
 controller.listener.names=CONTROLLER

@@ -1,19 +1,18 @@
 //! Which settings a topic takes along.
 
-use ottla_engine::settings::{TOPIC, TopicSettings};
+use ottla_engine::settings::{TOPIC, TopicSettings, topic_default};
 use ottla_storage::StoredSettings;
 
 use crate::Job;
 
 const RETENTION: &str = "retention.ms";
 
-/// Adds the defaults that clients have set on brokers to a topic's own settings. Earlier `brokers` have precedence.
+/// Adds the defaults of brokers to a topic's own settings. Earlier `brokers` have precedence.
 pub(crate) fn with_defaults(mut own: StoredSettings, brokers: &[Option<&StoredSettings>]) -> StoredSettings {
+    let brokers = Vec::from_iter(brokers.iter().flatten().copied());
     for setting in TOPIC.iter().filter(|it| it.acts) {
-        // The later names have other units, and only a configuration file can set them.
-        if let Some(value) = brokers.iter().flatten().find_map(|broker| broker.get(*setting.broker.first()?))
-        {
-            own.entry(setting.name.into()).or_insert_with(|| value.clone());
+        if let Some(value) = topic_default(setting, &brokers) {
+            own.entry(setting.name.into()).or_insert(value);
         }
     }
     own
@@ -79,7 +78,7 @@ pub(crate) fn note_default_retention(job: &Job<'_>, topics: &mut dyn Iterator<It
     }
     if count > 0 {
         job.note(&format!(
-            "the new broker deletes records after 7 days in {} without {RETENTION}. If the old broker's configuration \
+            "the new broker's retention, by default 7 days, deletes records in {} without {RETENTION}. If the old broker's configuration \
              had log.retention.* or log.cleanup.policy, set the same before the first start",
             crate::counted(count as u64, "topic")
         ));

@@ -181,7 +181,8 @@ impl ClassicGroup {
 
     fn begin_generation(&mut self, now: Duration, effects: &mut ClassicEffects) {
         // The generation wraps to 1. No member can still be in generation 1 of such an old group.
-        self.generation = Generation(self.generation.0.checked_add(1).unwrap_or(1));
+        self.generation =
+            Generation(self.generation.0.checked_add(1).unwrap_or(1).max(self.settings.generation_min));
         self.protocol = self.members.elect_protocol();
         if self.members.is_empty() {
             self.phase = Phase::Empty;

@@ -22,6 +22,8 @@ pub struct ClassicSettings {
     /// The maximum number of reserved member ids (KIP-394) that no client has joined with yet. Kafka has no
     /// such limit. Without it, a client could fill the memory with ids.
     pub pending_members_max: usize,
+    /// No new generation is lower.
+    pub generation_min: i32,
 }
 
 impl Default for ClassicSettings {
@@ -33,6 +35,7 @@ impl Default for ClassicSettings {
             group_size_max: i32::MAX as usize,
             new_member_join_timeout: Duration::from_secs(300),
             pending_members_max: 10_000,
+            generation_min: 0,
         }
     }
 }

@@ -257,7 +257,7 @@ impl ConsumerGroup {
 
     /// Raises the group epoch.
     pub(super) fn bump(&mut self, topics: &dyn Topics, changes: &mut Vec<Change>) {
-        let epoch = GroupEpoch(self.row.epoch.0.saturating_add(1));
+        let epoch = GroupEpoch(self.row.epoch.0.saturating_add(1).max(self.settings.epoch_min));
         self.row = GroupRow { epoch, topics_hash: self.subscriptions.hash(topics) };
         changes.push(Change::Group);
     }

@@ -20,6 +20,8 @@ pub struct ConsumerSettings {
     /// members that join shortly after one another get one common assignment. A group that was empty gets its
     /// first assignment at once.
     pub assignment_interval: Duration,
+    /// No new group epoch is lower.
+    pub epoch_min: i32,
 }
 
 impl Default for ConsumerSettings {
@@ -30,6 +32,7 @@ impl Default for ConsumerSettings {
             max_size: i32::MAX as usize,
             assignors: Assignor::ALL.to_vec(),
             assignment_interval: Duration::from_secs(1),
+            epoch_min: 0,
         }
     }
 }

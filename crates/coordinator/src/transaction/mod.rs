@@ -216,7 +216,15 @@ impl Transaction {
             Phase::Open { .. } => {
                 Record { previous, ..self.record.ended(Outcome::Abort, Some(next), now.wall) }
             }
-            _ => Record { previous, ..Record::new(next, timeout, now.wall) },
+            _ => {
+                // The id has just changed. An instance with the old one must still learn that it is fenced.
+                let old_id = self
+                    .record
+                    .previous
+                    .filter(|it| sender.is_none() && it.producer.id != producer.id && next.id == producer.id);
+                let previous = old_id.map(|it| Previous { is_fenced: true, ..it }).or(previous);
+                Record { previous, ..Record::new(next, timeout, now.wall) }
+            }
         })
     }
 

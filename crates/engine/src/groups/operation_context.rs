@@ -61,6 +61,7 @@ impl OperationContext {
     ) -> Self {
         let share = Share::new(broker.memory().clone(), broker.settings().memory_shares().groups);
         settings.own = broker.client_settings.groups();
+        let settings = settings.with_lowest_epoch(broker.lowest_group_epoch());
         let settings_version = broker.settings_version();
         let waiting = HashMap::new();
         Self { broker, settings, settings_version, share, waiting, last_token: 0, to_writes, to_owner }

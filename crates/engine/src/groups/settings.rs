@@ -52,6 +52,7 @@ impl GroupSettings {
             max_size: settings.group_consumer_max_size as usize,
             assignors: settings.group_consumer_assignors.clone(),
             assignment_interval: settings.group_consumer_assignment_interval,
+            epoch_min: 0,
         };
         Self {
             classic: Arc::new(classic),
@@ -67,7 +68,13 @@ impl GroupSettings {
     /// The settings after those of the broker changed.
     pub(super) fn renewed(&self, settings: &BrokerSettings) -> Self {
         let next = Self::new(settings, self.subscription_topics, self.embedded);
-        Self { own: self.own.clone(), ..next }
+        Self { own: self.own.clone(), ..next }.with_lowest_epoch(self.consumer.epoch_min)
+    }
+
+    /// Sets the lowest generation or epoch that a group may begin.
+    pub(super) fn with_lowest_epoch(mut self, epoch: i32) -> Self {
+        (Arc::make_mut(&mut self.classic).generation_min, self.consumer.epoch_min) = (epoch, epoch);
+        self
     }
 
     /// The settings of a KIP-848 group.

@@ -21,6 +21,7 @@ mod memory_shares;
 mod mqtt;
 #[cfg(test)]
 mod page;
+mod remembered;
 mod table;
 mod topic;
 mod value;
@@ -39,5 +40,5 @@ pub use http::HttpSettings;
 pub use memory_shares::MemoryShares;
 pub use mqtt::MqttSettings;
 pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC};
-pub use topic::{EffectiveTopicSettings, TopicSettings};
+pub use topic::{EffectiveTopicSettings, TopicSettings, topic_default};
 pub use value::{Kind, Secret, Valid, Value};

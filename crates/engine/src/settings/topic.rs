@@ -9,7 +9,7 @@ use super::{
     broker::BrokerSettings,
     change::{Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
-    table::{Setting, TOPIC},
+    table::{BROKER, Setting, TOPIC},
     value::{Value, Values},
 };
 
@@ -182,7 +182,16 @@ pub(super) fn from_broker(setting: &Setting, broker: &BrokerSettings) -> Option<
     setting.broker.iter().find_map(|name| Some((*name, in_topic_unit(name, broker.given(name)?))))
 }
 
-fn in_topic_unit(broker_name: &str, value: &Value) -> Value {
+/// The default of a topic setting that these stored settings of brokers give, as text. Earlier `brokers` have precedence.
+pub fn topic_default(setting: &Setting, brokers: &[&BTreeMap<String, String>]) -> Option<String> {
+    setting.broker.iter().find_map(|name| {
+        let text = brokers.iter().find_map(|broker| broker.get(*name))?;
+        let value = Setting::find(BROKER, name).and_then(|known| known.parse(text).ok());
+        Some(value.map_or(text.clone(), |value| in_topic_unit(name, &value).to_string()))
+    })
+}
+
+pub(super) fn in_topic_unit(broker_name: &str, value: &Value) -> Value {
     let factor = match broker_name.rsplit('.').next() {
         Some("hours") => 3_600_000,
         Some("minutes") => 60_000,

@@ -1,7 +1,7 @@
 //! The transactional ids in memory, and how a start finds the unfinished transactions.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
     time::Duration,
 };
@@ -43,6 +43,8 @@ pub(super) struct Slot {
     pub(super) partitions: PartitionMemory,
     /// For partitions of the open transaction: the first sequence that was refused and has not been sent again.
     pub(super) refused: BTreeMap<TopicPartition, Sequence>,
+    /// Set while a transaction is open that this start has found. It has the partitions whose sequences were checked since.
+    pub(super) inherited: Option<BTreeSet<TopicPartition>>,
     /// Has a receiver for each batch that is on its way to the disk.
     pub(super) appending: watch::Sender<()>,
     _memory: Option<Reservation>,
@@ -78,6 +80,10 @@ impl Slot {
         let appending = watch::Sender::new(());
         Arc::new(
             Self {
+                inherited: transaction
+                    .as_ref()
+                    .filter(|it| it.state() == State::Ongoing)
+                    .map(|_| BTreeSet::new()),
                 transaction,
                 is_unsure: false,
                 awaits_markers: false,

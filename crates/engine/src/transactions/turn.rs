@@ -7,7 +7,7 @@ use ottla_coordinator::{
     transaction::{Change, Now, Refusal, Transaction},
 };
 use ottla_records::{BatchHeader, Marker, ProducerInstance, Sequence};
-use ottla_storage::{AppendError, Log, Produced, Stamp, StateStoreError, Ticket};
+use ottla_storage::{AppendError, Log, Produced, ProducerEntry, Stamp, StateStoreError, Ticket};
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
 use super::{
@@ -102,6 +102,41 @@ impl Turn {
         self.transaction()?.admit(sender, partition)
     }
 
+    /// Whether the transaction was open when the broker started.
+    pub fn is_inherited(&self) -> bool {
+        self.slot.inherited.is_some()
+    }
+
+    /// Aborts such a transaction if a batch does not continue its log. The broker has then started from a snapshot, which
+    /// lacks records of this transaction or its end.
+    ///
+    /// # Errors
+    /// [`Refusal::Fenced`] after an abort, or see [`TransactionError`].
+    pub async fn check_inherited(
+        mut self,
+        batches: Vec<(TopicPartition, Arc<dyn Log>, BatchHeader)>,
+    ) -> Result<Self, TransactionError> {
+        // The abort must not be interrupted.
+        let checking = tokio::spawn(async move {
+            for (partition, log, header) in batches {
+                if self.slot.inherited.as_mut().is_some_and(|checked| checked.insert(partition))
+                    && !continues(&self.broker.storage().producers(&log).await, &header)
+                {
+                    self.abort().await?;
+                    let why = format!(
+                        "{:?} is aborted, because {} lacks its earlier records; was the data directory restored?",
+                        self.id,
+                        log.name()
+                    );
+                    self.broker.notices().failed("a transaction", &why);
+                    return Err(Refusal::Fenced.into());
+                }
+            }
+            Ok(self)
+        });
+        checking.await.unwrap_or(Err(TransactionError::Stopping))
+    }
+
     /// Records that a batch was refused before it reached its log. A log accepts any sequence from a producer that it does
     /// not know, so the batches behind this one could otherwise overtake it.
     pub fn note_refused(&mut self, header: &BatchHeader, partition: TopicPartition) {
@@ -145,11 +180,12 @@ impl Turn {
         now(&**self.broker.clock())
     }
 
-    /// The producer in its next epoch, or one with a new id.
+    /// The producer in its next epoch, or one with a new id. After a start it gets a new id, because epochs are too short to
+    /// leave a gap for those that the original of a copy may have used.
     pub(super) async fn next_producer(&self) -> Result<ProducerInstance, StateStoreError> {
         match self.transaction().ok().and_then(|it| it.record().next_producer()) {
-            Some(next) => Ok(next),
-            None => Ok(ProducerInstance::new(self.broker.next_producer_id().await?.0, 0)),
+            Some(next) if !self.broker.is_inherited(next.id) => Ok(next),
+            _ => Ok(ProducerInstance::new(self.broker.next_producer_id().await?.0, 0)),
         }
     }
 
@@ -186,6 +222,7 @@ impl Turn {
         stored?;
         if change.record.marker().is_some() {
             self.slot.refused.clear();
+            self.slot.inherited = None;
         }
         let now = self.now();
         self.slot.partitions.merge(memory);
@@ -236,6 +273,16 @@ impl Turn {
             slot.partitions = PartitionMemory::default();
         }
     }
+}
+
+/// Whether a batch leaves no gap after the last one of its producer.
+fn continues(producers: &[ProducerEntry], header: &BatchHeader) -> bool {
+    let known = producers
+        .iter()
+        .find(|it| (it.producer_id, it.producer_epoch) == (header.producer_id, header.producer_epoch));
+    let expected =
+        known.and_then(|it| it.batches.last()).map_or(Sequence(0), |last| last.last_sequence.plus(1));
+    !follows(header.base_sequence, expected)
 }
 
 /// Whether `later` comes after `earlier`. Sequences start again at 0 after `i32::MAX`.

@@ -172,8 +172,7 @@ fn find<'a>(
 
 /// Whether any of the batches must be decompressed or compressed.
 fn needs_conversion(call: Call, topic: &Topic, data: &TopicProduceData) -> bool {
-    (topic.settings.compression.is_some() || topic.settings.compaction.is_some())
-        && data.partition_data.iter().any(|partition| Conversion::needed(call, topic, partition).is_some())
+    data.partition_data.iter().any(|partition| Conversion::needed(call, topic, partition).is_some())
 }
 
 /// Appends the `rest` of a request, and converts the records that need it first. Only one partition is

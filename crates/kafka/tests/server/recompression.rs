@@ -322,3 +322,24 @@ fn no_batch_overtakes_one_that_found_no_memory() {
         check_appended(&produce(&mut broker.client(), LATEST, &topic, 0, batch), offset);
     }
 }
+
+/// sarama up to version 1.45.0 sends such batches.
+#[test]
+fn a_compressed_batch_gets_the_greatest_timestamp_that_its_header_lacks() {
+    const MAX_TIMESTAMP_AT: usize = 35;
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let topic = create(&mut client, "a", 1);
+    let lacking = |codec, last| {
+        let mut builder = builder(&["first"]);
+        builder.push(&NewRecord { timestamp: TimestampMs(last), ..NewRecord::default() }).unwrap();
+        patched(&compressed(builder, codec), MAX_TIMESTAMP_AT, (-1_i64).to_be_bytes())
+    };
+    for (offset, codec) in (0..).step_by(2).zip(CODECS) {
+        check_appended(&produce(&mut client, LATEST, &topic, 0, &lacking(codec, CREATED + 5)), offset);
+        let batch = stored(&mut client, &topic, offset);
+        assert_eq!((batch.header().max_timestamp.0, batch.header().compression()), (CREATED + 5, Ok(codec)));
+        let answer = produce(&mut client, LATEST, &topic, 0, &lacking(codec, 2 * CREATED));
+        assert_eq!(refusal(&answer), (ErrorCode::INVALID_TIMESTAMP, vec![1]));
+    }
+}

@@ -102,9 +102,14 @@ impl Copier<'_> {
         let (cluster_id, decoy_secret) = (source.cluster_id.clone(), source.decoy_secret()?);
         let identity = Identity { cluster_id, decoy_secret, next_producer_id, epoch: source.epoch };
         self.runtime.block_on(self.import.finish(identity))?;
-        say(
-            "note: the broker's configuration is not in its directory. Give the brokers the same settings, above all for retention",
-        );
+        say(match source.configured {
+            Some(_) => {
+                "note: the cluster has the broker's retention. Give the brokers its other settings in their configuration"
+            }
+            None => {
+                "note: the directory does not tell the broker's retention. The cluster keeps all records until you configure one"
+            }
+        });
         say(&format!(
             "imported {} with {} bytes, {}, {} and {}",
             counted(source.topics.len(), "topic"),
@@ -223,6 +228,9 @@ impl Copier<'_> {
         for (owner, settings) in settings {
             self.runtime.block_on(stores.replace_settings(owner, settings, u64::MAX))?;
         }
+        let unlimited = || [("log.retention.ms".into(), "-1".into())].into();
+        self.runtime
+            .block_on(stores.store_configured(self.source.configured.clone().unwrap_or_else(unlimited)))?;
         let SecurityRows { users, acls, quotas } = self.source.security.clone();
         let mut changes = (users.into_iter().map(SecurityChange::SetUser))
             .chain(acls.into_iter().map(SecurityChange::AddAcl))

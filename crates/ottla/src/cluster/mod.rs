@@ -3,7 +3,10 @@
 mod check;
 mod import;
 
-use std::{env, future::pending, io, net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, thread};
+use std::{
+    env, future::pending, io, net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, thread,
+    time::Duration,
+};
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ottla_network::runtime::{block_on, spawn};
@@ -174,7 +177,8 @@ pub async fn open(
         inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
         deletion_delay: settings.cluster.deletion_delay,
         retention_interval: settings.retention_check_interval,
-        producer_expiration: settings.producer_id_expiration,
+        // The stored settings may keep producers for longer than the configured ones.
+        producer_expiration: Duration::MAX,
         ..Options::new(node)
     };
     let spawn = Arc::new(move |task| drop(spawn(&thread, task)));

@@ -233,6 +233,14 @@ pub fn load(args: &ServeArgs, world: &impl World) -> Result<Config, ConfigError>
         layered.layers.insert(0, image.layer(world)?);
     }
     let mut config = Config { image, ..layered.resolve(world)? };
+    if args.config.is_none() {
+        let places =
+            [Path::new("ottla.toml"), &config.data.join("ottla.toml"), Path::new("/etc/ottla/ottla.toml")];
+        let unread = places.into_iter().find(|path| world.read(path, 0).is_ok()).map(Path::display);
+        config
+            .notes
+            .extend(unread.map(|path| format!("{path} was not read; to use it, add --config {path}")));
+    }
     admin::configure(&mut config)?;
     Ok(config)
 }

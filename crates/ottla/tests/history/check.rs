@@ -49,6 +49,10 @@ struct Checker<'a> {
     logs: Logs<'a>,
     /// Records that were read as committed before anybody asked to commit them.
     early_reads: BTreeSet<(TxnId, Place)>,
+    /// The number of the event at which the last backup began, and the records that had places then.
+    backup: (usize, BTreeSet<RecordId>),
+    /// The records that a restore may have lost, with their places before it.
+    after_backup: BTreeMap<RecordId, Place>,
     final_read: Option<BTreeSet<(Isolation, RecordId)>>,
     anomalies: Anomalies,
 }
@@ -106,9 +110,23 @@ impl<'a> Checker<'a> {
                 self.logs.records.retain(|_, record| self.sent[record].txn.is_some());
                 self.logs.places.retain(|record, _| self.sent[record].txn.is_some());
             }
+            Event::BackingUp => self.backup = (at, self.logs.places.keys().copied().collect()),
+            Event::Restored => self.restore(),
             Event::FinalRead => self.final_read = Some(BTreeSet::new()),
             Event::Crashed { may_lose: false } | Event::Gap | Event::Refused | Event::Saved(_) => {}
         }
+    }
+
+    /// Forgets what the backup may lack. Later polls show what it has.
+    fn restore(&mut self) {
+        self.check_skips();
+        let (begun_at, kept) = &self.backup;
+        self.after_backup.extend(self.logs.places.extract_if(.., |record, _| !kept.contains(record)));
+        self.logs.records.retain(|_, record| kept.contains(record));
+        for txn in self.txns.values_mut().filter(|txn| txn.committed_at > Some(*begun_at)) {
+            (txn.committed_at, txn.is_visible) = (None, false);
+        }
+        self.expired.clear();
     }
 
     /// Notes where a record is. It has one place, and keeps it.
@@ -221,7 +239,15 @@ impl<'a> Checker<'a> {
 
     fn check_final_read(&mut self) {
         let read = self.final_read.take().expect("the history ends with a final read");
-        for (record, place) in self.logs.places.clone() {
+        // A restore may lose a transaction only as a whole.
+        let is_of_commit = |record: &RecordId| {
+            let batch = self.sent[record];
+            batch.txn.is_some() && batch.partition != COMPACTED && self.is_committed(*record)
+        };
+        let mut due = self.after_backup.clone();
+        due.retain(|record, _| is_of_commit(record));
+        due.extend(&self.logs.places);
+        for (record, place) in due {
             let is_deleted = self.deleted.get(&place.0).is_some_and(|before| place.1 < *before);
             for isolation in [Isolation::Uncommitted, Isolation::Committed] {
                 if is_deleted || read.contains(&(isolation, record)) || !self.is_due(record, isolation, None)
@@ -270,7 +296,11 @@ impl<'a> Checker<'a> {
             batch.partition == COMPACTED && batch.txn.is_none() && !self.logs.places.contains_key(other)
         };
         let later = (COMPACTED, self.logs.places[&record].1 + 1)..(COMPACTED, i64::MAX);
+        let is_unconfirmed = |other: &RecordId| {
+            self.sent[other].partition == COMPACTED && !self.logs.places.contains_key(other)
+        };
         self.logs.records.range(later).any(|(_, other)| replaces(other))
+            || self.after_backup.keys().any(|other| is_unconfirmed(other) && replaces(other))
             || (polled_at.is_some()
                 && self.sent.iter().any(|(other, batch)| is_unplaced(other, batch) && replaces(other)))
     }

@@ -116,6 +116,10 @@ pub enum Event {
     Crashed {
         may_lose: bool,
     },
+    /// A backup begins. It has everything that was acknowledged or observed before.
+    BackingUp,
+    /// The broker has ended, and the next one starts from the last backup.
+    Restored,
     /// All producers have ended. The polls after this read everything, with each isolation.
     FinalRead,
     /// The state from which a producer continues after a crash. The checker ignores it.
@@ -154,17 +158,19 @@ impl History {
     pub fn producers(&self) -> Vec<Producer> {
         let events = self.events.lock();
         let mut last = BTreeMap::new();
-        let mut lossy_crash = 0;
+        let (mut lossy_crash, mut restore) = (0, 0);
         for (at, event) in events.iter().enumerate() {
             match event {
                 Event::Saved(producer) => drop(last.insert(producer.planner.producer, (at, &**producer))),
                 Event::Crashed { may_lose: true } => lossy_crash = at,
+                Event::Restored => restore = at,
                 _ => {}
             }
         }
         let resume = |(at, saved): (usize, &Producer)| {
             let mut producer = saved.clone();
-            producer.may_be_refused |= at < lossy_crash && saved.planner.protocol == Protocol::Idempotent;
+            producer.may_be_refused |=
+                at < restore || (at < lossy_crash && saved.planner.protocol == Protocol::Idempotent);
             producer
         };
         last.into_values().map(resume).collect()

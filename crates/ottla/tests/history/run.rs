@@ -71,7 +71,7 @@ impl Run {
                 Event::Committed(_) => self.commits += 1,
                 Event::Gap => self.gaps += 1,
                 Event::Refused => self.refusals += 1,
-                Event::Crashed { .. } => self.crashes += 1,
+                Event::Crashed { .. } | Event::Restored => self.crashes += 1,
                 _ => {}
             }
         }

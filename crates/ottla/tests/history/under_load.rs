@@ -1,6 +1,6 @@
 //! Crashes at random moments while all clients run.
 
-use std::time::Duration;
+use std::{path::Path, process::Command, thread, time::Duration};
 
 use ottla_testing_internal::NOTHING;
 
@@ -9,12 +9,13 @@ use super::{
     events::{Event, History},
     machine::{Durability, Machine},
     run::{Dice, Run},
-    workload::{conclude_cleaned, load, prepare},
+    workload::{conclude, conclude_cleaned, load, prepare},
 };
 use crate::kill::process::Broker;
 
 /// The crashes under load in one history. Crashes during recovery are extra.
 const CRASHES: usize = 4;
+const RESTORES: usize = 3;
 
 #[test]
 fn power_cuts() {
@@ -43,6 +44,37 @@ fn kills() {
         }
         conclude_cleaned(&mut Target::new(broker.address).connect(), &history);
         run.check("SIGKILL", &history.into_events());
+    });
+}
+
+/// The clients go on during and after each backup, and then with a broker that has started from it.
+#[test]
+fn restores() {
+    let storage = |command: &str, dir: &Path, data: &Path| {
+        let mut ottla = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let output = ottla.args(["storage", command]).arg(dir).arg("--data").arg(data).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    Run::each_seed(|run, dice| {
+        let (mut data, history) = (tempfile::tempdir().unwrap(), History::default());
+        let mut broker = Broker::start(data.path());
+        prepare(Target::new(broker.address), &history);
+        for _ in 0..RESTORES {
+            let (backup, more) =
+                (tempfile::tempdir().unwrap(), Duration::from_millis(dice.pick(&[0, 20, 200])));
+            load(Target::new(broker.address), &history, dice, 50 + dice.below(700), || {
+                history.record(Event::BackingUp);
+                storage("backup", backup.path(), data.path());
+                thread::park_timeout(more);
+                broker.kill();
+            });
+            history.record(Event::Restored);
+            data = tempfile::tempdir().unwrap();
+            storage("restore", backup.path(), data.path());
+            broker = Broker::start(data.path());
+        }
+        conclude(&mut Target::new(broker.address).connect(), &history);
+        run.check("restores", &history.into_events());
     });
 }
 

@@ -61,7 +61,7 @@ fn a_broker_starts_from_the_copy_of_another_that_keeps_running() {
 
     let (code, text) = back_up(dir.path(), &["copy"]);
     assert_eq!(code, Some(4));
-    assert!(text.contains("copy is not empty: use a new directory for each backup"), "{text}");
+    assert!(text.contains("copy is not empty: use a new directory"), "{text}");
     let (code, text) = back_up(dir.path(), &["other", "--data", "missing"]);
     assert_eq!(code, Some(4));
     assert!(text.contains("missing is not a data directory"), "{text}");

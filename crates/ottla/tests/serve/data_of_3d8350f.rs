@@ -118,6 +118,13 @@ fn check_records(broker: SocketAddr) {
         let event = |offset| format!("{offset} {} null event {offset}", sarama_timestamp(partition, offset));
         let events = read(broker, &format!("sarama -p {partition} --until end"));
         assert_eq!(events, Vec::from_iter((0..36).map(event)));
+        for offset in [4, 16, 23, 29, 35] {
+            let from = sarama_timestamp(partition, offset);
+            assert_eq!(
+                read(broker, &format!("sarama -p {partition} --from @{from} -n 1 --until end")),
+                [event(offset)]
+            );
+        }
     }
 }
 

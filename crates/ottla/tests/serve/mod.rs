@@ -15,6 +15,7 @@ mod mqtt;
 mod ordinary_use;
 pub(crate) mod process;
 mod released_data;
+mod restore;
 mod security;
 
 use std::{

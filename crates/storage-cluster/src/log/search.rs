@@ -30,23 +30,35 @@ struct Outline {
     start: Offset,
     cut: Offset,
     runs: Vec<Placed>,
+    /// Earlier segments and runs may have later timestamps than they say.
+    timestamps_known_from: Offset,
 }
 
 impl ClusterLog {
-    pub(super) async fn search_time(&self, wanted: TimeQuery) -> Result<Option<FoundRecord>, ReadError> {
+    pub(crate) async fn search_time(&self, wanted: TimeQuery) -> Result<Option<FoundRecord>, ReadError> {
         let (life, outline) = (self.life()?, self.outline()?);
         let time = match wanted {
             TimeQuery::AtOrAfter(time) => time.max(TimestampMs(0)),
             TimeQuery::Greatest => self.greatest_time(&life, &outline).await?.max(TimestampMs(0)),
         };
-        let mut query = SegmentQuery { time, ..SegmentQuery::after(self.id(), outline.start) };
-        while let Some(row) = self.next_segments(&life, &mut query, outline.cut, 1).await?.pop() {
-            let runs = self.runs_of(&life, row, outline.start).await?;
-            if let Some(found) = self.first_at(&life, &runs, outline.start, time).await? {
-                return Ok(Some(found));
+        let mut query = SegmentQuery::after(self.id(), outline.start);
+        loop {
+            let is_known = query.after >= outline.timestamps_known_from;
+            let count = if is_known { 1 } else { PAGE };
+            query.time = if is_known { time } else { query.time };
+            let rows = self.next_segments(&life, &mut query, outline.cut, count).await?;
+            if rows.is_empty() {
+                return self.first_at(&life, &outline.runs, &outline, time).await;
+            }
+            let may_hide =
+                |row: &SegmentRow| row.base < outline.timestamps_known_from && row.written_at >= time;
+            for row in rows.into_iter().filter(|row| row.max_time >= time || may_hide(row)) {
+                let runs = self.runs_of(&life, row, outline.start).await?;
+                if let Some(found) = self.first_at(&life, &runs, &outline, time).await? {
+                    return Ok(Some(found));
+                }
             }
         }
-        self.first_at(&life, &outline.runs, outline.start, time).await
     }
 
     pub(super) async fn search_aborted(&self, mut search: AbortedSearch) -> Result<AbortedSearch, ReadError> {
@@ -80,7 +92,7 @@ impl ClusterLog {
 
     /// The runs behind the segments count as one more.
     pub(super) async fn list_segments(&self) -> Result<Vec<(Offset, TimestampMs)>, ReadError> {
-        let (life, Outline { start, cut, runs }) = (self.life()?, self.outline()?);
+        let (life, Outline { start, cut, runs, .. }) = (self.life()?, self.outline()?);
         let or_written = |time: TimestampMs, written| if time.0 < 0 { written } else { time };
         let (mut query, mut listed) = (SegmentQuery::after(self.id(), start), Vec::new());
         while let rows @ [_, ..] = &self.next_segments(&life, &mut query, cut, PAGE).await?[..] {
@@ -98,6 +110,7 @@ impl ClusterLog {
             start: content.start,
             cut: content.cut,
             runs: content.runs.clone().into(),
+            timestamps_known_from: content.timestamps_known_from(),
         })
     }
 
@@ -151,15 +164,16 @@ impl ClusterLog {
         Ok(greatest)
     }
 
-    /// The first record in these runs from `start` on whose timestamp is at least `time`.
+    /// The first record in these runs from the log's start on whose timestamp is at least `time`.
     async fn first_at(
         &self,
         life: &Life,
         runs: &[Placed],
-        start: Offset,
+        &Outline { start, timestamps_known_from, .. }: &Outline,
         time: TimestampMs,
     ) -> Result<Option<FoundRecord>, ReadError> {
-        for placed in runs.iter().filter(|placed| placed.run.max_time >= time) {
+        for placed in runs.iter().filter(|it| it.run.max_time >= time || it.run.base < timestamps_known_from)
+        {
             let in_run = move |batches: Vec<RecordBatch>, memory| {
                 for batch in &batches {
                     if let Some((offset, timestamp)) = find_by_time(batch, start, time, memory)? {

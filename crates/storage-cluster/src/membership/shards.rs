@@ -2,7 +2,8 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use ottla_storage::Shard;
+use ottla_records::LeaderEpoch;
+use ottla_storage::{Shard, clock_numbers::lowest_epoch};
 use tokio::{sync::watch, time::sleep};
 
 use super::{assign, load::load};
@@ -66,7 +67,7 @@ pub(super) async fn take(shared: &Shared, life: &Life) -> Result<Infallible, Los
             lacking.iter().filter(is_free).filter(|shard| state.shards[shard.index()].is_none()).collect()
         };
         if !free.is_empty() && *shared.course.borrow() == Course::Serving {
-            let claimed = life.meta.claim(free).await?;
+            let claimed = life.meta.claim(free, LeaderEpoch(lowest_epoch(shared.world.clock.wall()))).await?;
             let mut state = shared.state.lock();
             for (shard, epoch) in claimed {
                 state.shards[shard.index()] = Some(Hold { epoch, tenure: None });

@@ -153,12 +153,13 @@ impl Meta for Session {
         self.call(&self.commits, insert).await.map(drop)
     }
 
-    async fn claim(&self, shards: ShardSet) -> Result<Vec<(Shard, LeaderEpoch)>, Lost> {
+    async fn claim(&self, shards: ShardSet, lowest: LeaderEpoch) -> Result<Vec<(Shard, LeaderEpoch)>, Lost> {
         let claim = sql!(
-            "UPDATE shard SET owner = $1, epoch = epoch + 1 WHERE owner IS NULL AND get_bit($2::varbit, id) = 1
+            "UPDATE shard SET owner = $1, epoch = greatest(epoch + 1, $3) WHERE owner IS NULL AND get_bit($2::varbit, id) = 1
              RETURNING id, epoch",
             self.life.0,
             shards,
+            lowest.0,
         );
         let shard = |row: &Row| Shard::of_log(LogId(row.get::<_, i32>(0).unsigned_abs().into()));
         Ok(column(&self.write_or_end(vec![hint(), claim]).await?, |row| {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use ottla_storage::{SettingStore, SettingsOwner, StateStoreError, StoredSettings};
+use ottla_storage::{
+    SettingStore, SettingsOwner, StateStoreError, StoredSettings, settings_from_text, settings_to_text,
+};
 
 use super::{
     Postgres,
@@ -32,6 +34,19 @@ pub(super) fn to_arrays(settings: &StoredSettings) -> (Vec<Vec<u8>>, Vec<Vec<u8>
 
 #[async_trait]
 impl SettingStore for Postgres {
+    async fn load_configured(&self) -> Result<Option<StoredSettings>, StateStoreError> {
+        let rows = self.read(sql!("SELECT value FROM fact WHERE name = 'configured'")).await?;
+        Ok(rows.first().map(|row| settings_from_text(&row.text(0))))
+    }
+
+    async fn store_configured(&self, settings: StoredSettings) -> Result<(), StateStoreError> {
+        let put = sql!(
+            "INSERT INTO fact VALUES ('configured', $1) ON CONFLICT (name) DO UPDATE SET value = $1",
+            bytea(&settings_to_text(&settings))
+        );
+        self.write(vec![put]).await.map(drop)
+    }
+
     async fn load_settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateStoreError> {
         let rows = self.read(sql!("SELECT owner_kind, owner, names, texts FROM setting")).await?;
         let settings = rows.iter().filter_map(|row| {

@@ -135,10 +135,15 @@ impl TopicStore for Postgres {
             .await
     }
 
-    async fn reserve_producer_ids(&self, count: u32) -> Result<ProducerIdBlock, StateStoreError> {
+    async fn reserve_producer_ids(
+        &self,
+        count: u32,
+        lowest: ProducerId,
+    ) -> Result<ProducerIdBlock, StateStoreError> {
         let update = sql!(
-            "UPDATE counter SET value = value + $1 WHERE name = 'producer_ids' RETURNING value - $1",
-            i64::from(count)
+            "UPDATE counter SET value = greatest(value, $2) + $1 WHERE name = 'producer_ids' RETURNING value - $1",
+            i64::from(count),
+            lowest.0
         );
         let first = self.write(vec![update]).await?.first().map(|row| ProducerId(row.get(0)));
         let first =

@@ -97,7 +97,7 @@ impl Planner {
             let Some(first) = content.runs.front() else { continue };
             let is_due = content.run_bytes >= size as u64
                 || content.aborted.len() >= ABORTED_MAX
-                || scene.is_older(first.object, CUT_AGE)
+                || scene.is_older(first.object, scene.cut_age(log))
                 || (is_forced && content.runs.len() >= average);
             // A gap means that rows were lost. A segment would hide that.
             if !(is_due || content.awaits_cut()) || first.run.base > content.cut.max(content.start) {
@@ -137,6 +137,12 @@ impl Planner {
 }
 
 impl Scene<'_> {
+    /// Retention deletes whole runs and segments, so `segment.ms` limits the time that one of them covers.
+    fn cut_age(&self, log: LogId) -> Duration {
+        let settings = self.state.opened.get(&log).map(|opened| opened.settings.lock());
+        settings.filter(|it| it.retention_age.is_some()).map_or(CUT_AGE, |it| it.segment_age.min(CUT_AGE))
+    }
+
     /// The logs that this broker serves, from this one on.
     fn logs(&self, from: LogId) -> impl Iterator<Item = (LogId, &Content)> {
         let logs = self.state.logs.range(from..).map(|(log, content)| (*log, content));

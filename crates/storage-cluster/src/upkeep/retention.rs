@@ -1,14 +1,15 @@
 //! Deletes old records by moving the start of their log. Segments and runs before the start are then dropped.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{AppendError, LogSettings};
+use ottla_storage::{AppendError, Log, LogSettings, TimeQuery, log_deletion};
 use tokio::time::sleep;
 
 use super::save::{Snapshot, save};
 use crate::{
     content::Content,
+    log::ClusterLog,
     meta::{Lost, SegmentQuery},
     shared::{Life, Shared},
 };
@@ -26,18 +27,24 @@ struct Limit {
     /// The length of the segments from which that follows.
     segment_bytes: u64,
     start: Offset,
+    /// The start that the size alone demands.
+    start_by_size: Offset,
 }
 
 impl Limit {
-    fn new(content: &Content, settings: &LogSettings, now: TimestampMs) -> Self {
+    fn new(content: &Content, settings: &LogSettings, now: Option<TimestampMs>) -> Self {
         let millis = |age: Duration| i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
         Self {
-            time: settings.retention_age.map(|age| TimestampMs(now.0.saturating_sub(millis(age)))),
+            time: settings
+                .retention_age
+                .zip(now)
+                .map(|(age, now)| TimestampMs(now.0.saturating_sub(millis(age)))),
             excess: settings
                 .retention_bytes
                 .and_then(|kept| (content.segment_bytes + content.run_bytes).checked_sub(kept)),
             segment_bytes: content.segment_bytes,
             start: content.start,
+            start_by_size: content.start,
         }
     }
 
@@ -48,12 +55,28 @@ impl Limit {
         if goes {
             (self.start, self.excess) = (self.start.max(end), excess);
         }
+        if excess.is_some() {
+            self.start_by_size = self.start;
+        }
         goes
+    }
+
+    /// Keeps the records that are younger than their batches say. If they cannot be read, their age is unknown.
+    async fn keep_young_records(&mut self, log: &ClusterLog) {
+        let Some(time) = self.time.filter(|_| self.start > self.start_by_size) else { return };
+        let first_young = match log.search_time(TimeQuery::AtOrAfter(time)).await {
+            Ok(found) => found.map_or(self.start, |found| found.offset),
+            Err(error) => {
+                tracing::warn!("{}: cannot tell which records are old: {error}", log.name());
+                self.start_by_size
+            }
+        };
+        self.start = first_young.clamp(self.start_by_size, self.start);
     }
 }
 
 /// Applies the retention settings of all logs that this broker serves, again and again.
-pub(super) async fn keep_retention(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+pub(super) async fn keep_retention(shared: &Arc<Shared>, life: &Life) -> Result<Infallible, Lost> {
     loop {
         sleep(shared.options.retention_interval).await;
         let mut logs = Vec::from_iter(shared.state.lock().logs.keys().copied());
@@ -65,8 +88,8 @@ pub(super) async fn keep_retention(shared: &Shared, life: &Life) -> Result<Infal
 }
 
 /// Deletes expired records of these logs. Returns those that may have more.
-async fn expire(shared: &Shared, life: &Life, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
-    let now = shared.world.clock.wall();
+async fn expire(shared: &Arc<Shared>, life: &Life, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
+    let now = shared.retention_clock.lock().now();
     let (mut limits, mut queries) = (Vec::new(), Vec::new());
     {
         let state = shared.state.lock();
@@ -82,7 +105,7 @@ async fn expire(shared: &Shared, life: &Life, logs: &[LogId]) -> Result<Vec<LogI
     }
     let segments =
         if queries.is_empty() { Vec::new() } else { life.meta.segments(&queries, SEGMENTS_AT_ONCE).await? };
-    let mut snapshots = Vec::new();
+    let mut moves = Vec::new();
     {
         let state = shared.state.lock();
         for (log, mut limit) in limits {
@@ -103,16 +126,31 @@ async fn expire(shared: &Shared, life: &Life, logs: &[LogId]) -> Result<Vec<LogI
                     .iter()
                     .all(|it| limit.pass(it.run.next, it.run.len, newest(it.run.max_time)));
             }
-            if limit.start > content.start {
-                let mut snapshot = Snapshot::of(&state, log);
-                snapshot.iter_mut().for_each(|snapshot| snapshot.row.start = limit.start);
-                snapshots.extend(snapshot);
+            if let Some(opened) = state.opened.get(&log).filter(|_| limit.start > content.start) {
+                let log = ClusterLog { shared: shared.clone(), opened: opened.clone() };
+                moves.push((log, limit, content.start < content.timestamps_known_from()));
             }
+        }
+    }
+    for (log, limit, _) in moves.iter_mut().filter(|(.., may_hide_timestamps)| *may_hide_timestamps) {
+        limit.keep_young_records(log).await;
+    }
+    let (mut snapshots, mut deleted) = (Vec::new(), Vec::new());
+    for (log, limit, _) in moves {
+        let snapshot = Snapshot::of(&shared.state.lock(), log.id());
+        if let Some(mut snapshot) = snapshot.filter(|it| it.row.start < limit.start) {
+            deleted.push((log, snapshot.row.start..limit.start));
+            snapshot.row.start = limit.start;
+            snapshots.push(snapshot);
         }
     }
     let in_segments = snapshots.iter().filter(|snapshot| snapshot.row.start < snapshot.row.cut);
     let unfinished = in_segments.map(|snapshot| snapshot.row.id).collect();
     let is_saved = !snapshots.is_empty() && save(shared, life, snapshots, None).await?;
+    for (log, offsets) in deleted.into_iter().filter(|_| is_saved) {
+        let cause = log.opened.settings.lock().retention_names();
+        log_deletion(&log.name(), offsets, cause);
+    }
     Ok(if is_saved { unfinished } else { Vec::new() })
 }
 
@@ -133,7 +171,11 @@ pub(crate) async fn delete_records(
         return Ok(start);
     }
     match save(shared, &life, vec![snapshot], None).await {
-        Ok(true) => Ok(start),
+        Ok(true) => {
+            let name = shared.state.lock().opened.get(&log).map(|opened| opened.settings.lock().name.clone());
+            log_deletion(&name.unwrap_or_default(), before..start, "a client's request");
+            Ok(start)
+        }
         Ok(false) => Err(AppendError::Moved),
         Err(_) => {
             // The row may differ from the memory now, so the life must end.

@@ -1,16 +1,13 @@
 //! Gives batches their offsets, and chooses their lane. This runs on the caller's thread, under the storage's lock.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::atomic::Ordering,
-    time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
-use ottla_records::{
-    BatchHeader, BatchMut, LogId, Offset, ProducerEpoch, ProducerId, ProducerInstance, Sequence,
-};
-use ottla_storage::{AppendError, Appended, Produced, Sequenced, Shard, Stamp, Ticket};
+use ottla_records::{BatchHeader, BatchMut, LogId, Offset, ProducerInstance};
+use ottla_storage::{AppendError, Appended, Produced, Refusals, Sender, Sequenced, Shard, Stamp, Ticket};
 use tokio::time::Instant;
 
 use super::{outbox::Reply, writer::Sealed};
@@ -23,9 +20,6 @@ use crate::{
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The memory for a pending batch, besides its bytes.
 const APPEND_BYTES: usize = 320;
-/// For how many producers a refused sequence is remembered, and for how long.
-const REFUSALS_MAX: usize = 20_000;
-const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// A batch that has no offsets yet.
 #[derive(Debug)]
@@ -57,17 +51,6 @@ pub(crate) struct Answer {
     pub(crate) reply: Reply,
     pub(super) appended: Appended,
     pub(crate) sender: Option<Sender>,
-}
-
-/// The idempotent producer of a batch, and the batch's first sequence.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sender(ProducerInstance, Sequence);
-
-impl Sender {
-    fn of(header: &BatchHeader) -> Option<Self> {
-        let is_idempotent = header.has_producer_id() && !header.is_control();
-        is_idempotent.then(|| Self(ProducerInstance::of(header), header.base_sequence))
-    }
 }
 
 /// The batches for the next object of one kind.
@@ -104,9 +87,7 @@ pub(crate) struct Intake {
     pub(super) parked: BTreeSet<LogId>,
     /// The bytes that the small lane may still take, and when that was computed.
     allowance: Option<(usize, Instant)>,
-    /// A log accepts any sequence from a producer that it does not know. After a refusal, it must not accept a
-    /// later batch that was in flight: the refused one could never follow.
-    refusals: HashMap<(LogId, ProducerId), (ProducerEpoch, Sequence, Instant)>,
+    pub(crate) refusals: Refusals,
 }
 
 impl Intake {
@@ -124,31 +105,6 @@ impl Intake {
         let left = left.filter(|_| self.small.bytes + bytes <= INLINE_BYTES_MAX);
         self.allowance = left.map(|left| (left, now)).or(self.allowance);
         left.is_some()
-    }
-
-    /// Remembers a failed batch if its producer will send it again.
-    pub(crate) fn note_refusal(&mut self, log: LogId, sender: Option<Sender>, error: &AppendError) {
-        let Some(sender @ Sender(producer, sequence)) = sender else { return };
-        if !matches!(error, AppendError::Moved | AppendError::Unavailable)
-            || self.refused_before(log, sender).is_some()
-        {
-            return;
-        }
-        if self.refusals.len() >= REFUSALS_MAX {
-            self.refusals.clear();
-        }
-        self.refusals.insert((log, producer.id), (producer.epoch, sequence, Instant::now()));
-    }
-
-    /// Remembers a batch that the broker has refused before it reached its log.
-    pub(crate) fn note_refused_early(&mut self, log: LogId, header: &BatchHeader) {
-        self.note_refusal(log, Sender::of(header), &AppendError::Unavailable);
-    }
-
-    /// The sequence of an earlier batch of this producer that was refused a moment ago.
-    fn refused_before(&self, log: LogId, Sender(producer, later): Sender) -> Option<Sequence> {
-        let (epoch, sequence, at) = *self.refusals.get(&(log, producer.id))?;
-        (epoch == producer.epoch && sequence < later && at.elapsed() < REFUSAL_AGE_MAX).then_some(sequence)
     }
 }
 
@@ -215,16 +171,11 @@ impl Shared {
         let content = state.logs.entry(log).or_insert_with(Content::empty);
         let (base_offset, log_start) = (content.next, content.start);
         let sender = Sender::of(&header);
-        if let Some(sender) = sender {
-            if let Sequenced::Duplicate { base_offset, append_time } = state.producers.check(log, &header)? {
-                return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
-            }
-            if state.producers.epoch(log, header.producer_id).is_none()
-                && let Some(expected) = state.intake.refused_before(log, sender)
-            {
-                let (producer, got) = (header.producer_id.0, header.base_sequence);
-                return Err(AppendError::OutOfOrderSequence { producer, expected, got });
-            }
+        if sender.is_some()
+            && let Sequenced::Duplicate { base_offset, append_time } =
+                state.intake.refusals.check(&state.producers, log, &header)?
+        {
+            return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
         }
         let is_small = content.uploading_until <= content.end
             && state.intake.allow_small(append.bytes.len(), self.options.inline_bytes_per_second);
@@ -290,7 +241,7 @@ impl StorageState {
 
     /// Answers an append with an error.
     pub(crate) fn refuse(&mut self, append: Append, error: AppendError) {
-        self.intake.note_refusal(append.log, Sender::of(&append.header), &error);
+        self.intake.refusals.note(append.log, Sender::of(&append.header), &error);
         // The connection may be gone.
         let _ = append.reply.ticket.send(Err(error));
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_records::Offset;
+use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{Log, LogSettings, Shard, Storage};
 use ottla_storage_cluster::{ClusterStorage, JoinError, Postgres, check, objects::Objects};
 use ottla_storage_memory::conformance::topic;
@@ -51,7 +51,7 @@ async fn records_survive_a_handover_and_a_takeover() {
     // A member that holds all shards loses its connections.
     second.close().await.unwrap();
     let dead = site.join(3).await;
-    assert_eq!(dead.meta.claim(super::site::all()).await.unwrap().len(), 1024);
+    assert_eq!(dead.meta.claim(super::site::all(), LeaderEpoch(0)).await.unwrap().len(), 1024);
     dead.meta.close();
     let third = site.open(options(4)).await;
     until("the takeover", async || served(&third) == 1024).await;

@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use ottla_records::{LeaderEpoch, ProducerId};
 use ottla_storage::{StateStoreError, TopicStore};
 use ottla_storage_cluster::meta::{Condition, Lost};
 use ottla_testing_internal::{servers::PostgresServer, time_limit};
@@ -28,7 +29,7 @@ enum Way {
 async fn write(member: &Member, way: Way, seq: i64) -> Result<(), StateStoreError> {
     match way {
         Way::Commit => Ok(member.meta.commit(&[member.object(seq)]).await.map(drop)?),
-        Way::Change => member.stores.reserve_producer_ids(1).await.map(drop),
+        Way::Change => member.stores.reserve_producer_ids(1, ProducerId(0)).await.map(drop),
     }
 }
 
@@ -63,7 +64,7 @@ async fn the_fence_waits_for_a_write_and_no_later_one_succeeds() {
 async fn a_fence_with_an_old_beat_does_nothing() {
     let site = Site::new();
     let (judge, other) = (site.join(1).await, site.join(2).await);
-    other.meta.claim(all()).await.unwrap();
+    other.meta.claim(all(), LeaderEpoch(0)).await.unwrap();
     other.meta.beat(Condition::Normal).await.unwrap();
     assert!(!judge.meta.fence(other.life, 0).await.unwrap());
     write(&other, Way::Commit, 1).await.unwrap();

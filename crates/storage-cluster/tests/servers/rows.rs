@@ -65,7 +65,7 @@ async fn the_roster_shows_brokers_shards_and_versions() {
     in_time(second.hint()).await.unwrap();
 
     let claim = async |meta: &dyn ottla_storage_cluster::meta::Meta, wanted| {
-        let claimed = meta.claim(wanted).await.unwrap();
+        let claimed = meta.claim(wanted, LeaderEpoch(0)).await.unwrap();
         let mut claimed = Vec::from_iter(claimed.iter().map(|(shard, epoch)| (shard.index(), epoch.0)));
         claimed.sort_unstable();
         claimed

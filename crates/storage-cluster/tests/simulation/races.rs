@@ -40,7 +40,7 @@ async fn a_second_batch_does_not_overtake_a_first_one_that_was_lost_with_its_lif
     cluster.fail_over();
     assert_eq!(first.await, Err(AppendError::Moved));
     assert!(within(seconds(1), || broker.epoch(log).is_some()).await);
-    assert!(matches!(broker.write(log, idempotent(1)).await, Err(AppendError::OutOfOrderSequence { .. })));
+    assert_eq!(broker.write(log, idempotent(1)).await, Err(AppendError::Moved));
     broker.write(log, idempotent(0)).await.unwrap();
     broker.write(log, idempotent(1)).await.unwrap();
 }
@@ -65,8 +65,13 @@ async fn a_later_batch_does_not_overtake_one_that_was_refused_before_its_shard_c
 
     for id in [1, 3] {
         let early = new.write(log, idempotent(id, 8)).await;
+        // A batch behind one that the client repeats gets the same error.
         assert!(
-            matches!(early, Err(AppendError::OutOfOrderSequence { expected: Sequence(7), .. })),
+            matches!(
+                (id, &early),
+                (1, Err(AppendError::Moved))
+                    | (3, Err(AppendError::OutOfOrderSequence { expected: Sequence(7), .. }))
+            ),
             "{early:?}"
         );
         for sequence in [7, 8] {
@@ -88,10 +93,7 @@ async fn a_small_batch_does_not_overtake_a_large_one_that_was_refused_without_th
     drop(broker.append(topic.logs[1], batch(0, LARGE)));
     sleep(seconds(4)).await;
     assert_eq!(broker.write(log, idempotent(0, LARGE)).await, Err(AppendError::Unavailable));
-    assert!(matches!(
-        broker.write(log, idempotent(1, 10)).await,
-        Err(AppendError::OutOfOrderSequence { .. })
-    ));
+    assert_eq!(broker.write(log, idempotent(1, 10)).await, Err(AppendError::Unavailable));
     broker.host.set_reaches_bucket(true);
     sleep(seconds(2)).await;
     broker.write(log, idempotent(0, LARGE)).await.unwrap();

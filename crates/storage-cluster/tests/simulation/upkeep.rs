@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_records::{LogId, Offset};
-use ottla_storage::{AppendError, LogSettings, ReadError, ReadRequest, Storage};
+use ottla_records::{BatchBuilder, BatchHeader, BatchMut, LogId, NewRecord, Offset, TimestampMs};
+use ottla_storage::{AppendError, LogSettings, Produced, ReadError, ReadRequest, Stamp, Storage};
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
 use tokio::time::sleep;
 
-use super::broker::{Broker, LARGE, batch, cluster, millis, options, seconds, tiny, within};
+use super::broker::{Broker, CREATED, LARGE, batch, cluster, millis, options, seconds, tiny, within};
 
 /// Writes 40 batches of about 500 bytes, and waits until most are in segments.
 pub async fn fill(broker: &Broker, log: LogId) {
@@ -40,7 +40,7 @@ async fn retention_deletes_by_size_and_by_time() {
     assert!((5000..7000).contains(&size), "{size}");
     assert_eq!(kept, Vec::from_iter(40 - kept.len()..40));
 
-    broker.host.set_clock_error(3_600_000);
+    broker.host.set_skipped_time(3_600_000);
     assert_becomes_empty(&cluster).await;
     broker.host.kill();
     let broker = Broker::start(&cluster, &topic, options(1)).await;
@@ -172,4 +172,50 @@ async fn memory_stays_within_its_limit_with_many_slow_logs() {
         assert_eq!(broker.numbers(*log).await, Vec::from_iter(0..ROUNDS));
     }
     assert_eq!(cluster.check().await.unwrap().problems, [].into());
+}
+
+/// A batch whose record has the first timestamp, and whose header has the second.
+fn batch_at(time: i64, max_timestamp: i64) -> Produced {
+    let mut builder = BatchBuilder::new();
+    builder.push(&NewRecord { timestamp: TimestampMs(time), ..NewRecord::default() }).unwrap();
+    let mut bytes = builder.build().unwrap().to_vec();
+    BatchMut::parse(&mut bytes).unwrap().set_max_timestamp(TimestampMs(max_timestamp));
+    Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes: bytes.into(), stamp: Stamp::Keep }
+}
+
+/// Versions up to 0.2.0 stored such batches from sarama.
+#[tokio::test(start_paused = true)]
+async fn a_young_batch_without_a_greatest_timestamp_stays_and_so_do_all_after_a_change_of_the_clock() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    for batch in [batch_at(0, 0), batch_at(CREATED.0, -1), batch_at(0, 0)] {
+        broker.write(log, batch).await.unwrap();
+    }
+    sleep(seconds(5)).await;
+    broker.logs[&log]
+        .set_settings(LogSettings { retention_age: Some(seconds(3600)), ..LogSettings::default() });
+    for (error_ms, skipped_ms, start) in [(0, 0, 1), (7_200_000, 0, 1), (7_200_000, 7_200_000, 3)] {
+        broker.host.set_skipped_time(skipped_ms);
+        broker.host.set_clock_error(error_ms);
+        sleep(seconds(3)).await;
+        assert_eq!(broker.logs[&log].bounds().log_start, Offset(start), "{error_ms} {skipped_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trickle_of_records_expires_with_or_without_timestamps() {
+    let (cluster, topic) = cluster(2).await;
+    let broker = Broker::start(&cluster, &topic, Options { segment_bytes: 1 << 20, ..tiny(1) }).await;
+    let settings =
+        LogSettings { segment_age: seconds(10), retention_age: Some(seconds(20)), ..LogSettings::default() };
+    broker.logs.values().for_each(|log| log.set_settings(settings.clone()));
+    for second in 0..60 {
+        for (log, time) in topic.logs.iter().zip([CREATED.0 + 1000 * second, -1]) {
+            broker.write(*log, batch_at(time, time)).await.unwrap();
+        }
+        sleep(seconds(1)).await;
+    }
+    for log in broker.logs.values() {
+        assert!((25..=42).contains(&log.bounds().log_start.0), "{:?}", log.bounds());
+    }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use thiserror::Error;
 
-use crate::{checkpoint::CheckpointError, inspect::InspectError, state::StateError};
+use crate::{checkpoint::CheckpointError, inspect::InspectError, recovery::RecoveryError, state::StateError};
 
 /// Why a data directory could not be copied.
 #[derive(Debug, Error)]
@@ -28,7 +28,7 @@ pub enum BackupError {
         target: PathBuf,
     },
     /// The directory for the copy is not empty.
-    #[error("{} is not empty: use a new directory for each backup", dir.display())]
+    #[error("{} is not empty: use a new directory", dir.display())]
     NotEmpty {
         /// The directory.
         dir: PathBuf,
@@ -42,6 +42,28 @@ pub enum BackupError {
          raise wal.max; delete the incomplete copy first"
     )]
     TooBusy,
+    /// The files of a directory without a broker do not fit together.
+    #[error("{} lacks files, or has damaged ones: `ottla storage check` names them; delete the incomplete copy", dir.display())]
+    Incomplete {
+        /// The directory to copy.
+        dir: PathBuf,
+    },
+    /// The copy would lack acknowledged records.
+    #[error(
+        "the write-ahead log is damaged: {} at byte {at}, before later records; delete the incomplete copy. A running broker \
+         may still have all records, but would not start again: copy them with `ottla mirror` before you stop it. Otherwise \
+         `ottla storage repair` keeps what is intact",
+        path.display()
+    )]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// The position of the damaged record.
+        at: u64,
+    },
+    /// A broker could not start from the copy.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
     /// A file could not be read or written.
     #[error("cannot read or write {}: {error}", path.display())]
     Io {

@@ -7,6 +7,10 @@ use std::{
 };
 
 use super::error::{BackupError, failed};
+use crate::SEGMENT_BYTES_DONE;
+
+/// How much is copied between two reports of progress.
+const STEP_BYTES: usize = 64 << 20;
 
 /// Completes the file `to` with the bytes of `from` up to the length `end`, and gives it the same time of the
 /// last change. Returns `false` if `from` is shorter.
@@ -18,10 +22,13 @@ pub(super) fn complete(from: &Path, source: &mut File, to: &Path, end: u64) -> R
     } else if done < end {
         source.seek(SeekFrom::Start(done)).map_err(failed(from))?;
         copy.seek(SeekFrom::End(0)).map_err(failed(to))?;
-        // The system copies the bytes without passing them through this process, where it can.
-        let copied = io::copy(&mut source.take(end - done), &mut copy).map_err(failed(to))?;
-        if copied < end - done {
-            return Ok(false);
+        for at in (done..end).step_by(STEP_BYTES) {
+            let len = (end - at).min(STEP_BYTES as u64);
+            // The system copies the bytes without passing them through this process, where it can.
+            if io::copy(&mut source.take(len), &mut copy).map_err(failed(to))? < len {
+                return Ok(false);
+            }
+            SEGMENT_BYTES_DONE.add(len);
         }
     }
     let modified = source.metadata().and_then(|about| about.modified()).map_err(failed(from))?;
@@ -34,6 +41,7 @@ pub(super) fn remove_all_files(dir: &Path) -> Result<(), BackupError> {
     for entry in fs::read_dir(dir).map_err(failed(dir))? {
         let path = entry.map_err(failed(dir))?.path();
         match fs::remove_file(&path) {
+            Err(_) if path.ends_with("lost+found") => {}
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(&path)(error)),
             _ => {}
         }

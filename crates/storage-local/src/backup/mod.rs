@@ -9,17 +9,20 @@
 //!    topic that the snapshot does not have, this step begins again. The files of compacted logs are opened before the
 //!    write-ahead log is read (`pinned`), so they were cleaned only against records that the copy has.
 //! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log.
-//! 4. After everything is durable, the state database gets its name. A broker refuses a directory without it,
+//! 4. The copy's transactions are ended (`transactions`).
+//! 5. After everything is durable, the state database gets its name. A broker refuses a directory without it,
 //!    so an interrupted backup never passes for a whole one.
 
 mod error;
 mod files;
 mod pinned;
 mod segments;
+mod transactions;
 mod wal;
 
 use std::{
     collections::HashMap,
+    ffi::OsStr,
     fmt,
     fs::{self, File},
     io::{self, ErrorKind},
@@ -40,10 +43,14 @@ use self::{
 };
 use crate::{
     checkpoint::{Checkpoint, Checkpoints},
-    inspect::{ReadOnlyDisk, data_dir::check_no_repair},
+    data_dir_parts::is_unused,
+    inspect::{
+        InspectError, ReadOnlyDisk,
+        data_dir::{self, DIRS, check_no_repair},
+    },
     local::{STATE_FILE, known_logs},
     recovery::KnownLogs,
-    state::{ReadOnlyStateDb, StateDb},
+    state::{ReadOnlyStateDb, StateDb, adoption::AdoptingDb},
 };
 
 /// How often the second step may begin again.
@@ -68,11 +75,13 @@ pub struct BackupSummary {
     pub topics: usize,
     /// The length of all files in bytes.
     pub bytes: u64,
+    /// Whether the copy keeps all records, because the original does not tell its retention.
+    pub keeps_all_records: bool,
 }
 
 impl fmt::Display for BackupSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { topics, bytes } = self;
+        let Self { topics, bytes, .. } = self;
         write!(f, "{topics} {}, {bytes} bytes", if *topics == 1 { "topic" } else { "topics" })
     }
 }
@@ -83,6 +92,19 @@ impl fmt::Display for BackupSummary {
 /// # Errors
 /// See [`BackupError`]. A broker refuses to start from a copy that is not complete.
 pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> {
+    copy(data, target, false)
+}
+
+/// Makes a new data directory from a backup, a copy or a snapshot, like [`backup`]. If that does not tell its retention, a start
+/// without a configured one keeps all records.
+///
+/// # Errors
+/// See [`BackupError`].
+pub fn restore(source: &Path, data: &Path) -> Result<BackupSummary, BackupError> {
+    copy(source, data, true)
+}
+
+fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, BackupError> {
     match fs::metadata(data.join(STATE_FILE)) {
         Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             return Err(failed(data)(error));
@@ -101,6 +123,8 @@ pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> 
         target,
         open_files: OpenFiles::within_limit(),
         cleaned: HashMap::new(),
+        is_in_use: matches!(data_dir::lock(data), Err(InspectError::InUse { .. })),
+        is_restore,
     };
     let checkpoint = backup.copy_checkpoint()?;
     if let Some(checkpoint) = checkpoint {
@@ -116,7 +140,7 @@ pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> 
             return Ok(summary);
         }
     }
-    Err(BackupError::TooBusy)
+    Err(if backup.is_in_use { BackupError::TooBusy } else { BackupError::Incomplete { dir: data.into() } })
 }
 
 #[expect(clippy::disallowed_methods, reason = "nothing tells when the broker has less to write")]
@@ -131,6 +155,9 @@ struct Backup<'a> {
     open_files: OpenFiles,
     /// The logs that are known to be compacted, and the versions of their cleaned segments in the copy.
     cleaned: HashMap<LogId, HashMap<Offset, Version>>,
+    /// Whether a broker is running in the original.
+    is_in_use: bool,
+    is_restore: bool,
 }
 
 impl Backup<'_> {
@@ -142,7 +169,7 @@ impl Backup<'_> {
         let state = self.target.join(UNFINISHED_STATE);
         let db = ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?;
         let (from, to) = (self.data.join("wal"), self.target.join("wal"));
-        let Some(wal) = wal::copy(&from, &to, checkpoint, || Ok(db.take_snapshot()?))? else {
+        let Some(wal) = wal::copy(&from, &to, checkpoint, self.is_in_use, || Ok(db.take_snapshot()?))? else {
             return Ok(None);
         };
         self.pin_later(&wal.checkpoint, &mut pinned)?;
@@ -152,7 +179,7 @@ impl Backup<'_> {
         let is_whole = wal.logs.iter().all(|log| known.contains(*log))
             && !wal.checkpoint.logs.keys().any(|log| known.is_free(*log))
             && self.copy_segments(&wal.checkpoint, &known, pinned)?;
-        is_whole.then(|| self.finish(&state)).transpose()
+        is_whole.then(|| self.finish(&state, &known)).transpose()
     }
 
     /// Copies the newest checkpoint. `None` if the broker replaced it meanwhile.
@@ -174,13 +201,16 @@ impl Backup<'_> {
     }
 
     /// Makes the copy durable and gives it its last name.
-    fn finish(&self, state: &Path) -> Result<BackupSummary, BackupError> {
+    fn finish(&self, state: &Path, known: &KnownLogs) -> Result<BackupSummary, BackupError> {
+        self.fence_producers(state, known)?;
+        let keeps_all_records =
+            self.is_restore && AdoptingDb::of_copy(state.into())?.keep_records_if_unknown()?;
         let topics = StateDb::read_topics(state)?.iter().filter(|row| row.state == TopicState::Live).count();
         let bytes = files::sync_all(self.target)?;
         let name = self.target.join(STATE_FILE);
         fs::rename(state, &name).map_err(failed(&name))?;
         files::sync(self.target)?;
-        Ok(BackupSummary { topics, bytes })
+        Ok(BackupSummary { topics, bytes, keeps_all_records })
     }
 }
 
@@ -201,7 +231,12 @@ fn lies_in(path: &Path, dir: &Path) -> io::Result<bool> {
 fn create_target(target: &Path) -> Result<(), BackupError> {
     match fs::read_dir(target) {
         Ok(mut entries) => {
-            if entries.any(|entry| entry.is_ok_and(|entry| entry.file_name() != "lost+found")) {
+            // The parts may be mounts of their own.
+            let is_spare = |name: &OsStr| {
+                name == "lost+found"
+                    || (DIRS.iter().any(|part| name == *part) && is_unused(&target.join(name)))
+            };
+            if entries.any(|entry| entry.is_ok_and(|entry| !is_spare(&entry.file_name()))) {
                 return Err(BackupError::NotEmpty { dir: target.to_path_buf() });
             }
         }
@@ -210,9 +245,9 @@ fn create_target(target: &Path) -> Result<(), BackupError> {
         }
         Err(error) => return Err(failed(target)(error)),
     }
-    for part in ["checkpoint", "wal", "logs"] {
+    for part in DIRS {
         let dir = target.join(part);
-        fs::create_dir(&dir).map_err(failed(&dir))?;
+        fs::create_dir_all(&dir).map_err(failed(&dir))?;
     }
     let unfinished = target.join(UNFINISHED_STATE);
     File::create(&unfinished).map_err(failed(&unfinished))?;

@@ -79,7 +79,7 @@ impl Backup<'_> {
         // Topics may have been deleted since an earlier attempt copied their segments.
         let copies = self.target.join("logs");
         for name in names(&copies)? {
-            if parse_dir_name(&name).is_none_or(|id| !known.live.contains(&id)) {
+            if parse_dir_name(&name).is_some_and(|id| !known.live.contains(&id)) {
                 let dir = copies.join(&name);
                 remove_all_files(&dir)?;
                 fs::remove_dir(&dir).map_err(failed(&dir))?;

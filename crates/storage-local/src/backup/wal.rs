@@ -13,6 +13,7 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use ottla_records::{BatchHeader, LogId, ProducerId};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 
@@ -23,7 +24,7 @@ use crate::{
     disk::RealDisk,
     wal::{
         format::{AppendEntry, Entry, FileHeader, RecordHeader},
-        replay::{read_header, read_record},
+        replay::{LONGEST_FILE, find_later, read_blocks, read_header, read_record},
         ring::{number_of, path},
     },
 };
@@ -51,10 +52,11 @@ pub(super) fn copy(
     from: &Path,
     to: &Path,
     checkpoint: Checkpoint,
+    is_in_use: bool,
     mut snapshot: impl FnMut() -> Result<(), BackupError>,
 ) -> Result<Option<CopiedWal>, BackupError> {
     remove_all_files(to)?;
-    let replay_from = checkpoint.replay_from;
+    let (replay_from, has_crashed) = (checkpoint.replay_from, !checkpoint.clean && !is_in_use);
     let mut wal = CopiedWal { checkpoint, logs: HashSet::new(), writing: HashSet::new(), boundaries: 0 };
     snapshot()?;
     let mut files = in_use(from)?;
@@ -85,10 +87,17 @@ pub(super) fn copy(
             }
             files = in_use(from)?;
             if files.range(sequence..).next().is_none() {
+                // A power cut leaves gaps in a buffered file, and a start ends at the first one too.
+                if !(header.is_buffered && has_crashed) {
+                    file.check_end()?;
+                }
                 return Ok(file.is_unchanged()?.then_some(wal));
             }
             // It may have got more records before the next file began.
             file.follow(&mut wal)?;
+        }
+        if files.get(&sequence).is_some_and(|(_, next)| next.first_lsn != file.lsn) {
+            file.check_next_record()?;
         }
         lsn = Some(file.lsn);
     }
@@ -167,6 +176,29 @@ impl FileCopy {
             }
             len = (len * 8).min(STEP).max(needed + BLOCK);
         }
+    }
+
+    /// Checks that the copy has not ended at a damaged record. Only the last record can be incomplete.
+    fn check_end(&self) -> Result<(), BackupError> {
+        match find_later(&self.read()?, self.at as usize, &self.header, self.lsn) {
+            Some(_) => self.check_next_record(),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the record after the copied ones, which must be complete because a later one exists.
+    fn check_next_record(&self) -> Result<(), BackupError> {
+        let bytes = self.read()?;
+        let rest = bytes.get(self.at as usize..).unwrap_or_default();
+        if read_record(rest, &self.header, self.lsn).is_none() && self.is_unchanged()? {
+            return Err(BackupError::Damaged { path: self.from.clone(), at: self.at });
+        }
+        Ok(())
+    }
+
+    fn read(&self) -> Result<Bytes, BackupError> {
+        let len = self.source.len().map_err(failed(&self.from))?;
+        read_blocks(self.source.as_ref(), len.min(LONGEST_FILE)).map_err(failed(&self.from))
     }
 
     /// Whether the file is still in the same use. One that was reused looks as if it ended early.

@@ -26,7 +26,7 @@ use std::{
 };
 
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{Clock, Log, Random, StorageMetrics};
+use ottla_storage::{Clock, Log, Random, StorageMetrics, WallClock};
 use parking_lot::Mutex;
 
 pub(crate) use self::pacer::Pacer;
@@ -35,7 +35,7 @@ use crate::{
     arena::Arena,
     faults::Faults,
     log::{LocalLog, Readers},
-    retention::{Logs, RetentionQueue, WallClock},
+    retention::{Logs, RetentionQueue},
     segment::{files::SegmentFiles, remover::Removals, run_writer::RunWriter},
     system::system,
 };

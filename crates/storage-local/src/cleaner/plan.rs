@@ -112,14 +112,11 @@ impl Cleaner {
         settings: &LogSettings,
         overdue: Option<TimestampMs>,
     ) -> io::Result<()> {
-        let (first, newest, bytes) = log.with(|view| {
-            let active = view.active.filter(|active| active.len > 0);
-            let first = active.map(|it| it.first_timestamp).or(view.tail.front().map(|it| it.max_timestamp));
-            (first, view.tail_time(), active.map_or(0, |it| it.len) + view.tail_bytes as u64)
+        let (first, is_old, bytes) = log.with(|view| {
+            let bytes = view.active.map_or(0, |it| it.len) + view.tail_bytes as u64;
+            (view.first_time(), view.spans_more_than(settings.segment_age), bytes)
         });
         let Some(first) = first else { return Ok(()) };
-        let is_old =
-            newest.is_some_and(|newest| newest.0.saturating_sub(first.0) > millis(settings.segment_age));
         // Records can arrive with old timestamps, or without any. They must not close a segment in each pass.
         let (now, lag) = (self.clock.monotonic(), settings.compaction.and_then(|it| it.max_lag));
         let is_overdue =

@@ -414,6 +414,7 @@ impl Check<'_> {
         self.summary.segments += 1;
         self.summary.batches += count.batches;
         self.summary.bytes += count.bytes;
+        crate::SEGMENT_BYTES_DONE.add(count.bytes);
         Ok(())
     }
 

@@ -117,7 +117,13 @@ mod tests {
         let mut writer = SegmentWriter::new(sync.files.clone(), u64::MAX);
         // Large enough that the writer waits for write-back.
         let bytes = &vec![0; 9 << 20];
-        let batch = UnflushedBatch { base, next: Offset(1), max_timestamp: TimestampMs(1), bytes };
+        let batch = UnflushedBatch {
+            base,
+            next: Offset(1),
+            max_timestamp: TimestampMs(1),
+            appended_at: TimestampMs(1),
+            bytes,
+        };
         let (active, mode) = (ActiveSegment::empty(base), WriteMode { direct: false, whole: true });
         // The first call starts the write-back, the second one waits for it.
         failing.fail_after(1);

@@ -7,6 +7,9 @@
 //!
 //! The indexes are hints here too. If an entry does not match the batch that it names, the whole segment is
 //! searched, and its indexes are rebuilt.
+//!
+//! Versions up to 0.2.0 stored batches whose header [lacks the greatest timestamp](BatchHeader::lacks_max_timestamp). The time
+//! index ignores them. So a search reads on from the last entry before the wanted time, in each segment that was written since.
 
 use std::{
     io::{self, ErrorKind},
@@ -19,7 +22,7 @@ use ottla_storage::{DiskFile, FoundRecord, Log, ReadError, TimeQuery};
 
 use super::{
     LocalLog,
-    content::SegmentError,
+    content::{SegmentError, ends_too_late, header_at},
     read::{LARGE_BATCH, Readers},
     seek::Seek,
     tail::read_batch,
@@ -80,11 +83,47 @@ impl Readers {
             return Ok(cleaned.time);
         }
         match self.newest_timestamp(log, segment)? {
-            TimestampMs::NONE => {
-                self.files.disk().modified(&self.files.path(segment.log(), segment.base(), Part::Log))
-            }
+            TimestampMs::NONE => self.written_at(segment),
             time => Ok(time),
         }
+    }
+
+    /// Whether all records of a segment are older than `limit`. If it was written later, its indexes are no proof: they ignore
+    /// batches without a greatest timestamp.
+    pub(crate) fn is_older(
+        &self,
+        log: &LocalLog,
+        segment: &Arc<Segment>,
+        limit: TimestampMs,
+    ) -> io::Result<bool> {
+        if self.segment_time(log, segment)? >= limit {
+            return Ok(false);
+        }
+        if self.written_at(segment)? < limit {
+            return Ok(true);
+        }
+        let file = self.files.of(segment, Part::Log)?;
+        let young = each_intact_batch(segment, file.as_ref(), |at, header| {
+            let is_young = match header.lacks_max_timestamp() {
+                true => {
+                    greatest_in_batch(read_at(file.as_ref(), at, header)?, Offset::ZERO)
+                        .unwrap_or(header.base_timestamp)
+                        >= limit
+                }
+                // Compaction writes segments again, and empty batches, however old the records are.
+                false => {
+                    header.max_timestamp == TimestampMs::NONE
+                        && header.record_count > 0
+                        && !segment.has_gaps()
+                }
+            };
+            Ok(is_young.then_some(()))
+        })?;
+        Ok(young.is_none())
+    }
+
+    fn written_at(&self, segment: &Segment) -> io::Result<TimestampMs> {
+        self.files.disk().modified(&self.files.path(segment.log(), segment.base(), Part::Log))
     }
 
     /// The greatest timestamp of a segment; [`TimestampMs::NONE`] if it has none.
@@ -141,11 +180,14 @@ impl Readers {
                 let first = view.segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
                 let segments =
                     if from < view.flushed_end { view.segments[first..].to_vec() } else { Vec::new() };
-                let fits = |entry: &&TailEntry| entry.next > from && entry.max_timestamp >= time;
-                (from, segments, view.tail.iter().find(fits).cloned())
+                let fits = |entry: &&TailEntry| {
+                    entry.max_timestamp >= time || entry.max_timestamp == TimestampMs::NONE
+                };
+                let first = view.tail.partition_point(|entry| entry.next <= from);
+                (from, segments, view.tail.range(first..).find(fits).cloned())
             });
             for segment in &segments {
-                if self.newest_timestamp(log, segment)? >= time
+                if (self.newest_timestamp(log, segment)? >= time || self.written_at(segment)? >= time)
                     && let Some(found) = self.find_in_segment(log, segment, from, time)?
                 {
                     return Ok(Some(found));
@@ -172,10 +214,7 @@ impl Readers {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 self.want_rebuild(log, segment);
                 each_intact_batch(segment, file.as_ref(), |at, header| {
-                    if header.max_timestamp < time || header.last_offset() < from {
-                        return Ok(None);
-                    }
-                    find_in_batch(read_at(file.as_ref(), at, header)?, from, time)
+                    find_at(segment, file.as_ref(), (at, header), from, time)
                 })
             }
             found => found,
@@ -194,11 +233,10 @@ impl Readers {
         let search = Search::new(log, segment, file, &indexes);
         let (named, mut headers) = search.begin(from, time)?;
         while let Some((at, header)) = headers.next()? {
-            if header.max_timestamp >= time && header.last_offset() >= from {
-                if let Some(found) = find_in_batch(read_at(file, at, &header)?, from, time)? {
-                    return Ok(Some(found));
-                }
-            } else if named == Some(header.last_offset()) && header.max_timestamp < time {
+            if let Some(found) = find_at(segment, file, (at, &header), from, time)? {
+                return Ok(Some(found));
+            }
+            if named == Some(header.last_offset()) && header.max_timestamp < time {
                 return Err(invalid("the time index names a batch with an earlier timestamp"));
             }
         }
@@ -319,12 +357,9 @@ impl<'a> Search<'a> {
             let middle = low + (high - low) / 2;
             if self.time_entry(middle)?.0 < time { low = middle + 1 } else { high = middle }
         }
-        if let Some(last) = low.checked_sub(1) {
-            self.checked_time_entry(last)?;
-        }
+        let earlier = low.checked_sub(1).map(|last| self.checked_time_entry(last)).transpose()?;
         let named = if low < entries { Some(self.time_entry(low)?.1) } else { None };
-        let before = named.map_or(i64::MAX, |named| named.0 - 1).max(from.0);
-        Ok((named, self.headers_after(Offset(before))?))
+        Ok((named, self.headers_after(earlier.map_or(self.segment.base(), |(_, offset)| offset).max(from))?))
     }
 
     /// The headers from the last index entry on that is not above `offset`.
@@ -400,6 +435,25 @@ fn each_intact_batch<T>(
         }
     }
     Ok(None)
+}
+
+/// Searches the batch at a position of a segment, if its header allows a match.
+fn find_at(
+    segment: &Segment,
+    file: &dyn DiskFile,
+    (at, header): (u64, &BatchHeader),
+    from: Offset,
+    time: TimestampMs,
+) -> io::Result<Option<FoundRecord>> {
+    if header.last_offset() < from || (header.max_timestamp < time && !header.lacks_max_timestamp()) {
+        return Ok(None);
+    }
+    let Some(found) = find_in_batch(read_at(file, at, header)?, from, time)? else { return Ok(None) };
+    // The CRC does not cover the offset, and a damaged one looks like a gap in a cleaned segment.
+    if ends_too_late(segment, header, None, || header_at(segment, file, at + header.length as u64))? {
+        return Err(invalid("a batch overlaps the next batch or segment"));
+    }
+    Ok(Some(found))
 }
 
 fn find_in_batch(batch: RecordBatch, from: Offset, time: TimestampMs) -> io::Result<Option<FoundRecord>> {

@@ -4,7 +4,7 @@
 //! The WAL thread adds durable batches, the flusher moves them into segments, and the keeper removes old
 //! segments. Each holds the log's lock for a moment only. There is no I/O here.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
@@ -12,7 +12,7 @@ use ottla_storage::{Aborted, AbortedSearch, LogBounds};
 
 use crate::{
     log::{epochs::Epochs, transactions::LogTransactions},
-    segment::{ActiveSegment, Segment, txn_index::TxnIndex},
+    segment::{ActiveSegment, Segment, rolling::is_too_late, txn_index::TxnIndex},
     wal::ring::WalFile,
 };
 
@@ -234,6 +234,17 @@ impl LogView {
             timestamp => timestamp,
         };
         self.tail.iter().map(time).max()
+    }
+
+    /// The time of the first batch in the active segment, or else in the tail.
+    pub(crate) fn first_time(&self) -> Option<TimestampMs> {
+        let active = self.active.filter(|active| active.len > 0);
+        active.map(|it| it.first_timestamp).or(self.tail.front().map(|it| it.max_timestamp))
+    }
+
+    /// Whether the tail has a batch that is too late for the segment of the first one.
+    pub(crate) fn spans_more_than(&self, age: Duration) -> bool {
+        self.first_time().zip(self.tail_time()).is_some_and(|(first, newest)| is_too_late(first, newest, age))
     }
 
     /// The sequence of the oldest WAL file that holds unflushed batches of this log.

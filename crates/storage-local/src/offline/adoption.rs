@@ -107,6 +107,15 @@ impl Adoption {
         Ok(self.db.has_security()?)
     }
 
+    /// Makes a start without a configured retention keep all records, unless a broker has stored its retention here. Returns
+    /// whether it did.
+    ///
+    /// # Errors
+    /// If the state database cannot be written.
+    pub fn keep_records_if_unknown(&self) -> Result<bool, OfflineError> {
+        Ok(self.db.keep_records_if_unknown()?)
+    }
+
     /// Reserves the ids of all new logs.
     ///
     /// # Errors

@@ -109,6 +109,7 @@ impl LogWriter {
         header: &BatchHeader,
         batch: &[u8],
     ) -> Result<(), OfflineError> {
+        crate::SEGMENT_BYTES_DONE.add(batch.len() as u64);
         if header.next_offset() <= self.log.start {
             return Ok(());
         }

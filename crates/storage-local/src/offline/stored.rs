@@ -61,6 +61,8 @@ pub struct StoredData {
     pub security: SecurityRows,
     /// The settings that clients have changed, except those of topics.
     pub settings: BTreeMap<SettingsOwner, StoredSettings>,
+    /// The settings of the last start that decide when data is deleted. Versions up to 0.2.0 stored none.
+    pub configured: Option<StoredSettings>,
     /// The producers whose last transaction is committed, although markers may be missing.
     pub committed: Vec<ProducerInstance>,
     dir: PathBuf,
@@ -118,6 +120,7 @@ impl StoredData {
             epoch: LeaderEpoch(epoch),
             security: db.security()?,
             settings: db.settings()?,
+            configured: db.configured()?,
             committed,
             dir: dir.into(),
             disk,

@@ -38,6 +38,7 @@ use ottla_storage::{
 };
 
 pub use self::error::RepairError;
+pub(crate) use self::transactions::aborted_row;
 use self::{
     error::failed,
     log::{FoundLog, LogPlan},

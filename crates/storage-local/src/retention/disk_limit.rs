@@ -19,7 +19,7 @@ use crate::{
 /// `log.retention.disk.percent`.
 pub(crate) struct DiskLimit {
     pub(crate) disk: Arc<dyn Disk>,
-    /// A directory on the disk.
+    /// The directory of the logs, which may be a mount of its own.
     pub(crate) root: PathBuf,
     /// The most that the disk may hold, in percent of its size.
     pub(crate) percent: u8,

@@ -11,26 +11,25 @@
 mod disk_limit;
 mod expired;
 mod queue;
-mod wall_clock;
 
-use std::{collections::HashMap, io, sync::Arc};
+use std::{collections::HashMap, io, ops::Range, sync::Arc};
 
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{AppendError, Log};
+use ottla_storage::{AppendError, Log, WallClock, log_deletion};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub(crate) use self::{
     disk_limit::DiskLimit,
     queue::{RetentionQueue, RetentionSchedule},
-    wall_clock::WallClock,
 };
 use self::{expired::Expired, queue::Work};
 use crate::{
     faults::Faults,
     flusher::FlushQueue,
-    log::{LocalLog, Readers},
-    segment::remover::Removals,
+    full_disk::is_full,
+    log::{LocalLog, Readers, view::LogView},
+    segment::{remover::Removals, run_writer::RunWriter},
     wal::inbox::{Control, WalInbox},
 };
 
@@ -49,6 +48,8 @@ pub(crate) struct Retention {
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) removals: Arc<Removals>,
     pub(crate) faults: Faults,
+    /// Moves the records of quiet logs into segments.
+    pub(crate) writer: RunWriter,
     pub(crate) wall_clock: WallClock,
     /// `None` without a limit for the whole disk.
     pub(crate) disk_limit: Option<DiskLimit>,
@@ -57,6 +58,10 @@ pub(crate) struct Retention {
 /// A new log start that is not durable yet.
 struct LogStartMove {
     log: Arc<LocalLog>,
+    /// The settings that demand it.
+    cause: &'static str,
+    /// The old and the new log start.
+    deleted: Range<Offset>,
     moved: oneshot::Receiver<Result<(), AppendError>>,
 }
 
@@ -87,10 +92,13 @@ impl Retention {
                 break;
             }
             self.remove_segments(&log);
+            self.roll_if_due(&log);
             match self.expired(&log, now) {
                 Ok(Expired::Nothing) => {}
-                Ok(Expired::Before(start)) => moves.push(self.move_log_start(log, start)),
-                Ok(Expired::Everything(end)) => moves.push(self.move_log_start(log, end)),
+                Ok(Expired::Before(start) | Expired::Everything(start)) => {
+                    let cause = log.settings().retention_names();
+                    moves.push(self.move_log_start(log, start, cause));
+                }
                 // Retention or a deletion has removed the segment meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
@@ -99,6 +107,23 @@ impl Retention {
             }
         }
         self.finish(moves);
+    }
+
+    /// Segments roll when their batches are written, and the batches of a quiet log can stay in the WAL for weeks. Batches
+    /// without timestamps are written at once, because the time of that write counts for them.
+    fn roll_if_due(&mut self, log: &Arc<LocalLog>) {
+        let settings = log.settings();
+        let is_due = |view: &mut LogView| {
+            view.spans_more_than(settings.segment_age)
+                || view.tail.iter().any(|it| it.max_timestamp == TimestampMs::NONE)
+        };
+        if settings.retention_age.is_some()
+            && log.with(is_due)
+            && let Err(error) = self.writer.flush_log(log, 0)
+            && !is_full(&error)
+        {
+            self.faults.report(&format!("writing a segment failed: {error}"));
+        }
     }
 
     /// Decides which records of a log are not kept any more. `now` is `None` while the clock cannot be
@@ -111,7 +136,7 @@ impl Retention {
         if let (Some(age), Some(now)) = (settings.retention_age, now) {
             let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
             while let Some(segment) = state.segments.get(count) {
-                if self.readers.segment_time(log, segment)?.0 >= limit {
+                if !self.readers.is_older(log, segment, TimestampMs(limit))? {
                     break;
                 }
                 count += 1;
@@ -132,24 +157,29 @@ impl Retention {
         let logs: Vec<_> = self.logs.lock().values().cloned().collect();
         match limit.log_starts(&logs, &self.readers, &self.removals) {
             Ok(starts) => {
-                let moves = starts.into_iter().map(|(log, start)| self.move_log_start(log, start)).collect();
+                let moves = starts
+                    .into_iter()
+                    .map(|(log, start)| self.move_log_start(log, start, "log.retention.disk.percent"))
+                    .collect();
                 self.finish(moves);
             }
             Err(error) => tracing::warn!("cannot keep the disk below log.retention.disk.percent: {error}"),
         }
     }
 
-    fn move_log_start(&self, log: Arc<LocalLog>, offset: Offset) -> LogStartMove {
+    fn move_log_start(&self, log: Arc<LocalLog>, offset: Offset, cause: &'static str) -> LogStartMove {
+        let deleted = log.bounds().log_start..offset;
         let (done, moved) = oneshot::channel();
         self.inbox.send(Control::LogStart { log: log.clone(), offset, done });
-        LogStartMove { log, moved }
+        LogStartMove { log, cause, deleted, moved }
     }
 
     /// Waits until the new log starts are durable, and removes the segments before them.
     fn finish(&self, moves: Vec<LogStartMove>) {
-        for LogStartMove { log, moved } in moves {
+        for LogStartMove { log, cause, deleted, moved } in moves {
             // After an error, the disk is full or the store is stopping. The next check tries again.
             if matches!(moved.blocking_recv(), Ok(Ok(()))) {
+                log_deletion(&log.name(), deleted, cause);
                 self.remove_segments(&log);
                 if log.with(|view| view.active.is_some() && view.log_start >= view.flushed_end) {
                     self.flush_queue.leave_segment(log);
@@ -169,7 +199,7 @@ impl Retention {
 
     /// Removes the segments whose records all lie before the log start.
     fn remove_segments(&self, log: &Arc<LocalLog>) {
-        let (removed, log_start) = log.with(|view| {
+        let removed = log.with(|view| {
             let log_start = view.log_start;
             let is_left = view.active.is_none() && view.flushed_end <= log_start;
             let followed = view.segments.iter().skip(1).take_while(|next| next.base() <= log_start).count();
@@ -182,13 +212,9 @@ impl Retention {
             };
             let removed = Vec::from_iter(view.segments.drain(..count));
             view.forget_removed_indexes();
-            (removed, log_start)
+            removed
         });
         if !removed.is_empty() {
-            if !log.is_deleted() {
-                let segments = removed.len();
-                tracing::info!(segments, "{}: deleted the records before offset {log_start}", log.name());
-            }
             self.removals.remove_segments(removed);
             self.flush_queue.mark_changed(log);
         }

@@ -50,6 +50,9 @@ pub(crate) fn append_index(
     for batch in batches {
         add_batch(&mut reached, settings, &batch.into(), &mut offsets, &mut times);
     }
+    if let Some(first) = batches.first().filter(|_| active.len == 0) {
+        reached.first_timestamp = first.time();
+    }
     if !offsets.is_empty() {
         let file = files.get(log, active.base, Part::Index)?;
         file.write_all_at(&[IoSlice::new(&offsets)], active.index_len)?;

@@ -288,7 +288,7 @@ pub(crate) struct ActiveSegment {
     pub(crate) time_index_len: u64,
     /// Bytes of batches since the last index entry.
     pub(crate) since_index: u64,
-    /// The largest timestamp of the first batch. It determines the age of the segment.
+    /// The largest timestamp of the first batch, or the time of its append. It determines the age of the segment.
     pub(crate) first_timestamp: TimestampMs,
     /// The largest timestamp so far.
     pub(crate) max_timestamp: TimestampMs,

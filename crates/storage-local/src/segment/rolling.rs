@@ -13,7 +13,21 @@ pub(crate) struct UnflushedBatch<'a> {
     pub(crate) base: Offset,
     pub(crate) next: Offset,
     pub(crate) max_timestamp: TimestampMs,
+    /// When the log last got a batch.
+    pub(crate) appended_at: TimestampMs,
     pub(crate) bytes: &'a [u8],
+}
+
+impl UnflushedBatch<'_> {
+    /// The time that decides its segment. A batch without timestamps counts by the time of its append.
+    pub(crate) fn time(&self) -> TimestampMs {
+        if self.max_timestamp == TimestampMs::NONE { self.appended_at } else { self.max_timestamp }
+    }
+}
+
+/// Whether a batch with this time is too late for a segment that began with the time `first`.
+pub(crate) fn is_too_late(first: TimestampMs, time: TimestampMs, segment_age: Duration) -> bool {
+    u64::try_from(time.0.saturating_sub(first.0)).is_ok_and(|ms| Duration::from_millis(ms) > segment_age)
 }
 
 /// Whether `batch` must begin a new segment instead of being appended to `active`.
@@ -27,9 +41,7 @@ pub(crate) fn needs_new_segment(
     }
     let too_large = active.len + batch.bytes.len() as u64 > u64::from(settings.segment_bytes);
     let too_far = batch.next.0 - active.base.0 > i64::from(i32::MAX);
-    let age = batch.max_timestamp.0.saturating_sub(active.first_timestamp.0);
-    let too_old = u64::try_from(age).is_ok_and(|ms| Duration::from_millis(ms) > settings.segment_age);
-    too_large || too_far || too_old
+    too_large || too_far || is_too_late(active.first_timestamp, batch.time(), settings.segment_age)
 }
 
 /// How many of `batches` fit into the segment at `active`.
@@ -42,7 +54,7 @@ pub(crate) fn count_fitting(
     let fits = |batch: &&UnflushedBatch<'_>| {
         let fits = !needs_new_segment(&reached, settings, batch);
         if reached.len == 0 {
-            reached.first_timestamp = batch.max_timestamp;
+            reached.first_timestamp = batch.time();
         }
         reached.len += batch.bytes.len() as u64;
         fits

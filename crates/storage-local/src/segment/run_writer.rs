@@ -62,10 +62,12 @@ impl RunWriter {
             }
             let bytes = run.iter().map(|entry| entry.bytes.clone().map_or_else(|| read_batch(entry), Ok));
             let bytes = bytes.collect::<io::Result<Vec<_>>>()?;
+            let appended_at = log.with(|view| view.appended_at);
             let batches = Vec::from_iter(run.into_iter().zip(&bytes).map(|(entry, bytes)| UnflushedBatch {
                 base: entry.base,
                 next: entry.next,
                 max_timestamp: entry.max_timestamp,
+                appended_at,
                 bytes,
             }));
             self.write_run(log, &batches, mode, &mut progress)?;

@@ -1,14 +1,14 @@
-//! The changes of an [`Adoption`](crate::offline::Adoption) and of a repair in SQL. Each method is one durable transaction.
+//! The changes of an [`Adoption`](crate::offline::Adoption), a repair and a backup in SQL. Each method is one durable transaction.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
 use ottla_records::{LogId, ProducerInstance, TopicId};
 use ottla_storage::{NewTopic, TopicRow, TopicState, TransactionChange, TransactionRow};
-use rusqlite::Connection;
+use rusqlite::{Connection, OpenFlags};
 
 use super::{
     error::{RequestError, StateError},
-    offsets, schema, security, topics, transactions,
+    offsets, schema, security, settings, topics, transactions,
 };
 use crate::offline::AdoptedState;
 
@@ -26,6 +26,16 @@ impl AdoptingDb {
     /// Opens, creates or migrates the database.
     pub(crate) fn open(path: PathBuf) -> Result<Self, StateError> {
         Ok(Self { db: schema::open(&path)?, path })
+    }
+
+    /// Opens the database of a backup, which keeps its version and stays a single file.
+    pub(crate) fn of_copy(path: PathBuf) -> Result<Self, StateError> {
+        Ok(Self { db: schema::connect(&path, &path, OpenFlags::SQLITE_OPEN_READ_WRITE)?, path })
+    }
+
+    /// Stores an unlimited retention, unless a start has stored its own. Returns whether it did.
+    pub(crate) fn keep_records_if_unknown(&self) -> Result<bool, StateError> {
+        self.transact(&settings::keep_records_if_unknown)
     }
 
     /// All topics, and the id of the next new log.
@@ -75,10 +85,19 @@ impl AdoptingDb {
 
     /// Stores these rows, each with the next epoch of its producer.
     pub(crate) fn raise_epochs(&self, rows: &[TransactionRow]) -> Result<(), StateError> {
+        self.change_producers(rows, 1)
+    }
+
+    /// Stores these rows, each with a new producer id.
+    pub(crate) fn replace_producers(&self, rows: &[TransactionRow]) -> Result<(), StateError> {
+        self.change_producers(rows, i16::MAX)
+    }
+
+    fn change_producers(&self, rows: &[TransactionRow], skipped_epochs: i16) -> Result<(), StateError> {
         self.transact(&|db| {
             for row in rows {
                 // The greatest epoch is only for markers.
-                let producer = match row.producer.epoch.0.saturating_add(1) {
+                let producer = match row.producer.epoch.0.saturating_add(skipped_epochs) {
                     i16::MAX => ProducerInstance::new(topics::reserve_producer_ids(db, 1)?.first.0, 0),
                     epoch => ProducerInstance::new(row.producer.id.0, epoch),
                 };

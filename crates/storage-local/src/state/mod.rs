@@ -55,6 +55,7 @@ use self::{
 use crate::{
     faults::{FaultHandler, Faults},
     space::Purpose,
+    system::mapped_pages::{AwaitRoom, guard_mapped_pages},
 };
 
 /// The state database of a data directory.
@@ -88,14 +89,15 @@ impl StateDb {
     /// # Errors
     /// See [`StateError`].
     pub fn open(path: &Path, faults: FaultHandler) -> Result<Self, StateError> {
-        Self::open_with(path, faults, Arc::new(|_| false))
+        Self::open_with(path, faults, Arc::new(|_| false), Arc::new(|| false))
     }
 
-    /// Like [`open`](Self::open), with a function that frees space on a full disk.
+    /// Like [`open`](Self::open), with functions that free space on a full disk.
     pub(crate) fn open_with(
         path: &Path,
         faults: FaultHandler,
         make_room: MakeRoom,
+        await_room: AwaitRoom,
     ) -> Result<Self, StateError> {
         let db = schema::open(path)?;
         let (second, third) = (schema::open_second(path)?, schema::open_reader(path)?);
@@ -105,8 +107,9 @@ impl StateDb {
         let (checkpointer, signals) = mpsc::channel();
         let writer = Writer { db, jobs: queue, checkpointer, faults: faults.clone(), make_room };
         let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
+            let await_room = await_room.clone();
             // If the thread ends, its queue drops the waiting requests, which answers them.
-            let thread = faults.spawn(name, body, || {});
+            let thread = faults.spawn(name, Box::new(move || guard_mapped_pages(await_room, body)), || {});
             thread.map_err(|error| StateError::Io { path: path.to_path_buf(), error })
         };
         let writer = spawn("state", Box::new(move || writer.run()))?;

@@ -130,11 +130,11 @@ impl ReadOnlyStateDb {
             return Err(io(ErrorKind::ResourceBusy.into()));
         }
         drop((self, copy));
-        // The broker goes on giving out producer ids, and producers keep theirs when they move to the copy.
         let copy = schema::connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         // With this journal, the copy is a single file after each commit.
         copy.pragma_update(None, "journal_mode", "DELETE").map_err(|error| StateError::of(path, &error))?;
-        let later = "UPDATE meta SET value = value + ?1 WHERE key = 'next_producer_id'";
+        // Versions up to 0.2.0 count ids from 0, and may start from this copy. Larger ids come from the clock.
+        let later = "UPDATE meta SET value = value + ?1 WHERE key = 'next_producer_id' AND value < ?1 << 8";
         copy.execute(later, [LATER_PRODUCERS]).map_err(|error| StateError::of(path, &error))?;
         Ok(())
     }
@@ -164,6 +164,11 @@ impl ReadOnlyStateDb {
             return Ok(BTreeMap::new());
         }
         settings::load(&self.db).map_err(|failure| self.failed(failure))
+    }
+
+    /// Reads the configured settings that a start has stored.
+    pub(crate) fn configured(&self) -> Result<Option<StoredSettings>, StateError> {
+        settings::load_configured(&self.db).map_err(|failure| self.failed(failure))
     }
 
     /// Reads users, permissions and quotas.

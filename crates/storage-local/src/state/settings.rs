@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_storage::{SettingsOwner, StoredSettings};
-use rusqlite::{Connection, params};
+use ottla_storage::{SettingsOwner, StoredSettings, settings_from_text, settings_to_text};
+use rusqlite::{Connection, OptionalExtension, params};
 
 use super::error::RequestError;
 
@@ -39,6 +39,31 @@ pub(super) fn replace(
         insert.execute(params![kind, id, name, value])?;
     }
     Ok(())
+}
+
+/// The configured settings that a start has stored.
+pub(super) fn load_configured(db: &Connection) -> Result<Option<StoredSettings>, RequestError> {
+    let text =
+        db.query_row("SELECT value FROM meta WHERE key = 'configured'", [], |row| row.get::<_, String>(0));
+    Ok(text.optional()?.as_deref().map(settings_from_text))
+}
+
+/// Replaces them.
+pub(super) fn store_configured(db: &Connection, settings: &StoredSettings) -> Result<(), RequestError> {
+    db.execute(
+        "INSERT OR REPLACE INTO meta (key, value) VALUES ('configured', ?1)",
+        [settings_to_text(settings)],
+    )?;
+    Ok(())
+}
+
+/// Stores an unlimited retention, unless a start has stored its own. Returns whether it did.
+pub(super) fn keep_records_if_unknown(db: &Connection) -> Result<bool, RequestError> {
+    let is_unknown = load_configured(db)?.is_none();
+    if is_unknown {
+        store_configured(db, &[("log.retention.ms".into(), "-1".into())].into())?;
+    }
+    Ok(is_unknown)
 }
 
 /// The columns for an owner. An empty id stands for all brokers, as in Kafka.

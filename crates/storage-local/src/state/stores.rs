@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use ottla_records::{LogId, TopicId};
+use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
     BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing,
     GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic,
@@ -51,8 +51,16 @@ impl TopicStore for StateDb {
         self.delete(move |db| topics::drop_deleted(db, id)).await
     }
 
-    async fn reserve_producer_ids(&self, count: u32) -> Result<ProducerIdBlock, StateStoreError> {
-        self.request(move |db| topics::reserve_producer_ids(db, count)).await
+    async fn reserve_producer_ids(
+        &self,
+        count: u32,
+        lowest: ProducerId,
+    ) -> Result<ProducerIdBlock, StateStoreError> {
+        self.request(move |db| {
+            topics::skip_producer_ids(db, lowest.0)?;
+            topics::reserve_producer_ids(db, count)
+        })
+        .await
     }
 
     async fn cluster_id(&self, proposed: &str) -> Result<String, StateStoreError> {
@@ -216,6 +224,14 @@ impl SettingStore for StateDb {
             settings.is_empty() || matches!(owner, SettingsOwner::AllBrokers | SettingsOwner::ThisBroker);
         let replace = move |db: &Connection| settings::replace(db, &owner, &settings).map(|()| true);
         if frees_space { self.request(replace).await } else { self.add(replace).await }
+    }
+
+    async fn load_configured(&self) -> Result<Option<StoredSettings>, StateStoreError> {
+        self.read(settings::load_configured).await
+    }
+
+    async fn store_configured(&self, settings: StoredSettings) -> Result<(), StateStoreError> {
+        self.request(move |db| settings::store_configured(db, &settings)).await
     }
 }
 

@@ -9,11 +9,15 @@ use std::{
 };
 
 use rustix::{
-    fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags, fadvise, fallocate, statx, syncfs},
+    fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags, fadvise, fallocate, fstatfs, statx, syncfs},
     io::{Errno, ReadWriteFlags, preadv2, retry_on_intr},
 };
 
 use super::System;
+
+/// The file systems whose `syncfs` is known to sync: ext2 to ext4, XFS, btrfs, F2FS, and tmpfs, which has no disk. FUSE and
+/// some versions of ZFS return without syncing, and an overlay may lie on anything.
+const SYNCING_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x0102_1994];
 
 pub(super) struct Linux;
 
@@ -23,6 +27,9 @@ impl System for Linux {
     }
 
     fn sync_file_system(&self, file: &File) -> io::Result<bool> {
+        if !fstatfs(file).is_ok_and(|found| SYNCING_FILE_SYSTEMS.contains(&(found.f_type as u32))) {
+            return Ok(false);
+        }
         match syncfs(file) {
             Err(Errno::NOSYS | Errno::PERM) => Ok(false),
             synced => Ok(synced.map(|()| true)?),

@@ -4,6 +4,7 @@
 
 #[cfg(target_os = "linux")]
 mod linux;
+pub(crate) mod mapped_pages;
 
 use std::{fs::File, io, os::fd::BorrowedFd, path::Path};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_records::{LogId, Offset, ProducerId};
-use ottla_storage::AppendError;
+use ottla_storage::{AppendError, Refusals};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -51,6 +51,8 @@ pub(crate) struct WalInbox {
     /// The producers that were forgotten since the keeper last asked.
     forgotten: Mutex<usize>,
     pub(crate) doorbell: Arc<Doorbell>,
+    /// The batches that found the disk full, at an appender or in the WAL thread.
+    pub(crate) refusals: Arc<Mutex<Refusals>>,
 }
 
 impl WalInbox {

@@ -9,7 +9,8 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use ottla_records::{BatchHeader, BatchMut};
 use ottla_storage::{
-    AppendError, Appender, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Stamp, Ticket, TicketSender,
+    AppendError, Appender, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Refusals, Sender, Stamp, Ticket,
+    TicketSender,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -19,6 +20,7 @@ use crate::{
     log::LocalLog,
     segment::ActiveSegment,
     space::Space,
+    wal::inbox::WalInbox,
     wal::{doorbell::Doorbell, sequencer::Placed},
 };
 
@@ -134,6 +136,7 @@ pub struct LocalAppender {
     intake: Arc<Intake>,
     arena: Arena,
     doorbell: Arc<Doorbell>,
+    refusals: Arc<Mutex<Refusals>>,
     /// The largest accepted batch in bytes.
     max_batch: usize,
     /// Tells whether the disk is full. `None` in a store without a reserve.
@@ -145,13 +148,14 @@ impl LocalAppender {
     pub(crate) fn new(
         number: usize,
         arena: Arena,
-        doorbell: Arc<Doorbell>,
+        inbox: &WalInbox,
         max_batch: usize,
     ) -> (Self, Arc<Intake>, DeliveryReceiver) {
         arena.add_writer();
         let (deliveries, receiver) = mpsc::unbounded_channel();
         let intake = Arc::new(Intake { number, buffer: Mutex::new(IntakeBuffer::default()), deliveries });
-        (Self { intake: intake.clone(), arena, doorbell, max_batch, space: None }, intake, receiver)
+        let (doorbell, refusals) = (inbox.doorbell.clone(), inbox.refusals.clone());
+        (Self { intake: intake.clone(), arena, doorbell, refusals, max_batch, space: None }, intake, receiver)
     }
 
     /// Makes the appender refuse batches while the disk is full.
@@ -188,6 +192,7 @@ impl Appender for LocalAppender {
         } else if len > self.max_batch {
             Some(AppendError::TooLarge { bytes: len, limit: self.max_batch })
         } else if self.disk_is_full() {
+            self.refusals.lock().note(log.id(), Sender::of(&batch.header), &AppendError::DiskFull);
             Some(AppendError::DiskFull)
         } else {
             self.leave(log.downcast(), batch, sender).err()

@@ -1,14 +1,16 @@
 //! The sequencer: assigns offsets and leader epochs to batches, in one order for all logs, and tracks the
 //! idempotent producers.
 //!
-//! It is a pure state machine without I/O or a clock. The changes of a failed commit can be undone.
+//! It does no I/O. The changes of a failed commit can be undone.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, ProducerId, TimestampMs};
 use ottla_storage::{
-    AppendError, Copies, PRODUCER_ENTRY_BYTES, ProducerEntry, Producers, Sequenced, Stamp, UndoProducer,
+    AppendError, Copies, PRODUCER_ENTRY_BYTES, ProducerEntry, Producers, Refusals, Sequenced, Stamp,
+    UndoProducer,
 };
+use parking_lot::Mutex;
 
 /// The most producers, or logs, returned at a time. That takes well below a millisecond.
 pub(crate) const SLICE: usize = 1000;
@@ -30,6 +32,7 @@ pub(crate) struct Sequencer {
     /// The offset of the next record of each log.
     next: HashMap<LogId, Offset>,
     producers: Producers,
+    refusals: Arc<Mutex<Refusals>>,
     copies: Copies,
     epoch: LeaderEpoch,
     /// Undo information for the producer changes since the last commit.
@@ -63,8 +66,13 @@ pub(crate) enum Decision {
 
 impl Sequencer {
     /// Creates a sequencer that continues from the recovered state. New batches get leader epoch `epoch`.
-    pub(crate) fn new(next: HashMap<LogId, Offset>, producers: Producers, epoch: LeaderEpoch) -> Self {
-        Self { next, producers, copies: Copies::default(), epoch, undo: Vec::new() }
+    pub(crate) fn new(
+        next: HashMap<LogId, Offset>,
+        producers: Producers,
+        refusals: Arc<Mutex<Refusals>>,
+        epoch: LeaderEpoch,
+    ) -> Self {
+        Self { next, producers, refusals, copies: Copies::default(), epoch, undo: Vec::new() }
     }
 
     /// Assigns a place to a batch, or recognises it as a duplicate.
@@ -76,7 +84,8 @@ impl Sequencer {
         now: TimestampMs,
     ) -> Result<Decision, AppendError> {
         if has_sequence(header)
-            && let Sequenced::Duplicate { base_offset, append_time } = self.producers.check(log, header)?
+            && let Sequenced::Duplicate { base_offset, append_time } =
+                self.refusals.lock().check(&self.producers, log, header)?
         {
             return Ok(Decision::Duplicate { base: base_offset, append_time });
         }

@@ -12,8 +12,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{Offset, Outcome, batch::HEADER_SIZE};
-use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, StorageMetrics};
+use ottla_records::{BatchHeader, LogId, Offset, Outcome, batch::HEADER_SIZE};
+use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, Sender, StorageMetrics};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -142,7 +142,13 @@ impl WalThread {
                         Vec::from_iter(runs.map(|append| (append.log.clone(), append.header.base_offset)));
                     match room {
                         Ok(()) => self.commit(&intakes, parcels, log_starts)?,
-                        Err(_) => refuse_all(&intakes, parcels, log_starts, &AppendError::DiskFull),
+                        Err(_) => {
+                            parcels
+                                .iter()
+                                .flat_map(|it| &it.appends)
+                                .for_each(|it| self.note_refused(it.log.id(), &it.header));
+                            refuse_all(&intakes, parcels, log_starts, &AppendError::DiskFull);
+                        }
                     }
                     for (log, base) in runs {
                         self.bypass.end_run(&log, log.bounds().high_watermark > base, backlog);
@@ -189,6 +195,11 @@ impl WalThread {
             }
         }
         Ok(stop)
+    }
+
+    /// Keeps later batches of its producer behind a batch that found the disk full.
+    fn note_refused(&self, log: LogId, header: &BatchHeader) {
+        self.inbox.refusals.lock().note(log, Sender::of(header), &AppendError::DiskFull);
     }
 
     fn count_producers(&self) {
@@ -264,6 +275,7 @@ impl WalThread {
                     if full { AppendError::DiskFull } else { AppendError::Failed(error.to_string().into()) };
                 for placement in placements.into_iter().rev() {
                     self.sequencer.undo(placement.append.log.id(), placement.placed);
+                    self.note_refused(placement.append.log.id(), &placement.append.header);
                     let answers = &mut deliveries[placement.append.appender].answers;
                     answers.push((placement.append.ticket, Err(why.clone())));
                 }

@@ -11,7 +11,7 @@ use std::{
 use ottla_records::{BatchHeader, Batches, Offset};
 use ottla_storage::{
     Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
-    Storage,
+    Storage, TimeQuery,
 };
 use ottla_storage_local::{
     KnownLogs, Options, RealDisk, backup,
@@ -87,6 +87,11 @@ async fn a_raised_base_offset_is_not_served() {
                             .await;
                     assert!(matches!(read, Err(ReadError::Damaged { .. })), "{header:?} at {base}: {read:?}");
                 }
+                let found = it.log.clone().find_by_time(TimeQuery::AtOrAfter(header.max_timestamp)).await;
+                assert!(
+                    !found.as_ref().is_ok_and(|it| it.is_some_and(|it| it.offset >= base)),
+                    "{header:?} at {base}: {found:?}"
+                );
                 it.store.close();
                 cases += 1;
             }

@@ -294,7 +294,7 @@ impl World {
                     store,
                     logs,
                     model,
-                    epoch,
+                    epoch: epoch + 1,
                     time,
                     right_time,
                     right_time_before,
@@ -326,7 +326,7 @@ impl World {
     }
 
     fn assert_epoch(&self) {
-        assert_eq!(self.store.store.epoch().0, self.epoch, "the epoch rises with unclean stops only");
+        assert_eq!(self.store.store.epoch().0, self.epoch, "the epoch rises with each start");
     }
 
     /// Checks the appends that were in flight: in each log, the first ones may have survived, and at least

@@ -1,6 +1,6 @@
 //! The requirements that involve a restart.
 
-use ottla_records::{LogId, Offset};
+use ottla_records::{LogId, Offset, ProducerId};
 use ottla_storage::{AppendError, EpochEnd, GroupChange, LogSettings, Storage, TopicState};
 
 use super::{
@@ -20,7 +20,7 @@ pub async fn reopening<S: Storage>(mut open: impl AsyncFnMut() -> S) {
     let kept = store.topics().create(topic(1, 2)).await.unwrap();
     let deleted = store.topics().create(topic(2, 1)).await.unwrap();
     let cluster_id = store.topics().cluster_id("first").await.unwrap();
-    let block = store.topics().reserve_producer_ids(10).await.unwrap();
+    let block = store.topics().reserve_producer_ids(10, ProducerId(0)).await.unwrap();
     let mut written = Vec::new();
     let user = &mut User::new(&store);
     let log = store.open_log(kept.logs[0], LogSettings::default());
@@ -53,7 +53,7 @@ pub async fn reopening<S: Storage>(mut open: impl AsyncFnMut() -> S) {
         rows(store.topics()).await.into_iter().filter(|row| row.state == TopicState::Live).collect();
     assert_eq!(live, std::slice::from_ref(&kept));
     assert_eq!(store.topics().cluster_id("second").await.unwrap(), cluster_id);
-    let next = store.topics().reserve_producer_ids(1).await.unwrap();
+    let next = store.topics().reserve_producer_ids(1, ProducerId(0)).await.unwrap();
     assert!(next.first.0 >= block.first.0 + i64::from(block.count), "producer ids were reused");
     assert_eq!(group_snapshot(store.groups()).await, groups);
     store.groups().delete_offsets_of_group("simple").await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ottla_records::{LogId, TopicId};
+use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{CreateTopicError, TopicRow, TopicState, TopicStore};
 
 use super::topic;
@@ -113,7 +113,7 @@ async fn deletion_has_two_steps(store: &dyn TopicStore, mut used: HashSet<LogId>
 async fn producer_ids_are_given_once(store: &dyn TopicStore) {
     let mut next = 0;
     for count in [1, 1000, 1, 0, u32::MAX, 1000] {
-        let block = store.reserve_producer_ids(count).await.unwrap();
+        let block = store.reserve_producer_ids(count, ProducerId(0)).await.unwrap();
         assert_eq!(block.count, count);
         assert!(block.first.0 >= next, "{block:?} overlaps with the ones before, which end at {next}");
         next = block.first.0 + i64::from(count);

@@ -11,6 +11,7 @@
 //! This is a pure state machine. Applied batches can be undone in reverse order.
 
 mod evicted;
+mod refusals;
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -22,6 +23,7 @@ use ottla_records::{
 };
 
 use self::evicted::EvictedBatches;
+pub use self::refusals::{Refusals, Sender};
 use crate::AppendError;
 
 /// How many batches of a producer are remembered: as many as a client may have in flight.

@@ -68,8 +68,16 @@ pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<
         Import { job, cluster, coordinators, target, state, copied: Copied::default(), last_epoch: 0 };
     // If the new logs stay, the next start or import removes them.
     import.copy(topics).inspect_err(|_| drop(import.target.discard()))?;
+    let keeps_records = import.target.keep_records_if_unknown()?;
     import.target.commit(&import.state, LeaderEpoch(import.last_epoch + 1))?;
-    settings::note_default_retention(job, &mut import.state.topics.iter().map(|topic| &topic.settings));
+    if keeps_records {
+        job.note(
+            "Kafka's files do not tell its log.retention.* and log.cleanup.policy. Until you configure a retention, the new \
+             broker keeps all records of topics without retention.ms",
+        );
+    } else {
+        settings::note_default_retention(job, &mut import.state.topics.iter().map(|topic| &topic.settings));
+    }
     Ok(import.copied.summary)
 }
 

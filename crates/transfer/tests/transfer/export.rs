@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use ottla_records::{BatchHeader, Outcome, ProducerInstance};
+use ottla_records::{BatchHeader, Outcome, ProducerId, ProducerInstance};
 use ottla_storage::{LogSettings, Produced, Stamp, Storage, TransactionChange, TransactionRow};
 use ottla_transfer::{export, import};
 
@@ -52,7 +52,10 @@ fn the_state_survives() {
         (it.offsets().unwrap(), it.topics, it.security, it.cluster_id, it.next_producer_id)
     };
     let ottla = Ottla::imported(&kafka);
-    assert_eq!(state(&round_trip(&ottla, &[])), state(&ottla));
+    let mut expected = state(&ottla);
+    // Nobody knows the default of the first Kafka, so the import has kept all records.
+    expected.1[1].settings.insert("retention.ms".into(), "-1".into());
+    assert_eq!(state(&round_trip(&ottla, &[])), expected);
     let (offsets, topics, security, ..) = state(&round_trip(&Ottla::imported(&kafka), &["u"]));
     assert_eq!((offsets.len(), topics.len(), security.users.len()), (0, 1, 0));
 }
@@ -88,7 +91,7 @@ async fn only_a_decided_transaction_is_committed() {
             .await
             .unwrap();
     }
-    broker.topics().reserve_producer_ids(10).await.unwrap();
+    broker.topics().reserve_producer_ids(10, ProducerId(0)).await.unwrap();
     says(ottla.run(&[], |job| export(job, &target(&ottla), 1)).unwrap_err(), "in use");
     broker.close().await.unwrap();
     let seen = &round_trip(&ottla, &[]).read().await["t-0"];

@@ -1,11 +1,12 @@
 //! Converts records from producers before they are appended: messages of formats 0 and 1 become a batch, and
-//! a batch gets the codec of its topic. Compacted topics decompress batches to check their keys.
+//! a batch gets the codec of its topic. Compacted topics decompress batches to check their keys, and all topics
+//! to fill in a greatest timestamp that the producer has left out.
 
 use bytes::Bytes;
 use ottla_engine::Topic;
 use ottla_protocol::{Records, messages::produce::PartitionProduceData};
 use ottla_records::{
-    BatchError, BatchHeader, Compression, Level, ProduceLimits,
+    BatchError, BatchHeader, Compression, Level, ProduceLimits, TimestampType,
     convert::{
         ConvertError, check_all_records, is_compressed, is_message_set, recompress_produced, upgrade,
         usual_memory, usual_recompression_memory,
@@ -25,7 +26,7 @@ pub(super) enum Conversion {
     Upgrade(Option<Level>),
     /// A batch gets the codec of the topic.
     Recompress(Level),
-    /// A compressed batch keeps its codec, if all its records are valid.
+    /// A compressed batch keeps its codec, if all its records are valid. It gets their greatest timestamp.
     Check,
 }
 
@@ -41,9 +42,12 @@ impl Conversion {
         if call.version < BATCHES_FROM && is_message_set(records) {
             return Some(Self::Upgrade(codec));
         }
-        let current = BatchHeader::parse(records).ok()?.compression().ok()?;
-        let check =
-            (topic.settings.compaction.is_some() && current != Compression::None).then_some(Self::Check);
+        let header = BatchHeader::parse(records).ok()?;
+        let current = header.compression().ok()?;
+        let lacks_time =
+            header.lacks_max_timestamp() && topic.settings.timestamp_type == TimestampType::CreateTime;
+        let must_read = topic.settings.compaction.is_some() || lacks_time;
+        let check = (must_read && current != Compression::None).then_some(Self::Check);
         codec.filter(|codec| codec.compression() != current).map(Self::Recompress).or(check)
     }
 

@@ -26,7 +26,13 @@ const JOINS_FROM: i16 = 12;
 
 /// The producer of the request's first transactional batch.
 pub(super) fn first_sender(request: &ProduceRequest) -> Option<ProducerInstance> {
-    request.topic_data.iter().flat_map(|topic| &topic.partition_data).find_map(sender)
+    request
+        .topic_data
+        .iter()
+        .flat_map(|topic| &topic.partition_data)
+        .find_map(transactional_header)
+        .as_ref()
+        .map(ProducerInstance::of)
 }
 
 /// Like [`enter`], but closes the connection if the client must send the batch again. A log accepts any sequence from a new
@@ -47,11 +53,11 @@ pub(super) async fn enter_in_order(
     }
 }
 
-/// The producer of a transactional batch. `None` for other records.
-fn sender(partition: &PartitionProduceData) -> Option<ProducerInstance> {
+/// The header of a transactional batch. `None` for other records.
+fn transactional_header(partition: &PartitionProduceData) -> Option<BatchHeader> {
     let Records::Bytes(records) = &partition.records else { return None };
     let header = BatchHeader::parse(records).ok()?;
-    (header.is_transactional() && header.has_producer_id()).then(|| ProducerInstance::of(&header))
+    (header.is_transactional() && header.has_producer_id()).then_some(header)
 }
 
 /// Waits for the turn of the request's transactional id. In a cluster there is none: the storage verifies the batches.
@@ -73,27 +79,36 @@ async fn enter(
     if context.broker().cluster().is_some() {
         return Ok(None);
     }
-    let mut joining = Vec::new();
-    if call.version >= JOINS_FROM {
-        let topics = context.broker().topics();
-        for data in &request.topic_data {
-            let Some(topic) = find(context, &topics, call, data).ok().filter(|topic| !topic.is_internal)
-            else {
-                continue;
-            };
-            let own = data
-                .partition_data
-                .iter()
-                .filter(|it| sender(it) == Some(producer) && topic.partition(it.index).is_some());
-            joining.extend(own.map(|it| partition_of(topic, it.index)));
+    let topics = context.broker().topics();
+    let batches = || {
+        let found = request
+            .topic_data
+            .iter()
+            .filter_map(|data| Some((find(context, &topics, call, data).ok()?, data)));
+        found.filter(|(topic, _)| !topic.is_internal).flat_map(|(topic, data)| {
+            data.partition_data.iter().filter_map(move |it| {
+                let header =
+                    transactional_header(it).filter(|header| ProducerInstance::of(header) == producer)?;
+                Some((partition_of(topic, it.index), topic.partition(it.index)?, header))
+            })
+        })
+    };
+    let joining = if call.version >= JOINS_FROM {
+        batches().map(|(partition, ..)| partition).collect()
+    } else {
+        Vec::new()
+    };
+    let entering = async {
+        let turn = context.broker().add_to_transaction(id, producer, joining, Adding::WithRecords).await?;
+        if !turn.is_inherited() {
+            return Ok(turn);
         }
-    }
-    context
-        .broker()
-        .add_to_transaction(id, producer, joining, Adding::WithRecords)
+        turn.check_inherited(
+            batches().map(|(partition, log, header)| (partition, log.clone(), header)).collect(),
+        )
         .await
-        .map(Some)
-        .map_err(|error| refusal(call, error))
+    };
+    entering.await.map(Some).map_err(|error| refusal(call, error))
 }
 
 pub(super) fn refusal(call: Call, error: TransactionError) -> Refusal {

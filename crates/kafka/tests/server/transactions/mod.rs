@@ -491,7 +491,7 @@ fn operators_end_hanging_transactions_and_cannot_tear_others() {
                 .active_producers
                 .iter()
                 .map(|it| it.current_txn_start_offset)
-                .eq([1, 0])
+                .eq([0, 1])
         );
         let mut mark = |it: Producer, commits| {
             client.call(version, &it.marking("t", commits)).markers[0].topics[0].partitions[0].error_code

@@ -143,7 +143,7 @@ impl Run {
         // Tombstones and markers expire.
         for minutes in 1..=3 {
             sleep(seconds(2)).await;
-            self.broker.host.set_clock_error(minutes * 61_000);
+            self.broker.host.set_skipped_time(minutes * 61_000);
         }
         sleep(seconds(1)).await;
         assert_eq!(self.compare().await.len(), table(self.committed.values().copied()).len());

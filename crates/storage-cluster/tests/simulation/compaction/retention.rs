@@ -25,16 +25,16 @@ async fn last_values_expire_on_time_and_segments_of_different_ages_stay_apart() 
     broker.logs[&log].set_settings(LogSettings { retention_age: Some(seconds(3600)), ..compacted() });
     broker.storage.set_cleaner_pace(PACE);
     for (minutes, keys) in [(0, [1, 2, 1]), (30, [2, 3, 3])] {
-        broker.host.set_clock_error(minutes * MINUTE_MS);
+        broker.host.set_skipped_time(minutes * MINUTE_MS);
         let (time, entries) = (TimestampMs(CREATED.0 + minutes * MINUTE_MS), keys.map(|key| (key, Some(0))));
         broker.write(log, build_at(time, BatchBuilder::new(), &entries, Compression::None)).await.unwrap();
         sleep(seconds(2)).await;
     }
     assert_eq!((offsets(&broker, log).await, cluster.rows().segments), (vec![2, 3, 5], 2));
-    broker.host.set_clock_error(61 * MINUTE_MS);
+    broker.host.set_skipped_time(61 * MINUTE_MS);
     sleep(seconds(2)).await;
     assert_eq!(offsets(&broker, log).await, [3, 5]);
-    broker.host.set_clock_error(91 * MINUTE_MS);
+    broker.host.set_skipped_time(91 * MINUTE_MS);
     assert_becomes_empty(&cluster).await;
 }
 
@@ -43,7 +43,7 @@ async fn a_segment_that_has_lost_all_records_does_not_hold_up_retention() {
     let (cluster, topic) = cluster(1).await;
     let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
     // As after an import, the segments are much younger than their records.
-    broker.host.set_clock_error(50 * MINUTE_MS);
+    broker.host.set_skipped_time(50 * MINUTE_MS);
     for _ in 0..2 {
         write(&broker, log, 0..40).await;
     }
@@ -52,7 +52,7 @@ async fn a_segment_that_has_lost_all_records_does_not_hold_up_retention() {
     broker.storage.set_cleaner_pace(PACE);
     sleep(seconds(2)).await;
     assert_eq!((offsets(&broker, log).await, cluster.rows().segments), (Vec::from_iter(40..80), 2));
-    broker.host.set_clock_error(61 * MINUTE_MS);
+    broker.host.set_skipped_time(61 * MINUTE_MS);
     sleep(seconds(2)).await;
     assert_eq!(broker.logs[&log].bounds().log_start, Offset(80));
 }

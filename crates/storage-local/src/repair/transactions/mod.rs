@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use ottla_records::{Offset, ProducerEpoch, ProducerId};
 
+pub(crate) use self::undecided::aborted_row;
 pub(super) use self::{
     lost_markers::{Doubt, Guess, RestoredMarker},
     undecided::abort_undecided,

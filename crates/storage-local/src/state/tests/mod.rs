@@ -18,7 +18,7 @@ use std::{
     },
 };
 
-use ottla_records::{LogId, TopicId};
+use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{CreateTopicError, NewTopic, TopicState, TopicStore};
 use ottla_storage_memory::conformance;
 use rusqlite::types::ToSql;
@@ -187,7 +187,7 @@ fn format_1_is_read() {
     assert_eq!(rows[0].settings["retention.ms"], "-1");
     assert_eq!((rows[1].name.as_str(), rows[1].state), ("orders", TopicState::Deleting));
     assert_eq!(run(db.create(numbered(3, 1))).unwrap().logs, [LogId(9)]);
-    assert_eq!(run(db.reserve_producer_ids(1)).unwrap().first.0, 3000);
+    assert_eq!(run(db.reserve_producer_ids(1, ProducerId(0))).unwrap().first.0, 3000);
     assert_eq!(run(db.cluster_id("another")).unwrap(), "T3R0bGEtZml4dHVyZS0wMQ");
     db.close();
 }
@@ -404,7 +404,7 @@ fn on_a_full_disk_there_is_room_for_what_deletes() {
         move |purpose| purpose == Purpose::Deletion && pages.fetch_add(1, Ordering::SeqCst) > 0
     };
     let faults = Arc::new(|fault: &str| panic!("{fault}"));
-    let db = StateDb::open_with(&fixture.path(), faults, Arc::new(make_room)).unwrap();
+    let db = StateDb::open_with(&fixture.path(), faults, Arc::new(make_room), Arc::new(|| false)).unwrap();
     let count = |db: &Connection| Ok(db.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))?);
     pages.store(run(db.request(count)).unwrap(), Ordering::SeqCst);
     let grow = |number| {

@@ -130,11 +130,13 @@ impl Run {
         for Parcel { piece, appends, .. } in &mut self.parcels {
             appends.iter_mut().zip(&mut places).for_each(|(append, placed)| append.set_place(piece, *placed));
         }
+        let appended_at = self.log.with(|view| view.appended_at);
         let batches = self.parcels.iter().flat_map(|parcel| {
-            parcel.appends.iter().map(|append| UnflushedBatch {
+            parcel.appends.iter().map(move |append| UnflushedBatch {
                 base: append.header.base_offset,
                 next: append.header.next_offset(),
                 max_timestamp: append.header.max_timestamp,
+                appended_at,
                 bytes: &parcel.piece.as_slice()[append.range()],
             })
         });

@@ -1,16 +1,17 @@
 //! Detects when somebody sets the wall clock. Retention by time would otherwise delete records that are not
 //! old.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use ottla_records::TimestampMs;
-use ottla_storage::Clock;
+
+use crate::Clock;
 
 /// Smaller changes are ignored, such as those of a time server.
 const TOLERANCE: Duration = Duration::from_secs(60);
 
 /// The wall clock, as long as it agrees with the time that has passed since the broker started.
-pub(crate) struct WallClock {
+pub struct WallClock {
     clock: Arc<dyn Clock>,
     /// What the wall clock showed at time zero of the other clock, in milliseconds.
     zero_ms: i64,
@@ -21,13 +22,13 @@ pub(crate) struct WallClock {
 
 impl WallClock {
     /// Trusts what the clock shows now.
-    pub(crate) fn new(clock: Arc<dyn Clock>, user: &'static str) -> Self {
+    pub fn new(clock: Arc<dyn Clock>, user: &'static str) -> Self {
         let zero_ms = zero_ms(clock.as_ref());
         Self { clock, zero_ms, was_set: false, user }
     }
 
     /// The time; `None` if somebody has set the clock and it is not back yet.
-    pub(crate) fn now(&mut self) -> Option<TimestampMs> {
+    pub fn now(&mut self) -> Option<TimestampMs> {
         let user = self.user;
         let zero_ms = zero_ms(self.clock.as_ref());
         let ahead_ms = zero_ms.saturating_sub(self.zero_ms);
@@ -50,6 +51,12 @@ impl WallClock {
     }
 }
 
+impl fmt::Debug for WallClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WallClock").field("was_set", &self.was_set).finish_non_exhaustive()
+    }
+}
+
 fn zero_ms(clock: &dyn Clock) -> i64 {
     let passed = i64::try_from(clock.with_suspensions().as_millis()).unwrap_or(i64::MAX);
     clock.wall().0.saturating_sub(passed)
@@ -57,7 +64,7 @@ fn zero_ms(clock: &dyn Clock) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use ottla_storage::ManualClock;
+    use crate::ManualClock;
 
     use super::*;
 

@@ -1,0 +1,117 @@
+//! The configured settings that decide when data is deleted. They are stored with the data.
+//!
+//! Invariant: a setting that is merely absent never shortens how long data is kept.
+
+use ottla_storage::StoredSettings;
+
+use super::{
+    BrokerSettings, Source,
+    table::{BROKER, Setting},
+    topic::in_topic_unit,
+    value::Value,
+};
+
+/// Each setting with its synonyms, in their order of precedence. The last one has the default.
+const SETTINGS: [&[&str]; 9] = [
+    &["log.cleaner.delete.retention.ms"],
+    &["log.cleaner.min.compaction.lag.ms"],
+    &["log.cleanup.policy"],
+    &["log.retention.bytes"],
+    &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
+    &["mqtt.max.session.expiry.ms"],
+    &["offsets.retention.minutes"],
+    &["producer.id.expiration.ms"],
+    &["transactional.id.expiration.ms"],
+];
+
+impl BrokerSettings {
+    /// The values that the configuration gives these settings.
+    pub fn to_remember(&self) -> StoredSettings {
+        let names = SETTINGS.into_iter().flatten();
+        names.filter_map(|name| Some(((*name).into(), self.configured(name)?.to_string()))).collect()
+    }
+
+    /// Takes the values of an earlier start that the configuration lacks, if the default would delete more. Returns them.
+    pub fn keep_remembered(&mut self, remembered: &StoredSettings) -> StoredSettings {
+        let mut kept = StoredSettings::new();
+        for names in SETTINGS {
+            if names.iter().all(|name| self.configured(name).is_none())
+                && let Some((name, text)) = names.iter().find_map(|name| remembered.get_key_value(*name))
+                && keeps_more(names, name, text) == Some(true)
+                && self.apply(name, text).is_ok()
+            {
+                kept.insert(name.clone(), text.clone());
+            }
+        }
+        kept
+    }
+
+    fn configured(&self, name: &str) -> Option<&Value> {
+        self.sources(name).find(|(source, _)| *source == Source::StaticBrokerConfig).map(|(_, value)| value)
+    }
+}
+
+/// Whether a value keeps data for longer than the default of its synonyms. `None` if it is invalid.
+fn keeps_more(names: &[&str], name: &str, text: &str) -> Option<bool> {
+    let default = Setting::find(BROKER, names.last()?)?;
+    let value = in_topic_unit(name, &Setting::find(BROKER, name)?.parse(text).ok()?);
+    // A negative limit is no limit.
+    let limit = |number: i64| u64::try_from(number).unwrap_or(u64::MAX);
+    Some(match (value, in_topic_unit(default.name, &default.default_value()?)) {
+        (Value::Number(value), Value::Number(default)) => limit(value) > limit(default),
+        (Value::List(policies), _) => !policies.iter().any(|policy| policy == "delete"),
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What a start with the settings `now` keeps from one with the settings `earlier`.
+    fn kept(earlier: &[(&str, &str)], now: &[(&str, &str)]) -> Vec<String> {
+        let with = |given: &[(&str, &str)]| {
+            let mut settings = BrokerSettings::default();
+            given.iter().for_each(|(name, text)| settings.apply(name, text).unwrap());
+            settings
+        };
+        let mut settings = with(now);
+        let kept = settings.keep_remembered(&with(earlier).to_remember());
+        assert!(
+            kept.iter().all(|(name, text)| settings.to_remember()[name] == *text),
+            "the next start keeps it too"
+        );
+        kept.iter().map(|(name, text)| format!("{name}={text}")).collect()
+    }
+
+    #[test]
+    fn an_absent_setting_never_shortens_retention() {
+        for (name, text) in [
+            ("log.retention.hours", "-1"),
+            ("log.retention.hours", "169"),
+            ("log.retention.minutes", "10081"),
+            ("log.retention.ms", "604800001"),
+            ("log.cleanup.policy", "compact"),
+            ("log.cleaner.delete.retention.ms", "86400001"),
+            ("log.cleaner.min.compaction.lag.ms", "1"),
+            ("mqtt.max.session.expiry.ms", "604800001"),
+            ("offsets.retention.minutes", "10081"),
+            ("producer.id.expiration.ms", "86400001"),
+            ("transactional.id.expiration.ms", "604800001"),
+        ] {
+            assert_eq!(kept(&[(name, text)], &[]), [format!("{name}={text}")]);
+        }
+    }
+
+    #[test]
+    fn a_given_synonym_or_a_longer_default_replaces_the_earlier_value() {
+        for (earlier, now) in [
+            (&[("log.retention.ms", "-1")][..], &[("log.retention.hours", "1")][..]),
+            (&[("log.retention.hours", "24")], &[]),
+            (&[("log.retention.hours", "-1"), ("log.retention.ms", "1000")], &[]),
+            (&[("log.cleanup.policy", "compact,delete"), ("log.retention.bytes", "1000")], &[]),
+        ] {
+            assert_eq!(kept(earlier, now), [""; 0], "{earlier:?}");
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Starts without the configuration, and copies of a data directory whose clients outlive the original.
+
+use std::{fs, path::Path, process::Command};
+
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
+        end_txn::EndTxnRequest,
+        init_producer_id::InitProducerIdRequest,
+        join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
+        metadata::MetadataRequest,
+    },
+};
+use ottla_records::{BatchBuilder, NewRecord, ProducerInstance, Sequence};
+use ottla_storage::{Clock, SystemClock, clock_numbers::lowest_epoch};
+use ottla_testing_internal::{TestClient, eventually};
+use rustix::process::Signal;
+
+use super::{
+    check_produced, create,
+    data_of_3d8350f::unpack,
+    end_offset,
+    process::{Ottla, dir},
+    produce,
+};
+
+/// Runs a command in a directory. Returns its exit code and output.
+fn run(dir: &Path, command: &str) -> (i32, String) {
+    let mut ottla = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let output = ottla.args(command.split(' ')).env_clear().current_dir(dir).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[track_caller]
+fn succeed(dir: &Path, command: &str) -> String {
+    let (code, text) = run(dir, command);
+    assert_eq!(code, 0, "{command}: {text}");
+    text
+}
+
+/// Copies the directory of a broker that is idle or has ended, as a snapshot would.
+fn snapshot(dir: &Path, name: &str) {
+    assert!(Command::new("cp").args(["-a", "ottla-data", name]).current_dir(dir).status().unwrap().success());
+}
+
+/// Starts a broker with these arguments. Returns the `retention.ms` of its topic `t`, and its last lines of output.
+fn retention(dir: &Path, args: &[&str]) -> (String, String) {
+    let broker = Ottla::start(dir, args);
+    create(&mut broker.client(), "t");
+    let settings = succeed(dir, &format!("config get --topic t --all -o plain -b {}", broker.addresses[0]));
+    let value = settings.lines().find_map(|line| line.strip_prefix("retention.ms\t")?.split('\t').next());
+    (value.unwrap().into(), broker.stop_and_read())
+}
+
+#[test]
+fn an_absent_setting_never_shortens_retention() {
+    let dir = dir();
+    let dir = dir.path();
+    fs::write(dir.join("ottla.toml"), "\"log.retention.hours\" = -1\n").unwrap();
+    let (value, output) = retention(dir, &["--config", "ottla.toml"]);
+    assert!(value == "-1" && !output.contains("kept") && !output.contains("not read"), "{value} {output}");
+    succeed(dir, "storage backup backup");
+    succeed(dir, "storage restore backup --data restored");
+    for data in ["ottla-data", "ottla-data", "restored"] {
+        let (value, output) = retention(dir, &["--data", data]);
+        assert_eq!(value, "-1");
+        assert!(output.contains("kept         log.retention.hours=-1 from an earlier start"), "{output}");
+        assert!(output.contains("ottla.toml was not read; to use it, add --config ottla.toml"), "{output}");
+    }
+    assert_eq!(retention(dir, &["--set", "log.retention.minutes=1"]).0, "60000");
+    assert_eq!(retention(dir, &[]).0, "604800000");
+}
+
+#[test]
+fn an_export_and_an_import_keep_a_retention_in_hours() {
+    let dir = dir();
+    let dir = dir.path();
+    let export = |name: &str| {
+        succeed(dir, &format!("storage export kafka-{name}"));
+        succeed(dir, &format!("storage import kafka-{name} --data {name}"));
+        retention(dir, &["--data", name, "--set", "log.retention.ms=1000"]).0
+    };
+    retention(dir, &["--set", "log.retention.hours=1000"]);
+    assert_eq!(export("configured"), "3600000000");
+    let broker = Ottla::start(dir, &[]);
+    succeed(dir, &format!("config set --all-brokers log.retention.hours=2000 -b {}", broker.addresses[0]));
+    broker.stop(Signal::TERM);
+    assert_eq!(export("changed"), "7200000000");
+}
+
+#[test]
+fn a_restore_needs_an_empty_directory_and_keeps_the_records_of_an_older_version() {
+    let dir = unpack("3d8350f.tar.gz");
+    let dir = dir.path();
+    let (code, text) = run(dir, "storage restore source");
+    assert!(code == 4 && text.contains("ottla-data is not empty: move it away"), "{text}");
+    let (code, text) = run(dir, "storage restore missing --data new");
+    assert!(code == 4 && text.contains("missing is not a complete backup"), "{text}");
+
+    // `logs/` may be a mount of its own.
+    fs::create_dir_all(dir.join("new/logs/lost+found")).unwrap();
+    let text = succeed(dir, "storage restore ottla-data --data new");
+    assert!(
+        text.contains("keeps all records until you configure one") && text.contains("all is well"),
+        "{text}"
+    );
+    assert_eq!(retention(dir, &["--data", "new"]).0, "-1");
+}
+
+fn init(client: &mut TestClient, id: Option<&'static str>) -> ProducerInstance {
+    let request = InitProducerIdRequest {
+        transactional_id: id.map(Into::into),
+        transaction_timeout_ms: 600_000,
+        ..InitProducerIdRequest::default()
+    };
+    let answer = client.call(4, &request);
+    assert_eq!(answer.error_code, ErrorCode::NONE);
+    ProducerInstance::new(answer.producer_id, answer.producer_epoch)
+}
+
+/// Makes a broker give out numbers. Returns an idempotent and a transactional producer's id, the leader epoch, a member epoch
+/// and a generation.
+fn numbers(broker: &Ottla) -> [i64; 5] {
+    let client = &mut broker.client();
+    create(client, "t");
+    let metadata = client.call(9, &MetadataRequest { topics: None, ..MetadataRequest::default() });
+    let topic = metadata.topics.iter().find(|topic| !topic.is_internal).unwrap();
+    let heartbeat = |member_epoch| ConsumerGroupHeartbeatRequest {
+        group_id: "new".into(),
+        member_id: "one".into(),
+        member_epoch,
+        rebalance_timeout_ms: 1000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(vec![]),
+        ..ConsumerGroupHeartbeatRequest::default()
+    };
+    let [member_epoch, _] = [0, -1].map(|epoch| client.call(1, &heartbeat(epoch)).member_epoch);
+    let join = JoinGroupRequest {
+        group_id: "classic".into(),
+        session_timeout_ms: 6000,
+        rebalance_timeout_ms: 1,
+        protocol_type: "test".into(),
+        protocols: vec![JoinGroupRequestProtocol { name: "p".into(), ..JoinGroupRequestProtocol::default() }],
+        ..JoinGroupRequest::default()
+    };
+    let generation = client.call(3, &join).generation_id;
+    let [idempotent, transactional] = [None, Some("bank")].map(|id| init(client, id).id.0);
+    [
+        idempotent,
+        transactional,
+        topic.partitions[0].leader_epoch.into(),
+        member_epoch.into(),
+        generation.into(),
+    ]
+}
+
+#[test]
+fn a_copy_gives_out_no_number_of_its_original() {
+    let dir = dir();
+    let dir = dir.path();
+    let broker = Ottla::start(dir, &[]);
+    let mut last = numbers(&broker);
+    broker.stop(Signal::TERM);
+    snapshot(dir, "copy");
+    snapshot(dir, "same");
+    for data in ["ottla-data", "copy", "same"] {
+        // A restore takes longer than the original has had epochs.
+        assert!(eventually(|| last[2..]
+            .iter()
+            .all(|epoch| *epoch < lowest_epoch(SystemClock::new().wall()).into())));
+        let next = numbers(&Ottla::start(dir, &["--data", data]));
+        assert!(last.iter().zip(next).all(|(last, next)| *last < next), "{data}: {last:?}, then {next:?}");
+        last = next;
+    }
+}
+
+/// Writes a record in a transaction that its partition joins by itself.
+fn send(client: &mut TestClient, topic: &str, producer: ProducerInstance, sequence: i32) -> ErrorCode {
+    let mut batch =
+        BatchBuilder::new().producer(producer.id, producer.epoch, Sequence(sequence)).transactional();
+    batch.push(&NewRecord { value: Some(topic.as_bytes()), ..NewRecord::default() }).unwrap();
+    let mut request = produce(topic, &["replaced"]);
+    request.transactional_id = Some("bank".into());
+    request.topic_data[0].partition_data[0].records = batch.build().unwrap().into();
+    client.call(12, &request).responses[0].partition_responses[0].error_code
+}
+
+fn commit(client: &mut TestClient, producer: ProducerInstance) -> ErrorCode {
+    let request = EndTxnRequest {
+        transactional_id: "bank".into(),
+        producer_id: producer.id.0,
+        producer_epoch: producer.epoch.0,
+        committed: true,
+        ..EndTxnRequest::default()
+    };
+    client.call(3, &request).error_code
+}
+
+#[test]
+fn a_copy_commits_no_half_of_a_transaction() {
+    let dir = dir();
+    let dir = dir.path();
+    let broker = Ottla::start(dir, &[]);
+    let client = &mut broker.client();
+    ["debits", "credits"].into_iter().for_each(|topic| create(client, topic));
+    let producer = init(client, Some("bank"));
+    succeed(dir, "storage backup before");
+    assert_eq!(send(client, "debits", producer, 0), ErrorCode::NONE);
+    succeed(dir, "storage backup during");
+    broker.kill();
+    snapshot(dir, "snapshot");
+
+    // The original continues the transaction after its crash.
+    let broker = Ottla::start(dir, &[]);
+    let client = &mut broker.client();
+    assert_eq!([send(client, "credits", producer, 0), commit(client, producer)], [ErrorCode::NONE; 2]);
+
+    // A snapshot knows from the sequence of the next transaction that it lacks the credit.
+    for (data, sequence) in [("before", 0), ("during", 0), ("snapshot", 1)] {
+        let broker = Ottla::start(dir, &["--data", data]);
+        let client = &mut broker.client();
+        assert_eq!(send(client, "credits", producer, sequence), ErrorCode::INVALID_PRODUCER_EPOCH, "{data}");
+        assert_eq!(commit(client, producer), ErrorCode::PRODUCER_FENCED, "{data}");
+        init(client, Some("bank"));
+        let end = end_offset(client, "debits");
+        check_produced(client, "debits", &["last"], end);
+        let read = format!("consume debits --read-committed -n 1 --idle 60s -b {}", broker.addresses[0]);
+        assert_eq!(succeed(dir, &read), "last\n", "{data}");
+    }
+}

@@ -1,0 +1,63 @@
+//! Lets a thread survive a write to a mapped file on a full disk.
+//!
+//! SQLite keeps the index of its journal in a mapped file, which backups read too. A file system that copies on write, such as
+//! btrfs, needs a new block whenever a clean page of it changes. If it has none, the kernel sends SIGBUS. The handler makes room
+//! and returns, and the processor repeats the write.
+
+use std::{cell::RefCell, ffi::c_int, sync::Arc};
+
+/// Frees space, or waits a moment for it. Returns `false` if lack of space is not the cause.
+pub(crate) type AwaitRoom = Arc<dyn Fn() -> bool + Send + Sync>;
+
+thread_local! {
+    static AWAIT_ROOM: RefCell<Option<AwaitRoom>> = const { RefCell::new(None) };
+}
+
+/// Runs `work`, which may write to mapped files. On other threads, SIGBUS still ends the process.
+pub(crate) fn guard_mapped_pages<T>(await_room: AwaitRoom, work: impl FnOnce() -> T) -> T {
+    if cfg!(target_os = "linux") {
+        // SAFETY: the handler is a function of the right type that lives as long as the process.
+        unsafe { libc::signal(libc::SIGBUS, on_bus_error as extern "C" fn(c_int) as libc::sighandler_t) };
+    }
+    let outer = AWAIT_ROOM.replace(Some(await_room));
+    let result = work();
+    AWAIT_ROOM.set(outer);
+    result
+}
+
+/// The signal interrupts a store of SQLite into its index, and never the allocator or one of our locks. So the handler may call
+/// ordinary code.
+extern "C" fn on_bus_error(_: c_int) {
+    let await_room = AWAIT_ROOM.try_with(|it| it.try_borrow().ok()?.clone()).ok().flatten();
+    if !await_room.is_some_and(|await_room| await_room()) {
+        // SAFETY: these calls take no pointers. The signal arrives when the handler returns, and ends the process.
+        unsafe {
+            libc::signal(libc::SIGBUS, libc::SIG_DFL);
+            libc::raise(libc::SIGBUS);
+        }
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::{os::fd::AsRawFd, ptr};
+
+    use super::*;
+
+    /// A page beyond the end of a file raises the same signal as one without room.
+    #[test]
+    fn a_write_is_repeated_when_its_page_has_room() {
+        let file = Arc::new(tempfile::tempfile().unwrap());
+        // SAFETY: the kernel chooses the address of the new mapping.
+        let page = unsafe {
+            libc::mmap(ptr::null_mut(), 1, libc::PROT_WRITE, libc::MAP_SHARED, file.as_raw_fd(), 0)
+        };
+        assert_ne!(page, libc::MAP_FAILED);
+        let grown = file.clone();
+        // SAFETY: the page is mapped for writing, and nothing else uses it.
+        guard_mapped_pages(Arc::new(move || grown.set_len(1).is_ok()), || unsafe {
+            page.cast::<u8>().write_volatile(7)
+        });
+        assert_eq!(std::io::read_to_string(&*file).unwrap(), "\u{7}");
+    }
+}

@@ -1,0 +1,48 @@
+//! Lower limits for ids and epochs, which follow from the clock.
+//!
+//! Clients outlive a restore, so a copy of the stored state must not give out numbers that the original has given out since.
+//! A snapshot looks like a crash, and its counters are behind by an unknown amount. Only the clock has kept running. So numbers
+//! start from the clock, and must be used more slowly than it advances.
+
+use ottla_records::{LeaderEpoch, ProducerId, TimestampMs};
+
+/// Epochs count the seconds since the start of 2026.
+const EPOCH_ZERO_MS: i64 = 1_767_225_600_000;
+/// A clock that is far ahead must leave epochs for later.
+const EPOCH_MAX: i64 = (i32::MAX - (1 << 26)) as i64;
+/// Versions up to 0.2.0 counted epochs from 0, and never got this far.
+const FROM_CLOCK_MIN: i32 = 1 << 24;
+/// With this rate, ids fit into the numbers of JSON for two centuries.
+const PRODUCER_IDS_PER_MS: i64 = 1024;
+const PRODUCER_ID_MAX: i64 = 1 << 62;
+
+/// The lowest epoch that a leader or a group may begin at this time.
+pub fn lowest_epoch(now: TimestampMs) -> i32 {
+    (now.0.saturating_sub(EPOCH_ZERO_MS) / 1000).clamp(0, EPOCH_MAX) as i32
+}
+
+/// Whether a leader epoch was taken from the clock. If so, a version after 0.2.0 has begun it.
+pub fn is_from_clock(epoch: LeaderEpoch) -> bool {
+    epoch.0 >= FROM_CLOCK_MIN
+}
+
+/// The lowest producer id that may be reserved at this time.
+pub fn lowest_producer_id(now: TimestampMs) -> ProducerId {
+    ProducerId(now.0.saturating_mul(PRODUCER_IDS_PER_MS).clamp(0, PRODUCER_ID_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_leaves_numbers_for_later() {
+        for now in [i64::MIN, 0, i64::MAX].map(TimestampMs) {
+            assert!((0..i32::MAX - 1_000_000).contains(&lowest_epoch(now)));
+            assert!((0..=i64::MAX / 2 + 1).contains(&lowest_producer_id(now).0));
+        }
+        let now = TimestampMs(1_800_000_000_000);
+        assert_eq!(lowest_epoch(TimestampMs(now.0 + 1000)), lowest_epoch(now) + 1);
+        assert!(is_from_clock(LeaderEpoch(lowest_epoch(now))) && lowest_producer_id(now).0 < 1 << 53);
+    }
+}
