@@ -105,3 +105,41 @@ groups:
         annotations:
           summary: More than 20 logins failed in 10 minutes.
           description: Find the addresses in the log.
+      - alert: OttlaOutOfTouch
+        expr: ottla_cluster_out_of_touch == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A broker cannot use its cluster's database.
+          description: Read its log, and run `ottla doctor --cluster URL --bucket URL`.
+      - alert: OttlaBucketFails
+        expr: ottla_bucket_failing == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The bucket fails, and large batches are refused.
+          description: Read the broker's log, and run `ottla doctor --bucket URL`.
+      - alert: OttlaBucketErrors
+        expr: rate(ottla_bucket_errors_total[10m]) / rate(ottla_bucket_requests_total[10m]) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Over 10 % of one kind of request to the bucket fail. If these are deletions, the bucket grows.
+          description: Run `ottla doctor --bucket URL`.
+      - alert: OttlaBucketSlow
+        expr: histogram_quantile(0.5, rate(ottla_bucket_request_seconds_bucket{operation="put"}[5m])) > 2.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Half of the uploads take over 2.5 s.
+          description: Look for a full link or an overloaded store.
+      - alert: OttlaMergingBehind
+        expr: >-
+          ottla_cluster_index_runs / ottla_cluster_index_limit_runs > 0.9
+          or ottla_cluster_inline_backlog_bytes > 500e6
+          or increase(ottla_cluster_merge_errors_total[15m]) > 3
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: Merging fails or does not keep up, so producers slow down.
+          description: Read the broker's log. Look for a slow bucket, or raise `memory.budget`.

@@ -10,7 +10,7 @@
 mod acl;
 mod cluster;
 mod config;
-mod doctor;
+pub mod doctor;
 mod group;
 pub mod habits;
 mod mirror;

@@ -1,6 +1,6 @@
 //! Changes of settings that clients ask for. In a cluster, a change is repeated if another broker's change came first.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use ottla_storage::StateStoreError;
 use thiserror::Error;
@@ -10,8 +10,10 @@ use crate::{
     settings::{Brokers, SettingChanges, SettingError},
 };
 
-/// The most attempts to change settings. An attempt fails only if another broker's succeeds.
-const ATTEMPTS_MAX: usize = 32;
+/// The most attempts to change settings. An attempt fails if another broker's came first, or has waited longer.
+const ATTEMPTS_MAX: u32 = 120;
+/// The pause between attempts grows by this much.
+const PAUSE_STEP: Duration = Duration::from_millis(1);
 
 /// The reasons why settings are not changed.
 #[derive(Debug, Error)]
@@ -103,7 +105,7 @@ impl Broker {
         validate_only: bool,
     ) -> Result<(), AlterError> {
         let changed = self.change_topics(async move |broker| {
-            for _ in 0..ATTEMPTS_MAX {
+            for attempt in 1..=ATTEMPTS_MAX {
                 // `change_topics` ignores a failure of this call. With outdated settings, a change could seem unnecessary.
                 broker.follow().await?;
                 let is_done = match &owner {
@@ -117,6 +119,7 @@ impl Broker {
                 if is_done? {
                     return Ok(());
                 }
+                tokio::time::sleep(PAUSE_STEP * attempt).await;
             }
             Err(StateStoreError::Refused("other brokers keep changing the settings".into()).into())
         });

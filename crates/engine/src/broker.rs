@@ -9,7 +9,7 @@ use std::{
 use ottla_records::{LeaderEpoch, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, Budget, Clock, Random, StateStoreError, Storage, StorageError, StoredSettings, TopicRow,
-    TopicState, Versions,
+    TopicState, Versions, WallClock,
     clock_numbers::{lowest_epoch, lowest_producer_id},
 };
 use parking_lot::{Mutex, RwLock};
@@ -71,6 +71,7 @@ pub struct Broker {
     pub(crate) followed: Mutex<Versions>,
     /// The reserved producer ids: the next one, and how many are left.
     producer_ids: tokio::sync::Mutex<(i64, u32)>,
+    expiry_clock: Mutex<WallClock>,
     notices: Notices,
     metrics: Metrics,
     /// Reaches each thread that has a handle.
@@ -122,6 +123,10 @@ impl Broker {
         let memory = Budget::new(settings.memory_shares().responses);
         Ok(Self {
             started_at: clock.wall(),
+            expiry_clock: Mutex::new(WallClock::new(
+                clock.clone(),
+                "the expiry of offsets and transactional ids",
+            )),
             kept_settings,
             storage,
             client_settings,
@@ -258,6 +263,11 @@ impl Broker {
     /// The lowest generation or epoch that a group may begin. The stored ones may come from a copy whose original has gone on.
     pub(crate) fn lowest_group_epoch(&self) -> i32 {
         if self.cluster().is_some() { lowest_epoch(self.started_at) } else { self.leader_epoch().0 }
+    }
+
+    /// The time by which stored state expires. `None` while somebody has set the clock.
+    pub(crate) fn time_for_expiry(&self) -> Option<TimestampMs> {
+        self.expiry_clock.lock().now()
     }
 
     /// Whether a producer id was given out before this start. If so, an original of the stored state may have raised its epoch.

@@ -316,9 +316,10 @@ impl Broker {
         request.replication_factor.unwrap_or(self.settings().default_replication_factor)
     }
 
-    /// The [replication factor](Topic::replicas) to store for a new topic. A default of 1 counts as not given.
+    /// The [replication factor](Topic::replicas) to store for a new topic. `None` if nobody has chosen one.
     pub fn chosen_replicas(&self, asked: Option<i16>) -> Option<i16> {
-        asked.or(Some(self.settings().default_replication_factor).filter(|default| *default > 1))
+        let settings = self.settings();
+        asked.or(settings.given("default.replication.factor").map(|_| settings.default_replication_factor))
     }
 
     /// Creates a topic. Clients can write to it when this returns. Once the topic's row is being written, the

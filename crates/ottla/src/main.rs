@@ -56,6 +56,10 @@ fn main() -> ExitCode {
         Command::Client(ottla_cli::Command::User(ref it)) if let Some(data) = &it.flags.data => {
             user::run(&it.flags.command, data, it.options.output)
         }
+        Command::Client(ottla_cli::Command::Doctor(mut it)) => match cluster::examine(&mut it.flags) {
+            Ok(()) => ottla_cli::run(ottla_cli::Command::Doctor(it)),
+            Err(error) => cluster::report(&error),
+        },
         Command::Client(command) => ottla_cli::run(command),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::pages(&dir),

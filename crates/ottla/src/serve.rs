@@ -169,16 +169,15 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
     let random = Arc::new(SystemRandom::open().map_err(ServeError::System)?);
     let (faults, mut fault) = mpsc::unbounded_channel();
     let faults = Arc::new(move |what: &str| drop(faults.send(what.to_owned())));
-    let settings = &config.settings;
     let files = raise_file_limit();
-    warn_of_small_address_space(settings.memory_budget);
+    warn_of_small_address_space(config.settings.memory_budget);
     let authenticates =
         secured.iter().any(|it| it.authenticates) || mqtt.shown.iter().any(|it| it.authenticates);
     let http = http::start(&config, &secured, authenticates, files)?;
     let (storage, kept, storage_files): (Box<dyn Storage>, _, _) = match node {
         Some(node) => {
             let (storage, database) =
-                cluster::open(&config, node, clock.clone(), random.clone(), faults).await?;
+                cluster::open(&mut config, node, clock.clone(), random.clone(), faults).await?;
             (Box::new(storage), Kept::InCluster { database }, cluster::FILES.min(files / 2))
         }
         None => {
@@ -199,6 +198,7 @@ async fn run(mut config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), S
             tracing::warn!("CLUSTER_ID has no effect: the data directory already has the id {stored}");
         }
     }
+    let settings = &config.settings;
     let broker = Arc::new(Broker::start(storage, settings.clone(), clock, random).await?);
     broker.set_log_levels(log_levels);
     if let Some(password) = settings.given(admin::PASSWORD) {

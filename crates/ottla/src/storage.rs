@@ -82,6 +82,13 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
                 println!(
                     "note: the backup does not tell its retention. The broker keeps all records until you configure one"
                 );
+            } else {
+                println!(
+                    "note: the broker deletes what has expired since the backup. To keep that, start it with"
+                );
+                println!(
+                    "      --set log.retention.ms=-1 --set offsets.retention.minutes=5256000, and raise any topic's own retention.ms"
+                );
             }
             return exit_code(check(data));
         }

@@ -1,6 +1,10 @@
 //! Calls to the bucket with time limits and retries, and what they show about its health.
+//!
+//! A store answers a few requests far later than the others. So an upload or a download that takes much longer than usual gets
+//! a second request, and the first answer counts.
 
 use std::{
+    future::pending,
     ops::Range,
     pin::pin,
     sync::{
@@ -11,10 +15,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_storage::{Budget, Counter, LONG_WAIT, Reservation, report_long_wait};
+use ottla_storage::{BucketCall, BucketCalls, Budget, Counter, LONG_WAIT, Reservation, report_long_wait};
+use parking_lot::Mutex;
 use tokio::{
-    sync::Notify,
-    time::{sleep, timeout},
+    sync::{Notify, Semaphore},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -24,14 +29,26 @@ use crate::{
 
 /// A call that takes longer is a reason to test the bucket.
 const SUSPICIOUS: Duration = Duration::from_secs(1);
-/// The time for the first attempt of a call. It doubles with each attempt that runs out of time.
+/// The time for the first attempt of a call, besides the time for its bytes. It doubles with each attempt that runs out of time.
 const FIRST_PATIENCE: Duration = Duration::from_secs(5);
-const PATIENCE_MAX: Duration = Duration::from_secs(160);
+const PATIENCE_MAX: Duration = Duration::from_secs(600);
+/// The first attempt has time for this speed.
+const SLOW_BYTES_PER_SECOND: f64 = 100e3;
 /// The pause after the first failure. It doubles too.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A download fails after this many attempts, because a client or a merge can ask again.
 const GET_ATTEMPTS: usize = 3;
+/// The second request follows after this many times the usual time, but not before the least delay.
+const SECOND_AFTER_FACTOR: u32 = 3;
+const SECOND_AFTER_MIN: Duration = Duration::from_millis(200);
+/// Before the first call of a size has ended, this time and this speed count as usual.
+const GUESSED_TIME: Duration = Duration::from_millis(150);
+const GUESSED_BYTES_PER_SECOND: f64 = 20e6;
+/// How many second requests run at a time. More would only slow down a link that is full.
+const SECONDS_MAX: usize = 4;
+/// Each class of sizes has four times the bytes of the one before it.
+const SIZE_CLASSES: usize = 8;
 
 /// The cluster's bucket.
 pub(crate) struct Bucket {
@@ -43,6 +60,10 @@ pub(crate) struct Bucket {
     loading: Budget,
     /// How many downloads have waited long for their memory.
     pub(crate) long_waits: Counter,
+    second_requests: Semaphore,
+    /// For each kind of call and each class of sizes, a moving average of the time.
+    usual_times: Mutex<[[Option<Duration>; SIZE_CLASSES]; BucketCall::ALL.len()]>,
+    pub(crate) calls: Mutex<[BucketCalls; BucketCall::ALL.len()]>,
 }
 
 impl Bucket {
@@ -53,6 +74,9 @@ impl Bucket {
             is_failing: AtomicBool::new(false),
             loading: Budget::new(loading_bytes),
             long_waits: Counter::default(),
+            second_requests: Semaphore::new(SECONDS_MAX),
+            usual_times: Mutex::default(),
+            calls: Mutex::default(),
         }
     }
 
@@ -89,31 +113,43 @@ impl Bucket {
         directory: &Bytes,
     ) {
         let pieces: Vec<_> = batches.chain([directory.clone(), Directory::tail(directory)]).collect();
-        let key = object.key();
-        while self.call(usize::MAX, || self.objects.put(&key, pieces.clone())).await.is_err() {
-            sleep(PAUSE_MAX).await;
-        }
+        while self.try_put(&object.key(), &pieces, usize::MAX).await.is_err() {}
+    }
+
+    /// Uploads an object with up to this many attempts.
+    pub(crate) async fn try_put(
+        &self,
+        key: &str,
+        pieces: &[Bytes],
+        attempts: usize,
+    ) -> Result<(), ObjectError> {
+        let bytes = pieces.iter().map(Bytes::len).sum();
+        self.call(BucketCall::Put, bytes, attempts, || self.objects.put(key, pieces.to_vec())).await
     }
 
     /// Downloads a part of an object. The result is shorter if the object is.
     pub(crate) async fn get(&self, object: ObjectId, range: Range<usize>) -> Result<Bytes, ObjectError> {
         let key = object.key();
-        self.call(GET_ATTEMPTS, || self.objects.get(&key, range.start as u64..range.end as u64)).await
+        let request = || self.objects.get(&key, range.start as u64..range.end as u64);
+        self.call(BucketCall::Get, range.len(), GET_ATTEMPTS, request).await
     }
 
-    /// Makes up to this many attempts.
+    /// Makes up to this many attempts of a call that moves about this many bytes.
     pub(crate) async fn call<T, F: Future<Output = Result<T, ObjectError>>>(
         &self,
+        kind: BucketCall,
+        bytes: usize,
         attempts: usize,
-        mut attempt: impl FnMut() -> F,
+        request: impl Fn() -> F,
     ) -> Result<T, ObjectError> {
-        let (mut patience, mut pause, mut left) = (FIRST_PATIENCE, FIRST_PAUSE, attempts);
+        let mut patience = FIRST_PATIENCE + Duration::from_secs_f64(bytes as f64 / SLOW_BYTES_PER_SECOND);
+        let (mut pause, mut left) = (FIRST_PAUSE, attempts);
         loop {
-            let mut call = pin!(attempt());
-            let mut outcome = timeout(SUSPICIOUS, &mut call).await;
+            let mut attempt = pin!(self.attempt(kind, bytes, &request));
+            let mut outcome = timeout(SUSPICIOUS, &mut attempt).await;
             if outcome.is_err() {
                 self.doubts.notify_one();
-                outcome = timeout(patience - SUSPICIOUS, call).await;
+                outcome = timeout(patience - SUSPICIOUS, attempt).await;
             }
             let error = match outcome {
                 Ok(Err(ObjectError::Failed(why))) => why,
@@ -125,6 +161,7 @@ impl Bucket {
                 }
             };
             tracing::debug!("a call to the bucket failed: {error}");
+            self.calls.lock()[kind as usize].errors += 1;
             self.doubts.notify_one();
             left -= 1;
             if left == 0 {
@@ -132,6 +169,57 @@ impl Bucket {
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Sends a request. While it is late, sends others beside it, one at a time.
+    async fn attempt<T, F: Future<Output = Result<T, ObjectError>>>(
+        &self,
+        kind: BucketCall,
+        bytes: usize,
+        request: &impl Fn() -> F,
+    ) -> Result<T, ObjectError> {
+        let class = ((bytes >> 12).max(1).ilog2() as usize / 2).min(SIZE_CLASSES - 1);
+        let send = async || {
+            self.calls.lock()[kind as usize].requests += 1;
+            let (began, result) = (Instant::now(), request().await);
+            if result.is_ok() {
+                let (time, usual) = (began.elapsed(), &mut self.usual_times.lock()[kind as usize][class]);
+                *usual = Some(usual.map_or(time, |usual| (usual * 7 + time) / 8));
+                let calls = &mut self.calls.lock()[kind as usize];
+                calls.bytes += if kind.moves_bytes() { bytes as u64 } else { 0 };
+                calls.times.record(time);
+            }
+            result
+        };
+        let others = async {
+            if !kind.moves_bytes() {
+                return pending().await;
+            }
+            let guess = GUESSED_TIME + Duration::from_secs_f64(bytes as f64 / GUESSED_BYTES_PER_SECOND);
+            let usual = self.usual_times.lock()[kind as usize][class].unwrap_or(guess);
+            let mut delay = (usual * SECOND_AFTER_FACTOR).max(SECOND_AFTER_MIN);
+            sleep(delay).await;
+            loop {
+                delay = (delay * 2).min(PATIENCE_MAX);
+                let _turn = self.second_requests.acquire().await;
+                let memory = (kind == BucketCall::Get).then(|| self.loading.try_reserve(bytes));
+                if matches!(memory, Some(None)) {
+                    sleep(SECOND_AFTER_MIN).await;
+                    continue;
+                }
+                self.calls.lock()[kind as usize].second_requests += 1;
+                match timeout(delay, send()).await {
+                    Ok(Err(ObjectError::Failed(_))) => sleep(delay).await,
+                    Ok(result) => return result,
+                    Err(_) => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = send() => result,
+            result = others => result,
         }
     }
 }

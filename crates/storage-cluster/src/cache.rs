@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_records::{LogId, Offset, crc::crc32c};
+use ottla_storage::Counter;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
@@ -63,6 +64,9 @@ impl Block {
 pub(crate) struct Cache {
     blocks: Mutex<Blocks>,
     segments: Mutex<Segments>,
+    /// How many runs were found in memory, and how many needed a download.
+    pub(crate) hits: Counter,
+    pub(crate) misses: Counter,
 }
 
 /// The cache never has a segment that compaction has replaced. A search may already have missed its aborted transactions.
@@ -100,7 +104,8 @@ struct Blocks {
 
 impl Cache {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { blocks: Mutex::new(Blocks { bytes_max, ..Blocks::default() }), segments: Mutex::default() }
+        let blocks = Mutex::new(Blocks { bytes_max, ..Blocks::default() });
+        Self { blocks, segments: Mutex::default(), hits: Counter::new(), misses: Counter::new() }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -124,7 +129,7 @@ impl Cache {
     /// The bytes of a run, if they are in memory.
     pub(crate) fn run(&self, placed: &Placed) -> Option<Bytes> {
         let block = self.blocks.lock().find(placed)?;
-        block.run(placed)
+        block.run(placed).inspect(|_| self.hits.add(1))
     }
 
     /// Whether a block has or will have this run.
@@ -147,7 +152,8 @@ impl Cache {
     /// The block that has or will have a run. If there is none, adds an empty one for `range`.
     pub(crate) fn block(&self, placed: &Placed, range: Range<usize>) -> Arc<Block> {
         let mut blocks = self.blocks.lock();
-        blocks.find(placed).unwrap_or_else(|| {
+        blocks.find(placed).inspect(|_| self.hits.add(1)).unwrap_or_else(|| {
+            self.misses.add(1);
             let block =
                 Arc::new(Block { object: placed.object, range, bytes: OnceCell::new(), is_fresh: false });
             blocks.by_place.insert((block.object, block.range.start), block.clone());

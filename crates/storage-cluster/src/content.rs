@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{Aborted, EpochEnd, LogBounds, OpenTransactions, clock_numbers::is_from_clock};
+use tokio::time::Instant;
 
 use crate::{
     format::{Note, Run},
@@ -61,6 +62,8 @@ pub(crate) struct Content {
     pub(crate) aborted: Vec<Aborted>,
     /// The end of the last batch that waits for an upload. Later batches must not overtake it.
     pub(crate) uploading_until: Offset,
+    /// When small batches last stopped waiting for an upload.
+    pub(crate) released_at: Option<Instant>,
     /// The answers that are due when `end` reaches their offset, in order.
     pub(crate) answers: VecDeque<(Offset, Answer)>,
     /// Appends that wait until the transaction of the first one is verified.
@@ -94,6 +97,7 @@ impl Content {
             open: OpenTransactions::default(),
             aborted: Vec::new(),
             uploading_until: Offset::ZERO,
+            released_at: None,
             answers: VecDeque::new(),
             parked: VecDeque::new(),
         }

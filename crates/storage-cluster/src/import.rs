@@ -242,8 +242,7 @@ impl Import {
         self.spawn(batches.len(), async move {
             let (key, tail) = (row.object.key(), Directory::tail(&encoded));
             let pieces = vec![batches, encoded, tail];
-            let put = || bucket.objects.put(&key, pieces.clone());
-            bucket.call(ATTEMPTS, put).await.map_err(JoinError::from)?;
+            bucket.try_put(&key, &pieces, ATTEMPTS).await.map_err(JoinError::from)?;
             meta.change(Change { segments: vec![row], ..Change::default() }).await?;
             Ok(())
         })

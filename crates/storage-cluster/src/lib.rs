@@ -14,6 +14,7 @@
 //! | [`format`](mod@format) | the bytes of objects and of a log's state |
 //! | `import` | [`Import`]: fills an empty cluster with existing logs |
 //! | `check` | [`check`](check()): compares the rows with the bucket |
+//! | `examine` | [`examine_bucket`]: tries the bucket for `ottla doctor` |
 //!
 //! Invariants:
 //! - A batch is acknowledged only when its bytes are durable and a row names them.
@@ -24,6 +25,7 @@ mod bucket;
 mod cache;
 mod check;
 mod content;
+mod examine;
 pub mod format;
 mod import;
 mod log;
@@ -40,10 +42,11 @@ mod upkeep;
 mod write;
 
 pub use check::{CheckReport, check};
+pub use examine::{BucketFacts, examine_bucket};
 pub use import::{Identity, Import, ImportError, ImportedLog};
 pub use log::ClusterLog;
 pub use membership::JoinError;
 pub use options::{Options, World};
-pub use postgres::{Postgres, PostgresUrlError};
+pub use postgres::{Postgres, PostgresUrlError, ServerFacts};
 pub use s3::{S3, S3Error, S3Options};
 pub use storage::{ClusterAppender, ClusterStorage, StateStores};

@@ -20,6 +20,11 @@ impl Lost {
     pub fn fenced() -> Self {
         Self("another broker has declared this one dead".into())
     }
+
+    /// No server is the primary.
+    pub fn only_standbys() -> Self {
+        Self("it does not allow writes".into())
+    }
 }
 
 impl From<Lost> for StateStoreError {
@@ -254,8 +259,32 @@ pub struct MarkerRow {
 /// A database that a broker can join.
 #[async_trait]
 pub trait Database: fmt::Debug + Send + Sync + 'static {
-    /// Opens the connections of a new life, which is no member yet.
-    async fn connect(&self, life: LifeId) -> Result<Arc<dyn Meta>, Lost>;
+    /// How many servers may be the primary.
+    fn servers(&self) -> usize;
+
+    /// Opens the connections of a new life, which is no member yet. `None` if this server is a standby.
+    async fn connect_to(&self, server: usize, life: LifeId) -> Result<Option<Arc<dyn Meta>>, Lost>;
+
+    /// The same with the first server that takes writes.
+    async fn connect(&self, life: LifeId) -> Result<Arc<dyn Meta>, Lost> {
+        first_primary(self.servers(), |server| self.connect_to(server, life)).await
+    }
+}
+
+/// Tries the servers in turn, until one is no standby.
+pub(crate) async fn first_primary<T, F: Future<Output = Result<Option<T>, Lost>>>(
+    servers: usize,
+    connect: impl Fn(usize) -> F,
+) -> Result<T, Lost> {
+    let mut failure = Lost::only_standbys();
+    for server in 0..servers {
+        match connect(server).await {
+            Ok(Some(connected)) => return Ok(connected),
+            Ok(None) => {}
+            Err(lost) => failure = lost,
+        }
+    }
+    Err(failure)
 }
 
 /// The calls of one life. After [`join`](Self::join), a change succeeds only while the life has its row.
@@ -279,6 +308,10 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
 
     /// How often a life has called [`commit`](Self::commit) with success.
     async fn commits(&self, life: LifeId) -> Result<i64, Lost>;
+
+    /// Deletes the rows of all other lives, and keeps their objects from being listed. The database is older than the bucket,
+    /// so another database may name objects of theirs.
+    async fn forget_other_lives(&self) -> Result<(), Lost>;
 
     /// Closes the connections. Calls fail from now on.
     fn close(&self);
@@ -307,7 +340,7 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// The first `max` segments for each query, in the order of the queries and then by offset.
     async fn segments(&self, queries: &[SegmentQuery], max: usize) -> Result<Vec<SegmentRow>, Lost>;
 
-    /// Adds fresh objects, at least one. This is the acknowledgement of their batches. Returns the version of topics.
+    /// Adds fresh objects, if any, and counts the call. This is the acknowledgement of their batches. Returns the version of topics.
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost>;
 
     /// Returns the given logs that no longer have a row.

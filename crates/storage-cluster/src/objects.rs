@@ -57,14 +57,32 @@ pub enum ObjectError {
     Failed(Arc<str>),
 }
 
+/// A small object that is replaced again and again.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Revision {
+    /// Its content.
+    pub bytes: Bytes,
+    /// The store's tag for this content.
+    pub tag: Option<String>,
+    /// Its version, if the store keeps old ones.
+    pub version: Option<String>,
+}
+
 /// A bucket. Keys are relative to the cluster's prefix. Callers set the time limits.
 #[async_trait]
 pub trait Objects: fmt::Debug + Send + Sync + 'static {
-    /// Stores an object, which consists of these pieces.
+    /// Stores an object, which consists of these pieces. The store refuses it if it is damaged on the way.
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError>;
 
     /// Reads a part of an object. The result is shorter if the object ends earlier.
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError>;
+
+    /// Reads a small object. `None` if it is missing.
+    async fn revision(&self, key: &str) -> Result<Option<Revision>, ObjectError>;
+
+    /// Stores a small object, unless it has changed since it was `seen`. Returns whether it was stored. A store without
+    /// conditional writes always stores it.
+    async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError>;
 
     /// Deletes objects. Missing ones are no error.
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError>;

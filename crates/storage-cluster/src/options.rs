@@ -41,7 +41,7 @@ pub struct Options {
     pub memory_bytes: usize,
     /// How long large batches are gathered for one object.
     pub upload_interval: Duration,
-    /// How many bytes of small batches may go into Postgres each second.
+    /// The most bytes of small batches that may go into Postgres each second.
     pub inline_bytes_per_second: usize,
     /// A log's runs become a segment when they reach this size, or a third of the memory.
     pub segment_bytes: usize,
@@ -62,7 +62,7 @@ impl Options {
             node,
             memory_bytes: 96 * MIB,
             upload_interval: Duration::from_millis(250),
-            inline_bytes_per_second: MIB,
+            inline_bytes_per_second: 32 * MIB,
             segment_bytes: 32 * MIB,
             merge_objects: 64,
             deletion_delay: Duration::from_secs(15 * 60),
@@ -79,6 +79,7 @@ impl Options {
         Limits {
             pending: third,
             upload: (third / 4).min(8 * MIB),
+            inline: (third / 16).clamp(64 << 10, 4 * MIB),
             merging: third,
             merged,
             merges: (third / merged).clamp(1, 8),
@@ -98,6 +99,8 @@ pub(crate) struct Limits {
     pub(crate) pending: usize,
     /// An object is uploaded when it has this size.
     pub(crate) upload: usize,
+    /// For the small batches of one commit, and again for those that wait behind uploads.
+    pub(crate) inline: usize,
     /// For merging and compaction together.
     pub(crate) merging: usize,
     /// The size of a segment, or of another merged object.

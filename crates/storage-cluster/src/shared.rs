@@ -11,8 +11,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
-    AppendError, Budget, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers, SHARDS, Shard,
-    Tenure, WallClock,
+    AppendError, BucketMetrics, Budget, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers,
+    SHARDS, Shard, Tenure, WallClock,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -24,9 +24,10 @@ use crate::{
     bucket::Bucket,
     cache::Cache,
     content::{Content, Placed},
-    meta::{Meta, ObjectRow, Roster, ShardSet},
+    meta::{Lost, Meta, ObjectRow, Roster, ShardSet},
     objects::{LifeId, ObjectId},
     options::{Limits, Options, World},
+    storage::StateStores,
     upkeep::Cleaning,
     write::{Intake, Outbox},
 };
@@ -34,6 +35,7 @@ use crate::{
 /// One broker's storage.
 pub(crate) struct Shared {
     pub(crate) world: World,
+    pub(crate) stores: Box<dyn StateStores>,
     pub(crate) options: Options,
     pub(crate) limits: Limits,
     pub(crate) bucket: Bucket,
@@ -78,8 +80,10 @@ pub(crate) struct Life {
     /// How many beats have begun, and how many have succeeded. [`Shared::progress`] signals a success.
     pub(crate) beats_begun: AtomicU64,
     pub(crate) beats_done: AtomicU64,
-    /// How many commits have succeeded.
-    pub(crate) commits: AtomicI64,
+    /// How many commits have succeeded. Each one holds the lock.
+    commits: tokio::sync::Mutex<i64>,
+    /// The number of the last commit with batches.
+    pub(crate) acknowledged_commits: AtomicI64,
     next_seq: AtomicI64,
 }
 
@@ -92,9 +96,21 @@ impl Life {
             moving: RwLock::default(),
             beats_begun: AtomicU64::new(0),
             beats_done: AtomicU64::new(0),
-            commits: AtomicI64::new(0),
+            commits: 0.into(),
+            acknowledged_commits: AtomicI64::new(0),
             next_seq: AtomicI64::new(1),
         }
+    }
+
+    /// Commits fresh objects, if any. Returns the number of the commit, and the version of topics.
+    pub(crate) async fn commit(&self, objects: &[ObjectRow]) -> Result<(i64, u64), Lost> {
+        let mut commits = self.commits.lock().await;
+        let topics_version = self.meta.commit(objects).await?;
+        *commits += 1;
+        if !objects.is_empty() {
+            self.acknowledged_commits.store(*commits, Ordering::Relaxed);
+        }
+        Ok((*commits, topics_version))
     }
 
     pub(crate) fn new_object(&self) -> ObjectId {
@@ -124,7 +140,6 @@ pub(crate) struct Opened {
 /// An object with runs of this broker's logs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stored {
-    pub(crate) level: u8,
     pub(crate) is_inline: bool,
     pub(crate) size: u32,
     pub(crate) written_at: TimestampMs,
@@ -154,10 +169,12 @@ pub(crate) struct StorageState {
     pub(crate) intake: Intake,
     pub(crate) outbox: Outbox,
     pub(crate) commit_times: Histogram,
+    /// The counters that have no better place. [`Storage::metrics`](ottla_storage::Storage::metrics) adds the others.
+    pub(crate) metrics: BucketMetrics,
 }
 
 impl Shared {
-    pub(crate) fn new(world: World, options: Options) -> Self {
+    pub(crate) fn new(world: World, stores: Box<dyn StateStores>, options: Options) -> Self {
         let limits = options.limits();
         let state = StorageState {
             life: None,
@@ -172,9 +189,10 @@ impl Shared {
             producer_expiration: options.producer_expiration,
             forgotten_producers: 0,
             copies: Copies::default(),
-            intake: Intake::default(),
+            intake: Intake::new(options.inline_bytes_per_second),
             outbox: Outbox::default(),
             commit_times: Histogram::default(),
+            metrics: BucketMetrics::default(),
         };
         Self {
             retention_clock: WallClock::new(world.clock.clone(), "retention by time").into(),
@@ -191,6 +209,7 @@ impl Shared {
             to_beat: Notify::new(),
             course: watch::Sender::new(Course::Serving),
             world,
+            stores,
             options,
             limits,
         }
@@ -214,6 +233,15 @@ impl Shared {
                 return;
             }
             progress.await;
+        }
+    }
+
+    /// Does work with the bucket. `None` as soon as the bucket counts as failing.
+    pub(crate) async fn unless_bucket_fails<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.wait_for(|_| self.bucket.is_failing()) => None,
+            result = work => Some(result),
         }
     }
 
@@ -268,9 +296,14 @@ impl StorageState {
 
     /// Registers an object, so that it is dropped when no run lies in it.
     pub(crate) fn add_object(&mut self, row: &ObjectRow) {
-        let ObjectRow { level, size, written_at, .. } = *row;
-        let stored = Stored { level, is_inline: row.body.is_some(), size, written_at, runs: 0 };
+        let ObjectRow { size, written_at, .. } = *row;
+        let stored = Stored { is_inline: row.body.is_some(), size, written_at, runs: 0 };
         self.objects.entry(row.id).or_insert(stored);
+    }
+
+    /// The bytes in rows that merging has yet to move into the bucket.
+    pub(crate) fn inline_backlog(&self) -> u64 {
+        self.objects.values().filter(|it| it.is_inline && it.runs > 0).map(|it| u64::from(it.size)).sum()
     }
 
     /// Counts a run that a log has gained.

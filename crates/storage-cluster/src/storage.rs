@@ -10,10 +10,10 @@ use std::{
 use async_trait::async_trait;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    Admission, AppendError, Appender, BoxFuture, CleanerPace, Cluster, ClusterCall, ClusterView, DataDir,
-    DeliveryReceiver, GroupStore, Log, LogSettings, PendingOffsets, Produced, ProducerEntry, SecurityStore,
-    SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory, StorageMetrics, Tenure,
-    Ticket, TopicStore, Versions,
+    Admission, AppendError, Appender, BoxFuture, BucketMetrics, CleanerPace, Cluster, ClusterCall,
+    ClusterView, DataDir, DeliveryReceiver, GroupStore, Log, LogSettings, PendingOffsets, Produced,
+    ProducerEntry, SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
+    StorageMetrics, Tenure, Ticket, TopicStore, Versions,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -44,7 +44,6 @@ impl<T: TopicStore + GroupStore + SettingStore + SecurityStore> StateStores for 
 /// One broker's [`Storage`] in a cluster.
 pub struct ClusterStorage {
     shared: Arc<Shared>,
-    stores: Box<dyn StateStores>,
 }
 
 impl ClusterStorage {
@@ -61,12 +60,12 @@ impl ClusterStorage {
     }
 
     async fn join(world: World, stores: Box<dyn StateStores>, options: Options) -> Result<Self, JoinError> {
-        let shared = Arc::new(Shared::new(world, options));
+        let shared = Arc::new(Shared::new(world, stores, options));
         let (started, outcome) = oneshot::channel();
         (shared.world.spawn)(Box::pin(membership::live(shared.clone(), started)));
         outcome.await.unwrap_or_else(|_| Err(Lost("the storage's task has ended".into()).into()))?;
         let _ = timeout(SETTLE_MAX, shared.poll_until(Shared::has_its_shards)).await;
-        Ok(Self { shared, stores })
+        Ok(Self { shared })
     }
 }
 
@@ -176,19 +175,19 @@ fn advance(course: &mut Course, to: Course) -> bool {
 #[async_trait]
 impl Storage for ClusterStorage {
     fn topics(&self) -> &dyn TopicStore {
-        &*self.stores
+        &*self.shared.stores
     }
 
     fn groups(&self) -> &dyn GroupStore {
-        &*self.stores
+        &*self.shared.stores
     }
 
     fn settings(&self) -> &dyn SettingStore {
-        &*self.stores
+        &*self.shared.stores
     }
 
     fn security(&self) -> &dyn SecurityStore {
-        &*self.stores
+        &*self.shared.stores
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
@@ -206,7 +205,20 @@ impl Storage for ClusterStorage {
     fn metrics(&self) -> StorageMetrics {
         let cleaning = self.shared.cleaning.metrics();
         let (cached, state) = (self.shared.cache.bytes(), self.shared.state.lock());
+        let bucket = BucketMetrics {
+            is_failing: self.shared.bucket.is_failing(),
+            calls: self.shared.bucket.calls.lock().clone(),
+            inline_allowance: state.intake.allowance.per_second(self.shared.bucket.is_failing()),
+            inline_backlog: state.inline_backlog(),
+            runs: state.runs,
+            runs_max: self.shared.limits.runs,
+            cache_hits: self.shared.cache.hits.get(),
+            cache_misses: self.shared.cache.misses.get(),
+            cache_bytes: cached,
+            ..state.metrics.clone()
+        };
         StorageMetrics {
+            bucket: Some(Box::new(bucket)),
             memory: StorageMemory {
                 records: state.intake.pending_bytes + cached + state.runs * RUN_BYTES,
                 producers: state.producers.bytes(),

@@ -35,7 +35,7 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use crate::{
-    backup::{DELETE_INCOMPLETE, is_incomplete},
+    backup::{CUT, DELETE_INCOMPLETE, cut_file, is_incomplete},
     data_dir_parts::{DataDirParts, is_unused},
     dir_lock::DirLock,
     faults::{FaultHandler, Faults},
@@ -75,6 +75,12 @@ pub enum LocalStorageError {
     InUse {
         /// The data directory.
         dir: PathBuf,
+    },
+    /// The directory is a backup that has lost bytes.
+    #[error("{} {CUT}", path.display())]
+    CutBackup {
+        /// The file.
+        path: PathBuf,
     },
     /// The directory is a backup that was interrupted.
     #[error("{} is an incomplete backup: {DELETE_INCOMPLETE}", dir.display())]
@@ -318,6 +324,9 @@ fn list(paths: &[PathBuf]) -> String {
 pub(crate) fn state_file(dir: &Path) -> Result<PathBuf, LocalStorageError> {
     if is_incomplete(dir) {
         return Err(LocalStorageError::IncompleteBackup { dir: dir.to_path_buf() });
+    }
+    if let Some(path) = cut_file(dir) {
+        return Err(LocalStorageError::CutBackup { path });
     }
     let path = dir.join(STATE_FILE);
     // The first start creates the database before anything else. So if it is missing here, the topics are

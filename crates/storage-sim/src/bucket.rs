@@ -9,10 +9,11 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_storage_cluster::objects::{ObjectError, Objects};
+use ottla_storage::Random;
+use ottla_storage_cluster::objects::{ObjectError, Objects, Revision};
 
 use crate::{
-    SimHost,
+    Flaw, SimHost,
     faults::{Fate, pause},
 };
 
@@ -23,6 +24,17 @@ const STALL_PAUSE: Duration = Duration::from_millis(10);
 
 impl SimHost {
     async fn stall(&self, key: &str) {
+        if key.starts_with("o/") {
+            let delay = {
+                let mut state = self.state.lock();
+                if std::mem::take(&mut state.drops_next_object_call) {
+                    Duration::MAX / 4
+                } else {
+                    state.object_delay
+                }
+            };
+            pause(delay).await;
+        }
         while self.state.lock().stalled_prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix)) {
             pause(STALL_PAUSE).await;
         }
@@ -64,7 +76,17 @@ impl SimHost {
 impl Objects for SimHost {
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
         self.stall(key).await;
-        let (key, bytes) = (key.to_owned(), Bytes::from(pieces.concat()));
+        let (key, mut bytes) = (key.to_owned(), pieces.concat());
+        let (chance, is_checked) =
+            (&self.cluster.chance, self.cluster.tables.lock().flaw != Some(Flaw::NoChecksum));
+        if key.starts_with("o/") && chance.happens(|faults| faults.damage) {
+            if is_checked {
+                return Err(ObjectError::Failed("XAmzContentSHA256Mismatch".into()));
+            }
+            let at = chance.random.next_u64() as usize % bytes.len();
+            bytes[at] ^= 1;
+        }
+        let bytes = Bytes::from(bytes);
         self.call_bucket(move |objects| drop(objects.insert(key.clone(), bytes.clone()))).await
     }
 
@@ -77,6 +99,26 @@ impl Objects for SimHost {
             Ok(bytes.slice(start..end))
         })
         .await?
+    }
+
+    async fn revision(&self, key: &str) -> Result<Option<Revision>, ObjectError> {
+        self.stall(key).await;
+        let key = key.to_owned();
+        self.call_bucket(move |objects| {
+            objects.get(&key).map(|bytes| Revision { bytes: bytes.clone(), ..Revision::default() })
+        })
+        .await
+    }
+
+    async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError> {
+        self.stall(key).await;
+        let (key, seen) = (key.to_owned(), seen.map(|it| it.bytes.clone()));
+        self.call_bucket(move |objects| {
+            let is_unchanged = objects.get(&key) == seen.as_ref();
+            objects.extend(is_unchanged.then(|| (key.clone(), bytes.clone())));
+            is_unchanged
+        })
+        .await
     }
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {

@@ -16,9 +16,11 @@ pub struct Faults {
     pub database: f64,
     /// The same for the bucket. A PUT may also be stored twice, or after it has failed.
     pub bucket: f64,
+    /// The share of the uploads that are damaged on their way.
+    pub damage: f64,
 }
 
-/// A promise that the database breaks, to show that a checker notices.
+/// A promise that the database or the bucket breaks, to show that a checker notices.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Flaw {
     /// A life can go on writing after it was fenced.
@@ -33,6 +35,8 @@ pub enum Flaw {
     MarkerLate,
     /// An abort leaves no rows for its markers.
     MarkerLost,
+    /// The bucket stores a damaged upload.
+    NoChecksum,
 }
 
 /// The outcome of one call.
@@ -65,17 +69,23 @@ impl Chance {
         Self { random, faults: Mutex::default(), faulty_calls: Counter::default() }
     }
 
+    /// Whether a call meets the fault that has this share.
+    pub(crate) fn happens(&self, share: fn(&Faults) -> f64) -> bool {
+        let happens = (self.random.next_u64() as f64) < share(&self.faults.lock()) * u64::MAX as f64;
+        self.faulty_calls.add(happens.into());
+        happens
+    }
+
     pub(crate) fn fate(&self, share: fn(&Faults) -> f64) -> Fate {
         let faults = *self.faults.lock();
         let up_to =
             |most: Duration| Duration::from_millis(self.random.next_u64() % (most.as_millis() as u64 + 1));
-        if self.random.next_u64() as f64 >= share(&faults) * u64::MAX as f64 {
+        if !self.happens(share) {
             // One wait is enough to let other tasks come in between, and costs half as much as two.
             let (time, none) = (up_to(faults.latency), Duration::ZERO);
             let is_before = self.random.next_u64().is_multiple_of(2);
             return if is_before { Fate::Answered(time, none) } else { Fate::Answered(none, time) };
         }
-        self.faulty_calls.add(1);
         let delay = up_to(faults.lateness / (1 << (self.random.next_u64() % 4)));
         match self.random.next_u64() % 12 {
             0..3 => Fate::Late(delay),

@@ -39,6 +39,10 @@ pub(crate) struct HostState {
     pub(crate) lacks_bucket: bool,
     pub(crate) stalled_prefix: Option<String>,
     pub(crate) answer_delay: Duration,
+    pub(crate) object_delay: Duration,
+    pub(crate) drops_next_object_call: bool,
+    /// Another host of the database's URL, which comes first.
+    pub(crate) other_server: Option<SimCluster>,
     clock_error_ms: i64,
     skipped_ms: i64,
     tasks: Vec<AbortHandle>,
@@ -134,6 +138,21 @@ impl SimHost {
     /// Whether calls reach the bucket. Otherwise they fail with the status 503.
     pub fn set_reaches_bucket(&self, reaches: bool) {
         self.state.lock().lacks_bucket = !reaches;
+    }
+
+    /// Delays later uploads and downloads of records.
+    pub fn set_object_delay(&self, delay: Duration) {
+        self.state.lock().object_delay = delay;
+    }
+
+    /// Leaves the next upload or download of records without an answer.
+    pub fn drop_next_object_call(&self) {
+        self.state.lock().drops_next_object_call = true;
+    }
+
+    /// Puts another database before the cluster's in the list of servers.
+    pub fn set_other_server(&self, other: Option<SimCluster>) {
+        self.state.lock().other_server = other;
     }
 
     /// Holds back the uploads and downloads whose keys have this prefix, until it changes.

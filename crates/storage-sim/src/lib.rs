@@ -113,6 +113,23 @@ impl SimCluster {
         *self.tables.lock() = backup.0;
     }
 
+    /// Another database on the same bucket, with the rows of a backup.
+    #[must_use]
+    pub fn with_database(&self, backup: Backup) -> Self {
+        Self { tables: Arc::new(Mutex::new(backup.0)), ..self.clone() }
+    }
+
+    /// Whether the database has the row of a broker.
+    pub fn has_brokers(&self) -> bool {
+        !self.tables.lock().roster().brokers.is_empty()
+    }
+
+    /// Stops or starts the database.
+    pub fn set_down(&self, is_down: bool) {
+        self.tables.lock().is_down = is_down;
+        self.fail_over();
+    }
+
     /// The same database with the bucket of another cluster.
     #[must_use]
     pub fn with_bucket_of(&self, other: &Self) -> Self {

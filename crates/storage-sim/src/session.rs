@@ -89,15 +89,21 @@ struct Session {
 
 #[async_trait]
 impl Database for SimHost {
-    async fn connect(&self, life: LifeId) -> Result<Arc<dyn Meta>, Lost> {
-        if self.state.lock().lacks_database {
+    fn servers(&self) -> usize {
+        1 + usize::from(self.state.lock().other_server.is_some())
+    }
+
+    async fn connect_to(&self, server: usize, life: LifeId) -> Result<Option<Arc<dyn Meta>>, Lost> {
+        let other = self.state.lock().other_server.clone().filter(|_| server == 0);
+        let host = Self { cluster: other.unwrap_or_else(|| self.cluster.clone()), ..self.clone() };
+        if self.state.lock().lacks_database || host.cluster.tables.lock().is_down {
             sleep(CONNECT_MAX).await;
             return Err(Lost("it cannot be reached".into()));
         }
         let connections = Arc::new(Connections { life, ..Connections::default() });
         self.state.lock().opened = Some(connections.clone());
-        self.cluster.tables.lock().connections.insert(life, connections.clone());
-        Ok(Arc::new(Session { host: self.clone(), connections }))
+        host.cluster.tables.lock().connections.insert(life, connections.clone());
+        Ok(Some(Arc::new(Session { host, connections })))
     }
 }
 
@@ -224,6 +230,10 @@ impl Meta for Session {
 
     async fn commits(&self, life: LifeId) -> Result<i64, Lost> {
         self.read(move |tables| tables.lives.get(&life).map_or(0, |row| row.commits)).await
+    }
+
+    async fn forget_other_lives(&self) -> Result<(), Lost> {
+        self.write(Tables::forget_other_lives).await
     }
 
     fn close(&self) {

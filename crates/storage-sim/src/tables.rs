@@ -52,6 +52,8 @@ pub(crate) struct LifeRow {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tables {
     pub(crate) flaw: Option<Flaw>,
+    /// Whether the server refuses connections.
+    pub(crate) is_down: bool,
     /// The connections that the server knows.
     pub(crate) connections: BTreeMap<LifeId, Arc<Connections>>,
     pub(crate) bucket_token: Option<(String, bool)>,
@@ -141,6 +143,13 @@ impl Tables {
         self.lives.entry(life).or_default().ended_at = Some(Instant::now());
         self.hint();
         true
+    }
+
+    pub(crate) fn forget_other_lives(&mut self, me: LifeId) {
+        for row in self.roster().brokers.iter().filter(|row| row.life != me) {
+            self.fence(me, row.life, row.beat);
+        }
+        self.lives.iter_mut().filter(|(life, _)| **life != me).for_each(|(_, row)| row.is_swept = true);
     }
 
     pub(crate) fn claim(

@@ -45,7 +45,10 @@ pub use log::{
     Stamp, Storage, StorageError, Ticket, TicketSender, TimeQuery, log_deletion,
 };
 pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
-pub use metrics::{Counter, Histogram, LogMemory, LogTraffic, StorageMemory, StorageMetrics};
+pub use metrics::{
+    BucketCall, BucketCalls, BucketMetrics, Counter, Histogram, LogMemory, LogTraffic, StorageMemory,
+    StorageMetrics,
+};
 pub use offsets::{
     Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,
     OffsetTopic,

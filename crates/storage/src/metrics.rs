@@ -127,6 +127,85 @@ pub struct StorageMemory {
     pub compaction: usize,
 }
 
+/// A kind of request to a cluster's bucket.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum BucketCall {
+    /// An upload.
+    Put,
+    /// A download.
+    Get,
+    /// A deletion of up to 1,000 objects.
+    Delete,
+    /// A page of a listing.
+    List,
+    /// A renewal of the mark that ties the bucket to its database.
+    Mark,
+}
+
+impl BucketCall {
+    /// All kinds, each with its name in the metrics.
+    pub const ALL: [(Self, &str); 5] = [
+        (Self::Put, "put"),
+        (Self::Get, "get"),
+        (Self::Delete, "delete"),
+        (Self::List, "list"),
+        (Self::Mark, "mark"),
+    ];
+
+    /// Whether it is an upload or a download.
+    pub fn moves_bytes(self) -> bool {
+        matches!(self, Self::Put | Self::Get)
+    }
+}
+
+/// The requests of one kind.
+#[derive(Clone, Debug, Default)]
+pub struct BucketCalls {
+    /// How many were sent.
+    pub requests: u64,
+    /// How many of them were sent beside a late one.
+    pub second_requests: u64,
+    /// How many attempts failed or ran out of time.
+    pub errors: u64,
+    /// The bytes of those that succeeded.
+    pub bytes: u64,
+    /// Their times.
+    pub times: Histogram,
+}
+
+/// The work of a cluster's broker with the bucket.
+#[derive(Clone, Debug, Default)]
+pub struct BucketMetrics {
+    /// Whether tests of the bucket fail.
+    pub is_failing: bool,
+    /// The requests, in the order of [`BucketCall::ALL`].
+    pub calls: [BucketCalls; BucketCall::ALL.len()],
+    /// The bytes of batches that were acknowledged from the database.
+    pub inline_bytes: u64,
+    /// The bytes of batches that were acknowledged from the bucket.
+    pub uploaded_bytes: u64,
+    /// How many bytes the database may take each second.
+    pub inline_allowance: usize,
+    /// The bytes in the database that wait to be merged into the bucket.
+    pub inline_backlog: u64,
+    /// The bytes that merging has written.
+    pub merged_bytes: u64,
+    /// How many merges have failed.
+    pub failed_merges: u64,
+    /// The entries in the index of runs.
+    pub runs: usize,
+    /// At this number of runs, producers wait.
+    pub runs_max: usize,
+    /// How many objects were deleted.
+    pub deleted_objects: u64,
+    /// How many runs were read from the cache.
+    pub cache_hits: u64,
+    /// How many runs needed a download.
+    pub cache_misses: u64,
+    /// The memory of the cache.
+    pub cache_bytes: usize,
+}
+
 /// The state of a storage, and its work since the broker started.
 #[derive(Clone, Debug, Default)]
 pub struct StorageMetrics {
@@ -152,6 +231,8 @@ pub struct StorageMetrics {
     pub compaction_failing: usize,
     /// One of these logs, with its error.
     pub compaction_failure: Option<Arc<str>>,
+    /// Only in a cluster.
+    pub bucket: Option<Box<BucketMetrics>>,
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `ottla doctor`: [`facts`] asks the cluster, [`judge`] finds the faults without any I/O, and [`report`] prints them.
+//! `ottla doctor`: `facts` asks the cluster, `judge` finds the faults without any I/O, and `report` prints them.
 
 mod facts;
 mod judge;
@@ -6,6 +6,7 @@ mod report;
 
 use std::time::Duration;
 
+pub use self::report::{Check, Fault, Status};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -27,12 +28,21 @@ pub struct Flags {
     /// Warn if a transaction has been open for longer
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = position::duration)]
     max_transaction_age: Duration,
+    /// Also examine this database of an Ottla cluster: postgres://USER:PASSWORD@HOST/DATABASE
+    #[arg(long, value_name = "URL")]
+    pub cluster: Option<String>,
+    /// Also examine this bucket of an Ottla cluster: s3://BUCKET/PREFIX. This writes and deletes one object
+    #[arg(long, value_name = "URL")]
+    pub bucket: Option<String>,
+    /// The checks of that database and bucket. The binary makes them, because this crate knows no storage.
+    #[arg(skip)]
+    pub storage_checks: Vec<Check>,
 }
 
 /// Examines the cluster and prints the report.
-pub async fn run(flags: Flags, context: &Context) -> Result {
+pub(crate) async fn run(flags: Flags, context: &Context) -> Result {
     let facts = facts::gather(&flags, context).await?;
-    let report = judge::all(&facts, &flags, &context.cluster_flags);
+    let report = judge::all(&facts, &flags, &context.cluster_flags).with(flags.storage_checks);
     terminal::print(&report.render(context.format))?;
     if report.needs_attention() { Err(Failure::new(Exit::NeedsAttention, "")) } else { Ok(()) }
 }

@@ -149,6 +149,11 @@ impl Report {
         Self { status: checks.iter().map(|it| it.status).max().unwrap_or(Status::Ok), checks }
     }
 
+    /// The report with more checks.
+    pub fn with(self, more: Vec<Check>) -> Self {
+        Self::new(self.checks.into_iter().chain(more).collect())
+    }
+
     /// Whether there is a warning or a problem.
     pub fn needs_attention(&self) -> bool {
         self.status >= Status::Warning
@@ -202,7 +207,8 @@ impl Finding {
             text += &format!("  - {}", wrapped(&line, 4, width));
         }
         text += &format!("  Why: {}  Fix: {}", wrapped(why, 7, width), wrapped(fix, 7, width));
-        let mut commands: Vec<_> = self.cases.iter().take(LINES_MAX).map(|it| &it.command).collect();
+        let mut commands: Vec<_> =
+            self.cases.iter().take(LINES_MAX).map(|it| &it.command).filter(|it| !it.is_empty()).collect();
         commands.dedup();
         // A command stays on one line, so that it can be copied.
         text.extend(commands.iter().map(|it| format!("    {}\n", styled(Style::Bold, &escaped(it)))));

@@ -19,10 +19,10 @@ const PAGE: usize = 200;
 
 /// Checks all groups once. Stops early when the broker stops.
 pub(super) async fn sweep(groups: &WeakGroups, retention: Duration) -> Result<(), GroupError> {
-    let now = groups.broker().clock().wall();
+    delete_offsets_of_gone_topics(groups.broker()).await?;
+    let Some(now) = groups.broker().time_for_expiry() else { return Ok(()) };
     let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
     let expiry = Expiry { now, retention_ms };
-    delete_offsets_of_gone_topics(groups.broker()).await?;
     expire_of_memberless(groups, expiry).await?;
     expire_of_unsubscribed(groups, expiry).await?;
     forget_empty(groups).await

@@ -103,6 +103,8 @@ pub struct ConnectionUsage {
     pub request_bytes: AtomicUsize,
     /// The memory of the responses that it is writing.
     pub response_bytes: AtomicUsize,
+    /// Its produce requests. Only a cluster counts them.
+    pub window: super::ProduceWindow,
 }
 
 impl ConnectionUsage {

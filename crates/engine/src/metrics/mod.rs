@@ -5,6 +5,7 @@
 mod connections;
 mod mqtt;
 mod requests;
+mod window;
 
 use std::sync::{
     Arc, OnceLock,
@@ -19,6 +20,7 @@ pub use self::{
     connections::{ClientNames, Connection, ConnectionUsage, Connections, Listed},
     mqtt::{Gauge, MqttMetrics},
     requests::{ApiCounts, RequestCounts},
+    window::ProduceWindow,
 };
 
 /// The counters of a broker.

@@ -1,6 +1,6 @@
 //! Finds problems for the operator. Each comes with a command that fixes it or narrows it down. The limits are those of `ottla doctor`.
 
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
 use ottla_engine::{rules::ResourceKind, settings::Durability};
 use serde_json::{Value, json};
@@ -12,6 +12,8 @@ const LAG_MAX: i64 = 10_000;
 const TRANSACTION_SECONDS_MAX: f64 = 300.0;
 /// How many groups get a finding.
 const GROUPS_MAX: usize = 5;
+/// How many clients do.
+const CLIENTS_MAX: usize = 5;
 
 /// The findings, the most severe first.
 pub(super) fn report(
@@ -28,7 +30,7 @@ pub(super) fn report(
             "It serves no partitions and no groups until it has caught up with the database again. Its log has the reason.",
             None,
         ),
-        Some(_) => {}
+        Some(_) => findings.bucket(facts),
         None => findings.disk(facts),
     }
     findings.compaction(facts);
@@ -37,6 +39,7 @@ pub(super) fn report(
     if let Some(lag) = lag {
         findings.groups(lag, if facts.cluster.is_some() { " on this broker's partitions" } else { "" });
     }
+    findings.full_windows(facts);
     findings.notes(facts, history);
     Reply::json(&json!({ "items": findings.items }))
 }
@@ -66,6 +69,34 @@ impl Findings<'_> {
             let detail =
                 format!("{} of {} MiB are free. {advice}", disk.free_bytes >> 20, disk.total_bytes >> 20);
             self.add("warning", "The disk is almost full", &detail, command);
+        }
+    }
+
+    fn bucket(&mut self, facts: &Facts<'_>) {
+        let Some(bucket) = &facts.gauges.storage.bucket else { return };
+        let command = || Some("ottla doctor --cluster URL --bucket URL".into());
+        if bucket.is_failing {
+            let detail = "Large batches are refused, and older records cannot be read. Small batches go on. The broker's log has the error.";
+            self.add("error", "The bucket fails", detail, command());
+        } else if bucket.runs > bucket.runs_max / 10 * 9 {
+            let detail = "Producers wait when its index is full. Look for a slow bucket, or restart the broker with a larger budget.";
+            self.add("warning", "Merging does not keep up", detail, command());
+        }
+    }
+
+    fn full_windows(&mut self, facts: &Facts<'_>) {
+        let limited = facts.gauges.connections.iter().filter(|it| it.usage.window.is_limit());
+        let clients =
+            BTreeSet::from_iter(limited.map(|it| {
+                (it.names.lock().client_id.as_deref().unwrap_or_default().to_owned(), it.peer.ip())
+            }));
+        for (client, ip) in clients.into_iter().take(CLIENTS_MAX) {
+            self.add(
+                "note",
+                &format!("Producer {client:?} at {ip} is limited by its own settings"),
+                "It sends five requests with small batches, and then waits for an answer. For more throughput, give it batch.size=1048576 and linger.ms=100.",
+                None,
+            );
         }
     }
 

@@ -3,6 +3,7 @@
 use std::{collections::HashSet, hash::BuildHasher};
 
 use ottla_engine::metrics::MqttMetrics;
+use ottla_storage::{BucketCall, BucketCalls, BucketMetrics};
 
 use super::{
     Observed,
@@ -161,6 +162,55 @@ fn cluster(out: &mut Exposition, facts: &Facts<'_>, share: &ClusterFacts) {
         .value(&u8::from(share.brokers.is_none()));
     out.histogram("ottla_cluster_commit_seconds", "The time of one commit of batches to the database.")
         .buckets(&[], &facts.gauges.storage.wal_commits);
+    facts.gauges.storage.bucket.iter().for_each(|metrics| bucket(out, metrics));
+}
+
+fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {
+    let calls = || BucketCall::ALL.iter().map(|(_, name)| [("operation", *name)]).zip(&bucket.calls);
+    let mut counter = |name, help, count: fn(&BucketCalls) -> u64| {
+        out.counter(name, help);
+        calls().for_each(|(labels, calls)| out.sample(&labels, &count(calls)));
+    };
+    counter("ottla_bucket_requests_total", "Requests to the bucket.", |it| it.requests);
+    counter("ottla_bucket_second_requests_total", "Requests that were sent beside a late one.", |it| {
+        it.second_requests
+    });
+    counter("ottla_bucket_errors_total", "Requests that failed or ran out of time.", |it| it.errors);
+    counter("ottla_bucket_bytes_total", "Bytes that were uploaded or downloaded.", |it| it.bytes);
+    out.histogram("ottla_bucket_request_seconds", "The time of a request that succeeded.");
+    calls().for_each(|(labels, calls)| out.buckets(&labels, &calls.times));
+    out.gauge("ottla_bucket_failing", "1 while the broker's tests of the bucket fail, else 0.")
+        .value(&u8::from(bucket.is_failing));
+    out.counter("ottla_bucket_deleted_objects_total", "Objects that this broker has deleted.")
+        .value(&bucket.deleted_objects);
+    out.counter(
+        "ottla_cluster_written_bytes_total",
+        "Acknowledged batches, by where they were stored first.",
+    );
+    out.sample(&[("to", "database")], &bucket.inline_bytes);
+    out.sample(&[("to", "bucket")], &bucket.uploaded_bytes);
+    out.gauge("ottla_cluster_inline_allowance_bytes", "The bytes that the database may take each second.")
+        .value(&bucket.inline_allowance);
+    out.gauge(
+        "ottla_cluster_inline_backlog_bytes",
+        "Batches in the database that wait to be merged into the bucket.",
+    )
+    .value(&bucket.inline_backlog);
+    out.counter("ottla_cluster_merged_bytes_total", "The bytes that merging has written.")
+        .value(&bucket.merged_bytes);
+    out.counter("ottla_cluster_merge_errors_total", "Merges that could not read their records.")
+        .value(&bucket.failed_merges);
+    out.gauge("ottla_cluster_index_runs", "Entries in the index of records that are not in segments.")
+        .value(&bucket.runs);
+    out.gauge("ottla_cluster_index_limit_runs", "The number of entries at which producers wait for merging.")
+        .value(&bucket.runs_max);
+    out.counter(
+        "ottla_cluster_cache_reads_total",
+        "Reads of records that found them in the cache, or needed a download.",
+    );
+    out.sample(&[("result", "hit")], &bucket.cache_hits);
+    out.sample(&[("result", "miss")], &bucket.cache_misses);
+    out.gauge("ottla_cluster_cache_bytes", "The memory of the cache.").value(&bucket.cache_bytes);
 }
 
 fn disk(out: &mut Exposition, facts: &Facts<'_>) {

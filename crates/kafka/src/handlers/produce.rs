@@ -113,13 +113,38 @@ fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Resul
         return copy::handle(context, call, &request);
     }
     let Some(sender) = transaction::first_sender(&request) else {
-        return start_all(context, call, request, Ok(None));
+        let batch_bytes = context.broker().cluster().map(|_| largest_batch(&request));
+        return Ok(count_in_window(context, batch_bytes, start_all(context, call, request, Ok(None))?));
     };
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
         let turn = transaction::enter_in_order(&context, call, &request, sender).await?;
         start_all(&context, call, request, turn)
     })))
+}
+
+fn largest_batch(request: &ProduceRequest) -> usize {
+    let length = |partition: &PartitionProduceData| match &partition.records {
+        Records::Bytes(records) => records.len(),
+        _ => 0,
+    };
+    request.topic_data.iter().flat_map(|topic| &topic.partition_data).map(length).max().unwrap_or(0)
+}
+
+/// Counts a request until it is answered, if it has the length of its largest batch.
+fn count_in_window(context: &Context, batch_bytes: Option<usize>, reply: Reply) -> Reply {
+    match (batch_bytes, reply) {
+        (Some(bytes), Reply::Detached(answer)) => {
+            let connection = Arc::clone(&context.session.connection);
+            connection.usage.window.begin(bytes);
+            Reply::Detached(Box::pin(async move {
+                let frame = answer.await;
+                connection.usage.window.end();
+                frame
+            }))
+        }
+        (_, reply) => reply,
+    }
 }
 
 /// Starts to append all batches.

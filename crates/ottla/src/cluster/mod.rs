@@ -1,6 +1,7 @@
 //! The cluster in the binary: opening it for `ottla serve`, and the commands of `ottla cluster`.
 
 mod check;
+mod doctor;
 mod import;
 
 use std::{
@@ -11,9 +12,12 @@ use std::{
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ottla_network::runtime::{block_on, spawn};
 use ottla_storage::{Clock, Endpoint, Node, Random};
-use ottla_storage_cluster::{ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World};
+use ottla_storage_cluster::{
+    ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World, meta::Database, objects::LifeId,
+};
 use tokio::runtime::{Builder, Handle};
 
+pub use self::doctor::examine;
 use crate::{
     args::{ClusterPlace, ServeArgs},
     config::{self, Config, ConfigError, Machine},
@@ -24,6 +28,7 @@ use crate::{
 /// The setting with the database's URL.
 const DATABASE: &str = "cluster.database";
 const BUCKET: &str = "cluster.bucket";
+const NODE_ID: &str = "node.id";
 /// File descriptors for the connections to the bucket and the database.
 pub const FILES: usize = 256;
 
@@ -67,10 +72,13 @@ pub fn run(command: ClusterCommand) -> ExitCode {
         }
         ClusterCommand::Import { dir, place } => load(place).and_then(|config| import::run(&config, &dir)),
     };
-    done.unwrap_or_else(|error| {
-        eprintln!("ottla: {error}");
-        ExitCode::from(error.exit_code())
-    })
+    done.unwrap_or_else(|error| report(&error))
+}
+
+/// Prints the error of a command.
+pub fn report(error: &ServeError) -> ExitCode {
+    eprintln!("ottla: {error}");
+    ExitCode::from(error.exit_code())
 }
 
 fn load(place: ClusterPlace) -> Result<Config, ServeError> {
@@ -102,6 +110,7 @@ pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
 /// Advice for the operator of a broker that cannot join.
 pub fn advice(error: &JoinError) -> &'static str {
     match error {
+        JoinError::Database(lost) if ["pooler", "former primary"].iter().any(|it| lost.0.contains(it)) => "",
         JoinError::Database(_) => {
             "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
         }
@@ -158,20 +167,20 @@ pub fn node(config: &Config, listeners: &[(SocketAddr, &Secured)]) -> Result<Nod
     Ok(Node { id: config.settings.node_id, zone: config.settings.cluster.zone.clone(), endpoints })
 }
 
-/// Joins the cluster. Also returns the database's address for people.
+/// Joins the cluster. Also returns the database's address for people. If the settings have no node id, they get a free one.
 ///
 /// # Errors
 /// See [`ServeError`].
 pub async fn open(
-    config: &Config,
+    config: &mut Config,
     node: Node,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     faults: Arc<dyn Fn(&str) + Send + Sync>,
 ) -> Result<(ClusterStorage, String), ServeError> {
-    let (database, objects) = (database(config, Some(node.id))?, Arc::new(bucket(config)?));
+    let (reader, objects) = (database(config, None)?, Arc::new(bucket(config)?));
     let (settings, thread) = (&config.settings, start_thread().map_err(ServeError::System)?);
-    let options = Options {
+    let mut options = Options {
         memory_bytes: settings.memory_shares().arena,
         upload_interval: settings.cluster.upload_interval,
         inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
@@ -182,9 +191,35 @@ pub async fn open(
         ..Options::new(node)
     };
     let spawn = Arc::new(move |task| drop(spawn(&thread, task)));
-    let world = World { database: Arc::new(database.clone()), objects, clock, random, spawn, faults };
-    let address = database.to_string();
-    Ok((ClusterStorage::open(world, Box::new(database), options).await?, address))
+    let world = World { database: Arc::new(reader.clone()), objects, clock, random, spawn, faults };
+    let needs_id = settings.given(NODE_ID).is_none();
+    loop {
+        if needs_id {
+            options.node.id = free_node_id(&reader, options.node.id).await;
+        }
+        let database = database(config, Some(options.node.id))?;
+        let world = World { database: Arc::new(database.clone()), ..world.clone() };
+        match ClusterStorage::open(world, Box::new(database), options.clone()).await {
+            // Another broker has taken it meanwhile.
+            Err(JoinError::NodeId(taken)) if needs_id => options.node.id = taken + 1,
+            opened => {
+                if options.node.id != config.settings.node_id {
+                    let applied = config.settings.apply(NODE_ID, &options.node.id.to_string());
+                    applied.map_err(|error| config.fault("", NODE_ID, error))?;
+                }
+                return Ok((opened?, reader.to_string()));
+            }
+        }
+    }
+}
+
+/// The lowest id from this one on that no connected broker has. Joining reports any error of the database.
+async fn free_node_id(database: &Postgres, lowest: i32) -> i32 {
+    let roster = async { database.connect(LifeId(0)).await?.roster().await };
+    let brokers = roster.await.map(|roster| roster.brokers).unwrap_or_default();
+    (lowest..i32::MAX)
+        .find(|id| !brokers.iter().any(|row| row.node.id == *id && row.is_connected))
+        .unwrap_or(lowest)
 }
 
 /// Starts the thread for all I/O with the database and the bucket. It ends with the process.

@@ -66,7 +66,7 @@ fn clients_find_everything_again_and_continue() {
     assert!(output.contains("imported 7 topics"), "{output}");
     assert_eq!(files(&data), untouched);
     assert!(site.run(&import, 4).contains("this cluster is not empty: it has topics"));
-    assert_eq!(site.sql("SELECT min(epoch) FROM shard"), "1");
+    assert_eq!(site.sql("SELECT min(epoch) > 1 FROM shard"), "t");
     assert_eq!(site.sql("SELECT producer_epoch, is_committed FROM txn WHERE id = 'late'"), "1|f");
     assert_eq!(site.sql("SELECT count(*) FROM fact WHERE name IN ('cluster_id', 'decoy_secret')"), "2");
 
@@ -230,7 +230,7 @@ fn a_cluster_goes_on_compacting_an_imported_log() {
 
     let output = site.run(&["cluster", "import", dir.path().join("ottla-data").to_str().unwrap()], 0);
     assert!(!output.contains("does not compact"), "{output}");
-    let [web] = site.start_with(EAGER);
+    let [web] = site.start_with(&[EAGER, &["--set", "log.cleaner.min.compaction.lag.ms=0"]].concat());
     let kafka = connect(&web.broker);
     until(|| offsets(&kafka, ReadUncommitted) == [4, 5, 6, 7]);
     assert_eq!(offsets(&kafka, ReadCommitted), [4, 5, 6, 7]);

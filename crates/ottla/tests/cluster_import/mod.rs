@@ -2,4 +2,5 @@
 
 mod http;
 mod import;
+mod operators;
 mod site;

@@ -58,15 +58,19 @@ impl Site {
     /// Like [`start`](Self::start), with these arguments.
     pub fn start_with<const N: usize>(&self, more: &[&str]) -> [Web; N] {
         let brokers = std::array::from_fn(|index| {
-            let (dir, id) = (dir(), (index + 1).to_string());
-            let args = ["--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0", "--node-id", &id];
-            let broker = Ottla::spawn(dir.path(), self.aim(command(dir.path(), &args).args(more)));
-            let url = broker.line("console").unwrap().split(' ').next().unwrap().to_owned();
-            let agent = Agent::config_builder().http_status_as_error(false).proxy(None).build().into();
-            Web { broker, dir, url, headers: Vec::new(), agent }
+            self.start_one(&[more, &["--node-id", &(index + 1).to_string()]].concat())
         });
         until(|| brokers.iter().all(|web| metric(web, "ottla_cluster_shards") == Some(1024 / N as i64)));
         brokers
+    }
+
+    /// Starts one more broker, with these arguments.
+    pub fn start_one(&self, more: &[&str]) -> Web {
+        let (dir, args) = (dir(), ["--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0"]);
+        let broker = Ottla::spawn(dir.path(), self.aim(command(dir.path(), &args).args(more)));
+        let url = broker.line("console").unwrap().split(' ').next().unwrap().to_owned();
+        let agent = Agent::config_builder().http_status_as_error(false).proxy(None).build().into();
+        Web { broker, dir, url, headers: Vec::new(), agent }
     }
 
     /// Waits until Postgres has noticed the end of all brokers and imports.

@@ -67,7 +67,7 @@ fn check_refused(dir: &Path, args: &[&str], code: i32, texts: &[&str]) {
     }
 }
 
-fn produce(topic: &str, values: &[&str]) -> ProduceRequest {
+pub(crate) fn produce(topic: &str, values: &[&str]) -> ProduceRequest {
     let mut batch = BatchBuilder::new();
     for value in values {
         batch.push(&NewRecord { value: Some(value.as_bytes()), ..NewRecord::default() }).unwrap();

@@ -229,3 +229,30 @@ fn a_copy_commits_no_half_of_a_transaction() {
         assert_eq!(succeed(dir, &read), "last\n", "{data}");
     }
 }
+
+#[test]
+fn a_backup_whose_write_ahead_log_was_cut_is_refused() {
+    let dir = dir();
+    let dir = dir.path();
+    let broker = Ottla::start(dir, &[]);
+    let client = &mut broker.client();
+    create(client, "t");
+    (0..4).for_each(|offset| check_produced(client, "t", &["record"], offset));
+    for (name, kept_half) in [("cut", true), ("missing", false)] {
+        succeed(dir, &format!("storage backup {name}"));
+        let file = fs::read_dir(dir.join(name).join("wal")).unwrap().next().unwrap().unwrap().path();
+        let bytes = fs::read(&file).unwrap();
+        if kept_half { fs::write(file, &bytes[..bytes.len() / 2]) } else { fs::remove_file(file) }.unwrap();
+        for command in [
+            "storage restore NAME --data new",
+            "storage check --data NAME",
+            "serve --listen 127.0.0.1:0 --set http.listen=off --data NAME",
+        ] {
+            let (code, text) = run(dir, &command.replace("NAME", name));
+            assert!(
+                code != 0 && text.contains("shorter than when this backup was made"),
+                "{command}: {text}"
+            );
+        }
+    }
+}

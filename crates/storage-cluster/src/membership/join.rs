@@ -3,11 +3,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_storage::Random;
+use ottla_storage::{BucketCall, Random};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Previous, beats::DEAD_AFTER};
+use super::{
+    Previous,
+    beats::DEAD_AFTER,
+    mark::{Mark, Standing},
+    restore::take_over,
+    server::{Chosen, choose},
+};
 use crate::{
     bucket::Bucket,
     meta::{Condition, Lost, Meta},
@@ -16,7 +22,7 @@ use crate::{
 };
 
 /// The key of the object that ties a bucket to its database.
-const TOKEN_KEY: &str = "cluster";
+pub(crate) const TOKEN_KEY: &str = "cluster";
 /// The time for one attempt. It includes the wait for a frozen predecessor.
 const JOIN_MAX: Duration = Duration::from_secs(15);
 
@@ -35,6 +41,12 @@ pub enum JoinError {
     /// The bucket has had another database so far.
     #[error("this bucket and prefix belong to another database; give each cluster a prefix of its own")]
     OtherDatabase,
+    /// Brokers of another copy of the database renew the mark.
+    #[error(
+        "running brokers use this bucket with another copy of the database, and this copy would delete their records. Stop them \
+         first, or try the restore with a copy of the bucket"
+    )]
+    OtherCopy,
     /// A running broker has the node id.
     #[error("a running broker has the node id {0}; give each broker its own with --node-id")]
     NodeId(i32),
@@ -46,29 +58,56 @@ pub enum JoinError {
     Rollback,
 }
 
-/// Joins with a new life. At the start of the process, there is no previous one.
+/// Joins with a new life. At the start of the process, there is no previous one. `server` is the one to try first.
 pub(super) async fn join(
     shared: &Shared,
     previous: Option<Previous>,
     condition: Condition,
+    server: &mut usize,
 ) -> Result<Life, JoinError> {
-    let id = LifeId((shared.world.random.next_u64() >> 1).cast_signed());
-    let meta = shared.world.database.connect(id).await?;
-    let steps = async {
-        match previous {
-            None => check_bucket(&shared.bucket, &*shared.world.random, &*meta).await?,
-            Some(previous) if meta.commits(previous.id).await? < previous.commits => {
-                return Err(JoinError::Rollback);
-            }
-            Some(_) => {}
-        }
+    let mut earlier = previous.map(|it| it.id);
+    loop {
+        let id = LifeId((shared.world.random.next_u64() >> 1).cast_signed());
+        let Chosen { meta, mark, is_outdated } = choose(shared, id, previous, server).await?;
+        let life = Life::new(id, meta.get());
         let too_slow = |_| Lost(format!("it did not answer within {} s", JOIN_MAX.as_secs()).into());
-        timeout(JOIN_MAX, take_node_id(shared, &*meta, condition, previous.map(|it| it.id)))
+        timeout(JOIN_MAX, take_node_id(shared, &*life.meta, condition, earlier))
             .await
-            .map_err(too_slow)?
+            .map_err(too_slow)??;
+        if is_outdated {
+            take_over(shared, &*life.meta).await.map_err(|error| Lost(error.to_string().into()))?;
+        }
+        match secure_mark(shared, &life, mark, is_outdated).await? {
+            Ok(false) => earlier = Some(id),
+            Err(error) if is_outdated || previous.is_none() => return Err(error.into()),
+            // A running broker goes on while the bucket is down.
+            Ok(true) | Err(_) => {
+                meta.keep();
+                return Ok(life);
+            }
+        }
+    }
+}
+
+/// Sees to it that a living broker of this database has written the mark, so that other copies lack it from now on. The inner
+/// result is `false` if another copy was first. The life has made a commit in any case.
+async fn secure_mark(
+    shared: &Shared,
+    life: &Life,
+    mark: Option<Mark>,
+    is_outdated: bool,
+) -> Result<Result<bool, ObjectError>, Lost> {
+    let mark = match mark {
+        Some(mark) if is_outdated || !mark.is_kept_by(&life.meta.roster().await?) => mark,
+        _ => return life.commit(&[]).await.map(|_| Ok(true)),
     };
-    steps.await.inspect_err(|_| meta.close())?;
-    Ok(Life::new(id, meta))
+    match mark.renew(&shared.bucket, life).await? {
+        Ok(false) => match Mark::read(&shared.bucket, 2).await {
+            Ok(new) => Ok(Ok(new.standing(&*life.meta).await? == Standing::Current)),
+            Err(error) => Ok(Err(error)),
+        },
+        renewed => Ok(renewed),
+    }
 }
 
 /// Adds the broker's row. An earlier life with its node id is fenced, unless it still beats.
@@ -110,12 +149,12 @@ pub(crate) async fn check_bucket(
     let proposed = format!("{:032x}", u128::from_le_bytes(random.next_16()));
     let (token, is_confirmed) = meta.bucket_token(&proposed).await?;
     let objects = &bucket.objects;
-    match bucket.call(2, || objects.get(TOKEN_KEY, 0..64)).await {
+    match bucket.call(BucketCall::Get, 0, 2, || objects.get(TOKEN_KEY, 0..64)).await {
         Ok(stored) if stored == token => {}
         Ok(_) if !is_confirmed => return Err(JoinError::OtherDatabase),
         Ok(_) | Err(ObjectError::Missing(_)) if is_confirmed => return Err(JoinError::OtherBucket),
         Ok(_) | Err(ObjectError::Missing(_)) => {
-            bucket.call(2, || objects.put(TOKEN_KEY, vec![Bytes::from(token.clone())])).await?;
+            bucket.try_put(TOKEN_KEY, &[Bytes::from(token.clone())], 2).await?;
         }
         Err(error) => return Err(error.into()),
     }

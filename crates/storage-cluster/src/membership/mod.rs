@@ -3,6 +3,9 @@
 //! | module | contents |
 //! |---|---|
 //! | `join` | becoming a member: the node id, and the identity of the bucket |
+//! | `server` | which server of the database to join |
+//! | `mark` | the object that tells copies of the database apart |
+//! | `restore` | taking over after a restore |
 //! | `beats` | showing that this broker lives, and fencing those that do not |
 //! | `health` | tests of the bucket |
 //! | `assignment` | which broker should have which shard |
@@ -14,6 +17,9 @@ mod beats;
 mod health;
 mod join;
 mod load;
+pub(crate) mod mark;
+mod restore;
+mod server;
 mod shards;
 
 use std::{
@@ -31,7 +37,7 @@ use tokio::{
 pub(crate) use self::assignment::{assign, log_shards};
 use self::health::Health;
 pub use self::join::JoinError;
-pub(crate) use self::join::check_bucket;
+pub(crate) use self::join::{TOKEN_KEY, check_bucket};
 use crate::{
     meta::{Condition, Lost, ShardSet},
     objects::LifeId,
@@ -52,7 +58,7 @@ const FAREWELL_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy)]
 struct Previous {
     id: LifeId,
-    /// How many commits it has made.
+    /// The number of its last commit with batches.
     commits: i64,
     last_beat: Instant,
 }
@@ -62,7 +68,8 @@ pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<()
     let health = Health::default();
     let mut course = shared.course.subscribe();
     let lives = async {
-        let mut life = match join::join(&shared, None, Condition::Normal).await {
+        let mut server = 0;
+        let mut life = match join::join(&shared, None, Condition::Normal, &mut server).await {
             Ok(life) => life,
             Err(error) => return drop(started.send(Err(error))),
         };
@@ -72,7 +79,7 @@ pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<()
             let previous = run(&shared, life, &health).await;
             // A fault that ends each life at once must not flood the database and the log.
             tokio::time::sleep_until(began + LIFE_MIN).await;
-            life = match join_again(&shared, previous, &health).await {
+            life = match join_again(&shared, previous, &health, &mut server).await {
                 Ok(life) => life,
                 Err(error) => return (shared.world.faults)(&error.to_string()),
             };
@@ -86,6 +93,9 @@ pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<()
     }
     let life = shared.state.lock().life.clone();
     if let Some(life) = life {
+        if !shared.bucket.is_failing() {
+            let _ = timeout(FAREWELL_MAX / 2, mark::leave(&shared, &life)).await;
+        }
         let _ = timeout(FAREWELL_MAX, beats::fence_itself(&life)).await;
         end(&shared, &life);
     }
@@ -102,6 +112,7 @@ async fn run(shared: &Arc<Shared>, life: Life, health: &Health) -> Previous {
     let Err(lost): Result<Infallible, Lost> = tokio::select! {
         biased;
         lost = Box::pin(beats::beat(shared, &life, health, &mut last_beat)) => lost,
+        lost = Box::pin(mark::keep(shared, &life)) => lost,
         lost = Box::pin(write::commit_objects(shared, &life)) => lost,
         never = Box::pin(write::upload_objects(shared, &life)) => Ok(never),
         lost = Box::pin(write::follow_transactions(shared, &life)) => lost,
@@ -113,7 +124,7 @@ async fn run(shared: &Arc<Shared>, life: Life, health: &Health) -> Previous {
     end(shared, &life);
     shared.await_tenures(&ShardSet::ALL).await;
     shared.state.lock().shards.fill(None);
-    Previous { id: life.id, commits: life.commits.load(Ordering::Relaxed), last_beat }
+    Previous { id: life.id, commits: life.acknowledged_commits.load(Ordering::Relaxed), last_beat }
 }
 
 /// Drops everything that the life had in memory, and fails its pending appends.
@@ -135,15 +146,20 @@ fn end(shared: &Shared, life: &Life) {
 }
 
 /// Tries to join until that succeeds, or can never succeed.
-async fn join_again(shared: &Shared, previous: Previous, health: &Health) -> Result<Life, JoinError> {
+async fn join_again(
+    shared: &Shared,
+    previous: Previous,
+    health: &Health,
+    server: &mut usize,
+) -> Result<Life, JoinError> {
     let attempts = async {
         let mut last_error = String::new();
         loop {
-            match join::join(shared, Some(previous), health.condition(shared)).await {
-                Err(JoinError::Database(lost)) if *lost.0 == *last_error => {}
-                Err(JoinError::Database(lost)) => {
-                    tracing::warn!("cannot join the cluster yet: {lost}");
-                    last_error = lost.to_string();
+            match join::join(shared, Some(previous), health.condition(shared), server).await {
+                Err(error @ (JoinError::Database(_) | JoinError::Bucket(_))) => {
+                    if std::mem::replace(&mut last_error, error.to_string()) != last_error {
+                        tracing::warn!("cannot join the cluster yet: {error}");
+                    }
                 }
                 joined => {
                     return joined.inspect(|_| tracing::info!("this broker has joined the cluster again"));

@@ -8,11 +8,11 @@ use ottla_storage::SHARDS;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_postgres::{
-    AsyncMessage, Client, Error, Row, Statement,
+    AsyncMessage, Client, Error, Row, SimpleQueryMessage, Statement,
     types::{FromSql, IsNull, ToSql, Type, to_sql_checked},
 };
 
-use super::url::Target;
+use super::url::Address;
 use crate::meta::{Lost, ShardSet};
 
 /// A statement with its parameters.
@@ -28,6 +28,15 @@ macro_rules! sql {
     };
 }
 pub(super) use sql;
+
+/// An expression that makes its transaction wait for the disk and the standby, whatever the settings of the session are.
+macro_rules! durably {
+    () => {
+        "set_config('synchronous_commit', CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') THEN 'on'
+                                           ELSE current_setting('synchronous_commit') END, true)"
+    };
+}
+pub(super) use durably;
 
 /// Why the connections of a life are closed. `None` while they are open.
 pub(super) type Ending = watch::Sender<Option<Lost>>;
@@ -46,8 +55,8 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Connects. The connection ends with the others of its life, and signals notifications to `hints`.
-    pub(super) async fn open(target: &Target, ending: &Ending, hints: &Arc<Notify>) -> Result<Self, Error> {
-        let (client, mut connection) = target.config.connect(target.tls.clone()).await?;
+    pub(super) async fn open(address: &Address, ending: &Ending, hints: &Arc<Notify>) -> Result<Self, Error> {
+        let (client, mut connection) = address.config.connect(address.tls.clone()).await?;
         let (ending, hints) = (ending.clone(), hints.clone());
         tokio::spawn(async move {
             let messages = async {
@@ -67,6 +76,15 @@ impl Connection {
             }
         });
         Ok(Self { client, prepared: Mutex::default() })
+    }
+
+    /// The first value of a statement. This leaves nothing in the session, so it is safe behind any pooler.
+    pub(super) async fn value(&self, text: &str) -> Result<String, Error> {
+        let value = |message| match message {
+            SimpleQueryMessage::Row(row) => row.get(0).map(String::from),
+            _ => None,
+        };
+        Ok(self.client.simple_query(text).await?.into_iter().find_map(value).unwrap_or_default())
     }
 
     pub(super) async fn prepare(&self, text: &'static str) -> Result<Statement, Error> {

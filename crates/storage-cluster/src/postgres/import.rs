@@ -7,8 +7,8 @@ use tokio::time::timeout;
 
 use super::{
     Postgres,
-    connection::{bytea, sql},
-    session::{Session, too_slow},
+    connection::{bytea, durably, sql},
+    session::too_slow,
 };
 use crate::{
     import::{Identity, Import, ImportError},
@@ -24,11 +24,12 @@ const REFUSED: &str = "OT002";
 impl Postgres {
     /// Makes this life the only one, if the cluster is empty or has an interrupted import. The stores then use it.
     pub(crate) async fn begin_import(&self, life: LifeId) -> Result<Arc<dyn Meta>, ImportError> {
-        let session = Session::open(self.0.clone(), life).await?;
+        let session = self.open_first_primary(life).await?;
         let (me, node) = (life.0, Import::NODE_ID);
         // The lock makes a joining broker wait until it can see the fact. A life without connections is over.
         let begin = format!(
             "DO $$ DECLARE other int; content text; BEGIN
+                 PERFORM {};
                  LOCK TABLE broker IN SHARE ROW EXCLUSIVE MODE;
                  SELECT node INTO other FROM broker WHERE NOT pg_try_advisory_xact_lock(life) LIMIT 1;
                  IF other = {node} THEN
@@ -58,7 +59,8 @@ impl Postgres {
                  INSERT INTO life (life) VALUES ({me});
                  INSERT INTO broker (life, node, listeners, hosts, ports, condition)
                  VALUES ({me}, {node}, '{{}}', '{{}}', '{{}}', 'stopping');
-             END $$"
+             END $$",
+            durably!()
         );
         let begun = timeout(BEGIN_MAX, session.commits.client.batch_execute(&begin)).await;
         begun.map_err(|_| too_slow(BEGIN_MAX))?.map_err(|error| match error.as_db_error() {

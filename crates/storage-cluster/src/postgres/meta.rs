@@ -12,7 +12,7 @@ use tokio_postgres::{
 };
 
 use super::{
-    connection::{Columns, Sql, bytea, column, sql},
+    connection::{Columns, Sql, bytea, column, durably, sql},
     session::Session,
     transactions,
 };
@@ -55,7 +55,7 @@ impl Meta for Session {
     async fn beat(&self, condition: Condition) -> Result<(), Lost> {
         let beat = sql!(
             "UPDATE broker SET beat = broker.beat + 1, condition = $2 FROM broker old WHERE broker.life = $1 AND old.life = $1
-             RETURNING CASE WHEN old.condition <> $2 THEN pg_notify('ottla', '')::text END",
+             RETURNING set_config('synchronous_commit', 'off', true), CASE WHEN old.condition <> $2 THEN pg_notify('ottla', '')::text END",
             self.life.0,
             condition.name(),
         );
@@ -107,7 +107,8 @@ impl Meta for Session {
         );
         let delete = sql!(
             "WITH gone AS (DELETE FROM broker WHERE life = $1 AND beat = $2 RETURNING life)
-             UPDATE life SET ended_at = now() FROM gone WHERE life.life = gone.life RETURNING pg_notify('ottla', '')::text",
+             UPDATE life SET ended_at = now() FROM gone WHERE life.life = gone.life
+             RETURNING set_config('synchronous_commit', 'off', true), pg_notify('ottla', '')::text",
             life.0,
             beat,
         );
@@ -134,14 +135,26 @@ impl Meta for Session {
         Ok(rows.first().map_or(0, |row| row.get(0)))
     }
 
+    async fn forget_other_lives(&self) -> Result<(), Lost> {
+        let statements = vec![
+            sql!("DELETE FROM broker WHERE life <> $1", self.life.0),
+            sql!(
+                "UPDATE life SET is_swept = true, ended_at = coalesce(ended_at, now()) WHERE life <> $1 AND NOT is_swept",
+                self.life.0
+            ),
+            hint(),
+        ];
+        self.write_or_end(statements).await.map(drop)
+    }
+
     fn close(&self) {
         self.end(Lost("the connection is closed".into()));
     }
 
     async fn bucket_token(&self, proposed: &str) -> Result<(String, bool), Lost> {
         let query = sql!(
-            "INSERT INTO fact VALUES ('bucket_token', $1) ON CONFLICT (name) DO UPDATE SET value = fact.value
-             RETURNING value, EXISTS (SELECT FROM fact WHERE name = 'bucket_has_token')",
+            concat!("INSERT INTO fact VALUES ('bucket_token', $1) ON CONFLICT (name) DO UPDATE SET value = fact.value
+             RETURNING value, EXISTS (SELECT FROM fact WHERE name = 'bucket_has_token'), ", durably!()),
             bytea(proposed),
         );
         let rows = self.call(&self.commits, query).await?;
@@ -255,18 +268,18 @@ impl Meta for Session {
 
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {
         let insert = insert_objects(
-            "WITH me AS (SELECT life FROM broker WHERE life = $1 FOR KEY SHARE),
-             counted AS (UPDATE life SET commits = commits + 1 FROM me WHERE life.life = me.life)
-             INSERT INTO object SELECT life, new.* FROM me,
-             unnest($2::bigint[], $3::smallint[], $4::bigint[], $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new
-             RETURNING (SELECT value FROM counter WHERE name = 'topics')",
+            concat!("WITH me AS (SELECT life FROM broker WHERE life = $1 FOR KEY SHARE),
+             counted AS (UPDATE life SET commits = commits + 1 FROM me WHERE life.life = me.life),
+             added AS (INSERT INTO object SELECT life, new.* FROM me,
+                 unnest($2::bigint[], $3::smallint[], $4::bigint[], $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new)
+             SELECT (SELECT value FROM counter WHERE name = 'topics'), ", durably!(), " FROM me"),
             self.life,
             objects,
         );
         let rows = self.call(&self.commits, insert).await?;
         match rows.first() {
-            Some(row) if rows.len() == objects.len() => Ok(row.get::<_, i64>(0).cast_unsigned()),
-            _ => Err(self.end(Lost::fenced())),
+            Some(row) => Ok(row.get::<_, i64>(0).cast_unsigned()),
+            None => Err(self.end(Lost::fenced())),
         }
     }
 

@@ -2,11 +2,12 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `url` | the connection settings, and TLS |
+//! | `url`, `password_file` | the connection settings, and TLS |
 //! | `connection` | one connection, and the statements for it |
 //! | `session` | the four connections of a life |
 //! | `writer` | the ordered, fenced changes of a life |
 //! | `meta` | brokers, shards, logs and objects |
+//! | `turns` | the order of brokers that change settings at the same time |
 //! | `import` | the first and the last change of an import |
 //! | `topics`, `groups`, `offsets`, `transactions`, `settings`, `security` | the stores |
 
@@ -15,17 +16,20 @@ mod groups;
 mod import;
 mod meta;
 mod offsets;
+mod password_file;
 mod security;
 mod session;
 mod settings;
 mod topics;
 mod transactions;
+mod turns;
 mod url;
 mod writer;
 
 use std::{
     fmt,
     sync::{Arc, Weak, atomic::AtomicU64},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -37,13 +41,30 @@ use tokio_postgres::Row;
 pub use self::url::PostgresUrlError;
 use self::{connection::Sql, session::Session, url::Target};
 use crate::{
-    meta::{Database, Lost, Meta},
+    meta::{Database, Lost, Meta, first_primary},
     objects::LifeId,
 };
 
 /// A cluster's database, as one broker uses it. Clones share the connections.
 #[derive(Clone)]
 pub struct Postgres(Arc<Link>);
+
+/// See [`Postgres::facts`].
+#[derive(Clone, Debug, Default)]
+pub struct ServerFacts {
+    /// Its version.
+    pub version: String,
+    /// The setting `fsync`.
+    pub syncs: bool,
+    /// Whether commits wait for a standby.
+    pub has_synchronous_standby: bool,
+    /// The setting `autovacuum`.
+    pub vacuums: bool,
+    /// The longest time for which an object has waited for its deletion.
+    pub oldest_dead_object: Duration,
+    /// The size of Ottla's tables.
+    pub bytes: u64,
+}
 
 struct Link {
     target: Target,
@@ -85,6 +106,32 @@ impl Postgres {
         })))
     }
 
+    async fn open_first_primary(&self, life: LifeId) -> Result<Arc<Session>, Lost> {
+        first_primary(self.servers(), |server| Session::open(self.0.clone(), server, life)).await
+    }
+
+    /// What the server of the latest connections says about itself.
+    ///
+    /// # Errors
+    /// If it does not answer.
+    pub async fn facts(&self) -> Result<ServerFacts, StateStoreError> {
+        let query = connection::sql!(
+            "SELECT current_setting('server_version'), current_setting('fsync')::boolean,
+                    current_setting('synchronous_standby_names') <> '', current_setting('autovacuum')::boolean,
+                    (SELECT coalesce(extract(epoch FROM now() - min(since)), 0)::bigint FROM dead),
+                    (SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class WHERE relnamespace = 'ottla'::regnamespace AND relkind = 'r')"
+        );
+        let facts = |row: &Row| ServerFacts {
+            version: row.get(0),
+            syncs: row.get(1),
+            has_synchronous_standby: row.get(2),
+            vacuums: row.get(3),
+            oldest_dead_object: Duration::from_secs(row.get::<_, i64>(4).max(0).cast_unsigned()),
+            bytes: row.get::<_, i64>(5).cast_unsigned(),
+        };
+        Ok(self.read(query).await?.first().map(facts).unwrap_or_default())
+    }
+
     fn session(&self) -> Result<Arc<Session>, StateStoreError> {
         self.0
             .session
@@ -114,12 +161,22 @@ impl Postgres {
 
 #[async_trait]
 impl Database for Postgres {
-    async fn connect(&self, life: LifeId) -> Result<Arc<dyn Meta>, Lost> {
-        let session = Session::open(self.0.clone(), life).await?;
+    fn servers(&self) -> usize {
+        self.0.target.hosts()
+    }
+
+    async fn connect_to(&self, server: usize, life: LifeId) -> Result<Option<Arc<dyn Meta>>, Lost> {
+        let named = |lost: Lost| match self.0.target.place(server) {
+            (name, port) if self.servers() > 1 => Lost(format!("{name}:{port}: {lost}").into()),
+            _ => lost,
+        };
+        let Some(session) = Session::open(self.0.clone(), server, life).await.map_err(named)? else {
+            return Ok(None);
+        };
         if !self.0.may_create {
             *self.0.session.lock() = Arc::downgrade(&session);
         }
-        Ok(session)
+        Ok(Some(session))
     }
 }
 

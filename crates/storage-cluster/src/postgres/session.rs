@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
 use tokio::{
@@ -21,6 +21,7 @@ use tokio_postgres::Row;
 use super::{
     Link,
     connection::{Connection, Ending, Sql, end, sql},
+    url::Address,
     writer::{self, Job},
 };
 use crate::{meta::Lost, objects::LifeId};
@@ -51,38 +52,33 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) async fn open(link: Arc<Link>, life: LifeId) -> Result<Arc<Self>, Lost> {
-        let (ending, hints) = (Ending::default(), Arc::default());
-        let connect = async || {
-            let connection = Connection::open(&link.target, &ending, &hints).await?;
-            // An acknowledgement must be durable, and the fence relies on a new snapshot for each statement.
-            let setup = format!(
-                "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off;
-                 SET idle_in_transaction_session_timeout = '2s'; SET idle_session_timeout = 0;
-                 SELECT set_config('synchronous_commit', 'on', false)
-                 WHERE current_setting('synchronous_commit') IN ('off', 'local');
-                 SELECT pg_advisory_lock_shared({})",
-                life.0
-            );
-            connection.client.batch_execute(&setup).await?;
-            Ok::<_, Lost>(connection)
-        };
-        let all = async {
-            let reads = connect().await?;
-            prepare_tables(&reads, link.may_create).await?;
-            let (beats, commits, writes) = tokio::try_join!(connect(), connect(), connect())?;
-            beats
-                .client
-                .batch_execute("SET synchronous_commit = off; SET lock_timeout = '1s'; LISTEN ottla")
-                .await?;
-            Ok((reads, beats, commits, writes))
-        };
-        let opened = timeout(OPEN_MAX, all).await.unwrap_or_else(|_| Err(too_slow(OPEN_MAX)));
-        let (reads, beats, commits, writer) = opened.inspect_err(|lost| drop(end(&ending, lost.clone())))?;
+    /// Connects to the first address of a host that takes writes. `None` if there are only standbys.
+    pub(super) async fn open(link: Arc<Link>, host: usize, life: LifeId) -> Result<Option<Arc<Self>>, Lost> {
+        let mut outcome = Err(Lost("its name has no address".into()));
+        for address in link.target.addresses(host).await.map_err(|why| Lost(why.into()))? {
+            let (ending, hints) = (Ending::default(), Arc::default());
+            match open_connections(&address, &ending, &hints, life, link.may_create).await {
+                Ok(Some(connections)) => return Ok(Some(Self::new(link, life, connections, ending, hints))),
+                Ok(None) => outcome = Ok(None),
+                Err(lost) => outcome = outcome.or(Err(lost)),
+            }
+            end(&ending, Lost("the connection is closed".into()));
+        }
+        outcome
+    }
+
+    fn new(
+        link: Arc<Link>,
+        life: LifeId,
+        connections: [Connection; 4],
+        ending: Ending,
+        hints: Arc<Notify>,
+    ) -> Arc<Self> {
+        let [reads, beats, commits, writer] = connections;
         let (writes, jobs) = mpsc::unbounded_channel();
         tokio::spawn(writer::run(writer, life, jobs, ending.clone()));
         let nodes = Mutex::default();
-        Ok(Arc::new_cyclic(|this| Self {
+        Arc::new_cyclic(|this| Self {
             life,
             link,
             this: this.clone(),
@@ -93,7 +89,7 @@ impl Session {
             ending,
             hints,
             nodes,
-        }))
+        })
     }
 
     /// Runs a statement on one of the connections.
@@ -150,6 +146,58 @@ impl fmt::Debug for Session {
 
 pub(super) fn too_slow(limit: Duration) -> Lost {
     Lost(format!("it did not answer within {} s", limit.as_secs()).into())
+}
+
+/// The connections for reads, beats, commits and other changes. `None` if the server is a standby.
+async fn open_connections(
+    address: &Address,
+    ending: &Ending,
+    hints: &Arc<Notify>,
+    life: LifeId,
+    may_create: bool,
+) -> Result<Option<[Connection; 4]>, Lost> {
+    let connect = || Connection::open(address, ending, hints);
+    let first = async {
+        let reads = connect().await?;
+        Ok::<_, Lost>((reads.value("SHOW transaction_read_only").await? == "off").then_some(reads))
+    };
+    let Some(reads) = timeout(address.patience, first).await.map_err(|_| too_slow(address.patience))?? else {
+        return Ok(None);
+    };
+    // The fence relies on a new snapshot for each statement.
+    let setup = format!(
+        "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off;
+         SET idle_in_transaction_session_timeout = '2s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({})",
+        life.0
+    );
+    let rest = async {
+        let (beats, commits, writes) = tokio::try_join!(connect(), connect(), connect())?;
+        let all = [reads, beats, commits, writes];
+        refuse_pooler(&all).await?;
+        try_join_all(all.iter().map(|connection| connection.client.batch_execute(&setup))).await?;
+        let [reads, beats, ..] = &all;
+        prepare_tables(reads, may_create).await?;
+        beats.client.batch_execute("SET lock_timeout = '1s'; LISTEN ottla").await?;
+        Ok(Some(all))
+    };
+    timeout(OPEN_MAX, rest).await.map_err(|_| too_slow(OPEN_MAX))?
+}
+
+/// Checks that each connection has a backend of its own. A pooler either hands out the last one again, or takes them in turn.
+async fn refuse_pooler(connections: &[Connection]) -> Result<(), Lost> {
+    let mut backends = Vec::new();
+    for connection in connections {
+        let backend = connection.value("SELECT pg_backend_pid()").await?;
+        if backends.contains(&backend) || backend != connection.value("SELECT pg_backend_pid()").await? {
+            return Err(Lost(
+                "its connections share sessions, as behind a pooler in transaction mode. Brokers need sessions of their own for \
+                 their locks: connect directly, or set the pool to session mode"
+                    .into(),
+            ));
+        }
+        backends.push(backend);
+    }
+    Ok(())
 }
 
 /// Creates the tables at the first start of the cluster, and checks their version.

@@ -11,6 +11,7 @@ use super::{
     Postgres,
     connection::{Columns, Sql, bytea, sql},
     meta::hint,
+    turns::has_turn,
 };
 
 /// Raises one of the versions that the brokers watch.
@@ -77,18 +78,18 @@ impl SettingStore for Postgres {
         let (names, texts) = to_arrays(&settings);
         // A refused change keeps the version. Otherwise two brokers could make each other fail for ever.
         let replace = sql!(
-            "WITH raised AS (UPDATE counter SET value = value + 1 WHERE name = 'settings' AND value <= $5 RETURNING value),
+            concat!("WITH raised AS (UPDATE counter SET value = value + 1 WHERE name = 'settings' AND value <= $5 AND ", has_turn!(), " RETURNING value),
              removed AS (DELETE FROM setting USING raised WHERE owner_kind = $1 AND owner = $2 AND cardinality($3::bytea[]) = 0),
              stored AS (
                  INSERT INTO setting SELECT $1, $2, $3, $4 FROM raised WHERE cardinality($3) > 0
                  ON CONFLICT (owner_kind, owner) DO UPDATE SET names = excluded.names, texts = excluded.texts)
-             SELECT value FROM raised",
+             SELECT value FROM raised"),
             kind,
             bytea(&owner),
             names,
             texts,
             i64::try_from(seen).unwrap_or(i64::MAX),
         );
-        Ok(!self.write(vec![hint(), replace]).await?.is_empty())
+        self.change_in_turn(vec![hint(), replace]).await
     }
 }

@@ -17,6 +17,7 @@ use super::{
     connection::{Columns, Sql, bytea, column, sql},
     meta::hint,
     settings::{raise_version, stored_fact, to_arrays},
+    turns::has_turn,
 };
 use crate::membership::log_shards;
 
@@ -101,14 +102,14 @@ impl TopicStore for Postgres {
     ) -> Result<bool, StateStoreError> {
         let (names, values) = to_arrays(&settings);
         let update = sql!(
-            "UPDATE topic SET setting_names = $2, setting_values = $3, changed = (SELECT value FROM counter WHERE name = 'topics')
-             WHERE id = $1 AND deleted_at IS NULL AND changed <= $4 RETURNING id",
+            concat!("UPDATE topic SET setting_names = $2, setting_values = $3, changed = (SELECT value FROM counter WHERE name = 'topics')
+             WHERE id = $1 AND deleted_at IS NULL AND changed <= $4 AND ", has_turn!(), " RETURNING id"),
             id.0.to_vec(),
             names,
             values,
             i64::try_from(seen).unwrap_or(i64::MAX),
         );
-        Ok(!self.change_topics(vec![update]).await?.is_empty())
+        self.change_in_turn(vec![raise_version("topics"), hint(), update]).await
     }
 
     async fn add_partitions(&self, id: TopicId, count: u32) -> Result<Option<Vec<LogId>>, StateStoreError> {

@@ -1,23 +1,27 @@
-//! The URL of a database, with the meaning that libpq gives to `sslmode` and `sslrootcert`.
+//! The URL of a database, with the meaning that libpq gives to its parameters.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{env, fmt, net::IpAddr, sync::Arc, time::Duration};
 
 use percent_encoding::percent_decode_str;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    client::WantsClientCert,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
 };
 use thiserror::Error;
 use tokio_postgres::{
     Config,
-    config::{Host, SslMode, TargetSessionAttrs},
+    config::{Host, SslMode},
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-/// How long one host may take to accept a connection, unless the URL says otherwise.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+use super::password_file;
+
+/// How long a login may take, unless the URL says otherwise: if there is one address, and if others wait for their turn.
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+const CONNECT_MAX_OF_SEVERAL: Duration = Duration::from_secs(3);
 
 /// A URL that cannot be used. The text never contains the password.
 #[derive(Debug, Error)]
@@ -26,8 +30,20 @@ pub struct PostgresUrlError(String);
 
 /// Where the database is, and how to log in.
 pub(super) struct Target {
+    config: Config,
+    tls: ConfigBuilder<ClientConfig, WantsClientCert>,
+    /// Each new life reads these files again, because tokens and certificates rotate.
+    password_file: Option<String>,
+    certificate_file: Option<String>,
+    key_file: Option<String>,
+}
+
+/// One address of a host. All connections of a life go to the same one.
+pub(super) struct Address {
     pub(super) config: Config,
     pub(super) tls: MakeRustlsConnect,
+    /// The time for the TCP connection, TLS, the login and the first statements.
+    pub(super) patience: Duration,
 }
 
 impl Target {
@@ -45,10 +61,16 @@ impl Target {
             ));
         }
         let (mut mode, mut root, mut others) = ("prefer", None, Vec::new());
+        let (mut password_file, mut certificate_file, mut key_file) =
+            (env::var("PGPASSFILE").ok(), None, None);
+        let decoded = |value| Some(percent_decode_str(value).decode_utf8_lossy().into_owned());
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             match parameter.split_once('=') {
                 Some(("sslmode", value)) => mode = value,
-                Some(("sslrootcert", value)) => root = Some(percent_decode_str(value).decode_utf8_lossy()),
+                Some(("sslrootcert", value)) => root = decoded(value),
+                Some(("passfile", value)) => password_file = decoded(value),
+                Some(("sslcert", value)) => certificate_file = decoded(value),
+                Some(("sslkey", value)) => key_file = decoded(value),
                 _ => others.push(parameter),
             }
         }
@@ -61,10 +83,12 @@ impl Target {
         if let (None, Some(password)) = (config.get_password(), password) {
             config.password(password);
         }
-        config.connect_timeout(config.get_connect_timeout().copied().unwrap_or(CONNECT_MAX));
+        let (hosts, ports, addresses) =
+            (config.get_hosts().len(), config.get_ports().len(), config.get_hostaddrs().len());
+        if (ports > 1 && ports != hosts) || (addresses > 0 && addresses != hosts) {
+            return Err(invalid("it has different numbers of hosts, ports and values of hostaddr"));
+        }
         config.application_name(config.get_application_name().unwrap_or("ottla").to_owned());
-        // Of several hosts, only the primary is of use.
-        config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         config.ssl_mode(match mode {
             "disable" => SslMode::Disable,
             "allow" | "prefer" if root.is_none() => SslMode::Prefer,
@@ -81,8 +105,126 @@ impl Target {
         } else {
             tls.dangerous().with_custom_certificate_verifier(anyone)
         };
-        Ok(Self { config, tls: MakeRustlsConnect::new(tls.with_no_client_auth()) })
+        let password_file = password_file.filter(|file| !file.is_empty() && config.get_password().is_none());
+        let target = Self { config, tls, password_file, certificate_file, key_file };
+        target.tls()?;
+        Ok(target)
     }
+
+    /// The number of hosts.
+    pub(super) fn hosts(&self) -> usize {
+        self.config.get_hosts().len()
+    }
+
+    /// The name and the port of a host.
+    pub(super) fn place(&self, host: usize) -> (String, u16) {
+        let ports = self.config.get_ports();
+        let name = match &self.config.get_hosts()[host] {
+            Host::Tcp(name) => name.clone(),
+            Host::Unix(path) => path.display().to_string(),
+        };
+        (name, ports.get(host).or(ports.first()).copied().unwrap_or(5432))
+    }
+
+    /// Looks a host up. tokio-postgres would try all hosts and addresses itself, but limits only the time for the TCP connection.
+    pub(super) async fn addresses(&self, host: usize) -> Result<Vec<Address>, String> {
+        let (name, port) = self.place(host);
+        let ips: Vec<Option<IpAddr>> =
+            match (&self.config.get_hosts()[host], self.config.get_hostaddrs().get(host)) {
+                (Host::Unix(_), _) => vec![None],
+                (Host::Tcp(_), Some(ip)) => vec![Some(*ip)],
+                (Host::Tcp(_), None) => {
+                    match tokio::time::timeout(CONNECT_MAX, tokio::net::lookup_host((&*name, port))).await {
+                        Ok(found) => found
+                            .map_err(|error| format!("{name}: {error}"))?
+                            .map(|it| Some(it.ip()))
+                            .collect(),
+                        Err(_) => return Err(format!("the name {name} was not resolved in time")),
+                    }
+                }
+            };
+        let mut config = self.without_hosts();
+        config.host(&name).port(port);
+        if let Some(file) = &self.password_file {
+            let (user, port) = (self.config.get_user().unwrap_or_default(), port.to_string());
+            let login = [&*name, &port, self.config.get_dbname().unwrap_or(user), user];
+            if let Some(password) =
+                password_file::find(&read("passfile", file).map_err(|error| error.0)?, login)
+            {
+                config.password(password);
+            }
+        }
+        let default = if self.hosts() > 1 { CONNECT_MAX_OF_SEVERAL } else { CONNECT_MAX };
+        let (tls, patience) =
+            (self.tls().map_err(|error| error.0)?, self.config.get_connect_timeout().copied());
+        let last = ips.len().saturating_sub(1);
+        let address = |(at, ip): (usize, Option<IpAddr>)| {
+            let mut config = config.clone();
+            if let Some(ip) = ip {
+                config.hostaddr(ip);
+            }
+            let patience = patience.unwrap_or(if at < last { CONNECT_MAX_OF_SEVERAL } else { default });
+            Address { config, tls: tls.clone(), patience }
+        };
+        Ok(ips.into_iter().enumerate().map(address).collect())
+    }
+
+    fn without_hosts(&self) -> Config {
+        let (all, mut config) = (&self.config, Config::new());
+        config
+            .user(all.get_user().unwrap_or_default())
+            .application_name(all.get_application_name().unwrap_or_default());
+        config
+            .ssl_mode(all.get_ssl_mode())
+            .ssl_negotiation(all.get_ssl_negotiation())
+            .channel_binding(all.get_channel_binding());
+        config.keepalives(all.get_keepalives()).keepalives_idle(all.get_keepalives_idle());
+        all.get_password().map(|password| config.password(password));
+        all.get_dbname().map(|name| config.dbname(name));
+        all.get_options().map(|options| config.options(options));
+        all.get_tcp_user_timeout().map(|time| config.tcp_user_timeout(*time));
+        all.get_keepalives_interval().map(|time| config.keepalives_interval(time));
+        all.get_keepalives_retries().map(|count| config.keepalives_retries(count));
+        config
+    }
+
+    /// TLS with the current client certificate, if any. One file may have both the certificate and its key.
+    fn tls(&self) -> Result<MakeRustlsConnect, PostgresUrlError> {
+        let tls = self.tls.clone();
+        let Some(file) = &self.certificate_file else {
+            return match self.key_file {
+                Some(_) => Err(PostgresUrlError("sslkey needs sslcert too".into())),
+                None => Ok(MakeRustlsConnect::new(tls.with_no_client_auth())),
+            };
+        };
+        let chain =
+            Vec::from_iter(CertificateDer::pem_slice_iter(read("sslcert", file)?.as_bytes()).flatten());
+        if chain.is_empty() {
+            return Err(PostgresUrlError(format!("sslcert {file} has no certificate in PEM")));
+        }
+        let key_file = self.key_file.as_ref().unwrap_or(file);
+        let key = PrivateKeyDer::from_pem_slice(read("sslkey", key_file)?.as_bytes()).map_err(|_| {
+            PostgresUrlError(format!(
+                "{key_file} has no private key in PEM without a password; name one with sslkey"
+            ))
+        })?;
+        let tls = tls
+            .with_client_auth_cert(chain, key)
+            .map_err(|error| PostgresUrlError(format!("sslcert and sslkey: {error}")))?;
+        Ok(MakeRustlsConnect::new(tls))
+    }
+}
+
+/// The text of the file that a parameter names.
+fn read(parameter: &str, file: &str) -> Result<String, PostgresUrlError> {
+    let bytes =
+        std::fs::read(file).map_err(|error| PostgresUrlError(format!("{parameter} {file}: {error}")))?;
+    if bytes.contains(&0) {
+        return Err(PostgresUrlError(format!(
+            "{parameter} {file} is binary or in UTF-16; save it as text in UTF-8"
+        )));
+    }
+    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').into())
 }
 
 fn roots(file: Option<&str>) -> Result<RootCertStore, PostgresUrlError> {
@@ -90,11 +232,7 @@ fn roots(file: Option<&str>) -> Result<RootCertStore, PostgresUrlError> {
     roots.add_parsable_certificates(match file {
         None | Some("system") => rustls_native_certs::load_native_certs().certs,
         Some(file) => {
-            let pem = std::fs::read(file)
-                .map_err(|error| PostgresUrlError(format!("sslrootcert {file}: {error}")))?;
-            CertificateDer::pem_slice_iter(pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&pem))
-                .flatten()
-                .collect()
+            CertificateDer::pem_slice_iter(read("sslrootcert", file)?.as_bytes()).flatten().collect()
         }
     });
     if roots.is_empty() {
@@ -105,10 +243,9 @@ fn roots(file: Option<&str>) -> Result<RootCertStore, PostgresUrlError> {
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ports = self.config.get_ports().iter().chain([&5432]).cycle();
-        let hosts = self.config.get_hosts().iter().zip(ports).map(|(host, port)| match host {
-            Host::Tcp(name) => format!("{name}:{port}"),
-            Host::Unix(path) => path.display().to_string(),
+        let hosts = (0..self.hosts()).map(|host| match self.place(host) {
+            (path, _) if path.starts_with('/') => path,
+            (name, port) => format!("{name}:{port}"),
         });
         let database = self.config.get_dbname().or(self.config.get_user()).unwrap_or_default();
         write!(f, "postgres://{}/{database}", Vec::from_iter(hosts).join(","))
@@ -171,6 +308,9 @@ mod tests {
             ("postgres://me:secret@a:x/db", "port"),
             ("postgres://me:secret@a/db?sslmode=yes", "sslmode must"),
             ("postgres://me:secret@a/db?sslrootcert=/no/file", "/no/file"),
+            ("postgres://me:secret@a/db?sslcert=/no/file", "sslcert /no/file"),
+            ("postgres://me:secret@a/db?sslcert=Cargo.toml", "no certificate"),
+            ("postgres://me:secret@a/db?sslkey=key.pem", "needs sslcert"),
             ("postgres://me:secret@a/db?colour=red", "colour"),
         ] {
             let error = Target::parse(url, None).err().unwrap().to_string();

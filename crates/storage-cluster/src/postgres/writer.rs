@@ -14,7 +14,7 @@ use tokio::{
 use tokio_postgres::{Error, Row, error::SqlState};
 
 use super::{
-    connection::{Connection, Ending, Sql, end, sql},
+    connection::{Connection, Ending, Sql, durably, end, sql},
     session::{CALL_MAX, too_slow},
 };
 use crate::{meta::Lost, objects::LifeId};
@@ -87,7 +87,7 @@ async fn write(connection: &Connection, life: LifeId, jobs: &mut Vec<Job>) -> Re
 
 /// Runs jobs in one transaction, behind the fence. Returns the rows of each job's last statement.
 async fn transact(connection: &Connection, life: LifeId, jobs: &[Job]) -> Result<Vec<Vec<Row>>, Failure> {
-    let start = [sql!("BEGIN"), sql!("SELECT hold($1)", life.0)];
+    let start = [sql!("BEGIN"), sql!(concat!("SELECT hold($1), ", durably!()), life.0)];
     let statements = || start.iter().chain(jobs.iter().flat_map(|job| &job.statements));
     let [commit, rollback] = [sql!("COMMIT"), sql!("ROLLBACK")];
     for sql in statements().chain([&commit, &rollback]) {

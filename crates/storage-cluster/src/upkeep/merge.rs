@@ -67,8 +67,9 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
             shared
                 .cache
                 .set_size(shared.limits.cache.saturating_sub(index_bytes + shared.cleaning.borrowed()));
-            let jobs = if shared.bucket.is_failing() { Vec::new() } else { planner.plan(shared, &state) };
-            (jobs, state.runs > shared.limits.runs / 4)
+            let backlog = state.inline_backlog();
+            state.intake.allowance.note_backlog(backlog);
+            (planner.plan(shared, &state), state.runs > shared.limits.runs / 4)
         };
         for job in &mut jobs {
             let is_intact = |(_, placed): &(LogId, Placed)| !damaged.contains(&placed.object);
@@ -82,6 +83,7 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
         let mut outcomes = stream::iter(merges).buffer_unordered(shared.limits.merges);
         let mut has_merged = false;
         while let Some(outcome) = outcomes.next().await {
+            shared.state.lock().metrics.failed_merges += u64::from(outcome.is_err());
             match outcome {
                 Ok(is_saved) => has_merged |= is_saved,
                 Err(FetchError::Lost(lost)) => return Err(lost),
@@ -152,13 +154,21 @@ async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<
         }
     }
     let (Some(&(log, first)), Some(&(_, last))) = (runs.first(), runs.last()) else { return Ok(false) };
-    let bytes = gather(shared, life, &runs, buffer).await?;
+    // While the bucket fails, the jobs that need none must have their turn.
+    let gathering = gather(shared, life, &runs, buffer);
+    let bytes =
+        if job.is_inline { Some(gathering.await) } else { shared.unless_bucket_fails(gathering).await };
+    let Some(bytes) = bytes.transpose()? else { return Ok(false) };
     for (log, placed) in &runs {
         let at = directory.size() as usize;
         directory.push_checked(*log, placed.run, &bytes[at..at + placed.run.len as usize]);
     }
     let (id, encoded, size) = (life.new_object(), directory.encode(), directory.size());
-    shared.bucket.put(id, [bytes.clone()].into_iter(), &encoded).await;
+    let upload = || shared.bucket.put(id, [bytes.clone()].into_iter(), &encoded);
+    if !job.is_inline && shared.unless_bucket_fails(upload()).await.is_none() {
+        life.meta.bury(vec![id]).await?;
+        return Ok(false);
+    }
 
     let directory_len = encoded.len() as u32;
     let addition = if job.is_segment {
@@ -178,7 +188,7 @@ async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<
             horizon: None,
         })
     } else {
-        let level = first.level.saturating_add(1);
+        let level = runs.iter().map(|(_, placed)| placed.level).max().unwrap_or(0).saturating_add(1);
         let shards = logs.iter().map(|log| Shard::of_log(log.row.id)).collect();
         let row = ObjectRow {
             id,
@@ -188,13 +198,15 @@ async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<
             shards,
             directory_len,
             directory: Some(encoded),
-            body: None,
+            body: job.is_inline.then(|| bytes.clone()),
         };
         Addition::Merged(row, directory)
     };
     let is_saved = save(shared, life, logs, Some(addition)).await?;
     *spare.lock() = bytes.try_into_mut().ok().zip(memory).filter(|_| may_keep);
-    if !is_saved {
+    if is_saved {
+        shared.state.lock().metrics.merged_bytes += u64::from(size);
+    } else if !job.is_inline {
         life.meta.bury(vec![id]).await?;
     }
     Ok(is_saved)

@@ -1,10 +1,11 @@
-//! Chooses the runs to merge. Merging has three purposes, and each has a rule.
+//! Chooses the runs to merge. Merging has four purposes, and each has a rule.
 //!
 //! | rule | takes | so that |
 //! |---|---|---|
 //! | cut | a log's first runs, when they are large or old, or compaction waits for them | its records are in objects of their own, and not in memory's index |
 //! | sort | the short runs of the oldest fresh objects | rows with batches leave the database, and readers need few downloads |
 //! | join | short runs of one higher level | slow logs need few entries in the index |
+//! | condense | short runs in rows, while the bucket fails | the index has room for more small batches. The new object is a row too |
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,6 +25,10 @@ const SETTLED: Duration = Duration::from_secs(2);
 /// A fresh object is merged after this long, and a run becomes part of a segment after this long.
 const SORT_AGE: Duration = Duration::from_secs(600);
 const CUT_AGE: Duration = Duration::from_secs(6 * 3600);
+/// Rows are merged this early if they would leave the cache otherwise.
+const SETTLED_IF_MANY: Duration = Duration::from_millis(250);
+/// The most bytes of a row that joins other rows.
+const CONDENSED_BYTES: usize = 1 << 20;
 /// Objects in rows are merged when they have this size together, or are this many times as many as uploads would be.
 const INLINE_BYTES: u64 = 8 << 20;
 const INLINE_FACTOR: usize = 32;
@@ -42,6 +47,8 @@ pub(super) struct Job {
     pub(super) bytes: usize,
     /// Whether they are the first runs of one log, and become a segment.
     pub(super) is_segment: bool,
+    /// Whether the new object is a row.
+    pub(super) is_inline: bool,
 }
 
 /// Makes plans. No run is in two jobs of a plan.
@@ -73,6 +80,9 @@ impl Planner {
             now: shared.world.clock.wall(),
             is_tight: state.runs > shared.limits.runs / 2,
         };
+        if shared.bucket.is_failing() {
+            return scene.condense();
+        }
         for _ in 0..3 {
             self.turn = (self.turn + 1) % 3;
             let jobs = match self.turn {
@@ -122,15 +132,13 @@ impl Planner {
     }
 
     fn join(&mut self, scene: &Scene<'_>) -> Vec<Job> {
-        let Some((level, from)) = self.joining.take().or_else(|| Some((scene.crowded_level()?, LogId(0))))
-        else {
-            return Vec::new();
-        };
-        let size = scene.shared.limits.merged;
+        let rule = Joining { size: scene.shared.limits.merged, only_rows: false };
+        let lowest = || scene.crowded_levels(rule).next().map(|(level, _)| (level, LogId(0)));
+        let Some((level, from)) = self.joining.take().or_else(lowest) else { return Vec::new() };
         let runs = scene
             .logs(from)
-            .flat_map(|(log, content)| joinable(content, level, size).map(move |placed| (log, placed)));
-        let (jobs, rest) = pack(runs, size);
+            .flat_map(|(log, content)| joinable(content, level, rule).map(move |placed| (log, placed)));
+        let (jobs, rest) = pack(runs, rule.size);
         self.joining = rest.map(|log| (level, log));
         jobs
     }
@@ -159,15 +167,21 @@ impl Scene<'_> {
     }
 
     fn sort(&self) -> Vec<Job> {
-        let is_settled =
-            |object: &Stored| object.level == 0 && (self.is_tight || self.has_age(object, SETTLED));
+        let are_rows_many = self.state.inline_backlog() > self.shared.limits.cache as u64 / 3;
+        let is_settled = |object: &Stored| {
+            self.is_tight
+                || self.has_age(
+                    object,
+                    if object.is_inline && are_rows_many { SETTLED_IF_MANY } else { SETTLED },
+                )
+        };
         let needs_sort = |placed: &Placed| {
             placed.is_inline || placed.run.len < SHORT || self.is_older(placed.object, SORT_AGE)
         };
         let fresh = || {
             let runs =
                 self.logs(LogId(0)).flat_map(|(log, content)| content.runs.iter().map(move |it| (log, it)));
-            runs.filter(|(_, placed)| placed.level == 0 && needs_sort(placed))
+            runs.filter(|(_, placed)| (placed.level == 0 || placed.is_inline) && needs_sort(placed))
         };
         let mut objects: BTreeMap<ObjectId, &Stored> = BTreeMap::new();
         for (_, placed) in fresh() {
@@ -196,19 +210,40 @@ impl Scene<'_> {
         if full_at.is_none() && !is_old && !(self.is_tight && oldest.len() > 1) {
             return Vec::new();
         }
-        oldest.truncate(full_at.map_or(usize::MAX, |at| at + 1));
+        // If more rows wait, one object takes as many as it can. Each job costs an upload and a commit.
+        let mut room = self.shared.limits.merged as u64;
+        let fits = |(_, object): &&(ObjectId, &Stored)| {
+            room.checked_sub(object.size.into()).map(|left| room = left).is_some()
+        };
+        let fitting = if row_bytes >= INLINE_BYTES { oldest.iter().take_while(fits).count() } else { 0 };
+        oldest.truncate(full_at.map_or(usize::MAX, |at| fitting.max(at + 1)));
         let chosen: BTreeMap<_, _> = oldest.into_iter().collect();
         pack(fresh().filter(|(_, placed)| chosen.contains_key(&placed.object)), self.shared.limits.merged).0
     }
 
-    /// The lowest level whose short runs are worth joining.
-    fn crowded_level(&self) -> Option<u8> {
+    fn condense(&self) -> Vec<Job> {
+        if self.state.runs <= self.shared.limits.runs / 4 {
+            return Vec::new();
+        }
+        let rule = Joining { size: CONDENSED_BYTES.min(self.shared.limits.merged), only_rows: true };
+        let Some((level, _)) = self.crowded_levels(rule).max_by_key(|(_, gain)| *gain) else {
+            return Vec::new();
+        };
+        let runs = self
+            .logs(LogId(0))
+            .flat_map(|(log, content)| joinable(content, level, rule).map(move |placed| (log, placed)));
+        Vec::from_iter(pack(runs, rule.size).0.into_iter().map(|job| Job { is_inline: true, ..job }))
+    }
+
+    /// The levels whose short runs are worth joining, in order. Each comes with the number of runs that this can save.
+    fn crowded_levels(&self, rule: Joining) -> impl Iterator<Item = (u8, usize)> {
         // For each level, the number of joinable runs, and of their logs.
         let mut levels: BTreeMap<u8, (usize, usize)> = BTreeMap::new();
         for (_, content) in self.logs(LogId(0)) {
             let top = content.runs.iter().map(|placed| placed.level).max().unwrap_or(0);
-            for level in 1..=top {
-                let count = joinable(content, level, self.shared.limits.merged).count();
+            // Otherwise fresh runs are sorted, and not joined.
+            for level in u8::from(!rule.only_rows)..=top {
+                let count = joinable(content, level, rule).count();
                 let (runs, logs) = levels.entry(level).or_default();
                 (*runs, *logs) = (*runs + count, *logs + usize::from(count > 0));
             }
@@ -216,15 +251,32 @@ impl Scene<'_> {
         let least = if self.is_tight { 2 } else { JOIN_RUNS.min(self.shared.options.merge_objects) };
         levels
             .into_iter()
-            .find(|(_, (runs, logs))| *runs > 0 && *runs >= logs * least)
-            .map(|(level, _)| level)
+            .filter(move |(_, (runs, logs))| *runs > 0 && *runs >= logs * least)
+            .map(|(level, (runs, logs))| (level, runs - logs))
     }
 }
 
-/// The short runs of a level that a job of this size can join with a neighbour. Others, such as those beside lost rows,
+/// Which runs may be joined.
+#[derive(Clone, Copy)]
+struct Joining {
+    /// The most bytes of a job.
+    size: usize,
+    only_rows: bool,
+}
+
+/// The short runs of a level that a job can join with a neighbour. Others, such as those beside lost rows,
 /// would be merged again and again.
-fn joinable(content: &Content, level: u8, size: usize) -> impl Iterator<Item = &Placed> {
-    let short = move |at: usize| content.runs.get(at).filter(|it| it.level == level && it.run.len < SHORT);
+fn joinable(
+    content: &Content,
+    level: u8,
+    Joining { size, only_rows }: Joining,
+) -> impl Iterator<Item = &Placed> {
+    let short = move |at: usize| {
+        content
+            .runs
+            .get(at)
+            .filter(|it| it.level == level && it.run.len < SHORT && (it.is_inline || !only_rows))
+    };
     let joins_next = move |at: usize| {
         let (Some(first), Some(second)) = (short(at), short(at.wrapping_add(1))) else { return false };
         first.run.next == second.run.base && (first.run.len + second.run.len) as usize <= size
@@ -244,7 +296,7 @@ fn pack<'a>(runs: impl Iterator<Item = (LogId, &'a Placed)>, size: usize) -> (Ve
             if jobs.len() == JOBS_MAX {
                 return (jobs, Some(log));
             }
-            jobs.push(Job { runs: vec![(log, *placed)], bytes: placed.run.len as usize, is_segment: false });
+            jobs.push(Job { runs: vec![(log, *placed)], bytes: placed.run.len as usize, ..Job::default() });
             logs = 1;
         }
     }

@@ -100,7 +100,8 @@ pub(super) async fn save(
     if let Some(Addition::Merged(row, directory)) = &addition {
         state.add_object(row);
         for (log, run) in &directory.runs {
-            let merged = Placed { object: row.id, is_inline: false, level: row.level, run: *run };
+            let merged =
+                Placed { object: row.id, is_inline: row.body.is_some(), level: row.level, run: *run };
             let replaced = state.logs.get_mut(log).map(|content| content.replace(merged)).unwrap_or_default();
             if !replaced.is_empty() {
                 state.count_run(&merged);

@@ -4,9 +4,11 @@
 use std::{convert::Infallible, time::Duration};
 
 use ottla_records::LogId;
+use ottla_storage::BucketCall;
 use tokio::time::sleep;
 
 use crate::{
+    membership::mark,
     meta::Lost,
     objects::{LifeId, ObjectId},
     shared::{Life, Shared},
@@ -16,6 +18,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// After this many failed attempts, a step waits for the next round.
 const ATTEMPTS: usize = 2;
+/// Each deletion gets as much time as the upload of this many bytes. It may need a request of its own.
+const BYTES_PER_DELETION: usize = 4000;
 
 /// Deletes what is due, again and again.
 pub(super) async fn keep_sweeping(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
@@ -41,13 +45,16 @@ pub(super) async fn keep_sweeping(shared: &Shared, life: &Life) -> Result<Infall
 async fn delete_dead(shared: &Shared, life: &Life) -> Result<bool, Lost> {
     let dead = life.meta.dead_objects(shared.options.deletion_delay).await?;
     let delete = || shared.bucket.objects.delete(dead.iter().map(|object| object.key()).collect());
-    if dead.is_empty() {
+    if dead.is_empty() || !mark::is_confirmed(shared, life).await? {
         return Ok(false);
     }
-    if let Err(error) = shared.bucket.call(ATTEMPTS, delete).await {
+    if let Err(error) =
+        shared.bucket.call(BucketCall::Delete, dead.len() * BYTES_PER_DELETION, ATTEMPTS, delete).await
+    {
         tracing::warn!("old objects cannot be deleted from the bucket: {error}");
         return Ok(false);
     }
+    shared.state.lock().metrics.deleted_objects += dead.len() as u64;
     life.meta.forget_objects(dead).await?;
     Ok(true)
 }
@@ -60,8 +67,10 @@ async fn find_orphans(
 ) -> Result<bool, Lost> {
     let Some((ended, after)) = listing else { return Ok(false) };
     let prefix = ended.prefix();
-    let Ok(mut keys) =
-        shared.bucket.call(ATTEMPTS, || shared.bucket.objects.list(&prefix, after.as_deref())).await
+    let Ok(mut keys) = shared
+        .bucket
+        .call(BucketCall::List, 0, ATTEMPTS, || shared.bucket.objects.list(&prefix, after.as_deref()))
+        .await
     else {
         return Ok(false);
     };

@@ -1,6 +1,7 @@
 //! The way of a batch from its append to its acknowledgement.
 //!
-//! 1. `sequencer` checks its producer, gives it its offsets, and puts it into one of two lanes.
+//! 1. `sequencer` checks its producer, gives it its offsets, and puts it into a lane of the `intake`. The `allowance` limits
+//!    the small lane.
 //! 2. `writer` makes objects of the lanes. A small object travels inside its row, and a large one goes to the bucket.
 //! 3. `writer` commits the rows. The high watermark rises, and `outbox` sends the answers.
 //!
@@ -8,14 +9,17 @@
 //!
 //! Invariant: a batch that has its offsets is committed, unless the life ends. So nothing is ever undone.
 
+mod allowance;
+mod intake;
 mod outbox;
 mod sequencer;
 mod transactions;
 mod writer;
 
 pub(crate) use self::{
+    intake::Intake,
     outbox::Outbox,
-    sequencer::{Answer, Append, Intake},
+    sequencer::{Answer, Append},
     transactions::follow_transactions,
     writer::{commit_objects, upload_objects},
 };

@@ -1,25 +1,19 @@
 //! Gives batches their offsets, and chooses their lane. This runs on the caller's thread, under the storage's lock.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::atomic::Ordering,
-};
+use std::sync::atomic::Ordering;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use ottla_records::{BatchHeader, BatchMut, LogId, Offset, ProducerInstance};
-use ottla_storage::{AppendError, Appended, Produced, Refusals, Sender, Sequenced, Shard, Stamp, Ticket};
-use tokio::time::Instant;
+use ottla_storage::{AppendError, Appended, Produced, Sender, Sequenced, Stamp, Ticket};
 
-use super::{outbox::Reply, writer::Sealed};
+use super::{
+    intake::{APPEND_BYTES, Pending, Way},
+    outbox::Reply,
+};
 use crate::{
     content::Content,
     shared::{Course, Opened, Shared, StorageState},
 };
-
-/// The most that one row takes.
-const INLINE_BYTES_MAX: usize = 64 << 10;
-/// The memory for a pending batch, besides its bytes.
-const APPEND_BYTES: usize = 320;
 
 /// A batch that has no offsets yet.
 #[derive(Debug)]
@@ -37,75 +31,12 @@ impl Append {
     }
 }
 
-/// A batch that has its offsets.
-#[derive(Debug)]
-pub(super) struct Pending {
-    pub(super) log: LogId,
-    pub(super) header: BatchHeader,
-    pub(super) bytes: Bytes,
-}
-
 /// The answer for a pending batch.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) reply: Reply,
     pub(super) appended: Appended,
     pub(crate) sender: Option<Sender>,
-}
-
-/// The batches for the next object of one kind.
-#[derive(Debug, Default)]
-pub(super) struct Lane {
-    pub(super) batches: Vec<Pending>,
-    pub(super) bytes: usize,
-    /// When the first one came.
-    pub(super) since: Option<Instant>,
-}
-
-impl Lane {
-    /// The memory of its batches.
-    pub(super) fn memory(&self) -> usize {
-        self.bytes + self.batches.len() * APPEND_BYTES
-    }
-}
-
-/// The batches that are not acknowledged yet.
-#[derive(Debug, Default)]
-pub(crate) struct Intake {
-    /// The memory of all of them.
-    pub(crate) pending_bytes: usize,
-    /// The length of those that have their offsets, for each shard that has any. Their logs may be deleted.
-    pub(crate) placed_bytes: BTreeMap<Shard, usize>,
-    /// Whether a handover waits for the large lane.
-    pub(crate) is_hurried: bool,
-    pub(super) small: Lane,
-    /// Only the last lane is still filling.
-    pub(super) large: VecDeque<Lane>,
-    /// The objects that are in the bucket, and wait for their rows.
-    pub(super) uploaded: Vec<Sealed>,
-    /// The logs with parked appends.
-    pub(super) parked: BTreeSet<LogId>,
-    /// The bytes that the small lane may still take, and when that was computed.
-    allowance: Option<(usize, Instant)>,
-    pub(crate) refusals: Refusals,
-}
-
-impl Intake {
-    /// Drops all batches, at the end of a life.
-    pub(crate) fn clear(&mut self) {
-        *self = Self { refusals: std::mem::take(&mut self.refusals), ..Self::default() };
-    }
-
-    /// Takes from the allowance of the small lane, if the batch fits.
-    fn allow_small(&mut self, bytes: usize, per_second: usize) -> bool {
-        let now = Instant::now();
-        let earned =
-            |(left, at): (usize, Instant)| left + ((now - at).as_secs_f64() * per_second as f64) as usize;
-        let left = self.allowance.map_or(per_second, earned).min(per_second).checked_sub(bytes);
-        let left = left.filter(|_| self.small.bytes + bytes <= INLINE_BYTES_MAX);
-        self.allowance = left.map(|left| (left, now)).or(self.allowance);
-        left.is_some()
-    }
 }
 
 impl Shared {
@@ -177,9 +108,8 @@ impl Shared {
         {
             return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
         }
-        let is_small = content.uploading_until <= content.end
-            && state.intake.allow_small(append.bytes.len(), self.options.inline_bytes_per_second);
-        if self.bucket.is_failing() && (!is_small || state.runs >= self.limits.runs) {
+        let way = state.intake.choose_way(self, content, &header, append.bytes.len());
+        if self.bucket.is_failing() && (way != Way::Small || state.runs >= self.limits.runs) {
             return Err(AppendError::Unavailable);
         }
         state.copies.check(log, &header, append.stamp, || base_offset)?;
@@ -199,29 +129,11 @@ impl Shared {
             batch.set_base_offset(base_offset);
             batch.set_leader_epoch(epoch);
         }
-        if !is_small {
+        if way == Way::Large {
             content.uploading_until = content.next;
         }
-        self.enqueue(&mut state.intake, is_small, Pending { log, header, bytes: bytes.freeze() });
+        state.intake.add(self, way, Pending { log, header, bytes: bytes.freeze() }, content.answers.len());
         Ok((Appended { base_offset, log_start, append_time, duplicate: false }, content.next))
-    }
-
-    fn enqueue(&self, intake: &mut Intake, is_small: bool, batch: Pending) {
-        *intake.placed_bytes.entry(Shard::of_log(batch.log)).or_default() += batch.bytes.len();
-        let is_full = |lane: &Lane| lane.memory() >= self.limits.upload;
-        if !is_small && intake.large.back().is_none_or(is_full) {
-            intake.large.push_back(Lane::default());
-        }
-        let (lane, task) = match intake.large.back_mut() {
-            Some(lane) if !is_small => (lane, &self.to_upload),
-            _ => (&mut intake.small, &self.to_commit),
-        };
-        lane.since.get_or_insert_with(Instant::now);
-        lane.bytes += batch.bytes.len();
-        lane.batches.push(batch);
-        if lane.batches.len() == 1 || is_full(lane) {
-            task.notify_one();
-        }
     }
 }
 

@@ -4,16 +4,15 @@ use std::{
     collections::{HashMap, btree_map::Entry},
     convert::Infallible,
     mem,
-    sync::atomic::Ordering,
     time::Duration,
 };
 
 use futures_util::{StreamExt, stream::FuturesOrdered};
 use ottla_records::Outcome;
-use ottla_storage::{Counter, REMEMBERED_BATCHES, Shard};
+use ottla_storage::{BucketMetrics, Counter, REMEMBERED_BATCHES, Shard};
 use tokio::time::{Instant, sleep_until};
 
-use super::sequencer::{Lane, Pending};
+use super::intake::{Lane, Pending};
 use crate::{
     content::Placed,
     format::{Directory, Note, Run},
@@ -26,6 +25,10 @@ use crate::{
 const UPLOADS_MAX: usize = 8;
 /// The least time from one commit to the next, so that a broker sends at most 100 a second.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
+/// Producers only wait if they have sent nothing for this fraction of the upload interval.
+const QUIET_FRACTION: u32 = 10;
+/// A row is full at this size. A reader gets all its batches at once.
+const ROW_BYTES: usize = 256 << 10;
 /// A row has a copy of its directory up to this length. The next owner must download longer ones.
 const DIRECTORY_COPY_MAX: usize = 16 << 10;
 
@@ -45,7 +48,7 @@ pub(super) struct Sealed {
 pub(crate) async fn upload_objects(shared: &Shared, life: &Life) -> Infallible {
     let mut uploads = FuturesOrdered::new();
     loop {
-        let due = (uploads.len() < UPLOADS_MAX).then(|| next_upload(shared)).flatten();
+        let due = (uploads.len() < UPLOADS_MAX).then(|| next_upload(shared, uploads.is_empty())).flatten();
         tokio::select! {
             biased;
             Some(sealed) = uploads.next() => {
@@ -53,20 +56,29 @@ pub(crate) async fn upload_objects(shared: &Shared, life: &Life) -> Infallible {
                 shared.to_commit.notify_one();
             }
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                let lane = shared.state.lock().intake.large.pop_front();
-                uploads.extend(lane.map(|lane| upload(shared, seal(shared, life, lane))));
+                // A later batch may have put it off.
+                if next_upload(shared, uploads.is_empty()).is_some_and(|due| due <= Instant::now()) {
+                    let lane = shared.state.lock().intake.large.pop_front();
+                    uploads.extend(lane.map(|lane| upload(shared, seal(shared, life, lane))));
+                }
             }
             () = shared.to_upload.notified() => {}
         }
     }
 }
 
-/// When the oldest lane of large batches is due.
-fn next_upload(shared: &Shared) -> Option<Instant> {
+/// When the oldest lane of large batches is due. If its producers only wait, it goes early, unless another upload is running.
+fn next_upload(shared: &Shared, is_idle: bool) -> Option<Instant> {
     let intake = &shared.state.lock().intake;
     let lane = intake.large.front()?;
-    let is_urgent = intake.is_hurried || lane.memory() >= shared.limits.upload;
-    lane.since.map(|since| if is_urgent { since } else { since + shared.options.upload_interval })
+    let ((first, last), interval) = (lane.times?, shared.options.upload_interval);
+    Some(if intake.is_hurried || lane.memory() >= shared.limits.upload {
+        first
+    } else if is_idle && lane.has_full_window {
+        (first + interval).min(last + interval / QUIET_FRACTION)
+    } else {
+        first + interval
+    })
 }
 
 async fn upload(shared: &Shared, mut sealed: Sealed) -> Sealed {
@@ -85,28 +97,32 @@ pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infal
             let intake = &mut shared.state.lock().intake;
             (mem::take(&mut intake.small), mem::take(&mut intake.uploaded))
         };
-        // A log's small batches are older than its uploads: while one is pending, all later batches are large.
-        let inline = (!small.batches.is_empty()).then(|| {
-            let mut sealed = seal(shared, life, small);
+        // A log's small batches are older than its uploads.
+        let inline = into_rows(small).into_iter().map(|lane| {
+            let mut sealed = seal(shared, life, lane);
             sealed.row.body = sealed.batches.extract(0..sealed.batches.len());
             sealed
         });
-        let objects: Vec<_> = inline.into_iter().chain(uploaded).collect();
+        let has_uploads = !uploaded.is_empty();
+        let objects: Vec<_> = inline.chain(uploaded).collect();
         if objects.is_empty() {
             continue;
         }
         let rows = Vec::from_iter(objects.iter().map(|sealed| sealed.row.clone()));
-        let topics_version = life.meta.commit(&rows).await?;
-        life.commits.fetch_add(1, Ordering::Relaxed);
+        let (_, topics_version) = life.commit(&rows).await?;
         drop(rows);
         drop_deleted_logs(shared, life, &objects, topics_version).await?;
         for sealed in &objects {
             shared.cache.add_fresh(sealed.row.id, sealed.batches.clone());
         }
         {
-            let mut state = shared.state.lock();
-            objects.iter().for_each(|sealed| acknowledge(&mut state, sealed));
+            let state = &mut *shared.state.lock();
+            objects.iter().for_each(|sealed| acknowledge(state, sealed));
             state.commit_times.record(began.elapsed());
+            state.intake.allowance.note_commit(began.elapsed());
+            if has_uploads && state.intake.release_held(&mut state.logs) {
+                shared.to_commit.notify_one();
+            }
             state.outbox.send();
         }
         drop(objects);
@@ -140,6 +156,18 @@ async fn drop_deleted_logs(
         }
     }
     Ok(())
+}
+
+/// Divides the small lane.
+fn into_rows(mut lane: Lane) -> Vec<Lane> {
+    lane.batches.sort_by_key(|batch| batch.log);
+    let mut rows = Vec::<Lane>::new();
+    for batch in lane.batches {
+        let mut row = rows.pop_if(|row| row.bytes < ROW_BYTES).unwrap_or_default();
+        row.push(batch);
+        rows.push(row);
+    }
+    rows
 }
 
 /// Makes an object of a lane.
@@ -205,6 +233,8 @@ fn acknowledge(state: &mut StorageState, sealed: &Sealed) {
     let Sealed { row, directory, traffic, memory, .. } = sealed;
     state.intake.pending_bytes -= memory;
     state.add_object(row);
+    let BucketMetrics { inline_bytes, uploaded_bytes, .. } = &mut state.metrics;
+    *(if row.body.is_some() { inline_bytes } else { uploaded_bytes }) += u64::from(row.size);
     for note in &directory.notes {
         state.logs.entry(note.log).and_modify(|content| content.follow(note));
     }

@@ -1,9 +1,26 @@
 //! The calls to S3.
 
-use futures_util::{StreamExt, stream};
-use ottla_storage_cluster::objects::{ObjectError, Objects};
+use std::net::SocketAddr;
 
-use super::site::Site;
+use futures_util::{StreamExt, stream};
+use ottla_storage_cluster::{
+    S3, S3Options,
+    objects::{ObjectError, Objects},
+};
+use ottla_testing::{Direction, Proxy};
+use ottla_testing_internal::servers::S3Server;
+
+use super::{
+    relay::Relay,
+    site::{MINIO, Site},
+};
+
+/// A new prefix behind this address, with more variables.
+fn s3_at(address: SocketAddr, more: &[(&str, String)]) -> S3 {
+    let more = more.iter().map(|(name, value)| ((*name).into(), value.clone()));
+    let variables = S3Server::variables_at(address).into_iter().chain(more).collect();
+    S3::new(&S3Options { url: MINIO.new_url(), variables, uses_instance_role: false }).unwrap()
+}
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
@@ -31,4 +48,67 @@ async fn a_listing_has_pages() {
     assert_eq!(s3.list("o/1", Some(&keys[1001])).await.unwrap(), [""; 0]);
     s3.delete(keys).await.unwrap();
     assert_eq!(s3.list("o", None).await.unwrap(), ["o/10/0"]);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_damaged_upload_is_refused() {
+    let without_crc = Relay::refusing("x-amz-checksum-crc32c:").await;
+    for server in [MINIO.address(), without_crc.address] {
+        let proxy = Proxy::to(server);
+        proxy.corrupt(Direction::ToServer, Some(50_000));
+        let (s3, bytes) = (s3_at(proxy.address(), &[]), bytes::Bytes::from(vec![7; 100_000]));
+        match s3.put("a", vec![bytes.clone()]).await {
+            // A repetition has succeeded.
+            Ok(()) => assert!(s3.get("a", 0..100_000).await.unwrap() == bytes, "a damaged upload was stored"),
+            Err(_) => assert!(matches!(s3.get("a", 0..1).await, Err(ObjectError::Missing(_)))),
+        }
+    }
+    assert!(without_crc.count("content-md5:") > 2);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn only_one_of_two_replacements_succeeds() {
+    let s3 = s3_at(MINIO.address(), &[]);
+    assert_eq!(s3.revision("a").await.unwrap(), None);
+    for text in ["first", "second"] {
+        let seen = s3.revision("a").await.unwrap();
+        assert!(s3.replace("a", text.into(), seen.as_ref()).await.unwrap());
+        assert!(!s3.replace("a", "late".into(), seen.as_ref()).await.unwrap());
+        assert_eq!(s3.revision("a").await.unwrap().unwrap().bytes, text);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_store_may_lack_conditional_writes_or_bulk_deletion() {
+    for lacking in ["\r\nif-", "?delete"] {
+        let relay = Relay::refusing(lacking).await;
+        let (s3, mut refused) = (s3_at(relay.address, &[]), Vec::new());
+        for _ in 0..2 {
+            assert!(s3.replace("o/a", "text".into(), None).await.unwrap());
+            assert_eq!(s3.list("o", None).await.unwrap(), ["o/a"]);
+            s3.delete(vec!["o/a".into(), "o/never".into()]).await.unwrap();
+            assert_eq!(s3.list("o", None).await.unwrap(), [""; 0]);
+            refused.push(relay.count(lacking));
+        }
+        assert!(refused[0] > 0 && refused[1] == refused[0], "{lacking}: {refused:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn the_variables_for_proxies_are_followed() {
+    for (refused, no_proxy, expected) in
+        [("nothing", "example.com", 1), ("nothing", "127.0.0.0/8", 0), ("connect", "", 1)]
+    {
+        let relay = Relay::refusing(refused).await;
+        let variables =
+            [("http_proxy", format!("http://me:secret@{}", relay.address)), ("NO_PROXY", no_proxy.into())];
+        let s3 = s3_at(MINIO.address(), &variables);
+        s3.put("a", vec!["text".into()]).await.unwrap();
+        assert_eq!(s3.get("a", 0..9).await.unwrap(), "text");
+        assert_eq!(relay.count("proxy-authorization: basic").min(1), expected, "{refused} {no_proxy}");
+    }
 }

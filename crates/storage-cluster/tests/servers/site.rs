@@ -25,7 +25,7 @@ use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 pub static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::new);
 pub static POSTGRES: LazyLock<PostgresServer> = LazyLock::new(|| PostgresServer::start_with_tls(&AUTHORITY));
-static MINIO: LazyLock<S3Server> = LazyLock::new(S3Server::start);
+pub static MINIO: LazyLock<S3Server> = LazyLock::new(S3Server::start);
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

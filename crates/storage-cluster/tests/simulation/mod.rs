@@ -3,6 +3,8 @@
 mod broker;
 mod compaction;
 mod conformance;
+mod copies;
+mod lanes;
 mod membership;
 mod races;
 mod random;

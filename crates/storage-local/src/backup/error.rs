@@ -61,6 +61,12 @@ pub enum BackupError {
         /// The position of the damaged record.
         at: u64,
     },
+    /// The directory to copy is a backup that has lost bytes.
+    #[error("{} {}", path.display(), super::CUT)]
+    Cut {
+        /// The file.
+        path: PathBuf,
+    },
     /// A broker could not start from the copy.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),

@@ -15,6 +15,7 @@
 
 mod error;
 mod files;
+mod lengths;
 mod pinned;
 mod segments;
 mod transactions;
@@ -36,6 +37,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{Disk, TopicState};
 
 pub use self::error::BackupError;
+pub(crate) use self::lengths::{CUT, cut_file};
 use self::{
     error::failed,
     files::remove_all_files,
@@ -116,6 +118,9 @@ fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, B
         return Err(BackupError::InsideData { target: target.to_path_buf() });
     }
     check_no_repair(&ReadOnlyDisk::new(), data)?;
+    if let Some(path) = cut_file(data) {
+        return Err(BackupError::Cut { path });
+    }
     create_target(target)?;
     let mut backup = Backup {
         disk: Arc::new(ReadOnlyDisk::new()),
@@ -206,6 +211,7 @@ impl Backup<'_> {
         let keeps_all_records =
             self.is_restore && AdoptingDb::of_copy(state.into())?.keep_records_if_unknown()?;
         let topics = StateDb::read_topics(state)?.iter().filter(|row| row.state == TopicState::Live).count();
+        lengths::write(self.target).map_err(failed(self.target))?;
         let bytes = files::sync_all(self.target)?;
         let name = self.target.join(STATE_FILE);
         fs::rename(state, &name).map_err(failed(&name))?;

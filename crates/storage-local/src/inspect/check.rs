@@ -19,7 +19,7 @@ use super::{
     segments::{self, SegmentToCheck},
 };
 use crate::{
-    backup::{DELETE_INCOMPLETE, is_incomplete},
+    backup::{CUT, DELETE_INCOMPLETE, cut_file, is_incomplete},
     checkpoint::{self, CheckpointError, Checkpoints},
     data_dir_parts::DataDirParts,
     local::{LOCK_FILE, STATE_FILE, known_logs},
@@ -100,6 +100,9 @@ impl Check<'_> {
 
     /// Checks the state database. `None` if it cannot be read.
     fn state(&mut self) -> Result<Option<ExpectedLogs>, InspectError> {
+        if let Some(file) = cut_file(self.dir) {
+            self.refuses(&file, None, format!("it {CUT}"));
+        }
         let path = self.dir.join(STATE_FILE);
         if !fs::exists(&path).map_err(unreadable(&path))? {
             if is_incomplete(self.dir) {

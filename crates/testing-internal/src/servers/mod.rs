@@ -1,4 +1,5 @@
-//! Throw-away servers for the tests of a cluster: Postgres, and MinIO as S3. `.ci/check-cluster` installs both.
+//! Throw-away servers for the tests of a cluster: Postgres, PgBouncer, and MinIO or SeaweedFS as S3. `.ci/check-cluster`
+//! installs them.
 //!
 //! They listen on loopback only. Each ends when it is dropped or when the test's process ends, so it can live in a
 //! `static`. Tests share a server through separate databases and prefixes. All calls block, and panic if they fail.
@@ -7,4 +8,7 @@ mod postgres;
 mod process;
 mod s3;
 
-pub use self::{postgres::PostgresServer, s3::S3Server};
+pub use self::{
+    postgres::{Pooler, PostgresServer},
+    s3::S3Server,
+};

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::SocketAddr,
+    net::{SocketAddr, TcpStream},
     os::unix::{
         fs::{PermissionsExt, chown},
         process::CommandExt,
@@ -41,6 +41,17 @@ pub struct PostgresServer {
     account: Option<(u32, u32)>,
 }
 
+/// PgBouncer.
+#[derive(Debug)]
+pub struct Pooler(PostgresServer);
+
+impl Pooler {
+    /// The URL of a database behind it.
+    pub fn url(&self, database: &str) -> String {
+        self.0.url(database)
+    }
+}
+
 impl PostgresServer {
     /// The password of the user `ottla`.
     pub const PASSWORD: &str = "password-for-tests";
@@ -50,11 +61,13 @@ impl PostgresServer {
         Self::empty().first_start()
     }
 
-    /// Starts an empty server that also offers TLS, with a certificate for `localhost`.
+    /// Starts an empty server that also offers TLS, with a certificate for `localhost`. A user `certified` must show a certificate.
     pub fn start_with_tls(authority: &Authority) -> Self {
         let server = Self::empty();
         server.write("data/server.pem", &authority.sign("postgres"));
-        server.configure("ssl = on\nssl_cert_file = 'server.pem'\nssl_key_file = 'server.pem'\n");
+        server.write("data/pg_hba.conf", &format!("hostssl all certified 127.0.0.1/32 cert{LOGINS}"));
+        server.write("data/authority.pem", &authority.pem());
+        server.configure("ssl = on\nssl_ca_file = 'authority.pem'\nssl_cert_file = 'server.pem'\nssl_key_file = 'server.pem'\n");
         server.first_start()
     }
 
@@ -117,15 +130,56 @@ impl PostgresServer {
 
     /// Starts a copy of this server. From now on, each commit here waits until the copy has it.
     pub fn start_standby(&self) -> Self {
-        let mut standby = Self::without_data();
-        let mut copy = self.client("pg_basebackup");
-        copy.current_dir(standby.process.path());
-        run(copy.args(["-D", "data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"]));
+        let mut standby = self.copy(&["--write-recovery-conf"]);
         standby.start_again();
         self.set("synchronous_standby_names", "*");
         let is_synchronous = || self.sql("postgres", "SELECT sync_state FROM pg_stat_replication") == "sync";
         assert!(wait_until(is_synchronous), "the standby does not follow:\n{}", standby.log());
         standby
+    }
+
+    /// Starts a copy of this server as a primary of its own, as from a snapshot.
+    pub fn start_copy(&self) -> Self {
+        let mut copy = self.copy(&[]);
+        copy.start_again();
+        copy
+    }
+
+    /// Copies the schema `ottla` with `pg_dump` into a new database, and returns its name.
+    pub fn dump_and_restore(&self, database: &str) -> String {
+        let copy = self.create_database();
+        run(self.client("pg_dump").args(["--schema", "ottla", "--file", "dump.sql", database]));
+        run(self.client("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", "--file", "dump.sql", "-d", &copy]));
+        copy
+    }
+
+    /// Starts PgBouncer before this server, with these settings.
+    pub fn start_pooler(&self, settings: &str) -> Pooler {
+        let mut pooler = Self::without_data();
+        let (own, server) = (pooler.address().port(), self.address().port());
+        pooler.write("users", &format!("\"ottla\" \"{}\"\n", Self::PASSWORD));
+        let head = format!(
+            "[databases]\n* = host=127.0.0.1 port={server}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {own}"
+        );
+        pooler.write(
+            "pgbouncer.ini",
+            &format!("{head}\nunix_socket_dir =\nauth_type = trust\nauth_file = users\n{settings}\n"),
+        );
+        let program = on_path("pgbouncer").unwrap_or("/usr/sbin/pgbouncer".into());
+        let (mut command, address) =
+            (pooler.command(program.to_str().expect("a path in UTF-8")), pooler.address());
+        pooler.process.start(command.arg("pgbouncer.ini"), |_| TcpStream::connect(address).is_ok());
+        Pooler(pooler)
+    }
+
+    fn copy(&self, options: &[&str]) -> Self {
+        let copy = Self::without_data();
+        let mut command = self.client("pg_basebackup");
+        run(command
+            .current_dir(copy.process.path())
+            .args(["-D", "data", "--checkpoint=fast", "--no-sync"])
+            .args(options));
+        copy
     }
 
     /// Makes this standby a primary, which has no standby of its own.

@@ -102,7 +102,7 @@ pub(super) fn on_path(name: &str) -> Option<PathBuf> {
 }
 
 /// A free port below those of outgoing connections, so that it stays free while its server is stopped.
-fn free_address() -> SocketAddr {
+pub(super) fn free_address() -> SocketAddr {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     let next = || {
         let number = std::process::id().wrapping_mul(97).wrapping_add(TRIED.fetch_add(1, Ordering::Relaxed));

@@ -1,9 +1,10 @@
-//! MinIO, a server with the API of S3.
+//! A server with the API of S3: MinIO or SeaweedFS.
 
 use std::{
     fs,
     io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
+    path::Path,
     process::Command,
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
@@ -11,12 +12,14 @@ use std::{
 
 use rustix::process::Signal;
 
-use super::process::{Process, on_path};
+use super::process::{Process, free_address, on_path, wait_until};
 
-/// An S3 server with one bucket. The program is `$OTTLA_MINIO`, or `minio` on `PATH`.
+/// An S3 server with one bucket. The program is `$OTTLA_SEAWEEDFS` if that is set, or else `$OTTLA_MINIO`, or `minio` on `PATH`.
 #[derive(Debug)]
 pub struct S3Server {
     process: Process,
+    /// The other ports of SeaweedFS. Its data remembers them.
+    ports: [u16; 7],
 }
 
 impl S3Server {
@@ -29,7 +32,10 @@ impl S3Server {
 
     /// Starts a server with an empty bucket.
     pub fn start() -> Self {
-        let mut server = Self { process: Process::new("minio", Signal::KILL) };
+        let mut server = Self {
+            process: Process::new("s3", Signal::KILL),
+            ports: [(); _].map(|()| free_address().port()),
+        };
         fs::create_dir_all(server.process.path().join("data").join(Self::BUCKET)).expect("a directory");
         server.start_again();
         server
@@ -75,6 +81,65 @@ impl S3Server {
 
     /// Starts the server after [`kill`](Self::kill).
     pub fn start_again(&mut self) {
+        match std::env::var_os("OTTLA_SEAWEEDFS") {
+            Some(program) => self.start_seaweedfs(Path::new(&program)),
+            None => self.start_minio(),
+        }
+    }
+
+    fn start_seaweedfs(&mut self, program: &Path) {
+        let (address, directory) = (self.address(), self.process.path().to_owned());
+        let mut server = Command::new(program);
+        server.env_clear().env("HOME", &directory).current_dir(&directory).arg("server");
+        server.envs([("AWS_ACCESS_KEY_ID", Self::KEY_ID), ("AWS_SECRET_ACCESS_KEY", Self::SECRET)]);
+        server.args([
+            "-ip=127.0.0.1",
+            "-ip.bind=127.0.0.1",
+            "-dir=data",
+            "-s3",
+            "-s3.port.iceberg=0",
+            "-master.telemetry=false",
+        ]);
+        server.args([
+            "-master.raftHashicorp",
+            "-volume.max=100",
+            "-master.volumeSizeLimitMB=256",
+            &format!("-s3.port={}", address.port()),
+        ]);
+        let names = [
+            "master.port",
+            "master.port.grpc",
+            "volume.port",
+            "volume.port.grpc",
+            "filer.port",
+            "filer.port.grpc",
+            "s3.port.grpc",
+        ];
+        server.args(names.iter().zip(self.ports).map(|(name, port)| format!("-{name}={port}")));
+        self.process.start(&mut server, |_| is_healthy(address, "/healthz").unwrap_or(false));
+        // The filer makes a bucket of each directory below `/buckets`. The first upload then waits for its volumes.
+        let filer = SocketAddr::new(address.ip(), self.ports[4]);
+        let create = format!("PUT /buckets/{}/ready HTTP/1.0\r\nContent-Length: 1\r\n\r\nx", Self::BUCKET);
+        let mut upload = Command::new("curl");
+        upload.env_clear().args([
+            "-sf",
+            "--aws-sigv4",
+            "aws:amz:us-east-1:s3",
+            "-H",
+            "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+            "-XPUT",
+            "-dx",
+        ]);
+        upload.args([
+            format!("-u{}:{}", Self::KEY_ID, Self::SECRET),
+            format!("http://{address}/{}/ready", Self::BUCKET),
+        ]);
+        let is_ready =
+            || is_answered(filer, &create).unwrap_or(false) && upload.status().expect("curl").success();
+        assert!(wait_until(is_ready), "SeaweedFS stores nothing:\n{}", self.log());
+    }
+
+    fn start_minio(&mut self) {
         let program = std::env::var_os("OTTLA_MINIO").map(Into::into).or_else(|| on_path("minio"));
         let mut minio = Command::new(program.expect("MinIO is missing: run .ci/check-cluster"));
         let address = self.address();
@@ -89,15 +154,20 @@ impl S3Server {
         ]);
         minio.args(["server", "--quiet", "--address", &address.to_string()]);
         minio.arg(self.process.path().join("data"));
-        self.process.start(&mut minio, |_| is_healthy(address).unwrap_or(false));
+        self.process.start(&mut minio, |_| is_healthy(address, "/minio/health/cluster").unwrap_or(false));
     }
 }
 
-fn is_healthy(address: SocketAddr) -> io::Result<bool> {
+fn is_healthy(address: SocketAddr, path: &str) -> io::Result<bool> {
+    is_answered(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"))
+}
+
+/// Whether an HTTP request succeeds.
+fn is_answered(address: SocketAddr, request: &str) -> io::Result<bool> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    stream.write_all(format!("GET /minio/health/cluster HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
+    stream.write_all(request.as_bytes())?;
     let mut status = [0; 12];
     stream.read_exact(&mut status)?;
-    Ok(status.ends_with(b" 200"))
+    Ok(status[9] == b'2')
 }

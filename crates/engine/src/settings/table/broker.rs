@@ -86,7 +86,7 @@ pub static BROKER: &[Setting] = &[
         .doc("The length of a window for `controller_mutation_rate`."),
     broker("default.replication.factor", Kind::Int, "1").valid(Valid::Between(1, 32_767)).dynamic().doc(
         "The replication factor of topics that are created without one. Values above the number of \
-         brokers are reduced to that number, unless `strict.replication` is set. In a cluster, 1 means 3.",
+         brokers are reduced to that number, unless `strict.replication` is set. In a cluster, the default is 3.",
     ),
     broker("delete.topic.enable", Kind::Boolean, "true").dynamic().doc("Whether topics can be deleted."),
     broker("fetch.max.bytes", Kind::Int, "57671680").valid(Valid::AtLeast(1024)).dynamic().doc(
@@ -321,7 +321,7 @@ pub static BROKER: &[Setting] = &[
     broker("node.id", Kind::Int, "0")
         .valid(Valid::AtLeast(0))
         .aliases(&["broker.id"])
-        .doc("The id by which clients know this broker. Each broker of a cluster needs its own. `--node-id` sets it too."),
+        .doc("The id by which clients know this broker. In a cluster, a broker without one takes the lowest free id. `--node-id` sets it too."),
     Setting::new("num.network.threads", Kind::Int, None).valid(Valid::AtLeast(1)).doc(
         "The number of threads that serve connections, at most 64. The default is one fewer than the \
          number of cores, but at least one. If a listener has TLS, it is the number of cores. \
@@ -473,9 +473,9 @@ pub static BROKER: &[Setting] = &[
         "How long an object stays in the bucket after it was merged or has expired. The database can be restored to a \
          time that is at most this long ago. Give all brokers the same value.",
     ),
-    broker("cluster.inline.bytes.per.second", Kind::Size, "1048576").valid(Valid::AtLeast(0)).doc(
-        "How many bytes of small batches a broker may write into the database each second. They are acknowledged \
-         sooner than those that go to the bucket.",
+    broker("cluster.inline.bytes.per.second", Kind::Size, "33554432").valid(Valid::AtLeast(0)).doc(
+        "The most bytes of small batches that a broker writes into the database each second. They are acknowledged \
+         sooner than those that go to the bucket. The broker writes less while commits are slow.",
     ),
     broker("cluster.upload.interval.ms", Kind::Long, "250").valid(Valid::AtLeast(1)).doc(
         "How long a broker gathers batches for one object. A shorter time lowers the latency, and costs more requests.",

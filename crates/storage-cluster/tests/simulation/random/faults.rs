@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use ottla_storage::{Node, Storage};
 use ottla_storage_cluster::{JoinError, Options};
+use tokio::time::timeout;
 
 use super::{Run, history::Anomaly};
-use crate::simulation::broker::Broker;
+use crate::simulation::broker::{Broker, millis};
 
 /// The longest outage. Dead objects wait longer than this and a late call together.
 const OUTAGE_MS: usize = 4500;
@@ -17,7 +18,9 @@ const CLOCK_ERROR_MS: usize = 7 * 3_600_000;
 pub(super) async fn start(run: &Run, place: usize) -> Arc<Broker> {
     let options = Options { node: Node { id: place as i32, ..Node::default() }, ..run.options.clone() };
     loop {
-        match Broker::on(run.cluster.host(), &run.topic, options.clone()).await {
+        let (host, (former, has_returned)) = (run.cluster.host(), run.former_primary.lock().clone());
+        host.set_other_server(has_returned.then_some(former));
+        match Broker::on(host, &run.topic, options.clone()).await {
             Ok(broker) => return run.brokers.lock()[place].insert(Arc::new(broker)).clone(),
             Err(JoinError::Database(_) | JoinError::Bucket(_)) => {}
             Err(error) => run.report(Anomaly::FalseStop, error.to_string()),
@@ -73,7 +76,23 @@ pub(super) async fn afflict_broker(run: Arc<Run>, place: usize) {
     }
 }
 
-/// Lets the database fail over, and the bucket fail for all.
+/// Starts a broker on a copy of the database. It is ended before a cluster that stands still would let it take over.
+pub(super) async fn try_copy(run: Arc<Run>) {
+    run.pause(4000).await;
+    let copy = run.cluster.with_database(run.cluster.backup());
+    // Without a broker's row, this is a cluster that has stopped and moved.
+    if copy.has_brokers() {
+        run.pause(3000).await;
+        run.history.lock().faults += 1;
+        let host = copy.host();
+        if let Ok(Ok(_)) = timeout(millis(5900), host.open(run.options.clone())).await {
+            run.report(Anomaly::Damage, "a broker has joined a copy of the database".into());
+        }
+        host.kill();
+    }
+}
+
+/// Lets the database fail over, sometimes with a former primary that returns, and lets the bucket fail for all.
 pub(super) async fn afflict_all(run: Arc<Run>) {
     loop {
         run.pause(6000).await;
@@ -82,6 +101,11 @@ pub(super) async fn afflict_all(run: Arc<Run>) {
         }
         run.history.lock().faults += 1;
         if run.below(3) > 0 {
+            for broker in run.brokers.lock().iter().flatten().filter(|_| run.below(2) == 0) {
+                let (former, has_returned) = &mut *run.former_primary.lock();
+                broker.host.set_other_server(Some(former.clone()));
+                *has_returned = true;
+            }
             run.cluster.fail_over();
         } else {
             let brokers = run.brokers.lock().clone();

@@ -49,6 +49,8 @@ struct Run {
     topic: TopicRow,
     options: Options,
     random: SeededRandom,
+    /// The database before the first broker has joined. Once that has, it may return as another host of the URL.
+    former_primary: Mutex<(SimCluster, bool)>,
     brokers: Mutex<[Option<Arc<Broker>>; BROKERS]>,
     history: Mutex<History>,
     is_ending: AtomicBool,
@@ -96,11 +98,14 @@ fn run(seed: u64, flaw: Option<Flaw>) -> History {
             lateness: seconds(3),
             database: pick([0, 2, 15]) as f64 / 1000.0,
             bucket: pick([0, 20, 150]) as f64 / 1000.0,
+            damage: pick([0, 0, 100]) as f64 / 1000.0,
         };
         let topic = cluster.stores().create(topic(1, LOGS)).await.unwrap();
         cluster.set_flaw(flaw);
         let (brokers, history, is_ending) = Default::default();
-        let run = Arc::new(Run { cluster, topic, options, random, brokers, history, is_ending });
+        let former_primary = Mutex::new((cluster.with_database(cluster.backup()), false));
+        let run =
+            Arc::new(Run { former_primary, cluster, topic, options, random, brokers, history, is_ending });
         if timeout(LOAD_TIME + RECOVERY_MAX * 2, play(&run, faults)).await.is_err() {
             run.report(Anomaly::Stall, "the run did not end".into());
         }
@@ -116,6 +121,7 @@ async fn play(run: &Arc<Run>, faults: Faults) {
         tasks.spawn(faults::afflict_broker(run.clone(), place));
     }
     tasks.spawn(faults::afflict_all(run.clone()));
+    tasks.spawn(faults::try_copy(run.clone()));
     for producer in 0..2 {
         tasks.spawn(clients::produce(run.clone(), producer));
         tasks.spawn(clients::transact(run.clone(), 2 + producer));
@@ -192,6 +198,7 @@ fn the_checker_catches_a_broken_database() {
         (Flaw::MarkerTwice, &[AbortedRead, OpenRead]),
         (Flaw::MarkerLate, &[AbortedRead]),
         (Flaw::MarkerLost, &[Hanging]),
+        (Flaw::NoChecksum, &[Damage]),
     ];
     for (flaw, anomalies) in expected {
         let mut found = BTreeSet::new();

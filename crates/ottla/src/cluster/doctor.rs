@@ -1,0 +1,213 @@
+//! The checks of `ottla doctor` for a cluster's database and bucket.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_cli::doctor::{Check, Fault, Flags, Status};
+use ottla_storage_cluster::{
+    BucketFacts, JoinError, Postgres, ServerFacts, examine_bucket,
+    meta::{Database, Lost, Meta},
+    objects::LifeId,
+};
+use tokio::runtime::Builder;
+
+use crate::{
+    args::ServeArgs,
+    config::{self, Machine},
+    serve::ServeError,
+};
+
+/// A deletion that is later than this, after its delay, counts as failed.
+const DELETION_LATENESS_MAX: Duration = Duration::from_secs(3600);
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(1);
+
+const DATABASE_FAILS: Fault = Fault {
+    code: "database-fails",
+    severity: Status::Problem,
+    what: "The database cannot be used.",
+    why: "Brokers serve nobody without it.",
+    fix: "Check the URL, PGPASSWORD, and that the server runs.",
+};
+const STANDBY_FAILS: Fault = Fault {
+    code: "database-host-fails",
+    severity: Status::Warning,
+    what: "A host of the database does not answer.",
+    why: "The cluster cannot fail over to it.",
+    fix: "Start it, or remove it from the URL.",
+};
+const TWO_PRIMARIES: Fault = Fault {
+    code: "database-has-two-primaries",
+    severity: Status::Problem,
+    what: "Several hosts of the database take writes.",
+    why: "Brokers avoid the outdated one, but those of version 0.2.0 would split the cluster.",
+    fix: "Stop the former primary, and make it a standby.",
+};
+const NOT_DURABLE: Fault = Fault {
+    code: "database-not-durable",
+    severity: Status::Warning,
+    what: "The database can lose commits.",
+    why: "Acknowledged records are lost with them.",
+    fix: "Change this setting of Postgres.",
+};
+const NO_VACUUM: Fault = Fault {
+    code: "database-not-vacuumed",
+    severity: Status::Warning,
+    what: "Autovacuum is off.",
+    why: "Small batches pass through a table, which then grows for ever.",
+    fix: "Set autovacuum = on in Postgres.",
+};
+const DELETION_IS_LATE: Fault = Fault {
+    code: "deletion-is-late",
+    severity: Status::Warning,
+    what: "Old objects are not deleted.",
+    why: "The bucket grows for ever.",
+    fix: "Read the brokers' logs. If they have a longer delay, give it here in OTTLA_SET_CLUSTER_DELETION_DELAY_MS.",
+};
+const BUCKET_FAILS: Fault = Fault {
+    code: "bucket-fails",
+    severity: Status::Problem,
+    what: "The bucket cannot be used.",
+    why: "Brokers refuse large batches, cannot read old records, and do not start.",
+    fix: "Check the URL, AWS_ENDPOINT_URL, the credentials and the proxy.",
+};
+const CANNOT_CLEAN: Fault = Fault {
+    code: "bucket-cannot-be-cleaned",
+    severity: Status::Problem,
+    what: "Objects cannot be listed or deleted.",
+    why: "The bucket grows for ever.",
+    fix: "Allow s3:ListBucket and s3:DeleteObject for the prefix.",
+};
+const SLOW_BUCKET: Fault = Fault {
+    code: "bucket-is-slow",
+    severity: Status::Warning,
+    what: "A small upload took more than a second.",
+    why: "Producers of large batches wait that long.",
+    fix: "Use a bucket in the brokers' region.",
+};
+const MISMATCH: Fault = Fault {
+    code: "bucket-does-not-match",
+    severity: Status::Problem,
+    what: "The bucket does not match the database.",
+    why: "Brokers refuse to start, or continue from an older state.",
+    fix: "Give the brokers' own URLs. After a restore, this ends when the first broker has started.",
+};
+
+/// Examines the database and the bucket that the flags name, and adds the checks to them.
+///
+/// # Errors
+/// If a URL or a variable is invalid.
+pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
+    let (cluster, bucket) = (flags.cluster.clone(), flags.bucket.clone());
+    if cluster.is_none() && bucket.is_none() {
+        return Ok(());
+    }
+    let config = config::load(&ServeArgs { cluster, bucket, ..ServeArgs::default() }, &Machine)?;
+    let database = flags.cluster.as_ref().map(|_| super::database(&config, None)).transpose()?;
+    let bucket = flags.bucket.as_ref().map(|_| super::bucket(&config)).transpose()?;
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
+    runtime.block_on(async {
+        let mut meta = None;
+        if let Some(database) = &database {
+            flags
+                .storage_checks
+                .push(check_database(database, config.settings.cluster.deletion_delay, &mut meta).await);
+        }
+        if let Some((bucket, url)) = bucket.zip(flags.bucket.as_ref()) {
+            let facts = examine_bucket(Arc::new(bucket), meta.as_deref()).await;
+            flags.storage_checks.push(check_bucket(url, facts, meta.is_some()));
+        }
+    });
+    runtime.shutdown_background();
+    Ok(())
+}
+
+/// Leaves the connections to the last primary in `meta`.
+async fn check_database(
+    database: &Postgres,
+    deletion_delay: Duration,
+    meta: &mut Option<Arc<dyn Meta>>,
+) -> Check {
+    let (name, mut primaries, mut errors) = (database.to_string(), 0, Vec::new());
+    for server in 0..database.servers() {
+        match database.connect_to(server, LifeId(0)).await {
+            Ok(Some(primary)) => (primaries, *meta) = (primaries + 1, Some(primary)),
+            Ok(None) => {}
+            Err(lost) => errors.push(lost.to_string()),
+        }
+    }
+    let facts = match database.facts().await {
+        Ok(facts) => facts,
+        Err(error) => {
+            let mut check = Check::new("database", &name);
+            errors.extend((primaries > 0).then(|| error.to_string()));
+            let detail =
+                if errors.is_empty() { Lost::only_standbys().to_string() } else { errors.join("; ") };
+            check.find(&DATABASE_FAILS, &name, detail, String::new());
+            return check;
+        }
+    };
+    let ServerFacts { version, syncs, has_synchronous_standby, vacuums, oldest_dead_object, bytes } = facts;
+    let mut check =
+        Check::new("database", format!("{name}: Postgres {version}, with {} MiB of tables", bytes >> 20));
+    let findings = [
+        (primaries > 1, &TWO_PRIMARIES, format!("{primaries} hosts take writes")),
+        (!errors.is_empty(), &STANDBY_FAILS, errors.join("; ")),
+        (!syncs, &NOT_DURABLE, "fsync is off".into()),
+        (
+            database.servers() > 1 && !has_synchronous_standby,
+            &NOT_DURABLE,
+            "synchronous_standby_names is empty".into(),
+        ),
+        (!vacuums, &NO_VACUUM, "autovacuum is off".into()),
+        (
+            oldest_dead_object > deletion_delay + DELETION_LATENESS_MAX,
+            &DELETION_IS_LATE,
+            format!("one has waited for {} minutes", oldest_dead_object.as_secs() / 60),
+        ),
+    ];
+    findings
+        .into_iter()
+        .filter(|it| it.0)
+        .for_each(|(_, fault, detail)| check.find(fault, &name, detail, String::new()));
+    if database.servers() == 1 && !has_synchronous_standby {
+        check.note(
+            "Postgres shows no synchronous standby; a failover to another one can lose acknowledged records",
+        );
+    }
+    check
+}
+
+fn check_bucket(url: &str, facts: Result<BucketFacts, JoinError>, has_database: bool) -> Check {
+    let BucketFacts { upload_time, cleaning_error, has_cluster, keeps_versions, is_ahead_of_database } =
+        match facts {
+            Ok(facts) => facts,
+            Err(error) => {
+                let mut check = Check::new("bucket", url);
+                check.find(&BUCKET_FAILS, url, error.to_string(), String::new());
+                return check;
+            }
+        };
+    let mut check =
+        Check::new("bucket", format!("{url}: a small upload took {} ms", upload_time.as_millis()));
+    let findings = [
+        (
+            cleaning_error.is_some(),
+            &CANNOT_CLEAN,
+            cleaning_error.map(|error| error.to_string()).unwrap_or_default(),
+        ),
+        (upload_time > UPLOAD_TIME_MAX, &SLOW_BUCKET, format!("{} ms", upload_time.as_millis())),
+        (has_database && !has_cluster, &MISMATCH, "no cluster has used this prefix".into()),
+        (
+            is_ahead_of_database,
+            &MISMATCH,
+            "the database is a copy, a former primary, or that of another cluster".into(),
+        ),
+    ];
+    findings
+        .into_iter()
+        .filter(|it| it.0)
+        .for_each(|(_, fault, detail)| check.find(fault, url, detail, String::new()));
+    if keeps_versions {
+        check.note("the bucket keeps old versions; without a rule that expires noncurrent versions, it grows for ever");
+    }
+    check
+}

@@ -1,0 +1,69 @@
+//! Tries a cluster's bucket as a broker would use it, for `ottla doctor`. It writes only a test object.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use ottla_storage::BucketCall;
+use tokio::time::Instant;
+
+use crate::{
+    bucket::Bucket,
+    membership::{
+        JoinError, TOKEN_KEY,
+        mark::{Mark, Standing},
+    },
+    meta::Meta,
+    objects::{ObjectError, Objects},
+};
+
+const TEST_KEY: &str = "test/doctor";
+const TEST_BYTES: usize = 64 << 10;
+const ATTEMPTS: usize = 2;
+
+/// The result of [`examine_bucket`].
+#[derive(Clone, Debug)]
+pub struct BucketFacts {
+    /// The time of a small upload.
+    pub upload_time: Duration,
+    /// Why the test object could not be listed or deleted.
+    pub cleaning_error: Option<ObjectError>,
+    /// Whether a cluster has used this prefix.
+    pub has_cluster: bool,
+    /// Whether the bucket keeps old versions of objects.
+    pub keeps_versions: bool,
+    /// Whether the database lacks commits that the bucket has seen.
+    pub is_ahead_of_database: bool,
+}
+
+/// Writes, reads, lists and deletes an object, and compares the bucket with the database if there is one.
+///
+/// # Errors
+/// If an upload, a download or a call to the database fails.
+pub async fn examine_bucket(
+    objects: Arc<dyn Objects>,
+    meta: Option<&dyn Meta>,
+) -> Result<BucketFacts, JoinError> {
+    let bucket = Bucket::new(objects, TEST_BYTES);
+    let (objects, mark) = (&bucket.objects, Mark::read(&bucket, ATTEMPTS).await?);
+    let has_cluster =
+        bucket.call(BucketCall::Get, 0, ATTEMPTS, || objects.revision(TOKEN_KEY)).await?.is_some();
+    let (bytes, began) = (Bytes::from_iter((0..TEST_BYTES).map(|at| at as u8)), Instant::now());
+    bucket.try_put(TEST_KEY, std::slice::from_ref(&bytes), ATTEMPTS).await?;
+    let upload_time = began.elapsed();
+    if bucket
+        .call(BucketCall::Get, TEST_BYTES, ATTEMPTS, || objects.get(TEST_KEY, 0..TEST_BYTES as u64))
+        .await?
+        != bytes
+    {
+        return Err(ObjectError::Failed("a download differs from its upload".into()).into());
+    }
+    let listed = bucket.call(BucketCall::List, 0, ATTEMPTS, || objects.list("test", None)).await;
+    let deleted =
+        bucket.call(BucketCall::Delete, 0, ATTEMPTS, || objects.delete(vec![TEST_KEY.into()])).await;
+    let is_ahead_of_database = match meta {
+        Some(meta) => mark.standing(meta).await? != Standing::Current,
+        None => false,
+    };
+    let (cleaning_error, keeps_versions) = (listed.err().or(deleted.err()), mark.has_version());
+    Ok(BucketFacts { upload_time, cleaning_error, has_cluster, keeps_versions, is_ahead_of_database })
+}

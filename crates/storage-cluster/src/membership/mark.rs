@@ -1,0 +1,142 @@
+//! The mark: a small object that tells which copy of the database the bucket belongs to.
+//!
+//! A copy has the same token as its original, and so has a former primary. But they lack later commits. So one broker makes a
+//! commit every few seconds, and then writes its life and the number of that commit into the bucket. A database *has* the mark if
+//! it has that commit.
+//!
+//! Invariant: a broker deletes objects only after it has read a mark that its database has. Any other mark ends its life.
+
+use std::{convert::Infallible, time::Duration};
+
+use ottla_storage::BucketCall;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::{
+    bucket::Bucket,
+    meta::{Lost, Meta, Roster},
+    objects::{LifeId, ObjectError, Revision},
+    shared::{Life, Shared},
+};
+
+const KEY: &str = "mark";
+/// How often each broker reads the mark, and one renews it.
+pub(super) const INTERVAL: Duration = Duration::from_secs(2);
+/// How often a broker reads the mark while it waits for a change.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The mark as it was read. Brokers up to 0.2.0 write none.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Mark(Option<Revision>);
+
+/// How a database stands to the mark.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Standing {
+    /// It has the mark, or there is none.
+    Current,
+    /// It has earlier commits of the mark's life.
+    Behind,
+    /// It has nothing of that life.
+    Unaware,
+}
+
+impl Mark {
+    pub(crate) async fn read(bucket: &Bucket, attempts: usize) -> Result<Self, ObjectError> {
+        bucket.call(BucketCall::Get, 0, attempts, || bucket.objects.revision(KEY)).await.map(Self)
+    }
+
+    /// The life and the number of its commit. Unreadable bytes count as the commit of an unknown life.
+    fn commit(&self) -> Option<(LifeId, i64)> {
+        let parse = |bytes: &[u8]| {
+            let (life, number) = str::from_utf8(bytes).ok()?.trim_end().split_once(' ')?;
+            Some((LifeId(i64::from_str_radix(life, 16).ok()?), number.parse().ok()?))
+        };
+        self.0.as_ref().map(|revision| parse(&revision.bytes).unwrap_or((LifeId(-1), i64::MAX)))
+    }
+
+    /// Whether the bucket keeps old versions of objects.
+    pub(crate) fn has_version(&self) -> bool {
+        self.0.as_ref().is_some_and(|revision| revision.version.is_some())
+    }
+
+    pub(crate) async fn standing(&self, meta: &dyn Meta) -> Result<Standing, Lost> {
+        let Some((life, number)) = self.commit() else { return Ok(Standing::Current) };
+        Ok(match meta.commits(life).await? {
+            commits if commits >= number => Standing::Current,
+            0 => Standing::Unaware,
+            _ => Standing::Behind,
+        })
+    }
+
+    /// Whether a living member of this roster has written it.
+    pub(super) fn is_kept_by(&self, roster: &Roster) -> bool {
+        self.commit()
+            .is_some_and(|(life, _)| roster.brokers.iter().any(|row| row.life == life && row.is_connected))
+    }
+
+    /// Waits for this long. Returns at once when the bucket has another mark.
+    pub(crate) async fn await_change(
+        &self,
+        bucket: &Bucket,
+        time: Duration,
+    ) -> Result<Option<Self>, ObjectError> {
+        let until = Instant::now() + time;
+        while Instant::now() < until {
+            sleep(WATCH_INTERVAL).await;
+            let now = Self::read(bucket, 5).await?;
+            if now.commit() != self.commit() {
+                return Ok(Some(now));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replaces it with a new commit of this life, unless it has changed. The inner result tells whether it was replaced.
+    pub(super) async fn renew(
+        &self,
+        bucket: &Bucket,
+        life: &Life,
+    ) -> Result<Result<bool, ObjectError>, Lost> {
+        let (number, _) = life.commit(&[]).await?;
+        let text = format!("{:016x} {number}\n", life.id.0);
+        let replace = || bucket.objects.replace(KEY, text.clone().into(), self.0.as_ref());
+        Ok(bucket.call(BucketCall::Mark, 0, 2, replace).await)
+    }
+}
+
+/// Reads the mark, and ends the life if its database lacks it. `None` if the bucket does not answer.
+async fn read_own(shared: &Shared, life: &Life) -> Result<Option<Mark>, Lost> {
+    let Ok(mark) = Mark::read(&shared.bucket, 1).await else { return Ok(None) };
+    match mark.standing(&*life.meta).await? {
+        Standing::Current => Ok(Some(mark)),
+        _ => Err(Lost("the bucket has the mark of another copy of its database".into())),
+    }
+}
+
+/// Whether the bucket confirms that it belongs to this life's database.
+pub(crate) async fn is_confirmed(shared: &Shared, life: &Life) -> Result<bool, Lost> {
+    Ok(read_own(shared, life).await?.is_some_and(|mark| mark.0.is_some()))
+}
+
+/// Renews the mark for the last time. A later start then recognises each copy that was made while this broker ran.
+pub(super) async fn leave(shared: &Shared, life: &Life) -> Result<(), Lost> {
+    match read_own(shared, life).await? {
+        Some(mark) => mark.renew(&shared.bucket, life).await.map(drop),
+        None => Ok(()),
+    }
+}
+
+/// Watches the mark. Renews it if this life wrote it last, or if nobody else does.
+pub(super) async fn keep(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+    let (mut last, mut unchanged, mut due) = (None, 0, Instant::now() + INTERVAL);
+    loop {
+        sleep_until(due).await;
+        due = Instant::now() + INTERVAL;
+        let Some(mark) = read_own(shared, life).await? else { continue };
+        unchanged = if mark.commit() == last { unchanged + 1 } else { 0 };
+        last = mark.commit();
+        let is_own = last.is_some_and(|(writer, _)| writer == life.id);
+        if is_own || unchanged >= 2 || !mark.is_kept_by(&life.roster.borrow()) {
+            let _tried_again_soon = mark.renew(&shared.bucket, life).await?;
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Chooses the server of the database that the bucket belongs to. The others are standbys, former primaries or copies.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::timeout;
+
+use super::{
+    JoinError, Previous,
+    join::check_bucket,
+    mark::{INTERVAL, Mark, Standing},
+};
+use crate::{
+    meta::{Lost, Meta},
+    objects::LifeId,
+    shared::Shared,
+};
+
+/// How long the mark must stand still before a broker believes that no other database lives on the bucket: if its database
+/// lacks the mark, and if it has the mark but shows only brokers without connections.
+const STILL_IF_OUTDATED: Duration = INTERVAL.saturating_mul(5);
+const STILL_IF_DESERTED: Duration = INTERVAL.saturating_mul(3);
+/// How long a running broker waits for the bucket when it joins again.
+const BUCKET_MAX: Duration = Duration::from_secs(2);
+
+/// A server that a life may join.
+pub(super) struct Chosen {
+    pub(super) meta: Connected,
+    /// `None` if the bucket does not answer a running broker.
+    pub(super) mark: Option<Mark>,
+    /// Whether the database lacks the mark, because it was restored or has lost commits.
+    pub(super) is_outdated: bool,
+}
+
+/// The connections of a life that has not joined yet. They close when this is dropped.
+pub(super) struct Connected(Option<Arc<dyn Meta>>);
+
+impl Connected {
+    pub(super) fn get(&self) -> Arc<dyn Meta> {
+        self.0.clone().expect("only `keep` takes the connections")
+    }
+
+    /// Leaves the connections open.
+    pub(super) fn keep(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Connected {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|meta| meta.close());
+    }
+}
+
+/// The result of asking all servers.
+enum Found {
+    Current(Connected),
+    /// No primary has the mark, and the commits of the previous life.
+    Outdated {
+        /// The one that is least behind.
+        primary: Connected,
+        standing: Standing,
+        has_lost_records: bool,
+        /// Why a server did not answer, if one did not.
+        silence: Option<Lost>,
+    },
+}
+
+/// Connects to the right server. `first` is the one to try first, and moves on with each attempt.
+pub(super) async fn choose(
+    shared: &Shared,
+    id: LifeId,
+    previous: Option<Previous>,
+    first: &mut usize,
+) -> Result<Chosen, JoinError> {
+    let mut mark = match previous {
+        // An error of the database is the more likely one, and is reported first.
+        None => match Mark::read(&shared.bucket, 2).await {
+            Ok(mark) => Some(mark),
+            Err(error) => {
+                shared.world.database.connect(id).await?.close();
+                return Err(error.into());
+            }
+        },
+        Some(_) if shared.bucket.is_failing() => None,
+        Some(_) => timeout(BUCKET_MAX, Mark::read(&shared.bucket, 2)).await.ok().and_then(Result::ok),
+    };
+    let mut has_changed = false;
+    loop {
+        let found = find(shared, id, mark.as_ref(), previous, first).await?;
+        let (Found::Current(connected) | Found::Outdated { primary: connected, .. }) = &found;
+        if previous.is_none() {
+            check_bucket(&shared.bucket, &*shared.world.random, &*connected.get()).await?;
+        }
+        let (meta, is_outdated, still_for) = match found {
+            // A running broker has not been pointed at a copy.
+            Found::Current(meta) if previous.is_some() || !is_deserted(&*meta.get()).await? => {
+                (meta, false, Duration::ZERO)
+            }
+            Found::Current(meta) => (meta, false, STILL_IF_DESERTED),
+            Found::Outdated { silence: Some(silence), standing, .. }
+                if has_changed || standing == Standing::Unaware =>
+            {
+                return Err(Lost(
+                    format!(
+                        "the host that takes writes lacks the cluster's latest commits, so it may be a former primary. If you have \
+                         restored it, name only that host. Another host has failed: {silence}"
+                    )
+                    .into(),
+                )
+                .into());
+            }
+            Found::Outdated { has_lost_records: true, .. } => return Err(JoinError::Rollback),
+            Found::Outdated { .. } if mark.is_none() => {
+                return Err(Lost(
+                    "without the bucket, nothing tells whether this server is the right one".into(),
+                )
+                .into());
+            }
+            Found::Outdated { .. } if has_changed => return Err(JoinError::OtherCopy),
+            Found::Outdated { primary, .. } => (primary, true, STILL_IF_OUTDATED),
+        };
+        if !still_for.is_zero() && !has_changed {
+            tracing::info!(
+                "waiting up to {still_for:?}, to see whether brokers of another copy of the database use this bucket"
+            );
+        }
+        let Some(seen) = &mark else { return Ok(Chosen { meta, mark, is_outdated }) };
+        match seen.await_change(&shared.bucket, still_for).await? {
+            Some(new) => (mark, has_changed) = (Some(new), true),
+            None => return Ok(Chosen { meta, mark, is_outdated }),
+        }
+    }
+}
+
+/// Whether it has rows of brokers, but none is connected. They have crashed, or they run on the original of this copy.
+async fn is_deserted(meta: &dyn Meta) -> Result<bool, Lost> {
+    let brokers = meta.roster().await?.brokers;
+    Ok(!brokers.is_empty() && brokers.iter().all(|row| !row.is_connected))
+}
+
+async fn find(
+    shared: &Shared,
+    id: LifeId,
+    mark: Option<&Mark>,
+    previous: Option<Previous>,
+    first: &mut usize,
+) -> Result<Found, Lost> {
+    let database = &shared.world.database;
+    let ask = async |server| {
+        let Some(meta) = database.connect_to(server, id).await? else { return Ok(None) };
+        let connected = Connected(Some(meta.clone()));
+        let commits = match previous {
+            Some(previous) => meta.commits(previous.id).await?,
+            None => 0,
+        };
+        let has_lost_records = previous.is_some_and(|previous| commits < previous.commits);
+        let standing = match mark {
+            Some(mark) => mark.standing(&*meta).await?,
+            // Each life makes a commit when it joins.
+            None if commits == 0 && database.servers() > 1 => Standing::Unaware,
+            None => Standing::Current,
+        };
+        Ok::<_, Lost>(Some((connected, standing, has_lost_records)))
+    };
+    let (mut outdated, mut silence) = (None, None);
+    let start = *first;
+    for server in (start..start + database.servers()).map(|it| it % database.servers()) {
+        match ask(server).await {
+            Ok(Some((connected, Standing::Current, false))) => {
+                // If this life fails, its server is the least likely to work.
+                *first = server + 1;
+                return Ok(Found::Current(connected));
+            }
+            Ok(Some(new @ (_, Standing::Current | Standing::Behind, _))) => outdated = Some(new),
+            Ok(new) => outdated = outdated.or(new),
+            Err(lost) => silence = Some(lost),
+        }
+    }
+    match outdated {
+        Some((primary, standing, has_lost_records)) => {
+            Ok(Found::Outdated { primary, standing, has_lost_records, silence })
+        }
+        None => Err(silence.unwrap_or_else(Lost::only_standbys)),
+    }
+}

@@ -1,0 +1,35 @@
+//! The checksum of an upload. Stores differ in which ones they check, and ignore or refuse the others. So the first upload tries them.
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use md5::{Digest, Md5};
+use ottla_records::crc::crc32c_append;
+
+/// A checksum in a header.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Checksum {
+    Crc32c,
+    Md5,
+}
+
+impl Checksum {
+    /// The cheapest first.
+    pub(super) const ALL: [Self; 2] = [Self::Crc32c, Self::Md5];
+
+    /// The header for an object with these pieces.
+    pub(super) fn header(self, pieces: &[Bytes]) -> HeaderMap {
+        let (name, digest) = match self {
+            Self::Crc32c => (
+                "x-amz-checksum-crc32c",
+                pieces.iter().fold(0, |crc, piece| crc32c_append(crc, piece)).to_be_bytes().to_vec(),
+            ),
+            Self::Md5 => {
+                ("content-md5", pieces.iter().fold(Md5::new(), Md5::chain_update).finalize().to_vec())
+            }
+        };
+        let value =
+            HeaderValue::try_from(BASE64_STANDARD.encode(digest)).expect("Base64 is valid in a header");
+        HeaderMap::from_iter([(HeaderName::from_static(name), value)])
+    }
+}

@@ -1,0 +1,372 @@
+//! A bucket of S3 or a compatible server. `object_store` signs the requests and finds the credentials.
+
+mod checksum;
+mod transport;
+
+use std::{
+    ops::Range,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{HeaderMap, Method, Request};
+use object_store::{
+    BackoffConfig, ClientOptions, Error as StoreError, GetOptions, GetResult, ObjectStore, ObjectStoreExt,
+    PutMode, RetryConfig, UpdateVersion,
+    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey},
+    client::{HttpRequestBody, HttpService},
+    path::Path,
+    signer::{SignedUrlOptions, Signer},
+};
+use thiserror::Error;
+
+use self::{checksum::Checksum, transport::Transport};
+use crate::objects::{ObjectError, Objects, Revision};
+
+/// The most keys that S3 lists or deletes in one request.
+const PAGE: usize = 1000;
+/// How much of a [`Revision`] is read.
+const REVISION_BYTES_MAX: u64 = 1024;
+/// The object with which checksums are tried.
+const CHECKSUM_KEY: &str = "test/checksum";
+/// The statuses with which a store refuses a wrong or unknown checksum.
+const REFUSALS: [&str; 2] = ["400 Bad Request", "501 Not Implemented"];
+/// The errors of stores that have no conditional writes.
+const NO_CONDITIONS: [&str; 4] = ["NotImplemented", "Not Implemented", "InvalidArgument", "InvalidRequest"];
+/// The sets of variables that give credentials. Without a complete one, `object_store` asks for the machine's own role.
+const CREDENTIALS: [&[&str]; 4] = [
+    &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+    &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+    &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+];
+const IN_HEADERS: [&str; 4] = ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"];
+
+/// Where a bucket is, and how to log in.
+#[derive(Clone, Default)]
+pub struct S3Options {
+    /// `s3://BUCKET` or `s3://BUCKET/PREFIX`.
+    pub url: String,
+    /// AWS's environment variables, such as `AWS_ENDPOINT_URL` and `AWS_ACCESS_KEY_ID`, and those for proxies.
+    pub variables: Vec<(String, String)>,
+    /// Whether to ask the metadata service of an EC2 machine if the variables have no credentials.
+    pub uses_instance_role: bool,
+}
+
+/// The reasons why a bucket cannot be opened.
+#[derive(Debug, Error)]
+pub enum S3Error {
+    /// The URL is wrong.
+    #[error(
+        "write it as s3://BUCKET/PREFIX. The variable AWS_ENDPOINT_URL names a server other than Amazon's"
+    )]
+    Url,
+    /// There are no credentials.
+    #[error(
+        "the bucket needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or on EC2 \
+         cluster.bucket.instance.role=true"
+    )]
+    Credentials,
+    /// The endpoint is wrong.
+    #[error("AWS_ENDPOINT_URL must be a URL such as http://HOST:PORT or https://HOST")]
+    Endpoint,
+    /// Another variable is wrong.
+    #[error("{0}")]
+    Variable(String),
+}
+
+/// A bucket with a prefix.
+pub struct S3 {
+    store: AmazonS3,
+    /// The same store, for deletions with one request for each object.
+    without_bulk: AmazonS3,
+    /// Makes the same store with more headers. `object_store` signs only those that it knows from the start.
+    builder: AmazonS3Builder,
+    /// The checksum that the store checks. Without one, the signature has the SHA-256 of the payload.
+    checksum: OnceLock<Option<Checksum>>,
+    transport: Transport,
+    prefix: Path,
+    lacks_bulk_delete: AtomicBool,
+    lacks_conditions: AtomicBool,
+    /// Whether the store has refused to delete an old version.
+    keeps_versions: AtomicBool,
+}
+
+impl S3 {
+    /// Prepares the client. This sends no request.
+    ///
+    /// # Errors
+    /// See [`S3Error`].
+    pub fn new(options: &S3Options) -> Result<Self, S3Error> {
+        let place = options.url.strip_prefix("s3://").ok_or(S3Error::Url)?;
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let is_plain =
+            |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte));
+        let prefix =
+            Path::parse(prefix).ok().filter(|_| !bucket.is_empty() && is_plain(place)).ok_or(S3Error::Url)?;
+        let variables =
+            || options.variables.iter().filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty());
+        let is_set = |wanted: &&str| variables().any(|(name, _)| name == wanted);
+        if !options.uses_instance_role && !CREDENTIALS.iter().any(|names| names.iter().all(is_set)) {
+            return Err(S3Error::Credentials);
+        }
+        let backoff = BackoffConfig { init_backoff: Duration::from_millis(25), ..BackoffConfig::default() };
+        let transport = Transport::new(&options.variables)?;
+        let mut builder = AmazonS3Builder::new()
+            .with_allow_http(true)
+            // Callers repeat longer.
+            .with_retry(RetryConfig { max_retries: 1, backoff, ..RetryConfig::default() })
+            .with_http_connector(transport.clone());
+        for (name, value) in variables() {
+            let is_url = || {
+                value.parse::<http::Uri>().is_ok_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
+            };
+            if name.starts_with("AWS_ENDPOINT") && !is_url() {
+                return Err(S3Error::Endpoint);
+            }
+            // `object_store` panics if it cannot put one of these into a header.
+            if IN_HEADERS.contains(&name.as_str()) && !value.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err(S3Error::Variable(format!(
+                    "{name} has a space, a line break or another invalid character"
+                )));
+            }
+            if let Ok(key) = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>() {
+                builder = builder.with_config(key, value);
+            }
+        }
+        let builder = builder.with_bucket_name(bucket);
+        let build =
+            |builder: AmazonS3Builder| builder.build().map_err(|error| S3Error::Variable(error.to_string()));
+        let store = build(builder.clone())?;
+        let builder = builder.with_credentials(store.credentials().clone());
+        // Each new client of S3 Express would ask for a session.
+        let checksum = if is_set(&"AWS_S3_EXPRESS") { OnceLock::from(None) } else { OnceLock::new() };
+        let without_bulk = build(builder.clone().with_disable_bulk_delete(true))?;
+        let [lacks_bulk_delete, lacks_conditions, keeps_versions] = Default::default();
+        Ok(Self {
+            store,
+            without_bulk,
+            builder,
+            checksum,
+            transport,
+            prefix,
+            lacks_bulk_delete,
+            lacks_conditions,
+            keeps_versions,
+        })
+    }
+
+    /// Uploads an object whose checksum is in these headers.
+    async fn put_with(&self, key: &str, pieces: Vec<Bytes>, headers: HeaderMap) -> Result<(), StoreError> {
+        let options = ClientOptions::new().with_allow_http(true).with_default_headers(headers);
+        let store = self.builder.clone().with_unsigned_payload(true).with_client_options(options).build()?;
+        store.put(&self.path(key), pieces.into_iter().collect()).await.map(drop)
+    }
+
+    /// Finds the first checksum with which the store takes a test object, and refuses a damaged one.
+    async fn find_checksum(&self) -> Result<Option<Checksum>, StoreError> {
+        let (right, wrong) = (vec![Bytes::from("test")], vec![Bytes::from("tost")]);
+        for checksum in Checksum::ALL {
+            let put = async |pieces: &Vec<Bytes>| match self
+                .put_with(CHECKSUM_KEY, pieces.clone(), checksum.header(&right))
+                .await
+            {
+                Ok(()) => Ok(true),
+                Err(error) if REFUSALS.iter().any(|status| error.to_string().contains(status)) => Ok(false),
+                Err(error) => Err(error),
+            };
+            if !put(&wrong).await? && put(&right).await? {
+                return Ok(Some(checksum));
+            }
+        }
+        tracing::warn!(
+            "the bucket checks neither CRC-32C nor MD5, so it may store an upload that was damaged on its way"
+        );
+        Ok(None)
+    }
+
+    /// Begins a download. `None` if the object ends before the range.
+    async fn open(&self, key: &str, range: Range<u64>) -> Result<Option<GetResult>, ObjectError> {
+        match self.store.get_opts(&self.path(key), GetOptions::new().with_range(Some(range))).await {
+            Err(error) if is_missing(&error) => Err(ObjectError::Missing(key.into())),
+            Err(error) if error.to_string().contains("InvalidRange") => Ok(None),
+            result => result.map(Some).map_err(failed),
+        }
+    }
+
+    /// Deletes a replaced version. A bucket with versioning would otherwise gather millions under one key.
+    async fn delete_version(&self, path: &Path, version: &str) -> Option<()> {
+        let options = SignedUrlOptions::new().with_query([("versionId", version)]);
+        let url = self
+            .store
+            .signed_url_opts(Method::DELETE, path, Duration::from_secs(900), &options)
+            .await
+            .ok()?;
+        let request = Request::delete(url.as_str()).body(HttpRequestBody::empty()).ok()?;
+        let status = self.transport.call(request).await.ok()?.status();
+        if status == http::StatusCode::FORBIDDEN && !self.keeps_versions.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "the bucket keeps old versions of {path}, which changes every few seconds: allow s3:DeleteObjectVersion for it"
+            );
+        }
+        Some(())
+    }
+
+    fn path(&self, key: &str) -> Path {
+        self.prefix.parts().chain(Path::from(key).parts()).collect()
+    }
+}
+
+impl std::fmt::Debug for S3 {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "S3({}, {})", self.store, self.prefix)
+    }
+}
+
+impl std::fmt::Debug for S3Options {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("S3Options").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl Objects for S3 {
+    async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        let checksum = match self.checksum.get() {
+            Some(checksum) => *checksum,
+            None => self
+                .find_checksum()
+                .await
+                .map(|found| *self.checksum.get_or_init(|| found))
+                .map_err(failed)?,
+        };
+        let stored = match checksum.map(|checksum| checksum.header(&pieces)) {
+            Some(headers) => self.put_with(key, pieces, headers).await,
+            None => self.store.put(&self.path(key), pieces.into_iter().collect()).await.map(drop),
+        };
+        stored.map_err(failed)
+    }
+
+    async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let len = (range.end - range.start) as usize;
+        // HTTP has no empty range.
+        if len == 0 {
+            return Ok(Bytes::new());
+        }
+        match self.open(key, range).await? {
+            Some(download) => receive(download, len).await,
+            None => Ok(Bytes::new()),
+        }
+    }
+
+    async fn revision(&self, key: &str) -> Result<Option<Revision>, ObjectError> {
+        let download = match self.open(key, 0..REVISION_BYTES_MAX).await {
+            Ok(Some(download)) => download,
+            Ok(None) => return Ok(Some(Revision::default())),
+            Err(ObjectError::Missing(_)) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let (tag, version) =
+            (download.meta.e_tag.clone(), download.meta.version.clone().filter(|it| it != "null"));
+        Ok(Some(Revision { bytes: receive(download, REVISION_BYTES_MAX as usize).await?, tag, version }))
+    }
+
+    async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError> {
+        let mode = match seen.map(|it| it.tag.clone()) {
+            _ if self.lacks_conditions.load(Ordering::Relaxed) => PutMode::Overwrite,
+            None => PutMode::Create,
+            Some(None) => PutMode::Overwrite,
+            Some(e_tag) => PutMode::Update(UpdateVersion { e_tag, version: None }),
+        };
+        let path = self.path(key);
+        match self.store.put_opts(&path, bytes.clone().into(), mode.into()).await {
+            Ok(_) => {}
+            // Some stores never match a tag that they have given out.
+            Err(StoreError::Precondition { .. }) if self.revision(key).await?.as_ref() == seen => {
+                self.put(key, vec![bytes]).await?
+            }
+            Err(StoreError::Precondition { .. } | StoreError::AlreadyExists { .. }) => return Ok(false),
+            Err(error)
+                if matches!(error, StoreError::NotImplemented { .. })
+                    || NO_CONDITIONS.iter().any(|it| error.to_string().contains(it)) =>
+            {
+                self.put(key, vec![bytes]).await?;
+                self.lacks_conditions.store(true, Ordering::Relaxed);
+            }
+            Err(error) => return Err(failed(error)),
+        }
+        if let Some(version) =
+            seen.and_then(|it| it.version.as_ref()).filter(|_| !self.keeps_versions.load(Ordering::Relaxed))
+        {
+            self.delete_version(&path, version).await;
+        }
+        Ok(true)
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
+        let paths = || stream::iter(Vec::from_iter(keys.iter().map(|key| Ok(self.path(key))))).boxed();
+        // Stores without DeleteObjects refuse it with all sorts of errors.
+        if !self.lacks_bulk_delete.load(Ordering::Relaxed)
+            && self.store.delete_stream(paths()).try_all(async |_| true).await.is_ok()
+        {
+            return Ok(());
+        }
+        let mut results = self.without_bulk.delete_stream(paths());
+        while let Some(result) = results.next().await {
+            if let Some(error) = result.err().filter(|error| !is_missing(error)) {
+                return Err(failed(error));
+            }
+        }
+        if !self.lacks_bulk_delete.swap(true, Ordering::Relaxed) {
+            tracing::info!(
+                "the bucket has refused to delete several objects at once, so each gets a request of its own"
+            );
+        }
+        Ok(())
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
+        let directory = self.path(prefix);
+        let found = match after {
+            Some(after) => self.store.list_with_offset(Some(&directory), &self.path(after)),
+            None => self.store.list(Some(&directory)),
+        };
+        let key = |path: Path| {
+            format!("{prefix}{}", &path.as_ref()[directory.as_ref().len().min(path.as_ref().len())..])
+        };
+        found.take(PAGE).map_ok(|object| key(object.location)).try_collect().await.map_err(failed)
+    }
+}
+
+/// Reads a download of at most this length.
+async fn receive(download: GetResult, len: usize) -> Result<Bytes, ObjectError> {
+    let (mut bytes, mut pieces) = (Vec::with_capacity(len), download.into_stream());
+    while let Some(piece) = pieces.try_next().await.map_err(failed)? {
+        if bytes.len() + piece.len() > len {
+            return Err(ObjectError::Failed("the server has sent more than was asked for".into()));
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(bytes.into())
+}
+
+fn is_missing(error: &StoreError) -> bool {
+    matches!(error, StoreError::NotFound { source, .. } if !source.to_string().contains("NoSuchBucket"))
+}
+
+/// The error with its innermost cause, and without the XML of a response.
+fn failed(error: StoreError) -> ObjectError {
+    let text = error.to_string();
+    let between = |open: &str, close: &str| Some(text.split_once(open)?.1.split_once(close)?.0);
+    let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source()).last();
+    ObjectError::Failed(match between("<Code>", "</Code>").zip(between("<Message>", "</Message>")) {
+        Some((code, message)) => format!("{code}: {message}").into(),
+        None => cause.map_or(text.clone(), ToString::to_string).into(),
+    })
+}

@@ -1,0 +1,185 @@
+//! HTTP for `object_store`, from the libraries that the binary has anyway. It follows the usual variables for proxies.
+
+use std::{
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use http::Uri;
+use http_body_util::BodyExt;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::{
+        legacy::{
+            Client,
+            connect::{Connect, HttpConnector as TcpConnector, proxy::Tunnel},
+        },
+        proxy::matcher::Matcher,
+    },
+    rt::{TokioExecutor, TokioTimer},
+};
+use object_store::{
+    ClientOptions,
+    client::{
+        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
+        HttpResponseBody, HttpService,
+    },
+};
+use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
+
+use super::S3Error;
+
+/// S3 closes a connection after 20 s without a request.
+const IDLE_MAX: Duration = Duration::from_secs(15);
+const IDLE_CONNECTIONS_MAX: usize = 32;
+/// The limit for the read buffer of each connection.
+const BUFFER_BYTES: usize = 128 << 10;
+/// How long a proxy may take to accept a connection.
+const PROXY_CONNECT_MAX: Duration = Duration::from_secs(2);
+
+type Pool<C> = Client<HttpsConnector<C>, HttpRequestBody>;
+
+/// The connections to the bucket, and to the services that give credentials. Clones share them.
+#[derive(Clone, Debug)]
+pub(super) struct Transport(Arc<Routes>);
+
+#[derive(Debug)]
+struct Routes {
+    tls: ClientConfig,
+    direct: Pool<TcpConnector>,
+    proxies: Matcher,
+    /// For `http`, and for `https`.
+    tunnels: [Route; 2],
+}
+
+#[derive(Debug, Default)]
+struct Route {
+    pool: OnceLock<Pool<Tunnel<TcpConnector>>>,
+    /// Whether the first answer came through the proxy. Version 0.2.0 ignored proxies, so a variable may name one that cannot reach
+    /// the bucket.
+    works: OnceLock<bool>,
+}
+
+impl Transport {
+    pub(super) fn new(variables: &[(String, String)]) -> Result<Self, S3Error> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| S3Error::Variable(error.to_string()))?;
+        let tls = tls.with_root_certificates(roots).with_no_client_auth();
+        let first = |names: &[&str]| {
+            let value = |wanted: &&str| {
+                variables.iter().find(|(name, value)| name.eq_ignore_ascii_case(wanted) && !value.is_empty())
+            };
+            names.iter().find_map(value).map(|(_, value)| value.clone()).unwrap_or_default()
+        };
+        let proxies = Matcher::builder()
+            .http(first(&["AWS_PROXY_URL", "HTTP_PROXY", "ALL_PROXY"]))
+            .https(first(&["AWS_PROXY_URL", "HTTPS_PROXY", "ALL_PROXY"]))
+            .no(first(&["NO_PROXY"]))
+            .build();
+        Ok(Self(Arc::new(Routes { direct: pool(&tls, tcp()), tls, proxies, tunnels: Default::default() })))
+    }
+}
+
+impl Routes {
+    /// The route through a proxy, if the variables ask for one.
+    fn tunnel(&self, uri: &Uri) -> Option<(&Route, &Pool<Tunnel<TcpConnector>>)> {
+        // The services that give a machine or a container its credentials have such addresses.
+        let is_link_local =
+            uri.host()?.parse().is_ok_and(|ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local()));
+        let proxy = self
+            .proxies
+            .intercept(uri)
+            .filter(|it| !is_link_local && it.uri().scheme_str() == Some("http"))?;
+        let route = &self.tunnels[usize::from(uri.scheme_str() == Some("https"))];
+        let new_pool = || {
+            let mut tcp = tcp();
+            tcp.set_connect_timeout(Some(PROXY_CONNECT_MAX));
+            let tunnel = Tunnel::new(proxy.uri().clone(), tcp);
+            pool(&self.tls, proxy.basic_auth().into_iter().cloned().fold(tunnel, Tunnel::with_auth))
+        };
+        (route.works.get() != Some(&false)).then(|| (route, route.pool.get_or_init(new_pool)))
+    }
+}
+
+fn tcp() -> TcpConnector {
+    let mut tcp = TcpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp
+}
+
+fn pool<C>(tls: &ClientConfig, connector: C) -> Pool<C>
+where
+    HttpsConnector<C>: Connect + Clone,
+{
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(tls.clone())
+        .https_or_http()
+        .enable_http1()
+        .wrap_connector(connector);
+    let mut client = Client::builder(TokioExecutor::new());
+    client
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_MAX)
+        .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
+    client.http1_max_buf_size(BUFFER_BYTES).build(connector)
+}
+
+async fn send<C>(pool: &Client<C, HttpRequestBody>, request: HttpRequest) -> Result<HttpResponse, HttpError>
+where
+    C: Connect + Clone + Send + Sync + 'static,
+{
+    let response = pool.request(request).await.map_err(|error| {
+        HttpError::new(
+            if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request },
+            error,
+        )
+    })?;
+    let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
+    Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+}
+
+/// A tunnel goes to port 443 unless the URL has another.
+fn with_port(mut request: HttpRequest) -> HttpRequest {
+    let uri = request.uri();
+    if let (Some("http"), Some(host), None, Some(path)) =
+        (uri.scheme_str(), uri.host(), uri.port(), uri.path_and_query())
+        && let Ok(uri) = format!("http://{host}:80{path}").parse()
+    {
+        *request.uri_mut() = uri;
+    }
+    request
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl HttpService for Transport {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let Some((route, tunnel)) = self.0.tunnel(request.uri()) else {
+            return send(&self.0.direct, request).await;
+        };
+        let copy = route.works.get().is_none().then(|| request.clone());
+        match (send(tunnel, with_port(request)).await, copy) {
+            (Err(error), Some(copy)) if error.kind() == HttpErrorKind::Connect => {
+                let response = send(&self.0.direct, copy).await.map_err(|_| error)?;
+                if route.works.set(false).is_ok() {
+                    tracing::warn!(
+                        "the proxy does not connect to the bucket, so the broker connects directly; add the bucket to NO_PROXY"
+                    );
+                }
+                Ok(response)
+            }
+            (result, _) => result.inspect(|_| _ = route.works.set(true)),
+        }
+    }
+}

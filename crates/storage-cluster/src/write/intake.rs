@@ -1,0 +1,193 @@
+//! The batches that are not acknowledged yet, in their lanes.
+//!
+//! Invariant: the pending batches of a log are, in order, in the small lane, in uploads or large lanes, and held.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ottla_records::{BatchHeader, LogId};
+use ottla_storage::{REMEMBERED_BATCHES, Refusals, Shard};
+use tokio::time::Instant;
+
+use super::{allowance::Allowance, writer::Sealed};
+use crate::{content::Content, shared::Shared};
+
+/// The memory for a pending batch, besides its bytes.
+pub(super) const APPEND_BYTES: usize = 320;
+/// The most bytes of a small batch.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+/// A producer that has waited for an upload has gathered records meanwhile. For this long, its batches count as small up to this
+/// size. Otherwise each upload would cause the next.
+const CATCH_UP_TIME: Duration = Duration::from_millis(100);
+const CATCH_UP_BYTES_MAX: usize = 1 << 20;
+
+/// A batch that has its offsets.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub(super) log: LogId,
+    pub(super) header: BatchHeader,
+    pub(super) bytes: Bytes,
+}
+
+/// Where a batch waits.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Way {
+    /// For the next commit.
+    Small,
+    /// It is small, but must not overtake an upload of its log.
+    Held,
+    /// For an upload.
+    Large,
+}
+
+/// The batches for the next object of one kind.
+#[derive(Debug, Default)]
+pub(super) struct Lane {
+    pub(super) batches: Vec<Pending>,
+    pub(super) bytes: usize,
+    /// When the first one came, and when the last.
+    pub(super) times: Option<(Instant, Instant)>,
+    /// Whether a producer probably sends nothing more until it gets an answer.
+    pub(super) has_full_window: bool,
+}
+
+impl Lane {
+    /// The memory of its batches.
+    pub(super) fn memory(&self) -> usize {
+        self.bytes + self.batches.len() * APPEND_BYTES
+    }
+
+    pub(super) fn push(&mut self, batch: Pending) {
+        self.bytes += batch.bytes.len();
+        self.batches.push(batch);
+    }
+}
+
+/// The batches that are not acknowledged yet.
+#[derive(Debug)]
+pub(crate) struct Intake {
+    /// The memory of all of them.
+    pub(crate) pending_bytes: usize,
+    /// The length of those that have their offsets, for each shard that has any. Their logs may be deleted.
+    pub(crate) placed_bytes: BTreeMap<Shard, usize>,
+    /// Whether a handover waits for the large lane.
+    pub(crate) is_hurried: bool,
+    pub(super) small: Lane,
+    held: BTreeMap<LogId, Lane>,
+    held_bytes: usize,
+    /// Only the last lane is still filling.
+    pub(super) large: VecDeque<Lane>,
+    /// The objects that are in the bucket, and wait for their rows.
+    pub(super) uploaded: Vec<Sealed>,
+    /// The logs with parked appends.
+    pub(super) parked: BTreeSet<LogId>,
+    pub(crate) allowance: Allowance,
+    pub(crate) refusals: Refusals,
+}
+
+impl Intake {
+    pub(crate) fn new(inline_bytes_per_second: usize) -> Self {
+        Self {
+            pending_bytes: 0,
+            placed_bytes: BTreeMap::new(),
+            is_hurried: false,
+            small: Lane::default(),
+            held: BTreeMap::new(),
+            held_bytes: 0,
+            large: VecDeque::new(),
+            uploaded: Vec::new(),
+            parked: BTreeSet::new(),
+            allowance: Allowance::new(inline_bytes_per_second),
+            refusals: Refusals::default(),
+        }
+    }
+
+    /// Drops all batches, at the end of a life.
+    pub(crate) fn clear(&mut self) {
+        let old = std::mem::replace(self, Self::new(0));
+        (self.allowance, self.refusals) = (old.allowance, old.refusals);
+    }
+
+    /// Chooses the way of a log's next batch, and takes from the allowance for it.
+    pub(super) fn choose_way(
+        &mut self,
+        shared: &Shared,
+        content: &Content,
+        header: &BatchHeader,
+        bytes: usize,
+    ) -> Way {
+        let catches_up =
+            header.record_count > 1 && content.released_at.is_some_and(|at| at.elapsed() < CATCH_UP_TIME);
+        let is_small = bytes <= if catches_up { CATCH_UP_BYTES_MAX } else { SMALL_BYTES_MAX };
+        let is_failing = shared.bucket.is_failing();
+        let (way, waiting) = match content.uploading_until > content.end {
+            false => (Way::Small, self.small.bytes),
+            true if is_failing => return Way::Large,
+            true => (Way::Held, self.held_bytes),
+        };
+        if is_small && waiting + bytes <= shared.limits.inline && self.allowance.take(bytes, is_failing) {
+            way
+        } else {
+            Way::Large
+        }
+    }
+
+    /// Adds a batch. Its log has this many other answers pending.
+    pub(super) fn add(&mut self, shared: &Shared, way: Way, batch: Pending, answers: usize) {
+        *self.placed_bytes.entry(Shard::of_log(batch.log)).or_default() += batch.bytes.len();
+        let is_window_full = answers + 1 >= REMEMBERED_BATCHES;
+        match way {
+            Way::Small => {
+                self.small.push(batch);
+                if self.small.batches.len() == 1 {
+                    shared.to_commit.notify_one();
+                }
+                return;
+            }
+            Way::Held => {
+                self.held_bytes += batch.bytes.len();
+                self.held.entry(batch.log).or_default().push(batch);
+            }
+            Way::Large => {
+                let held = self.held.remove(&batch.log).unwrap_or_default();
+                self.held_bytes -= held.bytes;
+                held.batches.into_iter().chain([batch]).for_each(|batch| self.add_large(shared, batch));
+            }
+        }
+        if let Some(lane) = self.large.back_mut().filter(|lane| is_window_full && !lane.has_full_window) {
+            lane.has_full_window = true;
+            shared.to_upload.notify_one();
+        }
+    }
+
+    fn add_large(&mut self, shared: &Shared, batch: Pending) {
+        let is_full = |lane: &Lane| lane.memory() >= shared.limits.upload;
+        let mut lane = self.large.pop_back_if(|lane| !is_full(lane)).unwrap_or_default();
+        let now = Instant::now();
+        lane.times = Some((lane.times.map_or(now, |(first, _)| first), now));
+        lane.push(batch);
+        if lane.batches.len() == 1 || is_full(&lane) {
+            shared.to_upload.notify_one();
+        }
+        self.large.push_back(lane);
+    }
+
+    /// Moves the batches into the small lane whose logs no longer wait for an upload. Returns whether there were any.
+    pub(super) fn release_held(&mut self, logs: &mut BTreeMap<LogId, Content>) -> bool {
+        let before = self.held_bytes;
+        self.held.retain(|log, lane| {
+            match logs.get_mut(log) {
+                Some(content) if content.uploading_until > content.end => return true,
+                Some(content) => content.released_at = Some(Instant::now()),
+                None => {}
+            }
+            self.held_bytes -= lane.bytes;
+            lane.batches.drain(..).for_each(|batch| self.small.push(batch));
+            false
+        });
+        self.held_bytes < before
+    }
+}

@@ -1,0 +1,63 @@
+//! Real copies of the database, and a real former primary. `simulation::copies` has the rarer cases.
+
+use ottla_storage::{LogSettings, Storage};
+use ottla_storage_cluster::JoinError;
+use ottla_storage_memory::conformance::topic;
+use ottla_testing_internal::servers::PostgresServer;
+
+use super::site::{Site, append, served, tiny, until, values};
+
+fn with_url(site: &Site, url: String) -> Site {
+    Site { database: site.database.clone(), url, bucket: site.bucket.clone() }
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_copy_takes_over_only_after_the_original_has_stopped() {
+    let server = PostgresServer::start();
+    let site = Site::on(&server);
+    let original = site.open(tiny(1)).await;
+    let id = original.topics().create(topic(1, 1)).await.unwrap().logs[0];
+    let log = original.open_log(id, LogSettings::default());
+    append(&original, &log, "before").await.unwrap();
+    let (dumped, snapshot) = (server.dump_and_restore(&site.database), server.start_copy());
+    let (dumped, snapshot) =
+        (with_url(&site, server.url(&dumped)), (with_url(&site, snapshot.url(&site.database)), snapshot));
+    append(&original, &log, "after").await.unwrap();
+    let refused = tokio::join!(dumped.try_open(tiny(1)), snapshot.0.try_open(tiny(2)));
+    assert!(matches!(refused, (Err(JoinError::OtherCopy), Err(JoinError::OtherCopy))), "{refused:?}");
+    assert_eq!(values(&log).await, ["before", "after"]);
+
+    original.close().await.unwrap();
+    let restored = dumped.open(tiny(1)).await;
+    assert_eq!(values(&restored.open_log(id, LogSettings::default())).await, ["before"]);
+    assert_eq!(
+        dumped.observer().await.sql("SELECT is_swept FROM life WHERE ended_at IS NOT NULL").await,
+        "t"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_former_primary_that_returns_gets_no_broker() {
+    let mut former = PostgresServer::start();
+    let site = Site::on(&former);
+    let standby = former.start_standby();
+    let site =
+        with_url(&site, PostgresServer::url_at(&[former.address(), standby.address()], &site.database));
+    let first = site.open(tiny(1)).await;
+    former.kill();
+    standby.promote();
+    until("the broker has left", async || served(&first) == 0).await;
+    until("the broker has failed over", async || served(&first) == 1024).await;
+    former.start_again();
+    former.set("synchronous_standby_names", "");
+
+    let second = site.open(tiny(2)).await;
+    until("both share the shards", async || (served(&first), served(&second)) == (512, 512)).await;
+    assert_eq!(
+        [&former, &standby]
+            .map(|server| server.sql(&site.database, "SELECT count(*) FROM broker WHERE node = 2")),
+        ["0", "1"]
+    );
+}

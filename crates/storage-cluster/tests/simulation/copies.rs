@@ -1,0 +1,130 @@
+//! Copies of the database and former primaries, which share the bucket with the living cluster.
+
+use ottla_records::{Offset, Outcome, ProducerInstance};
+use ottla_storage::{SHARDS, Storage, TopicRow, TransactionStore};
+use ottla_storage_cluster::JoinError;
+use ottla_storage_sim::SimCluster;
+use tokio::time::sleep;
+
+use super::broker::{
+    Broker, LARGE, Step, batch, build, builder, cluster, coordinate, options, seconds, within,
+};
+
+/// A broker on a URL that names this other server first.
+async fn start_with_other(
+    cluster: &SimCluster,
+    other: &SimCluster,
+    topic: &TopicRow,
+    id: i32,
+) -> Result<Broker, JoinError> {
+    let host = cluster.host();
+    host.set_other_server(Some(other.clone()));
+    Broker::on(host, topic, options(id)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_any_age_is_refused_beside_living_brokers() {
+    let (cluster, topic) = cluster(1).await;
+    let (living, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    for (number, age) in [0, 1, 3, 60].into_iter().enumerate() {
+        let copy = cluster.with_database(cluster.backup());
+        living.write(log, batch(number, LARGE)).await.unwrap();
+        sleep(seconds(age)).await;
+        let (one, two) = tokio::join!(copy.open(options(1).node), copy.open(options(2).node));
+        assert!(
+            matches!((one, two), (Err(JoinError::OtherCopy), Err(JoinError::OtherCopy))),
+            "after {age} s"
+        );
+    }
+    sleep(seconds(60)).await;
+    assert_eq!((living.host.stop_reason(), living.numbers(log).await), (None, vec![0, 1, 2, 3]));
+    assert!(cluster.check().await.unwrap().problems.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_original_that_was_only_paused_stops_and_has_lost_nothing() {
+    let (cluster, topic) = cluster(1).await;
+    let (original, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let copy = cluster.with_database(cluster.backup());
+    original.write(log, batch(1, LARGE)).await.unwrap();
+    sleep(seconds(3)).await;
+    original.host.set_frozen(true);
+    let drill = Broker::start(&copy, &topic, options(1)).await;
+    sleep(seconds(60)).await;
+    original.host.set_frozen(false);
+    assert!(
+        within(seconds(20), || original.host.stop_reason() == Some(JoinError::OtherCopy.to_string())).await
+    );
+    assert_eq!(drill.host.stop_reason(), None);
+
+    drill.storage.close().await.unwrap();
+    assert_eq!(Broker::start(&cluster, &topic, options(1)).await.numbers(log).await, [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_aborts_open_transactions_and_fences_their_producers() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let producer = ProducerInstance::new(7, 0);
+    let transactional = |sequence| build(builder(producer, sequence).transactional(), 0, 10, 1);
+    coordinate(&cluster, &topic, producer, Step::Add(log)).await;
+    broker.write(log, transactional(0)).await.unwrap();
+    let backup = cluster.backup();
+    broker.write(log, transactional(1)).await.unwrap();
+    broker.storage.close().await.unwrap();
+
+    cluster.restore(backup);
+    let (first, second) = tokio::join!(
+        Broker::start(&cluster, &topic, options(1)),
+        Broker::start(&cluster, &topic, options(2))
+    );
+    assert!(within(seconds(5), || first.shards() == SHARDS / 2 && second.shards() == SHARDS / 2).await);
+    let leader = if first.epoch(log).is_some() { &first } else { &second };
+    assert!(within(seconds(5), || leader.logs[&log].bounds().last_stable == Offset(2)).await);
+    assert!(leader.write(log, transactional(1)).await.is_err());
+    let row = cluster.stores().load_transactions("", 1).await.unwrap().remove(0);
+    assert!(
+        row.producer.id != producer.id && row.is_previous_fenced && row.outcome == Some(Outcome::Abort),
+        "{row:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn brokers_avoid_a_former_primary() {
+    let (cluster, topic) = cluster(1).await;
+    let (first, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let former = cluster.with_database(cluster.backup());
+    cluster.fail_over();
+    sleep(seconds(2)).await;
+    first.write(log, batch(1, 10)).await.unwrap();
+    first.host.set_other_server(Some(former.clone()));
+    let second = start_with_other(&cluster, &former, &topic, 2).await.unwrap();
+    let share = || first.shards() == SHARDS / 2 && second.shards() == SHARDS / 2;
+    assert!(within(seconds(5), share).await);
+
+    // Neither a running nor a new broker takes it for a restore while the true primary is away.
+    for reaches_bucket in [true, false] {
+        cluster.set_down(true);
+        assert!(
+            matches!(start_with_other(&cluster, &former, &topic, 3).await, Err(JoinError::Database(why)) if why.0.contains("former primary"))
+        );
+        [&first, &second].iter().for_each(|broker| broker.host.set_reaches_bucket(reaches_bucket));
+        sleep(seconds(30)).await;
+        assert_eq!(first.shards() + second.shards(), 0);
+        cluster.set_down(false);
+        assert!(within(seconds(10), share).await);
+    }
+    assert_eq!(if first.epoch(log).is_some() { &first } else { &second }.numbers(log).await, [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_deleted_while_the_mark_cannot_be_read() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    broker.write(log, batch(1, LARGE)).await.unwrap();
+    broker.host.set_stalled_keys(Some("mark"));
+    broker.storage.delete_records(&broker.logs[&log], Offset(1)).await.unwrap();
+    assert!(!within(seconds(60), || cluster.keys().is_empty()).await);
+    broker.host.set_stalled_keys(None);
+    assert!(within(seconds(10), || cluster.keys().is_empty()).await);
+}
