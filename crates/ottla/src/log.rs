@@ -11,7 +11,12 @@ use std::{
 
 use ottla_engine::{AUDIT, LogLevels, settings::nearest};
 use tracing_subscriber::{
-    EnvFilter, filter::LevelFilter, fmt, layer::SubscriberExt, reload, util::SubscriberInitExt,
+    EnvFilter,
+    filter::{LevelFilter, filter_fn},
+    fmt,
+    layer::SubscriberExt,
+    reload,
+    util::SubscriberInitExt,
 };
 
 use crate::log_levels::Filter;
@@ -42,7 +47,9 @@ pub fn start() -> Arc<dyn LogLevels> {
     let (filter, handle) = reload::Layer::new(filter);
     // Use colours only on a terminal. Files and journals get plain text.
     let output = fmt::layer().with_ansi(io::stderr().is_terminal()).with_writer(io::stderr);
-    tracing_subscriber::registry().with(filter).with(output).init();
+    // This library logs each retry. The cluster reports a failing bucket once.
+    let without_retries = filter_fn(|event| event.target() != "object_store::client::retry");
+    tracing_subscriber::registry().with(filter).with(without_retries).with(output).init();
     for fault in faults {
         tracing::warn!("{VARIABLE}: {fault}");
     }

@@ -25,7 +25,7 @@ const DATABASE_FAILS: Fault = Fault {
     severity: Status::Problem,
     what: "The database cannot be used.",
     why: "Brokers serve nobody without it.",
-    fix: "Check the URL, PGPASSWORD, and that the server runs.",
+    fix: "Check the URL, PGPASSWORD, and that the server runs. The first broker creates the tables.",
 };
 const STANDBY_FAILS: Fault = Fault {
     code: "database-host-fails",

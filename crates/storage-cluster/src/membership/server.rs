@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     meta::{Lost, Meta},
-    objects::LifeId,
+    objects::{LifeId, ObjectError},
     shared::Shared,
 };
 
@@ -21,6 +21,9 @@ const STILL_IF_OUTDATED: Duration = INTERVAL.saturating_mul(5);
 const STILL_IF_DESERTED: Duration = INTERVAL.saturating_mul(3);
 /// How long a running broker waits for the bucket when it joins again.
 const BUCKET_MAX: Duration = Duration::from_secs(2);
+/// The errors of a busy store, and how often a start then tries. That takes about 12 s.
+const BUSY: [&str; 4] = ["SlowDown", "ServiceUnavailable", "Service Unavailable", "InternalError"];
+const BUSY_ATTEMPTS: usize = 16;
 
 /// A server that a life may join.
 pub(super) struct Chosen {
@@ -74,7 +77,7 @@ pub(super) async fn choose(
 ) -> Result<Chosen, JoinError> {
     let mut mark = match previous {
         // An error of the database is the more likely one, and is reported first.
-        None => match Mark::read(&shared.bucket, 2).await {
+        None => match read_at_start(shared).await {
             Ok(mark) => Some(mark),
             Err(error) => {
                 shared.world.database.connect(id).await?.close();
@@ -129,6 +132,16 @@ pub(super) async fn choose(
             Some(new) => (mark, has_changed) = (Some(new), true),
             None => return Ok(Chosen { meta, mark, is_outdated }),
         }
+    }
+}
+
+/// Reads the mark. A store that is only busy gets more time than one that refuses.
+async fn read_at_start(shared: &Shared) -> Result<Mark, ObjectError> {
+    match Mark::read(&shared.bucket, 2).await {
+        Err(error) if BUSY.iter().any(|code| error.to_string().contains(code)) => {
+            Mark::read(&shared.bucket, BUSY_ATTEMPTS).await
+        }
+        read => read,
     }
 }
 

@@ -4,7 +4,10 @@ use std::{convert::Infallible, time::Duration};
 
 use ottla_records::LeaderEpoch;
 use ottla_storage::{Shard, clock_numbers::lowest_epoch};
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use super::{assign, load::load};
 use crate::{
@@ -14,6 +17,8 @@ use crate::{
 
 /// The pause before shards are loaded again that could not be loaded.
 const LOAD_PAUSE: Duration = Duration::from_secs(1);
+/// How long a stopping broker waits for its pending batches while the bucket fails.
+const LAST_COMMIT_MAX: Duration = Duration::from_millis(200);
 
 /// The shards that this broker should have, computed anew when the candidates change.
 #[derive(Default)]
@@ -102,9 +107,17 @@ pub(super) async fn hand_over(shared: &Shared, life: &Life) -> Result<Infallible
         shared.end_tenures(&leaving);
         shared.state.lock().intake.is_hurried = true;
         shared.to_upload.notify_one();
-        shared
-            .wait_for(|state| !state.intake.placed_bytes.keys().any(|shard| leaving.contains(*shard)))
-            .await;
+        let committed = || {
+            shared.wait_for(|state| !state.intake.placed_bytes.keys().any(|shard| leaving.contains(*shard)))
+        };
+        if *shared.course.borrow() == Course::Serving {
+            committed().await;
+        } else if shared.unless_bucket_fails(committed()).await.is_none()
+            && timeout(LAST_COMMIT_MAX, committed()).await.is_err()
+        {
+            // The producers of those uploads repeat them elsewhere. The other partitions must not wait for them.
+            return Err(Lost("it stops, and its uploads cannot finish".into()));
+        }
         shared.state.lock().intake.is_hurried = false;
         shared.await_tenures(&leaving).await;
         let moving = life.moving.write().await;

@@ -93,8 +93,11 @@ async fn a_wrong_setting_gives_a_clear_error_without_secrets() {
     fails(&site.url.replace('@', "x@"), &site.bucket, "password authentication failed").await;
     fails(&POSTGRES.url("missing"), &site.bucket, "database \"missing\" does not exist").await;
     fails(&POSTGRES.url("postgres"), &site.bucket, "permission denied").await;
-    fails(&site.url, &S3Options { url: "s3://missing/a".into(), ..site.bucket.clone() }, "NoSuchBucket")
-        .await;
+    // SeaweedFS creates a missing bucket.
+    if std::env::var_os("OTTLA_SEAWEEDFS").is_none() {
+        fails(&site.url, &S3Options { url: "s3://missing/a".into(), ..site.bucket.clone() }, "NoSuchBucket")
+            .await;
+    }
     for (name, advice) in
         [("AWS_ACCESS_KEY_ID", "InvalidAccessKeyId"), ("AWS_SECRET_ACCESS_KEY", "SignatureDoesNotMatch")]
     {

@@ -127,3 +127,30 @@ async fn small_batches_outlast_a_long_outage_of_the_bucket() {
     assert!(within(seconds(700), || metrics(&broker).inline_backlog == 0).await);
     assert_eq!(broker.numbers(topic.logs[0]).await, Vec::from_iter(0..rounds));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_stops_without_the_bucket_holds_up_no_small_batches() {
+    let (cluster, topic) = cluster(8).await;
+    let (old, new) = (
+        Broker::start(&cluster, &topic, options(1)).await,
+        Broker::start(&cluster, &topic, options(2)).await,
+    );
+    [&old, &new].iter().for_each(|broker| broker.host.set_reaches_bucket(false));
+    let log = old.own_log();
+    let stuck = old.append(log, batch(0, LARGE));
+    sleep(seconds(8)).await;
+    assert!(timed(old.storage.close()).await < seconds(1) && stuck.await.is_err());
+    assert!(within(seconds(1), || new.epoch(log).is_some()).await);
+    new.write(log, batch(1, 10)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_outlasts_a_busy_bucket() {
+    let host = cluster(1).await.0.host();
+    host.set_reaches_bucket(false);
+    let recover = async {
+        sleep(seconds(5)).await;
+        host.set_reaches_bucket(true);
+    };
+    tokio::join!(host.open(options(1)), recover).0.unwrap();
+}

@@ -12,11 +12,10 @@ use ottla_records::crc::crc32c;
 
 use crate::wal::ring::{number_of, path};
 
-const FILE: &str = "backup.lengths";
+pub(crate) const LENGTHS_FILE: &str = "backup.lengths";
 
 /// Says what to do about a file that [`cut_file`] has found.
-pub(crate) const CUT: &str =
-    "is missing or shorter than when this backup was made: copy the backup again, or use another";
+pub(crate) const CUT: &str = "is missing or shorter than when this backup was made: copy it again. To use what is left, delete its file backup.lengths";
 
 pub(super) fn write(dir: &Path) -> io::Result<()> {
     let mut text = format!("{}\n", checkpoint_crc(dir)?);
@@ -26,12 +25,12 @@ pub(super) fn write(dir: &Path) -> io::Result<()> {
             text += &format!("{number} {}\n", entry.metadata()?.len());
         }
     }
-    fs::write(dir.join(FILE), text)
+    fs::write(dir.join(LENGTHS_FILE), text)
 }
 
 /// A file of the write-ahead log that has lost bytes since the directory was made as a backup.
 pub(crate) fn cut_file(dir: &Path) -> Option<PathBuf> {
-    let text = fs::read_to_string(dir.join(FILE)).ok()?;
+    let text = fs::read_to_string(dir.join(LENGTHS_FILE)).ok()?;
     let mut lines = text.lines();
     if lines.next()?.parse() != Ok(checkpoint_crc(dir).ok()?) {
         return None;

@@ -37,7 +37,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{Disk, TopicState};
 
 pub use self::error::BackupError;
-pub(crate) use self::lengths::{CUT, cut_file};
+pub(crate) use self::lengths::{CUT, LENGTHS_FILE, cut_file};
 use self::{
     error::failed,
     files::remove_all_files,

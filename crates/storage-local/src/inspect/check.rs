@@ -19,7 +19,7 @@ use super::{
     segments::{self, SegmentToCheck},
 };
 use crate::{
-    backup::{CUT, DELETE_INCOMPLETE, cut_file, is_incomplete},
+    backup::{CUT, DELETE_INCOMPLETE, LENGTHS_FILE, cut_file, is_incomplete},
     checkpoint::{self, CheckpointError, Checkpoints},
     data_dir_parts::DataDirParts,
     local::{LOCK_FILE, STATE_FILE, known_logs},
@@ -424,7 +424,10 @@ impl Check<'_> {
     /// Counts the other files in the data directory.
     fn others(&mut self) -> Result<(), InspectError> {
         let known = |name: &str| {
-            name == LOCK_FILE || name.starts_with(STATE_FILE) || DIRS.contains(&name) || swap::is_ours(name)
+            [LOCK_FILE, LENGTHS_FILE].contains(&name)
+                || name.starts_with(STATE_FILE)
+                || DIRS.contains(&name)
+                || swap::is_ours(name)
         };
         self.unknown_files(self.dir, known)?;
         self.unknown_files(&self.dir.join("wal"), |name| ring::number_of(Path::new(name)).is_some())?;

@@ -155,7 +155,8 @@ impl PostgresServer {
 
     /// Starts PgBouncer before this server, with these settings.
     pub fn start_pooler(&self, settings: &str) -> Pooler {
-        let mut pooler = Self::without_data();
+        // A background job of a shell ignores SIGQUIT, and PgBouncer keeps that.
+        let mut pooler = Self::without_data(Signal::KILL);
         let (own, server) = (pooler.address().port(), self.address().port());
         pooler.write("users", &format!("\"ottla\" \"{}\"\n", Self::PASSWORD));
         let head = format!(
@@ -173,7 +174,7 @@ impl PostgresServer {
     }
 
     fn copy(&self, options: &[&str]) -> Self {
-        let copy = Self::without_data();
+        let copy = Self::without_data(Signal::QUIT);
         let mut command = self.client("pg_basebackup");
         run(command
             .current_dir(copy.process.path())
@@ -194,16 +195,16 @@ impl PostgresServer {
         self.sql("postgres", "SELECT pg_reload_conf()");
     }
 
-    fn without_data() -> Self {
+    fn without_data(fatal: Signal) -> Self {
         let id = |which| run(Command::new("id").args([which, "postgres"])).parse().expect("a number");
         let account = geteuid().is_root().then(|| (id("-u"), id("-g")));
-        let server = Self { process: Process::new("postgres", Signal::QUIT), programs: programs(), account };
+        let server = Self { process: Process::new("postgres", fatal), programs: programs(), account };
         server.give_away(server.process.path());
         server
     }
 
     fn empty() -> Self {
-        let server = Self::without_data();
+        let server = Self::without_data(Signal::QUIT);
         let options =
             ["-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"];
         run(server.command("initdb").args(options));

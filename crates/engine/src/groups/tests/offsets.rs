@@ -187,6 +187,15 @@ async fn a_group_without_members_expires_with_its_offsets() {
 }
 
 #[tokio::test]
+async fn a_clock_that_was_set_expires_no_offsets() {
+    let world = World::new().await;
+    world.groups.commit(GROUP, nobody(), vec![now(&world, 0)]).await.unwrap();
+    world.clock.set_wall_by(100 * LONG.as_millis() as i64);
+    crate::groups::expiry::sweep(&world.groups.downgrade(), LONG).await.unwrap();
+    assert_eq!(world.committed(0).await, Some(1));
+}
+
+#[tokio::test]
 async fn offsets_of_unsubscribed_topics_expire() {
     let world = World::new().await;
     let clicks = world.create("clicks", 1).await;
