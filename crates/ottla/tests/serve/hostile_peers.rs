@@ -39,7 +39,7 @@ fn hostile_bytes(number: u32, half: usize) -> Vec<u8> {
         4 => Vec::new(),
         // TLS records with the beginning of a ClientHello of 65,000 bytes.
         5 => [&[22, 3, 1, 0x40, 0, 1, 0, 0xfd, 0xe8][..], &[0; 0x4000 - 4]].concat().repeat(3),
-        _ => [&65_000_u32.to_be_bytes()[..], &vec![0; half]].concat(),
+        _ => [&(half as u32 + 5000).to_be_bytes()[..], &vec![0; half]].concat(),
     }
 }
 
@@ -60,7 +60,8 @@ fn hostile_connections_cost_little_memory_and_few_log_lines() {
     for number in 0..CONNECTIONS {
         sleep((DURATION * number / CONNECTIONS).saturating_sub(begun.elapsed()));
         let listener = number as usize % 3;
-        // A listener without authentication cannot tell half a frame from a slow producer. The budget limits those.
+        // A listener without authentication cannot tell half a frame from a slow producer. The budget counts the whole
+        // announced length of those, and whether it is resident depends on the allocator. So they are short here.
         let bytes = hostile_bytes(number, if listener == 2 { 1000 } else { 60_000 });
         // The broker may close the connection before everything is written.
         hostile.push(if listener == 0 && number % 8 == 7 {
