@@ -1,5 +1,6 @@
 //! Real copies of the database, and a real former primary. `simulation::copies` has the rarer cases.
 
+use futures_util::future::join_all;
 use ottla_storage::{LogSettings, Storage};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_memory::conformance::topic;
@@ -20,12 +21,13 @@ async fn a_copy_takes_over_only_after_the_original_has_stopped() {
     let id = original.topics().create(topic(1, 1)).await.unwrap().logs[0];
     let log = original.open_log(id, LogSettings::default());
     append(&original, &log, "before").await.unwrap();
-    let (dumped, snapshot) = (server.dump_and_restore(&site.database), server.start_copy());
-    let (dumped, snapshot) =
-        (with_url(&site, server.url(&dumped)), (with_url(&site, snapshot.url(&site.database)), snapshot));
+    let dumped = with_url(&site, server.url(&server.dump_and_restore(&site.database)));
+    let others = [server.start_copy(), server.start_recovered_copy()];
+    let [snapshot, recovered] = others.each_ref().map(|other| with_url(&site, other.url(&site.database)));
     append(&original, &log, "after").await.unwrap();
-    let refused = tokio::join!(dumped.try_open(tiny(1)), snapshot.0.try_open(tiny(2)));
-    assert!(matches!(refused, (Err(JoinError::OtherCopy), Err(JoinError::OtherCopy))), "{refused:?}");
+    for refused in join_all([&dumped, &snapshot, &recovered].map(|copy| copy.try_open(tiny(1)))).await {
+        assert!(matches!(refused, Err(JoinError::OtherCopy)), "{refused:?}");
+    }
     assert_eq!(values(&log).await, ["before", "after"]);
 
     original.close().await.unwrap();

@@ -145,6 +145,15 @@ impl PostgresServer {
         copy
     }
 
+    /// The same with a recovery to this point in time, which begins a new timeline.
+    pub fn start_recovered_copy(&self) -> Self {
+        let mut copy = self.copy(&[]);
+        copy.configure("restore_command = 'false'\nrecovery_target = immediate\nrecovery_target_action = promote\nhot_standby = off\n");
+        copy.write("data/recovery.signal", "");
+        copy.start_again();
+        copy
+    }
+
     /// Copies the schema `ottla` with `pg_dump` into a new database, and returns its name.
     pub fn dump_and_restore(&self, database: &str) -> String {
         let copy = self.create_database();

@@ -34,8 +34,8 @@ use tokio::{
 use self::history::{Anomaly, History};
 use super::broker::{Broker, millis, seconds, tiny, within};
 
-/// `.ci/long` tries twenty times as many.
-const DEFAULT_SEEDS: u64 = 100;
+/// `.ci/long` tries forty times as many.
+const DEFAULT_SEEDS: u64 = 50;
 const BROKERS: usize = 3;
 const LOGS: u32 = 4;
 /// How long clients work while faults happen.
