@@ -62,7 +62,7 @@ impl Memory {
 #[derive(Clone)]
 pub(crate) struct Pool {
     pub(crate) budget: Budget,
-    /// What takes its memory, for the log.
+    /// The log calls the users of its memory by this name.
     holders: &'static str,
     /// How many tasks wait for memory.
     waiting: watch::Sender<usize>,

@@ -1,4 +1,4 @@
-//! Tries a cluster's bucket as a broker would use it, for `ottla doctor`. It writes only a test object.
+//! Tries a cluster's bucket as a broker would use it, for `ottla doctor`. It writes only test objects.
 
 use std::{sync::Arc, time::Duration};
 

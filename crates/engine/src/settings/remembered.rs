@@ -68,7 +68,7 @@ fn keeps_more(names: &[&str], name: &str, text: &str) -> Option<bool> {
 mod tests {
     use super::*;
 
-    /// What a start with the settings `now` keeps from one with the settings `earlier`.
+    /// Starts with the settings `earlier`, and then with `now`. Returns the settings that the second start keeps.
     fn kept(earlier: &[(&str, &str)], now: &[(&str, &str)]) -> Vec<String> {
         let with = |given: &[(&str, &str)]| {
             let mut settings = BrokerSettings::default();

@@ -131,7 +131,7 @@ fn largest_batch(request: &ProduceRequest) -> usize {
     request.topic_data.iter().flat_map(|topic| &topic.partition_data).map(length).max().unwrap_or(0)
 }
 
-/// Counts a request until it is answered, if it has the length of its largest batch.
+/// Counts a request until it is answered. `batch_bytes` is the length of its largest batch, or `None` outside a cluster.
 fn count_in_window(context: &Context, batch_bytes: Option<usize>, reply: Reply) -> Reply {
     match (batch_bytes, reply) {
         (Some(bytes), Reply::Detached(answer)) => {

@@ -1,4 +1,4 @@
-//! What an operator of a cluster leaves at its default, and what they see of the database and the bucket.
+//! Tests default node ids, the metrics of the bucket, and the findings for an operator.
 
 use ottla_client::{Record, admin::NewTopic, block_on};
 use ottla_protocol::messages::metadata::MetadataRequest;

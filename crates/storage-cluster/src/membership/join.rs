@@ -89,7 +89,7 @@ pub(super) async fn join(
     }
 }
 
-/// Sees to it that a living broker of this database has written the mark, so that other copies lack it from now on. The inner
+/// Ensures that a living broker of this database has written the mark, so that other copies lack it from now on. The inner
 /// result is `false` if another copy was first. The life has made a commit in any case.
 async fn secure_mark(
     shared: &Shared,

@@ -28,7 +28,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Mark(Option<Revision>);
 
-/// How a database stands to the mark.
+/// The result of comparing a database with the mark.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Standing {
     /// It has the mark, or there is none.

@@ -1,4 +1,4 @@
-//! What the first broker does on a database that is older than the bucket. Clients have outlived the lost changes.
+//! Takes over a database that is older than the bucket. Running clients may still rely on the changes that it has lost.
 
 use futures_util::future::try_join_all;
 use ottla_records::{Outcome, ProducerInstance};

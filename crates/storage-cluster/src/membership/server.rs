@@ -15,9 +15,9 @@ use crate::{
     shared::Shared,
 };
 
-/// How long the mark must stand still before a broker believes that no other database lives on the bucket: if its database
-/// lacks the mark, and if it has the mark but shows only brokers without connections.
+/// If its database lacks the mark, a broker takes over only after the mark has stayed the same for this long.
 const STILL_IF_OUTDATED: Duration = INTERVAL.saturating_mul(5);
+/// It waits this long if its database has the mark, but lists only brokers without connections.
 const STILL_IF_DESERTED: Duration = INTERVAL.saturating_mul(3);
 /// How long a running broker waits for the bucket when it joins again.
 const BUCKET_MAX: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ impl Drop for Connected {
 /// The result of asking all servers.
 enum Found {
     Current(Connected),
-    /// No primary has the mark, and the commits of the previous life.
+    /// Each primary lacks the mark, or commits of the previous life.
     Outdated {
         /// The one that is least behind.
         primary: Connected,
@@ -95,7 +95,7 @@ pub(super) async fn choose(
             check_bucket(&shared.bucket, &*shared.world.random, &*connected.get()).await?;
         }
         let (meta, is_outdated, still_for) = match found {
-            // A running broker has not been pointed at a copy.
+            // A running broker still has the same URL, so it need not check for a fresh copy.
             Found::Current(meta) if previous.is_some() || !is_deserted(&*meta.get()).await? => {
                 (meta, false, Duration::ZERO)
             }

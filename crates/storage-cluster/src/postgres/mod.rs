@@ -110,7 +110,7 @@ impl Postgres {
         first_primary(self.servers(), |server| Session::open(self.0.clone(), server, life)).await
     }
 
-    /// What the server of the latest connections says about itself.
+    /// Reads the settings and the size of the server that was connected last.
     ///
     /// # Errors
     /// If it does not answer.

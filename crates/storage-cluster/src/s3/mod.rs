@@ -120,7 +120,7 @@ impl S3 {
         let transport = Transport::new(&options.variables)?;
         let mut builder = AmazonS3Builder::new()
             .with_allow_http(true)
-            // Callers repeat longer.
+            // The callers make further attempts.
             .with_retry(RetryConfig { max_retries: 1, backoff, ..RetryConfig::default() })
             .with_http_connector(transport.clone());
         for (name, value) in variables() {
