@@ -5,15 +5,17 @@ use std::hint::black_box;
 use mqtt_proto::{Error, Pid, QosPid, v3, v5};
 use ottla_mqtt_protocol::{
     Ack, Connect, DecodeError, FilterTree, Packet, Properties, Publish, Version, names, packet_len,
+    websocket::Decoder,
 };
 
 use crate::allocations::peak_bytes;
 
 pub const VERSIONS: [Version; 3] = [Version::V31, Version::V311, Version::V5];
 
-/// Reads the bytes as a packet of each version, and as names and filters between spaces.
+/// Reads the bytes as a packet of each version, as frames of WebSocket, and as names and filters between spaces.
 pub fn check_mqtt(data: &[u8]) {
     check_packet(data);
+    check_frames(data);
     // Most mutations break the length, so this repairs it.
     if let [first, _, body @ ..] = data
         && body.len() < 1 << 14
@@ -128,6 +130,20 @@ pub fn upgrade(packet: v3::Packet) -> v5::Packet {
     }
 }
 
+/// The outcome must not depend on where the reads end.
+fn check_frames(data: &[u8]) {
+    let decode = |step: usize| {
+        let (mut decoder, mut payload) = (Decoder::default(), Vec::new());
+        for piece in data.to_vec().chunks_mut(step) {
+            let len = decoder.decode(piece)?;
+            payload.extend_from_slice(&piece[..len]);
+        }
+        Ok::<_, DecodeError>((payload, decoder.take_ping(), decoder.is_closed()))
+    };
+    assert_eq!(decode(1), decode(usize::MAX));
+    assert_eq!(decode(1), decode(5));
+}
+
 fn check_packet(data: &[u8]) {
     let len = packet_len(data);
     for end in 0..data.len().min(7) {
@@ -139,6 +155,10 @@ fn check_packet(data: &[u8]) {
         assert!(VERSIONS.iter().all(|version| decode(data, *version).is_err()), "the length is wrong");
     }
     let Some(packet) = packet else { return };
+    // The oracle does not know bridges.
+    if Connect::decode(packet).is_ok_and(|connect| connect.is_bridge) {
+        return;
+    }
     for version in VERSIONS {
         let (ours, allocated) = peak_bytes(|| decode(packet, version));
         assert_eq!(allocated, 0, "decoding allocates");
@@ -217,7 +237,7 @@ fn assert_same_message(ours: &Publish<'_>, theirs: &v5::Publish) {
     assert_eq!(ours.qos as u8, theirs.qos_pid.qos() as u8);
     assert_eq!(ours.id, theirs.qos_pid.pid().map_or(0, Pid::value));
     let (ours, theirs) = (&ours.properties, &theirs.properties);
-    assert_eq!(ours.is_utf8, theirs.payload_is_utf8 == Some(true));
+    assert_eq!(ours.is_utf8, theirs.payload_is_utf8);
     assert_eq!((ours.message_expiry, ours.topic_alias), (theirs.message_expiry_interval, theirs.topic_alias));
     assert_eq!(ours.content_type, theirs.content_type.as_deref());
     assert_eq!(ours.response_topic, theirs.response_topic.as_deref());
@@ -236,7 +256,7 @@ fn check_filters(words: &[&str]) {
         black_box(names::split_shared(word));
         if names::is_name(word) {
             let mut found: Vec<&str> = Vec::new();
-            tree.for_each_match(word, &mut |subscribers| found.extend(subscribers.keys().copied()));
+            tree.for_each_match(word, &mut |_, subscribers| found.extend(subscribers.keys().copied()));
             found.sort_unstable();
             assert_eq!(found, Vec::from_iter(filters.iter().copied().filter(|it| names::matches(it, word))));
             for one in &found {

@@ -14,6 +14,8 @@ pub mod doctor;
 mod group;
 pub mod habits;
 mod mirror;
+mod mqtt;
+mod operator;
 pub mod password;
 mod quota;
 mod topic;
@@ -49,12 +51,14 @@ pub enum Command {
     Config(Family<config::Command>),
     /// Show the brokers, and the APIs that they support
     Cluster(Family<cluster::Command>),
-    /// Add, list or remove users
+    /// Add, list, disconnect or remove users
     User(Single<user::Flags>),
     /// Add, list or remove permissions
     Acl(Family<acl::Command>),
     /// Show or change the limits of clients
     Quota(Family<quota::Command>),
+    /// Show the sessions and retained messages of MQTT, or disconnect a device
+    Mqtt(Family<mqtt::Command>),
     /// Copy topics, groups and permissions to another cluster, and switch over to it
     Mirror(mirror::Flags),
     /// Find out what is wrong with the connection or the cluster, and how to mend it
@@ -94,6 +98,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::User(it) => execute(&it.options, it.flags.command, user::run),
         Command::Acl(it) => execute(&it.options, it.command, acl::run),
         Command::Quota(it) => execute(&it.options, it.command, quota::run),
+        Command::Mqtt(it) => execute(&it.options, it.command, mqtt::run),
         Command::Mirror(it) => execute(&it.source(), it, mirror::run),
         Command::Doctor(it) => execute(&it.options, it.flags, doctor::run),
     }

@@ -10,8 +10,8 @@ use crate::{
 };
 
 const HELP: &str = "\
-The quotas of users and client ids are producer_byte_rate, consumer_byte_rate, request_percentage and \
-controller_mutation_rate. The quota of an address is connection_creation_rate.";
+The quotas of users and client ids are producer_byte_rate, consumer_byte_rate, request_percentage, \
+controller_mutation_rate and mqtt_message_rate. The quota of an address is connection_creation_rate.";
 
 /// The subcommands of `ottla quota`.
 #[derive(Debug, clap::Subcommand)]

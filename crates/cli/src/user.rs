@@ -6,11 +6,12 @@ use ottla_client::{
     Admin,
     admin::{ScramMechanism, UserChange},
 };
+use serde_json::json;
 
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    lookup, password,
+    lookup, operator, password,
     table::{Format, Table, row},
     terminal,
 };
@@ -42,7 +43,12 @@ pub enum Command {
     },
     /// List the users, and the mechanisms with which they can authenticate
     List,
-    /// Remove a user. The user's permissions stay
+    /// Close the connections of a user, for example after a change of password. Only for Ottla
+    Disconnect {
+        /// The name of the user
+        name: String,
+    },
+    /// Remove a user. Ottla closes the user's connections. The user's permissions stay
     Remove {
         /// The name of the user
         name: String,
@@ -59,10 +65,18 @@ pub enum Outcome {
     Added(String),
     /// This user has a new password.
     Changed(String),
+    /// This user had so many connections.
+    Disconnected(String, usize),
     /// This user is gone.
     Removed(String),
     /// The users with their mechanisms.
     Listed(Vec<(String, Vec<String>)>),
+}
+
+/// A broker's answer to `disconnect_user`.
+#[derive(serde::Deserialize)]
+struct Closed {
+    connections: usize,
 }
 
 impl Outcome {
@@ -72,6 +86,16 @@ impl Outcome {
             Self::Added(name) => ("Added", name),
             Self::Changed(name) => ("Changed the password of", name),
             Self::Removed(name) => ("Removed", name),
+            Self::Disconnected(name, count) => {
+                let table = Table::of(&["user", "connections"], [row![name, count]]);
+                let sentence =
+                    |row: &[String]| format!("Disconnected {}. Closed connections: {}.", row[0], row[1]);
+                return if format == Format::Table {
+                    table.sentences(sentence)
+                } else {
+                    table.render(format)
+                };
+            }
             Self::Listed(mut users) => {
                 if users.is_empty() && format == Format::Table {
                     terminal::note("There are no users. `ottla user add` adds one.");
@@ -111,6 +135,17 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
                 (user.name, mechanisms.collect())
             });
             Outcome::Listed(users.collect())
+        }
+        Command::Disconnect { name } => {
+            let (call, mut count) = (json!({ "disconnect_user": name }), 0);
+            for broker in operator::brokers(admin).await? {
+                let answer = context.check(operator::call::<Closed>(admin, broker, &call).await);
+                count += answer.map_or(0, |answer| answer.connections);
+            }
+            if context.exit() != Exit::Success {
+                return Ok(());
+            }
+            Outcome::Disconnected(name, count)
         }
         Command::Remove { name, consent } => {
             let user = users.iter().find(|it| it.name == name).ok_or_else(|| {

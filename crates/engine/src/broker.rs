@@ -22,6 +22,7 @@ use crate::{
     log_levels::LogLevels,
     metrics::Metrics,
     notices::Notices,
+    operator::MqttCall,
     security::Security,
     settings::{BrokerSettings, SettingError, TopicSettings},
     topics::{Topic, Topics, fresh_id},
@@ -77,6 +78,8 @@ pub struct Broker {
     /// Reaches each thread that has a handle.
     pub(crate) threads: Mutex<Vec<mpsc::Sender<oneshot::Sender<()>>>>,
     log_levels: OnceLock<Arc<dyn LogLevels>>,
+    /// Reaches the MQTT server, if there is one.
+    pub(crate) mqtt_calls: OnceLock<mpsc::Sender<MqttCall>>,
 }
 
 impl Broker {
@@ -145,6 +148,7 @@ impl Broker {
             notices,
             metrics: Metrics::default(),
             log_levels: OnceLock::new(),
+            mqtt_calls: OnceLock::new(),
             threads: Mutex::default(),
         })
     }

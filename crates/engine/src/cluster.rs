@@ -134,7 +134,9 @@ impl Broker {
         if is_new_life || current.security != seen.security {
             // A broker that cannot read the rows would go on with permissions that were taken away.
             let rows = self.storage().security().load_security().await?;
-            self.security.replace(rows).inspect_err(|error| cluster.fail(&error.to_string()))?;
+            let removed =
+                self.security.replace(rows).inspect_err(|error| cluster.fail(&error.to_string()))?;
+            self.disconnect_users(&removed);
             self.announce_topic_change();
         }
         if is_new_life {

@@ -19,6 +19,7 @@ mod memory_waits;
 pub mod metrics;
 mod names;
 mod notices;
+pub mod operator;
 mod partitioner;
 mod security;
 pub mod settings;

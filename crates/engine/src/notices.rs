@@ -1,6 +1,13 @@
 //! Log lines about events that clients could repeat endlessly. Each kind is logged at most once a minute.
 
-use std::{collections::HashMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    fmt,
+    hash::{DefaultHasher, Hash, Hasher},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_storage::Clock;
 use parking_lot::Mutex;
@@ -10,10 +17,13 @@ use crate::settings::{Setting, TopicSettings};
 /// The minimum time between two lines of the same kind.
 const INTERVAL: Duration = Duration::from_secs(60);
 
+/// Lines that name a client are divided into this many groups, so that one noisy client seldom hides another.
+const CLIENT_GROUPS: u64 = 8;
+
 /// When each kind was last logged. The kinds are constants, so clients cannot create new ones.
 pub struct Notices {
     clock: Arc<dyn Clock>,
-    logged: Mutex<HashMap<&'static str, Logged>>,
+    logged: Mutex<HashMap<(&'static str, u64), Logged>>,
 }
 
 /// The state of one kind of line.
@@ -61,6 +71,16 @@ impl Notices {
         }
     }
 
+    /// Logs what happened to a client with a name.
+    pub fn of_client(&self, kind: &'static str, client: &str, peer: SocketAddr, what: &dyn fmt::Display) {
+        let mut hasher = DefaultHasher::new();
+        client.hash(&mut hasher);
+        match self.due_in_group((kind, hasher.finish() % CLIENT_GROUPS)) {
+            Some(suppressed) => tracing::warn!(%peer, client = ?client, suppressed, "{what}"),
+            None => tracing::debug!(%peer, client = ?client, "{what}"),
+        }
+    }
+
     /// Logs that a client has waited long for a share of the memory budget.
     pub(crate) fn long_wait(&self, share: &'static str, time: Duration, holders: impl FnOnce() -> String) {
         if let Some(suppressed) = self.due(share) {
@@ -96,9 +116,13 @@ impl Notices {
 
     /// Whether a line of this kind may be logged now. Returns the number of lines suppressed before it.
     fn due(&self, kind: &'static str) -> Option<u64> {
+        self.due_in_group((kind, 0))
+    }
+
+    fn due_in_group(&self, kind: (&'static str, u64)) -> Option<u64> {
         let now = self.clock.monotonic();
         let mut logged = self.logged.lock();
-        match logged.get_mut(kind) {
+        match logged.get_mut(&kind) {
             Some(logged) if now.saturating_sub(logged.last) < INTERVAL => {
                 logged.suppressed += 1;
                 None

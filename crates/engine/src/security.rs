@@ -22,7 +22,7 @@ use thiserror::Error;
 use tokio::task::yield_now;
 
 use self::quotas::ClientQuotas;
-use crate::{broker::Broker, settings::BrokerSettings, stored_limit::ENTRY_BYTES};
+use crate::{broker::Broker, metrics::ClientNames, settings::BrokerSettings, stored_limit::ENTRY_BYTES};
 
 /// The maximum number of permissions. They are all in memory.
 pub const ACLS_MAX: usize = 100_000;
@@ -34,7 +34,7 @@ pub const SECURITY_TEXT_MAX: usize = 1000;
 /// The reasons why users, permissions or quotas are not changed.
 #[derive(Debug, Error)]
 pub enum SecurityError {
-    /// There would be too many, or a text is too long.
+    /// There would be too many, or a text is too long or invalid.
     #[error("{0}")]
     Limit(String),
     /// Storage failed.
@@ -81,8 +81,8 @@ impl Security {
         Ok(security)
     }
 
-    /// Replaces the users, permissions and quotas by these stored ones.
-    pub(crate) fn replace(&self, rows: SecurityRows) -> Result<(), StateStoreError> {
+    /// Replaces the users, permissions and quotas by these stored ones. Returns the users who are gone.
+    pub(crate) fn replace(&self, rows: SecurityRows) -> Result<Vec<String>, StateStoreError> {
         let mut users = Users::new();
         for row in rows.users {
             let mechanism = mechanism(&row.mechanism).ok_or_else(|| invalid_row("users", &row))?;
@@ -95,9 +95,10 @@ impl Security {
             acls.insert(from_row(row).ok_or_else(|| invalid_row("acls", row))?);
         }
         self.quotas.replace(rows.quotas)?;
+        let removed = self.users.read().keys().filter(|name| !users.contains_key(*name)).cloned().collect();
         *self.users.write() = users;
         *self.acls.write() = acls;
-        Ok(())
+        Ok(removed)
     }
 
     /// Approximately how many bytes all permissions hold.
@@ -219,6 +220,11 @@ impl Broker {
         self.security.acls.read().list(filter)
     }
 
+    /// See [`Acls::mqtt_filter_names`].
+    pub fn mqtt_filter_names(&self) -> Vec<String> {
+        self.security.acls.read().mqtt_filter_names()
+    }
+
     /// Adds permissions. Those that exist stay as they are. The change completes even if the caller is dropped.
     ///
     /// # Errors
@@ -229,6 +235,7 @@ impl Broker {
         }
         let texts = new.iter().flat_map(|acl| [&acl.name, &acl.principal, &acl.host]);
         check_lengths(texts)?;
+        new.iter().try_for_each(|acl| acl.mqtt_filter().map(drop)).map_err(SecurityError::Limit)?;
         let changed = self.change_topics(async move |broker| {
             let mut new = new;
             new.sort();
@@ -329,7 +336,14 @@ impl Broker {
         found.unwrap_or_else(|| Credential::decoy(Mechanism::Sha512, user, &self.security.secret))
     }
 
-    /// Changes the passwords of users.
+    /// Ends the connections of these users to this broker, in every protocol. Returns how many there were.
+    pub fn disconnect_users(&self, users: &[String]) -> usize {
+        let users = BTreeSet::from_iter(users.iter().filter_map(|user| ClientNames::cut(user)));
+        let lists = [&self.metrics().connections, &self.metrics().http_requests];
+        if users.is_empty() { 0 } else { lists.into_iter().map(|list| list.revoke(&users)).sum() }
+    }
+
+    /// Changes the passwords of users. Removing the last password of a user ends that user's connections.
     ///
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
@@ -350,14 +364,16 @@ impl Broker {
                 }
             };
             broker.storage().security().change_security(changes.iter().map(row).collect()).await?;
-            let mut users = broker.security.users.write();
+            let (mut users, mut removed) = (broker.security.users.write(), Vec::new());
             for (name, all) in changed {
                 if all.is_empty() {
-                    users.remove(&name);
+                    removed.extend(users.remove_entry(&name).map(|(name, _)| name));
                 } else {
                     users.insert(name, all);
                 }
             }
+            drop(users);
+            broker.disconnect_users(&removed);
             Ok(())
         });
         changed.await?

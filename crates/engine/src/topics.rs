@@ -364,7 +364,20 @@ impl Broker {
     /// # Errors
     /// See [`CreateError`].
     pub async fn get_or_create(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, CreateError> {
-        match self.create(TopicRequest { name: name.to_owned(), ..TopicRequest::default() }).await {
+        self.get_or_create_with(name, None).await
+    }
+
+    /// The same, with this number of partitions instead of `num.partitions`.
+    ///
+    /// # Errors
+    /// See [`CreateError`].
+    pub async fn get_or_create_with(
+        self: &Arc<Self>,
+        name: &str,
+        partitions: Option<i32>,
+    ) -> Result<Arc<Topic>, CreateError> {
+        match self.create(TopicRequest { name: name.to_owned(), partitions, ..TopicRequest::default() }).await
+        {
             Err(CreateError::Exists(_)) => {
                 // Another broker may have created it a moment ago.
                 self.catch_up().await?;

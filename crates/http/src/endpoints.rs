@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use percent_encoding::percent_decode_str;
 
 use crate::{
-    api::{groups, offsets, produce, records, settings, topics},
+    api::{groups, offsets, operator, produce, records, settings, topics},
     observe,
     reply::{Answer, Error},
     request::Request,
@@ -56,6 +56,12 @@ impl Endpoint {
         POST "/api/v1/groups/{group}/offsets" => offsets::reset, "resets offsets";
         GET "/api/v1/settings" => settings::list, "the broker's settings";
         PATCH "/api/v1/settings" => settings::change, "changes the broker's settings";
+        DELETE "/api/v1/users/{user}/connections" => operator::disconnect_user, "closes a user's connections to this broker";
+        GET "/api/v1/mqtt/sessions" => operator::sessions, "lists [MQTT sessions](mqtt-devices.md#over-http)";
+        GET "/api/v1/mqtt/sessions/{user}/{client}" => operator::session, "a session with its subscriptions";
+        DELETE "/api/v1/mqtt/sessions/{user}/{client}" => operator::delete_session, "deletes a session, and closes its connection";
+        DELETE "/api/v1/mqtt/sessions/{user}/{client}/connection" => operator::kick, "closes the connection of a session";
+        GET "/api/v1/mqtt/retained" => operator::retained, "lists retained messages";
     };
 
     /// Whether its body contains records.

@@ -4,14 +4,14 @@ use std::{
     cell::{Cell, RefCell},
     collections::HashMap,
     hash::{BuildHasher, RandomState},
-    net::{IpAddr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv6Addr},
     rc::Rc,
     sync::{Arc, Weak},
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
-use ottla_engine::{AUDIT, Broker, rules::Credential};
+use ottla_engine::{AUDIT, Broker, metrics::Connection, rules::Credential};
 use tokio::{
     sync::Mutex,
     task::{spawn_blocking, spawn_local},
@@ -43,12 +43,14 @@ impl Passwords {
         &self,
         broker: &Arc<Broker>,
         header: Option<&str>,
-        peer: SocketAddr,
+        connection: &Connection,
     ) -> Result<String, Error> {
+        let peer = connection.peer;
         let refused = |why| Error::new(StatusCode::UNAUTHORIZED, why);
         let (user, password) = header
             .and_then(parse)
             .ok_or_else(|| refused("this needs the name and password of a user of the broker"))?;
+        connection.claim(&user);
         let origin = origin(peer.ip());
         let (credential, hash) = (
             broker.password_credential(&user),

@@ -13,6 +13,7 @@ use hyper::{
     body::{Frame, SizeHint},
     header,
 };
+use ottla_engine::metrics::Listed;
 use ottla_storage::Reservation;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -62,6 +63,23 @@ impl Reply {
     pub(crate) fn holding(mut self, memory: Reservation) -> Self {
         if let Body::Whole(whole) = &mut self.body {
             *whole = whole.take().map(|bytes| holding(bytes, memory));
+        }
+        self
+    }
+
+    /// Ends a stream when the user of its request is removed or disconnected.
+    pub(crate) fn until_revoked(mut self, listed: Option<Listed>) -> Self {
+        if let Body::Lines(writer, _) = &mut self.body
+            && let Some(listed) = listed
+            && let Some(writing) = writer.take()
+        {
+            *writer = Some(Box::pin(async move {
+                tokio::select! {
+                    biased;
+                    () = listed.close.notified() => {}
+                    () = writing => {}
+                }
+            }));
         }
         self
     }

@@ -63,13 +63,14 @@ impl Service {
 
         let needs_user = self.access.admit(&head, peer.address.ip(), peer.has_tls.get())?;
         let services = services?;
-        let user = match needs_user {
-            true => Some(
-                self.passwords
-                    .user(services.broker(), header(&head.headers, "authorization"), peer.address)
-                    .await?,
-            ),
-            false => None,
+        let broker = services.broker();
+        let listed = needs_user
+            .then(|| broker.metrics().http_requests.add(peer.address, "HTTP", "", broker.clock().wall()));
+        let user = match &listed {
+            Some(listed) => {
+                Some(self.passwords.user(broker, header(&head.headers, "authorization"), listed).await?)
+            }
+            None => None,
         };
         peer.is_admitted.set(true);
         let Some((endpoint, names)) = Endpoint::find(method, path)? else {
@@ -103,6 +104,9 @@ impl Service {
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
         let reading = read(body, most, (!is_refused).then_some(&memory));
         request.body = timeout(BODY_TIMEOUT, reading).await.map_err(too_slow)??;
+        if listed.as_ref().is_some_and(|listed| listed.is_revoked()) {
+            return Err(Error::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected"));
+        }
         // As in the Kafka protocol, outdated topics and permissions must not decide a request.
         if !endpoint.is_report() {
             status::check_cluster(&request.services)?;
@@ -121,7 +125,7 @@ impl Service {
         }
         let reply = (endpoint.handler)(request).await?;
         let held = try_reserve(&memory, reply.len().saturating_sub(UNCOUNTED_BYTES))?;
-        Ok(reply.holding(held))
+        Ok(reply.holding(held).until_revoked(listed))
     }
 }
 

@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use ottla_engine::{
     Broker,
+    metrics::Connection,
     rules::{ClientFirst, Exchange, Mechanism, PlainMessage, ScramError},
 };
 use ottla_network::Passwords;
@@ -91,13 +92,15 @@ impl Dialogue {
         self,
         message: &[u8],
         broker: &Arc<Broker>,
+        connection: &Connection,
         checks: &Passwords,
         tokens: Option<&dyn TokenCheck>,
     ) -> Step {
         match self {
-            Self::Begun(SaslMechanism::Plain) => plain(message, broker, checks).await,
+            Self::Begun(SaslMechanism::Plain) => plain(message, broker, connection, checks).await,
             Self::Begun(SaslMechanism::Scram(mechanism)) => match ClientFirst::parse(message) {
                 Ok(first) => {
+                    connection.claim(&first.user);
                     let credential = broker.credential(&first.user, mechanism);
                     let (exchange, answer) = Exchange::begin(first, credential, &broker.random().next_16());
                     Step::Next(Self::Scram(Box::new(exchange)), answer)
@@ -124,8 +127,9 @@ impl Dialogue {
     }
 }
 
-async fn plain(message: &[u8], broker: &Arc<Broker>, checks: &Passwords) -> Step {
+async fn plain(message: &[u8], broker: &Arc<Broker>, connection: &Connection, checks: &Passwords) -> Step {
     let Ok(PlainMessage { user, password }) = PlainMessage::parse(message) else { return Step::Refused };
+    connection.claim(user);
     match checks.check(broker.password_credential(user), password).await {
         true => Step::Done { user: user.into(), answer: Vec::new(), expires_in: None },
         false => Step::Refused,

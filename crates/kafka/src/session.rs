@@ -199,6 +199,9 @@ impl Session {
     pub(crate) fn admit(&self, key: ApiKey) -> Result<(), &'static str> {
         let is_handshake =
             [ApiKey::API_VERSIONS, ApiKey::SASL_HANDSHAKE, ApiKey::SASL_AUTHENTICATE].contains(&key);
+        if self.connection.is_revoked() {
+            return Err("its user was removed or disconnected");
+        }
         if self.is_valid() {
             return Ok(());
         }
@@ -273,7 +276,8 @@ impl Session {
         let State::Dialogue { dialogue, mechanism, is_bare } = state else {
             return Err(ErrorCode::ILLEGAL_SASL_STATE);
         };
-        match dialogue.step(message, broker, checks, self.listener.tokens.as_deref()).await {
+        match dialogue.step(message, broker, &self.connection, checks, self.listener.tokens.as_deref()).await
+        {
             Step::Next(dialogue, answer) => {
                 *self.state.borrow_mut() = State::Dialogue { dialogue, mechanism, is_bare };
                 Ok(Authenticated { answer, lasts: None })

@@ -19,6 +19,8 @@ const DISCONNECT_REASONS: &[u8] = &[
 pub struct Connect<'a> {
     /// The version for the whole connection.
     pub version: Version,
+    /// Whether the client is another broker. Before MQTT 5, Mosquitto's bridge says so with the highest bit of the version.
+    pub is_bridge: bool,
     /// Whether an earlier session is discarded. Before MQTT 5, the new one also ends with its connection.
     pub clean_start: bool,
     /// The longest silence of the client, in seconds. 0 means no limit.
@@ -126,7 +128,7 @@ impl<'a> Connect<'a> {
     /// # Errors
     /// If it is invalid, or not a CONNECT.
     pub fn decode(packet: &'a [u8]) -> Result<Self, DecodeError> {
-        let (version, mut rest) = Self::begin(packet)?;
+        let (version, is_bridge, mut rest) = Self::begin(packet)?;
         check_length(packet, version)?;
         let (flags, keep_alive) = (rest.u8()?, rest.u16()?);
         let has = |bit: u8| flags & bit != 0;
@@ -153,16 +155,27 @@ impl<'a> Connect<'a> {
         let user = follows(0x80, rest).then(|| rest.text()).transpose()?;
         let password = follows(0x40, rest).then(|| rest.binary()).transpose()?;
         rest.end()?;
-        Ok(Self { version, clean_start: has(2), keep_alive, properties, client_id, will, user, password })
+        Ok(Self {
+            version,
+            is_bridge,
+            clean_start: has(2),
+            keep_alive,
+            properties,
+            client_id,
+            will,
+            user,
+            password,
+        })
     }
 
-    fn begin(packet: &'a [u8]) -> Result<(Version, Cursor<'a>), DecodeError> {
+    fn begin(packet: &'a [u8]) -> Result<(Version, bool, Cursor<'a>), DecodeError> {
         let (0x10, mut rest) = split(packet)? else {
             return Err(forbidden("the first packet is not CONNECT"));
         };
-        let version = match (rest.binary()?, rest.u8()?) {
-            (b"MQIsdp", 3) => Version::V31,
-            (b"MQTT", 4) => Version::V311,
+        let (name, level) = (rest.binary()?, rest.u8()?);
+        let version = match (name, level) {
+            (b"MQIsdp", 3 | 0x83) => Version::V31,
+            (b"MQTT", 4 | 0x84) => Version::V311,
             (b"MQTT", 5) => Version::V5,
             (b"MQIsdp" | b"MQTT", _) => {
                 let why = "the version is none of 3.1, 3.1.1 and 5.0";
@@ -170,7 +183,7 @@ impl<'a> Connect<'a> {
             }
             _ => return Err(malformed("the name of the protocol is not MQTT")),
         };
-        Ok((version, rest))
+        Ok((version, level >= 0x80, rest))
     }
 }
 

@@ -9,6 +9,8 @@
 //! | `cursor` | the numbers and strings of which packets consist |
 //! | [`names`] | the rules for topic names and filters |
 //! | `tree` | [`FilterTree`]: finds the filters that match a name |
+//! | `shape` | the positions of the wildcards in a filter |
+//! | [`websocket`] | the frames that carry packets over WebSocket |
 //!
 //! Architecture invariants: this crate does no I/O and reads no clock. Decoding allocates nothing; its results borrow from
 //! the packet.
@@ -18,11 +20,14 @@ mod decode;
 pub mod encode;
 pub mod names;
 mod properties;
+mod shape;
 mod tree;
 mod types;
+pub mod websocket;
 
 pub use cursor::DecodeError;
 pub use decode::{Connect, Filters, Packet, Publish, Will, packet_len};
 pub use properties::{Properties, Property};
+pub use shape::Shape;
 pub use tree::FilterTree;
 pub use types::{Ack, Options, QoS, Reason, RetainHandling, Version};

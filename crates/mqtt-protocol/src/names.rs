@@ -23,8 +23,13 @@ pub fn is_name(name: &str) -> bool {
 
 /// Whether this [text](is_text) is a filter.
 pub fn is_filter(filter: &str) -> bool {
+    fits(filter) && is_well_formed(filter)
+}
+
+/// Whether the specification allows this filter. It may still exceed our limits.
+pub fn is_well_formed(filter: &str) -> bool {
     let before_hash = if filter == "#" { "" } else { filter.strip_suffix("/#").unwrap_or(filter) };
-    fits(filter) && before_hash.split('/').all(|level| level == "+" || !level.contains(['+', '#']))
+    !filter.is_empty() && before_hash.split('/').all(|level| level == "+" || !level.contains(['+', '#']))
 }
 
 /// Splits `$share/GROUP/FILTER`. Another filter has no group. `None` if the text is neither.

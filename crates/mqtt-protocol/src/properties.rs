@@ -71,8 +71,8 @@ impl Allowed {
 /// The properties of a client's packet, as far as a server uses them. Before MQTT 5, there are none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Properties<'a> {
-    /// Whether the payload is UTF-8.
-    pub is_utf8: bool,
+    /// Whether the payload is UTF-8, if the packet says.
+    pub is_utf8: Option<bool>,
     /// The lifetime of a message, in seconds.
     pub message_expiry: Option<u32>,
     /// The type of the payload.
@@ -145,7 +145,7 @@ impl<'a> Properties<'a> {
 
     fn read(&mut self, id: u8, rest: &mut Cursor<'a>) -> Result<(), DecodeError> {
         match id {
-            PAYLOAD_FORMAT => self.is_utf8 = flag(rest.u8()?)?,
+            PAYLOAD_FORMAT => self.is_utf8 = Some(flag(rest.u8()?)?),
             MESSAGE_EXPIRY => self.message_expiry = Some(rest.u32()?),
             CONTENT_TYPE => self.content_type = Some(rest.text()?),
             RESPONSE_TOPIC => {
@@ -182,8 +182,8 @@ fn positive<T: Copy + Into<u32>>(number: T) -> Result<Option<T>, DecodeError> {
 /// A property that a server sends. Strings and binary data must have at most 65,535 bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Property<'a> {
-    /// The payload is UTF-8.
-    Utf8,
+    /// Whether the payload is UTF-8.
+    Utf8(bool),
     /// The remaining lifetime of a message, in seconds.
     MessageExpiry(u32),
     /// The type of the payload.
@@ -215,7 +215,7 @@ impl Property<'_> {
     pub fn encode(self, out: &mut Vec<u8>) {
         let mut fixed = |id, bytes: &[u8]| out.extend([id].iter().chain(bytes));
         let (id, first) = match self {
-            Self::Utf8 => return fixed(PAYLOAD_FORMAT, &[1]),
+            Self::Utf8(is_utf8) => return fixed(PAYLOAD_FORMAT, &[is_utf8.into()]),
             Self::MessageExpiry(seconds) => return fixed(MESSAGE_EXPIRY, &seconds.to_be_bytes()),
             Self::SessionExpiry(seconds) => return fixed(SESSION_EXPIRY, &seconds.to_be_bytes()),
             Self::ReceiveMaximum(count) => return fixed(RECEIVE_MAXIMUM, &count.to_be_bytes()),

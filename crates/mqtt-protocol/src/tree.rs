@@ -1,15 +1,24 @@
 //! Finds the filters that match a name. The cost grows with the matches, not with the number of filters.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, HashMap},
+};
+
+use crate::Shape;
+
+/// The memory of a node in the table, besides the text of its level.
+const NODE_BYTES: usize = 144;
 
 /// Filters, each with a value for each of its subscribers.
-#[derive(Debug)]
 pub struct FilterTree<K, V> {
     /// The key is the id of the parent, followed by the level. One table needs less memory than one for each node.
     nodes: HashMap<Box<[u8]>, Node<K, V>>,
     root: Node<K, V>,
     last_id: u64,
-    key: Vec<u8>,
+    bytes: usize,
+    /// A buffer for the key of a node.
+    key: Cell<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -27,7 +36,7 @@ const END: usize = 3;
 
 impl<K, V> Default for FilterTree<K, V> {
     fn default() -> Self {
-        Self { nodes: HashMap::new(), root: Node::new(0), last_id: 0, key: Vec::new() }
+        Self { nodes: HashMap::new(), root: Node::new(0), last_id: 0, bytes: 0, key: Cell::default() }
     }
 }
 
@@ -45,8 +54,11 @@ impl<K: Ord, V> FilterTree<K, V> {
         for level in filter.split('/') {
             node.uses[kind(level)] += 1;
             self.last_id += 1;
-            let key = key(&mut self.key, node.id, level).into();
-            node = self.nodes.entry(key).or_insert(Node::new(self.last_id));
+            let key = key(self.key.get_mut(), node.id, level).into();
+            node = self.nodes.entry(key).or_insert_with(|| {
+                self.bytes += NODE_BYTES + level.len();
+                Node::new(self.last_id)
+            });
         }
         node.uses[END] += 1;
         node.subscribers.insert(subscriber, value);
@@ -56,19 +68,20 @@ impl<K: Ord, V> FilterTree<K, V> {
     pub fn remove(&mut self, filter: &str, subscriber: &K) -> Option<V> {
         let mut node = &mut self.root;
         for level in filter.split('/') {
-            let key = key(&mut self.key, node.id, level);
+            let key = key(self.key.get_mut(), node.id, level);
             node = self.nodes.get_mut(key)?;
         }
         let value = node.subscribers.remove(subscriber)?;
         let (mut levels, mut parent) = (filter.split('/').peekable(), 0);
         self.root.uses[kind(levels.peek()?)] -= 1;
         while let Some(level) = levels.next() {
-            let key = key(&mut self.key, parent, level);
+            let key = key(self.key.get_mut(), parent, level);
             let node = self.nodes.get_mut(key)?;
             node.uses[levels.peek().map_or(END, |next| kind(next))] -= 1;
             parent = node.id;
             if node.uses == [0; 4] {
                 self.nodes.remove(key);
+                self.bytes -= NODE_BYTES + level.len();
             }
         }
         if self.nodes.len() < self.nodes.capacity() / 8 {
@@ -77,30 +90,37 @@ impl<K: Ord, V> FilterTree<K, V> {
         Some(value)
     }
 
-    /// Calls `each` with the subscribers of every filter that matches the name.
-    pub fn for_each_match(&mut self, name: &str, each: &mut impl FnMut(&BTreeMap<K, V>)) {
-        let mut buffer = std::mem::take(&mut self.key);
-        self.visit(&self.root, Some(name), !name.starts_with('$'), &mut buffer, each);
-        self.key = buffer;
+    /// The memory of its levels, without that of the subscribers. A level that several filters share counts once.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Calls `each` with the shape and the subscribers of every filter that matches the name.
+    pub fn for_each_match(&self, name: &str, each: &mut impl FnMut(Shape, &BTreeMap<K, V>)) {
+        let mut buffer = self.key.take();
+        self.visit((&self.root, Shape::default()), Some(name), !name.starts_with('$'), &mut buffer, each);
+        self.key.set(buffer);
     }
 
     /// `rest` has the remaining levels, if there are any.
     fn visit(
         &self,
-        node: &Node<K, V>,
+        (node, shape): (&Node<K, V>, Shape),
         rest: Option<&str>,
         allows_wildcards: bool,
         buffer: &mut Vec<u8>,
-        each: &mut impl FnMut(&BTreeMap<K, V>),
+        each: &mut impl FnMut(Shape, &BTreeMap<K, V>),
     ) {
         let mut child = |level| {
             let is_there = node.uses[kind(level)] > 0 && (allows_wildcards || kind(level) == TEXT);
-            is_there.then(|| self.nodes.get(key(buffer, node.id, level))).flatten()
+            let found = is_there.then(|| self.nodes.get(key(buffer, node.id, level))).flatten();
+            found.map(|child| (child, shape.and(level)))
         };
-        child("#").into_iter().for_each(|all| each(&all.subscribers));
-        let Some(rest) = rest else { return each(&node.subscribers) };
+        child("#").into_iter().for_each(|(all, shape)| each(shape, &all.subscribers));
+        let Some(rest) = rest else { return each(shape, &node.subscribers) };
         let (level, rest) = rest.split_once('/').map_or((rest, None), |(level, rest)| (level, Some(rest)));
-        for next in [child(level), child("+")].into_iter().flatten() {
+        let text = Some(level).filter(|level| kind(level) == TEXT).and_then(&mut child);
+        for next in [text, child("+")].into_iter().flatten() {
             self.visit(next, rest, true, buffer, each);
         }
     }
@@ -137,7 +157,13 @@ mod tests {
         while !filters.is_empty() {
             for name in all(&["a", "", "$b", "c"]).into_iter().filter(|name| is_name(name)) {
                 let mut found = Vec::new();
-                tree.for_each_match(&name, &mut |subscribers| found.extend(subscribers.keys().cloned()));
+                tree.for_each_match(&name, &mut |shape, subscribers| {
+                    for filter in subscribers.keys() {
+                        assert_eq!((shape, &shape.filter_for(&name)), (Shape::of(filter), filter));
+                        assert!(shape.fits(name.split('/').count()));
+                        found.push(filter.clone());
+                    }
+                });
                 let mut expected = Vec::from_iter(filters.iter().filter(|it| matches(it, &name)).cloned());
                 [&mut found, &mut expected].into_iter().for_each(|list| list.sort());
                 assert_eq!(found, expected, "{name}");
@@ -145,6 +171,6 @@ mod tests {
             let gone = filters.remove(37 % filters.len());
             assert_eq!((tree.remove(&gone, &gone), tree.remove(&gone, &gone)), (Some(()), None));
         }
-        assert_eq!((tree.nodes.len(), tree.root.uses), (0, [0; 4]));
+        assert_eq!((tree.nodes.len(), tree.bytes(), tree.root.uses), (0, 0, [0; 4]));
     }
 }

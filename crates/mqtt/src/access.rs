@@ -5,20 +5,29 @@ use std::{
     collections::HashSet,
     hash::{BuildHasher, RandomState},
     net::SocketAddr,
+    sync::Arc,
 };
 
 use ottla_engine::{
-    AUDIT,
-    rules::{Client, Operation, ResourceKind},
+    AUDIT, Broker,
+    rules::{Client, MQTT_FILTER_PREFIX, Operation, ResourceKind},
 };
-use tokio::time::sleep;
+use ottla_mqtt_protocol::{FilterTree, names};
+use tokio::{sync::watch, time::sleep};
 
-use crate::server::{ListenerSecurity, Server};
+use crate::{
+    memory::{Charge, Memory, Use},
+    server::{ListenerSecurity, Server},
+};
 
 /// Permissions name MQTT topics with this prefix.
 const PREFIX: &str = "mqtt:";
 /// In a permission, this level stands for the name of the user.
 const USER_LEVEL: &str = "{user}";
+/// In the filter of a permission, this level stands for the client id.
+const CLIENT_LEVEL: &str = "{client}";
+/// The memory of such a filter, besides its levels and its text.
+const FILTER_BYTES: usize = 256;
 /// How many of a name's levels are tried as [`USER_LEVEL`].
 const USER_LEVELS_MAX: usize = 4;
 /// How many correct passwords are remembered.
@@ -31,15 +40,82 @@ pub(crate) struct KnownPasswords {
     hasher: RandomState,
 }
 
+/// Finds the permissions whose names are filters.
+pub(crate) struct FilterPermissions {
+    /// Their names, under their filters with `+` for each placeholder.
+    tree: FilterTree<String, ()>,
+    changes: watch::Receiver<u64>,
+    charge: Charge,
+}
+
+impl FilterPermissions {
+    pub(crate) fn new(broker: &Broker, memory: &Memory) -> Self {
+        let mut changes = broker.topic_changes();
+        changes.mark_changed();
+        Self { tree: FilterTree::default(), changes, charge: memory.charge(Use::Clients, 0) }
+    }
+
+    /// The names of the permissions whose filters cover a name or a filter, for this client.
+    fn covering(&mut self, broker: &Broker, client: &Identity, name: &str) -> Vec<String> {
+        if self.changes.has_changed().unwrap_or(false) {
+            self.changes.mark_unchanged();
+            self.load(broker);
+        }
+        let mut found = Vec::new();
+        self.tree.for_each_match(name, &mut |_, permissions| {
+            let covers = |permission: &&String| {
+                // A client must not get a wildcard, or several levels, by choosing its id.
+                let plain = |text| if names::is_name(text) && !text.contains('/') { text } else { "\0" };
+                names::covers(&fill_in(permission, plain(client.user()), plain(client.client_id())), name)
+            };
+            found.extend(permissions.keys().filter(covers).cloned());
+        });
+        found
+    }
+
+    fn load(&mut self, broker: &Broker) {
+        let mut bytes = 0;
+        self.tree = FilterTree::default();
+        for permission in broker.mqtt_filter_names() {
+            let filter = fill_in(&permission, "+", "+");
+            if names::is_filter(&filter) {
+                bytes += FILTER_BYTES + permission.len();
+                self.tree.insert(&filter, permission, ());
+            }
+        }
+        self.charge.set(bytes + self.tree.bytes());
+    }
+}
+
+/// The filter of a permission, with these levels for its placeholders.
+fn fill_in(permission: &str, user: &str, client_id: &str) -> String {
+    let levels = permission[MQTT_FILTER_PREFIX.len()..].split('/').map(|level| match level {
+        USER_LEVEL => user,
+        CLIENT_LEVEL => client_id,
+        other => other,
+    });
+    Vec::from_iter(levels).join("/")
+}
+
 /// A client, as permissions name it.
 pub(crate) struct Identity {
     principal: Box<str>,
     host: Box<str>,
+    /// The key of its session.
+    pub(crate) key: Arc<str>,
 }
 
 impl Identity {
-    pub(crate) fn new(user: &str, peer: SocketAddr) -> Self {
-        Self { principal: format!("User:{user}").into(), host: peer.ip().to_canonical().to_string().into() }
+    pub(crate) fn new(user: &str, client_id: &str, peer: SocketAddr) -> Self {
+        Self {
+            principal: format!("User:{user}").into(),
+            host: peer.ip().to_canonical().to_string().into(),
+            key: format!("{user}\0{client_id}").into(),
+        }
+    }
+
+    pub(crate) fn client_id(&self) -> &str {
+        &self.key[self.user().len() + 1..]
     }
 
     pub(crate) fn user(&self) -> &str {
@@ -83,7 +159,7 @@ impl Server {
     }
 
     /// Whether a client may read or write any topic.
-    pub(crate) fn has_any_permission(&self, Identity { principal, host }: &Identity) -> bool {
+    pub(crate) fn has_any_permission(&self, Identity { principal, host, .. }: &Identity) -> bool {
         let allows =
             |operation| self.broker().allows_any(Client { principal, host }, operation, ResourceKind::Topic);
         allows(Operation::Read) || allows(Operation::Write)
@@ -113,7 +189,7 @@ impl Server {
             || self.allows(client, Operation::Read, self.config.routes.topic_of(name), name)
     }
 
-    /// The permissions of the Kafka topic and of the MQTT name count together.
+    /// The permissions of the Kafka topic, of the MQTT name and of the filters that cover it count together.
     fn allows(&self, client: &Identity, operation: Operation, topic: &str, name: &str) -> bool {
         let mut names = vec![topic.to_owned()];
         // A literal `{user}` in a topic must not match the placeholder.
@@ -130,6 +206,7 @@ impl Server {
             }
             start += level.len() + 1;
         }
+        names.extend(self.filter_permissions.borrow_mut().covering(self.broker(), client, name));
         let client = Client { principal: &client.principal, host: &client.host };
         self.broker().allows_by_any_name(client, operation, ResourceKind::Topic, &names)
     }

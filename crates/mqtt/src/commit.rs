@@ -3,9 +3,12 @@
 use std::{
     cell::{Cell, RefCell},
     future::poll_fn,
+    ops::Range,
     rc::Rc,
     task::{Context, Poll, Waker},
 };
+
+use ottla_records::Offset;
 
 /// Tells whether a batch has become durable. A clone shares the outcome.
 #[derive(Clone, Debug, Default)]
@@ -14,6 +17,7 @@ pub(crate) struct Commit(Rc<Outcome>);
 #[derive(Debug, Default)]
 struct Outcome {
     is_durable: Cell<Option<bool>>,
+    offsets: RefCell<Option<Range<Offset>>>,
     waiting: RefCell<Vec<Waker>>,
 }
 
@@ -30,6 +34,17 @@ impl Commit {
     pub(crate) fn finish(&self, is_durable: bool) {
         self.0.is_durable.set(Some(is_durable));
         self.0.waiting.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Notes that the batch is durable at these offsets.
+    pub(crate) fn finish_at(&self, offsets: Range<Offset>) {
+        self.0.offsets.replace(Some(offsets));
+        self.finish(true);
+    }
+
+    /// The offsets of a durable batch of the outbox.
+    pub(crate) fn offsets(&self) -> Option<Range<Offset>> {
+        self.0.offsets.borrow().clone()
     }
 
     pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<bool> {

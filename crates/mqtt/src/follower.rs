@@ -1,7 +1,8 @@
 //! Reads each new record of the routed topics once, and gives its message to the hub.
 
 use std::{
-    collections::{BTreeSet, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -16,6 +17,8 @@ use tokio::{
 use crate::{
     commit::Commit,
     hub::{Position, Turn},
+    memory::Use,
+    outbox::Run,
     page::{Page, PageRequest, read_page},
     record::Message,
     server::Server,
@@ -29,9 +32,11 @@ const SETTLE_MAX: Duration = Duration::from_secs(1);
 /// Why records are read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Purpose {
-    /// To match them against filters.
-    Subscriptions,
-    /// For entries that exist already. The routes may have changed since.
+    /// For the follower.
+    Following,
+    /// For sessions that are behind. The routes may have changed since the follower read the records.
+    Backlog,
+    /// For entries that exist already.
     Entries,
     /// For the receipts of QoS 2, also behind an open transaction.
     Receipts,
@@ -48,7 +53,12 @@ impl Server {
             let mut retry_at = Instant::now();
             loop {
                 let mut turn = Turn::default();
+                self.follow_runs(&mut due, &mut turn).await;
                 for log in std::mem::take(&mut due) {
+                    // The end of the run makes the log due again.
+                    if self.outbox.order.borrow().runs.iter().any(|run| run.log == log) {
+                        continue;
+                    }
                     match self.advance(log, &mut turn).await {
                         Ok(has_more) => due.extend(has_more.then_some(log)),
                         Err(error) => {
@@ -62,6 +72,7 @@ impl Server {
                     biased;
                     _ = changes.changed() => break,
                     advanced = watch.advanced() => due.extend(advanced),
+                    () = self.outbox.finished.notified() => {}
                     () = sleep_until(retry_at), if !failed.is_empty() => {
                         due.append(&mut failed);
                         retry_at = Instant::now() + RETRY_PAUSE;
@@ -86,13 +97,19 @@ impl Server {
                 if let Entry::Vacant(vacant) = hub.positions.entry(log.id()) {
                     let bounds = log.bounds();
                     let next = if is_known(&topic.name) { bounds.log_start } else { bounds.last_stable };
-                    vacant.insert(Position { topic: topic.name.clone(), next, saved: None });
+                    vacant.insert(Position {
+                        topic: topic.name.clone(),
+                        next,
+                        saved: None,
+                        checked_from: Offset::ZERO,
+                    });
                 }
             }
         }
         // The checkpoint must go on naming a deleted topic. Otherwise a start would skip the records of its successor.
         hub.positions
             .retain(|log, position| logs.contains_key(log) || topics.named(&position.topic).is_none());
+        self.outbox.order.borrow_mut().is_needed |= logs.len() > 1;
     }
 
     pub(crate) fn all_logs(&self) -> BTreeSet<LogId> {
@@ -104,41 +121,92 @@ impl Server {
         let Some((log, next)) = self.log(id).filter(|(log, next)| *next < log.bounds().last_stable) else {
             return Ok(false);
         };
-        let page = self.read(id, next..log.bounds().last_stable, Purpose::Subscriptions).await?;
+        let page = self.read_new(id, next..log.bounds().last_stable).await?;
+        for message in page.items {
+            self.dispatch(message, turn).await;
+        }
+        self.move_to(id, page.next);
+        Ok(page.next < log.bounds().last_stable)
+    }
+
+    /// Gives the durable messages of MQTT clients to the hub in the order of their arrival, whatever their logs. Adds those logs
+    /// to `due`, which also leaves failed reads and open transactions to [`advance`](Self::advance).
+    async fn follow_runs(&self, due: &mut BTreeSet<LogId>, turn: &mut Turn) {
+        // For each log: the messages that were read ahead, and the offset after them. They belong to one flush of the outbox.
+        let mut read = BTreeMap::<LogId, (VecDeque<Message>, Offset)>::new();
+        let count = self.outbox.order.borrow().runs.len();
+        for _ in 0..count {
+            let run = self.outbox.order.borrow_mut().runs.pop_front_if(|run| run.commit.outcome().is_some());
+            let Some(Run { log: id, commit, end }) = run else { return };
+            due.insert(id);
+            let Some(batch) = commit.offsets() else { continue };
+            while let Some((log, next)) = self.log(id) {
+                let stable = log.bounds().last_stable;
+                let end = batch.start.plus(end).min(stable);
+                if next >= end {
+                    break;
+                }
+                let (messages, read_to) = read.entry(id).or_insert((VecDeque::new(), next));
+                if *read_to <= next {
+                    let Ok(page) = self.read_new(id, next..batch.end.min(stable)).await else { break };
+                    (*messages, *read_to) = (page.items.into(), page.next);
+                }
+                while let Some(message) = messages.pop_front_if(|message| message.place.offset < end) {
+                    self.dispatch(message, turn).await;
+                }
+                self.move_to(id, end.min(*read_to));
+            }
+        }
+    }
+
+    async fn read_new(&self, id: LogId, offsets: Range<Offset>) -> Result<Page<Message>, ReadError> {
+        let page = self.read(id, offsets.clone(), Purpose::Following).await?;
         let counters = &self.broker().metrics().mqtt;
         counters.skipped_records.add(page.skipped);
         counters.dropped.add(page.deleted);
-        if page.skipped > 0 {
+        if let Some(position) = self.hub.borrow_mut().positions.get_mut(&id).filter(|_| page.skipped > 0) {
+            position.checked_from = position.checked_from.max(page.next);
             let why = format!(
-                "it is in {}, from offset {next} to {}. Its key, or its header mqtt.topic, must be an MQTT topic that the \
+                "it is in {}, from offset {} to {}. Its key, or its header mqtt.topic, must be an MQTT topic that the \
                  routes send to this Kafka topic",
-                log.name(),
+                self.logs.borrow().get(&id).map(|log| log.name()).unwrap_or_default(),
+                offsets.start,
                 page.next.plus(-1)
             );
             self.broker().notices().failed("sending a record to MQTT subscribers", &why);
         }
-        for message in page.items {
-            if turn.is_over() {
-                *turn = Turn::default();
-                yield_now().await;
-            }
-            if self.hub.borrow_mut().dispatch(message, turn).is_err() {
-                self.broker().notices().failed("keeping a retained message", &"raise memory.budget");
-            }
+        Ok(page)
+    }
+
+    async fn dispatch(&self, message: Message, turn: &mut Turn) {
+        if turn.is_over() {
+            *turn = Turn::default();
+            yield_now().await;
         }
-        self.hub.borrow_mut().positions.entry(id).and_modify(|position| position.next = page.next);
-        Ok(page.next < log.bounds().last_stable)
+        while !self.memory.has_room(Use::Unindexed, 0) {
+            self.indexed.notified().await;
+        }
+        self.hub.borrow_mut().dispatch(message, turn);
+    }
+
+    fn move_to(&self, id: LogId, next: Offset) {
+        self.hub.borrow_mut().positions.entry(id).and_modify(|position| position.next = next);
     }
 
     /// Reads messages from the start of these offsets.
     pub(crate) async fn read(
         &self,
         id: LogId,
-        offsets: std::ops::Range<Offset>,
+        offsets: Range<Offset>,
         purpose: Purpose,
     ) -> Result<Page<Message>, ReadError> {
         let (log, _) = self.log(id).ok_or(ReadError::Deleted)?;
         let (routes, topic) = (self.config.routes.clone(), self.hub.borrow().positions[&id].topic.clone());
+        let unchecked = match purpose {
+            Purpose::Following => Offset(i64::MAX),
+            Purpose::Backlog => self.hub.borrow().positions[&id].checked_from,
+            Purpose::Entries | Purpose::Receipts => Offset::ZERO,
+        };
         let request = PageRequest {
             offsets,
             is_committed: purpose != Purpose::Receipts,
@@ -146,7 +214,7 @@ impl Server {
         };
         // Otherwise, a permission for one Kafka topic would reach the subscribers of another.
         let is_routed_here = move |message: &Message| {
-            purpose != Purpose::Subscriptions || *routes.topic_of(&message.topic) == topic
+            message.place.offset >= unchecked || *routes.topic_of(&message.topic) == topic
         };
         read_page(&log, request, move |record| Message::of(id, record).filter(&is_routed_here)).await
     }

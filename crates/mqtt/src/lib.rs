@@ -8,22 +8,33 @@
 //! | `routes`, `record` | convert messages to records, and back |
 //! | `outbox`, `commit` | gather the messages of all clients into batches, and report when those are durable |
 //! | `follower`, `refill`, `page` | read new records for everybody, and old ones for sessions that are behind |
-//! | `hub` | sessions, subscriptions, queues and retained messages, without I/O |
-//! | `journal` | saves the hub in a compacted topic, and restores it |
+//! | `backlog` | positions and spans in the logs |
+//! | `hub` | sessions, subscriptions and queues in memory, without I/O |
+//! | `index`, `indexer` | a temporary database with the retained messages and the disconnected sessions |
+//! | `parking` | moves sessions between the hub and the index |
+//! | `journal` | saves hub and index in a compacted topic, and restores them |
+//! | `operator`, `figures`, `events` | answers for operators, the topics below `$SYS/`, and records of connects |
 //! | `memory` | the limits of memory |
 //!
-//! Architecture invariant: all of this runs on one network thread, so nothing here has a lock. No task holds a borrow
+//! Architecture invariant: all of this runs on one network thread, so only the index has a lock. No task holds a borrow
 //! while it waits.
 
 mod access;
+mod backlog;
 mod commit;
 mod connection;
+mod events;
+mod figures;
 mod follower;
 mod hub;
+mod index;
+mod indexer;
 mod journal;
 mod memory;
+mod operator;
 mod outbox;
 mod page;
+mod parking;
 mod record;
 mod refill;
 mod routes;

@@ -2,9 +2,10 @@
 //!
 //! | use | limit | beyond it |
 //! |---|---|---|
-//! | clients and retained messages | 5/8 | new connections and subscriptions are refused |
-//! | retained messages alone | 1/4 | new ones are refused |
-//! | queues | 1/4 | sessions read from the log later, and lose messages of QoS 0 |
+//! | connections, sessions and subscriptions | 5/8 | new ones are refused |
+//! | the cache of the index, and the table of parked filters | 3/32, fixed | |
+//! | changes that the index has not taken yet | 1/16 | the follower waits |
+//! | queues | up to 1/4 while that is free, and at least 1/16 | sessions read from the log later, and lose messages of QoS 0 |
 //! | messages that wait to be sent | the rest up to 7/8, and at least 1/16 | they are read again when their turn comes |
 //!
 //! The last eighth is for reading the log.
@@ -16,7 +17,8 @@ use std::{cell::Cell, ops::Deref, rc::Rc};
 pub(crate) enum Use {
     /// Connections, sessions and subscriptions.
     Clients,
-    Retained,
+    Index,
+    Unindexed,
     Queues,
     Messages,
 }
@@ -28,7 +30,7 @@ pub(crate) struct Memory(Rc<Counts>);
 #[derive(Debug)]
 struct Counts {
     sixteenth: usize,
-    used: [Cell<usize>; 4],
+    used: [Cell<usize>; 5],
 }
 
 impl Memory {
@@ -40,14 +42,23 @@ impl Memory {
         self.0.used.iter().map(Cell::get).sum()
     }
 
+    /// The unit of the limits.
+    pub(crate) fn sixteenth(&self) -> usize {
+        self.0.sixteenth
+    }
+
     /// Whether a use may grow by this much.
     pub(crate) fn has_room(&self, kind: Use, more: usize) -> bool {
         let of = |kind: Use| self.0.used[kind as usize].get();
         let fits = |bytes: usize, sixteenths: usize| bytes + more <= sixteenths * self.0.sixteenth;
         match kind {
-            Use::Clients => fits(of(Use::Clients) + of(Use::Retained), 10),
-            Use::Retained => fits(of(Use::Retained), 4) && self.has_room(Use::Clients, more),
-            Use::Queues => fits(of(Use::Queues), 4),
+            Use::Clients => fits(of(Use::Clients), 10),
+            Use::Index => true,
+            Use::Unindexed => fits(of(Use::Unindexed), 1),
+            Use::Queues => {
+                fits(of(Use::Queues), 1)
+                    || (fits(of(Use::Queues), 4) && fits(self.used() - of(Use::Messages), 13))
+            }
             Use::Messages => fits(self.used(), 14) || fits(of(Use::Messages), 1),
         }
     }
@@ -57,15 +68,14 @@ impl Memory {
         !self.has_room(Use::Messages, 0)
     }
 
-    /// Whether a retained message that is in the log already may be kept. This allows more than [`has_room`](Self::has_room),
-    /// because many of them can be acknowledged before the first one counts.
-    pub(crate) fn may_retain(&self, bytes: usize) -> bool {
-        bytes == 0 || self.0.used[Use::Retained as usize].get() + bytes <= 6 * self.0.sixteenth
+    /// Shares a value that has this many bytes. They count whether they fit or not.
+    pub(crate) fn share<T>(&self, kind: Use, bytes: usize, value: T) -> Rc<Counted<T>> {
+        Rc::new(Counted { value, _charge: self.charge(kind, bytes) })
     }
 
     /// Counts bytes, whether they fit or not.
     pub(crate) fn charge(&self, kind: Use, bytes: usize) -> Charge {
-        let mut charge = Charge { memory: self.clone(), kind: kind.into(), bytes: 0 };
+        let mut charge = Charge { memory: self.clone(), kind, bytes: 0 };
         charge.set(bytes);
         charge
     }
@@ -75,20 +85,30 @@ impl Memory {
 #[derive(Debug)]
 pub(crate) struct Charge {
     memory: Memory,
-    kind: Cell<Use>,
+    kind: Use,
     bytes: u32,
 }
 
 impl Charge {
     pub(crate) fn set(&mut self, bytes: usize) {
         let (used, bytes) =
-            (&self.memory.0.used[self.kind.get() as usize], u32::try_from(bytes).unwrap_or(u32::MAX));
+            (&self.memory.0.used[self.kind as usize], u32::try_from(bytes).unwrap_or(u32::MAX));
         used.set(used.get() + bytes as usize - self.bytes as usize);
         self.bytes = bytes;
     }
 
-    pub(crate) fn add(&mut self, bytes: usize) {
-        self.set(self.bytes as usize + bytes);
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes as usize
+    }
+
+    /// Counts `new` bytes instead of `old` ones.
+    pub(crate) fn replace(&mut self, old: usize, new: usize) {
+        self.set((self.bytes() + new).saturating_sub(old));
+    }
+
+    /// Moves its bytes to a new charge.
+    pub(crate) fn take(&mut self) -> Self {
+        Self { memory: self.memory.clone(), kind: self.kind, bytes: std::mem::take(&mut self.bytes) }
     }
 }
 
@@ -102,20 +122,7 @@ impl Drop for Charge {
 #[derive(Debug)]
 pub(crate) struct Counted<T> {
     value: T,
-    charge: Charge,
-}
-
-impl<T> Counted<T> {
-    pub(crate) fn new(value: T, charge: Charge) -> Self {
-        Self { value, charge }
-    }
-
-    /// Counts its memory for another use from now on.
-    pub(crate) fn count_as(&self, kind: Use) {
-        let (used, bytes) = (&self.charge.memory.0.used, self.charge.bytes as usize);
-        used[self.charge.kind.replace(kind) as usize].update(|used| used - bytes);
-        used[kind as usize].update(|used| used + bytes);
-    }
+    _charge: Charge,
 }
 
 impl<T> Deref for Counted<T> {

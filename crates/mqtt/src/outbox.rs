@@ -1,5 +1,7 @@
 //! Gathers the messages of all clients into one batch for each partition. The batches are appended as soon as the tasks
 //! that are ready have had their turn.
+//!
+//! With several logs, the outbox also remembers the order of the messages, so that the follower can keep it.
 
 use std::{
     cell::{Cell, RefCell},
@@ -12,7 +14,7 @@ use std::{
 use ottla_engine::{BrokerHandle, Topic, partition_for};
 use ottla_mqtt_protocol::Publish;
 use ottla_records::{
-    BatchBuilder, Compression, LogId, convert::usual_recompression_memory, recompress_produced,
+    BatchBuilder, Compression, LogId, NewRecord, convert::usual_recompression_memory, recompress_produced,
 };
 use ottla_storage::Ticket;
 use tokio::{sync::Notify, task::spawn_local};
@@ -26,6 +28,8 @@ use crate::{
 const OPEN_BYTES_MAX: usize = 256 << 10;
 /// A batch takes further messages up to this size.
 const BATCH_BYTES: usize = 64 << 10;
+/// The most runs that wait for the follower. Further messages keep their order only within each log.
+const RUNS_MAX: usize = 1 << 15;
 
 /// The batches that are not durable yet.
 pub(crate) struct Outbox {
@@ -35,6 +39,25 @@ pub(crate) struct Outbox {
     /// The commits of open and appended batches, the oldest first.
     pending: RefCell<VecDeque<Commit>>,
     filled: Notify,
+    pub(crate) order: RefCell<Order>,
+    /// Signals that the batch of a run has its outcome.
+    pub(crate) finished: Rc<Notify>,
+}
+
+/// The order of the messages that the follower has not read yet.
+#[derive(Default)]
+pub(crate) struct Order {
+    /// Whether there is more than one routed log.
+    pub(crate) is_needed: bool,
+    pub(crate) runs: VecDeque<Run>,
+}
+
+/// Messages that were published one after the other, and went into the same batch.
+pub(crate) struct Run {
+    pub(crate) log: LogId,
+    pub(crate) commit: Commit,
+    /// The number of records in the batch after the last of them.
+    pub(crate) end: i64,
 }
 
 struct OpenBatch {
@@ -49,8 +72,8 @@ pub(crate) struct TooLarge;
 
 impl Outbox {
     pub(crate) fn new(handle: Rc<BrokerHandle>) -> Self {
-        let (open, open_bytes, pending, filled) = Default::default();
-        Self { handle, open, open_bytes, pending, filled }
+        let (open, open_bytes, pending, filled, order, finished) = Default::default();
+        Self { handle, open, open_bytes, pending, filled, order, finished }
     }
 
     /// Adds a message. Messages with the same key keep their order.
@@ -61,32 +84,41 @@ impl Outbox {
         message: &Publish<'_>,
         origin: Origin,
     ) -> Result<Commit, TooLarge> {
-        let (partition, limit) = (
-            partition_for(key.as_bytes(), topic.partitions.len()),
-            topic.settings.max_message_bytes as usize,
-        );
-        let log = topic.partitions[partition].id();
-        let commit = with_record(message, key, origin, self.handle.broker().clock().wall(), |record| {
-            let mut open = self.open.borrow_mut();
-            // Compression can make a batch a little larger.
-            let is_full =
-                |batch: &OpenBatch| batch.builder.would_be_size(record) > BATCH_BYTES.min(limit / 2);
-            if open.get(&log).is_some_and(is_full) {
-                open.remove(&log).into_iter().for_each(|batch| self.append(batch));
-            }
-            if !open.contains_key(&log) && BatchBuilder::new().would_be_size(record) > limit {
-                return Err(TooLarge);
-            }
-            let batch = open.entry(log).or_insert_with(|| self.begin(topic, partition));
-            let before = batch.builder.size();
-            batch.builder.push(record).map_err(|_| TooLarge)?;
-            self.open_bytes.update(|bytes| bytes + batch.builder.size() - before);
-            Ok(batch.commit.clone())
-        })?;
+        let now = self.handle.broker().clock().wall();
+        let run = with_record(message, key, origin, now, |record| self.push(topic, record))?;
+        let (commit, Order { is_needed, runs }) = (run.commit.clone(), &mut *self.order.borrow_mut());
+        if *is_needed && runs.len() < RUNS_MAX {
+            runs.pop_back_if(|last| last.commit.is(&commit));
+            runs.push_back(run);
+        }
+        Ok(commit)
+    }
+
+    /// Adds a record to the partition of its key.
+    pub(crate) fn push(&self, topic: &Arc<Topic>, record: &NewRecord<'_>) -> Result<Run, TooLarge> {
+        let partition = partition_for(record.key.unwrap_or_default(), topic.partitions.len());
+        let (log, mut open) = (topic.partitions[partition].id(), self.open.borrow_mut());
+        // Compression can make a batch a little larger.
+        let bytes_max = BATCH_BYTES.min(topic.settings.max_message_bytes as usize / 2);
+        if open.get(&log).is_some_and(|batch| batch.builder.would_be_size(record) > bytes_max) {
+            open.remove(&log).into_iter().for_each(|batch| self.append(batch));
+        }
+        if !open.contains_key(&log)
+            && BatchBuilder::new().would_be_size(record) > bytes_max
+            && BatchBuilder::new().would_be_size(record) > self.batch_bytes_max(topic)
+        {
+            return Err(TooLarge);
+        }
+        let batch = open.entry(log).or_insert_with(|| self.begin(topic, partition));
+        let before = batch.builder.size();
+        batch.builder.push(record).map_err(|_| TooLarge)?;
+        self.open_bytes.update(|bytes| bytes + batch.builder.size() - before);
+        let run = Run { log, commit: batch.commit.clone(), end: batch.builder.record_count() as i64 };
+        drop(open);
         if self.open_bytes.get() >= OPEN_BYTES_MAX {
             self.flush();
         }
-        Ok(commit)
+        Ok(run)
     }
 
     /// The commits of all messages that are not durable yet.
@@ -99,6 +131,15 @@ impl Outbox {
             self.filled.notified().await;
             self.flush();
         }
+    }
+
+    /// `mqtt.max.packet.bytes` has limited the message already. A further limit counts only if the operator has asked for it.
+    fn batch_bytes_max(&self, topic: &Topic) -> usize {
+        let settings = self.handle.broker().settings();
+        let is_limited = topic.given.given("max.message.bytes").is_some()
+            || (settings.given("message.max.bytes").is_some()
+                && settings.given("mqtt.max.packet.bytes").is_none());
+        if is_limited { topic.settings.max_message_bytes as usize } else { settings.batch_bytes_max as usize }
     }
 
     fn begin(&self, topic: &Arc<Topic>, partition: usize) -> OpenBatch {
@@ -115,12 +156,18 @@ impl Outbox {
     }
 
     fn append(&self, OpenBatch { topic, partition, builder, commit }: OpenBatch) {
+        let (records, finished) =
+            (builder.record_count() as i64, self.order.borrow().is_needed.then(|| self.finished.clone()));
         let (ticket, broker) = (self.submit(&topic, partition, builder), self.handle.broker().clone());
         spawn_local(async move {
-            let appended = async { Ok::<_, Box<dyn Error>>(ticket?.await?) }.await;
-            commit.finish(
-                appended.inspect_err(|error| broker.notices().failed("storing MQTT messages", error)).is_ok(),
-            );
+            match async { Ok::<_, Box<dyn Error>>(ticket?.await?.base_offset) }.await {
+                Ok(first) => commit.finish_at(first..first.plus(records)),
+                Err(error) => {
+                    broker.notices().failed("storing MQTT messages", &error);
+                    commit.finish(false);
+                }
+            }
+            finished.inspect(|finished| finished.notify_one());
         });
     }
 
@@ -130,7 +177,8 @@ impl Outbox {
         partition: usize,
         builder: BatchBuilder,
     ) -> Result<Ticket, Box<dyn Error>> {
-        let (mut batch, limits) = (builder.build()?, self.handle.limits(topic));
+        let (mut batch, mut limits) = (builder.build()?, self.handle.limits(topic));
+        limits.size_max = limits.size_max.max(batch.len());
         if let Some(level) = topic.settings.compression.filter(|it| it.compression() != Compression::None) {
             // A batch that the codec makes too large is stored as it is.
             let memory = usual_recompression_memory(level, batch.len()).min(4 << 20);

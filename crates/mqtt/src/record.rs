@@ -24,14 +24,17 @@ const PACKET: &str = "mqtt.packet";
 
 /// The memory of a message, besides its topic, properties and payload.
 const MESSAGE_BYTES: usize = 192;
-/// The extra memory of a retained message, besides the second copy of its topic.
-const RETAINED_BYTES: usize = 96;
 
 /// The place of a record.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Place {
     pub(crate) log: LogId,
     pub(crate) offset: Offset,
+}
+
+impl Place {
+    /// For a message without a record. No log has this id.
+    pub(crate) const NONE: Self = Self { log: LogId(0), offset: Offset::ZERO };
 }
 
 /// The publisher of a message. A record has this only if its session needs to recognise it.
@@ -54,6 +57,8 @@ pub(crate) struct Message {
     pub(crate) qos: QoS,
     pub(crate) retain: bool,
     pub(crate) expires: Option<TimestampMs>,
+    /// Whether it had just expired when the follower read it, as a message with an expiry of 0 has. Connected clients still get it.
+    pub(crate) is_prompt: bool,
     pub(crate) origin: Origin,
 }
 
@@ -81,7 +86,7 @@ impl Message {
                     let parts = text(value).and_then(|it| it.split_once(':'));
                     origin.packet = parts.and_then(|(number, id)| number.parse().ok().zip(id.parse().ok()));
                 }
-                UTF8 => single[0] = is_true(value).then_some(Property::Utf8),
+                UTF8 => single[0] = Some(Property::Utf8(is_true(value))),
                 CONTENT_TYPE => single[1] = text(value).map(Property::ContentType),
                 RESPONSE_TOPIC => {
                     single[2] = text(value).filter(|it| names::is_name(it)).map(Property::ResponseTopic)
@@ -103,7 +108,23 @@ impl Message {
         body.reserve_exact(payload.len());
         body.extend_from_slice(payload);
         let place = Place { log, offset: record.offset };
-        Some(Self { place, topic, body: body.into(), payload_at, qos, retain, expires, origin })
+        Some(Self {
+            place,
+            topic,
+            body: body.into(),
+            payload_at,
+            qos,
+            retain,
+            expires,
+            is_prompt: false,
+            origin,
+        })
+    }
+
+    /// A retained message without properties.
+    pub(crate) fn retained(place: Place, topic: &str, qos: QoS, body: &[u8]) -> Self {
+        let (topic, body, origin) = (topic.into(), body.into(), Origin::default());
+        Self { place, topic, body, payload_at: 0, qos, retain: true, expires: None, is_prompt: false, origin }
     }
 
     pub(crate) fn payload(&self) -> &[u8] {
@@ -114,32 +135,9 @@ impl Message {
         self.expires.is_some_and(|expires| expires <= now)
     }
 
-    /// Its memory for this use.
-    pub(crate) fn bytes(&self, kind: Use) -> usize {
-        memory_of(kind, &self.topic, self.body.len())
+    pub(crate) fn share(self, memory: &Memory) -> SharedMessage {
+        memory.share(Use::Messages, MESSAGE_BYTES + self.topic.len() + self.body.len(), self)
     }
-
-    pub(crate) fn share(self, memory: &Memory, kind: Use) -> SharedMessage {
-        let charge = memory.charge(kind, self.bytes(kind));
-        Rc::new(Counted::new(self, charge))
-    }
-}
-
-/// The memory of a message with this topic and a body of this length.
-pub(crate) fn memory_of(kind: Use, topic: &str, body_len: usize) -> usize {
-    MESSAGE_BYTES
-        + topic.len()
-        + body_len
-        + if kind == Use::Retained { RETAINED_BYTES + topic.len() } else { 0 }
-}
-
-/// The length that [`Message::body`] will have for this message.
-pub(crate) fn body_len(Publish { properties, payload, .. }: &Publish<'_>) -> usize {
-    let texts = [properties.content_type, properties.response_topic].map(|text| text.map(str::as_bytes));
-    let single =
-        texts.into_iter().chain([properties.correlation_data]).flatten().map(|value| 3 + value.len());
-    let user = properties.user().map(|(name, value)| 5 + name.len() + value.len());
-    2 * usize::from(properties.is_utf8) + single.chain(user).sum::<usize>() + payload.len()
 }
 
 /// Calls `write` with the record of a message.
@@ -159,7 +157,7 @@ pub(crate) fn with_record<T>(
         (QOS, Some(&b"012"[*qos as usize..][..1])),
         (RETAIN, retain.then_some(b"true")),
         (CONTENT_TYPE, properties.content_type.map(str::as_bytes)),
-        (UTF8, properties.is_utf8.then_some(b"true")),
+        (UTF8, properties.is_utf8.map(|is_utf8| if is_utf8 { &b"true"[..] } else { b"false" })),
         (EXPIRES, expires.as_deref().map(str::as_bytes)),
         (RESPONSE_TOPIC, properties.response_topic.map(str::as_bytes)),
         (CORRELATION, properties.correlation_data),

@@ -1,18 +1,25 @@
-//! Reads old records for sessions. A session needs them if its queue has dropped a message from memory, or was full.
-//! Sessions take turns, one page each.
+//! Reads for sessions: old records for those that are behind or whose queue has dropped a message from memory, and retained
+//! messages for new subscriptions. Sessions take turns, one page each.
 
-use std::time::Duration;
+use std::{error::Error, time::Duration};
 
+use ottla_records::Offset;
 use ottla_storage::ReadError;
 use tokio::{task::yield_now, time::sleep};
 
-use crate::{follower::Purpose, hub::Refill, page::Page, server::Server};
+use crate::{
+    follower::Purpose,
+    hub::{Need, Refill},
+    page::Page,
+    record::{Message, Place},
+    server::Server,
+};
 
 /// The pause between two checks for free memory.
 const MEMORY_PAUSE: Duration = Duration::from_millis(10);
 
 impl Server {
-    /// Serves the sessions that need records, for ever.
+    /// Serves the sessions that need messages, for ever.
     pub(crate) async fn refill(&self) {
         let wanted = self.hub.borrow().refills.wanted.clone();
         loop {
@@ -24,26 +31,52 @@ impl Server {
                 wanted.notified().await;
                 continue;
             };
-            let Refill { from, end, catches_up, .. } = refill;
-            let purpose = if catches_up { Purpose::Subscriptions } else { Purpose::Entries };
-            let nothing = Page { items: Vec::new(), next: end, skipped: 0, deleted: 0 };
-            let page = if from.offset < end {
-                self.read(from.log, from.offset..end, purpose).await
-            } else {
-                Err(ReadError::Deleted)
-            };
-            match page {
-                Ok(page) => self.hub.borrow_mut().refill(&refill, page),
-                // A repair can shorten a log.
-                Err(ReadError::Deleted | ReadError::OutOfRange { .. }) => {
-                    self.hub.borrow_mut().refill(&refill, nothing)
-                }
-                Err(error) => {
-                    self.broker().notices().failed("reading records for an MQTT session", &error);
-                    self.hub.borrow_mut().postpone_refill(&refill);
-                }
+            if let Err(error) = self.serve_refill(&refill).await {
+                self.broker().notices().failed("reading messages for an MQTT session", &error);
+                self.hub.borrow_mut().postpone_refill(refill);
             }
             yield_now().await;
+        }
+    }
+
+    async fn serve_refill(&self, refill: &Refill) -> Result<(), Box<dyn Error>> {
+        match &refill.need {
+            Need::Backlog(from) => {
+                let page = self.read_old(*from, Purpose::Backlog).await?;
+                self.hub.borrow_mut().catch_up(*from, page);
+            }
+            Need::Record(from) => {
+                let page = self.read_old(*from, Purpose::Entries).await?;
+                self.hub.borrow_mut().finish_refill(refill, |hub, id| hub.load_records(id, *from, page));
+            }
+            Need::Retained(topic) => {
+                let (mut index, key) = (self.index.lock().await, String::from(&****topic));
+                let found = index.run(move |db| db.retained(&key)).await?;
+                self.hub.borrow_mut().finish_refill(refill, |hub, id| hub.load_retained(id, topic, found));
+            }
+            Need::Scan => {
+                let mut index = self.index.lock().await;
+                self.index_retained(&mut index).await?;
+                let request = self.hub.borrow().scan_request(refill);
+                let (filters, from) = (request.filters(), request.from.clone());
+                let pages = index.run(move |db| db.scan_all(&filters, from)).await?;
+                self.hub
+                    .borrow_mut()
+                    .finish_refill(refill, |hub, id| hub.continue_scans(id, &request, pages));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads records that the follower has passed. If they are gone, the page is empty and ends with the log.
+    async fn read_old(&self, from: Place, purpose: Purpose) -> Result<Page<Message>, ReadError> {
+        let end = self.log(from.log).map_or(Offset::ZERO, |(_, next)| next).max(from.offset.plus(1));
+        match self.read(from.log, from.offset..end, purpose).await {
+            // A repair can shorten a log.
+            Err(ReadError::Deleted | ReadError::OutOfRange { .. }) => {
+                Ok(Page { items: Vec::new(), next: Offset(i64::MAX), skipped: 0, deleted: 0 })
+            }
+            page => page,
         }
     }
 }

@@ -99,6 +99,17 @@ impl Routes {
         self.routes.iter().map(|route| &route.topic).chain([&self.default_topic]).collect()
     }
 
+    /// Checks the topic for connects and disconnects. An empty name means none.
+    ///
+    /// # Errors
+    /// If the name is invalid, or the topic has MQTT messages.
+    pub fn check_events_topic(&self, name: &str) -> Result<(), RouteError> {
+        if !name.is_empty() && self.topics().contains(&kafka_topic(name)?) {
+            return Err(RouteError::Topic(format!("{name} has MQTT messages; choose another")));
+        }
+        Ok(())
+    }
+
     /// The Kafka topic for an MQTT topic.
     pub(crate) fn topic_of(&self, name: &str) -> &Arc<str> {
         self.find(name).map_or(&self.default_topic, |route| &route.topic)

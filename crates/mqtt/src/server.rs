@@ -2,24 +2,26 @@
 
 use std::{cell::RefCell, collections::BTreeMap, fmt, io, rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic};
+use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic, operator::MqttCall};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Incoming, Network, NetworkThread, Threads};
 use ottla_records::LogId;
 use ottla_storage::{BoxFuture, Log, ReadError};
 use thiserror::Error;
 use tokio::{
-    sync::{Notify, mpsc, oneshot},
+    sync::{Mutex, Notify, mpsc, oneshot},
     task::{JoinSet, spawn_local},
     time::sleep,
 };
 
 use crate::{
-    access::KnownPasswords,
+    access::{FilterPermissions, KnownPasswords},
     connection,
+    figures::Figures,
     hub::{Hub, Will},
-    journal::Stored,
-    memory::Memory,
+    index::Index,
+    journal::{self, LogEnds},
+    memory::{Memory, Use},
     outbox::{Outbox, TooLarge},
     record::Origin,
     routes::Routes,
@@ -27,13 +29,14 @@ use crate::{
 
 /// The interval of the hub's timed work.
 const TICK: Duration = Duration::from_millis(250);
-/// The settings of the journal. Small segments are compacted soon, so that a start reads little.
+/// The settings of the journal. Small segments are compacted soon, so that a start reads little. A start must read it
+/// within `delete.retention.ms`, or it could miss a removal.
 const JOURNAL_SETTINGS: [(&str, &str); 6] = [
     ("cleanup.policy", "compact"),
     ("segment.bytes", "16777216"),
     ("min.cleanable.dirty.ratio", "0.5"),
     ("min.compaction.lag.ms", "0"),
-    ("delete.retention.ms", "60000"),
+    ("delete.retention.ms", "3600000"),
     ("compression.type", "producer"),
 ];
 
@@ -91,11 +94,12 @@ pub enum StartError {
 pub struct Mqtt {
     config: MqttConfig,
     journal: Arc<Topic>,
-    stored: Stored,
+    ends: LogEnds,
+    calls: mpsc::Receiver<MqttCall>,
 }
 
 impl Mqtt {
-    /// Creates the missing topics, and reads the stored sessions. The broker must not be part of a cluster.
+    /// Creates the missing topics, and checks the stored sessions. The broker must not be part of a cluster.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -104,8 +108,11 @@ impl Mqtt {
     }
 
     async fn restore(broker: Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
-        for name in config.routes.topics().into_iter().filter(|name| broker.topics().named(name).is_none()) {
-            broker.get_or_create(name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
+        let events = Arc::<str>::from(&*broker.settings().mqtt.events_topic);
+        for name in config.routes.topics().into_iter().chain(Some(&events).filter(|name| !name.is_empty())) {
+            if broker.topics().named(name).is_none() {
+                create_topic(&broker, name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
+            }
         }
         let journal = broker.own_topic(MQTT_STATE_TOPIC, &JOURNAL_SETTINGS).await?;
         let topics = broker.topics();
@@ -115,8 +122,9 @@ impl Mqtt {
             .into_iter()
             .filter_map(|name| topics.named(name))
             .flat_map(|it| &it.partitions);
-        let ends = logs.map(|log| (log.id(), log.bounds().high_watermark)).collect();
-        Ok(Self { stored: Stored::read(&journal.partitions[0], ends).await?, config, journal })
+        let ends = LogEnds(Arc::new(logs.map(|log| (log.id(), log.bounds().high_watermark)).collect()));
+        journal::check(&journal.partitions[0]).await?;
+        Ok(Self { config, journal, ends, calls: broker.receive_mqtt_calls() })
     }
 
     /// Serves these listeners, on one of the network's threads.
@@ -124,11 +132,18 @@ impl Mqtt {
     /// # Errors
     /// A listener cannot be used.
     pub fn serve(self, network: &mut Network, listeners: Vec<Listener>) -> io::Result<()> {
-        let (config, journal, stored) = (self.config, self.journal, Arc::new(self.stored));
+        let Self { config, journal, ends, calls } = self;
+        // The network wants a function that it can clone, although it runs only once.
+        let calls = Arc::new(Mutex::new(calls));
         network.add(listeners, Threads::One, move |network, incoming| {
-            Rc::new(Server::new(network, config, journal)).run(Arc::unwrap_or_clone(stored), incoming)
+            Rc::new(Server::new(network, config, journal)).run(ends, calls, incoming)
         })
     }
+}
+
+/// Creates a topic of MQTT. With one partition, a session that is behind also gets all messages in their order.
+pub(crate) async fn create_topic(broker: &Arc<Broker>, name: &str) -> Result<Arc<Topic>, CreateError> {
+    broker.get_or_create_with(name, Some(1)).await
 }
 
 impl fmt::Debug for Mqtt {
@@ -143,12 +158,17 @@ pub(crate) struct Server {
     pub(crate) config: MqttConfig,
     pub(crate) journal: Arc<Topic>,
     pub(crate) hub: RefCell<Hub>,
+    pub(crate) index: Index,
+    /// Signals that the index has taken changes from the hub.
+    pub(crate) indexed: Notify,
     pub(crate) outbox: Outbox,
     /// The partitions of the routed topics.
     pub(crate) logs: RefCell<BTreeMap<LogId, Arc<dyn Log>>>,
     /// Signals that the follower has moved.
     pub(crate) progress: Notify,
     pub(crate) passwords: KnownPasswords,
+    pub(crate) filter_permissions: RefCell<FilterPermissions>,
+    pub(crate) figures: RefCell<Figures>,
     pub(crate) memory: Memory,
     /// MQTT's share of the budget.
     pub(crate) memory_bytes: usize,
@@ -163,24 +183,40 @@ impl Server {
         let (broker, settings) = (network.handle.broker(), network.handle.broker().settings());
         let memory_bytes = settings.memory_shares().mqtt;
         let memory = Memory::new(memory_bytes);
+        let packet_bytes_max =
+            settings.mqtt.packet_bytes_max.min(settings.batch_bytes_max as usize).min(memory_bytes / 8);
+        if packet_bytes_max < settings.mqtt.packet_bytes_max
+            && settings.given("mqtt.max.packet.bytes").is_some()
+        {
+            let needed = (settings.mqtt.packet_bytes_max * 32).div_ceil(1 << 20);
+            tracing::warn!(
+                "MQTT packets may have only {packet_bytes_max} bytes: this mqtt.max.packet.bytes needs a memory.budget of {needed}MiB"
+            );
+        }
         Self {
             config,
             journal,
-            hub: Hub::new(memory.clone(), broker.clock().clone(), broker.metrics().mqtt.clone()).into(),
+            hub: Self::new_hub(broker, &memory).into(),
+            index: Index::default(),
+            indexed: Notify::new(),
+            filter_permissions: FilterPermissions::new(broker, &memory).into(),
+            figures: RefCell::default(),
             outbox: Outbox::new(network.handle.clone()),
             logs: RefCell::default(),
             progress: Notify::new(),
             passwords: KnownPasswords::default(),
             memory,
             memory_bytes,
-            packet_bytes_max: settings
-                .mqtt
-                .packet_bytes_max
-                .min(settings.batch_bytes_max as usize)
-                .min(memory_bytes / 8),
+            packet_bytes_max,
             expiry_max: u32::try_from(settings.mqtt.session_expiry_max.as_secs()).unwrap_or(u32::MAX),
             network,
         }
+    }
+
+    pub(crate) fn new_hub(broker: &Broker, memory: &Memory) -> Hub {
+        let mut hub = Hub::new(memory.clone(), broker.clock().clone(), broker.metrics().mqtt.clone());
+        hub.events = (!broker.settings().mqtt.events_topic.is_empty()).then(Vec::new);
+        hub
     }
 
     pub(crate) fn broker(&self) -> &Arc<Broker> {
@@ -188,18 +224,36 @@ impl Server {
     }
 
     /// If one of the server's own tasks panics, this ends too. The broker's health check then fails.
-    async fn run(self: Rc<Self>, stored: Stored, incoming: Incoming<ListenerSecurity>) {
+    async fn run(
+        self: Rc<Self>,
+        ends: LogEnds,
+        calls: Arc<Mutex<mpsc::Receiver<MqttCall>>>,
+        incoming: Incoming<ListenerSecurity>,
+    ) {
         let mut tasks = JoinSet::new();
         self.spawn(&mut tasks, async |server| server.outbox.run().await);
-        self.restore(stored).await;
+        let _cache = self.memory.charge(Use::Index, self.memory.sixteenth() / 2);
+        let mut stopping = self.network.stopping.clone();
+        let publishers = tokio::select! {
+            biased;
+            publishers = self.restore(&ends) => publishers,
+            _ = stopping.wait_for(|stop| *stop) => return,
+        };
+        self.spawn(&mut tasks, async |server| server.keep_index().await);
+        self.replay(publishers, &ends).await;
         let (stop, stopped) = oneshot::channel::<()>();
         self.spawn(&mut tasks, async |server| server.keep_journal(async { drop(stopped.await) }).await);
         self.spawn(&mut tasks, async |server| server.follow().await);
         self.spawn(&mut tasks, async |server| server.refill().await);
+        self.spawn(&mut tasks, async |server| server.keep_deadlines().await);
+        self.spawn(&mut tasks, async |server| server.keep_figures().await);
+        self.spawn(&mut tasks, async move |server| server.answer_calls(&mut *calls.lock().await).await);
         self.spawn(&mut tasks, async |server| {
             loop {
                 server.hub.borrow_mut().tick();
+                server.broker().metrics().mqtt.retained.set(server.index.summary().retained);
                 server.publish_wills();
+                server.create_events_topic().await;
                 if !server.hub.borrow().due_wills.is_empty() {
                     server.hub.borrow().changes.wanted.notify_one();
                 }
@@ -230,10 +284,14 @@ impl Server {
         tasks.spawn_local(async move { work(&server).await });
     }
 
-    /// Publishes the wills that are due. Call it after each change that can end a connection or a session, so that a will
+    /// Publishes the wills and events that are due. Call it after each change that can end a connection or a session, so that a will
     /// comes before the messages of the client's next connection.
     pub(crate) fn publish_wills(&self) {
         let hub = &mut *self.hub.borrow_mut();
+        hub.events
+            .iter_mut()
+            .filter(|events| !events.is_empty())
+            .for_each(|events| self.publish_events(events));
         for will in std::mem::take(&mut hub.due_wills) {
             let (name, key) = self.config.routes.place(&will.topic);
             let Some(topic) = self.broker().topics().named(name).cloned() else {
@@ -259,7 +317,7 @@ impl Server {
             self.publish_wills();
             let topic_of = |will: &Will| self.config.routes.topic_of(&will.topic);
             let Some(name) = self.hub.borrow().due_wills.first().map(topic_of) else { return Ok(()) };
-            match self.broker().get_or_create(name).await {
+            match create_topic(self.broker(), name).await {
                 Ok(_) => {}
                 Err(error @ CreateError::Store(_)) => return Err(error),
                 Err(error) => {

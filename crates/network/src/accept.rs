@@ -11,7 +11,7 @@ use ottla_engine::Broker;
 use rustix::net::sockopt;
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{mpsc, watch},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
     time::sleep,
 };
 
@@ -49,6 +49,8 @@ pub struct Accepted<A> {
     pub security: Arc<A>,
     /// Counts it against the limits.
     pub open: OpenConnection,
+    /// Counts it as waiting for its handshakes. While too many wait, the listener accepts no more.
+    pub waiting: OwnedSemaphorePermit,
 }
 
 /// A connection that the accepting thread hands to the serving thread.
@@ -58,6 +60,7 @@ pub(crate) struct Handed<A> {
     tls: Option<Arc<Tls>>,
     security: Arc<A>,
     open: OpenConnection,
+    waiting: OwnedSemaphorePermit,
 }
 
 /// The new connections of one protocol on one thread.
@@ -85,14 +88,22 @@ impl<A> Incoming<A> {
 
 impl<A> Handed<A> {
     fn register(self) -> io::Result<Accepted<A>> {
-        let Self { socket, tls, security, open } = self;
+        let Self { socket, tls, security, open, waiting } = self;
         let socket = TcpStream::from_std(socket)?;
         socket.set_nodelay(true)?;
         // Keepalive detects clients that vanished without closing the connection, even while a response waits
         // for them.
         sockopt::set_socket_keepalive(&socket, true)?;
         sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
-        Ok(Accepted { local: socket.local_addr()?, peer: socket.peer_addr()?, socket, tls, security, open })
+        Ok(Accepted {
+            local: socket.local_addr()?,
+            peer: socket.peer_addr()?,
+            socket,
+            tls,
+            security,
+            open,
+            waiting,
+        })
     }
 }
 
@@ -101,6 +112,7 @@ pub(crate) async fn accept<A>(
     listener: Listener<A>,
     threads: Vec<mpsc::UnboundedSender<Handed<A>>>,
     limits: ConnectionLimits,
+    waiting: Arc<Semaphore>,
 ) {
     let Listener { socket, tls, security } = listener;
     let listener = match TcpListener::from_std(socket) {
@@ -111,12 +123,12 @@ pub(crate) async fn accept<A>(
         }
     };
     let mut turn = 0;
-    loop {
+    while let Ok(waiting) = waiting.clone().acquire_owned().await {
         match listener.accept().await.and_then(|(socket, peer)| Ok((socket.into_std()?, peer))) {
             Ok((socket, peer)) => {
                 let Some((socket, open)) = limits.admit(socket, peer).await else { continue };
                 turn = (turn + 1) % threads.len();
-                let handed = Handed { socket, tls: tls.clone(), security: security.clone(), open };
+                let handed = Handed { socket, tls: tls.clone(), security: security.clone(), open, waiting };
                 if threads[turn].send(handed).is_err() {
                     return;
                 }

@@ -31,7 +31,7 @@ pub use frame_memory::{
     Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, SLOW_ARRIVAL, TINY_BYTES,
 };
 pub use passwords::Passwords;
-pub use probation::{Probation, Probations};
+pub use probation::{HANDSHAKE_TIME_MAX, Probation, Probations};
 pub use read_size::ReadSize;
 pub use spool::{SPOOL_AFTER, SPOOL_PIECE_BYTES, Spool, Spooled, Unspooled};
 pub use stream::{Reader, Stream, Writer};

@@ -3,10 +3,13 @@
 //! A connection is on probation until its handshakes are complete. All such connections
 //! share a fixed amount of memory. If they need more, the broker closes one of them. It chooses the address that holds
 //! the most, so a flood from one address does not displace the clients of others.
+//!
+//! A protocol whose clients all reconnect at once lets them [wait for room](Probations::begin_when_free) instead.
 
 use std::{
     collections::{BTreeMap, HashMap},
     future::pending,
+    hash::{BuildHasher, RandomState},
     net::{IpAddr, Ipv6Addr},
     sync::{
         Arc,
@@ -17,12 +20,12 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{
-    sync::Notify,
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout_at},
 };
 
 /// How long a client may take for TLS and SASL together.
-const TIME_MAX: Duration = Duration::from_secs(10);
+pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// A client that takes longer counts as slow. Slow clients are closed before new ones.
 const TIME_USUAL: Duration = Duration::from_secs(1);
 /// The memory for all connections on probation, unless the budget is small.
@@ -34,19 +37,31 @@ const CONNECTION_BYTES: usize = 16 << 10;
 const USUAL_BYTES: usize = 48 << 10;
 /// The limit for one connection. It has room for the largest certificate chain and the largest token.
 const CONNECTION_BYTES_MAX: usize = 512 << 10;
+/// The memory that a waiting connection needs to begin. It covers a handshake with a client's certificate.
+const SLOT_BYTES: usize = 28 << 10;
+/// Waiting addresses share this many queues, so that their number takes no memory.
+const QUEUES: usize = 256;
 
 /// All connections of a server that are on probation.
 #[derive(Clone, Debug)]
-pub struct Probations(Arc<Mutex<Ledger>>);
+pub struct Probations {
+    ledger: Arc<Mutex<Ledger>>,
+    slots: Arc<Semaphore>,
+    /// One address may take three quarters of the slots.
+    slots_by_address: Arc<[Arc<Semaphore>]>,
+    hasher: RandomState,
+}
 
 /// The probation of one connection.
 #[derive(Debug)]
 pub struct Probation {
-    all: Probations,
+    ledger: Arc<Mutex<Ledger>>,
     id: u64,
     deadline: Instant,
     evicted: Arc<Notify>,
     has_passed: AtomicBool,
+    /// The slots that it has waited for, until it passes.
+    slots: Mutex<[Option<OwnedSemaphorePermit>; 2]>,
 }
 
 #[derive(Debug, Default)]
@@ -70,19 +85,42 @@ impl Probations {
     /// `frame_bytes` is the memory for small requests and responses. Unauthenticated clients may take half as much.
     pub(crate) fn new(frame_bytes: usize) -> Self {
         let bytes_max = SHARED_BYTES_MAX.min(frame_bytes / 2);
-        Self(Arc::new(Mutex::new(Ledger { bytes_max, ..Ledger::default() })))
+        let slots = (bytes_max / SLOT_BYTES).max(2);
+        Self {
+            ledger: Arc::new(Mutex::new(Ledger { bytes_max, ..Ledger::default() })),
+            slots: Arc::new(Semaphore::new(slots)),
+            slots_by_address: (0..QUEUES).map(|_| Arc::new(Semaphore::new(slots * 3 / 4))).collect(),
+            hasher: RandomState::new(),
+        }
+    }
+
+    /// Waits until a probation can begin without displacing others that have waited, and begins it.
+    pub async fn begin_when_free(&self, peer: IpAddr) -> Probation {
+        let of_address = &self.slots_by_address[self.hasher.hash_one(site(peer)) as usize % QUEUES];
+        let of_address = of_address.clone().acquire_owned().await.ok();
+        let slot = self.slots.clone().acquire_owned().await.ok();
+        let probation = self.begin(peer);
+        *probation.slots.lock() = [of_address, slot];
+        probation
     }
 
     /// Begins the probation of a new connection.
     pub fn begin(&self, peer: IpAddr) -> Probation {
         let (opened_at, evicted) = (Instant::now(), Arc::new(Notify::new()));
-        let mut ledger = self.0.lock();
+        let mut ledger = self.ledger.lock();
         let id = ledger.next_id;
         ledger.next_id += 1;
         let entry = Entry { address: site(peer), opened_at, bytes: 0, evicted: evicted.clone() };
         ledger.connections.insert(id, entry);
         ledger.charge(id, CONNECTION_BYTES);
-        Probation { all: self.clone(), id, deadline: opened_at + TIME_MAX, evicted, has_passed: false.into() }
+        Probation {
+            ledger: self.ledger.clone(),
+            id,
+            deadline: opened_at + HANDSHAKE_TIME_MAX,
+            evicted,
+            has_passed: false.into(),
+            slots: Mutex::default(),
+        }
     }
 }
 
@@ -90,14 +128,15 @@ impl Probation {
     /// Counts memory that the connection has taken.
     pub fn charge(&self, bytes: usize) {
         if !self.has_passed() {
-            self.all.0.lock().charge(self.id, bytes);
+            self.ledger.lock().charge(self.id, bytes);
         }
     }
 
     /// Ends the probation, because the client has authenticated.
     pub fn pass(&self) {
         if !self.has_passed.swap(true, Ordering::Relaxed) {
-            self.all.0.lock().remove(self.id);
+            self.ledger.lock().remove(self.id);
+            *self.slots.lock() = [None, None];
         }
     }
 
@@ -118,7 +157,7 @@ impl Probation {
 
 impl Drop for Probation {
     fn drop(&mut self) {
-        self.all.0.lock().remove(self.id);
+        self.ledger.lock().remove(self.id);
     }
 }
 
@@ -189,7 +228,7 @@ mod tests {
     }
 
     fn is_evicted(probation: &Probation) -> bool {
-        !probation.all.0.lock().connections.contains_key(&probation.id)
+        !probation.ledger.lock().connections.contains_key(&probation.id)
     }
 
     #[test]
@@ -200,18 +239,38 @@ mod tests {
         let more: Vec<_> = (0..100).map(|_| all.begin(FLOOD.into())).collect();
         assert!(!is_evicted(&other));
         drop((ten, other, more));
-        let ledger = all.0.lock();
+        let ledger = all.ledger.lock();
         assert_eq!((ledger.bytes, ledger.bytes_by_address.len()), (0, 0));
     }
 
     #[test]
     fn slow_and_large_connections_go_first() {
         let (all, ten) = full();
-        all.0.lock().connections.get_mut(&3).unwrap().opened_at -= 2 * TIME_USUAL;
+        all.ledger.lock().connections.get_mut(&3).unwrap().opened_at -= 2 * TIME_USUAL;
         let new = all.begin(FLOOD.into());
         assert!(is_evicted(&ten[3]) && !is_evicted(&new));
         ten[5].charge(USUAL_BYTES);
         assert!(is_evicted(&ten[5]) && !is_evicted(&new));
+    }
+
+    #[test]
+    fn connections_that_wait_displace_nobody_and_leave_room_for_other_addresses() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let _inside = runtime.enter();
+        let all = Probations::new(2 * 8 * SLOT_BYTES);
+        let begin = |address: [u8; 4]| {
+            let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
+            match std::pin::pin!(all.begin_when_free(address.into())).poll(context) {
+                std::task::Poll::Ready(probation) => Some(probation),
+                std::task::Poll::Pending => None,
+            }
+        };
+        let flood = Vec::from_iter(std::iter::from_fn(|| begin(FLOOD)));
+        let others = Vec::from_iter((2..100).filter_map(|last| begin([127, 0, 0, last])));
+        assert_eq!((flood.len(), others.len()), (6, 2));
+        assert!(!flood.iter().chain(&others).any(is_evicted));
+        flood[0].pass();
+        assert!(begin(FLOOD).is_some());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::{
 use ottla_engine::{Broker, BrokerHandle};
 use tokio::{
     runtime::Builder,
-    sync::{mpsc, watch},
+    sync::{Semaphore, mpsc, watch},
     task::{JoinSet, LocalSet, spawn_local},
     time::timeout,
 };
@@ -35,6 +35,9 @@ const LAST_ANSWERS: Duration = Duration::from_secs(3);
 /// The maximum number of network threads. A storage supports no more appenders, and would not wake fetches on
 /// further threads.
 const THREADS_MAX: usize = 62;
+
+/// For each this many bytes of the budget, one accepted connection of a protocol may wait. It takes about 1 KiB.
+const BUDGET_BYTES_PER_WAITING: u64 = 32 << 10;
 
 /// The limits of the network.
 #[derive(Clone, Copy, Debug)]
@@ -146,10 +149,15 @@ impl Network {
                 Box::pin(serve(thread, incoming))
             }));
         }
+        let waiting_max = (self.broker.settings().memory_budget / BUDGET_BYTES_PER_WAITING).min(1 << 20);
+        let waiting = Arc::new(Semaphore::new(waiting_max as usize));
         for listener in listeners {
             listener.socket.set_nonblocking(true)?;
             let (broker, senders, limits) = (self.broker.clone(), senders.clone(), self.limits.clone());
-            self.threads[0].listeners.push(Box::new(|_| Box::pin(accept(broker, listener, senders, limits))));
+            let waiting = waiting.clone();
+            self.threads[0]
+                .listeners
+                .push(Box::new(|_| Box::pin(accept(broker, listener, senders, limits, waiting))));
         }
         Ok(())
     }

@@ -43,6 +43,8 @@ enum UserError {
     Full,
     #[error("there is no user {0}; `ottla user list` shows all")]
     Unknown(String),
+    #[error("a stopped broker has no connections: leave out --data to reach the running broker")]
+    NotRunning,
     #[error("the system refused a resource: {0}")]
     System(#[from] io::Error),
 }
@@ -52,7 +54,7 @@ impl UserError {
     fn exit_code(&self) -> u8 {
         match self {
             Self::InUse(_) | Self::Create(..) | Self::Data(_) | Self::Store(_) => 4,
-            Self::Name | Self::Password(_) => 2,
+            Self::Name | Self::Password(_) | Self::NotRunning => 2,
             Self::Unknown(_) => 8,
             Self::Full | Self::System(_) => 1,
         }
@@ -70,6 +72,7 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
                 Command::Add { name } => add(name, data).await,
                 Command::Remove { name, .. } => remove(name, data).await,
                 Command::List => list(data).await,
+                Command::Disconnect { .. } => Err(UserError::NotRunning),
             }
         })
     });

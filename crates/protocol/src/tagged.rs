@@ -21,6 +21,9 @@ struct List(Vec<(u32, Bytes)>);
 /// Ottla's own tag, without a value. In a Produce request, it tells the broker to keep the offsets of the batches. A broker
 /// that can do so repeats the tag of an ApiVersions request in its response. Kafka's tags count from 0, and stay far below it.
 pub const KEEP_OFFSETS: u32 = 20_308;
+/// Ottla's own tag. In a DescribeCluster request, it has a call of the command line as JSON. In the response, it has the answer.
+#[doc(hidden)]
+pub const OPERATOR_CALL: u32 = 20_309;
 
 impl TaggedFields {
     /// Creates an empty list with space for `count` fields.

@@ -18,6 +18,9 @@ use crate::resource::{Operation, Pattern, ResourceKind};
 /// Stands for all names, all users after `User:`, or all hosts.
 const ANY: &str = "*";
 const ANY_USER: &str = "User:*";
+/// In the name of a topic, this comes before an MQTT filter. A prefix of it that names Kafka topics is also a prefix of
+/// `mqtt:`, so no permission for Kafka topics gains anything through these names.
+pub const MQTT_FILTER_PREFIX: &str = "mqtt+:";
 
 /// Whether an [`Acl`] permits or prohibits.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -74,6 +77,30 @@ impl Acl {
     /// The length of its texts together, in bytes.
     pub fn text_bytes(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len()
+    }
+
+    /// Its MQTT filter, if its name has [`MQTT_FILTER_PREFIX`].
+    ///
+    /// # Errors
+    /// If the filter is invalid. A prohibition with such a filter would have no effect.
+    pub fn mqtt_filter(&self) -> Result<Option<&str>, String> {
+        let filter = self.name.strip_prefix(MQTT_FILTER_PREFIX).filter(|_| self.kind == ResourceKind::Topic);
+        let Some(filter) = filter else { return Ok(None) };
+        let is_level = |level: &str| {
+            matches!(level, "+" | "{user}" | "{client}") || !level.contains(['+', '#', '{', '}'])
+        };
+        let mut levels = filter.rsplit('/');
+        let is_valid =
+            levels.next().is_some_and(|last| last == "#" || is_level(last)) && levels.all(is_level);
+        if self.pattern == Pattern::Prefixed {
+            Err(format!("{:?} cannot be a prefix: end the filter with /# instead", self.name))
+        } else if filter.is_empty() || !is_valid {
+            Err(format!(
+                "{filter:?} is not a filter: +, #, {{user}} and {{client}} must each be a whole level, and # must be the last one"
+            ))
+        } else {
+            Ok(Some(filter))
+        }
     }
 }
 
@@ -347,6 +374,12 @@ impl Acls {
         }
         found.sort();
         found
+    }
+
+    /// The names of topics in permissions that begin with [`MQTT_FILTER_PREFIX`].
+    pub fn mqtt_filter_names(&self) -> Vec<String> {
+        let names = self.kinds[ResourceKind::Topic as usize].literal.keys();
+        names.filter(|name| name.starts_with(MQTT_FILTER_PREFIX)).cloned().collect()
     }
 
     /// Whether a client may do something with a resource.

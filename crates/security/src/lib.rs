@@ -22,7 +22,7 @@ mod quota_usage;
 mod resource;
 mod scram;
 
-pub use acl::{Acl, AclFilter, Acls, Client, NameFilter, Permission, Policy};
+pub use acl::{Acl, AclFilter, Acls, Client, MQTT_FILTER_PREFIX, NameFilter, Permission, Policy};
 pub use certificate_name::{InvalidRules, NameRules, distinguished_name};
 pub use plain::{InvalidPlain, PlainMessage};
 pub use quota::{QuotaChange, QuotaEntity, QuotaKind, Quotas};

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, net::IpAddr};
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum QuotaKind {
-    /// Bytes per second in produce requests.
+    /// Bytes per second in produce requests and published MQTT messages.
     ProducerByteRate,
-    /// Bytes per second in fetch responses.
+    /// Bytes per second in fetch responses and delivered MQTT messages.
     ConsumerByteRate,
     /// The time in which the broker works for a client, as a percentage of one thread.
     RequestPercentage,
@@ -15,16 +15,19 @@ pub enum QuotaKind {
     ControllerMutationRate,
     /// New connections per second.
     ConnectionCreationRate,
+    /// Published MQTT messages per second. Kafka does not have it.
+    MqttMessageRate,
 }
 
 impl QuotaKind {
     /// All kinds.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::ProducerByteRate,
         Self::ConsumerByteRate,
         Self::RequestPercentage,
         Self::ControllerMutationRate,
         Self::ConnectionCreationRate,
+        Self::MqttMessageRate,
     ];
 
     /// Its name in Kafka.
@@ -35,6 +38,7 @@ impl QuotaKind {
             Self::RequestPercentage => "request_percentage",
             Self::ControllerMutationRate => "controller_mutation_rate",
             Self::ConnectionCreationRate => "connection_creation_rate",
+            Self::MqttMessageRate => "mqtt_message_rate",
         }
     }
 
@@ -55,7 +59,7 @@ impl QuotaKind {
         let max = match self {
             Self::ProducerByteRate | Self::ConsumerByteRate => i64::MAX as f64,
             Self::ConnectionCreationRate => f64::from(i32::MAX),
-            Self::RequestPercentage | Self::ControllerMutationRate => return Ok(()),
+            Self::RequestPercentage | Self::ControllerMutationRate | Self::MqttMessageRate => return Ok(()),
         };
         if value > max {
             Err(format!("{name} must be at most {max:.0}"))

@@ -15,6 +15,7 @@ mod groups;
 mod log_dirs;
 mod mirroring;
 mod offsets;
+mod operator;
 mod partitions;
 mod producers;
 mod quorum;

@@ -1,12 +1,12 @@
 //! The list of open connections.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     net::SocketAddr,
     ops::Deref,
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
@@ -37,7 +37,7 @@ impl Connections {
         opened: TimestampMs,
     ) -> Listed {
         let id = self.opened.fetch_add(1, Ordering::Relaxed) + 1;
-        let (usage, names, close) = Default::default();
+        let (usage, names, close, is_revoked) = Default::default();
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let connection = Arc::new(Connection {
             id,
@@ -48,6 +48,7 @@ impl Connections {
             usage,
             names,
             close,
+            is_revoked,
         });
         self.open.lock().insert(id, connection.clone());
         Listed { connection, open: self.open.clone() }
@@ -61,6 +62,20 @@ impl Connections {
     /// The connection with this id, if it is open.
     pub fn get(&self, id: u64) -> Option<Arc<Connection>> {
         self.open.lock().get(&id).cloned()
+    }
+
+    /// Tells the connections of these users to close, and those that are logging in as one of them. Returns how many.
+    pub(crate) fn revoke(&self, users: &BTreeSet<Box<str>>) -> usize {
+        let mut revoked = self.all();
+        revoked.retain(|connection| {
+            let names = connection.names.lock();
+            names.user.iter().chain(&names.claimed_user).any(|user| users.contains(user))
+        });
+        for connection in &revoked {
+            connection.is_revoked.store(true, Ordering::Release);
+            connection.close.notify_one();
+        }
+        revoked.len()
     }
 
     /// How many were opened since the broker started.
@@ -88,6 +103,20 @@ pub struct Connection {
     pub names: Mutex<ClientNames>,
     /// Tells its task to close it.
     pub close: Notify,
+    is_revoked: AtomicBool,
+}
+
+impl Connection {
+    /// Notes whom the client claims to be. Call it before reading that user's credential, so that the removal of the user
+    /// cannot miss a login that has begun.
+    pub fn claim(&self, user: &str) {
+        self.names.lock().claimed_user = ClientNames::cut(user);
+    }
+
+    /// Whether it must close because its user was removed or disconnected.
+    pub fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::Acquire)
+    }
 }
 
 /// The traffic and the memory of a connection.
@@ -119,6 +148,8 @@ impl ConnectionUsage {
 pub struct ClientNames {
     /// The authenticated user.
     pub user: Option<Box<str>>,
+    /// The user whose password is being checked.
+    pub claimed_user: Option<Box<str>>,
     /// The client id of its first request.
     pub client_id: Option<Box<str>>,
     /// Its library.

@@ -28,6 +28,8 @@ pub use self::{
 pub struct Metrics {
     /// The open connections.
     pub connections: Connections,
+    /// The running HTTP requests that have named a user. They end when that user is removed.
+    pub http_requests: Connections,
     /// The connections that exceeded a limit.
     pub refused_connections: Counter,
     /// The wrong passwords and tokens.

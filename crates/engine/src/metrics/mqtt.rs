@@ -11,6 +11,10 @@ pub struct MqttMetrics {
     pub received: Counter,
     /// The messages that were sent to subscribers.
     pub sent: Counter,
+    /// The bytes that clients have sent.
+    pub bytes_in: Counter,
+    /// The bytes that were sent to clients.
+    pub bytes_out: Counter,
     /// The messages that a subscriber did not get.
     pub dropped: Counter,
     /// The records of routed topics that are not valid MQTT messages.

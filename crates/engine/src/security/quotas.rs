@@ -81,7 +81,9 @@ fn bucket(settings: &BrokerSettings, kind: QuotaKind, rate: f64) -> Bucket {
     };
     match kind {
         // As in Kafka, the current window does not count here, because it has just begun.
-        QuotaKind::ProducerByteRate | QuotaKind::ConsumerByteRate => Bucket::new(rate, (count - 1) * length),
+        QuotaKind::ProducerByteRate | QuotaKind::ConsumerByteRate | QuotaKind::MqttMessageRate => {
+            Bucket::new(rate, (count - 1) * length)
+        }
         QuotaKind::RequestPercentage => {
             Bucket { wait_max: length, ..Bucket::new(rate / 100.0, (count - 1) * length) }
         }

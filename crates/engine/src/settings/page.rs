@@ -102,7 +102,12 @@ fn row(setting: &Setting, last: &str) -> String {
 fn default(setting: &Setting) -> String {
     match (setting.kind, setting.default) {
         (_, None | Some("")) => String::new(),
-        (Kind::Size, Some(bytes)) => format!("{} MiB", bytes.parse::<u64>().unwrap() >> 20),
+        (Kind::Size, Some(bytes))
+            if let Ok(bytes) = bytes.parse::<u64>()
+                && bytes.is_multiple_of(1 << 20) =>
+        {
+            format!("{} MiB", bytes >> 20)
+        }
         (_, Some(text)) => format!("`{text}`"),
     }
 }

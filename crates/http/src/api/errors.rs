@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use ottla_engine::{
     AddPartitionsError, AlterError, CreateError, DeleteError, coordinator::classic::Refusal,
-    groups::GroupError,
+    groups::GroupError, operator::OperatorError,
 };
 use ottla_storage::{AppendError, ReadError};
 use tokio::task::JoinError;
@@ -46,6 +46,11 @@ statuses! {
         GroupError::Classic(_) | GroupError::Consumer(_) | GroupError::Offset(_) => CONFLICT,
         GroupError::Unreadable(_) => INTERNAL_SERVER_ERROR,
         _ => SERVICE_UNAVAILABLE,
+    }
+    OperatorError {
+        OperatorError::Invalid(_) => BAD_REQUEST,
+        OperatorError::NotFound(_) => NOT_FOUND,
+        OperatorError::Unavailable(_) => SERVICE_UNAVAILABLE,
     }
     ReadError {
         ReadError::Deleted => NOT_FOUND,

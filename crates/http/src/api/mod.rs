@@ -4,6 +4,7 @@
 mod errors;
 pub(crate) mod groups;
 pub(crate) mod offsets;
+pub(crate) mod operator;
 mod partitions;
 mod peers;
 pub(crate) mod produce;

@@ -12,13 +12,19 @@ mod read;
 mod wide_produce;
 mod write;
 
-use std::{future::Future, io, pin::pin, time::Duration};
+use std::{
+    future::{Future, pending},
+    io,
+    pin::pin,
+    time::Duration,
+};
 
 use ottla_network::{FrameBuffer, HandshakeError, Stream, Tls};
 use ottla_protocol::ApiKey;
 use ottla_storage::as_own_holder;
 use tokio::{
     net::TcpStream,
+    sync::Notify,
     time::{Instant, timeout},
 };
 
@@ -77,6 +83,15 @@ pub(crate) async fn serve(
 ) {
     let (peer, broker, session) = (context.peer, context.broker(), &context.session);
     tracing::debug!(%peer, "connection opened");
+    let revoked = Notify::new();
+    let closed = async {
+        session.connection.close.notified().await;
+        // Users can remove themselves, and must get the answer to that request.
+        if session.connection.is_revoked() {
+            revoked.notify_one();
+            pending().await
+        }
+    };
     let serving = async {
         let stream = match tls.zip(session.probation()) {
             None => Stream::plain(socket),
@@ -90,12 +105,18 @@ pub(crate) async fn serve(
                 stream
             }
         };
+        let stopping = async {
+            tokio::select! {
+                () = stopping => {}
+                () = revoked.notified() => {}
+            }
+        };
         exchange(stream, context, limits, stopping).await
     };
     let ended = tokio::select! {
         biased;
         why = session.failed_probation() => Err(Ended::misbehaved(why, why)),
-        () = session.connection.close.notified() => Ok(()),
+        () = closed => Ok(()),
         ended = serving => ended,
     };
     match ended {

@@ -1,7 +1,11 @@
 //! DescribeCluster (60), versions 0 to 2: returns the brokers and the cluster id (KIP-700).
+//!
+//! Ottla's command line also sends [its own calls](ottla_engine::operator) in a tagged field of this request.
 
+use bytes::Bytes;
+use ottla_engine::operator::{OperatorCall, OperatorError};
 use ottla_protocol::{
-    ErrorCode,
+    ErrorCode, OPERATOR_CALL,
     messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
 
@@ -14,12 +18,20 @@ use crate::{
 /// Kafka's numbers for the kinds of endpoint (KIP-919).
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
+/// Longer calls are invalid.
+const CALL_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn handle(
     context: &Context,
     call: Call,
     request: &DescribeClusterRequest,
 ) -> Result<Reply, RequestError> {
+    if let Some(json) = request.unknown_tagged_fields.get(OPERATOR_CALL).cloned() {
+        let context = context.clone();
+        return Ok(Reply::Later(Box::pin(async move {
+            frame(call.correlation_id, call.version, &operate(&context, json).await)
+        })));
+    }
     let response = match request.endpoint_type {
         BROKERS => describe(context, request),
         CONTROLLERS => refused(
@@ -50,6 +62,27 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
             .cluster_operations(request.include_cluster_authorized_operations),
         ..DescribeClusterResponse::default()
     }
+}
+
+async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
+    let answer = match serde_json::from_slice::<OperatorCall>(&json[..json.len().min(CALL_BYTES_MAX)]) {
+        Ok(call) => {
+            let ((operation, kind, name), change) = (call.permission(), call.change());
+            if let Err(code) = context.check(operation, kind, name) {
+                return refused(code, &format!("this needs {} on {} {name}", operation.name(), kind.name()));
+            }
+            change.iter().for_each(|(change, name)| context.audit_change(change, name));
+            context.broker().operate(call).await
+        }
+        Err(_) => {
+            Err(OperatorError::Invalid("the broker does not know this command; it may be older".into()))
+        }
+    };
+    let mut response = DescribeClusterResponse::default();
+    response
+        .unknown_tagged_fields
+        .insert(OPERATOR_CALL, serde_json::to_vec(&answer).unwrap_or_default().into());
+    response
 }
 
 fn refused(error_code: ErrorCode, why: &str) -> DescribeClusterResponse {

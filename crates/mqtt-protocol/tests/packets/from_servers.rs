@@ -62,7 +62,6 @@ fn publish() {
     for_each_seed(|values, version| {
         let mut message = values.message();
         message.properties.subscription_id = values.maybe(Values::subscription_id);
-        message.properties.payload_is_utf8.take_if(|is_utf8| !*is_utf8);
         check_publish(message, version);
     });
 }
@@ -172,7 +171,7 @@ fn check_publish(message: v5::Publish, version: Version) {
     let single = [
         properties.subscription_id.map(|id| Property::SubscriptionId(id.value())),
         properties.message_expiry_interval.map(Property::MessageExpiry),
-        properties.payload_is_utf8.map(|_| Property::Utf8),
+        properties.payload_is_utf8.map(Property::Utf8),
         properties.content_type.as_deref().map(Property::ContentType),
         properties.response_topic.as_deref().map(Property::ResponseTopic),
         properties.correlation_data.as_deref().map(Property::CorrelationData),

@@ -1,4 +1,4 @@
-//! The start of a connection: TLS, CONNECT and CONNACK.
+//! The start of a connection: TLS, WebSocket, CONNECT and CONNACK.
 
 use std::{collections::VecDeque, future::poll_fn, rc::Rc, sync::Arc, time::Duration};
 
@@ -7,11 +7,12 @@ use ottla_engine::{
     rules::ANONYMOUS,
 };
 use ottla_mqtt_protocol::{Connect, Property, Reason, Version, encode};
-use ottla_network::{Accepted, HandshakeError, Probation, Stream};
+use ottla_network::{Accepted, HANDSHAKE_TIME_MAX, HandshakeError, Probation, Stream, Tls};
+use tokio::{net::TcpStream, time::timeout};
 
 use super::{
-    ALIASES_MAX, ANSWERS_MAX, Client, Connection, explanation, input::Input, output::Output,
-    publish::check_name,
+    ALIASES_MAX, ANSWERS_MAX, CLOSE_TIMEOUT, Client, Connection, explanation, input::Input, output::Output,
+    publish::check_name, upgrade::upgrade,
 };
 use crate::{
     access::Identity,
@@ -20,7 +21,7 @@ use crate::{
     server::{ListenerSecurity, Server},
 };
 
-/// The largest CONNECT.
+/// The largest CONNECT, and the largest request for WebSocket.
 const CONNECT_BYTES_MAX: usize = 64 << 10;
 /// The longest client id, in bytes.
 const CLIENT_ID_MAX: usize = 1024;
@@ -30,77 +31,134 @@ const WINDOW_MAX: usize = 128;
 const CONNECTION_BYTES: usize = 2200;
 const TLS_BYTES: usize = 8 << 10;
 
-/// Runs the handshakes. If it refuses a client, it sends the answer before it returns.
+/// A connection whose input begins with a whole packet.
+struct Opened {
+    input: Input,
+    output: Output,
+    packet_len: usize,
+    /// The user in its certificate.
+    certified: Option<String>,
+    /// See [`Upgrade::foreign_origin`](super::upgrade::Upgrade::foreign_origin).
+    foreign_origin: Option<String>,
+}
+
+/// Runs the handshakes. If it refuses a client, it sends the answer before it returns. It sets the client id when it knows it.
 pub(super) async fn connect(
     server: &Rc<Server>,
-    accepted: Accepted<ListenerSecurity>,
+    accepted: Box<Accepted<ListenerSecurity>>,
+    client_id: &mut Option<Box<str>>,
 ) -> Result<Box<Connection>, Ending> {
-    let probation = Arc::new(server.network.probations.begin(accepted.peer.ip()));
     let mut stopping = server.network.stopping.clone();
+    let connecting = async {
+        // Until here, a connection costs little. So a whole fleet can wait for its turn.
+        let silent = |_| Ending::Refused(Reason::PROTOCOL_ERROR, "the client sent nothing".into());
+        timeout(HANDSHAKE_TIME_MAX, accepted.socket.readable()).await.map_err(silent)??;
+        let probation = Arc::new(server.network.probations.begin_when_free(accepted.peer.ip()).await);
+        Box::pin(handshake(server, *accepted, probation, client_id)).await
+    };
     tokio::select! {
         biased;
         _ = stopping.wait_for(|stop| *stop) => Err(Ending::Left),
-        why = probation.failure() => Err(Ending::Refused(Reason::SERVER_BUSY, why.into())),
-        connection = handshake(server, accepted, &probation) => connection,
+        connection = connecting => connection,
     }
 }
 
 async fn handshake(
     server: &Rc<Server>,
-    Accepted { socket, peer, tls, security, open, .. }: Accepted<ListenerSecurity>,
-    probation: &Arc<Probation>,
+    Accepted { socket, peer, tls, security, open, waiting, .. }: Accepted<ListenerSecurity>,
+    probation: Arc<Probation>,
+    client_id: &mut Option<Box<str>>,
 ) -> Result<Box<Connection>, Ending> {
+    drop(waiting);
     let (broker, protocol) = (server.broker(), if tls.is_some() { "MQTT_SSL" } else { "MQTT" });
     let listed = broker.metrics().connections.add(peer, protocol, &security.name, broker.clock().wall());
-    let (stream, certified) = match &tls {
-        None => (Stream::plain(socket), None),
-        Some(tls) => Box::pin(tls.accept(socket, probation.clone())).await.map_err(|error| match error {
-            HandshakeError::Io(_) => Ending::Left,
-            HandshakeError::NoTls => Ending::Refused(Reason::PROTOCOL_ERROR, "this port needs TLS".into()),
-            HandshakeError::Refused(why) => {
-                Ending::Refused(Reason::PROTOCOL_ERROR, format!("the TLS handshake failed: {why}").into())
-            }
-        })?,
+    // The time limit ends with the packet. After that, the client waits for the server.
+    let Opened { mut input, mut output, packet_len, certified, foreign_origin } = tokio::select! {
+        biased;
+        opened = read_connect(server, socket, tls.as_deref(), &probation) => opened?,
+        why = probation.failure() => return Err(Ending::Refused(Reason::SERVER_BUSY, why.into())),
     };
-    let (mut input, mut output) = (Input::new(stream.reader), Output::new(stream.writer, &server.memory));
-    let len = loop {
-        check_start(input.bytes())?;
-        match input.packet(CONNECT_BYTES_MAX)? {
-            Some(packet) => break packet.len(),
-            None => {
-                let before = input.held().bytes();
-                let read = poll_fn(|context| input.poll_fill(context, &server.network)).await?;
-                probation.charge(read + input.held().bytes().saturating_sub(before));
-            }
-        }
-    };
-    let packet = &input.bytes()[..len];
+    let packet = &input.bytes()[..packet_len];
     let admitted = async {
         let connect = Connect::decode(packet)?;
-        let user = authenticate(server, &connect, certified, &listed, &security).await?;
+        *client_id = ClientNames::cut(connect.client_id);
+        let user = authenticate(server, &connect, certified, foreign_origin, &listed, &security).await?;
+        if let Err(error) = server.fetch_session(&format!("{user}\0{}", connect.client_id)).await {
+            return Err(Ending::Refused(Reason::SERVER_BUSY, error.to_string().into()));
+        }
         let bytes = CONNECTION_BYTES + if tls.is_some() { TLS_BYTES } else { 0 };
         admit(server, &connect, &user, listed, bytes, &mut output)
     };
     match admitted.await {
         Ok(client) => {
             probation.pass();
-            input.consume(len);
+            *client_id = None;
+            input.consume(packet_len);
             Ok(Box::new(Connection::new(input, output, client, open)))
         }
         Err(Ending::Refused(reason, why)) => {
             // Before MQTT 5, an invalid CONNECT gets no answer.
             let version = Connect::version(packet).unwrap_or(Version::V311);
             let invalid = [Reason::MALFORMED_PACKET, Reason::PROTOCOL_ERROR, Reason::TOPIC_NAME_INVALID];
-            if version == Version::V5 || !invalid.contains(&reason) {
-                let limit = Connect::decode(packet).ok().and_then(|it| it.properties.maximum_packet_size);
-                let explanation = explanation(&why, limit.map_or(usize::MAX, |limit| limit as usize));
-                encode::connack(output.after(None), version, false, reason, explanation.as_slice());
-                poll_fn(|context| output.poll_write(context, &mut 0)).await?;
-                output.finish().await;
+            let limit = Connect::decode(packet).ok().and_then(|it| it.properties.maximum_packet_size);
+            let (limit, mut connack) = (limit.map_or(usize::MAX, |limit| limit as usize), Vec::new());
+            encode::connack(&mut connack, version, false, reason, explanation(&why, limit).as_slice());
+            if (version == Version::V5 || !invalid.contains(&reason)) && connack.len() <= limit {
+                output.after(None).append(&mut connack);
             }
+            let _ = timeout(CLOSE_TIMEOUT, output.finish()).await;
             Err(Ending::Refused(reason, why))
         }
         Err(ending) => Err(ending),
+    }
+}
+
+/// Runs the handshakes of TLS and WebSocket, and waits for the first packet.
+async fn read_connect(
+    server: &Server,
+    socket: TcpStream,
+    tls: Option<&Tls>,
+    probation: &Arc<Probation>,
+) -> Result<Opened, Ending> {
+    let refused = |why: String| Ending::Refused(Reason::PROTOCOL_ERROR, why.into());
+    let (stream, certified) = match tls {
+        None => (Stream::plain(socket), None),
+        Some(tls) => Box::pin(tls.accept(socket, probation.clone())).await.map_err(|error| match error {
+            HandshakeError::Io(_) => Ending::Left,
+            HandshakeError::NoTls => refused("this port needs TLS".into()),
+            HandshakeError::Refused(why) => refused(format!("the TLS handshake failed: {why}")),
+        })?,
+    };
+    let (mut input, mut output) = (Input::new(stream.reader), Output::new(stream.writer, &server.memory));
+    let (mut foreign_origin, mut may_upgrade) = (None, true);
+    loop {
+        if may_upgrade && input.bytes().starts_with(b"G") {
+            match upgrade(input.bytes(), &server.broker().settings().mqtt.origins) {
+                Ok(Some(upgrade)) => {
+                    (foreign_origin, may_upgrade) = (upgrade.foreign_origin, false);
+                    input.consume(upgrade.request_len);
+                    input.begin_frames()?;
+                    output.add_http(upgrade.response, true);
+                    poll_fn(|context| output.poll_write(context, &mut 0)).await?;
+                    continue;
+                }
+                Ok(None) if input.bytes().len() < CONNECT_BYTES_MAX => {}
+                Ok(None) => return Err(refused("the request for WebSocket is longer than 64 KiB".into())),
+                Err(refusal) => {
+                    output.add_http(refusal.response(), false);
+                    output.finish().await;
+                    return Err(refused(refusal.0.into()));
+                }
+            }
+        } else {
+            check_start(input.bytes())?;
+            if let Some(packet_len) = input.packet(CONNECT_BYTES_MAX)?.map(<[u8]>::len) {
+                return Ok(Opened { input, output, packet_len, certified, foreign_origin });
+            }
+        }
+        let before = input.held().bytes();
+        let read = poll_fn(|context| input.poll_fill(context, &server.network)).await?;
+        probation.charge(read + input.held().bytes().saturating_sub(before));
     }
 }
 
@@ -109,7 +167,6 @@ fn check_start(bytes: &[u8]) -> Result<(), Ending> {
     let why = match bytes {
         [] | [0x10, ..] => return Ok(()),
         [0x16, ..] => "the client speaks TLS, but this port has none",
-        [b'G', ..] => "the client speaks HTTP; MQTT over WebSocket is not supported",
         [0, ..] => "the client speaks the Kafka protocol, but this is the port for MQTT",
         _ => "the first packet is not an MQTT CONNECT",
     };
@@ -121,6 +178,7 @@ async fn authenticate(
     server: &Server,
     connect: &Connect<'_>,
     certified: Option<String>,
+    foreign_origin: Option<String>,
     listed: &Listed,
     listener: &ListenerSecurity,
 ) -> Result<String, Ending> {
@@ -131,7 +189,9 @@ async fn authenticate(
     // Many devices always send a name. It means nothing to a broker without permissions, or beside a certificate.
     let is_checked =
         listener.requires_password || (server.broker().checks_permissions() && certified.is_none());
-    match connect.user.filter(|user| is_checked && !user.is_empty()) {
+    let claimed = connect.user.filter(|user| is_checked && !user.is_empty());
+    claimed.into_iter().for_each(|user| listed.claim(user));
+    match claimed {
         Some(user)
             if server
                 .check_password(user, connect.password.unwrap_or_default(), listed.peer, listener)
@@ -142,6 +202,11 @@ async fn authenticate(
         Some(_) => refused(Reason::BAD_USER_NAME_OR_PASSWORD, "the user or the password is wrong"),
         None if listener.requires_password => {
             refused(Reason::NOT_AUTHORIZED, "this port needs a user and a password")
+        }
+        None if let Some(origin) = foreign_origin => {
+            let origin = &origin[..origin.floor_char_boundary(200)];
+            let why = format!("the page comes from {origin:?}, which is not in mqtt.websocket.origins");
+            Err(Ending::Refused(Reason::NOT_AUTHORIZED, why.into()))
         }
         None => Ok(certified.unwrap_or_else(|| ANONYMOUS.into())),
     }
@@ -156,8 +221,11 @@ fn admit(
     connection_bytes: usize,
     output: &mut Output,
 ) -> Result<Client, Ending> {
-    let Connect { version, clean_start, keep_alive, properties, client_id, .. } = *connect;
-    let (identity, token) = (Identity::new(user, listed.peer), server.broker().random().next_u64());
+    let Connect { version, is_bridge, clean_start, keep_alive, properties, client_id, .. } = *connect;
+    if listed.is_revoked() {
+        return Err(Ending::Refused(Reason::NOT_AUTHORIZED, super::REVOKED.into()));
+    }
+    let token = server.broker().random().next_u64();
     if client_id.len() > CLIENT_ID_MAX || (client_id.is_empty() && !clean_start && version != Version::V5) {
         let why = format!(
             "a client id has at most {CLIENT_ID_MAX} bytes, and may be empty only for a clean session"
@@ -168,6 +236,7 @@ fn admit(
     let assigned =
         client_id.is_empty().then(|| format!("ottla-{:016x}", server.broker().random().next_u64()));
     let client_id = assigned.as_deref().unwrap_or(client_id);
+    let identity = Identity::new(user, client_id, listed.peer);
     let will = connect.will.map(|will| {
         let ottla_mqtt_protocol::Publish { topic, qos, retain, payload, .. } = will.message;
         check_name(topic)?;
@@ -189,16 +258,43 @@ fn admit(
         _ if clean_start => 0,
         _ => u32::MAX,
     };
-    let link = Link::new(properties.receive_maximum.map_or(WINDOW_MAX, usize::from).min(WINDOW_MAX));
-    let key = format!("{user}\0{client_id}");
+    let link = Link::new(
+        properties.receive_maximum.map_or(WINDOW_MAX, usize::from).min(WINDOW_MAX),
+        Arc::clone(&listed),
+    );
+    let key = identity.key.clone();
     // Otherwise, anybody could fill the memory with sessions for days.
     let may_stay = server.has_any_permission(&identity) || {
         let sessions = &server.hub.borrow().sessions;
         sessions.find(&key).is_some_and(|id| sessions[id].is_persistent())
     };
     let expiry = if may_stay { asked.min(server.expiry_max) } else { 0 };
+    let told = [
+        Some(Property::ReceiveMaximum(ANSWERS_MAX as u16)),
+        Some(Property::TopicAliasMaximum(ALIASES_MAX)),
+        Some(Property::MaximumPacketSize(server.packet_bytes_max as u32)),
+        (expiry != asked).then_some(Property::SessionExpiry(expiry)),
+        assigned.as_deref().map(Property::AssignedClientId),
+    ];
+    let told = Vec::from_iter(told.into_iter().flatten());
+    let (packet_bytes_max, mut connack) =
+        (properties.maximum_packet_size.map_or(usize::MAX, |it| it as usize), Vec::new());
+    encode::connack(&mut connack, version, false, Reason::SUCCESS, &told);
+    if connack.len() > packet_bytes_max {
+        return Err(Ending::Refused(
+            Reason::PACKET_TOO_LARGE,
+            "the client's Maximum Packet Size is too small for CONNACK".into(),
+        ));
+    }
+    *listed.names.lock() = ClientNames {
+        user: ClientNames::cut(user).filter(|_| user != ANONYMOUS),
+        claimed_user: None,
+        client_id: ClientNames::cut(client_id),
+        software: Some("MQTT".into()),
+        version: Some(version.name().into()),
+    };
     let arrival =
-        Arrival { key: &key, token, clean_start, expiry, will: will.transpose()?, link: link.clone() };
+        Arrival { key: key.clone(), token, clean_start, expiry, will: will.transpose()?, link: link.clone() };
     let full = || {
         Ending::Refused(
             Reason::QUOTA_EXCEEDED,
@@ -207,32 +303,26 @@ fn admit(
     };
     let (session, existed, saved) = {
         let hub = &mut *server.hub.borrow_mut();
+        let replaced = hub.sessions.find(&key).and_then(|id| hub.sessions[id].link.clone());
         let (session, existed) = hub.attach(arrival, connection_bytes).ok_or_else(full)?;
+        if let Some(old) = replaced {
+            let what = format_args!(
+                "MQTT: the client has replaced its connection from {}; two clients may share this id",
+                old.connection.peer
+            );
+            server.broker().notices().of_client(
+                "an MQTT takeover",
+                &ClientNames::cut(client_id).unwrap_or_default(),
+                listed.peer,
+                &what,
+            );
+        }
         // A session that this one replaces must not come back after a crash.
         (session, existed, hub.save_soon(session).or_else(|| hub.pending_end(&key)))
     };
     server.publish_wills();
 
-    let told = [
-        Some(Property::ReceiveMaximum(ANSWERS_MAX as u16)),
-        Some(Property::TopicAliasMaximum(ALIASES_MAX)),
-        Some(Property::MaximumPacketSize(server.packet_bytes_max as u32)),
-        (expiry != asked).then_some(Property::SessionExpiry(expiry)),
-        assigned.as_deref().map(Property::AssignedClientId),
-    ];
-    encode::connack(
-        output.after(saved),
-        version,
-        existed,
-        Reason::SUCCESS,
-        &Vec::from_iter(told.into_iter().flatten()),
-    );
-    *listed.names.lock() = ClientNames {
-        user: ClientNames::cut(user).filter(|_| user != ANONYMOUS),
-        client_id: ClientNames::cut(client_id),
-        software: Some("MQTT".into()),
-        version: Some(version.name().into()),
-    };
+    encode::connack(output.after(saved), version, existed, Reason::SUCCESS, &told);
     Ok(Client {
         server: server.clone(),
         session,
@@ -240,10 +330,12 @@ fn admit(
         version,
         identity,
         silence_max: (keep_alive > 0).then(|| Duration::from_millis(1500 * u64::from(keep_alive))),
-        packet_bytes_max: properties.maximum_packet_size.map_or(usize::MAX, |bytes| bytes as usize),
+        packet_bytes_max,
         asked_for_expiry: asked > 0,
         may_stay,
-        has_no_local: false,
+        is_bridge,
+        has_no_local: is_bridge,
+        throttle: None,
         has_identifiers: false,
         answers: VecDeque::new(),
         aliases: Vec::new(),

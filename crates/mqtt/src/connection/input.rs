@@ -11,7 +11,7 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_engine::MemoryFor;
-use ottla_mqtt_protocol::{Reason, packet_len};
+use ottla_mqtt_protocol::{Reason, packet_len, websocket::Decoder};
 use ottla_network::{
     Content, FrameBuffer, NetworkThread, Pace, ReadSize, Reader, SLOW_ARRIVAL, SPOOL_AFTER,
     SPOOL_PIECE_BYTES, Spooled, Unspooled,
@@ -26,6 +26,8 @@ const READ_BYTES_MAX: usize = 32 << 10;
 /// The reading half of a connection.
 pub(super) struct Input {
     reader: Reader,
+    /// Set for WebSocket. The buffer has only the data of its frames.
+    frames: Option<Box<Decoder>>,
     buffer: BytesMut,
     held: FrameBuffer,
     read_size: ReadSize,
@@ -51,6 +53,7 @@ impl Input {
     pub(super) fn new(reader: Reader) -> Self {
         Self {
             reader,
+            frames: None,
             buffer: BytesMut::new(),
             held: FrameBuffer::default(),
             read_size: ReadSize::default(),
@@ -66,7 +69,7 @@ impl Input {
         match packet_len(&self.buffer)? {
             Some(len) if len > bytes_max => {
                 let why = format!(
-                    "the client announced a packet of {len} bytes; the limit is {bytes_max} (mqtt.max.packet.bytes, or 64 KiB for CONNECT)"
+                    "the client announced a packet of {len} bytes; the limit is {bytes_max} (mqtt.max.packet.bytes, at most 1/32 of memory.budget; 64 KiB for CONNECT)"
                 );
                 Err(Ending::Refused(Reason::PACKET_TOO_LARGE, why.into()))
             }
@@ -84,6 +87,19 @@ impl Input {
         self.release();
     }
 
+    /// Reads all further bytes as frames of WebSocket, and also those that have arrived.
+    pub(super) fn begin_frames(&mut self) -> Result<(), Ending> {
+        self.frames = Some(Box::default());
+        unframe(&mut self.frames, &mut self.buffer, 0)?;
+        self.release();
+        Ok(())
+    }
+
+    /// The payload of the last ping of WebSocket that has no answer yet.
+    pub(super) fn take_ping(&mut self) -> Option<Vec<u8>> {
+        self.frames.as_mut()?.take_ping()
+    }
+
     /// Its memory.
     pub(super) fn held(&self) -> &FrameBuffer {
         &self.held
@@ -94,7 +110,11 @@ impl Input {
     }
 
     pub(super) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.moving.is_some() { Poll::Ready(Ok(())) } else { self.reader.poll_readable(context) }
+        if self.moving.is_some() || self.is_closed() {
+            Poll::Ready(Ok(()))
+        } else {
+            self.reader.poll_readable(context)
+        }
     }
 
     /// Reads once, or moves the packet. Returns how many bytes came. The next packet must be incomplete.
@@ -104,6 +124,9 @@ impl Input {
         network: &NetworkThread,
     ) -> Poll<Result<usize, Ending>> {
         ready!(self.poll_readable(context))?;
+        if self.moving.is_none() && self.is_closed() {
+            return Poll::Ready(Err(Ending::Left));
+        }
         if self.moving.is_none() && self.spooled.is_none() {
             self.make_room(network);
         }
@@ -120,13 +143,20 @@ impl Input {
         Poll::Ready(if read == 0 { Err(Ending::Left) } else { Ok(read) })
     }
 
-    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let room = self.buffer.capacity() - self.buffer.len();
+    /// Whether the client has closed its WebSocket.
+    fn is_closed(&self) -> bool {
+        self.frames.as_ref().is_some_and(|frames| frames.is_closed())
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, Ending>> {
+        let (have, room) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
         let read = self.reader.poll_read(context, &mut self.buffer);
+        unframe(&mut self.frames, &mut self.buffer, have)?;
+        let is_full = self.buffer.len() == have + room;
         self.release();
         let read = ready!(read)?;
         self.read_size.note(read, room);
-        if let Some(since) = self.arriving_since.take_if(|_| read == room) {
+        if let Some(since) = self.arriving_since.take_if(|_| is_full) {
             self.pace.note(self.buffer.len(), since.elapsed());
         }
         Poll::Ready(Ok(read))
@@ -136,10 +166,11 @@ impl Input {
         &mut self,
         context: &mut Context<'_>,
         network: &NetworkThread,
-    ) -> Poll<io::Result<usize>> {
+    ) -> Poll<Result<usize, Ending>> {
         let missing = self.spooled.as_ref().map_or(0, |(spooled, len)| len - spooled.bytes());
         let mut piece = BytesMut::with_capacity(missing.min(SPOOL_PIECE_BYTES));
         let read = ready!(self.reader.poll_read(context, &mut piece))?;
+        unframe(&mut self.frames, &mut piece, 0)?;
         if let Some((spooled, len)) = self.spooled.take() {
             self.moving = Some(Box::pin(append_to_spool(network.clone(), spooled, len, piece.freeze())));
         }
@@ -161,7 +192,9 @@ impl Input {
             }
             return;
         }
-        let needed = packet_len(&self.buffer).ok().flatten().unwrap_or(have + 1);
+        // The request for WebSocket has no length.
+        let needed =
+            packet_len(&self.buffer).ok().flatten().filter(|len| *len > have).unwrap_or(have + have / 8 + 1);
         match network.frames.try_read_ahead(needed, have + self.read_size.get().min(READ_BYTES_MAX)) {
             Some(mut held) => {
                 let mut buffer = held.take();
@@ -194,6 +227,15 @@ impl Input {
             (self.buffer, self.held) = Default::default();
         }
     }
+}
+
+/// Replaces the bytes from a position on with the data of their frames, if the connection has any.
+fn unframe(frames: &mut Option<Box<Decoder>>, bytes: &mut BytesMut, from: usize) -> Result<(), Ending> {
+    if let Some(frames) = frames {
+        let len = frames.decode(&mut bytes[from..])?;
+        bytes.truncate(from + len);
+    }
+    Ok(())
 }
 
 /// Finds room for a packet of `len` bytes that begins with `first`: in memory, or else in the spool.

@@ -2,7 +2,8 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `connect` | TLS, CONNECT and CONNACK |
+//! | `connect`, `upgrade` | TLS, WebSocket, CONNECT and CONNACK |
+//! | `throttle` | quotas |
 //! | `publish` | the messages of the client |
 //! | `subscribe` | the messages for the client |
 //! | `input`, `output` | the bytes in each direction |
@@ -12,6 +13,8 @@ mod input;
 mod output;
 mod publish;
 mod subscribe;
+mod throttle;
+mod upgrade;
 
 use std::{
     collections::VecDeque,
@@ -24,8 +27,8 @@ use std::{
     time::Duration,
 };
 
-use ottla_engine::metrics::Listed;
-use ottla_mqtt_protocol::{Ack, DecodeError, Packet, Property, Reason, Version, encode};
+use ottla_engine::metrics::{ClientNames, Listed};
+use ottla_mqtt_protocol::{Ack, DecodeError, Packet, Property, Reason, Version, encode, websocket::PONG};
 use ottla_network::PROGRESS_BYTES;
 use ottla_network::{Accepted, OpenConnection};
 use tokio::{
@@ -33,7 +36,7 @@ use tokio::{
     time::{Instant, Sleep, sleep, timeout},
 };
 
-use self::{input::Input, output::Output, publish::Answer};
+use self::{input::Input, output::Output, publish::Answer, throttle::Throttle};
 use crate::{
     access::Identity,
     hub::{Ending, Link, SessionId},
@@ -55,6 +58,8 @@ const PROGRESS_TIME: Duration = Duration::from_secs(5);
 const PROGRESS_CHECK: Duration = Duration::from_millis(500);
 /// The time to the next check if there is nothing to check.
 const NO_CHECK: Duration = Duration::from_secs(24 * 3600);
+/// Why the connections of a user end.
+const REVOKED: &str = "its user was removed or disconnected";
 
 struct Connection {
     input: Input,
@@ -82,6 +87,9 @@ struct Client {
     asked_for_expiry: bool,
     /// Whether its session may outlive the connection.
     may_stay: bool,
+    /// Whether it is another broker, which must get neither its own messages nor changed retain flags.
+    is_bridge: bool,
+    /// Whether any subscription has had No Local, and whether any has had an identifier.
     has_no_local: bool,
     has_identifiers: bool,
     answers: VecDeque<Answer>,
@@ -91,6 +99,8 @@ struct Client {
     pause: Option<Pause>,
     /// Whether the next packet has waited already.
     has_paused: bool,
+    /// Set once it has exceeded a quota.
+    throttle: Option<Box<Throttle>>,
     connection_bytes: usize,
     charge: Charge,
     listed: Listed,
@@ -117,21 +127,35 @@ pub(crate) async fn serve(
     accepted: Box<Accepted<ListenerSecurity>>,
     _alive: mpsc::Sender<()>,
 ) {
-    let peer = accepted.peer;
+    let (peer, mut client_id) = (accepted.peer, None);
     // The boxes keep the state of the start and of the end out of each idle connection's task.
-    let ending = match Box::pin(connect::connect(&server, *accepted)).await {
+    let ending = match Box::pin(connect::connect(&server, accepted, &mut client_id)).await {
         Ok(mut connection) => {
             let ending = connection.run().await;
             Box::pin(connection.close(&ending)).await;
+            client_id = ClientNames::cut(connection.client.identity.client_id());
             ending
         }
         Err(ending) => ending,
     };
     match ending {
-        Ending::Left => tracing::debug!(%peer, "MQTT connection closed"),
-        Ending::Dismissed(_, why) => tracing::debug!(%peer, "MQTT connection closed: {why}"),
+        Ending::Left | Ending::Disconnected => {
+            tracing::debug!(%peer, client = client_id, "MQTT connection closed")
+        }
+        Ending::Dismissed(_, why) => {
+            tracing::debug!(%peer, client = client_id, "MQTT connection closed: {why}")
+        }
         Ending::Refused(reason, why) => {
-            server.broker().notices().closed(kind(reason), peer, &format_args!("MQTT: {why}"))
+            let notices = server.broker().notices();
+            match client_id {
+                Some(id) => notices.of_client(
+                    kind(reason),
+                    &id,
+                    peer,
+                    &format_args!("connection closed: MQTT: {why}"),
+                ),
+                None => notices.closed(kind(reason), peer, &format_args!("MQTT: {why}")),
+            }
         }
     }
 }
@@ -139,7 +163,10 @@ pub(crate) async fn serve(
 impl Connection {
     fn new(input: Input, output: Output, mut client: Client, open: OpenConnection) -> Self {
         let (now, server) = (Instant::now(), client.server.clone());
-        client.note_subscriptions(&server.hub.borrow());
+        for subscription in &server.hub.borrow().sessions[client.session].subscriptions {
+            client.has_no_local |= subscription.options.no_local;
+            client.has_identifiers |= subscription.identifier.is_some();
+        }
         let (reading, writing) = (Progress::new(now), Progress::new(now));
         Self { input, output, client, heard_at: now, reading, writing, _open: open }
     }
@@ -161,6 +188,9 @@ impl Connection {
     /// Does a limited amount of work, and arranges for the task to be woken when there is more.
     fn step(&mut self, context: &mut Context<'_>, timer: Pin<&mut Sleep>) -> Result<(), Ending> {
         self.client.link.ending.take().map_or(Ok(()), Err)?;
+        if self.client.listed.is_revoked() {
+            return Err(Ending::Dismissed(Reason::NOT_AUTHORIZED, REVOKED));
+        }
         self.client.link.waker.set(Some(context.waker().clone()));
         let now = Instant::now();
         if self.input.bytes().is_empty() || self.client.pause.is_some() || self.waits_for_server() {
@@ -171,7 +201,8 @@ impl Connection {
         }
         let is_held_up = self.read(context, now)?.is_ready();
         let _ = self.client.poll_answers(context, &mut self.output)?;
-        let has_more = !self.output.is_broken && self.client.deliver(&mut self.output);
+        self.input.take_ping().into_iter().for_each(|payload| self.output.add_control(PONG, &payload));
+        let has_more = !self.output.is_broken && self.client.deliver_within_quota(context, &mut self.output);
         let mut written = 0;
         let is_written = self.output.poll_write(context, &mut written)?.is_ready();
         self.writing.add(written, now);
@@ -180,6 +211,7 @@ impl Connection {
         }
         let usage = &self.client.listed.usage;
         usage.bytes_out.add(written as u64);
+        self.client.server.broker().metrics().mqtt.bytes_out.add(written as u64);
         usage.request_bytes.store(self.input.held().bytes(), Ordering::Relaxed);
         usage.response_bytes.store(self.output.len(), Ordering::Relaxed);
         self.watch_time(context, timer, now)
@@ -196,6 +228,9 @@ impl Connection {
             }
             if !self.has_room() {
                 return Poll::Ready(Ok(()));
+            }
+            if self.client.pause_for_quota(self.input.bytes(), now) {
+                continue;
             }
             if let Some(packet) = self.input.packet(server.packet_bytes_max)? {
                 match self.client.handle(packet, &mut self.output)? {
@@ -214,6 +249,7 @@ impl Connection {
                 (has_read, self.heard_at) = (true, now);
                 self.reading.add(read, now);
                 self.client.listed.usage.bytes_in.add(read as u64);
+                server.broker().metrics().mqtt.bytes_in.add(read as u64);
                 self.client.wait_for_storage(context, self.input.bytes().len());
             }
         }
@@ -273,20 +309,20 @@ impl Connection {
     /// Leaves the session. Then acknowledges the messages that were stored, and tells the client the reason.
     async fn close(&mut self, ending: &Ending) {
         let Self { output, client, .. } = self;
-        client.server.hub.borrow_mut().detach(client.session, &client.link);
+        let (reason, why) = match ending {
+            Ending::Disconnected => (None, "the client sent DISCONNECT"),
+            Ending::Left => (None, "the connection was lost"),
+            Ending::Dismissed(reason, why) => (Some(*reason), *why),
+            Ending::Refused(reason, why) => (Some(*reason), &**why),
+        };
+        client.server.hub.borrow_mut().detach(client.session, &client.link, why);
         client.server.publish_wills();
         let last_packets = async {
             let _ = poll_fn(|context| client.poll_answers(context, output)).await;
-            let told = match ending {
-                Ending::Left => None,
-                Ending::Dismissed(reason, why) => Some((*reason, *why)),
-                Ending::Refused(reason, why) => Some((*reason, &**why)),
-            };
-            if let Some((reason, why)) = told {
+            if let Some(reason) = reason {
                 let explanation = explanation(why, client.packet_bytes_max);
                 encode::disconnect(output.after(None), client.version, reason, explanation.as_slice());
             }
-            let _ = poll_fn(|context| output.poll_write(context, &mut 0)).await;
             output.finish().await;
         };
         let _ = timeout(CLOSE_TIMEOUT, last_packets).await;
@@ -296,11 +332,11 @@ impl Connection {
 impl Client {
     fn handle(&mut self, packet: &[u8], output: &mut Output) -> Result<Flow, Ending> {
         match Packet::decode(packet, self.version)? {
-            Packet::Publish(message) => return self.publish(&message),
+            Packet::Publish(message) => return self.publish(&message, packet.len()),
             Packet::Ack(Ack::PubRel, id, _) => self.release(id, output),
             Packet::Ack(kind, id, reason) => {
                 if let Some((reason, saved)) =
-                    self.server.hub.borrow_mut().acknowledge(self.session, kind, id, reason)
+                    self.server.hub.borrow_mut().acknowledge(self.session, kind, id, reason)?
                 {
                     encode::ack(output.after(saved), self.version, Ack::PubRel, id, reason);
                 }
@@ -308,7 +344,7 @@ impl Client {
             Packet::Subscribe { id, subscription_id, filters } => {
                 return self.subscribe(id, subscription_id, filters, output);
             }
-            Packet::Unsubscribe { id, filters } => self.unsubscribe(id, filters, output),
+            Packet::Unsubscribe { id, filters } => self.unsubscribe(id, filters, output)?,
             Packet::Ping => encode::pingresp(output.after(None)),
             Packet::Disconnect { reason, session_expiry } => {
                 return Err(self.disconnect(reason, session_expiry));
@@ -329,7 +365,18 @@ impl Client {
             .filter(|_| self.may_stay)
             .map_or(session.expiry, |expiry| expiry.min(self.server.expiry_max));
         session.will.take_if(|_| reason == Reason::SUCCESS);
-        Ending::Left
+        Ending::Disconnected
+    }
+
+    /// Logs that the server has refused something, and has kept the connection.
+    fn log_refusal(&self, what: &'static str, why: &str) {
+        let client_id = ClientNames::cut(self.identity.client_id()).unwrap_or_default();
+        self.server.broker().notices().of_client(
+            what,
+            &client_id,
+            self.listed.peer,
+            &format_args!("refused {what}: {why}"),
+        );
     }
 
     /// Pauses until the storage has room for these bytes.
@@ -378,7 +425,7 @@ fn explanation(why: &str, packet_bytes_max: usize) -> Option<Property<'_>> {
     is_fit.then_some(Property::ReasonString(why))
 }
 
-/// The log has at most one line a minute for each kind.
+/// The log has at most one line a minute for each kind and each group of clients.
 fn kind(reason: Reason) -> &'static str {
     match reason {
         Reason::BAD_USER_NAME_OR_PASSWORD => "an MQTT password",

@@ -2,11 +2,15 @@
 
 use std::{
     collections::VecDeque,
+    future::poll_fn,
     io::IoSlice,
     task::{Context, Poll, ready},
 };
 
-use ottla_mqtt_protocol::Reason;
+use ottla_mqtt_protocol::{
+    Reason,
+    websocket::{BINARY, CLOSE, Head},
+};
 use ottla_network::Writer;
 
 use crate::{
@@ -18,6 +22,8 @@ use crate::{
 
 /// Longer bodies are sent from their message, so that many slow subscribers need no copies.
 const COPY_BYTES_MAX: usize = 4 << 10;
+/// The code in the last frame of WebSocket.
+const NORMAL_CLOSURE: u16 = 1000;
 
 /// The writing half of a connection.
 pub(super) struct Output {
@@ -29,12 +35,16 @@ pub(super) struct Output {
     earlier_bytes: usize,
     /// Whether a write has failed. The client may still have sent packets before it went.
     pub(super) is_broken: bool,
+    /// Whether each chunk is a frame of WebSocket.
+    has_frames: bool,
     charge: Charge,
 }
 
 #[derive(Default)]
 struct Chunk {
     after: Option<Commit>,
+    /// Whether it has no packets, but bytes of HTTP or WebSocket.
+    is_raw: bool,
     bytes: Vec<u8>,
     /// A message, with the position from which its body follows.
     tail: Option<(SharedMessage, usize)>,
@@ -43,13 +53,22 @@ struct Chunk {
 impl Output {
     pub(super) fn new(writer: Writer, memory: &Memory) -> Self {
         let charge = memory.charge(Use::Messages, 0);
-        Self { writer, chunks: VecDeque::new(), written: 0, earlier_bytes: 0, is_broken: false, charge }
+        Self {
+            writer,
+            chunks: VecDeque::new(),
+            written: 0,
+            earlier_bytes: 0,
+            is_broken: false,
+            has_frames: false,
+            charge,
+        }
     }
 
     /// The buffer for a packet that must wait for this commit.
     pub(super) fn after(&mut self, commit: Option<Commit>) -> &mut Vec<u8> {
         let is_open = |last: &Chunk| {
             last.tail.is_none()
+                && !last.is_raw
                 && commit.as_ref().is_none_or(|it| last.after.as_ref().is_some_and(|after| after.is(it)))
         };
         // A chunk that is being written must not grow for ever.
@@ -59,6 +78,19 @@ impl Output {
         }
         let last = self.chunks.len() - 1;
         &mut self.chunks[last].bytes
+    }
+
+    /// Adds the answer to a request for WebSocket. If it accepts that, frames follow.
+    pub(super) fn add_http(&mut self, response: String, is_upgrade: bool) {
+        self.add_raw(response.into());
+        self.has_frames = is_upgrade;
+    }
+
+    /// Adds a control frame, if the connection has frames.
+    pub(super) fn add_control(&mut self, opcode: u8, payload: &[u8]) {
+        if self.has_frames {
+            self.add_raw([Head::new(opcode, payload.len()).bytes(), payload].concat());
+        }
     }
 
     /// Adds the body of a message from this position on.
@@ -72,7 +104,7 @@ impl Output {
 
     /// How many bytes are not written yet.
     pub(super) fn len(&self) -> usize {
-        self.earlier_bytes + self.chunks.back().map_or(0, Chunk::len) - self.written
+        (self.earlier_bytes + self.chunks.back().map_or(0, Chunk::len)).saturating_sub(self.written)
     }
 
     /// Its length without the bodies that it shares.
@@ -96,9 +128,16 @@ impl Output {
         polled
     }
 
-    /// Tells the client that nothing follows.
+    /// Writes the rest, and tells the client that nothing follows.
     pub(super) async fn finish(&mut self) {
+        self.add_control(CLOSE, &NORMAL_CLOSURE.to_be_bytes());
+        let _ = poll_fn(|context| self.poll_write(context, &mut 0)).await;
         self.writer.finish().await;
+    }
+
+    fn add_raw(&mut self, bytes: Vec<u8>) {
+        self.earlier_bytes += self.chunks.back().map_or(0, Chunk::len);
+        self.chunks.push_back(Chunk { is_raw: true, bytes, ..Chunk::default() });
     }
 
     fn poll_chunks(&mut self, context: &mut Context<'_>, count: &mut usize) -> Poll<Result<(), Ending>> {
@@ -113,7 +152,9 @@ impl Output {
                 )));
             }
             first.after = None;
-            let mut slices = [IoSlice::new(&first.bytes), IoSlice::new(first.body())];
+            let is_frame = self.has_frames && !first.is_raw && first.len() > 0;
+            let head = if is_frame { Head::new(BINARY, first.len()) } else { Head::default() };
+            let mut slices = [head.bytes(), &first.bytes, first.body()].map(IoSlice::new);
             let mut slices = &mut slices[..];
             IoSlice::advance_slices(&mut slices, self.written);
             let written = match self.is_broken || slices.is_empty() {
@@ -123,7 +164,7 @@ impl Output {
             self.is_broken |= written == Some(0);
             *count += written.unwrap_or(0);
             self.written += written.unwrap_or(0);
-            if self.is_broken || self.written == first.len() {
+            if self.is_broken || self.written == head.bytes().len() + first.len() {
                 let len = first.len();
                 self.chunks.pop_front();
                 (self.written, self.earlier_bytes) = (0, self.earlier_bytes.saturating_sub(len));

@@ -1,21 +1,31 @@
 //! The messages that a client publishes, and their acknowledgements.
 
-use std::task::{Context, Poll};
+use std::{
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
+
+use tokio::time::timeout;
 
 use super::{ALIASES_MAX, Client, Flow, output::Output};
 use crate::{
     access::Identity,
     commit::Commit,
+    figures::SYS,
     hub::Ending,
     memory::Use,
-    record::{Origin, body_len},
-    server::Server,
+    record::Origin,
+    server::{Server, create_topic},
 };
 
 /// A client may have this many unreleased messages even if memory is short.
 const RECEIPTS_MIN: usize = 10;
+/// A bridge tells its state here. Clients cannot publish to other topics below `$SYS/`.
+const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
+/// The longest wait of a retained message for the index. After that, only the follower waits.
+const INDEX_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A PUBACK or PUBREC. They are sent in the order of their messages.
 pub(super) struct Answer {
@@ -38,8 +48,11 @@ pub(super) fn check_name(name: &str) -> Result<(), Ending> {
 
 impl Server {
     pub(super) fn check_publish(&self, client: &Identity, name: &str) -> Result<(), Refusal> {
-        if name.starts_with("$SYS/") || name.starts_with(names::SHARED) {
-            Err((Reason::NOT_AUTHORIZED, "clients cannot publish below $SYS/ and $share/".into()))
+        if (name.starts_with(SYS) && !names::matches(BRIDGE_STATE, name)) || name.starts_with(names::SHARED) {
+            Err((
+                Reason::NOT_AUTHORIZED,
+                format!("{name:?} is below $SYS/ or $share/, where clients cannot publish"),
+            ))
         } else if !self.may_publish(client, name) {
             Err((Reason::NOT_AUTHORIZED, format!("the user {:?} may not publish to {name:?}", client.user())))
         } else {
@@ -49,12 +62,19 @@ impl Server {
 }
 
 impl Client {
-    pub(super) fn publish(&mut self, message: &Publish<'_>) -> Result<Flow, Ending> {
+    pub(super) fn publish(&mut self, message: &Publish<'_>, packet_len: usize) -> Result<Flow, Ending> {
         let alias = self.follow_alias(message)?;
         let topic = alias.map_or(message.topic, |at| &self.aliases[at]);
         check_name(topic)?;
         let (server, kind) =
             (&self.server, if message.qos == QoS::ExactlyOnce { Ack::PubRec } else { Ack::PubAck });
+        let has_topic = || server.broker().topics().named(server.config.routes.topic_of(topic)).is_some();
+        if message.retain && !self.has_paused && !server.memory.has_room(Use::Unindexed, 0) && has_topic() {
+            let server = server.clone();
+            return Ok(Flow::Wait(Box::pin(async move {
+                drop(timeout(INDEX_WAIT_MAX, server.indexed.notified()).await)
+            })));
+        }
         let mut answer = Answer { after: None, kind, id: message.id, reason: Reason::SUCCESS };
         let receipt = (kind == Ack::PubRec)
             .then(|| server.hub.borrow().sessions[self.session].receipts.find(message.id));
@@ -66,10 +86,10 @@ impl Client {
             Ok(Some(commit)) => answer.after = commit,
             Ok(None) => {
                 let (broker, name) = (server.broker().clone(), server.config.routes.topic_of(topic).clone());
-                return Ok(Flow::Wait(Box::pin(async move { drop(broker.get_or_create(&name).await) })));
+                return Ok(Flow::Wait(Box::pin(async move { drop(create_topic(&broker, &name).await) })));
             }
             Err((reason, why)) if self.version == Version::V5 && message.qos != QoS::AtMostOnce => {
-                server.broker().notices().failed("publishing an MQTT message", &why);
+                self.log_refusal("an MQTT message", &why);
                 answer.reason = reason;
             }
             // The protocol has no other way to tell the client.
@@ -78,6 +98,7 @@ impl Client {
         if message.qos != QoS::AtMostOnce {
             self.answers.push_back(answer);
         }
+        self.count_published(packet_len);
         Ok(Flow::Done)
     }
 
@@ -127,21 +148,15 @@ impl Client {
         self.server.publish_wills();
         let (server, hub) = (&self.server, &mut *self.server.hub.borrow_mut());
         server.check_publish(&self.identity, message.topic)?;
-        let no_room = |what| {
-            Err((Reason::QUOTA_EXCEEDED, format!("there is no memory for {what}; raise memory.budget")))
-        };
-        if message.retain
-            && !message.payload.is_empty()
-            && !hub.has_room_to_retain(message.topic, body_len(message))
-        {
-            return no_room("another retained message");
-        }
         let (session, has_receipt) = (&mut hub.sessions[self.session], message.qos == QoS::ExactlyOnce);
         if has_receipt
             && session.receipts.open.len() >= RECEIPTS_MIN
             && !server.memory.has_room(Use::Clients, 0)
         {
-            return no_room("more unreleased messages");
+            return Err((
+                Reason::QUOTA_EXCEEDED,
+                "there is no memory for more unreleased messages; raise memory.budget".into(),
+            ));
         }
         let (name, key) = server.config.routes.place(message.topic);
         let topics = server.broker().topics();

@@ -1,14 +1,15 @@
 //! A client's subscriptions, and the messages that it gets.
 
 use ottla_mqtt_protocol::{
-    Ack, Filters, Options, Property, Reason, RetainHandling, Version,
+    Ack, Filters, Property, Reason, RetainHandling, Version,
     encode::{self, PublishHead},
     names,
 };
 
 use super::{Client, Flow, output::Output};
 use crate::{
-    hub::{Ending, Entry, Hub, Stage},
+    figures::SYS,
+    hub::{Ending, Entry, Hub, PROMPT_MS, Stage, Subscription},
     record::Message,
 };
 
@@ -16,6 +17,8 @@ use crate::{
 const OUTPUT_BYTES: usize = 32 << 10;
 /// The most entries that are handled without a break.
 const ENTRIES_AT_ONCE: usize = 2000;
+/// The most bytes of SUBACK and UNSUBACK besides their codes.
+const ANSWER_HEAD_BYTES: usize = 8;
 /// The largest packet of the protocol.
 const PACKET_BYTES_MAX: usize = 1 << 28;
 
@@ -33,79 +36,103 @@ impl Client {
                 "a shared subscription cannot have No Local".into(),
             ));
         }
+        self.check_filters(filters.clone())?;
         let server = self.server.clone();
         // Otherwise, the subscription would get earlier messages, and would miss those that are retained.
         if !self.has_paused {
             return Ok(Flow::Wait(Box::pin(async move { server.settle().await })));
         }
-        let hub = &mut *server.hub.borrow_mut();
-        let reasons =
-            filters.map(|(text, options)| match self.add_subscription(hub, text, options, identifier) {
-                Ok(()) => Reason(options.qos as u8),
-                Err(reason) => reason,
-            });
-        let reasons = Vec::from_iter(reasons);
+        let (hub, figures) = (&mut *server.hub.borrow_mut(), &mut *server.figures.borrow_mut());
+        if filters.clone().any(|(text, _)| text.starts_with(SYS)) {
+            server.update_figures(figures, hub);
+        }
+        let (began, mut reasons) = (hub.share_positions(hub.current_positions()), Vec::new());
+        for (text, options) in filters {
+            let added = self.add_subscription(hub, Subscription::new(text, options, identifier));
+            reasons.push(added.err().unwrap_or(Reason(options.qos as u8)));
+            if added == Ok(true) {
+                hub.begin_scan(self.session, text, &began);
+                if text.starts_with(SYS) {
+                    figures.offer(hub, self.session, text);
+                }
+            }
+        }
         encode::suback(output.after(hub.save_if_persistent(self.session)), self.version, id, &reasons);
-        self.note_subscriptions(hub);
         Ok(Flow::Done)
     }
 
-    pub(super) fn unsubscribe(&mut self, id: u16, filters: Filters<'_>, output: &mut Output) {
-        let server = self.server.clone();
-        let hub = &mut *server.hub.borrow_mut();
+    pub(super) fn unsubscribe(
+        &mut self,
+        id: u16,
+        filters: Filters<'_>,
+        output: &mut Output,
+    ) -> Result<(), Ending> {
+        self.check_filters(filters.clone())?;
+        let hub = &mut *self.server.hub.borrow_mut();
         let reasons = Vec::from_iter(filters.map(|(text, _)| match hub.unsubscribe(self.session, text) {
             true => Reason::SUCCESS,
+            false if !names::is_well_formed(text) => Reason::TOPIC_FILTER_INVALID,
             false => Reason::NO_SUBSCRIPTION_EXISTED,
         }));
         encode::unsuback(output.after(hub.save_if_persistent(self.session)), self.version, id, &reasons);
-        self.note_subscriptions(hub);
-    }
-
-    /// Caches whether any subscription has No Local or an identifier.
-    pub(super) fn note_subscriptions(&mut self, hub: &Hub) {
-        let subscriptions = &hub.sessions[self.session].subscriptions;
-        self.has_no_local = subscriptions.iter().any(|it| it.options.no_local);
-        self.has_identifiers = subscriptions.iter().any(|it| it.identifier.is_some());
+        Ok(())
     }
 
     /// Adds waiting messages to the output. Returns whether there may be more as soon as the output is written.
     pub(super) fn deliver(&self, output: &mut Output) -> bool {
         let server = self.server.clone();
         let hub = &mut *server.hub.borrow_mut();
-        let has_scanned = hub.continue_scan(self.session);
         let limit = if server.memory.is_short() { 1 } else { OUTPUT_BYTES };
         let (mut properties, mut handled) = (Vec::new(), 0);
         while output.len() < limit && handled < ENTRIES_AT_ONCE {
-            let Some(entry) = hub.next_entry(self.session).cloned() else {
-                return hub.sessions[self.session].has_scans() && (has_scanned || handled > 0);
-            };
+            let Some(entry) = hub.next_entry(self.session).cloned() else { return false };
             self.send(hub, entry, &mut properties, output);
             handled += 1;
         }
         true
     }
 
-    fn add_subscription(
-        &self,
-        hub: &mut Hub,
-        text: &str,
-        options: Options,
-        identifier: Option<u32>,
-    ) -> Result<(), Reason> {
-        let (group, filter) = names::split_shared(text).ok_or(Reason::TOPIC_FILTER_INVALID)?;
-        if !self.server.may_subscribe(&self.identity, filter) {
-            return Err(Reason::NOT_AUTHORIZED);
+    /// Ends the connection if the answer to these filters cannot tell the client what is wrong.
+    fn check_filters(&self, mut filters: Filters<'_>) -> Result<(), Ending> {
+        if filters.clone().count() + ANSWER_HEAD_BYTES > self.packet_bytes_max {
+            let why = "the answer to so many filters exceeds the client's Maximum Packet Size";
+            return Err(Ending::Refused(Reason::PACKET_TOO_LARGE, why.into()));
         }
-        let is_new = hub.subscribe(self.session, text, options, identifier).inspect_err(|_| {
-            let why = "its session has too many, or memory.budget is used up";
-            self.server.broker().notices().failed("adding an MQTT subscription", &why);
-        })?;
+        match filters.find(|(text, _)| self.version != Version::V5 && !names::is_well_formed(text)) {
+            Some((text, _)) => {
+                Err(Ending::Refused(Reason::TOPIC_FILTER_INVALID, invalid_filter(text).into()))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the subscription gets the retained messages.
+    fn add_subscription(&mut self, hub: &mut Hub, mut subscription: Subscription) -> Result<bool, Reason> {
+        let text = subscription.text.clone();
+        // Many clients ignore the codes of SUBACK.
+        let refuse = |reason, why: String| {
+            self.log_refusal("an MQTT subscription", &why);
+            reason
+        };
+        let (group, filter) = names::split_shared(&text)
+            .ok_or_else(|| refuse(Reason::TOPIC_FILTER_INVALID, invalid_filter(&text)))?;
+        if !self.server.may_subscribe(&self.identity, filter) {
+            return Err(refuse(
+                Reason::NOT_AUTHORIZED,
+                format!("the user {:?} may not read {filter:?}", self.identity.user()),
+            ));
+        }
+        subscription.options.no_local |= self.is_bridge && group.is_none();
+        subscription.options.retain_as_published |= self.is_bridge;
+        let Subscription { options, identifier, .. } = subscription;
+        let is_new = hub
+            .subscribe(self.session, subscription)
+            .map_err(|reason| refuse(reason, "there is no memory for it; raise memory.budget".into()))?;
+        self.has_no_local |= options.no_local;
+        self.has_identifiers |= identifier.is_some();
         let is_wanted = options.retain_handling == RetainHandling::Send
             || (options.retain_handling == RetainHandling::SendIfNew && is_new);
-        if is_wanted && group.is_none() {
-            hub.begin_scan(self.session, filter, options.qos);
-        }
-        Ok(())
+        Ok(is_wanted && group.is_none())
     }
 
     /// Sends or skips the next entry. `properties` is a buffer.
@@ -116,7 +143,8 @@ impl Client {
         };
         // A message that was sent before does not expire any more.
         let left_ms = message.expires.map(|expires| expires.0.saturating_sub(hub.clock.wall().0));
-        let has_expired = entry.id == 0 && left_ms.is_some_and(|left| left <= 0);
+        let has_expired = entry.id == 0
+            && left_ms.is_some_and(|left| left <= if message.is_prompt { -PROMPT_MS } else { 0 });
         properties.clear();
         let from = if self.version == Version::V5 { 0 } else { message.payload_at };
         if self.version == Version::V5 {
@@ -143,7 +171,7 @@ impl Client {
                 self.identity.user(),
                 message.topic
             );
-            self.server.broker().notices().failed("serving a member of a shared subscription", &why);
+            self.log_refusal("a member of a shared subscription", &why);
             return hub.expel(group, self.session);
         }
         if has_expired
@@ -161,17 +189,20 @@ impl Client {
     }
 
     fn add_identifiers(&self, hub: &Hub, entry: &Entry, message: &Message, properties: &mut Vec<u8>) {
+        if !self.has_identifiers {
+            return;
+        }
         let session = &hub.sessions[self.session];
-        let subscriptions = session.subscriptions.iter().take_while(|_| self.has_identifiers);
         // A new subscription gets retained messages whoever has published them.
         let is_local = entry.stage == Stage::Publish && message.origin.session == Some(session.token);
-        let matching = subscriptions.filter(|it| {
-            it.group == entry.group
-                && !(it.options.no_local && is_local)
-                && (it.group.is_some() || names::matches(&it.text, &message.topic))
-        });
-        matching
-            .filter_map(|it| it.identifier)
-            .for_each(|id| Property::SubscriptionId(id).encode(properties));
+        let identifiers = match entry.group.map(|group| session.find(&hub.sessions[group].key)) {
+            Some(found) => Vec::from_iter(found.ok().and_then(|at| session.subscriptions[at].identifier)),
+            None => hub.identifiers(self.session, &message.topic, is_local),
+        };
+        identifiers.into_iter().for_each(|id| Property::SubscriptionId(id).encode(properties));
     }
+}
+
+fn invalid_filter(text: &str) -> String {
+    format!("{:?} is not a valid filter", &text[..text.floor_char_boundary(200)])
 }

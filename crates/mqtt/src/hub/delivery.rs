@@ -5,7 +5,7 @@
 
 use ottla_mqtt_protocol::{Ack, QoS, Reason};
 
-use super::{Entry, Hub, SessionId, Stage};
+use super::{Ending, Entry, Hub, SessionId, Stage};
 use crate::commit::Commit;
 
 impl Hub {
@@ -14,15 +14,13 @@ impl Hub {
         if self.sessions[id].queue.waiting() == 0 {
             self.borrow_from_groups(id);
         }
-        if self.needs_refill(id) {
-            self.want_refill(id);
-        }
+        self.want_refill(id);
         let session = &mut self.sessions[id];
         session.queue.trim();
         let (queue, window) = (&session.queue, session.link.as_ref()?.window);
         let fits =
             |it: &Entry| queue.sent < window || it.qos == QoS::AtMostOnce || it.stage == Stage::Release;
-        queue.entries.get(queue.sent).filter(|it| !it.needs_message() && fits(it))
+        queue.entries.get(queue.sent).filter(|it| !it.needs_message() && fits(it) && !session.holds_back(it))
     }
 
     /// Notes that the next entry is sent. Returns its packet id, and the commit that the packet must wait for.
@@ -37,7 +35,7 @@ impl Hub {
         queue.sent += 1;
         let entry = &mut queue.entries[at];
         entry.id = packet_id;
-        entry.unload();
+        entry.message = None;
         if entry.qos == QoS::AtLeastOnce {
             self.mark_dirty(id);
             return (packet_id, None);
@@ -63,7 +61,7 @@ impl Hub {
         kind: Ack,
         packet_id: u16,
         reason: Reason,
-    ) -> Option<(Reason, Option<Commit>)> {
+    ) -> Result<Option<(Reason, Option<Commit>)>, Ending> {
         let queue = &mut self.sessions[id].queue;
         let found = queue.find(packet_id).map(|at| (at, queue.entries[at].qos, queue.entries[at].stage));
         match (kind, found) {
@@ -73,14 +71,18 @@ impl Hub {
             (Ack::PubRec, Some((at, QoS::ExactlyOnce, _))) => {
                 (queue.entries[at].stage, queue.entries[at].message) = (Stage::Release, None);
                 let (was_sent, saved) = (at < queue.sent, self.save_if_persistent(id));
-                return was_sent.then_some((Reason::SUCCESS, saved));
+                return Ok(was_sent.then_some((Reason::SUCCESS, saved)));
             }
             (Ack::PubRec, None) if !reason.is_failure() => {
-                return Some((Reason::PACKET_IDENTIFIER_NOT_FOUND, None));
+                return Ok(Some((Reason::PACKET_IDENTIFIER_NOT_FOUND, None)));
+            }
+            (_, Some((at, ..))) if at < queue.sent => {
+                let why = "an acknowledgement does not fit the QoS of its message";
+                return Err(Ending::Refused(Reason::PROTOCOL_ERROR, why.into()));
             }
             _ => {}
         }
-        None
+        Ok(None)
     }
 
     fn complete(&mut self, id: SessionId, at: usize) {

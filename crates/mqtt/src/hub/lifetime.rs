@@ -1,20 +1,20 @@
 //! How sessions begin, change their connection and end, and when wills are due.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use ottla_mqtt_protocol::Reason;
 use ottla_records::TimestampMs;
 
 use super::{Hub, Link, Session, SessionId, Will};
-use crate::memory::Use;
+use crate::{events::Event, memory::Use};
 
 /// The most deadlines that one tick handles.
 const DEADLINES_AT_ONCE: usize = 2000;
 
 /// A client that has sent CONNECT.
-pub(crate) struct Arrival<'a> {
+pub(crate) struct Arrival {
     /// See [`Session::key`].
-    pub(crate) key: &'a str,
+    pub(crate) key: Arc<str>,
     /// For a new session.
     pub(crate) token: u64,
     pub(crate) clean_start: bool,
@@ -26,12 +26,8 @@ pub(crate) struct Arrival<'a> {
 impl Hub {
     /// Gives a client its session, and tells whether that existed. `None` if there is no memory for the session and for
     /// a connection of this size.
-    pub(crate) fn attach(
-        &mut self,
-        arrival: Arrival<'_>,
-        connection_bytes: usize,
-    ) -> Option<(SessionId, bool)> {
-        let Arrival { key, token, clean_start, expiry, will, link } = arrival;
+    pub(crate) fn attach(&mut self, arrival: Arrival, connection_bytes: usize) -> Option<(SessionId, bool)> {
+        let Arrival { ref key, token, clean_start, expiry, will, link } = arrival;
         let earlier = self.sessions.find(key).map(|id| &self.sessions[id]);
         let freed = earlier.map_or(0, |it| {
             Session::bytes(key, it.will.as_deref()) + if it.link.is_some() { connection_bytes } else { 0 }
@@ -43,8 +39,7 @@ impl Hub {
         if let Some((id, old)) =
             self.sessions.find(key).and_then(|id| Some((id, self.sessions[id].link.clone()?)))
         {
-            old.dismiss(Reason::SESSION_TAKEN_OVER, "another connection has the same client id");
-            self.detach(id, &old);
+            self.dismiss(id, &old, Reason::SESSION_TAKEN_OVER, "another connection has the same client id");
         }
         if let Some(id) = self.sessions.find(key) {
             self.meet_deadline(id);
@@ -53,24 +48,37 @@ impl Hub {
             self.end_session(id);
         }
         let found = self.sessions.find(key);
-        let id = found.unwrap_or_else(|| self.sessions.insert(Session::new(key.into(), token, &self.memory)));
+        let id =
+            found.unwrap_or_else(|| self.sessions.insert(Session::new(key.clone(), token, &self.memory)));
         self.clear_deadline(id);
+        self.events.iter_mut().for_each(|events| events.push(Event::new(key, &link, None)));
+        self.connected += 1;
         let session = &mut self.sessions[id];
         (session.link, session.left_at, session.expiry, session.will) = (Some(link), None, expiry, will);
-        session.recount();
+        self.reclaim_returned(id);
+        self.sessions[id].recount();
         Some((id, found.is_some()))
     }
 
     /// Notes that a connection has ended. Its will becomes due, unless it has a delay.
-    pub(crate) fn detach(&mut self, id: SessionId, link: &Rc<Link>) {
+    pub(crate) fn detach(&mut self, id: SessionId, link: &Rc<Link>, why: &str) {
         let now = self.now();
         let is_linked = |session: &&mut Session| session.link.as_ref().is_some_and(|it| Rc::ptr_eq(it, link));
         let Some(session) = self.sessions.get_mut(id).filter(is_linked) else { return };
         (session.link, session.left_at) = (None, Some(now));
+        session.returned = session.borrowed_ids().collect();
+        self.events.iter_mut().for_each(|events| events.push(Event::new(&session.key, link, Some(why))));
+        self.connected -= 1;
         self.return_borrowed(id, |_| true);
         self.sessions[id].queue.pause();
         self.save_soon(id);
         self.meet_deadline(id);
+    }
+
+    /// Ends a connection, and takes its session from it at once.
+    pub(crate) fn dismiss(&mut self, id: SessionId, link: &Rc<Link>, reason: Reason, why: &'static str) {
+        link.dismiss(reason, why);
+        self.detach(id, link, why);
     }
 
     /// Ends all connections.
@@ -106,26 +114,28 @@ impl Hub {
         }
     }
 
-    pub(super) fn end_session(&mut self, id: SessionId) {
+    pub(crate) fn end_session(&mut self, id: SessionId) {
         self.clear_deadline(id);
+        self.sessions[id].scans = None;
         while let Some(text) = self.sessions[id].subscriptions.last().map(|it| it.text.clone()) {
             self.unsubscribe(id, &text);
         }
         self.return_kept(id);
         self.saved_at.remove(&id);
         let Some(session) = self.sessions.remove(id) else { return };
+        self.changes.forget(id, &session);
         self.due_wills.extend(session.will.map(|will| *will));
-        self.changes.forget(id, session.is_stored.then_some(session.key));
     }
 
-    fn clear_deadline(&mut self, id: SessionId) {
+    pub(super) fn clear_deadline(&mut self, id: SessionId) {
         if let Some(at) = deadline(&self.sessions[id]) {
             self.deadlines.remove(&(at, id));
         }
     }
 }
 
-fn deadline(session: &Session) -> Option<TimestampMs> {
+/// When the will of a session without a connection is due, or else its end.
+pub(crate) fn deadline(session: &Session) -> Option<TimestampMs> {
     Some(after(
         session.left_at?,
         session.will.as_ref().map_or(u32::MAX, |will| will.delay()).min(session.expiry),

@@ -1,21 +1,26 @@
-//! Sessions, subscriptions, queues and retained messages. The hub does no I/O: other tasks call it, and it wakes them.
+//! Sessions, subscriptions and queues in memory. The hub does no I/O: other tasks call it, and it wakes them.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `session` | a session, and the link to its connection |
 //! | `lifetime` | how sessions begin, change their connection and end; wills |
-//! | `subscriptions` | subscribing, and giving a new message to the subscribers |
+//! | `parked` | the sessions that are on the disk, and the records that match their filters |
+//! | `subscriptions` | subscribing |
+//! | `dispatch` | giving a new message to the subscribers |
 //! | `queue` | the messages that a session has not acknowledged yet |
 //! | `delivery` | sending those, and their acknowledgements |
-//! | `refills` | sessions that need old records |
+//! | `refills`, `catch_up` | sessions that need old records |
 //! | `shared` | shared subscriptions |
 //! | `receipts` | the packet ids of the QoS 2 messages that a client has published |
-//! | `retained` | the retained messages |
+//! | `retained` | new retained messages, and giving the old ones to new subscriptions |
 //! | `changes` | the changes that the journal must save |
 
+mod catch_up;
 mod changes;
 mod delivery;
+mod dispatch;
 mod lifetime;
+mod parked;
 mod queue;
 mod receipts;
 mod refills;
@@ -26,7 +31,8 @@ mod subscriptions;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    ops::{Index, IndexMut},
+    ops::{Bound, Index, IndexMut},
+    rc::Rc,
     sync::Arc,
 };
 
@@ -34,35 +40,52 @@ use ottla_engine::metrics::MqttMetrics;
 use ottla_mqtt_protocol::{FilterTree, Options};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::Clock;
+use tokio::sync::Notify;
 
 pub(crate) use self::{
     changes::Changes,
-    lifetime::Arrival,
+    dispatch::{PROMPT_MS, Turn},
+    lifetime::{Arrival, deadline},
+    parked::{SavedSession, watched_hashes},
     queue::{Entry, Queue, Stage},
     receipts::{Proof, Receipt, Receipts},
-    refills::Refill,
-    session::{Ending, Link, Session, SessionId, Subscription, Will},
-    subscriptions::Turn,
+    refills::{Need, Refill},
+    retained::{SavedScans, share_topic},
+    session::{Ending, Link, Session, SessionId, Will},
+    subscriptions::{History, Subscription},
 };
-use self::{refills::Refills, retained::Retained};
-use crate::{memory::Memory, record::Place};
+use self::{parked::Parked, refills::Refills, retained::NewRetained};
+use crate::{
+    backlog::Positions,
+    events::Event,
+    memory::{Charge, Memory, Use},
+    record::Place,
+};
 
 /// The state of the MQTT server.
 pub(crate) struct Hub {
     pub(crate) sessions: Sessions,
     tree: FilterTree<SessionId, Options>,
+    tree_charge: Charge,
     /// Reused for the subscribers of each message.
     matches: Vec<(SessionId, Options)>,
     subscriptions: usize,
-    pub(crate) retained: Retained,
+    /// How many clients are connected.
+    pub(crate) connected: usize,
+    pub(crate) parked: Parked,
+    pub(crate) retained: NewRetained,
+    /// Signals that the changes for the index take half of their memory.
+    pub(crate) crowded: Rc<Notify>,
     /// How far the follower has read each routed log.
     pub(crate) positions: BTreeMap<LogId, Position>,
     /// During the replay at a start: how far the follower was when each session was saved.
-    pub(crate) saved_at: HashMap<SessionId, Vec<Place>>,
+    pub(crate) saved_at: HashMap<SessionId, Positions>,
     /// When absent sessions end, or their wills are due.
     deadlines: BTreeSet<(TimestampMs, SessionId)>,
     /// The wills that must be published now.
     pub(crate) due_wills: Vec<Will>,
+    /// The connects and disconnects that must be published now. `None` if nobody wants them.
+    pub(crate) events: Option<Vec<Event>>,
     pub(crate) changes: Changes,
     pub(crate) refills: Refills,
     /// When waiting messages were last dropped from memory.
@@ -79,6 +102,8 @@ pub(crate) struct Position {
     pub(crate) next: Offset,
     /// The position of the last durable checkpoint.
     pub(crate) saved: Option<Offset>,
+    /// All records from this one on were in the right Kafka topic when the follower read them.
+    pub(crate) checked_from: Offset,
 }
 
 impl Hub {
@@ -88,7 +113,12 @@ impl Hub {
             tree: FilterTree::default(),
             matches: Vec::new(),
             subscriptions: 0,
-            retained: Retained::new(&memory),
+            tree_charge: memory.charge(Use::Clients, 0),
+            connected: 0,
+            parked: Parked::new(&memory),
+            retained: NewRetained::new(&memory),
+            crowded: Rc::default(),
+            events: None,
             positions: BTreeMap::new(),
             saved_at: HashMap::new(),
             deadlines: BTreeSet::new(),
@@ -107,24 +137,33 @@ impl Hub {
         TimestampMs(i64::try_from(self.clock.monotonic().as_millis()).unwrap_or(i64::MAX))
     }
 
+    /// The follower's position in all logs.
+    pub(crate) fn current_positions(&self) -> Positions {
+        self.positions.iter().map(|(log, position)| Place { log: *log, offset: position.next }).collect()
+    }
+
+    /// The sessions of clients, whether they are parked or not.
+    pub(crate) fn clients(&self) -> usize {
+        self.sessions.by_key.len() - self.sessions.groups + self.parked.sessions
+    }
+
     /// Does the work that depends on time. Call it a few times a second.
     pub(crate) fn tick(&mut self) {
         self.meet_deadlines();
-        self.expire_retained();
         self.retry_refills();
-        self.metrics.sessions.set(self.sessions.by_key.len());
-        self.metrics.subscriptions.set(self.subscriptions);
-        self.metrics.retained.set(self.retained.len());
+        self.metrics.sessions.set(self.clients() + self.sessions.groups);
+        self.metrics.subscriptions.set(self.subscriptions + self.parked.subscriptions);
         self.metrics.memory_bytes.set(self.memory.used());
     }
 }
 
-/// All sessions, with those of shared subscriptions. An id is used again after its session has ended.
+/// The sessions in memory, with those of shared subscriptions. An id is used again after its session has ended or was parked.
 #[derive(Default)]
 pub(crate) struct Sessions {
     slots: Vec<Option<Box<Session>>>,
     free: Vec<SessionId>,
     by_key: BTreeMap<Arc<str>, SessionId>,
+    groups: usize,
 }
 
 impl Sessions {
@@ -144,12 +183,18 @@ impl Sessions {
         self.by_key.values().copied().collect()
     }
 
+    /// The sessions from a key on, in the order of their keys.
+    pub(crate) fn starting_at(&self, key: &str) -> impl Iterator<Item = &Session> {
+        self.by_key.range::<str, _>((Bound::Included(key), Bound::Unbounded)).map(|(_, id)| &self[*id])
+    }
+
     pub(crate) fn insert(&mut self, mut session: Session) -> SessionId {
         let id = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             SessionId(self.slots.len() as u32 - 1)
         });
         session.recount();
+        self.groups += usize::from(session.is_group());
         self.by_key.insert(session.key.clone(), id);
         self.slots[id.0 as usize] = Some(Box::new(session));
         id
@@ -159,6 +204,7 @@ impl Sessions {
         let session = self.slots.get_mut(id.0 as usize)?.take()?;
         self.by_key.remove(&session.key);
         self.free.push(id);
+        self.groups -= usize::from(session.is_group());
         Some(session)
     }
 }

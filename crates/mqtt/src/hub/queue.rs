@@ -1,16 +1,17 @@
 //! The messages that a session has not acknowledged yet.
 //!
-//! A queue holds the places of records, and their messages only while that saves a read. If it is full, it notes where the
-//! rest begins in each log, and the session is behind there.
+//! A queue holds the places of records, and their messages only while that saves a read. If it is full, it adds the
+//! further records to its backlog, and the session is behind in those logs.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, rc::Rc};
 
 use ottla_mqtt_protocol::QoS;
 use ottla_records::LogId;
 
 use super::SessionId;
 use crate::{
-    memory::{Charge, Memory, Use},
+    backlog::Backlog,
+    memory::{Charge, Counted, Memory, Use},
     record::{Place, SharedMessage},
 };
 
@@ -25,18 +26,24 @@ pub(crate) struct Queue {
     pub(crate) entries: VecDeque<Entry>,
     /// How many entries were sent on the current connection.
     pub(super) sent: usize,
-    /// The first records of QoS 1 or 2 that had no room.
-    pub(crate) behind: Vec<Place>,
+    /// The records of QoS 1 or 2 that had no room, or that came while the session was parked.
+    pub(crate) backlog: Backlog,
+    /// The log in which it has last caught up. The logs take turns.
+    pub(super) last_log: LogId,
     /// The packet id that was assigned last.
     pub(crate) last_id: u16,
     charge: Charge,
 }
+
+pub(crate) type SharedTopic = Rc<Counted<Box<str>>>;
 
 /// A message for one session.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) place: Place,
     pub(crate) message: Option<SharedMessage>,
+    /// The topic of a retained message, under which the index can find it again.
+    pub(crate) topic: Option<SharedTopic>,
     /// The group that lent this entry. The group saves it, and takes it back if the client leaves.
     pub(crate) group: Option<SessionId>,
     /// The packet id; 0 until it is sent.
@@ -53,7 +60,7 @@ pub(crate) struct Entry {
 pub(crate) enum Stage {
     /// A PUBLISH of a record.
     Publish,
-    /// A PUBLISH of a retained message. Its record may be gone, so the entry keeps the message.
+    /// A PUBLISH of a retained message, for a new subscription.
     PublishRetained,
     /// A PUBREL.
     Release,
@@ -64,6 +71,7 @@ impl Entry {
         Self {
             place,
             message,
+            topic: None,
             group: None,
             id: 0,
             qos,
@@ -76,17 +84,19 @@ impl Entry {
     pub(super) fn needs_message(&self) -> bool {
         self.message.is_none() && self.stage != Stage::Release
     }
-
-    /// Drops the message, if it can be read again.
-    pub(super) fn unload(&mut self) {
-        self.message.take_if(|_| self.stage != Stage::PublishRetained);
-    }
 }
 
 impl Queue {
     pub(crate) fn new(memory: &Memory) -> Self {
         let charge = memory.charge(Use::Queues, 0);
-        Self { entries: VecDeque::new(), sent: 0, behind: Vec::new(), last_id: 0, charge }
+        Self {
+            entries: VecDeque::new(),
+            sent: 0,
+            backlog: Backlog::default(),
+            last_log: LogId(0),
+            last_id: 0,
+            charge,
+        }
     }
 
     /// How many entries wait to be sent.
@@ -94,15 +104,21 @@ impl Queue {
         self.entries.len() - self.sent
     }
 
-    pub(super) fn has_room(&self, memory: &Memory, is_attended: bool) -> bool {
+    /// Whether another entry fits behind this many waiting ones.
+    pub(super) fn has_room(&self, waiting: usize, memory: &Memory, is_attended: bool) -> bool {
         let (len, capacity) = (self.entries.len(), self.entries.capacity());
-        (is_attended && self.waiting() < WAITING_MIN)
-            || (self.waiting() < WAITING_MAX
+        (is_attended && waiting < WAITING_MIN)
+            || (waiting < WAITING_MAX
                 && (len < capacity || memory.has_room(Use::Queues, len * size_of::<Entry>())))
     }
 
     pub(super) fn is_behind(&self, log: LogId) -> bool {
-        self.behind.iter().any(|place| place.log == log)
+        !self.backlog.is_empty() && self.backlog.first_in(log).is_some()
+    }
+
+    pub(super) fn fall_behind(&mut self, place: Place, memory: &Memory) {
+        self.backlog.add(place, memory.has_room(Use::Queues, self.backlog.bytes()));
+        self.recount();
     }
 
     pub(crate) fn push(&mut self, entry: Entry) {
@@ -111,6 +127,12 @@ impl Queue {
         if self.entries.capacity() != capacity {
             self.recount();
         }
+    }
+
+    /// Adds an entry behind this many waiting ones.
+    pub(super) fn insert(&mut self, waiting: usize, entry: Entry) {
+        self.entries.insert(self.sent + waiting, entry);
+        self.recount();
     }
 
     pub(super) fn remove(&mut self, at: usize) -> Option<Entry> {
@@ -134,7 +156,7 @@ impl Queue {
     pub(super) fn pause(&mut self) {
         self.sent = 0;
         self.entries.retain(|entry| entry.qos != QoS::AtMostOnce);
-        self.entries.iter_mut().for_each(Entry::unload);
+        self.entries.iter_mut().for_each(|entry| entry.message = None);
         self.entries.shrink_to_fit();
         self.recount();
     }
@@ -149,7 +171,7 @@ impl Queue {
 
     /// Counts its memory after a change.
     pub(crate) fn recount(&mut self) {
-        self.charge.set(self.entries.capacity() * size_of::<Entry>());
+        self.charge.set(self.entries.capacity() * size_of::<Entry>() + self.backlog.bytes());
     }
 
     /// A packet id that no entry has. Entries that have one come first, so all of them must have been sent.

@@ -73,7 +73,12 @@ impl Receipts {
             Proof::Durable => true,
             Proof::Unknown => false,
         });
-        self.open.values().any(|receipt| matches!(receipt.proof, Proof::Pending(_)))
+        self.has_pending()
+    }
+
+    /// Whether the record of some receipt is not known to be durable.
+    pub(crate) fn has_pending(&self) -> bool {
+        self.open.values().any(|receipt| !matches!(receipt.proof, Proof::Durable))
     }
 
     /// After a crash, notes a record of this session. `saved_next` is the next number as it was saved. An earlier number

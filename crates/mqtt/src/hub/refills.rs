@@ -1,29 +1,37 @@
-//! Chooses the reads for sessions that need old records, and queues the results.
+//! Chooses the reads for sessions that need messages, and gives waiting entries their messages again.
 
-use std::{collections::VecDeque, rc::Rc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    ops::Bound,
+    rc::Rc,
+};
 
-use ottla_mqtt_protocol::{Options, QoS, names};
-use ottla_records::Offset;
 use tokio::sync::Notify;
 
 use super::{
-    Hub, Session, SessionId,
-    queue::WAITING_MAX,
-    subscriptions::{entry, merge},
+    Hub, SessionId,
+    queue::{SharedTopic, WAITING_MAX},
 };
 use crate::{
-    memory::Use,
     page::Page,
     record::{Message, Place},
 };
 
 /// Messages are dropped from memory at most this often, in milliseconds. That has to visit all queues.
 const SHED_INTERVAL_MS: i64 = 50;
+/// A session gets more retained messages when fewer than this many entries are ready.
+const SCAN_BELOW: usize = 64;
 
 /// The sessions that wait for a refill.
 #[derive(Default)]
 pub(crate) struct Refills {
+    /// Those that need a read of their own.
     due: VecDeque<SessionId>,
+    /// Those that catch up, by the record that they need next. One read serves all that are near each other.
+    pub(super) behind: BTreeSet<(Place, SessionId)>,
+    /// The end of the last read that went round `behind`.
+    pub(super) round: Option<Place>,
+    reads: usize,
     /// Their last read has failed.
     postponed: Vec<SessionId>,
     /// Signals that a session is due.
@@ -31,61 +39,63 @@ pub(crate) struct Refills {
 }
 
 /// A read for a session.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Refill {
-    id: SessionId,
-    token: u64,
-    /// Whether it continues where the session is behind. Otherwise, it loads the messages of entries.
-    pub(crate) catches_up: bool,
-    pub(crate) from: Place,
-    pub(crate) end: Offset,
+    pub(super) id: SessionId,
+    /// The token of the session. 0 for a backlog, whose read serves whoever needs it.
+    pub(super) token: u64,
+    pub(crate) need: Need,
+}
+
+/// What a session needs next.
+#[derive(Debug)]
+pub(crate) enum Need {
+    /// The message of its next entry, from the log.
+    Record(Place),
+    /// The message of its next entry, from the index.
+    Retained(SharedTopic),
+    /// More of its backlog.
+    Backlog(Place),
+    /// More retained messages.
+    Scan,
 }
 
 impl Hub {
-    pub(super) fn needs_refill(&self, id: SessionId) -> bool {
-        let session = &self.sessions[id];
-        !session.wants_refill && self.wanted_read(id, session).is_some()
-    }
-
+    /// Lets a session wait for a refill if it needs one.
     pub(super) fn want_refill(&mut self, id: SessionId) {
+        if self.sessions[id].wants_refill {
+            return;
+        }
+        match self.need_of(id) {
+            None => return,
+            Some(Need::Backlog(from)) => _ = self.refills.behind.insert((from, id)),
+            Some(_) => self.refills.due.push_back(id),
+        }
         self.sessions[id].wants_refill = true;
-        self.refills.due.push_back(id);
         self.refills.wanted.notify_one();
     }
 
-    /// The next read. The caller must then call [`refill`](Self::refill) or [`postpone_refill`](Self::postpone_refill).
+    /// The next read. The caller must finish it, or else postpone it.
     pub(crate) fn next_refill(&mut self) -> Option<Refill> {
-        loop {
-            let id = self.refills.due.pop_front()?;
-            let Some(session) = self.sessions.get(id).filter(|session| session.wants_refill) else {
-                continue;
-            };
-            let Some((from, catches_up)) = self.wanted_read(id, session) else {
-                self.sessions[id].wants_refill = false;
-                continue;
-            };
-            // Without a position, the log is gone.
-            let end = self.positions.get(&from.log).map_or(Offset(i64::MAX), |position| position.next);
-            let end = if catches_up { end } else { end.max(from.offset.plus(1)) };
-            return Some(Refill { id, token: session.token, catches_up, from, end });
+        self.refills.reads += 1;
+        let due = if self.refills.reads.is_multiple_of(2) { self.next_backlog() } else { None };
+        due.or_else(|| self.next_due()).or_else(|| self.next_backlog())
+    }
+
+    /// Calls `finish` if the session still exists. It may have changed during the read.
+    pub(crate) fn finish_refill(&mut self, refill: &Refill, finish: impl FnOnce(&mut Self, SessionId)) {
+        if let Some(session) = self.sessions.get_mut(refill.id).filter(|it| it.token == refill.token) {
+            session.wants_refill = false;
+            finish(self, refill.id);
+            self.announce(refill.id);
         }
     }
 
-    /// Uses the records of a read. The session may have changed meanwhile.
-    pub(crate) fn refill(&mut self, refill: &Refill, page: Page<Message>) {
-        let Some(session) = self.sessions.get_mut(refill.id).filter(|it| it.token == refill.token) else {
-            return;
-        };
-        session.wants_refill = false;
-        match refill.catches_up {
-            true => self.catch_up(refill, page),
-            false => self.load(refill, page),
+    pub(crate) fn postpone_refill(&mut self, Refill { id, need, .. }: Refill) {
+        if let Need::Backlog(from) = need {
+            self.refills.behind.remove(&(from, id));
         }
-        self.announce(refill.id);
-    }
-
-    pub(crate) fn postpone_refill(&mut self, refill: &Refill) {
-        self.refills.postponed.push(refill.id);
+        self.refills.postponed.push(id);
     }
 
     pub(super) fn retry_refills(&mut self) {
@@ -101,31 +111,15 @@ impl Hub {
         if now.0 - self.shed_at.0 >= SHED_INTERVAL_MS {
             self.shed_at = now;
             let sessions = self.sessions.slots.iter_mut().flatten();
-            // The table of retained messages keeps the current ones anyway.
-            for entry in sessions.flat_map(|session| &mut session.queue.entries) {
-                entry.message.take_if(|message| !message.retain || !self.retained.has(message));
-            }
+            sessions.flat_map(|session| &mut session.queue.entries).for_each(|entry| entry.message = None);
         }
-    }
-
-    /// The place from which a session needs records, and whether it is behind in that log.
-    fn wanted_read(&self, id: SessionId, session: &Session) -> Option<(Place, bool)> {
-        let queue = &session.queue;
-        if let Some(next) =
-            queue.entries.get(queue.sent).filter(|it| it.needs_message() && session.link.is_some())
-        {
-            return Some((next.place, false));
-        }
-        let from = *queue.behind.first()?;
-        (queue.waiting() < WAITING_MAX / 4 && self.is_attended(id) && queue.has_room(&self.memory, true))
-            .then_some((from, true))
     }
 
     /// Gives waiting entries their messages. Those whose records are gone are dropped.
-    fn load(&mut self, Refill { id, from, .. }: &Refill, page: Page<Message>) {
+    pub(crate) fn load_records(&mut self, id: SessionId, from: Place, page: Page<Message>) {
         let (memory, mut gone) = (&self.memory, Vec::new());
         let mut messages = Vec::from_iter(page.items.into_iter().map(|it| (it.place.offset, Some(it), None)));
-        self.sessions[*id].queue.retain(|entry, was_sent| {
+        self.sessions[id].queue.retain(|entry, was_sent| {
             let Place { log, offset } = entry.place;
             if was_sent
                 || !entry.needs_message()
@@ -135,11 +129,12 @@ impl Hub {
                 return true;
             }
             let Ok(at) = messages.binary_search_by_key(&offset, |it| it.0) else {
-                gone.push(entry.group.unwrap_or(*id));
-                return entry.give_up();
+                // The index keeps a retained message longer than the log does.
+                gone.extend(entry.topic.is_none().then_some(entry.group.unwrap_or(id)));
+                return entry.topic.is_some() || entry.give_up();
             };
             let (_, message, shared) = &mut messages[at];
-            *shared = shared.take().or_else(|| Some(message.take()?.share(memory, Use::Messages)));
+            *shared = shared.take().or_else(|| Some(message.take()?.share(memory)));
             entry.message.clone_from(shared);
             true
         });
@@ -147,42 +142,66 @@ impl Hub {
         gone.into_iter().for_each(|owner| self.mark_dirty(owner));
     }
 
-    /// Adds the messages of QoS 1 and 2 that a session has missed. Those of QoS 0 were offered to it at once.
-    fn catch_up(&mut self, Refill { id, from, .. }: &Refill, page: Page<Message>) {
-        let (session, mut next) = (&mut self.sessions[*id], page.next);
-        let Some(at) = session.queue.behind.iter().position(|place| place == from) else { return };
-        session.queue.behind.remove(at);
-        for message in page.items {
-            let Some(options) =
-                session.options_for(&message).filter(|it| it.qos.min(message.qos) != QoS::AtMostOnce)
-            else {
+    /// Gives the next entry its retained message. If that was replaced, the entry needs its record instead.
+    pub(crate) fn load_retained(&mut self, id: SessionId, topic: &SharedTopic, found: Option<Message>) {
+        let queue = &mut self.sessions[id].queue;
+        let Some(entry) = queue.entries.get_mut(queue.sent).filter(|entry| entry.needs_message()) else {
+            return;
+        };
+        if entry.topic.as_ref().is_some_and(|own| ***own == ***topic) {
+            entry.message = found.filter(|it| it.place == entry.place).map(|it| it.share(&self.memory));
+            entry.topic.take_if(|_| entry.message.is_none());
+        }
+    }
+
+    fn next_due(&mut self) -> Option<Refill> {
+        loop {
+            let id = self.refills.due.pop_front()?;
+            let Some(token) = self.sessions.get(id).filter(|it| it.wants_refill).map(|it| it.token) else {
                 continue;
             };
-            // The last quarter stays free for messages of QoS 0.
-            if session.queue.waiting() >= WAITING_MAX / 4 * 3 || !session.queue.has_room(&self.memory, true) {
-                next = message.place.offset;
-                break;
+            match self.need_of(id) {
+                Some(Need::Backlog(_)) | None => {
+                    self.sessions[id].wants_refill = false;
+                    self.want_refill(id);
+                }
+                Some(need) => return Some(Refill { id, token, need }),
             }
-            session.queue.push(entry(&message.share(&self.memory, Use::Messages), options, true));
         }
-        if self.positions.get(&from.log).is_some_and(|position| next < position.next) {
-            session.queue.behind.push(Place { offset: next, ..*from });
-        }
-        self.metrics.dropped.add(page.deleted);
-        self.mark_dirty(*id);
     }
-}
 
-impl Session {
-    /// The options of all its own subscriptions for an old message together. `None` if none matches.
-    fn options_for(&self, message: &Message) -> Option<Options> {
-        let Place { log, offset } = message.place;
-        let matching = self.subscriptions.iter().filter(|it| {
-            it.group.is_none()
-                && names::matches(&it.text, &message.topic)
-                && !(it.options.no_local && message.origin.session == Some(self.token))
-                && it.since.iter().all(|since| since.log != log || since.offset <= offset)
-        });
-        matching.map(|it| it.options).reduce(merge)
+    /// Most reads serve the session that is furthest behind, until it shares the reads of the next one. The others go round,
+    /// so that nobody waits for ever.
+    fn next_backlog(&mut self) -> Option<Refill> {
+        let Refills { behind, round, reads, .. } = &mut self.refills;
+        let mut next = behind.first();
+        if reads.is_multiple_of(8) {
+            let after = round.map_or(Bound::Unbounded, |end| Bound::Excluded((end, SessionId(u32::MAX))));
+            next = behind.range((after, Bound::Unbounded)).next().or(next);
+            *round = next.map(|(from, _)| *from);
+        }
+        next.map(|&(from, id)| Refill { id, token: 0, need: Need::Backlog(from) })
+    }
+
+    fn need_of(&self, id: SessionId) -> Option<Need> {
+        let session = &self.sessions[id];
+        let queue = &session.queue;
+        if let Some(next) =
+            queue.entries.get(queue.sent).filter(|it| it.needs_message() && session.link.is_some())
+        {
+            return Some(next.topic.clone().map_or(Need::Record(next.place), Need::Retained));
+        }
+        if (queue.backlog.is_empty() && session.scans.is_none()) || !self.is_attended(id) {
+            return None;
+        }
+        let ready = session.ready();
+        if ready >= WAITING_MAX / 4 || !queue.has_room(ready, &self.memory, true) {
+            return None;
+        }
+        let mut firsts = queue.backlog.firsts().filter(|first| !session.comes_after_scan(*first));
+        match firsts.clone().find(|first| first.log > queue.last_log).or_else(|| firsts.next()) {
+            Some(from) => Some(Need::Backlog(from)),
+            None => (ready < SCAN_BELOW && session.scans.is_some()).then_some(Need::Scan),
+        }
     }
 }

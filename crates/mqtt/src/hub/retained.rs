@@ -1,174 +1,241 @@
-//! The retained messages: the last one for each MQTT topic.
+//! New retained messages until the index has them, and the scans that give old ones to new subscriptions.
+//!
+//! A scan has its place in the order of the logs. The session first gets the messages from before the subscription, then the
+//! retained ones, and only then the later messages. So a retained message never follows a newer one.
 
-use std::{collections::BTreeMap, ops::Bound, rc::Rc, sync::Arc};
-
-use ottla_mqtt_protocol::{QoS, names};
-
-use super::{Entry, Hub, SessionId, Stage, queue::WAITING_MAX};
-use crate::{
-    memory::{Charge, Memory, Use},
-    record::{Message, SharedMessage, memory_of},
+use std::{
+    collections::{BTreeMap, VecDeque},
+    rc::Rc,
 };
 
-/// How many topics a scan or a tick looks at in one step.
-const STEP: usize = 2000;
-/// The memory of a topic that waits for the journal, besides its name.
-const CHANGE_BYTES: usize = 48;
+use ottla_mqtt_protocol::QoS;
 
-/// The retained messages by topic, each with the count of changes at its time.
-pub(crate) struct Retained {
-    messages: BTreeMap<Arc<str>, (SharedMessage, u64)>,
-    changes: u64,
-    /// Where the search for expired messages continues.
-    checked: Option<Arc<str>>,
-    /// The topics whose removal waits for the next checkpoint.
-    removals: Charge,
+use super::{Entry, Hub, Refill, Session, SessionId, Stage, queue::SharedTopic};
+use crate::{
+    backlog::Positions,
+    index::ScanPage,
+    journal::format,
+    memory::{Charge, Counted, Memory, Use},
+    record::{Message, Place},
+};
+
+/// The memory of a change, and of a topic in an entry, besides their bytes.
+const CHANGE_BYTES: usize = 112;
+const TOPIC_BYTES: usize = 80;
+/// The most filters in one read of the index.
+const FILTERS_AT_ONCE: usize = 128;
+
+type Rows = BTreeMap<String, Option<Vec<u8>>>;
+type SharedPositions = Rc<Counted<Positions>>;
+
+/// The changes that the index has not taken yet, with the keys and values of the journal.
+pub(crate) struct NewRetained {
+    rows: Rows,
+    charge: Charge,
+    /// Whether there may be any retained message, here or in the index.
+    pub(crate) may_exist: bool,
 }
 
-/// The retained messages that a new subscription has not got yet.
-#[derive(Debug)]
-pub(super) struct RetainedScan {
-    pub(super) filter: Box<str>,
-    qos: QoS,
-    /// Later changes reach the subscription as ordinary messages.
-    changes: u64,
-    after: Option<Arc<str>>,
+/// The subscriptions of a session that have yet to get retained messages, in their order. There is at least one.
+#[derive(Debug, Default)]
+pub(super) struct Scans {
+    /// Each filter, with the follower's position at its SUBSCRIBE.
+    filters: VecDeque<(Rc<str>, SharedPositions)>,
+    /// The topic with which the first one continues.
+    from: Option<String>,
 }
 
-impl Retained {
+/// The scans of a session in the journal. The subscriptions tell which of them have one.
+#[derive(Debug, Eq, PartialEq)]
+pub(crate) struct SavedScans {
+    /// The positions of the last scan. They count for all.
+    pub(crate) began: Positions,
+    /// The first filter, and the topic with which it continues.
+    pub(crate) first: Option<(String, String)>,
+}
+
+/// The next scans of a session, which all began at the same positions.
+#[derive(Default)]
+pub(crate) struct ScanRequest {
+    filters: Vec<(Rc<str>, SharedPositions)>,
+    pub(crate) from: Option<String>,
+}
+
+impl NewRetained {
     pub(super) fn new(memory: &Memory) -> Self {
-        Self {
-            messages: BTreeMap::new(),
-            changes: 0,
-            checked: None,
-            removals: memory.charge(Use::Retained, 0),
+        Self { rows: Rows::new(), charge: memory.charge(Use::Unindexed, 0), may_exist: false }
+    }
+
+    /// Keeps a message, or removes the one of its topic if it is empty.
+    pub(super) fn put(&mut self, message: &Message) {
+        let value = (!message.payload().is_empty()).then(|| format::encode_retained(message));
+        self.insert([format::RETAINED, &message.topic].concat(), value);
+    }
+
+    /// Takes all changes, with their memory.
+    pub(crate) fn take(&mut self) -> (Rows, Charge) {
+        (std::mem::take(&mut self.rows), self.charge.take())
+    }
+
+    /// Takes changes back that the index has refused. Newer ones stay.
+    pub(crate) fn put_back(&mut self, older: Rows) {
+        let (newer, _) = self.take();
+        older.into_iter().chain(newer).for_each(|(key, value)| self.insert(key, value));
+    }
+
+    fn insert(&mut self, key: String, value: Option<Vec<u8>>) {
+        let key_bytes = CHANGE_BYTES + key.len();
+        let bytes = |value: &Option<Vec<u8>>| key_bytes + value.as_ref().map_or(0, Vec::capacity);
+        let new = bytes(&value);
+        self.charge.replace(self.rows.insert(key, value).as_ref().map_or(0, bytes), new);
+        self.may_exist = true;
+    }
+}
+
+impl Scans {
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.filters.capacity() * size_of::<(Rc<str>, SharedPositions)>()
+    }
+}
+
+impl ScanRequest {
+    pub(crate) fn filters(&self) -> Vec<String> {
+        self.filters.iter().map(|(filter, _)| String::from(&**filter)).collect()
+    }
+}
+
+impl Session {
+    /// The follower's position when its first scan began.
+    pub(super) fn scan_began(&self) -> Option<&Positions> {
+        self.scans.as_ref()?.filters.front().map(|(_, began)| &***began)
+    }
+
+    pub(super) fn comes_after_scan(&self, place: Place) -> bool {
+        self.scan_began().is_some_and(|began| began.precede(place))
+    }
+
+    /// Whether an entry must wait for a scan. Such entries are the last ones of the queue.
+    pub(super) fn holds_back(&self, entry: &Entry) -> bool {
+        self.comes_after_scan(entry.place)
+            && entry.stage == Stage::Publish
+            && entry.id == 0
+            && entry.group.is_none()
+    }
+
+    /// How many entries wait to be sent, and are not held back.
+    pub(super) fn ready(&self) -> usize {
+        match self.scans {
+            None => self.queue.waiting(),
+            Some(_) => {
+                self.queue.entries.partition_point(|it| !self.holds_back(it)).saturating_sub(self.queue.sent)
+            }
         }
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.messages.len()
-    }
-
-    pub(crate) fn get(&self, topic: &str) -> Option<&SharedMessage> {
-        self.messages.get(topic).map(|(message, _)| message)
-    }
-
-    pub(super) fn has(&self, message: &SharedMessage) -> bool {
-        self.get(&message.topic).is_some_and(|current| Rc::ptr_eq(current, message))
-    }
-
-    /// Whether the topic has this message already, or a later one. That happens in the replay after a crash.
-    pub(super) fn has_later(&self, message: &Message) -> bool {
-        self.get(&message.topic)
-            .is_some_and(|it| it.place.log == message.place.log && it.place >= message.place)
-    }
-
-    pub(crate) fn insert(&mut self, message: SharedMessage) -> Arc<str> {
-        self.changes += 1;
-        let topic = self
-            .messages
-            .get_key_value(&*message.topic)
-            .map_or_else(|| (*message.topic).into(), |it| it.0.clone());
-        if let Some((replaced, _)) = self.messages.insert(Arc::clone(&topic), (message, self.changes)) {
-            // The queue of a slow client may still hold it.
-            replaced.count_as(Use::Messages);
+    /// Ends the scan of the subscription with this index, if it has one.
+    pub(super) fn end_scan(&mut self, at: usize) {
+        let subscription = &mut self.subscriptions[at];
+        let was_scanning = std::mem::take(&mut subscription.is_scanning);
+        let Some(scans) = self.scans.as_mut().filter(|_| was_scanning) else { return };
+        if let Some(position) = scans.filters.iter().position(|(filter, _)| *filter == subscription.text) {
+            scans.filters.remove(position);
+            scans.from.take_if(|_| position == 0);
         }
-        topic
+        self.scans.take_if(|scans| scans.filters.is_empty());
+        self.change_part(self.subscriptions[at].part());
     }
 
-    /// How much more memory a message of this size would need than the topic's current one.
-    fn growth(&self, topic: &str, body_len: usize) -> usize {
-        memory_of(Use::Retained, topic, body_len)
-            .saturating_sub(self.get(topic).map_or(0, |it| it.bytes(Use::Retained)))
+    pub(crate) fn saved_scans(&self) -> Option<SavedScans> {
+        let Scans { filters, from } = self.scans.as_deref()?;
+        let first = from.clone().map(|from| (String::from(&*filters[0].0), from));
+        Some(SavedScans { began: Positions::clone(&filters.back()?.1), first })
     }
 }
 
 impl Hub {
-    /// Whether a client may publish a retained message of this size.
-    pub(crate) fn has_room_to_retain(&self, topic: &str, body_len: usize) -> bool {
-        let growth = self.retained.growth(topic, body_len);
-        growth == 0 || self.memory.has_room(Use::Retained, growth)
+    /// The follower's position, for the scans of one SUBSCRIBE.
+    pub(crate) fn share_positions(&self, positions: Positions) -> SharedPositions {
+        self.memory.share(Use::Clients, TOPIC_BYTES + size_of_val(positions.places()), positions)
     }
 
-    /// Whether a message that is in the log already may be retained.
-    pub(super) fn may_retain(&self, message: &Message) -> bool {
-        self.memory.may_retain(self.retained.growth(&message.topic, message.body.len()))
-    }
-
-    pub(super) fn retain(&mut self, message: Message) -> SharedMessage {
-        let message = message.share(&self.memory, Use::Retained);
-        self.forget_saved_removals();
-        self.changes.retained.insert(self.retained.insert(message.clone()));
-        message
-    }
-
-    pub(super) fn remove_retained(&mut self, topic: &str) {
-        let Some((topic, (removed, _))) = self.retained.messages.remove_entry(topic) else { return };
-        removed.count_as(Use::Messages);
-        self.forget_saved_removals();
-        self.retained.removals.add(CHANGE_BYTES + topic.len());
-        self.changes.retained.insert(topic);
-    }
-
-    /// Begins to give a subscription its retained messages. The scan outlives a connection, but not the broker.
-    pub(crate) fn begin_scan(&mut self, id: SessionId, filter: &str, qos: QoS) {
-        let (scans, changes) = (&mut self.sessions[id].scans, self.retained.changes);
-        scans.retain(|scan| *scan.filter != *filter);
-        scans.reserve_exact(1);
-        scans.push(RetainedScan { filter: filter.into(), qos, changes, after: None });
-        self.sessions[id].recount();
-    }
-
-    /// Adds the next matches of a session's first scan to its queue. Returns `false` if it has no scan, or no room.
-    pub(crate) fn continue_scan(&mut self, id: SessionId) -> bool {
+    /// Begins to give a subscription its retained messages.
+    pub(crate) fn begin_scan(&mut self, id: SessionId, filter: &str, began: &SharedPositions) {
         let session = &mut self.sessions[id];
-        let (Some(scan), queue) = (session.scans.first_mut(), &mut session.queue) else { return false };
-        let now = self.clock.wall();
-        let has_room =
-            |queue: &super::Queue| queue.waiting() < WAITING_MAX / 2 && queue.has_room(&self.memory, true);
-        if !has_room(queue) {
-            return false;
-        }
-        let (after, prefix) = (scan.after.take(), names::prefix(&scan.filter));
-        let start = after.as_deref().map_or(Bound::Included(prefix), Bound::Excluded);
-        let end = if prefix == &*scan.filter { Bound::Included(prefix) } else { Bound::Unbounded };
-        let candidates =
-            self.retained.messages.range::<str, _>((start, end)).take_while(|it| it.0.starts_with(prefix));
-        for (seen, (topic, (message, changes))) in candidates.enumerate() {
-            if *changes <= scan.changes && names::matches(&scan.filter, topic) && !message.has_expired(now) {
-                let entry = Entry::new(message.place, Some(message.clone()), message.qos.min(scan.qos), true);
-                queue.push(Entry { stage: Stage::PublishRetained, ..entry });
+        let Some(at) = session.find(filter).ok().filter(|_| self.retained.may_exist) else { return };
+        session.end_scan(at);
+        session.subscriptions[at].is_scanning = true;
+        session.change_part(session.subscriptions[at].part());
+        let filters = &mut session.scans.get_or_insert_default().filters;
+        let began = match filters.back() {
+            Some((_, last)) if ***last == ***began => last.clone(),
+            // This frees the earlier positions. A retained message may then follow a newer one, but none is lost.
+            Some(_) if !self.memory.has_room(Use::Clients, 0) => {
+                filters.iter_mut().for_each(|(_, earlier)| *earlier = began.clone());
+                began.clone()
             }
-            if seen == STEP || !has_room(queue) {
-                scan.after = Some(topic.clone());
-                break;
+            _ => began.clone(),
+        };
+        filters.push_back((session.subscriptions[at].text.clone(), began));
+        session.recount();
+    }
+
+    /// Continues the scans of a session that was saved. Its subscriptions must be installed.
+    pub(super) fn restore_scans(&mut self, id: SessionId, saved: Option<SavedScans>) {
+        let Some(SavedScans { began, first }) = saved else { return };
+        let (began, session) = (self.share_positions(began), &mut self.sessions[id]);
+        let scanning = session.subscriptions.iter().filter(|it| it.is_scanning);
+        let mut filters = VecDeque::from_iter(scanning.map(|it| (it.text.clone(), began.clone())));
+        let from = first.and_then(|(first, from)| {
+            filters.rotate_left(filters.iter().position(|(filter, _)| **filter == *first)?);
+            Some(from)
+        });
+        session.scans = (!filters.is_empty()).then(|| Box::new(Scans { filters, from }));
+        session.recount();
+    }
+
+    pub(crate) fn scan_request(&self, refill: &Refill) -> ScanRequest {
+        let session = self.sessions.get(refill.id).filter(|session| session.token == refill.token);
+        let Some(Scans { filters, from }) = session.and_then(|session| session.scans.as_deref()) else {
+            return ScanRequest::default();
+        };
+        let together = filters.iter().take_while(|(_, began)| Rc::ptr_eq(began, &filters[0].1));
+        ScanRequest { filters: together.take(FILTERS_AT_ONCE).cloned().collect(), from: from.clone() }
+    }
+
+    /// Adds the result of a request to the queue. It has a page for each of the first filters.
+    pub(crate) fn continue_scans(&mut self, id: SessionId, request: &ScanRequest, pages: Vec<ScanPage>) {
+        let (session, now, mut from) = (&mut self.sessions[id], self.clock.wall(), request.from.as_ref());
+        for ((filter, began), page) in request.filters.iter().zip(pages) {
+            // The session may have changed during the read.
+            let is_next = session.scans.as_deref().is_some_and(|scans| {
+                let (first, first_began) = &scans.filters[0];
+                first == filter && Rc::ptr_eq(first_began, began) && scans.from.as_ref() == from.take()
+            });
+            let is_next = is_next && session.queue.backlog.firsts().all(|first| began.precede(first));
+            let Some(at) = session.find(filter).ok().filter(|_| is_next) else { break };
+            let mut ready = session.ready();
+            for message in page.messages.into_iter().filter(|message| !message.has_expired(now)) {
+                let (place, qos) = (message.place, message.qos.min(session.subscriptions[at].options.qos));
+                let is_queued =
+                    || qos != QoS::AtMostOnce || session.queue.entries.iter().any(|it| it.place == place);
+                // A message that came after the subscription reaches it like any other.
+                if !(began.precede(place) && is_queued()) {
+                    let topic = Some(share_topic(&message.topic, &self.memory));
+                    let entry = Entry::new(place, Some(message.share(&self.memory)), qos, true);
+                    session.queue.insert(ready, Entry { topic, stage: Stage::PublishRetained, ..entry });
+                    ready += 1;
+                }
+            }
+            match session.scans.as_mut().filter(|_| page.next.is_some()) {
+                Some(scans) => scans.from = page.next,
+                None => session.end_scan(at),
             }
         }
-        if scan.after.is_none() {
-            session.scans.remove(0);
-            session.scans.shrink_to(2 * session.scans.len());
-            session.recount();
-        }
+        session.recount();
         self.mark_dirty(id);
-        true
     }
+}
 
-    pub(super) fn expire_retained(&mut self) {
-        self.forget_saved_removals();
-        let Retained { messages, checked, .. } = &mut self.retained;
-        let (start, now, mut expired) =
-            (checked.take().map_or(Bound::Unbounded, Bound::Excluded), self.clock.wall(), Vec::new());
-        for (topic, (message, _)) in messages.range::<Arc<str>, _>((start, Bound::Unbounded)).take(STEP) {
-            expired.extend(message.has_expired(now).then(|| topic.clone()));
-            *checked = Some(topic.clone());
-        }
-        expired.iter().for_each(|topic| self.remove_retained(topic));
-    }
-
-    /// Stops counting the removals if a checkpoint has taken them. Call it before each change.
-    fn forget_saved_removals(&mut self) {
-        if self.changes.retained.is_empty() {
-            self.retained.removals.set(0);
-        }
-    }
+pub(crate) fn share_topic(topic: &str, memory: &Memory) -> SharedTopic {
+    memory.share(Use::Queues, TOPIC_BYTES + topic.len(), topic.into())
 }

@@ -2,10 +2,11 @@
 
 use std::{borrow::Cow, cell::Cell, collections::VecDeque, ops::Range, rc::Rc, sync::Arc, task::Waker};
 
-use ottla_mqtt_protocol::{Options, Properties, Publish, QoS, Reason, names::SHARED};
+use ottla_engine::metrics::Connection;
+use ottla_mqtt_protocol::{Properties, Publish, QoS, Reason, names::SHARED};
 use ottla_records::TimestampMs;
 
-use super::{Entry, Queue, Receipts, retained::RetainedScan};
+use super::{Entry, Queue, Receipts, Subscription, retained::Scans};
 use crate::{
     commit::Commit,
     memory::{Charge, Memory, Use},
@@ -14,9 +15,6 @@ use crate::{
 
 /// The memory of a session in the hub's tables, besides its own.
 const TABLE_BYTES: usize = 112;
-/// The memory of a subscription, and of each level of its filter in the tree. Levels that filters share count for each.
-const SUBSCRIPTION_BYTES: usize = 256;
-const LEVEL_BYTES: usize = 112;
 
 /// The number of a session while it exists.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -37,14 +35,24 @@ pub(crate) struct Session {
     pub(crate) will: Option<Box<Will>>,
     /// Sorted by their text.
     pub(crate) subscriptions: Vec<Subscription>,
+    /// The number for its next subscription.
+    pub(super) next_number: u32,
+    /// The parts of its subscriptions that differ from those in the journal. A part can occur more than once.
+    pub(crate) changed_parts: Vec<u32>,
+    /// Whether the journal has its subscriptions in parts, or is writing them.
+    pub(crate) has_stored_parts: bool,
     pub(crate) queue: Queue,
     /// The subscriptions that have not got all their retained messages yet.
-    pub(super) scans: Vec<RetainedScan>,
+    pub(super) scans: Option<Box<Scans>>,
     pub(crate) receipts: Receipts,
     /// The entries that it had been sent when it left a group, each with the key of that group.
     pub(super) kept: Vec<(Arc<str>, Entry)>,
-    /// The members of a shared subscription. The first one has the next turn.
+    /// The entries that its groups took back when its connection ended, with their packet ids. If no other member takes them,
+    /// the client gets them again under those ids.
+    pub(crate) returned: Box<[(Place, u16)]>,
+    /// The members of a shared subscription that are in memory. The first one has the next turn.
     pub(crate) members: VecDeque<SessionId>,
+    pub(super) parked_members: u32,
     /// Whether the journal has a record of it, or is writing one.
     pub(crate) is_stored: bool,
     /// Whether it has changed since then.
@@ -52,23 +60,12 @@ pub(crate) struct Session {
     /// Whether it waits for a refill.
     pub(super) wants_refill: bool,
     /// The memory of `subscriptions`.
-    pub(super) subscription_bytes: usize,
-    /// The memory that is reserved for the places where it is behind.
-    pub(super) behind_reserve: usize,
+    pub(super) subscription_bytes: u32,
+    /// The memory that their filters would take in the tree if they shared no level.
+    pub(super) filter_bytes: u32,
+    /// The memory that is reserved for the first span of its backlog in each log.
+    pub(super) behind_reserve: u32,
     charge: Charge,
-}
-
-/// A filter of a session.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Subscription {
-    /// The filter as the client has written it, so perhaps with `$share/GROUP/`.
-    pub(crate) text: Box<str>,
-    pub(crate) options: Options,
-    pub(crate) identifier: Option<u32>,
-    /// If the session was behind when it subscribed: where the subscription begins in those logs.
-    pub(crate) since: Box<[Place]>,
-    /// The session of the shared subscription.
-    pub(crate) group: Option<SessionId>,
 }
 
 /// The message that is published when a connection ends without DISCONNECT.
@@ -91,12 +88,15 @@ pub(crate) struct Link {
     pub(crate) waker: Cell<Option<Waker>>,
     /// Once this is set, the connection must not use its session any more.
     pub(crate) ending: Cell<Option<Ending>>,
+    pub(crate) connection: Arc<Connection>,
 }
 
 /// Why a connection ends.
 #[derive(Debug)]
 pub(crate) enum Ending {
-    /// The client has gone.
+    /// The client has sent DISCONNECT.
+    Disconnected,
+    /// The client has gone without it.
     Left,
     /// The server ends it for an ordinary reason.
     Dismissed(Reason, &'static str),
@@ -115,7 +115,13 @@ impl Session {
             will: None,
             subscriptions: Vec::new(),
             queue: Queue::new(memory),
-            scans: Vec::new(),
+            next_number: 0,
+            changed_parts: Vec::new(),
+            has_stored_parts: false,
+            scans: None,
+            returned: Box::default(),
+            parked_members: 0,
+            filter_bytes: 0,
             receipts: Receipts::default(),
             kept: Vec::new(),
             members: VecDeque::new(),
@@ -139,17 +145,18 @@ impl Session {
     pub(crate) fn recount(&mut self) {
         self.charge.set(
             Self::bytes(&self.key, self.will.as_deref())
-                + self.subscription_bytes
-                + self.behind_reserve
-                + self.scans.capacity() * size_of::<RetainedScan>()
+                + self.subscription_bytes as usize
+                + self.behind_reserve as usize
+                + self.scans.as_ref().map_or(0, |scans| scans.bytes())
+                + size_of_val(&*self.returned)
                 + self.kept.capacity() * size_of::<(Arc<str>, Entry)>()
                 + self.receipts.bytes(),
         );
     }
 
-    /// Whether a subscription still waits for retained messages.
-    pub(crate) fn has_scans(&self) -> bool {
-        !self.scans.is_empty()
+    /// Its user and its client id.
+    pub(crate) fn names(&self) -> (&str, &str) {
+        self.key.split_once('\0').unwrap_or_default()
     }
 
     /// Whether its subscriptions and its queue must survive a restart.
@@ -163,7 +170,7 @@ impl Session {
     }
 
     /// The index of the subscription with this text, or else where it belongs.
-    pub(super) fn find(&self, text: &str) -> Result<usize, usize> {
+    pub(crate) fn find(&self, text: &str) -> Result<usize, usize> {
         self.subscriptions.binary_search_by(|subscription| (*subscription.text).cmp(text))
     }
 
@@ -180,16 +187,6 @@ impl Session {
 
     pub(super) fn wake(&self) {
         self.link.iter().for_each(|link| link.wake());
-    }
-}
-
-impl Subscription {
-    /// `places` is the length of `since`.
-    pub(super) fn bytes(text: &str, places: usize) -> usize {
-        SUBSCRIPTION_BYTES
-            + places * size_of::<Place>()
-            + 2 * text.len()
-            + LEVEL_BYTES * text.split('/').count()
     }
 }
 
@@ -218,8 +215,8 @@ impl Will {
 }
 
 impl Link {
-    pub(crate) fn new(window: usize) -> Rc<Self> {
-        Rc::new(Self { window, waker: Cell::default(), ending: Cell::default() })
+    pub(crate) fn new(window: usize, connection: Arc<Connection>) -> Rc<Self> {
+        Rc::new(Self { window, waker: Cell::default(), ending: Cell::default(), connection })
     }
 
     pub(crate) fn wake(&self) {

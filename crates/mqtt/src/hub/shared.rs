@@ -6,6 +6,7 @@
 use ottla_mqtt_protocol::{Options, QoS, RetainHandling};
 
 use super::{Entry, Hub, Session, SessionId, Subscription};
+use crate::record::Place;
 
 /// The options of a group. Those of each member apply when it borrows.
 const GROUP_OPTIONS: Options = Options {
@@ -18,22 +19,21 @@ const GROUP_OPTIONS: Options = Options {
 impl Hub {
     /// Adds a member to the group with this text, and returns the group.
     pub(super) fn join(&mut self, text: &str, filter: &str, member: SessionId) -> SessionId {
+        let group = self.group(text, filter, self.sessions[member].is_persistent());
+        self.sessions[group].members.push_back(member);
+        group
+    }
+
+    /// Finds or begins the group with this text. It lasts as long as any of its members does.
+    pub(super) fn group(&mut self, text: &str, filter: &str, must_persist: bool) -> SessionId {
         let token = self.changes.new_token();
         let group = self.sessions.find(text);
         let group =
             group.unwrap_or_else(|| self.sessions.insert(Session::new(text.into(), token, &self.memory)));
         if self.sessions[group].subscriptions.is_empty() {
-            let subscription = Subscription {
-                text: filter.into(),
-                options: GROUP_OPTIONS,
-                identifier: None,
-                since: Box::new([]),
-                group: None,
-            };
-            self.install(group, subscription);
+            self.install(group, Subscription::new(filter, GROUP_OPTIONS, None));
         }
-        self.sessions[group].members.push_back(member);
-        if self.sessions[member].is_persistent() && !self.sessions[group].is_persistent() {
+        if must_persist && !self.sessions[group].is_persistent() {
             self.sessions[group].expiry = u32::MAX;
             self.save_soon(group);
         }
@@ -55,11 +55,11 @@ impl Hub {
             session.kept.push((key.clone(), entry.clone()));
         }
         session.recount();
-        let members = &self.sessions[group].members;
-        if members.is_empty() {
+        let Session { members, parked_members, .. } = &self.sessions[group];
+        if members.is_empty() && *parked_members == 0 {
             return self.end_session(group);
         }
-        if !members.iter().any(|other| self.sessions[*other].is_persistent()) {
+        if *parked_members == 0 && !members.iter().any(|other| self.sessions[*other].is_persistent()) {
             self.sessions[group].expiry = 0;
         }
         self.save_soon(group);
@@ -83,6 +83,34 @@ impl Hub {
         }
     }
 
+    /// Gives a member that has connected again the entries that it had been sent, if its groups still have them.
+    pub(super) fn reclaim_returned(&mut self, member: SessionId) {
+        let returned = std::mem::take(&mut self.sessions[member].returned);
+        let groups = Vec::from_iter(self.sessions[member].groups().filter(|_| !returned.is_empty()));
+        for (place, id) in returned {
+            let position = |group: &SessionId| {
+                self.sessions[*group].queue.entries.iter().position(|it| it.place == place)
+            };
+            let Some((group, at)) = groups.iter().find_map(|group| Some((*group, position(group)?))) else {
+                continue;
+            };
+            let Some(entry) = self.sessions[group].queue.remove(at) else { continue };
+            let session = &self.sessions[member];
+            let keeps_retain = session
+                .find(&self.sessions[group].key)
+                .is_ok_and(|at| session.subscriptions[at].options.retain_as_published);
+            let entry = Entry {
+                group: Some(group),
+                id,
+                qos: QoS::AtLeastOnce,
+                retain: entry.retain && keeps_retain,
+                ..entry
+            };
+            let queue = &mut self.sessions[member].queue;
+            queue.insert(queue.entries.iter().take_while(|it| it.id != 0).count(), entry);
+        }
+    }
+
     /// Removes a member that must not get the messages of a group. The others get its entries.
     pub(crate) fn expel(&mut self, group: SessionId, member: SessionId) {
         let text = self.sessions[group].key.clone();
@@ -93,7 +121,9 @@ impl Hub {
     /// Ends the groups that have no members. A crash cannot leave one, but a repair of the journal can.
     pub(crate) fn end_empty_groups(&mut self) {
         for id in self.sessions.ids() {
-            if self.sessions.get(id).is_some_and(|session| session.is_group() && session.members.is_empty()) {
+            if self.sessions.get(id).is_some_and(|session| {
+                session.is_group() && session.members.is_empty() && session.parked_members == 0
+            }) {
                 self.end_session(id);
             }
         }
@@ -116,9 +146,7 @@ impl Hub {
             refusals = if self.lend(id, member) { 0 } else { refusals + 1 };
             self.sessions[member].wake();
         }
-        if self.needs_refill(id) {
-            self.want_refill(id);
-        }
+        self.want_refill(id);
     }
 
     /// Fills the window of a member from its groups, in turn.
@@ -130,9 +158,7 @@ impl Hub {
         groups.rotate_left(first);
         while !groups.is_empty() {
             groups.retain(|group| {
-                if self.needs_refill(*group) {
-                    self.want_refill(*group);
-                }
+                self.want_refill(*group);
                 self.lend(*group, member)
             });
         }
@@ -170,7 +196,8 @@ impl Hub {
     /// Moves the next entry of a group to a member, if that has room.
     fn lend(&mut self, group: SessionId, member: SessionId) -> bool {
         let session = &self.sessions[member];
-        let has_room = session.link.as_ref().is_some_and(|link| session.queue.entries.len() < link.window);
+        let has_room = session.link.as_ref().is_some_and(|link| session.queue.entries.len() < link.window)
+            && session.scans.is_none();
         let Some(at) = has_room.then(|| session.find(&self.sessions[group].key).ok()).flatten() else {
             return false;
         };
@@ -184,5 +211,13 @@ impl Hub {
         let (qos, retain) = (entry.qos.min(options.qos), entry.retain && options.retain_as_published);
         self.sessions[member].queue.push(Entry { group: Some(group), qos, retain, ..entry });
         true
+    }
+}
+
+impl Session {
+    /// The entries of its groups that it has been sent, with their packet ids.
+    pub(crate) fn borrowed_ids(&self) -> impl Iterator<Item = (Place, u16)> {
+        let sent = self.queue.entries.iter().take_while(|entry| entry.id != 0);
+        sent.filter(|entry| entry.group.is_some()).map(|entry| (entry.place, entry.id))
     }
 }

@@ -1,62 +1,153 @@
-//! Subscribing, and giving a new message to the subscribers.
+//! The subscriptions of sessions, and the tree that finds them for a message.
 
-use ottla_mqtt_protocol::{Options, QoS, Reason, names};
+use std::rc::Rc;
 
-use super::{Entry, Hub, SessionId, Subscription, queue::WAITING_MIN};
+use ottla_mqtt_protocol::{Options, QoS, Reason, Shape, names};
+
+use super::{Hub, Session, SessionId};
 use crate::{
+    backlog::{Positions, Span},
     memory::Use,
-    record::{Message, Place, SharedMessage},
+    record::Place,
 };
 
-/// The most memory for the subscriptions of one session. That allows about 1,500 usual ones.
-const SUBSCRIPTION_BYTES_MAX: usize = 1 << 20;
+/// The memory of a subscription besides its text, and of a level of its filter in the tree.
+const SUBSCRIPTION_BYTES: usize = 208;
+const LEVEL_BYTES: usize = 144;
+/// The subscriptions of one session may take this many sixteenths of MQTT's memory. All clients together have ten.
+const SIXTEENTHS_MAX: usize = 8;
+/// The journal saves this many subscriptions together.
+const PART_SUBSCRIPTIONS: u32 = 16;
 
-/// The work of the follower since it has let the connections run. A queue must not fill up before its connection had a turn.
-#[derive(Default)]
-pub(crate) struct Turn(usize);
+/// A filter of a session.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Subscription {
+    /// The filter as the client has written it, so perhaps with `$share/GROUP/`.
+    pub(crate) text: Rc<str>,
+    pub(crate) options: Options,
+    pub(crate) identifier: Option<u32>,
+    /// Counts the subscriptions of its session, and decides its part in the journal.
+    pub(crate) number: u32,
+    /// Whether it has yet to get some retained messages.
+    pub(crate) is_scanning: bool,
+    pub(crate) history: Option<Box<History>>,
+    /// The session of the shared subscription.
+    pub(crate) group: Option<SessionId>,
+}
 
-impl Turn {
-    /// In deliveries or in bytes. A connection writes this many bytes in one step.
-    const WORK: usize = 32_768;
+/// How a subscription applies to the backlog that its session had when the subscription began or changed.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(crate) struct History {
+    /// It does not apply to the records before these.
+    pub(crate) since: Positions,
+    /// It had this QoS for the records before these.
+    pub(crate) earlier: Option<(QoS, Positions)>,
+}
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.0 >= Self::WORK
+impl Subscription {
+    pub(crate) fn new(text: &str, options: Options, identifier: Option<u32>) -> Self {
+        Self {
+            text: text.into(),
+            options,
+            identifier,
+            number: 0,
+            is_scanning: false,
+            history: None,
+            group: None,
+        }
+    }
+
+    pub(crate) fn part(&self) -> u32 {
+        self.number / PART_SUBSCRIPTIONS
+    }
+
+    /// Its options for a record of the backlog. `None` if it began later.
+    pub(super) fn options_at(&self, place: Place) -> Option<Options> {
+        let Some(History { since, earlier }) = self.history.as_deref() else { return Some(self.options) };
+        let earlier = earlier.as_ref().filter(|(_, until)| until.covers(place));
+        (!since.covers(place))
+            .then(|| Options { qos: earlier.map_or(self.options.qos, |it| it.0), ..self.options })
+    }
+
+    /// Its own memory, and the most that its filter can add to the tree.
+    fn bytes(&self) -> (u32, u32) {
+        let history = self.history.as_deref().map_or(0, |History { since, earlier }| {
+            let until = earlier.as_ref().map_or(&[][..], |(_, until)| until.places());
+            size_of::<History>() + size_of_val(since.places()) + size_of_val(until)
+        });
+        let (text, levels) = (self.text.len(), self.text.split('/').count());
+        ((SUBSCRIPTION_BYTES + text + history) as u32, (LEVEL_BYTES * levels + text) as u32)
     }
 }
 
-/// A retained message was delivered, but not kept.
-pub(crate) struct NoRoom;
+impl Session {
+    /// Notes that the journal must save a part of its subscriptions.
+    pub(crate) fn change_part(&mut self, part: u32) {
+        if self.has_stored_parts && self.changed_parts.last() != Some(&part) {
+            self.changed_parts.push(part);
+        }
+    }
+
+    pub(crate) fn change_all_parts(&mut self) {
+        (0..self.subscriptions.len()).for_each(|at| self.change_part(self.subscriptions[at].part()));
+    }
+
+    /// Its subscription with this shape that matches a topic.
+    pub(super) fn subscription_for(&self, shape: Shape, topic: &str) -> Option<&Subscription> {
+        self.find(&shape.filter_for(topic)).ok().map(|at| &self.subscriptions[at])
+    }
+
+    fn count_subscription(&mut self, subscription: &Subscription, is_added: bool) {
+        let (own, filter) = subscription.bytes();
+        let change = if is_added { u32::saturating_add } else { u32::saturating_sub };
+        (self.subscription_bytes, self.filter_bytes) =
+            (change(self.subscription_bytes, own), change(self.filter_bytes, filter));
+        self.change_part(subscription.part());
+    }
+}
 
 impl Hub {
     /// Adds or replaces a subscription with a valid text. Returns whether it is new.
-    pub(crate) fn subscribe(
-        &mut self,
-        id: SessionId,
-        text: &str,
-        options: Options,
-        identifier: Option<u32>,
-    ) -> Result<bool, Reason> {
+    pub(crate) fn subscribe(&mut self, id: SessionId, mut new: Subscription) -> Result<bool, Reason> {
         let session = &self.sessions[id];
-        let found = session.find(text).ok().map(|at| &session.subscriptions[at]);
-        // A shared subscription may need a session of its own.
-        let bytes = Subscription::bytes(text, session.queue.behind.len());
-        let reserve = self.behind_reserve(text).saturating_sub(session.behind_reserve);
-        if found.is_none()
-            && (session.subscription_bytes + bytes > SUBSCRIPTION_BYTES_MAX
-                || !self.memory.has_room(Use::Clients, 3 * bytes + reserve))
-        {
-            return Err(Reason::QUOTA_EXCEEDED);
+        let backlog = &session.queue.backlog;
+        let now = |first: Place| Some(Place { offset: self.positions.get(&first.log)?.next, ..first });
+        let now = (!backlog.is_empty()).then(|| Positions::from_iter(backlog.firsts().filter_map(now)));
+        let Ok(at) = session.find(&new.text) else {
+            new.history = now.map(|since| Box::new(History { since, earlier: None }));
+            new.number = session.next_number;
+            let (own, filter) = new.bytes();
+            let (bytes, before) = (
+                (own + filter) as usize,
+                session.subscription_bytes as usize + session.filter_bytes as usize,
+            );
+            let reserve = self.behind_reserve(&new.text).saturating_sub(session.behind_reserve);
+            // A shared subscription may need a session of its own.
+            if before + bytes > SIXTEENTHS_MAX * self.memory.sixteenth()
+                || !self.memory.has_room(Use::Clients, 3 * bytes + reserve as usize)
+            {
+                return Err(Reason::QUOTA_EXCEEDED);
+            }
+            self.install(id, new);
+            return Ok(true);
+        };
+        let old = &session.subscriptions[at];
+        let mut new = Subscription { options: new.options, identifier: new.identifier, ..old.clone() };
+        if let Some(now) = now.filter(|_| new.options.qos != old.options.qos) {
+            let history = new.history.get_or_insert_default();
+            let still_applies =
+                |(_, until): &(QoS, Positions)| backlog.firsts().any(|first| until.covers(first));
+            let oldest = history.earlier.take().filter(still_applies).map(|(qos, _)| qos);
+            history.earlier = Some((old.options.qos.max(oldest.unwrap_or(QoS::AtMostOnce)), now));
         }
-        let now = |behind: &Place| Some(Place { offset: self.positions.get(&behind.log)?.next, ..*behind });
-        let since = found
-            .map_or_else(|| session.queue.behind.iter().filter_map(now).collect(), |it| it.since.clone());
-        let is_new = found.is_none();
-        self.install(id, Subscription { text: text.into(), options, identifier, since, group: None });
-        Ok(is_new)
+        if new != *old {
+            self.install(id, new);
+        }
+        Ok(false)
     }
 
     /// Adds or replaces a subscription, whatever the limits.
-    pub(crate) fn install(&mut self, id: SessionId, mut subscription: Subscription) {
+    pub(super) fn install(&mut self, id: SessionId, mut subscription: Subscription) {
         let found = self.sessions[id].find(&subscription.text);
         // The filter of a group may begin with `$share/` again.
         match (names::split_shared(&subscription.text).filter(|_| !self.sessions[id].is_group()), found) {
@@ -66,137 +157,63 @@ impl Hub {
             }
             _ => self.tree.insert(&subscription.text, id, subscription.options),
         }
+        self.tree_charge.set(self.tree.bytes());
         let (reserve, session) = (self.behind_reserve(&subscription.text), &mut self.sessions[id]);
         session.behind_reserve = session.behind_reserve.max(reserve);
+        session.next_number = session.next_number.max(subscription.number.saturating_add(1));
+        session.count_subscription(&subscription, true);
         match found {
-            Ok(at) => session.subscriptions[at] = subscription,
+            Ok(at) => {
+                let old = std::mem::replace(&mut session.subscriptions[at], subscription);
+                session.count_subscription(&old, false);
+            }
             Err(at) => {
                 self.subscriptions += usize::from(!session.is_group());
-                session.subscription_bytes +=
-                    Subscription::bytes(&subscription.text, subscription.since.len());
-                session.subscriptions.reserve_exact(1);
+                if session.subscriptions.len() == session.subscriptions.capacity() {
+                    session.subscriptions.reserve_exact(1 + session.subscriptions.len() / 8);
+                }
                 session.subscriptions.insert(at, subscription);
-                session.recount();
             }
         }
+        session.recount();
     }
 
     /// Removes a subscription. Returns whether it existed.
     pub(crate) fn unsubscribe(&mut self, id: SessionId, text: &str) -> bool {
         let session = &mut self.sessions[id];
         let Ok(at) = session.find(text) else { return false };
+        session.end_scan(at);
         let subscription = session.subscriptions.remove(at);
         session.subscriptions.shrink_to(2 * session.subscriptions.len());
-        session.scans.retain(|scan| *scan.filter != *text);
-        session.subscription_bytes -= Subscription::bytes(text, subscription.since.len());
+        session.count_subscription(&subscription, false);
         session.recount();
         self.subscriptions -= usize::from(!session.is_group());
         match subscription.group {
             Some(group) => self.leave(group, id),
-            None => drop(self.tree.remove(text, &id)),
+            None => self.remove_filter(text, id),
         }
         true
     }
 
-    /// Gives the follower's next message to its subscribers.
-    pub(crate) fn dispatch(&mut self, message: Message, turn: &mut Turn) -> Result<(), NoRoom> {
-        let mut matches = std::mem::take(&mut self.matches);
-        let mut filters = 0;
-        self.tree.for_each_match(&message.topic, &mut |subscribers| {
-            filters += usize::from(!subscribers.is_empty());
-            matches.extend(subscribers.iter().map(|(id, options)| (*id, *options)));
+    /// The identifiers of a session's own subscriptions that match a topic. `is_local` if it has published the message.
+    pub(crate) fn identifiers(&self, id: SessionId, topic: &str, is_local: bool) -> Vec<u32> {
+        let mut identifiers = Vec::new();
+        self.tree.for_each_match(topic, &mut |shape, subscribers| {
+            if subscribers.get(&id).is_some_and(|options| !(options.no_local && is_local)) {
+                identifiers
+                    .extend(self.sessions[id].subscription_for(shape, topic).and_then(|it| it.identifier));
+            }
         });
-        if let Some(token) = message.origin.session {
-            matches.retain(|(id, options)| !(options.no_local && self.sessions[*id].token == token));
-        }
-        if filters > 1 {
-            matches.sort_unstable_by_key(|(id, _)| *id);
-            matches.dedup_by(|(id, options), (kept_id, kept)| {
-                if id == kept_id {
-                    *kept = merge(*kept, *options);
-                }
-                id == kept_id
-            });
-        }
-        let least = if self.memory.has_room(Use::Queues, 0) { 64 } else { Turn::WORK / WAITING_MIN };
-        let bytes = message.topic.len() + message.body.len();
-        turn.0 += 8 + if matches.is_empty() { 0 } else { matches.len().max(least).max(bytes) };
-        if let Some(position) = self.positions.get_mut(&message.place.log) {
-            position.next = message.place.offset.plus(1);
-        }
-        let mut outcome = Ok(());
-        if message.retain || !matches.is_empty() {
-            let (message, is_kept) = self.admit(message, &mut outcome);
-            for (id, options) in matches.drain(..) {
-                self.offer(id, entry(&message, options, is_kept));
-            }
-        }
-        self.matches = matches;
-        outcome
+        identifiers
     }
 
-    /// The memory to note a position in each log that a filter can touch. It is reserved, because falling behind must not fail.
-    fn behind_reserve(&self, filter: &str) -> usize {
-        if filter.contains(['+', '#']) { self.positions.len() * size_of::<Place>() } else { 0 }
+    pub(super) fn remove_filter(&mut self, filter: &str, id: SessionId) {
+        self.tree.remove(filter, &id);
+        self.tree_charge.set(self.tree.bytes());
     }
 
-    /// Charges the memory of a message, and retains it if its flag is set. Also returns whether queues may keep it in memory.
-    fn admit(&mut self, message: Message, outcome: &mut Result<(), NoRoom>) -> (SharedMessage, bool) {
-        if self.memory.is_short() {
-            self.shed_messages();
-        }
-        let is_kept = !self.memory.is_short();
-        if message.retain && !self.retained.has_later(&message) {
-            let is_removal = message.payload().is_empty();
-            if !is_removal && self.may_retain(&message) {
-                return (self.retain(message), is_kept);
-            }
-            // Without room, an outdated message would be worse than none.
-            self.remove_retained(&message.topic);
-            *outcome = if is_removal { Ok(()) } else { Err(NoRoom) };
-        }
-        (message.share(&self.memory, Use::Messages), is_kept)
+    /// The memory for a span in each log that a filter can touch. It is reserved, because falling behind must not fail.
+    fn behind_reserve(&self, filter: &str) -> u32 {
+        if filter.contains(['+', '#']) { (self.positions.len() * size_of::<Span>()) as u32 } else { 0 }
     }
-
-    fn offer(&mut self, id: SessionId, mut entry: Entry) {
-        let (place, is_reliable) = (entry.place, entry.qos != QoS::AtMostOnce);
-        let has_seen =
-            |seen: &Vec<Place>| seen.iter().any(|it| it.log == place.log && place.offset < it.offset);
-        let is_attended = self.is_attended(id);
-        let queue = &mut self.sessions[id].queue;
-        if self.saved_at.get(&id).is_some_and(has_seen)
-            || if is_reliable { queue.is_behind(place.log) } else { !is_attended }
-        {
-            return;
-        }
-        let was_waiting = queue.waiting() > 0;
-        if queue.has_room(&self.memory, is_attended) {
-            entry.message.take_if(|_| !is_attended);
-            queue.push(entry);
-        } else if is_reliable {
-            queue.behind.reserve_exact(1);
-            queue.behind.push(place);
-        } else {
-            self.metrics.dropped.add(1);
-        }
-        if is_reliable {
-            self.mark_dirty(id);
-        }
-        // Otherwise, the receivers are busy, and come back by themselves.
-        if !was_waiting {
-            self.announce(id);
-        }
-    }
-}
-
-/// The entry of a message for a subscription.
-pub(super) fn entry(message: &SharedMessage, options: Options, keeps_message: bool) -> Entry {
-    let retain = message.retain && options.retain_as_published;
-    Entry::new(message.place, keeps_message.then(|| message.clone()), message.qos.min(options.qos), retain)
-}
-
-/// Combines two subscriptions that match the same message.
-pub(super) fn merge(one: Options, other: Options) -> Options {
-    let retain_as_published = one.retain_as_published || other.retain_as_published;
-    Options { qos: one.qos.max(other.qos), retain_as_published, ..one }
 }

@@ -1,24 +1,31 @@
-//! Saves the hub in the compacted topic `__mqtt_state`, one batch at a time.
+//! Saves hub and index in the compacted topic `__mqtt_state`, one batch at a time.
 //!
 //! A change that a packet promises is saved before that packet is sent. All other changes wait for the next checkpoint: it
 //! notes the follower's position, saves what has changed up to then, and ends with that position. A start repeats the records
 //! after it.
 
-mod format;
+pub(crate) mod format;
+mod load;
 mod restore;
 
-use std::{collections::BTreeSet, error::Error, mem, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    error::Error,
+    mem,
+};
 
 use ottla_engine::CreateError;
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
 use tokio::time::{Instant, sleep_until};
 
-use self::format::{CHECKPOINT, RETAINED, SESSION};
-pub(crate) use self::restore::Stored;
+use self::format::{CHECKPOINT, Followed, SESSION};
+pub(crate) use self::load::{LogEnds, check};
 use crate::{
+    backlog::Positions,
     commit::Commit,
-    hub::{Hub, SessionId, Will},
+    hub::{Hub, SessionId, Subscription, Will, deadline},
+    index::{IndexError, ParkedSession, Row},
     record::Place,
     server::Server,
 };
@@ -28,24 +35,31 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// A checkpoint that is being written.
 struct Unfinished {
-    positions: format::Checkpoint,
+    positions: Vec<Followed>,
     sessions: BTreeSet<SessionId>,
-    retained: BTreeSet<Arc<str>>,
+    /// The next changes of the index.
+    rows: VecDeque<Row>,
+    /// The id of the last change of the index, until all are read.
+    last_row: Option<i64>,
 }
 
 /// A batch, with the changes to save again if it fails.
 struct Batch {
     builder: BatchBuilder,
     now: TimestampMs,
-    ended: Vec<Arc<str>>,
-    sessions: Vec<SessionId>,
-    retained: Vec<Arc<str>>,
+    /// The follower's position at that time.
+    seen: Positions,
+    /// The keys of sessions and subscriptions that it removes.
+    ended: Vec<String>,
+    /// The sessions with their tokens.
+    sessions: Vec<(SessionId, u64)>,
+    parts: Vec<(SessionId, u32)>,
     /// The wills that must be durable before this batch is appended.
     wills: Vec<(Will, Commit)>,
     /// Whether it ends the urgent changes.
     is_last: bool,
     /// Set if the batch ends a checkpoint.
-    positions: Option<format::Checkpoint>,
+    positions: Option<Vec<Followed>>,
 }
 
 impl Server {
@@ -68,12 +82,32 @@ impl Server {
 
     /// Writes a checkpoint. Urgent changes do not wait for its end.
     pub(crate) async fn checkpoint(&self) {
-        let mut unfinished = Some(self.hub.borrow_mut().begin_checkpoint());
+        let mut unfinished = None;
+        if let Err(error) = self.write_checkpoint(&mut unfinished).await {
+            self.broker().notices().failed("saving the state of MQTT", &error);
+            self.hub.borrow_mut().abandon(unfinished);
+        }
+    }
+
+    async fn write_checkpoint(&self, unfinished: &mut Option<Unfinished>) -> Result<(), IndexError> {
+        let mut index = self.index.lock().await;
+        self.sweep_matches(&mut index).await?;
+        let rest = unfinished.insert(self.hub.borrow_mut().begin_checkpoint());
+        self.index_retained(&mut index).await?;
+        self.index_matches(&mut index).await?;
+        rest.last_row = index.run(|db| Ok(db.begin_saving())).await?;
+        drop(index);
         // A start does not look at the records before the checkpoint. So their receipts must not be saved as pending.
         Commit::all(self.outbox.pending()).await;
-        while unfinished.is_some() {
-            self.write(&mut unfinished).await;
+        while let Some(rest) = unfinished {
+            if let Some(last) = rest.last_row.filter(|_| rest.rows.is_empty()) {
+                rest.rows =
+                    self.index.lock().await.run(move |db| db.next_unsaved(last, BATCH_BYTES)).await?.into();
+                rest.last_row.take_if(|_| rest.rows.is_empty());
+            }
+            self.write(unfinished).await;
         }
+        Ok(())
     }
 
     /// Saves the urgent changes, and the next part of the checkpoint.
@@ -88,13 +122,17 @@ impl Server {
             let appended = self.append(&mut batch, published).await;
             if let Err(error) = appended {
                 self.broker().notices().failed("saving MQTT sessions", &error);
-                batch.sessions.extend(urgent);
+                batch.sessions.extend(urgent.into_iter().map(|id| (id, 0)));
                 self.hub.borrow_mut().save_again(batch, unfinished.take());
                 return commit.finish(false);
             }
             self.hub.borrow_mut().note_saved(&batch);
             if batch.is_last {
-                return commit.finish(true);
+                commit.finish(true);
+            }
+            self.park(&batch.sessions, &batch.seen).await;
+            if batch.is_last {
+                return;
             }
         }
     }
@@ -121,28 +159,41 @@ impl Server {
 }
 
 impl Hub {
-    fn begin_checkpoint(&mut self) -> Unfinished {
-        let positions =
-            self.positions.iter().map(|(log, it)| (it.topic.clone(), Place { log: *log, offset: it.next }));
-        Unfinished {
-            positions: positions.collect(),
-            sessions: mem::take(&mut self.changes.dirty),
-            retained: mem::take(&mut self.changes.retained),
+    /// A session with all its subscriptions, for the index.
+    pub(crate) fn encode_parked(&self, id: SessionId, seen: &Positions) -> ParkedSession {
+        let session = &self.sessions[id];
+        let parts = format::encode_subscriptions(
+            session,
+            &session.subscriptions.iter().map(Subscription::part).collect(),
+        );
+        ParkedSession {
+            left_at: session.left_at.unwrap_or(self.now()),
+            due: deadline(session).unwrap_or(self.now()),
+            parts: parts.into_iter().filter_map(|(part, value)| Some((part, value?))).collect(),
+            ..ParkedSession::new(&session.key, self.encode(id, seen))
         }
+    }
+
+    fn begin_checkpoint(&mut self) -> Unfinished {
+        let positions = self.positions.iter().map(|(log, it)| Followed {
+            topic: it.topic.clone(),
+            next: Place { log: *log, offset: it.next },
+            checked_from: it.checked_from,
+        });
+        let sessions = mem::take(&mut self.changes.dirty);
+        Unfinished { positions: positions.collect(), sessions, rows: VecDeque::new(), last_row: None }
     }
 
     /// Some of the urgent changes. With the last of them comes the next part of the checkpoint, which is `None` after its end.
     fn next_batch(&mut self, urgent: &mut BTreeSet<SessionId>, unfinished: &mut Option<Unfinished>) -> Batch {
-        let mut batch = Batch::new(self.clock.wall(), mem::take(&mut self.changes.wills));
-        let moved = self.positions.iter().filter(|(_, it)| it.saved != Some(it.next));
-        let moved = Vec::from_iter(moved.map(|(log, it)| Place { log: *log, offset: it.next }));
+        let mut batch =
+            Batch::new(self.clock.wall(), self.current_positions(), mem::take(&mut self.changes.wills));
         // A new session may have the key of one that has ended, so the order matters.
         while batch.builder.size() < BATCH_BYTES {
             if let Some(key) = self.changes.ended.pop() {
-                batch.push(SESSION, &key, None);
-                batch.ended.push(key);
+                batch.remove(key);
             } else if let Some(id) = urgent.pop_first() {
-                self.add_with_partners(&mut batch, id, urgent, &moved);
+                self.add_with_partners(&mut batch, id, urgent);
             } else {
                 batch.is_last = true;
                 break;
@@ -152,14 +203,16 @@ impl Hub {
         while let Some(rest) = unfinished.as_mut().filter(|_| batch.is_last && batch.builder.size() < limit) {
             if let Some(id) = rest.sessions.pop_first() {
                 if self.sessions.get(id).is_some_and(|session| session.is_dirty) {
-                    self.add_with_partners(&mut batch, id, urgent, &moved);
+                    self.add_with_partners(&mut batch, id, urgent);
                 }
-            } else if let Some(topic) = rest.retained.pop_first() {
-                batch.push(RETAINED, &topic, self.retained.get(&topic).map(|it| format::encode_retained(it)));
-                batch.retained.push(topic);
-            } else if let Some(Unfinished { positions, .. }) = unfinished.take().filter(|_| !moved.is_empty())
+            } else if let Some((key, value)) = rest.rows.pop_front() {
+                batch.push(&key, value.as_deref());
+            } else if rest.last_row.is_some() {
+                break;
+            } else if let Some(Unfinished { positions, .. }) = unfinished.take()
+                && self.positions.values().any(|position| position.saved != Some(position.next))
             {
-                batch.push(CHECKPOINT, "", Some(format::encode_checkpoint(&positions)));
+                batch.push(CHECKPOINT, Some(&format::encode_checkpoint(&positions)));
                 batch.positions = Some(positions);
             }
         }
@@ -167,80 +220,96 @@ impl Hub {
     }
 
     /// Adds a session, with its groups and members that are urgent too. An entry that has moved between them must be saved once.
-    fn add_with_partners(
-        &mut self,
-        batch: &mut Batch,
-        id: SessionId,
-        urgent: &mut BTreeSet<SessionId>,
-        moved: &[Place],
-    ) {
+    fn add_with_partners(&mut self, batch: &mut Batch, id: SessionId, urgent: &mut BTreeSet<SessionId>) {
         let mut due = vec![id];
         while let Some(id) = due.pop() {
             // It may have ended since the first batch.
             let Some(session) = self.sessions.get(id) else { continue };
             let partners = session.groups().chain(session.members.iter().copied());
             due.extend(partners.filter(|other| urgent.remove(other) | self.changes.urgent.remove(other)));
-            self.add_session(batch, id, moved);
+            self.add_session(batch, id);
         }
     }
 
-    fn add_session(&mut self, batch: &mut Batch, id: SessionId, moved: &[Place]) {
-        let (now, session) = (self.now(), &mut self.sessions[id]);
+    /// Adds a session, and the parts of its subscriptions that have changed.
+    fn add_session(&mut self, batch: &mut Batch, id: SessionId) {
+        let session = &mut self.sessions[id];
         let is_kept = session.is_persistent() || session.will.is_some();
         let has_pending_receipts = session.receipts.update();
-        (session.is_dirty, session.is_stored) = (false, is_kept);
+        let mut parts = BTreeSet::from_iter(mem::take(&mut session.changed_parts));
+        if session.has_stored_parts != session.is_persistent() {
+            parts.extend(session.subscriptions.iter().map(Subscription::part));
+        }
+        (session.is_dirty, session.is_stored, session.has_stored_parts) =
+            (false, is_kept, session.is_persistent());
         session.recount();
         let session = &self.sessions[id];
-        if !is_kept {
-            batch.push(SESSION, &session.key, None);
-            return batch.ended.push(session.key.clone());
+        for (part, value) in format::encode_subscriptions(session, &parts) {
+            let key = format::subscriptions_key(&session.key, part);
+            batch.parts.push((id, part));
+            match value {
+                Some(value) => batch.push(&key, Some(&value)),
+                None => batch.remove(key),
+            }
         }
-        let mut entries = self.lent(id);
-        entries.extend(session.queue.entries.iter().filter(|entry| entry.group.is_none()));
-        entries.retain(|entry| entry.qos != QoS::AtMostOnce);
-        let left_at = session.left_at.map(|left_at| TimestampMs(batch.now.0 - (now.0 - left_at.0)));
-        let moved = if session.subscriptions.iter().all(|it| it.group.is_some()) { &[] } else { moved };
-        batch.push(SESSION, &session.key, Some(format::encode_session(session, left_at, &entries, moved)));
-        batch.sessions.push(id);
+        let key = [SESSION, &session.key].concat();
+        if !is_kept {
+            return batch.remove(key);
+        }
+        batch.push(&key, Some(&self.encode(id, &batch.seen)));
+        batch.sessions.push((id, session.token));
         if has_pending_receipts {
             self.mark_dirty(id);
         }
     }
 
+    fn encode(&self, id: SessionId, seen: &Positions) -> Vec<u8> {
+        let (session, mut entries) = (&self.sessions[id], self.lent(id));
+        entries.extend(session.queue.entries.iter().filter(|entry| entry.group.is_none()));
+        entries.retain(|entry| entry.qos != QoS::AtMostOnce);
+        let left_at =
+            session.left_at.map(|left_at| TimestampMs(self.clock.wall().0 - (self.now().0 - left_at.0)));
+        format::encode_session(session, left_at, &entries, seen)
+    }
+
     fn note_saved(&mut self, batch: &Batch) {
-        for (_, place) in batch.positions.iter().flatten() {
-            self.positions.entry(place.log).and_modify(|position| position.saved = Some(place.offset));
+        for Followed { next, .. } in batch.positions.iter().flatten() {
+            self.positions.entry(next.log).and_modify(|position| position.saved = Some(next.offset));
         }
     }
 
     /// Leaves the changes of a failed batch, and the rest of the checkpoint, to the next batch or checkpoint.
     fn save_again(&mut self, batch: Batch, unfinished: Option<Unfinished>) {
         self.due_wills.splice(..0, batch.wills.into_iter().map(|(will, _)| will));
-        self.changes.ended.splice(..0, batch.ended);
-        self.changes.retained.extend(batch.retained);
-        let exists = |id: &SessionId| self.sessions.get(*id).is_some();
-        self.changes.urgent.extend(batch.sessions.into_iter().filter(exists));
-        if let Some(mut rest) = unfinished {
-            self.changes.dirty.extend(rest.sessions.into_iter().filter(exists));
-            self.changes.retained.append(&mut rest.retained);
+        self.changes.ended.splice(..0, batch.ended.into_iter().rev());
+        for (id, part) in batch.parts {
+            self.sessions.get_mut(id).into_iter().for_each(|session| session.change_part(part));
         }
+        let sessions = batch.sessions.into_iter().map(|(id, _)| id);
+        self.changes.urgent.extend(sessions.filter(|id| self.sessions.get(*id).is_some()));
+        self.abandon(unfinished);
+    }
+
+    /// Leaves the rest of a checkpoint to the next one. The index remembers its own changes.
+    fn abandon(&mut self, unfinished: Option<Unfinished>) {
+        let sessions = unfinished.into_iter().flat_map(|rest| rest.sessions);
+        self.changes.dirty.extend(sessions.filter(|id| self.sessions.get(*id).is_some()));
     }
 }
 
 impl Batch {
-    fn new(now: TimestampMs, wills: Vec<(Will, Commit)>) -> Self {
-        let (builder, ended, sessions, retained, positions) = Default::default();
-        Self { builder, now, ended, sessions, retained, positions, wills, is_last: false }
+    fn new(now: TimestampMs, seen: Positions, wills: Vec<(Will, Commit)>) -> Self {
+        let (builder, ended, sessions, parts, positions) = Default::default();
+        Self { builder, now, seen, ended, sessions, parts, positions, wills, is_last: false }
     }
 
-    fn push(&mut self, kind: &str, name: &str, value: Option<Vec<u8>>) {
-        let key = [kind, name].concat();
-        let record = NewRecord {
-            timestamp: self.now,
-            key: Some(key.as_bytes()),
-            value: value.as_deref(),
-            headers: &[],
-        };
+    fn remove(&mut self, key: String) {
+        self.push(&key, None);
+        self.ended.push(key);
+    }
+
+    fn push(&mut self, key: &str, value: Option<&[u8]>) {
+        let record = NewRecord { timestamp: self.now, key: Some(key.as_bytes()), value, headers: &[] };
         self.builder.push(&record).expect("the memory budget is far below the size of the largest batch");
     }
 }

@@ -1,107 +1,49 @@
-//! Restores the hub at a start: from the journal, and from the records after its checkpoint.
+//! Restores the hub at a start: from the index that the journal has filled, and from the records after its checkpoint.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
+use std::{collections::HashMap, error::Error, time::Duration};
+
+use ottla_records::{LogId, Offset};
+use ottla_storage::ReadError;
+use tokio::time::sleep;
+
+use super::{
+    LogEnds,
+    format::{self, Followed},
+    load::BEFORE_REPLAY,
 };
-
-use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{Log, ReadError};
-
-use super::format::{self, CHECKPOINT, RETAINED, SESSION, SavedSession};
 use crate::{
     follower::Purpose,
-    hub::{Hub, SessionId, Stage, Turn},
-    memory::{Memory, Use},
-    page::{PageRequest, read_page},
-    record::{Origin, Place},
-    server::{Server, StartError},
+    hub::{Hub, SavedSession, SessionId, Turn},
+    index::IndexError,
+    parking::{SESSIONS_AT_ONCE, decode, read_due, read_without_matches},
+    record::Origin,
+    server::Server,
 };
 
-/// How many bytes of the journal are decoded at a time.
-const PAGE_BYTES: usize = 8 << 20;
+/// The pause before another attempt to build the index.
+const LOAD_PAUSE: Duration = Duration::from_secs(5);
 
-/// The journal at a start.
-#[derive(Clone, Default)]
-pub(crate) struct Stored {
-    /// The last value of each key. All of them can be decoded.
-    values: BTreeMap<String, Vec<u8>>,
-    /// The ends of the routed logs, before any client has written. A repair can have moved one before the saved places.
-    ends: BTreeMap<LogId, Offset>,
-}
-
-impl Stored {
-    pub(crate) async fn read(log: &Arc<dyn Log>, ends: BTreeMap<LogId, Offset>) -> Result<Self, StartError> {
-        let (bounds, mut stored) = (log.bounds(), Self { ends, ..Self::default() });
-        let mut offsets = bounds.log_start..bounds.high_watermark;
-        while !offsets.is_empty() {
-            let request =
-                PageRequest { offsets: offsets.clone(), is_committed: false, bytes_max: PAGE_BYTES };
-            let page = read_page(log, request, |record| {
-                Some((str::from_utf8(record.key?).ok()?.to_owned(), record.value.map(<[u8]>::to_vec)))
-            });
-            let page = page.await?;
-            if page.skipped > 0 {
-                return Err(StartError::Unreadable(format!("after offset {}", offsets.start)));
-            }
-            for (key, value) in page.items {
-                match value {
-                    Some(value) => stored.values.insert(key, value),
-                    None => stored.values.remove(&key),
-                };
-            }
-            offsets.start = page.next;
-        }
-        let memory = Memory::new(0);
-        let is_valid = |key: &str, value| match (key.strip_prefix(SESSION), key.strip_prefix(RETAINED)) {
-            (Some(key), _) => format::decode_session(key, value, &memory).is_some(),
-            (_, Some(topic)) => format::decode_retained(topic, value).is_some(),
-            _ => key == CHECKPOINT && format::decode_checkpoint(value).is_some(),
-        };
-        if let Some((key, _)) = stored.values.iter().find(|(key, value)| !is_valid(key, value)) {
-            return Err(StartError::Unreadable(format!("with the key {key:?}")));
-        }
-        Ok(stored)
-    }
-
-    /// Moves a place back to the end of its log. Returns whether its record is lost. New records will get its offset.
-    fn clamp(&self, place: &mut Place) -> bool {
-        let end = self.ends.get(&place.log).copied().unwrap_or(Offset(i64::MAX));
-        place.offset = place.offset.min(end);
-        place.offset == end
-    }
-
-    /// Clamps all places of a session, and drops the entries whose records are lost. Returns whether any has changed.
-    fn clamp_session(&self, saved: &mut SavedSession) -> bool {
-        let (queue, mut has_changed) = (&mut saved.session.queue, false);
-        let since = saved.subscriptions.iter_mut().flat_map(|subscription| &mut subscription.since);
-        for place in since.chain(&mut queue.behind).chain(&mut saved.saved_at) {
-            let before = *place;
-            has_changed |= self.clamp(place) && *place != before;
-        }
-        queue.entries.retain_mut(|entry| {
-            let is_lost = entry.stage != Stage::Release && self.clamp(&mut entry.place);
-            has_changed |= is_lost;
-            !is_lost || entry.give_up()
-        });
-        has_changed
-    }
-}
+/// The clients by their tokens, each with the next number of its receipts.
+type Publishers = HashMap<u64, (SessionId, u64)>;
 
 impl Server {
-    /// Brings the hub to the end of the logs, and saves that.
-    pub(crate) async fn restore(&self, stored: Stored) {
-        let checkpoint =
-            stored.values.get(CHECKPOINT).and_then(|it| format::decode_checkpoint(it)).unwrap_or_default();
-        self.find_logs(|topic| checkpoint.iter().any(|(known, _)| **known == *topic));
-        for (_, saved) in checkpoint {
-            let mut place = saved;
-            stored.clamp(&mut place);
-            self.hub.borrow_mut().positions.entry(place.log).and_modify(|position| {
-                (position.next, position.saved) = (place.offset, Some(saved.offset));
-            });
+    /// Fills index and hub from the journal. Most likely a failure means a full disk, so it tries until there is room.
+    pub(crate) async fn restore(&self, ends: &LogEnds) -> Publishers {
+        loop {
+            match self.try_restore(ends).await {
+                Ok(publishers) => return publishers,
+                Err(error) => self
+                    .broker()
+                    .notices()
+                    .failed("starting MQTT", &format_args!("{error}; clients must wait")),
+            }
+            self.hub.replace(Self::new_hub(self.broker(), &self.memory));
+            sleep(LOAD_PAUSE).await;
         }
-        let publishers = self.hub.borrow_mut().install_stored(stored);
+    }
+
+    /// Brings the hub to the end of the logs, and saves that.
+    pub(crate) async fn replay(&self, publishers: Publishers, ends: &LogEnds) {
         let mut turn = Turn::default();
         for log in self.all_logs() {
             let replayed = async {
@@ -121,15 +63,91 @@ impl Server {
         }
         self.hub.borrow_mut().finish_replay();
         self.publish_wills();
+        // After a failure, the running server ends the other sessions.
+        while let Ok(true) = self.fetch_due(|saved| _ = ends.clamp_session(saved)).await {
+            let saved = self.hub.borrow().changes.next.clone();
+            self.write(&mut None).await;
+            if saved.outcome() != Some(true) {
+                break;
+            }
+        }
         self.checkpoint().await;
     }
 
+    async fn try_restore(&self, ends: &LogEnds) -> Result<Publishers, Box<dyn Error>> {
+        let checkpoint = self.load(ends).await?;
+        self.hub.borrow_mut().retained.may_exist = self.index.summary().retained > 0;
+        self.find_logs(|topic| checkpoint.iter().any(|known| *known.topic == *topic));
+        for Followed { next: saved, checked_from, .. } in checkpoint {
+            let mut next = saved;
+            ends.clamp(&mut next);
+            self.hub.borrow_mut().positions.entry(next.log).and_modify(|it| {
+                (it.next, it.saved, it.checked_from) = (next.offset, Some(saved.offset), checked_from);
+            });
+        }
+        let publishers = self.install_needed(ends).await?;
+        self.watch_parked(ends).await?;
+        Ok(publishers)
+    }
+
+    /// Moves the sessions that the replay needs into the hub. All of them were in memory when the broker stopped.
+    async fn install_needed(&self, ends: &LogEnds) -> Result<Publishers, IndexError> {
+        let (mut index, mut needed) = (self.index.lock().await, Vec::<SavedSession>::new());
+        loop {
+            let due = read_due(&mut index, BEFORE_REPLAY).await?;
+            if due.is_empty() {
+                break;
+            }
+            due.iter().for_each(|parked| index.note_unparked(&parked.key));
+            needed.extend(due.iter().filter_map(|parked| decode(parked, &self.memory)));
+        }
+        needed.sort_by_key(|saved| !saved.session.is_group());
+        let (hub, mut publishers) = (&mut *self.hub.borrow_mut(), Publishers::new());
+        for mut saved in needed {
+            let (has_changed, seen) = (ends.clamp_session(&mut saved), saved.seen.clone());
+            let id = hub.install_saved(saved);
+            hub.saved_at.insert(id, seen);
+            let session = &mut hub.sessions[id];
+            if has_changed {
+                session.change_all_parts();
+            }
+            let is_publisher = !session.is_group() && session.is_persistent();
+            publishers.extend(is_publisher.then_some((session.token, (id, session.receipts.next))));
+        }
+        Ok(publishers)
+    }
+
+    /// Watches the filters of all other sessions. One that a repair has changed becomes due, so that it is saved again.
+    async fn watch_parked(&self, ends: &LogEnds) -> Result<(), IndexError> {
+        let (mut index, mut from) = (self.index.lock().await, String::new());
+        loop {
+            let sessions = index
+                .run(move |db| read_without_matches(db, &db.session_keys(&from, SESSIONS_AT_ONCE)?))
+                .await?;
+            let Some(last) = sessions.last() else { return Ok(()) };
+            from = format!("{}\0", last.key);
+            let mut changed = Vec::new();
+            for parked in sessions {
+                let hub = &mut *self.hub.borrow_mut();
+                if let Some(mut saved) = decode(&parked, &self.memory) {
+                    hub.watch(&saved.subscriptions);
+                    changed.extend(ends.clamp_session(&mut saved).then_some(parked.key));
+                } else {
+                    index.note_unparked(&parked.key);
+                    hub.changes.ended.extend(
+                        parked.parts.iter().map(|(part, _)| format::subscriptions_key(&parked.key, *part)),
+                    );
+                }
+            }
+            if !changed.is_empty() {
+                let now = self.hub.borrow().now();
+                index.run(move |db| db.set_due(changed, now)).await?;
+            }
+        }
+    }
+
     /// Finds the QoS 2 messages that were published after the checkpoint. An open transaction must not hide them.
-    async fn recover_receipts(
-        &self,
-        id: LogId,
-        publishers: &HashMap<u64, (SessionId, u64)>,
-    ) -> Result<(), ReadError> {
+    async fn recover_receipts(&self, id: LogId, publishers: &Publishers) -> Result<(), ReadError> {
         let Some((log, next)) = self.log(id).filter(|_| !publishers.is_empty()) else { return Ok(()) };
         let mut offsets = next..log.bounds().high_watermark;
         while !offsets.is_empty() {
@@ -151,45 +169,6 @@ impl Server {
 }
 
 impl Hub {
-    /// Adds the stored sessions and messages. Returns the clients by their tokens, each with the next number of its receipts.
-    fn install_stored(&mut self, mut stored: Stored) -> HashMap<u64, (SessionId, u64)> {
-        let (mut publishers, mut subscriptions) = (HashMap::new(), Vec::new());
-        let (now, wall) = (self.now(), self.clock.wall());
-        for (key, value) in std::mem::take(&mut stored.values) {
-            if let Some(mut message) =
-                key.strip_prefix(RETAINED).and_then(|it| format::decode_retained(it, &value))
-            {
-                let is_lost = stored.clamp(&mut message.place);
-                // No log has this id.
-                message.place.log = if is_lost { LogId(0) } else { message.place.log };
-                let topic = self.retained.insert(message.share(&self.memory, Use::Retained));
-                self.changes.retained.extend(is_lost.then_some(topic));
-            }
-            let saved =
-                key.strip_prefix(SESSION).and_then(|key| format::decode_session(key, &value, &self.memory));
-            let Some(mut saved) = saved else { continue };
-            let has_changed = stored.clamp_session(&mut saved);
-            let SavedSession { mut session, subscriptions: own, saved_at } = saved;
-            // A client that was connected has left with the crash, whose time is unknown.
-            let absence = session.left_at.map(|left_at| wall.0.saturating_sub(left_at.0).max(0));
-            session.left_at = (!session.is_group()).then(|| TimestampMs(now.0 - absence.unwrap_or(0)));
-            let (token, next, is_client) = (session.token, session.receipts.next, !session.is_group());
-            let id = self.sessions.insert(session);
-            publishers
-                .extend((is_client && self.sessions[id].is_persistent()).then_some((token, (id, next))));
-            self.saved_at.extend((!saved_at.is_empty()).then_some((id, saved_at)));
-            subscriptions.push((id, own));
-            if absence.is_none() || has_changed {
-                self.mark_dirty(id);
-            }
-        }
-        // The groups must exist before their members join.
-        for (id, own) in subscriptions {
-            own.into_iter().for_each(|subscription| self.install(id, subscription));
-        }
-        publishers
-    }
-
     fn finish_replay(&mut self) {
         self.saved_at = HashMap::new();
         self.end_empty_groups();
@@ -199,58 +178,5 @@ impl Hub {
                 self.meet_deadline(id);
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ottla_mqtt_protocol::QoS;
-    use ottla_storage::ManualClock;
-
-    use super::*;
-    use crate::{
-        hub::{Entry, Session},
-        record::Message,
-    };
-
-    #[test]
-    fn places_beyond_a_repaired_log_do_not_hide_or_name_its_new_records() {
-        let (memory, at) = (Memory::new(1 << 20), |offset| Place { log: LogId(1), offset: Offset(offset) });
-        let mut session = Session::new("u\0c".into(), 1, &memory);
-        (session.expiry, session.queue.behind) = (60, vec![at(9)]);
-        let entries = [(4, 1), (5, 2), (6, 0)]
-            .map(|(offset, id)| Entry { id, ..Entry::new(at(offset), None, QoS::ExactlyOnce, false) });
-        let (topic, body, origin) = ("t".into(), Box::from(*b"on"), Origin::default());
-        let retained = Message {
-            place: at(7),
-            topic,
-            body,
-            payload_at: 0,
-            qos: QoS::AtLeastOnce,
-            retain: true,
-            expires: None,
-            origin,
-        };
-        let values = [
-            (format!("{SESSION}u\0c"), format::encode_session(&session, None, &entries.each_ref(), &[])),
-            (format!("{RETAINED}t"), format::encode_retained(&retained)),
-        ];
-        let mut hub = Hub::new(memory, Arc::new(ManualClock::default()), Arc::default());
-        hub.install_stored(Stored { values: values.into(), ends: [(LogId(1), Offset(5))].into() });
-        let queue = &hub.sessions[hub.sessions.find("u\0c").unwrap()].queue;
-        assert_eq!(
-            Vec::from_iter(queue.entries.iter().map(|it| (it.id, it.stage))),
-            [(1, Stage::Publish), (2, Stage::Release)]
-        );
-        assert_eq!(queue.behind, [at(5)]);
-        assert_eq!(hub.retained.get("t").unwrap().payload(), b"on");
-        assert!(
-            hub.dispatch(
-                Message { place: at(5), body: Box::from(*b"off"), ..retained },
-                &mut Turn::default()
-            )
-            .is_ok()
-        );
-        assert_eq!(hub.retained.get("t").unwrap().payload(), b"off");
     }
 }

@@ -1,6 +1,6 @@
 //! The promises of QoS 1 and 2, with lost packets, restarts and power cuts. `OTTLA_MQTT_SEEDS` makes the tests longer.
 
-use std::{path::Path, time::Duration};
+use std::{panic::catch_unwind, path::Path, time::Duration};
 
 use ottla_mqtt::MqttConfig;
 use ottla_storage::{Random, SeededRandom};
@@ -9,7 +9,7 @@ use ottla_testing_internal::{Forgets, MachineImage, NOTHING, Op, Setup, SimMachi
 
 use crate::{
     device::{Device, TOPICS},
-    support::{config, records},
+    support::{add_partitions, config, records},
 };
 
 fn seeds(usual: u64) -> u64 {
@@ -18,7 +18,7 @@ fn seeds(usual: u64) -> u64 {
 
 fn setup(checkpoint_ms: u64) -> Setup<'static> {
     let mqtt = Some(MqttConfig { checkpoint_interval: Duration::from_millis(checkpoint_ms), ..config() });
-    Setup { settings: &["num.partitions=3"], threads: 1, mqtt, ..Setup::default() }
+    Setup { threads: 1, mqtt, ..Setup::default() }
 }
 
 fn options() -> Options {
@@ -47,6 +47,7 @@ fn lost_packets_and_restarts_neither_lose_nor_repeat() {
         let start =
             || TestBroker::in_directory_with(dir.path(), &setup([2, 60_000][random.next_u64() as usize % 2]));
         let mut broker = start();
+        add_partitions(&broker, 3);
         while !device
             .run(broker.mqtt_address(), 200, |_| !random.next_u64().is_multiple_of(12))
             .expect("seed")
@@ -69,6 +70,7 @@ fn cut_at_each_step(
 ) -> Result<usize, String> {
     let (machine, mut states) =
         (SimMachine::start(MachineImage::default(), &options(), &setup(checkpoint_ms)), Vec::new());
+    add_partitions(machine.broker(), 3);
     let persist = |device: &Device| {
         machine.disk().mark(states.len() as u64);
         states.push(device.clone());
@@ -110,5 +112,9 @@ fn the_checks_catch_a_broker_that_does_not_sync_its_log() {
         matches!(op, Op::Write { at: 1.., durable: true, .. })
             && path.extension().is_some_and(|it| it == "wal")
     };
-    assert!(cut_at_each_step(Device::new(5, "n/#", 2), 60_000, 0, &is_wal).is_err());
+    // If a later write happens to survive an earlier one, the start finds the loss.
+    match catch_unwind(|| cut_at_each_step(Device::new(5, "n/#", 2), 60_000, 0, &is_wal)) {
+        Ok(outcome) => assert!(outcome.is_err()),
+        Err(panic) => assert!(panic.downcast::<String>().unwrap().contains("the write-ahead log is damaged")),
+    }
 }

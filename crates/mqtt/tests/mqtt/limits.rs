@@ -11,11 +11,12 @@ use std::{
     time::Duration,
 };
 
+use ottla_engine::settings::SettingChanges;
 use ottla_testing_internal::TestBroker;
 
 use crate::{
     client::{Client, Got, Hello, Message, PUBACK, property, string},
-    support::{connect, publish, records, settle, setup, start, subscriber, until},
+    support::{block_on, connect, publish, records, settle, setup, start, subscriber, until},
 };
 
 #[test]
@@ -67,7 +68,9 @@ fn messages_before_an_invalid_packet_are_acknowledged() {
 
 #[test]
 fn a_packet_must_fit_the_announced_size_and_its_record_the_topic() {
-    let broker = start(&setup(&["mqtt.max.packet.bytes=2000", "message.max.bytes=1000"]));
+    let broker = start(&setup(&["mqtt.max.packet.bytes=2000"]));
+    let limit = SettingChanges::All(vec![("max.message.bytes".into(), Some("1000".into()))]);
+    block_on(broker.broker().alter_topic("mqtt", limit, false)).unwrap();
     let mut client = Client::dial(broker.mqtt_address(), &Hello::new("c"));
     let Got::ConnAck { properties, .. } = client.receive() else { panic!("no CONNACK") };
     assert!(properties.ends_with(&property(0x27, 2000)));
@@ -80,15 +83,17 @@ fn a_packet_must_fit_the_announced_size_and_its_record_the_topic() {
 
 #[test]
 fn invalid_filters_and_too_many_subscriptions_are_refused_one_by_one() {
-    let broker = start(&setup(&[]));
+    let broker = start(&setup(&["memory.budget=32MiB"]));
     let mut client = connect(&broker, "c");
     let (long, deep) = ("x".repeat(4097), "/".repeat(128));
     let filters = ["a/#/b", "a+", "", &long, &deep, &long[1..], &deep[1..]].map(|filter| (filter, 1));
     assert_eq!(client.subscribe_with(&[], &filters), [0x8f, 0x8f, 0x8f, 0x8f, 0x8f, 1, 1]);
-    let filters = Vec::from_iter((0..2000).map(|number| format!("devices/{number}/set")));
+    let filters = Vec::from_iter((0..8000).map(|number| format!("devices/{number}/set")));
     let codes = client.subscribe_with(&[], &Vec::from_iter(filters.iter().map(|filter| (&**filter, 0))));
-    assert_eq!((codes[1400], codes[1999]), (0, 0x97));
-    publish(&broker, "devices/1400/set", "on");
+    assert_eq!((codes[5000], codes[7999]), (0, 0x97));
+    // Others still find room.
+    subscriber(&broker, "other", "a", 0);
+    publish(&broker, "devices/5000/set", "on");
     client.expect(&["on"]);
 }
 

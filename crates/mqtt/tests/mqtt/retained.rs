@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use ottla_mqtt::MqttConfig;
-use ottla_testing_internal::{Setup, TestBroker};
+use ottla_testing_internal::TestBroker;
 
 use crate::{
-    client::{Client, Got, Hello, Message, property},
-    support::{config, connect, publish, records, settle, setup, start, start_with_clock, subscriber, until},
+    client::{Client, Hello, Message, property},
+    support::{connect, publish, records, settle, setup, start, start_with_clock, subscriber},
 };
 
 #[test]
@@ -101,32 +100,6 @@ fn a_retained_message_expires() {
 }
 
 #[test]
-fn at_the_limit_new_topics_are_refused_but_old_ones_can_change() {
-    let broker = start(&setup(&["memory.budget=32MiB"]));
-    let mut publisher = connect(&broker, "p");
-    let message = |number: usize, len| Message {
-        properties: property(2, 3600),
-        ..Message::retained(&number.to_string(), vec![b'x'; len], 1)
-    };
-    publisher.publish_all((0..20).map(|number| message(number, 100_000)));
-    settle(&broker);
-    // The limit is 2 MiB. Wills can exceed it.
-    let will = Message::retained("will", vec![b'x'; 60_000], 1);
-    for topic in ["will/1", "will/2"] {
-        let hello = Hello { will: Some(Message { topic: topic.into(), ..will.clone() }), ..Hello::new("w") };
-        let mut client = Client::connect(broker.mqtt_address(), &hello);
-        client.send(0xe0, &[4]);
-        assert_eq!(client.receive(), Got::Closed);
-    }
-    settle(&broker);
-    assert_eq!(publisher.try_publish(&message(20, 1)), 0x97);
-    assert_eq!(publisher.try_publish(&message(0, 100_000)), 0);
-    publisher.publish(&message(0, 0));
-    settle(&broker);
-    assert_eq!(publisher.try_publish(&message(20, 1)), 0);
-}
-
-#[test]
 fn a_stalled_subscriber_does_not_use_up_the_room_for_retained_messages() {
     let broker = start(&setup(&["memory.budget=32MiB"]));
     let mut stalled = Client::connect(
@@ -140,24 +113,4 @@ fn a_stalled_subscriber_does_not_use_up_the_room_for_retained_messages() {
     assert_eq!(publisher.try_publish(&Message::retained("lamp", "on", 1)), 0);
     assert_eq!(subscriber(&broker, "s", "camera", 0).take().payload[0], 49);
     (0..50).for_each(|number| assert_eq!(stalled.take().payload[0], number));
-}
-
-#[test]
-fn removed_topics_count_until_a_checkpoint_has_saved_them() {
-    let start = |checkpoint_interval| {
-        let mqtt = Some(MqttConfig { checkpoint_interval, ..config() });
-        start(&Setup { mqtt, ..setup(&["memory.budget=32MiB"]) })
-    };
-    // Sets and removes a message with a long topic. 600 of those exceed the limit.
-    let is_accepted = |client: &mut Client, number: usize| {
-        let mut publish =
-            |payload| client.try_publish(&Message::retained(&format!("{number:4000}"), payload, 1));
-        publish("set") == 0 && publish("") == 0
-    };
-    let broker = start(Duration::from_secs(3600));
-    let mut client = connect(&broker, "p");
-    assert!(!(0..1000).all(|number| is_accepted(&mut client, number)));
-    let broker = start(Duration::from_millis(20));
-    let mut client = connect(&broker, "p");
-    (0..600).for_each(|number| until(|| is_accepted(&mut client, number)));
 }

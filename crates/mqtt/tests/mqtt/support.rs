@@ -3,6 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_mqtt::{MqttConfig, Route, Routes};
+use ottla_protocol::{
+    ErrorCode,
+    messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
+};
 use ottla_records::{Batches, Offset};
 use ottla_storage::{ManualClock, ReadRequest};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
@@ -54,6 +58,14 @@ pub fn subscriber(broker: &TestBroker, id: &str, filter: &str, options: u8) -> C
 /// Publishes a message of QoS 1 from a new connection.
 pub fn publish(broker: &TestBroker, topic: &str, payload: &str) {
     connect(broker, "").publish(&Message::new(topic, payload, 1));
+}
+
+/// Gives the topic `mqtt` this many partitions.
+pub fn add_partitions(broker: &TestBroker, count: i32) {
+    let topics =
+        vec![CreatePartitionsTopic { name: "mqtt".into(), count, assignments: None, ..Default::default() }];
+    let response = broker.client().call(3, &CreatePartitionsRequest { topics, ..Default::default() });
+    assert_eq!(response.results[0].error_code, ErrorCode::NONE);
 }
 
 /// Waits until the sessions have got all earlier messages. The topic `mqtt` must have one partition.

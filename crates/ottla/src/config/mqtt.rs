@@ -70,7 +70,7 @@ impl MqttConfig {
         };
         if let Some(address) = settings.mqtt.listen.iter().find(is_mistaken) {
             let fault = format!(
-                "invalid address {address:?}: write HOST:PORT, as in 127.0.0.1:1883, or SSL://HOST:PORT for TLS. There is no WebSocket"
+                "invalid address {address:?}: write HOST:PORT, as in 127.0.0.1:1883, or SSL://HOST:PORT for TLS. Each address serves WebSocket too"
             );
             return Err(ConfigError::new(place(LISTEN), fault));
         }
@@ -97,6 +97,9 @@ impl MqttConfig {
         let routes = Routes::new(declared.iter().map(|it| it.route.clone()).collect(), &settings.mqtt.topic);
         let routes =
             routes.map_err(|error| ConfigError::new(place("mqtt.topic"), format!("mqtt.topic: {error}")))?;
+        routes.check_events_topic(&settings.mqtt.events_topic).map_err(|error| {
+            ConfigError::new(place("mqtt.events.topic"), format!("mqtt.events.topic: {error}"))
+        })?;
         Ok(Self { listeners, routes, declared })
     }
 }

@@ -500,18 +500,25 @@ pub static BROKER: &[Setting] = &[
         "The maximum memory for requests, responses, buffers and the state that clients create in the \
          broker. When it is used up, the broker stops reading from its connections.",
     ),
+    broker("mqtt.events.topic", Kind::String, "").doc(
+        "The topic that gets a record for each [connect and disconnect](mqtt-devices.md#record-connects-and-disconnects) of an MQTT client.",
+    ),
     broker("mqtt.listen", Kind::String, "off").doc(
         "The addresses for [MQTT](mqtt.md) clients, separated by commas, or `off`. With `SASL_SSL://` before it, an \
          address has TLS and passwords. MQTT takes a quarter of `memory.budget`. `--mqtt` sets it too.",
     ),
-    broker("mqtt.max.packet.bytes", Kind::Size, "1000000").valid(Valid::Between(1024, 255 * MIB)).doc(
-        "The maximum size of a packet from an MQTT client. It is also limited to `memory.budget` divided by 32. The \
-         record must fit into `max.message.bytes` too.",
+    broker("mqtt.max.packet.bytes", Kind::Size, "2097152").valid(Valid::Between(1024, 255 * MIB)).doc(
+        "The maximum size of a packet from an MQTT client. It is also limited to `memory.budget` divided by 32. A \
+         topic's own `max.message.bytes` limits its messages too, and so does `message.max.bytes` if only that is given.",
     ),
     broker("mqtt.max.session.expiry.ms", Kind::Long, "604800000").valid(Valid::AtLeast(0)).doc(
         "The longest time for which an MQTT session outlives its connection. It counts in whole seconds.",
     ),
     broker("mqtt.topic", Kind::String, "mqtt").doc("The topic for the MQTT messages that match no route."),
+    broker("mqtt.websocket.origins", Kind::String, "").doc(
+        "The sites whose pages may [connect over WebSocket](mqtt.md#browsers) without a password, such as \
+         `https://panel.example`, separated by commas. `*` allows all.",
+    ),
     Setting::new("schema.registry.url", Kind::Password, None).doc(
         "The schema registry through which the console decodes Avro, Protobuf and JSON Schema. The URL may contain \
          `user:password@`, so it is treated as a secret.",

@@ -1,0 +1,230 @@
+//! `ottla mqtt`: the sessions and retained messages of Ottla's MQTT server.
+
+use jiff::{Timestamp, tz::TimeZone};
+use ottla_client::Admin;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result},
+    operator,
+    table::{Cell, Format, Table, row},
+    terminal,
+};
+
+/// The most items that the broker sends at a time.
+const PAGE_ITEMS: usize = 1000;
+const SESSION_COLUMNS: &[&str] = &[
+    "client_id",
+    "user",
+    "connected",
+    "since",
+    "address",
+    "version",
+    "subscriptions",
+    "backlog",
+    "expires",
+    "filters",
+];
+
+/// The subcommands of `ottla mqtt`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List the sessions, or show one with its subscriptions
+    Sessions {
+        /// The client id of the session to show
+        client_id: Option<String>,
+        /// Only the sessions of this user
+        #[arg(long, short, value_name = "NAME")]
+        user: Option<String>,
+        /// Only those whose client id or user contains this text
+        #[arg(long, value_name = "TEXT")]
+        search: Option<String>,
+        /// Only those with a connection
+        #[arg(long)]
+        connected: bool,
+        /// Only those without a connection
+        #[arg(long, conflicts_with = "connected")]
+        disconnected: bool,
+    },
+    /// List the retained messages
+    Retained {
+        /// Only the topics that match this filter
+        #[arg(default_value = "#")]
+        filter: String,
+    },
+    /// Close the connection of a client. The broker publishes its will, and the client may connect again
+    Kick {
+        /// The client id
+        client_id: String,
+        /// The user. Needed only if several users have this client id
+        #[arg(long, short, value_name = "NAME")]
+        user: Option<String>,
+        /// Also delete the session, with its subscriptions and its backlog
+        #[arg(long)]
+        delete: bool,
+        #[command(flatten)]
+        consent: terminal::Consent,
+    },
+}
+
+#[derive(Deserialize)]
+struct Page<T> {
+    items: Vec<T>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Session {
+    client_id: String,
+    user: String,
+    connected: bool,
+    since: Option<i64>,
+    address: Option<String>,
+    version: Option<String>,
+    subscriptions: i64,
+    backlog: i64,
+    expires: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct Subscription {
+    filter: String,
+    qos: i32,
+}
+
+#[derive(Deserialize)]
+struct Retained {
+    topic: String,
+    qos: i32,
+    bytes: i64,
+    expires: Option<i64>,
+    encoding: String,
+    payload: String,
+}
+
+/// The broker that serves MQTT. A cluster has no MQTT, so there is only one.
+struct Server {
+    admin: Admin,
+    broker: i32,
+    format: Format,
+}
+
+/// Runs a subcommand.
+pub async fn run(command: Command, context: &Context) -> Result {
+    let admin = context.admin().await?;
+    let broker = operator::brokers(&admin).await?.first().copied().unwrap_or_default();
+    let server = Server { admin, broker, format: context.format };
+    match command {
+        Command::Sessions { client_id, user, search, connected, disconnected } => {
+            let connected = (connected || disconnected).then_some(connected);
+            let query =
+                json!({ "client_id": client_id, "user": user, "search": search, "connected": connected });
+            let sessions = server.list::<Session>("sessions", &query).await?;
+            match client_id {
+                Some(client_id) if sessions.is_empty() => Err(no_session(&client_id)),
+                Some(_) => context.print(&server.with_subscriptions(&sessions).await?),
+                None => {
+                    let columns = &SESSION_COLUMNS[..SESSION_COLUMNS.len() - 1];
+                    let table = Table::of(columns, sessions.iter().map(|session| server.row(session)));
+                    context.print_or(&table, "No session matches.")
+                }
+            }
+        }
+        Command::Retained { filter } => {
+            let rows = server.list::<Retained>("retained", &json!(filter)).await?.into_iter();
+            let rows = rows
+                .map(|it| row![it.topic, it.qos, it.bytes, server.time(it.expires), it.encoding, it.payload]);
+            let table = Table::of(&["topic", "qos", "bytes", "expires", "encoding", "payload"], rows);
+            context.print_or(&table, "No retained message matches.")
+        }
+        Command::Kick { client_id, user, delete, consent } => {
+            let session = server.only_session(&client_id, user).await?;
+            let (call, done) =
+                if delete { ("delete_session", "Deleted the session of") } else { ("kick", "Disconnected") };
+            if delete {
+                let (name, backlog) = (terminal::escaped(&client_id), session.backlog);
+                consent.ask(&format!("Delete the session of {name}, with a backlog of {backlog}?"))?;
+            }
+            operator::call::<Value>(&server.admin, broker, &json!({ call: session.name() })).await?;
+            let table = Table::of(&["client_id", "user"], [row![session.client_id, session.user]]);
+            context.print_changes(&table, |row| format!("{done} {}.", row[0]))
+        }
+    }
+}
+
+impl Server {
+    /// Reads all pages of a list.
+    async fn list<T: DeserializeOwned>(&self, call: &str, subject: &Value) -> Result<Vec<T>> {
+        let (mut items, mut after) = (Vec::new(), None);
+        loop {
+            let call = json!({ call: [subject, { "after": after, "limit": PAGE_ITEMS }] });
+            let page: Page<T> = operator::call(&self.admin, self.broker, &call).await?;
+            items.extend(page.items);
+            after = page.next;
+            if after.is_none() {
+                return Ok(items);
+            }
+        }
+    }
+
+    async fn only_session(&self, client_id: &str, user: Option<String>) -> Result<Session> {
+        let mut found =
+            self.list::<Session>("sessions", &json!({ "client_id": client_id, "user": user })).await?;
+        if found.len() > 1 {
+            let users = Vec::from_iter(found.iter().take(10).map(|session| &*session.user)).join(", ");
+            return Err(Failure::usage(format!("several users have this client id: {users}"))
+                .hint("Name one with --user."));
+        }
+        found.pop().ok_or_else(|| no_session(client_id))
+    }
+
+    async fn with_subscriptions(&self, sessions: &[Session]) -> Result<Table> {
+        let mut table = Table::new(SESSION_COLUMNS);
+        for session in sessions {
+            let subscriptions = self.list::<Subscription>("session", &session.name()).await?;
+            let filters =
+                Table::of(&["filter", "qos"], subscriptions.into_iter().map(|it| row![it.filter, it.qos]));
+            table.push([self.row(session), row![filters]].concat());
+        }
+        Ok(table)
+    }
+
+    fn row(&self, it: &Session) -> Vec<Cell> {
+        let (since, expires) = (self.time(it.since), self.time(it.expires));
+        let (address, version) = (it.address.as_ref(), it.version.as_ref());
+        row![
+            &it.client_id,
+            &it.user,
+            it.connected,
+            since,
+            address,
+            version,
+            it.subscriptions,
+            it.backlog,
+            expires
+        ]
+    }
+
+    /// People see the local time, and programs get milliseconds since 1970.
+    fn time(&self, millis: Option<i64>) -> Cell {
+        match millis.map(Timestamp::from_millisecond) {
+            Some(Ok(time)) if self.format == Format::Table => {
+                time.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S").to_string().into()
+            }
+            _ => millis.into(),
+        }
+    }
+}
+
+impl Session {
+    fn name(&self) -> Value {
+        json!({ "user": self.user, "client_id": self.client_id })
+    }
+}
+
+fn no_session(client_id: &str) -> Failure {
+    Failure::new(Exit::NotFound, format!("there is no session with the client id {client_id}"))
+        .hint("`ottla mqtt sessions` lists the sessions.")
+}

@@ -1,0 +1,34 @@
+//! Sends the calls that only Ottla's broker knows. `ottla_engine::operator` defines their JSON.
+
+use ottla_client::Admin;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use crate::failure::{Exit, Failure, Result};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Refusal {
+    Invalid(String),
+    NotFound(String),
+    Unavailable(String),
+}
+
+/// The ids of all brokers.
+pub(crate) async fn brokers(admin: &Admin) -> Result<Vec<i32>> {
+    Ok(admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect())
+}
+
+/// Sends a call to a broker, and reads the answer.
+pub(crate) async fn call<T: DeserializeOwned>(admin: &Admin, broker: i32, call: &Value) -> Result<T> {
+    let answer = admin.operate(broker, call.to_string().into()).await?;
+    let answer = answer
+        .ok_or_else(|| Failure::other("this command needs a broker of Ottla that is newer than 0.2.0"))?;
+    match serde_json::from_slice(&answer) {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(Refusal::Invalid(why))) => Err(Failure::usage(why)),
+        Ok(Err(Refusal::NotFound(why))) => Err(Failure::new(Exit::NotFound, why)),
+        Ok(Err(Refusal::Unavailable(why))) => Err(Failure::other(why)),
+        Err(error) => Err(Failure::other(format!("cannot read the broker's answer: {error}"))),
+    }
+}

@@ -1,0 +1,62 @@
+//! Records the connects and disconnects of clients in the topic `mqtt.events.topic`.
+
+use ottla_records::NewRecord;
+use serde_json::json;
+
+use crate::{
+    hub::Link,
+    server::{Server, create_topic},
+};
+
+/// The most events that wait while their topic is created again.
+const WAITING_MAX: usize = 1000;
+
+/// A connect or a disconnect.
+pub(crate) struct Event {
+    client_id: Box<str>,
+    json: String,
+}
+
+impl Event {
+    /// The event of a session with this key. A disconnect has a reason.
+    pub(crate) fn new(key: &str, Link { connection, .. }: &Link, reason: Option<&str>) -> Self {
+        let (user, client_id) = key.split_once('\0').unwrap_or_default();
+        let json = json!({
+            "event": if reason.is_some() { "disconnected" } else { "connected" },
+            "client_id": client_id,
+            "user": user,
+            "address": connection.peer.to_string(),
+            "version": connection.names.lock().version,
+            "connected_at": connection.opened.0,
+            "reason": reason,
+        });
+        Self { client_id: client_id.into(), json: json.to_string() }
+    }
+}
+
+impl Server {
+    /// Appends the events. They wait if their topic was deleted.
+    pub(crate) fn publish_events(&self, events: &mut Vec<Event>) {
+        let (broker, topics) = (self.broker(), self.broker().topics());
+        let Some(topic) = topics.named(&broker.settings().mqtt.events_topic) else {
+            return events.truncate(WAITING_MAX);
+        };
+        for Event { client_id, json } in std::mem::take(events) {
+            let (key, value) = (Some(client_id.as_bytes()), Some(json.as_bytes()));
+            let record = NewRecord { timestamp: broker.clock().wall(), key, value, headers: &[] };
+            if self.outbox.push(topic, &record).is_err() {
+                broker.notices().failed("recording an MQTT event", &"it is larger than max.message.bytes");
+            }
+        }
+    }
+
+    /// Creates the topic again if events wait for it.
+    pub(crate) async fn create_events_topic(&self) {
+        let has_waiting = self.hub.borrow().events.as_ref().is_some_and(|events| !events.is_empty());
+        if has_waiting
+            && let Err(error) = create_topic(self.broker(), &self.broker().settings().mqtt.events_topic).await
+        {
+            self.broker().notices().failed("recording an MQTT event", &error);
+        }
+    }
+}

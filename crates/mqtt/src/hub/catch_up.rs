@@ -1,0 +1,124 @@
+//! Gives a page of old records to all sessions whose backlog continues in it.
+
+use std::collections::BTreeMap;
+
+use ottla_mqtt_protocol::{Options, QoS};
+use ottla_records::Offset;
+
+use super::{
+    Hub, SessionId,
+    dispatch::{entry, merge_by_session},
+    queue::WAITING_MAX,
+};
+use crate::{
+    page::Page,
+    record::{Message, Place},
+};
+
+/// A session's part of a page.
+struct Reader {
+    start: Offset,
+    /// It moves back to the first record for which the queue has no room.
+    end: Offset,
+    /// How many entries come before the next one.
+    ready: usize,
+    has_history: bool,
+}
+
+impl Hub {
+    /// Adds the messages of QoS 1 and 2 that sessions have missed. Those of QoS 0 were offered to them at once.
+    pub(crate) fn catch_up(&mut self, from: Place, page: Page<Message>) {
+        let next = Place { offset: page.next, ..from };
+        let waiting = self.refills.behind.extract_if((from, SessionId(0))..(next, SessionId(0)), |_| true);
+        let mut waiting = Vec::from_iter(waiting.map(|(_, id)| id));
+        waiting.retain(|id| self.sessions.get(*id).is_some());
+        if self.refills.round == Some(from) {
+            self.refills.round = Some(next);
+        }
+        let mut readers = BTreeMap::from_iter(
+            waiting.iter().filter_map(|id| Some((*id, self.reader(*id, from, page.next)?))),
+        );
+        let mut matches = Vec::new();
+        for message in page.items {
+            self.find_readers(&message, &readers, &mut matches);
+            if matches.is_empty() {
+                continue;
+            }
+            let message = message.share(&self.memory);
+            for (id, options) in matches.drain(..) {
+                let (Some(reader), queue) = (readers.get_mut(&id), &mut self.sessions[id].queue) else {
+                    continue;
+                };
+                // The last quarter stays free for messages of QoS 0.
+                if reader.ready < WAITING_MAX / 4 * 3 && queue.has_room(reader.ready, &self.memory, true) {
+                    queue.insert(reader.ready, entry(&message, options, true));
+                    reader.ready += 1;
+                } else {
+                    reader.end = message.place.offset;
+                }
+            }
+        }
+        for (id, Reader { start, end, .. }) in readers {
+            let queue = &mut self.sessions[id].queue;
+            let before = queue.backlog.messages();
+            queue.backlog.drop_before(Place { offset: end, ..from });
+            if page.deleted > 0 && start < end {
+                self.metrics.dropped.add(before.saturating_sub(queue.backlog.messages()));
+            }
+            queue.last_log = from.log;
+            queue.recount();
+            self.mark_dirty(id);
+        }
+        for id in waiting {
+            self.sessions[id].wants_refill = false;
+            self.announce(id);
+        }
+    }
+
+    fn reader(&self, id: SessionId, from: Place, next: Offset) -> Option<Reader> {
+        let session = &self.sessions[id];
+        let start =
+            session.queue.backlog.first_in(from.log).filter(|start| (from.offset..next).contains(start))?;
+        self.is_attended(id).then(|| Reader {
+            start,
+            end: session.scan_began().map_or(next, |began| began.first_later(from.log).min(next)),
+            ready: session.ready(),
+            has_history: session.subscriptions.iter().any(|it| it.history.is_some()),
+        })
+    }
+
+    /// Collects the readers that must get a message, each with the options of all its subscriptions together.
+    fn find_readers(
+        &self,
+        message: &Message,
+        readers: &BTreeMap<SessionId, Reader>,
+        matches: &mut Vec<(SessionId, Options)>,
+    ) {
+        if message.qos == QoS::AtMostOnce {
+            return;
+        }
+        self.tree.for_each_match(&message.topic, &mut |shape, subscribers| {
+            let mut add = |id: &SessionId, reader: &Reader, options: &Options| {
+                let options = match (reader.start..reader.end).contains(&message.place.offset) {
+                    true if reader.has_history => self.sessions[*id]
+                        .subscription_for(shape, &message.topic)
+                        .and_then(|subscription| subscription.options_at(message.place)),
+                    is_wanted => is_wanted.then_some(*options),
+                };
+                matches.extend(options.map(|options| (*id, options)));
+            };
+            if subscribers.len() < readers.len() {
+                subscribers.iter().for_each(|(id, options)| {
+                    readers.get(id).into_iter().for_each(|it| add(id, it, options))
+                });
+            } else {
+                readers.iter().for_each(|(id, reader)| {
+                    subscribers.get(id).into_iter().for_each(|it| add(id, reader, it))
+                });
+            }
+        });
+        self.drop_local(matches, message);
+        merge_by_session(matches);
+        matches.retain(|(_, options)| options.qos != QoS::AtMostOnce);
+    }
+}

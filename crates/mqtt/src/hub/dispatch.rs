@@ -1,0 +1,136 @@
+//! Gives a new message to its subscribers.
+
+use ottla_mqtt_protocol::{Options, QoS};
+
+use super::{Entry, Hub, SessionId, queue::WAITING_MIN};
+use crate::{
+    memory::Use,
+    record::{Message, SharedMessage},
+};
+
+/// For this long after its expiry, in milliseconds, a message that has never waited for its subscriber is still sent.
+pub(crate) const PROMPT_MS: i64 = 5000;
+
+/// The work of the follower since it has let the connections run. A queue must not fill up before its connection had a turn.
+#[derive(Default)]
+pub(crate) struct Turn(usize);
+
+impl Turn {
+    /// In deliveries or in bytes. A connection writes this many bytes in one step.
+    const WORK: usize = 32_768;
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.0 >= Self::WORK
+    }
+}
+
+impl Hub {
+    /// Gives the follower's next message to its subscribers.
+    pub(crate) fn dispatch(&mut self, mut message: Message, turn: &mut Turn) {
+        let mut matches = self.subscribers_of(&message);
+        let least = if self.memory.has_room(Use::Queues, 0) { 64 } else { Turn::WORK / WAITING_MIN };
+        let bytes = message.topic.len() + message.body.len();
+        turn.0 += 8 + if matches.is_empty() { 0 } else { matches.len().max(least).max(bytes) };
+        if let Some(position) = self.positions.get_mut(&message.place.log) {
+            position.next = message.place.offset.plus(1);
+        }
+        if message.retain {
+            self.retained.put(&message);
+        }
+        if (self.parked.note(&message) || message.retain)
+            && !self.memory.has_room(Use::Unindexed, self.memory.sixteenth() / 2)
+        {
+            self.crowded.notify_one();
+        }
+        if !matches.is_empty() {
+            if self.memory.is_short() {
+                self.shed_messages();
+            }
+            message.is_prompt = message.expires.is_some_and(|expires| expires <= self.clock.wall());
+            let (is_kept, message) = (!self.memory.is_short(), message.share(&self.memory));
+            for (id, options) in matches.drain(..) {
+                self.offer(id, entry(&message, options, is_kept));
+            }
+        }
+        self.matches = matches;
+    }
+
+    /// Gives a message of QoS 0 that has no record to its subscribers.
+    pub(crate) fn dispatch_figure(&mut self, message: Message) {
+        let (matches, message) = (self.subscribers_of(&message), message.share(&self.memory));
+        matches.into_iter().for_each(|(id, options)| self.offer_figure(id, entry(&message, options, true)));
+    }
+
+    /// Adds such a message to a queue, unless that is full or nobody listens.
+    pub(crate) fn offer_figure(&mut self, id: SessionId, entry: Entry) {
+        let (is_attended, session) = (self.is_attended(id), &mut self.sessions[id]);
+        let ready = session.ready();
+        if is_attended && session.queue.has_room(ready, &self.memory, true) {
+            session.queue.insert(ready, entry);
+            self.announce(id);
+        }
+    }
+
+    fn subscribers_of(&mut self, message: &Message) -> Vec<(SessionId, Options)> {
+        let (mut matches, mut filters) = (std::mem::take(&mut self.matches), 0);
+        self.tree.for_each_match(&message.topic, &mut |_, subscribers| {
+            filters += usize::from(!subscribers.is_empty());
+            matches.extend(subscribers.iter().map(|(id, options)| (*id, *options)));
+        });
+        self.drop_local(&mut matches, message);
+        if filters > 1 {
+            merge_by_session(&mut matches);
+        }
+        matches
+    }
+
+    /// Drops the publisher's own subscriptions that have No Local.
+    pub(super) fn drop_local(&self, matches: &mut Vec<(SessionId, Options)>, message: &Message) {
+        if let Some(token) = message.origin.session {
+            matches.retain(|(id, options)| !(options.no_local && self.sessions[*id].token == token));
+        }
+    }
+
+    fn offer(&mut self, id: SessionId, mut entry: Entry) {
+        let (place, is_reliable) = (entry.place, entry.qos != QoS::AtMostOnce);
+        let is_attended = self.is_attended(id);
+        if self.saved_at.get(&id).is_some_and(|seen| seen.covers(place)) || !(is_reliable || is_attended) {
+            return;
+        }
+        let queue = &mut self.sessions[id].queue;
+        let (waiting, is_behind) = (queue.waiting(), is_reliable && queue.is_behind(place.log));
+        if !is_behind && queue.has_room(waiting, &self.memory, is_attended) {
+            entry.message.take_if(|_| !is_attended);
+            queue.push(entry);
+        } else if is_reliable {
+            queue.fall_behind(place, &self.memory);
+        } else {
+            self.metrics.dropped.add(1);
+        }
+        if is_reliable {
+            self.mark_dirty(id);
+        }
+        // Otherwise, the receivers are busy, and come back by themselves.
+        if waiting == 0 && !is_behind {
+            self.announce(id);
+        }
+    }
+}
+
+/// The entry of a message for a subscription.
+pub(super) fn entry(message: &SharedMessage, options: Options, keeps_message: bool) -> Entry {
+    let retain = message.retain && options.retain_as_published;
+    Entry::new(message.place, keeps_message.then(|| message.clone()), message.qos.min(options.qos), retain)
+}
+
+/// Combines the subscriptions of each session that match the same message.
+pub(super) fn merge_by_session(matches: &mut Vec<(SessionId, Options)>) {
+    matches.sort_unstable_by_key(|(id, _)| *id);
+    matches.dedup_by(|(id, options), (kept_id, kept)| {
+        if id == kept_id {
+            kept.qos = kept.qos.max(options.qos);
+            kept.retain_as_published |= options.retain_as_published;
+        }
+        id == kept_id
+    });
+}

@@ -1,0 +1,142 @@
+//! The numbers, lists and places of which the journal's values consist.
+
+use bytes::{Buf, BufMut};
+use ottla_mqtt_protocol::{QoS, names};
+use ottla_records::{LogId, Offset};
+
+use crate::{
+    backlog::{Backlog, Positions, Span},
+    record::Place,
+};
+
+/// Offsets and counters stay below this, so that sums cannot overflow.
+pub(super) const NUMBER_END: u64 = 1 << 62;
+
+pub(super) fn put_list<T>(
+    out: &mut Vec<u8>,
+    items: impl IntoIterator<Item = T>,
+    mut put: impl FnMut(&mut Vec<u8>, T),
+) {
+    let (at, mut count) = (out.len(), 0u32);
+    out.put_u32(0);
+    for item in items {
+        put(out, item);
+        count += 1;
+    }
+    out[at..at + 4].copy_from_slice(&count.to_be_bytes());
+}
+
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u32(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+/// Seven bits in each byte, the lowest first.
+pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.put_u8(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.put_u8(number as u8);
+}
+
+pub(super) fn put_place(out: &mut Vec<u8>, place: &Place) {
+    out.put_u64(place.log.0);
+    out.put_i64(place.offset.0);
+}
+
+/// A place as its distance from the last one, which it then becomes.
+pub(super) fn put_step(out: &mut Vec<u8>, last: &mut Place, place: Place) {
+    if place.log == last.log && place.offset >= last.offset {
+        put_varint(out, place.offset.0.abs_diff(last.offset.0) << 1);
+    } else {
+        put_varint(out, place.offset.0.cast_unsigned() << 1 | 1);
+        put_varint(out, place.log.0);
+    }
+    *last = place;
+}
+
+pub(super) fn put_positions(out: &mut Vec<u8>, positions: &Positions) {
+    let mut last = Place::NONE;
+    put_list(out, positions.places(), |out, place| put_step(out, &mut last, *place));
+}
+
+pub(super) fn put_backlog(out: &mut Vec<u8>, backlog: &Backlog) {
+    let mut last = Place::NONE;
+    put_list(out, backlog.spans(), |out, span| {
+        put_step(out, &mut last, span.first());
+        put_varint(out, span.end.0.abs_diff(span.start.0));
+        put_varint(out, span.messages);
+    });
+}
+
+/// Each item takes some bytes, so the count decides no allocation.
+pub(super) fn list<'a, T>(
+    rest: &mut &'a [u8],
+    mut item: impl FnMut(&mut &'a [u8]) -> Option<T>,
+) -> Option<Vec<T>> {
+    (0..rest.try_get_u32().ok()?).map(|_| item(rest)).collect()
+}
+
+pub(super) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = rest.try_get_u32().ok()?;
+    rest.split_off(..len as usize)
+}
+
+pub(super) fn text<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
+    str::from_utf8(bytes(rest)?).ok().filter(|text| names::is_text(text))
+}
+
+pub(super) fn varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = rest.try_get_u8().ok()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+/// The offset that comes this much later.
+pub(super) fn offset_after(start: Offset, distance: u64) -> Option<Offset> {
+    let offset = start.0.cast_unsigned().checked_add(distance).filter(|offset| *offset < NUMBER_END)?;
+    Some(Offset(offset.cast_signed()))
+}
+
+pub(super) fn place(rest: &mut &[u8]) -> Option<Place> {
+    let log = LogId(rest.try_get_u64().ok()?);
+    Some(Place { log, offset: offset_after(Offset::ZERO, rest.try_get_u64().ok()?)? })
+}
+
+pub(super) fn step(rest: &mut &[u8], last: &mut Place) -> Option<Place> {
+    let number = varint(rest)?;
+    if number & 1 == 1 {
+        *last = Place { log: LogId(varint(rest)?), offset: Offset::ZERO };
+    }
+    last.offset = offset_after(last.offset, number >> 1)?;
+    Some(*last)
+}
+
+pub(super) fn positions(rest: &mut &[u8]) -> Option<Positions> {
+    let mut last = Place::NONE;
+    Some(list(rest, |rest| step(rest, &mut last))?.into_iter().collect())
+}
+
+pub(super) fn backlog(rest: &mut &[u8]) -> Option<Backlog> {
+    let mut last = Place::NONE;
+    let spans = list(rest, |rest| {
+        let Place { log, offset: start } = step(rest, &mut last)?;
+        Some(Span { log, start, end: offset_after(start, varint(rest)?)?, messages: varint(rest)? })
+    });
+    Some(spans?.into_iter().collect())
+}
+
+pub(super) fn qos(rest: &mut &[u8]) -> Option<QoS> {
+    QoS::from_number(rest.try_get_u8().ok()?)
+}
+
+pub(super) fn flag(rest: &mut &[u8]) -> Option<bool> {
+    rest.try_get_u8().ok().map(|byte| byte != 0)
+}

@@ -1,0 +1,204 @@
+//! Reads the journal at a start: once to check it, and once to fill the index.
+
+use std::{collections::BTreeMap, error::Error, ops::Range, sync::Arc};
+
+use ottla_records::{LogId, Offset, TimestampMs};
+use ottla_storage::Log;
+
+use super::format::{self, CHECKPOINT, Followed, RETAINED, SESSION};
+use crate::{
+    hub::{SavedSession, Stage, deadline},
+    index::{Database, ParkedSession, Row},
+    memory::Memory,
+    page::{PageRequest, read_page},
+    record::{Message, Place},
+    server::{Server, StartError},
+};
+
+/// How many bytes of the journal are decoded at a time.
+const PAGE_BYTES: usize = 8 << 20;
+/// A session that is due at this time must be in the hub before the replay.
+pub(super) const BEFORE_REPLAY: TimestampMs = TimestampMs(i64::MIN);
+
+/// The ends of the routed logs, before any client has written. A repair can have moved one before the saved places.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LogEnds(pub(crate) Arc<BTreeMap<LogId, Offset>>);
+
+/// Turns the records of the journal into rows of the index.
+struct Loader {
+    ends: LogEnds,
+    /// The time of the start, by the hub's clock and by the wall clock.
+    now: TimestampMs,
+    wall: TimestampMs,
+    checkpoint: Vec<Followed>,
+    /// The retained messages whose records a repair has removed, with their new values.
+    moved: BTreeMap<String, Option<Vec<u8>>>,
+}
+
+/// Checks that this version can read all records of the journal.
+pub(crate) async fn check(journal: &Arc<dyn Log>) -> Result<(), StartError> {
+    let mut offsets = all_offsets(journal);
+    while !offsets.is_empty() {
+        let page = read_page(journal, request(&offsets), |record| {
+            let key = str::from_utf8(record.key?).ok()?;
+            Some(record.value.is_some_and(|value| !format::is_valid(key, value)).then(|| key.to_owned()))
+        });
+        let page = page.await?;
+        if page.skipped > 0 {
+            return Err(StartError::Unreadable(format!("after offset {}", offsets.start)));
+        }
+        if let Some(key) = page.items.into_iter().flatten().next() {
+            return Err(StartError::Unreadable(format!("with the key {key:?}")));
+        }
+        offsets.start = page.next;
+    }
+    Ok(())
+}
+
+impl Server {
+    /// Builds the index from the journal. Returns the checkpoint.
+    pub(super) async fn load(&self, ends: &LogEnds) -> Result<Vec<Followed>, Box<dyn Error>> {
+        let (broker, journal, mut index) =
+            (self.broker(), &self.journal.partitions[0], self.index.lock().await);
+        let dirs = broker.storage().data_dir().map(|dir| dir.path).into_iter().chain([std::env::temp_dir()]);
+        // Several brokers of one process can have the same seed.
+        let name = format!("ottla-mqtt-index-{}-{:x}", std::process::id(), Arc::as_ptr(broker).addr());
+        index.create(dirs.collect(), format!("{name}-{:x}", broker.clock().wall().0)).await?;
+        // No client needs memory yet.
+        let cache_bytes = self.memory.sixteenth() / 2;
+        index.run(move |db| db.set_cache_bytes(8 * cache_bytes)).await?;
+        let (now, wall) = (self.hub.borrow().now(), broker.clock().wall());
+        let mut loader =
+            Loader { ends: ends.clone(), now, wall, checkpoint: Vec::new(), moved: BTreeMap::new() };
+        let mut offsets = all_offsets(journal);
+        while !offsets.is_empty() {
+            let page = read_page(journal, request(&offsets), |record| {
+                Some((str::from_utf8(record.key?).ok()?.to_owned(), record.value.map(<[u8]>::to_vec)))
+            });
+            let page = page.await?;
+            offsets.start = page.next;
+            let load = move |db: &mut Database| {
+                page.items.into_iter().try_for_each(|row| loader.load(db, row)).map(|()| loader)
+            };
+            loader = index.run(load).await?;
+        }
+        let finish = move |db: &mut Database| {
+            db.finish_loading()?;
+            db.set_cache_bytes(cache_bytes)?;
+            db.put_all(&loader.moved).map(|()| loader.checkpoint)
+        };
+        Ok(index.run(finish).await?)
+    }
+}
+
+impl Loader {
+    fn load(&mut self, db: &mut Database, (key, value): Row) -> rusqlite::Result<()> {
+        if let Some(key) = key.strip_prefix(SESSION) {
+            match value.and_then(|value| self.parked(key, value)) {
+                Some(session) => db.park(&[session]),
+                None => db.put_part(key, None, None),
+            }
+        } else if let Some((session, part)) = format::split_subscriptions_key(&key) {
+            db.put_part(session, Some(part), value.as_deref())
+        } else if key == CHECKPOINT {
+            self.checkpoint = value.and_then(|value| format::decode_checkpoint(&value)).unwrap_or_default();
+            Ok(())
+        } else {
+            self.moved.remove(&key);
+            if let Some((mut head, body)) =
+                value.as_deref().filter(|_| key.starts_with(RETAINED)).and_then(format::retained_head)
+                && self.ends.clamp(&mut head.place)
+            {
+                let moved = Message { place: Place::NONE, body: body.into(), ..head };
+                self.moved.insert(key.clone(), Some(format::encode_retained(&moved)));
+            }
+            db.put_all([(&key, &value)])
+        }
+    }
+
+    fn parked(&self, key: &str, value: Vec<u8>) -> Option<ParkedSession> {
+        let mut session = format::decode_session(key, &value, &Memory::new(0))?.session;
+        // The replay can change a group, and the receipts of a client.
+        let is_needed = session.left_at.is_none() || session.receipts.has_pending();
+        // A client that was connected has left with the crash, whose time is unknown.
+        let absence = session.left_at.map_or(0, |left_at| self.wall.0.saturating_sub(left_at.0).max(0));
+        let left_at = *session.left_at.insert(TimestampMs(self.now.0 - absence));
+        let due = deadline(&session).filter(|_| !is_needed).unwrap_or(BEFORE_REPLAY);
+        Some(ParkedSession { left_at, due, ..ParkedSession::new(key, value) })
+    }
+}
+
+impl LogEnds {
+    /// Moves a place back to the end of its log. Returns whether its record is lost. New records will get its offset.
+    pub(super) fn clamp(&self, place: &mut Place) -> bool {
+        let end = self.0.get(&place.log).copied().unwrap_or(Offset(i64::MAX));
+        place.offset = place.offset.min(end);
+        place.offset == end
+    }
+
+    /// Clamps all places of a session, and drops the entries whose records are lost. Returns whether any has changed.
+    pub(super) fn clamp_session(
+        &self,
+        SavedSession { session, subscriptions, scans, seen }: &mut SavedSession,
+    ) -> bool {
+        let (queue, mut has_changed) = (&mut session.queue, false);
+        let histories = subscriptions.iter_mut().flat_map(|subscription| &mut subscription.history);
+        let histories =
+            histories.flat_map(|it| [Some(&mut it.since), it.earlier.as_mut().map(|(_, until)| until)]);
+        let all = histories.flatten().chain(scans.as_mut().map(|scans| &mut scans.began)).chain([seen]);
+        for place in all.flat_map(|positions| positions.places_mut()) {
+            let before = *place;
+            has_changed |= self.clamp(place) && *place != before;
+        }
+        queue.entries.retain_mut(|entry| {
+            let is_lost = entry.stage != Stage::Release && self.clamp(&mut entry.place);
+            has_changed |= is_lost;
+            !is_lost || entry.give_up()
+        });
+        has_changed
+    }
+}
+
+fn all_offsets(journal: &Arc<dyn Log>) -> Range<Offset> {
+    journal.bounds().log_start..journal.bounds().high_watermark
+}
+
+fn request(offsets: &Range<Offset>) -> PageRequest {
+    PageRequest { offsets: offsets.clone(), is_committed: false, bytes_max: PAGE_BYTES }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_mqtt_protocol::QoS;
+
+    use super::*;
+    use crate::hub::{Entry, Session};
+
+    #[test]
+    fn places_beyond_a_repaired_log_do_not_hide_or_name_its_new_records() {
+        let at = |offset| Place { log: LogId(1), offset: Offset(offset) };
+        let ends = LogEnds(Arc::new([(LogId(1), Offset(5))].into()));
+        let mut session = Session::new("u\0c".into(), 1, &Memory::new(0));
+        for (offset, id) in [(4, 1), (5, 2), (6, 0)] {
+            session.queue.push(Entry { id, ..Entry::new(at(offset), None, QoS::ExactlyOnce, false) });
+        }
+        let seen = [at(9)].into_iter().collect();
+        let mut saved = SavedSession { session, subscriptions: Vec::new(), scans: None, seen };
+        assert!(ends.clamp_session(&mut saved) && !ends.clamp_session(&mut saved));
+        let entries = Vec::from_iter(saved.session.queue.entries.iter().map(|it| (it.id, it.stage)));
+        assert_eq!(
+            (entries, saved.seen.places()),
+            (vec![(1, Stage::Publish), (2, Stage::Release)], &[at(5)][..])
+        );
+
+        let (dir, now) = (tempfile::tempdir().unwrap(), TimestampMs(0));
+        let mut db = Database::create(&dir.path().join("index")).unwrap();
+        let mut loader = Loader { ends, now, wall: now, checkpoint: Vec::new(), moved: BTreeMap::new() };
+        let value =
+            |place| Some(format::encode_retained(&Message::retained(place, "", QoS::AtMostOnce, b"on")));
+        for (key, offset) in [("retained:lost", 7), ("retained:kept", 8), ("retained:kept", 4)] {
+            loader.load(&mut db, (key.into(), value(at(offset)))).unwrap();
+        }
+        assert_eq!(loader.moved, [("retained:lost".into(), value(Place::NONE))].into());
+    }
+}
