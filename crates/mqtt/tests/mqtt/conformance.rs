@@ -1,0 +1,1 @@
+//! The statements of the specifications that no other test covers.
