@@ -1,1 +1,0 @@
-//! The statements of the specifications that no other test covers.
