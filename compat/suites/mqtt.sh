@@ -1,6 +1,7 @@
-# Five MQTT clients: mosquitto_pub and mosquitto_sub, paho-mqtt, MQTT.js, HiveMQ's Java client and paho.golang. mqtt/check.py has the
-# checks, and starts a broker for each client: Ottla, or Debian's Mosquitto with MQTT_BROKER=mosquitto. Needs Python 3.9 with venv,
-# OpenSSL 3 and the clients' languages. Takes kcat and mosquitto-clients from apt if they are missing.
+# Five MQTT clients: mosquitto_pub and mosquitto_sub, paho-mqtt, MQTT.js, HiveMQ's Java client and paho.golang. Two of them also use
+# WebSocket, MQTT.js also runs in Chromium, and Mosquitto connects as a bridge. mqtt/check.py has the checks, and starts a broker for each
+# client: Ottla, or Debian's Mosquitto with MQTT_BROKER=mosquitto. Needs Python 3.9 with venv, OpenSSL 3 and the clients' languages.
+# Takes kcat, mosquitto, mosquitto-clients and chromium from apt if they are missing.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 export MQTT_BROKER=${MQTT_BROKER:-ottla} PATH=$PATH:/usr/sbin PYTHONDONTWRITEBYTECODE=1
 case $MQTT_BROKER in
@@ -17,10 +18,21 @@ fetch() {  # COMMAND…: the client is missing if the command fails
   why=$(timeout 600 "$@" 2>&1) || missing "mqtt: $client: it cannot be fetched: $(tail -c 300 <<< "$why" | tr '\n' ' ')"
 }
 
+from_apt() {  # PROGRAM PACKAGE
+  local install="apt-get install -y -q -o DPkg::Lock::Timeout=120 --no-install-recommends $2"
+  command -v "$1" >/dev/null || fetch sh -c "$install || { apt-get update -q && $install; }"
+}
+
+# Installs only the package's dependencies, because the package itself would start a service on port 1883.
+unpack_mosquitto() {  # DIRECTORY
+  apt-get download -q mosquitto || { apt-get update -q; apt-get download -q mosquitto; }
+  apt-get satisfy -y -q -o DPkg::Lock::Timeout=120 --no-install-recommends "$(dpkg-deb --field mosquitto_*.deb Depends)"
+  dpkg-deb --extract mosquitto_*.deb "$1"
+}
+
 # Each of these gets a client, and leaves the command of its adapter in $adapter.
 with_mosquitto() {
-  command -v mosquitto_sub >/dev/null ||
-    fetch sh -c 'apt-get install -y -q mosquitto-clients || { apt-get update -q && apt-get install -y -q mosquitto-clients; }'
+  from_apt mosquitto_sub mosquitto-clients
   adapter=(python3 "$source/with_mosquitto.py")
 }
 with_paho() {
@@ -28,11 +40,23 @@ with_paho() {
   "$venv/bin/python" -c 'import paho.mqtt' 2>/dev/null || { fetch python3 -m venv "$venv"; fetch "$venv/bin/pip" install -q paho-mqtt==2.2.0; }
   python=$venv/bin/python adapter=("$venv/bin/python" "$source/with_paho.py")
 }
+with_bridge() {
+  PATH=$PATH:$cache/mosquitto/usr/sbin
+  command -v mosquitto >/dev/null || fetch bash -ec "$(declare -f unpack_mosquitto); unpack_mosquitto \"\$0\"" "$cache/mosquitto"
+  with_paho
+}
 with_mqtt_js() {
-  local prefix=$cache/mqtt.js-5.17.0
+  prefix=$cache/mqtt.js-5.17.0
   needs "mqtt: $client" node npm
   [ -d "$prefix/node_modules/mqtt" ] || fetch npm install --no-fund --no-audit --prefix "$prefix" mqtt@5.17.0
   adapter=(env "NODE_PATH=$prefix/node_modules" node "$source/with_mqtt.js")
+}
+with_chromium() {  # The console's tests have Puppeteer in their lock file.
+  local root=$here/../..
+  export CHROMIUM=${CHROMIUM:-/usr/bin/chromium}
+  with_mqtt_js; from_apt "$CHROMIUM" chromium; fetch "$root/.ci/install-npm-packages"
+  # A killed browser leaves its profile in TMPDIR.
+  adapter=(env "NODE_PATH=$prefix/node_modules:$root/crates/http/console-tests/node_modules" "TMPDIR=$dir" node "$source/with_chromium.js")
 }
 with_hivemq() {
   local jars=$cache/hivemq-1.3.7
@@ -64,4 +88,8 @@ client paho-mqtt with_paho || code=1
 client MQTT.js with_mqtt_js || code=1
 client HiveMQ with_hivemq || code=1
 client paho.golang with_paho_golang || code=1
+client "paho-mqtt over WebSocket" with_paho || code=1
+client "MQTT.js over WebSocket" with_mqtt_js || code=1
+client "MQTT.js in Chromium" with_chromium || code=1
+client "Mosquitto's bridge" with_bridge || code=1
 exit $code

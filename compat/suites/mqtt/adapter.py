@@ -3,7 +3,8 @@
 A line is a word, and then fields NAME=VALUE, with tabs between them. Lists have commas. The adapter answers each command with `ok` or
 with `error text=…`. Each command has the field `id`, the client id of its connection.
 
-  connect     port, version (3, 4 or 5), qos, filters to subscribe to; optional: keep (the session), user, password, ca, will (a topic)
+  connect     port, version (3, 4 or 5), qos, filters to subscribe to; optional: keep (the session), user, password, ca, will (a topic),
+              websocket, origin (of the page in a browser)
   publish     topic, qos, payloads; optional: retain, properties (sends PROPERTIES, and an expiry of 600 s)
   disconnect
 

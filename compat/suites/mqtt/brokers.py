@@ -1,4 +1,7 @@
-"""Ottla or Mosquitto with three MQTT listeners on 127.0.0.1: open, with passwords, and with TLS and passwords."""
+"""Ottla or Mosquitto with three MQTT listeners on 127.0.0.1: open, with passwords, and with TLS and passwords.
+
+Ottla serves WebSocket on the same ports. Mosquitto needs three more.
+"""
 import getpass
 import os
 import socket
@@ -6,8 +9,10 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 USER, PASSWORD = "sensor", "sensor-secret"
+LISTED_ORIGIN = "http://listed.test"
 
 
 def run(*command: str, stdin: str = "") -> str:
@@ -16,10 +21,36 @@ def run(*command: str, stdin: str = "") -> str:
     return done.stdout
 
 
+def free_ports(count: int) -> list[int]:
+    return [int(port) for port in run(sys.executable, str(Path(__file__).resolve().parents[2] / "free_ports.py"), str(count)).split()]
+
+
+def start_listening(command: list[str], log: Path, port: int) -> "subprocess.Popen[bytes]":
+    """Starts a broker, and waits until it listens on the port."""
+    with log.open("a") as output:
+        process = subprocess.Popen(command, stdout=output, stderr=output)
+    deadline = time.monotonic() + 30
+    while process.poll() is None and time.monotonic() < deadline:
+        with socket.socket() as probe:
+            if probe.connect_ex(("127.0.0.1", port)) == 0:
+                return process
+        time.sleep(0.02)
+    process.kill()
+    process.wait()
+    raise AssertionError(f"the broker did not start: {log.read_text()[-300:]}")
+
+
+class Ports(NamedTuple):
+    open: int
+    password: int
+    tls: int
+
+
 class Broker:
     def __init__(self, kind: str, directory: Path) -> None:
-        ports = run(sys.executable, str(Path(__file__).resolve().parents[2] / "free_ports.py"), "4")
-        self.open_port, self.password_port, self.tls_port, kafka_port = map(int, ports.split())
+        kafka_port, *ports = free_ports(7)
+        self.ports = Ports(*ports[:3])
+        self.websocket_ports = self.ports if kind == "ottla" else Ports(*ports[3:])
         self.kafka = f"127.0.0.1:{kafka_port}"
         self.directory, self.log = directory, directory / "log"
         self.ca, self.certificate, self.key = (str(directory / name) for name in ("ca.crt", "broker.crt", "broker.key"))
@@ -34,11 +65,11 @@ class Broker:
         run(ottla, "user", "add", USER, "--data", data, stdin=PASSWORD + "\n")
         return [
             ottla, "serve", "--data", data, "--listen", self.kafka, "--set", "http.listen=off",
-            "--mqtt", f"127.0.0.1:{self.open_port}",
-            "--mqtt", f"SASL_PLAINTEXT://127.0.0.1:{self.password_port}",
-            "--mqtt", f"SASL_SSL://127.0.0.1:{self.tls_port}",
+            "--mqtt", f"127.0.0.1:{self.ports.open}",
+            "--mqtt", f"SASL_PLAINTEXT://127.0.0.1:{self.ports.password}",
+            "--mqtt", f"SASL_SSL://127.0.0.1:{self.ports.tls}",
             "--set", f"ssl.keystore.location={self.certificate}", "--set", f"ssl.key.location={self.key}",
-            "--set", f"super.users=User:ANONYMOUS;User:{USER}",
+            "--set", f"super.users=User:ANONYMOUS;User:{USER}", "--set", f"mqtt.websocket.origins={LISTED_ORIGIN}",
         ]
 
     def configure_mosquitto(self) -> list[str]:
@@ -47,24 +78,20 @@ class Broker:
         lines = [
             "per_listener_settings true", f"user {getpass.getuser()}",
             "max_inflight_messages 1000",  # By default it refuses the 21st open message of QoS 2, and some clients send more.
-            f"listener {self.open_port} 127.0.0.1", "allow_anonymous true",
-            f"listener {self.password_port} 127.0.0.1", f"password_file {passwords}",
-            f"listener {self.tls_port} 127.0.0.1", f"password_file {passwords}", f"certfile {self.certificate}", f"keyfile {self.key}",
         ]
+        for ports, protocol in ((self.ports, "mqtt"), (self.websocket_ports, "websockets")):
+            open_listener, password_listener, tls_listener = (
+                f"listener {port} 127.0.0.1\nprotocol {protocol}\nsocket_domain ipv4" for port in ports)
+            lines += [
+                open_listener, "allow_anonymous true",
+                password_listener, f"password_file {passwords}",
+                tls_listener, f"password_file {passwords}", f"certfile {self.certificate}", f"keyfile {self.key}",
+            ]
         settings.write_text("\n".join(lines) + "\n")
         return ["mosquitto", "-c", str(settings)]
 
     def start(self) -> None:
-        with self.log.open("a") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
-        deadline = time.monotonic() + 30
-        while self.process.poll() is None and time.monotonic() < deadline:
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", self.tls_port)) == 0:
-                    return
-            time.sleep(0.02)
-        self.kill()
-        raise AssertionError(f"the broker did not start: {self.log.read_text()[-300:]}")
+        self.process = start_listening(self.command, self.log, self.websocket_ports.tls)
 
     def kill(self) -> None:
         self.process.kill()

@@ -12,53 +12,19 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from adapter import PROPERTIES, Adapter, Fields, Refused
-from brokers import PASSWORD, USER, Broker, run
+import bridge
+from adapter import PROPERTIES, Adapter
+from brokers import LISTED_ORIGIN, PASSWORD, USER, Broker, run
+from case import Case, numbers, same
 
 BROKER = os.environ["MQTT_BROKER"]
 VERSIONS = {3: "3.1", 4: "3.1.1", 5: "5"}
-CLIENTS = {"mosquitto": (3, 4, 5), "paho-mqtt": (3, 4, 5), "MQTT.js": (3, 4, 5), "HiveMQ": (4, 5), "paho.golang": (5,)}
-
-
-class Case:
-    """One check's view of the client. Its client ids and topics begin with a prefix of its own."""
-
-    def __init__(self, broker: Broker, adapter: Adapter, command: list[str], version: int, prefix: str) -> None:
-        self.broker, self.adapter, self.command, self.version, self.prefix = broker, adapter, command, version, prefix
-        self.connected: list[str] = []
-
-    def topic(self, name: str) -> str:
-        return f"{self.prefix}/{name}"
-
-    def connect(self, name: str, *filters: str, **options: object) -> None:
-        share = "$share/group/" if options.pop("shared", False) else ""
-        defaults = {"port": self.broker.open_port, "qos": 1, "filters": ",".join(share + self.topic(each) for each in filters)}
-        self.adapter.call("connect", id=self.prefix + name, version=self.version, **{**defaults, **options})
-        self.connected.append(name)
-
-    def disconnect(self, name: str) -> None:
-        self.connected.remove(name)
-        self.adapter.call("disconnect", id=self.prefix + name)
-
-    def publish(self, topic: str, *payloads: str, qos: int = 1, **options: object) -> None:
-        if "pub" not in self.connected:
-            self.connect("pub")
-        self.adapter.call("publish", id=self.prefix + "pub", topic=self.topic(topic), payloads=",".join(payloads), qos=qos, **options)
-
-    def expect(self, name: str, payloads: list[str], **fields: object) -> list[Fields]:
-        messages = self.adapter.take(len(payloads), self.prefix + name)
-        same([message["payload"] for message in messages], payloads)
-        for message in messages:
-            same({field: message.get(field) for field in fields}, {field: str(value) for field, value in fields.items()})
-        return messages
-
-
-def same(got: object, wanted: object) -> None:
-    assert got == wanted, f"got {str(got)[:200]}, want {str(wanted)[:200]}"
-
-
-def numbers(count: int) -> list[str]:
-    return [str(number) for number in range(count)]
+BRIDGE, CHROMIUM = "Mosquitto's bridge", "MQTT.js in Chromium"
+OVER_WEBSOCKET = {"paho-mqtt over WebSocket": (3, 4, 5), "MQTT.js over WebSocket": (3, 4, 5), CHROMIUM: (4, 5)}
+CLIENTS = {
+    "mosquitto": (3, 4, 5), "paho-mqtt": (3, 4, 5), "MQTT.js": (3, 4, 5), "HiveMQ": (4, 5), "paho.golang": (5,), BRIDGE: (3, 4, 5),
+    **OVER_WEBSOCKET,
+}
 
 
 def in_order(case: Case, qos: int) -> None:
@@ -93,7 +59,8 @@ def will(case: Case) -> None:
     case.disconnect("polite")
     victim = Adapter(case.command)
     try:
-        Case(case.broker, victim, case.command, case.version, case.prefix).connect("killed", "t", will=case.topic("wills/killed"))
+        Case(case.broker, victim, case.command, case.version, case.prefix, case.websocket).connect(
+            "killed", "t", will=case.topic("wills/killed"))
     finally:
         victim.kill()
     case.expect("sub", ["gone"], topic=case.topic("wills/killed"), qos=1)
@@ -130,17 +97,30 @@ def properties(case: Case) -> None:
 
 
 def password(case: Case, tls: bool) -> None:
-    listener = {"port": case.broker.tls_port, "ca": case.broker.ca} if tls else {"port": case.broker.password_port}
+    listener = {"port": case.ports.tls, "ca": case.broker.ca} if tls else {"port": case.ports.password}
     case.connect("sub", "t", user=USER, password=PASSWORD, **listener)
     case.connect("pub", user=USER, password=PASSWORD, **listener)
     case.publish("t", "x")
     case.expect("sub", ["x"])
-    try:
-        case.connect("wrong", user=USER, password="wrong", **listener)
-    except Refused as error:
-        assert re.search("not.authori[sz]ed|bad.user.?name", str(error), re.I), error
-    else:
-        raise AssertionError("the broker accepted a wrong password")
+    case.expect_refusal("wrong", user=USER, password="wrong", **listener)
+
+
+def large_message(case: Case, tls: bool) -> None:
+    listener = {"port": case.ports.tls, "ca": case.broker.ca, "user": USER, "password": PASSWORD} if tls else {}
+    case.connect("sub", "t", **listener)
+    case.connect("pub", **listener)
+    payload = "".join(f"{number:09} " for number in range(150_000))
+    case.publish("t", "before", payload, "after")
+    case.expect("sub", ["before", payload, "after"])
+
+
+def origins(case: Case) -> None:
+    foreign = "http://foreign.test"
+    case.expect_refusal("foreign", origin=foreign)
+    case.connect("listed", "t", origin=LISTED_ORIGIN)
+    case.connect("pub", origin=foreign, user=USER, password=PASSWORD)
+    case.publish("t", "x")
+    case.expect("listed", ["x"])
 
 
 def to_kcat(case: Case) -> None:
@@ -167,9 +147,16 @@ def through_kills(case: Case, qos: int) -> None:
 
 
 def checks(client: str, version: int) -> dict[str, Callable[[Case], None]]:
+    if client == BRIDGE:
+        return bridge.checks(version)
     found: dict[str, Callable[[Case], None]] = {f"QoS {qos} in order": partial(in_order, qos=qos) for qos in range(3)}
     found |= {"wildcards": wildcards, "retained": retained, "will": will, "persistent session": persistent_session}
     found |= {"shared subscription": shared_subscription, "password": partial(password, tls=False), "TLS": partial(password, tls=True)}
+    if client in OVER_WEBSOCKET and BROKER == "ottla":  # Mosquitto 2.0.11 does not deliver these in time.
+        found |= {"1.5 MB": partial(large_message, tls=False), "1.5 MB with TLS": partial(large_message, tls=True)}
+    if client == CHROMIUM:  # Its adapter has no wills and no properties.
+        del found["will"]
+        return found | ({"origins": origins} if BROKER == "ottla" else {})
     if version == 5:
         found["properties"] = properties
     if BROKER == "ottla":
@@ -209,7 +196,8 @@ def main(client: str, command: list[str]) -> None:
         adapter = Adapter(command)
         try:
             for number, (name, version, check) in enumerate(wanted):
-                if not report(name, partial(perform, check, Case(broker, adapter, command, version, f"c{number}"))):
+                case = Case(broker, adapter, command, version, f"c{number}", client in OVER_WEBSOCKET)
+                if not report(name, partial(perform, check, case)):
                     adapter.kill()  # A late answer must not reach the next check.
                     adapter = Adapter(command)
             report(f"mqtt: {client}: the broker stops in order", broker.stop)

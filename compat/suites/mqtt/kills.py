@@ -36,7 +36,7 @@ def stream(broker: Broker, version: int, qos: int, topic: str) -> None:
     try:
         for client, filters in ((subscriber, [topic]), (publisher, [])):
             client.reconnect_delay_set(0.05, 0.05)
-            start(client, broker.open_port, True, filters, qos)
+            start(client, broker.ports.open, True, filters, qos)
         for offset in range(0, len(sent), MESSAGES_PER_KILL):
             for payload in sent[offset:offset + MESSAGES_PER_KILL]:
                 publisher.publish(topic, payload, qos)

@@ -19,8 +19,8 @@ function received(id, { topic, payload, qos, retain, properties }) {
 }
 
 const commands = {
-  async connect({ id, port, version, qos, filters, keep, user, password, ca, will }) {
-    const client = mqtt.connect(`${ca ? 'mqtts' : 'mqtt'}://127.0.0.1:${port}`, {
+  async connect({ id, port, version, qos, filters, keep, user, password, ca, will, websocket }) {
+    const client = mqtt.connect(`${websocket ? 'ws' : 'mqtt'}${ca ? 's' : ''}://127.0.0.1:${port}`, {
       clientId: id,
       protocolId: version === '3' ? 'MQIsdp' : 'MQTT',
       protocolVersion: Number(version),

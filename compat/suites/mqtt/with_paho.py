@@ -10,8 +10,9 @@ from paho.mqtt.properties import Properties
 clients: dict[str, Any] = {}
 
 
-def new_client(id: str, version: int, keep: bool) -> Any:
-    return mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, id, protocol=version, clean_session=None if version == 5 else not keep)
+def new_client(id: str, version: int, keep: bool, websocket: bool = False) -> Any:
+    return mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, id, protocol=version, clean_session=None if version == 5 else not keep,
+                       transport="websockets" if websocket else "tcp")
 
 
 def start(client: Any, port: int, keep: bool, filters: list[str], qos: int) -> None:
@@ -52,7 +53,7 @@ def received(id: str, message: Any) -> None:
 
 
 def connect(fields: Fields) -> None:
-    client = clients[fields["id"]] = new_client(fields["id"], int(fields["version"]), "keep" in fields)
+    client = clients[fields["id"]] = new_client(fields["id"], int(fields["version"]), "keep" in fields, "websocket" in fields)
     client.on_message = lambda _client, _data, message: received(fields["id"], message)
     if "user" in fields:
         client.username_pw_set(fields["user"], fields["password"])
