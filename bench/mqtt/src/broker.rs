@@ -1,17 +1,18 @@
 //! Starts a broker on loopback with fresh data, and reads its counters. Dropping it removes process and data.
 
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 
 use crate::clients::{self, Session};
 use crate::generator::PAYLOAD_BYTES;
-use crate::{Options, PATIENCE, Result, system};
+use crate::process::{Directory, Process, Stop};
+use crate::{Options, Result, system};
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 pub enum Product {
@@ -48,16 +49,7 @@ impl Broker {
                 command.args(["serve", "--mqtt", "127.0.0.1:0", "--listen", "127.0.0.1:0"]);
                 command.args(["--set", "http.listen=off", "--data"]).arg(directory.0.join("data"));
                 let mut process = Process::start(command, directory)?;
-                let (kafka, address) = process.wait_for("the addresses", |process| {
-                    let output = process.output();
-                    let value = |label| {
-                        let mut lines = output.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-                        lines.find_map(|line| {
-                            line.trim().strip_prefix(label)?.trim().parse::<SocketAddr>().ok()
-                        })
-                    };
-                    Ok(value("listening on ").zip(value("mqtt ")))
-                })?;
+                let (kafka, address) = addresses(&mut process)?;
                 Ok(Self { process, address, ottla: Some((binary, kafka.to_string())), storage })
             }
             Product::Mosquitto => {
@@ -72,6 +64,33 @@ impl Broker {
                 Ok(Self { process, address, ottla: None, storage })
             }
         }
+    }
+
+    /// Stops Ottla and starts it with the same data, on new ports. Returns the time from the start until a CONNACK.
+    pub fn restart(&mut self, stop: Stop) -> Result<Duration> {
+        let (_, kafka) = self.ottla.as_mut().ok_or("only Ottla can restart")?;
+        self.process.stop(stop)?;
+        let start = Instant::now();
+        self.process.start_again()?;
+        let (new_kafka, address) = addresses(&mut self.process)?;
+        (*kafka, self.address) = (new_kafka.to_string(), address);
+        clients::wait_for_answer(address)?;
+        Ok(start.elapsed())
+    }
+
+    /// Runs `work`, and samples the broker's resident anonymous memory meanwhile. Returns the peak in MiB.
+    pub fn peak_memory_during(&self, work: impl FnOnce() -> Result<()>) -> Result<f64> {
+        let (pid, (done, wait)) = (self.process.child.id(), mpsc::channel::<()>());
+        let sampler = std::thread::spawn(move || {
+            let mut peak = system::anonymous_kib(pid)?;
+            while wait.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
+                peak = peak.max(system::anonymous_kib(pid)?);
+            }
+            Ok::<_, std::io::Error>(peak)
+        });
+        work()?;
+        drop(done);
+        Ok(sampler.join().map_err(|_| "the sampler of memory panicked")?? as f64 / 1024.0)
     }
 
     pub fn cpu_time(&self) -> Result<Duration> {
@@ -120,6 +139,18 @@ impl Broker {
     }
 }
 
+/// Waits until Ottla has printed its addresses: for Kafka's clients, and for MQTT.
+fn addresses(process: &mut Process) -> Result<(SocketAddr, SocketAddr)> {
+    process.wait_for("the addresses", |process| {
+        let output = process.output();
+        let value = |label| {
+            let mut lines = output.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+            lines.find_map(|line| line.trim().strip_prefix(label)?.trim().parse::<SocketAddr>().ok())
+        };
+        Ok(value("listening on ").zip(value("mqtt ")))
+    })
+}
+
 fn mosquitto_config(port: u16, storage: Storage, directory: &Path) -> String {
     // `user root` only keeps a Mosquitto that root has started from losing access to the directory.
     let mut config = format!(
@@ -145,78 +176,4 @@ fn records(binary: &Path, address: &str) -> Result<u64> {
         column.ok_or_else(|| format!("no offsets: {text}{}", String::from_utf8_lossy(&output.stderr)))?;
     let ends = lines.map_while(|line| line.split_whitespace().nth(column));
     ends.map(|end| Ok(end.replace(',', "").parse::<u64>()?)).sum()
-}
-
-struct Process {
-    child: Child,
-    directory: Directory,
-}
-
-impl Process {
-    fn start(mut command: Command, directory: Directory) -> Result<Self> {
-        let output = File::create(directory.0.join("output"))?;
-        let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn();
-        let child =
-            child.map_err(|error| format!("cannot run {}: {error}", command.get_program().display()))?;
-        Ok(Self { child, directory })
-    }
-
-    fn output(&self) -> String {
-        fs::read_to_string(self.directory.0.join("output")).unwrap_or_default()
-    }
-
-    fn wait_for<T>(&mut self, what: &str, probe: impl Fn(&Self) -> Result<Option<T>>) -> Result<T> {
-        let start = Instant::now();
-        while start.elapsed() < PATIENCE {
-            system::check_interrupt()?;
-            if let Some(status) = self.child.try_wait()? {
-                return Err(format!("the broker ended with {status}\n{}", self.output()).into());
-            }
-            if let Some(value) = probe(self)? {
-                return Ok(value);
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        Err(format!("waited {PATIENCE:?} for {what}").into())
-    }
-
-    /// Whether this process listens on the port. A trial connection could reach another program that took the port first.
-    fn listens(&self, port: u16) -> Result<bool> {
-        const LISTEN: &str = "0A";
-        // The table has the listeners first.
-        for line in BufReader::new(File::open("/proc/net/tcp")?).lines().skip(1) {
-            let line = line?;
-            let fields: Vec<_> = line.split_whitespace().collect();
-            let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { break };
-            if local.ends_with(&format!(":{port:04X}")) {
-                let socket = PathBuf::from(format!("socket:[{inode}]"));
-                let mut files = fs::read_dir(format!("/proc/{}/fd", self.child.id()))?.flatten();
-                return Ok(files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == socket)));
-            }
-        }
-        Ok(false)
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-struct Directory(PathBuf);
-
-impl Directory {
-    fn create(parent: &Path) -> Result<Self> {
-        let path = std::path::absolute(parent)?.join(format!("ottla-mqtt-bench-{}", std::process::id()));
-        fs::create_dir(&path).map_err(|error| format!("cannot create {}: {error}", path.display()))?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
 }

@@ -236,11 +236,11 @@ impl Link {
     }
 }
 
-fn packet_id(number: u64) -> [u8; 2] {
+pub fn packet_id(number: u64) -> [u8; 2] {
     ((number % 0xffff) as u16 + 1).to_be_bytes()
 }
 
-fn payload(publisher: usize, number: u64) -> [u8; PAYLOAD_BYTES] {
+pub fn payload(publisher: usize, number: u64) -> [u8; PAYLOAD_BYTES] {
     let mut bytes = [number as u8; PAYLOAD_BYTES];
     bytes[..2].copy_from_slice(&(publisher as u16).to_be_bytes());
     bytes[2..10].copy_from_slice(&number.to_be_bytes());

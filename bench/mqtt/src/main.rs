@@ -3,8 +3,10 @@
 mod broker;
 mod clients;
 mod generator;
+mod process;
 mod report;
 mod rows;
+mod scale;
 mod system;
 mod wire;
 
@@ -31,7 +33,7 @@ struct Options {
     /// Mosquitto's binary
     #[arg(long, value_name = "PATH", default_value = "/usr/sbin/mosquitto")]
     mosquitto: PathBuf,
-    /// The rows to run, separated by commas
+    /// The rows to run, separated by commas. Rows g to j run only if they are named
     #[arg(long, value_delimiter = ',', default_value = "a,b,c,d,e,f")]
     rows: Vec<Row>,
     /// How long each round publishes
@@ -40,7 +42,7 @@ struct Options {
     /// The rounds for each line and broker. The table has their median
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// The idle clients of rows e and f. Ottla needs a limit of open files of more than twice this number
+    /// The idle clients of rows e to g. Ottla needs a limit of open files of more than twice this number
     #[arg(long, value_name = "CLIENTS", default_value_t = 10_000, value_parser = clap::value_parser!(u16).range(10..))]
     idle: u16,
     /// Run only this broker
@@ -66,17 +68,19 @@ fn run(options: &Options) -> Result<()> {
         return Err("give Ottla's binary with --ottla PATH".into());
     }
     system::prepare()?;
-    let mut table = vec![report::HEADING.to_owned()];
-    let outcome = options.rows.iter().try_for_each(|row| measure(*row, options, &mut table));
+    let (mut comparison, mut alone) = (vec![report::HEADING.to_owned()], vec![scale::HEADING.to_owned()]);
+    let outcome = options.rows.iter().try_for_each(|row| {
+        measure(*row, options, &mut comparison)?;
+        scale::measure(*row, options, &mut alone)
+    });
     // The lines before a failure are valid.
-    if table.len() > 1 {
-        println!("{}", table.join("\n"));
-    }
+    let tables = [comparison, alone].into_iter().filter(|table| table.len() > 1);
+    print!("{}", tables.map(|table| table.join("\n") + "\n").collect::<Vec<_>>().join("\n"));
     outcome
 }
 
 fn measure(row: Row, options: &Options, table: &mut Vec<String>) -> Result<()> {
-    let (letter, mut previous) = (format!("{row:?}").to_lowercase(), [None; 2]);
+    let (letter, mut previous) = (row.letter(), [None; 2]);
     for case in row.cases(options.idle.into()) {
         let mut samples = [Vec::new(), Vec::new()];
         for round in 0..options.rounds {

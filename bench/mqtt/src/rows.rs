@@ -27,10 +27,22 @@ pub enum Row {
     E,
     /// CPU time at ten times the clients and subscriptions
     F,
+    /// Ottla alone: all devices reconnect after a restart
+    G,
+    /// Ottla alone: 100,000 disconnected sessions
+    H,
+    /// Ottla alone: sessions that are 500,000 records behind
+    I,
+    /// Ottla alone: a million retained topics
+    J,
 }
 
 impl Row {
-    /// The lines of this row in the table.
+    pub fn letter(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    /// The lines of this row in the table that compares the brokers.
     pub fn cases(self, idle: usize) -> Vec<Case> {
         let base = Load {
             publishers: 16,
@@ -74,6 +86,7 @@ impl Row {
                     target,
                 })
                 .into(),
+            Self::G | Self::H | Self::I | Self::J => Vec::new(),
         }
     }
 }
@@ -157,7 +170,7 @@ fn traffic(broker: &mut Broker, load: Load, duration: Duration) -> Result<Sample
     clients::subscribe(&subscribers, load.qos, |_| load.filter.into())?;
     if load.absent {
         // A warm-up would lengthen the queue that Mosquitto writes with each save.
-        subscribers.into_iter().try_for_each(clients::disconnect)?;
+        clients::disconnect(subscribers)?;
     } else {
         subscribers.into_iter().try_for_each(|socket| generator.add_subscriber(socket, load.qos))?;
         generator.run(WARM_UP)?;

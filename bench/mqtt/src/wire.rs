@@ -5,6 +5,8 @@ use crate::Result;
 pub const CONNACK: u8 = 0x20;
 pub const PUBLISH: u8 = 0x30;
 pub const PUBACK: u8 = 0x40;
+/// A flag in the first byte of PUBLISH.
+pub const RETAIN: u8 = 1;
 pub const DISCONNECT: [u8; 2] = [0xe0, 0];
 
 /// A complete packet in a buffer.
@@ -43,10 +45,25 @@ pub fn connect(client_id: &str, clean: bool) -> Vec<u8> {
     out
 }
 
+/// Asks for a persistent session, and leaves a will with QoS 1.
+pub fn connect_with_will(client_id: &str, will_topic: &str) -> Vec<u8> {
+    let (mut out, fields) = (Vec::new(), [client_id, will_topic, "gone"].map(string).concat());
+    packet(&mut out, 0x10, &[b"\0\x04MQTT\x04\x0c\xff\xff", &fields]);
+    out
+}
+
 /// The packet id is 1.
-pub fn subscribe(filter: &str, qos: u8) -> Vec<u8> {
+pub fn subscribe(filters: &[String], qos: u8) -> Vec<u8> {
+    let entries: Vec<_> = filters.iter().flat_map(|filter| string(filter).into_iter().chain([qos])).collect();
     let mut out = Vec::new();
-    packet(&mut out, 0x82, &[&[0, 1], &length(filter), filter.as_bytes(), &[qos]]);
+    packet(&mut out, 0x82, &[&[0, 1], &entries]);
+    out
+}
+
+/// The answer to `subscribe` that grants all filters.
+pub fn suback(filters: usize, qos: u8) -> Vec<u8> {
+    let mut out = Vec::new();
+    packet(&mut out, 0x90, &[&[0, 1], &vec![qos; filters]]);
     out
 }
 
@@ -54,6 +71,10 @@ pub fn subscribe(filter: &str, qos: u8) -> Vec<u8> {
 pub fn publish(out: &mut Vec<u8>, topic: &str, id: Option<[u8; 2]>, payload: &[u8]) {
     let (first, id): (u8, &[u8]) = id.as_ref().map_or((PUBLISH, &[]), |id| (PUBLISH | 2, id));
     packet(out, first, &[&length(topic), topic.as_bytes(), id, payload]);
+}
+
+fn string(text: &str) -> Vec<u8> {
+    [&length(text), text.as_bytes()].concat()
 }
 
 fn length(text: &str) -> [u8; 2] {
