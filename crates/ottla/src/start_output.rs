@@ -119,7 +119,9 @@ pub fn print(
         .or(settings.given("log.retention.minutes"))
         .or(settings.given("log.retention.hours"));
     let uses_default = |topic: &Arc<Topic>| {
-        topic.given.given("retention.ms").is_none() && topic.settings.retention_age.is_some()
+        topic.given.given("retention.ms").is_none()
+            && topic.settings.retention_age.is_some()
+            && topic.partitions.iter().any(|log| log.size() > 0)
     };
     if broker.kept_settings().is_none() && has_retention.is_none() && broker.topics().all().any(uses_default)
     {

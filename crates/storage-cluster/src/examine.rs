@@ -47,7 +47,10 @@ pub async fn examine_bucket(
     let (objects, mark) = (&bucket.objects, Mark::read(&bucket, ATTEMPTS).await?);
     let has_cluster =
         bucket.call(BucketCall::Get, 0, ATTEMPTS, || objects.revision(TOKEN_KEY)).await?.is_some();
-    let (bytes, began) = (Bytes::from_iter((0..TEST_BYTES).map(|at| at as u8)), Instant::now());
+    let bytes = Bytes::from_iter((0..TEST_BYTES).map(|at| at as u8));
+    // The first upload also finds out whether the store takes checksums.
+    bucket.try_put(TEST_KEY, std::slice::from_ref(&bytes), ATTEMPTS).await?;
+    let began = Instant::now();
     bucket.try_put(TEST_KEY, std::slice::from_ref(&bytes), ATTEMPTS).await?;
     let upload_time = began.elapsed();
     if bucket

@@ -6,7 +6,7 @@ use std::{
 };
 
 /// Java's producer, and each idempotent one, sends at most this many requests without an answer.
-const WINDOW: u32 = 5;
+const WINDOW: u32 = ottla_storage::REMEMBERED_BATCHES as u32;
 /// The sizes of full batches with default settings.
 const DEFAULT_BATCH_BYTES: RangeInclusive<usize> = 12 << 10..=32 << 10;
 /// A request that fills the window raises the score by this much, and each other lowers it by one.

@@ -47,6 +47,13 @@ fn a_broker_refuses_to_join_the_wrong_cluster() {
     check_refused(&serve(&world.postgres.url(&other), &world.bucket, "2"), 4, "belong to another database");
     let closed = PostgresServer::url_at(&[([127, 0, 0, 1], 1).into()], "db");
     check_refused(&serve(&closed, &world.bucket, "2"), 4, "cannot use the cluster's database");
+    // A variable for other programs names a file that is missing.
+    let mut command =
+        ottla(&["serve", "--listen=127.0.0.1:0", "--set=http.listen=off", "--bucket", &world.bucket]);
+    command.arg("--cluster=postgres://me@127.0.0.1:1/db").env("PGPASSFILE", "/no/such/file");
+    let output = command.envs(world.s3.variables()).output().unwrap();
+    check_refused(&output, 4, "cannot use the cluster's database");
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("/no/such/file"), "{output:?}");
     assert_eq!(world.brokers[0].metadata().brokers.len(), 1);
 
     world.ask(0, "topic create orders");

@@ -61,8 +61,10 @@ impl Target {
             ));
         }
         let (mut mode, mut root, mut others) = ("prefer", None, Vec::new());
-        let (mut password_file, mut certificate_file, mut key_file) =
-            (env::var("PGPASSFILE").ok(), None, None);
+        // The variable may be meant for other programs. Like libpq, the broker ignores it if the file is missing.
+        let mut password_file =
+            env::var("PGPASSFILE").ok().filter(|file| std::path::Path::new(file).exists());
+        let (mut certificate_file, mut key_file) = (None, None);
         let decoded = |value| Some(percent_decode_str(value).decode_utf8_lossy().into_owned());
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             match parameter.split_once('=') {
