@@ -11,7 +11,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{Log, ReadError};
 use tokio::{
     task::yield_now,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, error::Elapsed, sleep_until, timeout},
 };
 
 use crate::{
@@ -26,8 +26,10 @@ use crate::{
 
 /// The pause after a failed read of a log.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The longest wait for the follower. Beyond it, a new subscription can get older messages.
-const SETTLE_MAX: Duration = Duration::from_secs(1);
+/// The longest wait for the follower, and for its next step. Beyond these, a new subscription can get older messages. A burst
+/// of a million retained messages puts the follower some seconds behind.
+const SETTLE_MAX: Duration = Duration::from_secs(20);
+const SETTLE_STEP_MAX: Duration = Duration::from_secs(2);
 
 /// Why records are read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -191,6 +193,7 @@ impl Server {
 
     fn move_to(&self, id: LogId, next: Offset) {
         self.hub.borrow_mut().positions.entry(id).and_modify(|position| position.next = next);
+        self.progress.notify_waiters();
     }
 
     /// Reads messages from the start of these offsets.
@@ -228,16 +231,21 @@ impl Server {
     /// Waits until the hub has seen every message that has arrived so far.
     pub(crate) async fn settle(&self) {
         let settled = async {
-            Commit::all(self.outbox.pending()).await;
-            let mut ends =
+            timeout(SETTLE_STEP_MAX, Commit::all(self.outbox.pending())).await?;
+            let ends =
                 Vec::from_iter(self.logs.borrow().iter().map(|(id, log)| (*id, log.bounds().last_stable)));
-            loop {
-                ends.retain(|(id, end)| self.log(*id).is_some_and(|(_, next)| next < *end));
-                if ends.is_empty() {
-                    return;
-                }
-                self.progress.notified().await;
+            let unread = || -> i64 {
+                ends.iter().filter_map(|(id, end)| Some((end.0 - self.log(*id)?.1.0).max(0))).sum()
+            };
+            while let before @ 1.. = unread() {
+                let step = async {
+                    while unread() >= before {
+                        self.progress.notified().await;
+                    }
+                };
+                timeout(SETTLE_STEP_MAX, step).await?;
             }
+            Ok::<_, Elapsed>(())
         };
         let _ = timeout(SETTLE_MAX, settled).await;
     }

@@ -103,10 +103,7 @@ impl Outbox {
         if open.get(&log).is_some_and(|batch| batch.builder.would_be_size(record) > bytes_max) {
             open.remove(&log).into_iter().for_each(|batch| self.append(batch));
         }
-        if !open.contains_key(&log)
-            && BatchBuilder::new().would_be_size(record) > bytes_max
-            && BatchBuilder::new().would_be_size(record) > self.batch_bytes_max(topic)
-        {
+        if !open.contains_key(&log) && !self.has_room_for(topic, record) {
             return Err(TooLarge);
         }
         let batch = open.entry(log).or_insert_with(|| self.begin(topic, partition));
@@ -131,6 +128,17 @@ impl Outbox {
             self.filled.notified().await;
             self.flush();
         }
+    }
+
+    /// Whether a topic takes a message of this size.
+    pub(crate) fn takes(&self, topic: &Topic, key: &str, message: &Publish<'_>) -> bool {
+        let now = self.handle.broker().clock().wall();
+        with_record(message, key, Origin::default(), now, |record| self.has_room_for(topic, record))
+    }
+
+    fn has_room_for(&self, topic: &Topic, record: &NewRecord<'_>) -> bool {
+        let size = BatchBuilder::new().would_be_size(record);
+        size <= topic.settings.max_message_bytes as usize || size <= self.batch_bytes_max(topic)
     }
 
     /// `mqtt.max.packet.bytes` has limited the message already. A further limit counts only if the operator has asked for it.

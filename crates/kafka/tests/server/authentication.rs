@@ -12,6 +12,7 @@ use ottla_kafka::{ListenerSecurity, SaslMechanism, TokenCheck, TokenUser};
 use ottla_protocol::{
     ErrorCode, Message,
     messages::{
+        alter_user_scram_credentials::{AlterUserScramCredentialsRequest, ScramCredentialDeletion},
         api_versions::ApiVersionsRequest,
         metadata::MetadataRequest,
         sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse},
@@ -266,4 +267,29 @@ fn a_session_that_has_ended_has_the_limits_of_a_new_one() {
     assert_eq!(send(&mut client, 2, b"\0alice\0secret").error_code, ErrorCode::NONE);
     client.write(&65_537_i32.to_be_bytes());
     client.expect_close();
+}
+
+#[test]
+fn removing_a_user_answers_that_request_and_ends_its_connections_and_logins() {
+    let broker = broker_with(None);
+    let log_in = |message: &[u8]| {
+        let mut client = broker.client();
+        shake(&mut client, 1, "PLAIN");
+        assert_eq!(send(&mut client, 2, message).error_code, ErrorCode::NONE);
+        client
+    };
+    let [mut remover, mut idle, mut bob] =
+        [&b"\0alice\0secret"[..], b"\0alice\0secret", b"\0bob\0hidden"].map(log_in);
+    let mut begun = broker.client();
+    shake(&mut begun, 1, "SCRAM-SHA-256");
+    assert_eq!(send(&mut begun, 2, b"n,,n=alice,r=abc").error_code, ErrorCode::NONE);
+    for mechanism in [1, 2] {
+        assert!(is_served(&mut idle), "the user still has a password");
+        let deletions =
+            vec![ScramCredentialDeletion { name: "alice".into(), mechanism, ..Default::default() }];
+        let answer = remover.call(0, &AlterUserScramCredentialsRequest { deletions, ..Default::default() });
+        assert_eq!(answer.results[0].error_code, ErrorCode::NONE);
+    }
+    [remover, idle, begun].iter_mut().for_each(TestClient::expect_close);
+    assert!(is_served(&mut bob));
 }

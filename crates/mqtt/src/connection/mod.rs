@@ -176,10 +176,10 @@ impl Connection {
         let mut timer = pin!(sleep(self.client.silence_max.unwrap_or(NO_CHECK)));
         let mut closed = pin!(listed.close.notified());
         poll_fn(|context| match self.step(context, timer.as_mut()) {
-            Ok(()) => closed
-                .as_mut()
-                .poll(context)
-                .map(|()| Ending::Dismissed(Reason::ADMINISTRATIVE_ACTION, "an operator closed it")),
+            Ok(()) => closed.as_mut().poll(context).map(|()| match listed.is_revoked() {
+                true => Ending::Dismissed(Reason::NOT_AUTHORIZED, REVOKED),
+                false => Ending::Dismissed(Reason::ADMINISTRATIVE_ACTION, "an operator closed it"),
+            }),
             Err(ending) => Poll::Ready(ending),
         })
         .await

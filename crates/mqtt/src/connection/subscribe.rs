@@ -197,7 +197,7 @@ impl Client {
         let is_local = entry.stage == Stage::Publish && message.origin.session == Some(session.token);
         let identifiers = match entry.group.map(|group| session.find(&hub.sessions[group].key)) {
             Some(found) => Vec::from_iter(found.ok().and_then(|at| session.subscriptions[at].identifier)),
-            None => hub.identifiers(self.session, &message.topic, is_local),
+            None => hub.identifiers(self.session, &message.topic, is_local, entry.id != 0),
         };
         identifiers.into_iter().for_each(|id| Property::SubscriptionId(id).encode(properties));
     }

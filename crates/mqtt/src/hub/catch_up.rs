@@ -15,6 +15,11 @@ use crate::{
     record::{Message, Place},
 };
 
+/// A session that catches up sends its messages when it has this many, or after this time. A page may hold only a few of
+/// them, and each write to a socket costs as much as reading dozens of records.
+const COLLECTED_MAX: usize = 128;
+const COLLECT_MS: i64 = 100;
+
 /// A session's part of a page.
 struct Reader {
     start: Offset,
@@ -71,7 +76,24 @@ impl Hub {
         }
         for id in waiting {
             self.sessions[id].wants_refill = false;
-            self.announce(id);
+            self.want_refill(id);
+            let session = &self.sessions[id];
+            if session.wants_refill && !session.is_group() && session.ready() < COLLECTED_MAX {
+                self.refills.collecting.insert(id);
+            } else {
+                self.announce(id);
+            }
+        }
+        if self.now().0 - self.refills.announced_ms >= COLLECT_MS {
+            self.announce_collected();
+        }
+    }
+
+    /// Lets the sessions send what they have collected from the last pages.
+    pub(super) fn announce_collected(&mut self) {
+        self.refills.announced_ms = self.now().0;
+        for id in std::mem::take(&mut self.refills.collecting) {
+            self.sessions.get(id).into_iter().for_each(|session| session.wake());
         }
     }
 

@@ -54,6 +54,7 @@ impl Hub {
         self.events.iter_mut().for_each(|events| events.push(Event::new(key, &link, None)));
         self.connected += 1;
         let session = &mut self.sessions[id];
+        session.queue.resume(link.window);
         (session.link, session.left_at, session.expiry, session.will) = (Some(link), None, expiry, will);
         self.reclaim_returned(id);
         self.sessions[id].recount();

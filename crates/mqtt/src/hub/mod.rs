@@ -151,6 +151,7 @@ impl Hub {
     pub(crate) fn tick(&mut self) {
         self.meet_deadlines();
         self.retry_refills();
+        self.announce_collected();
         self.metrics.sessions.set(self.clients() + self.sessions.groups);
         self.metrics.subscriptions.set(self.subscriptions + self.parked.subscriptions);
         self.metrics.memory_bytes.set(self.memory.used());

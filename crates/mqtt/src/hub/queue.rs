@@ -161,6 +161,13 @@ impl Queue {
         self.recount();
     }
 
+    /// Prepares for a connection that takes this many unacknowledged messages. A PUBREL must not wait for that limit.
+    pub(super) fn resume(&mut self, window: usize) {
+        if self.entries.iter().skip(window).any(|entry| entry.stage == Stage::Release) {
+            self.entries.make_contiguous().sort_by_key(|entry| entry.stage != Stage::Release);
+        }
+    }
+
     /// Frees the memory of an empty queue.
     pub(super) fn trim(&mut self) {
         if self.entries.is_empty() && self.entries.capacity() > 4 {

@@ -31,6 +31,10 @@ pub(crate) struct Refills {
     pub(super) behind: BTreeSet<(Place, SessionId)>,
     /// The end of the last read that went round `behind`.
     pub(super) round: Option<Place>,
+    /// Those that catch up, and have not been told about their latest entries.
+    pub(super) collecting: BTreeSet<SessionId>,
+    /// When they were last told, by [`Hub::now`].
+    pub(super) announced_ms: i64,
     reads: usize,
     /// Their last read has failed.
     postponed: Vec<SessionId>,

@@ -196,14 +196,29 @@ impl Hub {
     }
 
     /// The identifiers of a session's own subscriptions that match a topic. `is_local` if it has published the message.
-    pub(crate) fn identifiers(&self, id: SessionId, topic: &str, is_local: bool) -> Vec<u32> {
-        let mut identifiers = Vec::new();
+    /// A repeated message that none of them matches came from a shared subscription.
+    pub(crate) fn identifiers(
+        &self,
+        id: SessionId,
+        topic: &str,
+        is_local: bool,
+        is_repeated: bool,
+    ) -> Vec<u32> {
+        let (mut identifiers, mut is_own) = (Vec::new(), false);
         self.tree.for_each_match(topic, &mut |shape, subscribers| {
             if subscribers.get(&id).is_some_and(|options| !(options.no_local && is_local)) {
+                is_own = true;
                 identifiers
                     .extend(self.sessions[id].subscription_for(shape, topic).and_then(|it| it.identifier));
             }
         });
+        if is_repeated && !is_own {
+            let mut shared = self.sessions[id].subscriptions.iter().filter(|it| it.group.is_some());
+            let found = shared.find(|it| {
+                names::split_shared(&it.text).is_some_and(|(_, filter)| names::matches(filter, topic))
+            });
+            identifiers.extend(found.and_then(|it| it.identifier));
+        }
         identifiers
     }
 

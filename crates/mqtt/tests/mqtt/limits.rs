@@ -198,3 +198,38 @@ fn slow_uploads_stop_nobody_else_and_arrive_whole() {
     let whole = records(&broker, "mqtt").into_iter().filter(|it| it.value.as_ref() == Some(&payload));
     assert_eq!(whole.count(), UPLOADS + 1);
 }
+
+#[test]
+fn the_limit_for_packets_alone_decides_unless_another_one_is_given() {
+    for (settings, len, reason) in [
+        (&[][..], 2_000_000, 0),
+        (&["mqtt.max.packet.bytes=4000000"], 3_900_000, 0),
+        (&["mqtt.max.packet.bytes=4000", "message.max.bytes=1000"], 3000, 0),
+        (&["message.max.bytes=1000"], 3000, 0x97),
+    ] {
+        let broker = start(&setup(settings));
+        assert_eq!(
+            connect(&broker, "p").try_publish(&Message::retained("a", vec![7; len], 1)),
+            reason,
+            "{settings:?}"
+        );
+        if reason == 0 {
+            assert_eq!(subscriber(&broker, "s", "a", 1).take().payload.len(), len);
+        }
+    }
+}
+
+#[test]
+fn more_slow_handshakes_than_fit_into_memory_wait_for_their_turn() {
+    let broker = start(&setup(&["memory.budget=32MiB"]));
+    let mut sockets = Vec::from_iter((0..300).map(|_| TcpStream::connect(broker.mqtt_address()).unwrap()));
+    connect(&broker, "passes the silent ones").ping();
+    sockets.iter_mut().for_each(|socket| socket.write_all(&[0x10, 12]).unwrap());
+    until(|| broker.broker().metrics().connections.all().len() > 30);
+    sockets.iter_mut().for_each(|socket| socket.write_all(b"\0\x04MQTT\x04\x02\0\0\0\0").unwrap());
+    for socket in &mut sockets {
+        let mut connack = [0; 4];
+        socket.read_exact(&mut connack).unwrap();
+        assert_eq!(connack, [0x20, 2, 0, 0]);
+    }
+}

@@ -1,5 +1,6 @@
 //! The MQTT server in a broker of this process, with clients on loopback.
 
+mod bridge;
 mod client;
 mod conformance;
 mod device;
@@ -8,10 +9,16 @@ mod from_kafka;
 mod journal;
 mod limits;
 mod messages;
+mod operator;
+mod order;
+mod parking;
+mod protocol_errors;
+mod quotas;
 mod retained;
 mod security;
 mod sessions;
 mod shared;
 mod support;
 mod v5;
+mod websocket;
 mod wills;

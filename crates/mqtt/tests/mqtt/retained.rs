@@ -1,12 +1,13 @@
 //! Retained messages.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use ottla_testing_internal::TestBroker;
+use ottla_storage::ManualClock;
+use ottla_testing_internal::{Setup, TestBroker};
 
 use crate::{
     client::{Client, Hello, Message, property},
-    support::{connect, publish, records, settle, setup, start, start_with_clock, subscriber},
+    support::{connect, publish, records, settle, setup, start, start_with_clock, subscriber, until},
 };
 
 #[test]
@@ -113,4 +114,51 @@ fn a_stalled_subscriber_does_not_use_up_the_room_for_retained_messages() {
     assert_eq!(publisher.try_publish(&Message::retained("lamp", "on", 1)), 0);
     assert_eq!(subscriber(&broker, "s", "camera", 0).take().payload[0], 49);
     (0..50).for_each(|number| assert_eq!(stalled.take().payload[0], number));
+}
+
+#[test]
+fn retained_messages_that_exceed_the_memory_are_all_kept_and_can_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = || TestBroker::in_directory_with(dir.path(), &setup(&["memory.budget=32MiB"]));
+    let broker = start();
+    let picture = |number: u8| Message::retained(&format!("cameras/{number:02}"), vec![number; 500_000], 1);
+    let mut cameras = Vec::from_iter((0..24).map(|_| connect(&broker, "")));
+    std::thread::scope(|scope| {
+        for (number, camera) in (0..).zip(&mut cameras) {
+            scope.spawn(move || camera.publish(&picture(number)));
+        }
+    });
+    let mut fleet = connect(&broker, "fleet");
+    fleet.publish_all((0..9000).map(|number| Message::retained(&format!("plugs/{number}"), "ON", 1)));
+    fleet.publish(&Message::retained("plugs/7", "OFF", 1));
+    let check = |broker: TestBroker| {
+        let metrics = &broker.broker().metrics().mqtt;
+        until(|| metrics.retained.get() == 9024 && metrics.memory_bytes.get() < 1 << 20);
+        subscriber(&broker, "", "+/7", 1).expect(&["OFF"]);
+        let mut viewer = subscriber(&broker, "", "cameras/#", 1);
+        (0..24).for_each(|number| assert!(viewer.take().payload == picture(number).payload));
+    };
+    check(broker);
+    check(start());
+}
+
+#[test]
+fn removed_and_expired_messages_stay_away_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(1_800_000_000_000));
+    let start = || TestBroker::in_directory_with(dir.path(), &Setup { clock: clock.clone(), ..setup(&[]) });
+    let broker = start();
+    let expiring = Message { properties: property(2, 60), ..Message::retained("a", "expires", 1) };
+    connect(&broker, "p").publish_all([
+        expiring,
+        Message::retained("b", "removed", 1),
+        Message::retained("c", "stays", 1),
+    ]);
+    let broker = (settle(&broker), drop(broker), start()).2;
+    connect(&broker, "p").publish(&Message::retained("b", "", 1));
+    clock.advance(Duration::from_secs(60));
+    until(|| broker.broker().metrics().mqtt.retained.get() == 1);
+    drop(broker);
+    clock.set_wall_by(-60_000);
+    subscriber(&start(), "s", "+", 1).expect(&["stays"]);
 }

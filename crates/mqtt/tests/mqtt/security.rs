@@ -29,18 +29,21 @@ fn hello(user: &'static str) -> Hello {
     Hello { login: Some((user, "secret")), ..Hello::persistent("c") }
 }
 
-/// Adds a permission for a Kafka topic, or for the MQTT topics that begin with `name`.
 fn add(broker: &TestBroker, permission: Permission, user: &str, operation: Operation, name: &str) {
-    let acl = Acl {
+    block_on(broker.broker().add_acls(vec![acl(permission, user, operation, name)])).unwrap();
+}
+
+/// A permission for a Kafka topic or a filter, or for the MQTT topics that begin with `name`.
+fn acl(permission: Permission, user: &str, operation: Operation, name: &str) -> Acl {
+    Acl {
         kind: ResourceKind::Topic,
-        pattern: if name.contains(':') { Pattern::Prefixed } else { Pattern::Literal },
+        pattern: if name.starts_with("mqtt:") { Pattern::Prefixed } else { Pattern::Literal },
         name: name.into(),
         principal: format!("User:{user}"),
         host: "*".into(),
         operation,
         permission,
-    };
-    block_on(broker.broker().add_acls(vec![acl])).unwrap();
+    }
 }
 
 #[test]
@@ -184,4 +187,67 @@ fn a_user_without_any_permission_leaves_no_session() {
     assert_eq!([has_session(), has_session()], [false, false]);
     add(&broker, Permission::Allow, "alice", Operation::Write, "mqtt:devices/");
     assert_eq!([has_session(), has_session()], [false, true]);
+}
+
+#[test]
+fn a_filter_in_a_permission_has_wildcards_and_the_client_id() {
+    let broker = start_with_users();
+    add(&broker, Permission::Allow, "*", Operation::All, "mqtt+:sites/+/{user}/{client}/#");
+    add(&broker, Permission::Deny, "*", Operation::Write, "mqtt+:sites/+/+/+/config");
+    // In the older kind of name, and for a prefix of Kafka topics, nothing has changed.
+    add(&broker, Permission::Allow, "alice", Operation::All, "mqtt:old/+/");
+    add(&broker, Permission::Allow, "bob", Operation::All, "mqtt+:bobs/#");
+    let mut alice = Client::connect(broker.mqtt_address(), &hello("alice"));
+    for (topic, code) in [
+        ("sites/ulm/alice/c/heat", 0),
+        ("sites/ulm/alice/d/heat", 0x87),
+        ("sites/ulm/bob/c", 0x87),
+        ("sites/ulm/alice/c/config", 0x87),
+        ("old/x/y", 0x87),
+        ("bobs/x", 0x87),
+    ] {
+        assert_eq!(alice.try_publish(&Message::new(topic, "", 1)), code, "{topic}");
+    }
+    let filters = ["sites/+/alice/c/#", "sites/ulm/alice/c/+", "sites/ulm/alice/+/heat", "sites/#"];
+    assert_eq!(alice.subscribe_with(&[], &filters.map(|it| (it, 0))), [0, 0, 0x87, 0x87]);
+    for (id, filter) in
+        [("+", "sites/ulm/alice/+/heat"), ("#", "sites/ulm/alice/#"), ("c/x", "sites/ulm/alice/c/x")]
+    {
+        let mut client = Client::connect(broker.mqtt_address(), &Hello { id: id.into(), ..hello("alice") });
+        assert_eq!(client.subscribe_with(&[], &[(filter, 0)]), [0x87], "{id}");
+    }
+}
+
+#[test]
+fn a_permission_with_an_invalid_filter_is_refused() {
+    let broker = start_with_users();
+    let wrong = ["mqtt+:a/#/b", "mqtt+:a+", "mqtt+:{clientid}/x", "mqtt+:"]
+        .map(|name| acl(Permission::Deny, "*", Operation::All, name));
+    let prefixed =
+        Acl { pattern: Pattern::Prefixed, ..acl(Permission::Deny, "*", Operation::All, "mqtt+:a/") };
+    wrong
+        .into_iter()
+        .chain([prefixed])
+        .for_each(|acl| assert!(block_on(broker.broker().add_acls(vec![acl])).is_err()));
+}
+
+#[test]
+fn removing_a_user_ends_its_connections_and_publishes_their_wills() {
+    let broker = start_with_users();
+    add(&broker, Permission::Allow, "alice", Operation::Write, "mqtt");
+    let mut admin = Client::connect(broker.mqtt_address(), &hello("admin"));
+    admin.subscribe("gone", 1);
+    let mut alice = Client::connect(
+        broker.mqtt_address(),
+        &Hello { will: Some(Message::new("gone", "alice", 1)), ..hello("alice") },
+    );
+    let remove = |mechanism| {
+        block_on(broker.broker().alter_users(vec![("alice".into(), UserChange::Remove(mechanism))])).unwrap()
+    };
+    remove(Mechanism::Sha256);
+    alice.ping();
+    remove(Mechanism::Sha512);
+    alice.send_message(&Message::new("gone", "too late", 1));
+    assert_eq!(alice.receive(), Got::Disconnect(0x87));
+    admin.expect(&["alice"]);
 }

@@ -114,3 +114,23 @@ fn a_member_that_unsubscribes_and_goes_returns_only_what_it_has_not_acknowledged
     publish(&broker, "a", "end");
     staying.expect(&["2", "end"]);
 }
+
+#[test]
+fn a_member_that_returns_gets_its_message_again_with_the_same_id() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory_with(dir.path(), &setup(&[]));
+    let mut member = Client::connect(broker.mqtt_address(), &Hello::persistent("m"));
+    member.subscribe("$share/g/a", 1);
+    ["1", "2"].into_iter().for_each(|payload| publish(&broker, "a", payload));
+    member.expect(&["1"]);
+    let again = Message { is_duplicate: true, ..member.message() };
+    member.disconnect();
+    let mut member = Client::connect(broker.mqtt_address(), &Hello::persistent("m"));
+    assert_eq!(member.message(), again);
+    drop(broker);
+    let broker = TestBroker::in_directory_with(dir.path(), &setup(&[]));
+    publish(&broker, "a", "end");
+    let mut member = Client::connect(broker.mqtt_address(), &Hello::persistent("m"));
+    assert_eq!(member.take(), again);
+    member.expect(&["end"]);
+}

@@ -7,7 +7,7 @@ use ottla_protocol::{
     ErrorCode,
     messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
 };
-use ottla_records::{Batches, Offset};
+use ottla_records::{Batches, Offset, Record};
 use ottla_storage::{ManualClock, ReadRequest};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker};
@@ -68,7 +68,7 @@ pub fn add_partitions(broker: &TestBroker, count: i32) {
     assert_eq!(response.results[0].error_code, ErrorCode::NONE);
 }
 
-/// Waits until the sessions have got all earlier messages. The topic `mqtt` must have one partition.
+/// Waits until the sessions have got all earlier messages of MQTT clients.
 pub fn settle(broker: &TestBroker) {
     let mut observer = subscriber(broker, "", "$settled", 0);
     publish(broker, "$settled", "");
@@ -90,22 +90,36 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// All records of a topic, partition by partition. They must not be compressed.
 pub fn records(broker: &TestBroker, topic: &str) -> Vec<Stored> {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let text = |bytes: &[u8]| String::from_utf8(bytes.into()).unwrap();
-    let mut stored = Vec::new();
+    read(broker, topic, |record| Stored {
+        key: text(record.key.unwrap()),
+        value: record.value.map(text),
+        headers: record.headers.map(|it| (text(it.key), text(it.value.unwrap()))).collect(),
+    })
+}
+
+/// The keys in the journal, each with whether it has a value.
+pub fn journal_keys(broker: &TestBroker) -> Vec<(String, bool)> {
+    read(broker, "__mqtt_state", |record| {
+        (String::from_utf8(record.key.unwrap().into()).unwrap(), record.value.is_some())
+    })
+}
+
+pub fn journal_bytes(broker: &TestBroker) -> u64 {
+    broker.broker().topics().named("__mqtt_state").unwrap().partitions[0].size()
+}
+
+fn read<T>(broker: &TestBroker, topic: &str, convert: impl Fn(Record<'_>) -> T) -> Vec<T> {
+    let mut items = Vec::new();
     for log in &broker.broker().topics().named(topic).unwrap().partitions {
         let mut next = Offset::ZERO;
         while next < log.bounds().high_watermark {
-            let read = runtime.block_on(log.clone().read(ReadRequest::new(next, 1 << 20))).unwrap();
+            let read = block_on(log.clone().read(ReadRequest::new(next, 1 << 20))).unwrap();
             for batch in Batches::new(read.load(usize::MAX).unwrap()).flatten() {
                 next = batch.header().next_offset();
-                stored.extend(batch.records().unwrap().map(Result::unwrap).map(|record| Stored {
-                    key: text(record.key.unwrap()),
-                    value: record.value.map(text),
-                    headers: record.headers.map(|it| (text(it.key), text(it.value.unwrap()))).collect(),
-                }));
+                items.extend(batch.records().unwrap().map(Result::unwrap).map(&convert));
             }
         }
     }
-    stored
+    items
 }

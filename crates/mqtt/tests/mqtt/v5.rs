@@ -148,3 +148,30 @@ fn an_older_client_gets_the_payload_without_the_properties() {
         assert_eq!((got.topic, got.payload), (message.topic, message.payload));
     }
 }
+
+#[test]
+fn a_payload_format_of_0_is_forwarded() {
+    let broker = start(&setup(&[]));
+    let (mut client, message) =
+        (subscriber(&broker, "s", "a", 1), Message { properties: vec![1, 0], ..Message::new("a", "x", 1) });
+    connect(&broker, "p").publish(&message);
+    assert_eq!(client.take(), message);
+}
+
+#[test]
+fn a_message_with_an_expiry_of_0_reaches_only_connected_subscribers() {
+    let broker = start(&setup(&[]));
+    let mut absent = Client::connect(broker.mqtt_address(), &Hello::persistent("absent"));
+    absent.subscribe("a", 1);
+    absent.disconnect();
+    let (mut present, message) = (
+        subscriber(&broker, "s", "a", 1),
+        Message { properties: property(2, 0), ..Message::new("a", "now", 1) },
+    );
+    connect(&broker, "p").publish(&Message { retain: true, ..message.clone() });
+    assert_eq!(present.take(), message);
+    let mut late = subscriber(&broker, "late", "a", 1);
+    publish(&broker, "a", "end");
+    late.expect(&["end"]);
+    Client::connect(broker.mqtt_address(), &Hello::persistent("absent")).expect(&["end"]);
+}

@@ -12,6 +12,7 @@ mod health;
 mod hostile_groups;
 mod hostile_peers;
 mod mqtt;
+mod mqtt_devices;
 mod ordinary_use;
 pub(crate) mod process;
 mod released_data;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use ottla_engine::{
-    AlterError, TopicRequest,
+    AlterError, TopicRequest, UserChange,
+    rules::{Credential, ITERATIONS_MIN, Mechanism},
     settings::{Brokers, SettingChange, SettingChanges},
 };
 use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, TopicStore};
@@ -39,6 +40,27 @@ fn a_broker_stops_if_it_cannot_read_a_permission() {
         reason.contains("table acls has an invalid row") && reason.contains("OF_A_LATER_VERSION"),
         "{reason}"
     );
+}
+
+#[test]
+fn removing_a_user_ends_its_connections_to_other_brokers() {
+    let site = Site::new();
+    let members = site.start();
+    let [one, other] = members.each_ref().map(|member| member.kafka.broker());
+    let mechanism = Mechanism::ALL[0];
+    let set = UserChange::Set(Credential::new(mechanism, "secret", b"salt".into(), ITERATIONS_MIN));
+    site.runtime.block_on(one.alter_users(vec![("alice".into(), set.clone()), ("bob".into(), set)])).unwrap();
+    site.runtime.block_on(other.catch_up()).unwrap();
+    let [alice, bob] = ["alice", "bob"].map(|user| {
+        let peer = "127.0.0.1:1".parse().unwrap();
+        let listed = other.metrics().connections.add(peer, "kafka", "CLIENTS", other.clock().wall());
+        listed.claim(user);
+        listed
+    });
+
+    site.runtime.block_on(one.alter_users(vec![("alice".into(), UserChange::Remove(mechanism))])).unwrap();
+    until(|| alice.is_revoked());
+    assert!(!bob.is_revoked());
 }
 
 #[test]

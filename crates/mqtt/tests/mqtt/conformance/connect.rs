@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use ottla_engine::settings::SettingChanges;
+
 use super::{VERSIONS, Wire, persistent, transient};
 use crate::{
-    client::{Client, Got, Hello, Message, string},
-    support::{publish, settle, setup, start, start_with_clock, subscriber},
+    client::{Client, Got, Hello, Message, property, string},
+    support::{block_on, publish, settle, setup, start, start_with_clock, subscriber},
 };
 
 #[test]
@@ -163,4 +165,24 @@ fn a_will_does_not_pass_to_the_next_connection() {
         publish(&broker, "gone", "end");
         heir.expect(&["published", "end"]);
     }
+}
+
+#[test]
+fn a_will_that_cannot_be_stored_is_refused() {
+    let broker = start(&setup(&[]));
+    let limit = SettingChanges::All(vec![("max.message.bytes".into(), Some("1000".into()))]);
+    block_on(broker.broker().alter_topic("mqtt", limit, false)).unwrap();
+    let hello = Hello { will: Some(Message::new("a", [0; 2000], 1)), ..Hello::new("c") };
+    assert_eq!(Client::dial(broker.mqtt_address(), &hello).code(), 0x97);
+}
+
+#[test]
+fn a_delayed_will_is_not_sent_after_a_takeover() {
+    let broker = start(&setup(&[]));
+    let mut heir = subscriber(&broker, "heir", "a", 1);
+    let will = Some(Message { properties: property(0x18, 60), ..Message::new("a", "will", 1) });
+    let _first = Client::connect(broker.mqtt_address(), &Hello { will, ..Hello::persistent("s") });
+    let _second = persistent(&broker, 5, "s");
+    publish(&broker, "a", "end");
+    heir.expect(&["end"]);
 }

@@ -192,3 +192,34 @@ fn a_failed_write_ends_the_connection_without_an_acknowledgement() {
         assert_eq!(answer.join().unwrap(), farewell);
     }
 }
+
+#[test]
+fn a_repeated_shared_message_keeps_its_identifier() {
+    let broker = start(&setup(&[]));
+    let mut client = persistent(&broker, 5, "s");
+    client.subscribe_with(&[0x0b, 7], &[("$share/g/a", 2)]);
+    connect(&broker, "p").publish(&Message::new("a", "x", 2));
+    let sent = client.message();
+    client.disconnect();
+    assert_eq!(persistent(&broker, 5, "s").message(), Message { is_duplicate: true, ..sent });
+}
+
+#[test]
+fn a_release_does_not_wait_behind_a_message_that_has_no_room() {
+    let broker = start(&setup(&[]));
+    let (mut client, mut publisher) = (persistent(&broker, 5, "s"), connect(&broker, "p"));
+    client.subscribe("a", 2);
+    let ids = [1, 1, 2].map(|qos| {
+        publisher.publish(&Message::new("a", "x", qos));
+        client.message().id
+    });
+    client.ack(PUBREC, ids[2]);
+    assert_eq!(client.receive(), Got::Ack(PUBREL, ids[2], 0));
+    client.disconnect();
+    let properties = [property(0x11, 60), vec![0x21, 0, 1]].concat();
+    let mut client = Client::connect(broker.mqtt_address(), &Hello { properties, ..Hello::persistent("s") });
+    let first = client.receive();
+    client.send(0xc0, &[]);
+    let got = [first, client.receive()];
+    assert!(got.contains(&Got::Ack(PUBREL, ids[2], 0)), "{got:?}");
+}
