@@ -12,6 +12,7 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     table::{Table, row},
+    terminal::note,
     terminal::{self, Consent},
 };
 
@@ -94,6 +95,14 @@ pub async fn run(command: Command, context: &Context) -> Result {
     match command {
         Command::Add(flags) => {
             let acls = flags.new_acls()?;
+            let is_filter = |name: &&String| {
+                name.starts_with("mqtt:") && (name.contains(['+', '#']) || name.contains("{client}"))
+            };
+            for name in flags.topic.iter().filter(is_filter) {
+                note(&format!(
+                    "Warning: {name:?} has no wildcards. For a filter, write mqtt+: instead of mqtt:."
+                ));
+            }
             let created = context.admin().await?.create_acls(acls).await?.into_iter();
             context.print(&table(&created.filter_map(|(acl, it)| context.check(it).map(|()| acl)).collect()))
         }

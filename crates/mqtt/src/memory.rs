@@ -7,8 +7,9 @@
 //! | changes that the index has not taken yet | 1/16 | the follower waits |
 //! | queues | up to 1/4 while that is free, and at least 1/16 | sessions read from the log later, and lose messages of QoS 0 |
 //! | messages that wait to be sent | the rest up to 7/8, and at least 1/16 | they are read again when their turn comes |
+//! | small messages while those exceed their limit | 1/64 | the same |
 //!
-//! The last eighth is for reading the log.
+//! The rest of the last eighth is for reading the log.
 
 use std::{cell::Cell, ops::Deref, rc::Rc};
 
@@ -21,6 +22,8 @@ pub(crate) enum Use {
     Unindexed,
     Queues,
     Messages,
+    /// Small messages, which must not wait until slow clients have taken large ones.
+    Reserve,
 }
 
 /// Counts the bytes of each use. A clone shares the counts.
@@ -30,7 +33,7 @@ pub(crate) struct Memory(Rc<Counts>);
 #[derive(Debug)]
 struct Counts {
     sixteenth: usize,
-    used: [Cell<usize>; 5],
+    used: [Cell<usize>; 6],
 }
 
 impl Memory {
@@ -60,6 +63,7 @@ impl Memory {
                     || (fits(of(Use::Queues), 4) && fits(self.used() - of(Use::Messages), 13))
             }
             Use::Messages => fits(self.used(), 14) || fits(of(Use::Messages), 1),
+            Use::Reserve => of(Use::Reserve) + more <= self.0.sixteenth / 4,
         }
     }
 
@@ -70,7 +74,7 @@ impl Memory {
 
     /// Shares a value that has this many bytes. They count whether they fit or not.
     pub(crate) fn share<T>(&self, kind: Use, bytes: usize, value: T) -> Rc<Counted<T>> {
-        Rc::new(Counted { value, _charge: self.charge(kind, bytes) })
+        Rc::new(Counted { value, charge: self.charge(kind, bytes) })
     }
 
     /// Counts bytes, whether they fit or not.
@@ -122,7 +126,13 @@ impl Drop for Charge {
 #[derive(Debug)]
 pub(crate) struct Counted<T> {
     value: T,
-    _charge: Charge,
+    charge: Charge,
+}
+
+impl<T> Counted<T> {
+    pub(crate) fn kind(&self) -> Use {
+        self.charge.kind
+    }
 }
 
 impl<T> Deref for Counted<T> {

@@ -88,17 +88,14 @@ impl Server {
                 hub.parked.complete_backlog(&mut saved);
                 let end_of = |log| hub.positions.get(&log).map_or(Offset::ZERO, |position| position.next);
                 saved.session.queue.backlog.clip(|log| Offset::ZERO..end_of(log));
-                found.insert(
-                    saved.session.key.clone(),
-                    describe(&hub, &saved.session, saved.subscriptions.len()),
-                );
+                found.insert(saved.session.key.clone(), describe(&hub, &saved.session, &saved.subscriptions));
             }
             let resident = hub
                 .sessions
                 .starting_at(&from)
                 .take_while(|it| end.as_deref().is_none_or(|end| *it.key < *end));
             let resident = resident.filter(|it| selects(&query, &it.key, it.link.is_some())).take(wanted + 1);
-            found.extend(resident.map(|it| (it.key.clone(), describe(&hub, it, it.subscriptions.len()))));
+            found.extend(resident.map(|it| (it.key.clone(), describe(&hub, it, &it.subscriptions))));
             next = found.keys().nth(wanted).map(|key| key.to_string()).or(end);
             items.extend(found.into_values().take(wanted));
         }
@@ -126,7 +123,7 @@ impl Server {
         let items = Vec::from_iter(fitting.map(item));
         let next = session.subscriptions.get(first + items.len()).map(|it| it.text.to_string());
         let mut answer = page(items, next);
-        answer["session"] = describe(&hub, session, session.subscriptions.len());
+        answer["session"] = describe(&hub, session, &session.subscriptions);
         Ok(answer)
     }
 
@@ -222,11 +219,17 @@ fn selects(query: &SessionQuery, key: &str, is_connected: bool) -> bool {
     })
 }
 
-fn describe(hub: &Hub, session: &Session, subscriptions: usize) -> Value {
-    let ((user, client_id), queue) = (session.names(), &session.queue);
+fn describe(hub: &Hub, session: &Session, subscriptions: &[Subscription]) -> Value {
+    let (user, client_id) = session.names();
     let connection = session.link.as_ref().map(|link| &link.connection);
     let left_at = session.left_at.map(|TimestampMs(left_at)| hub.clock.wall().0 - (hub.now().0 - left_at));
-    let queued = queue.entries.iter().filter(|entry| entry.qos != QoS::AtMostOnce).count();
+    let backlog = |Session { queue, .. }: &Session| {
+        let queued = queue.entries.iter().filter(|entry| entry.qos != QoS::AtMostOnce).count();
+        queue.backlog.messages().saturating_add(queued as u64)
+    };
+    let groups = subscriptions.iter().filter(|it| it.text.starts_with(names::SHARED));
+    let shared =
+        groups.filter_map(|it| hub.sessions.find(&it.text)).map(|group| backlog(&hub.sessions[group]));
     json!({
         "client_id": client_id,
         "user": user,
@@ -234,8 +237,8 @@ fn describe(hub: &Hub, session: &Session, subscriptions: usize) -> Value {
         "since": connection.map(|it| it.opened.0).or(left_at),
         "address": connection.map(|it| it.peer.to_string()),
         "version": connection.and_then(|it| it.names.lock().version.clone()),
-        "subscriptions": subscriptions,
-        "backlog": queue.backlog.messages().saturating_add(queued as u64),
+        "subscriptions": subscriptions.len(),
+        "backlog": shared.fold(backlog(session), u64::saturating_add),
         "expires": left_at.map(|left_at| left_at + 1000 * i64::from(session.expiry)),
     })
 }

@@ -50,6 +50,8 @@ pub(crate) struct Origin {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Message {
     pub(crate) place: Place,
+    /// The time of its record; 0 if it comes from the index.
+    pub(crate) time: TimestampMs,
     pub(crate) topic: Box<str>,
     /// The encoded properties that are the same for all subscribers, and then the payload.
     pub(crate) body: Box<[u8]>,
@@ -110,6 +112,7 @@ impl Message {
         let place = Place { log, offset: record.offset };
         Some(Self {
             place,
+            time: record.timestamp,
             topic,
             body: body.into(),
             payload_at,
@@ -124,7 +127,18 @@ impl Message {
     /// A retained message without properties.
     pub(crate) fn retained(place: Place, topic: &str, qos: QoS, body: &[u8]) -> Self {
         let (topic, body, origin) = (topic.into(), body.into(), Origin::default());
-        Self { place, topic, body, payload_at: 0, qos, retain: true, expires: None, is_prompt: false, origin }
+        Self {
+            place,
+            time: TimestampMs(0),
+            topic,
+            body,
+            payload_at: 0,
+            qos,
+            retain: true,
+            expires: None,
+            is_prompt: false,
+            origin,
+        }
     }
 
     pub(crate) fn payload(&self) -> &[u8] {
@@ -136,7 +150,11 @@ impl Message {
     }
 
     pub(crate) fn share(self, memory: &Memory) -> SharedMessage {
-        memory.share(Use::Messages, MESSAGE_BYTES + self.topic.len() + self.body.len(), self)
+        self.share_as(Use::Messages, memory)
+    }
+
+    pub(crate) fn share_as(self, kind: Use, memory: &Memory) -> SharedMessage {
+        memory.share(kind, MESSAGE_BYTES + self.topic.len() + self.body.len(), self)
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    access::{FilterPermissions, KnownPasswords},
+    access::{FilterPermissions, Identity, KnownPasswords},
     connection,
     figures::Figures,
     hub::{Hub, Will},
@@ -293,6 +293,10 @@ impl Server {
             .filter(|events| !events.is_empty())
             .for_each(|events| self.publish_events(events));
         for will in std::mem::take(&mut hub.due_wills) {
+            if !self.may_publish_will(&will) {
+                self.broker().notices().failed("publishing a will", &"its client has lost the permission");
+                continue;
+            }
             let (name, key) = self.config.routes.place(&will.topic);
             let Some(topic) = self.broker().topics().named(name).cloned() else {
                 hub.due_wills.extend(will.is_promised().then_some(will));
@@ -311,7 +315,14 @@ impl Server {
         }
     }
 
-    /// The same, but first creates their topics again if those were deleted. It fails only if the storage does.
+    fn may_publish_will(&self, will: &Will) -> bool {
+        will.owner.as_ref().is_none_or(|(key, peer)| {
+            let (user, client_id) = key.split_once('\0').unwrap_or_default();
+            self.may_publish(&Identity::new(user, client_id, *peer), &will.topic)
+        })
+    }
+
+    /// The same as [`publish_wills`](Self::publish_wills), but first creates their topics again if those were deleted. It fails only if the storage does.
     pub(crate) async fn publish_all_wills(&self) -> Result<(), CreateError> {
         loop {
             self.publish_wills();

@@ -83,7 +83,9 @@ async fn handshake(
         let connect = Connect::decode(packet)?;
         *client_id = ClientNames::cut(connect.client_id);
         let user = authenticate(server, &connect, certified, foreign_origin, &listed, &security).await?;
-        if let Err(error) = server.fetch_session(&format!("{user}\0{}", connect.client_id)).await {
+        let named = Identity::new(&user, connect.client_id, peer);
+        server.hurry_predecessor(&named).await;
+        if let Err(error) = server.fetch_session(&named.key).await {
             return Err(Ending::Refused(Reason::SERVER_BUSY, error.to_string().into()));
         }
         let bytes = CONNECTION_BYTES + if tls.is_some() { TLS_BYTES } else { 0 };
@@ -261,6 +263,7 @@ fn admit(
             properties,
             payload,
             saved: Some(server.hub.borrow().changes.next.clone()),
+            owner: Some((identity.key.clone(), listed.peer)),
         }))
     });
     let asked = match version {

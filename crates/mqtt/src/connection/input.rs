@@ -82,6 +82,11 @@ impl Input {
         &self.buffer
     }
 
+    /// Whether any bytes of the next packet have arrived.
+    pub(super) fn has_data(&self) -> bool {
+        !self.buffer.is_empty() || self.spooled.is_some() || self.moving.is_some()
+    }
+
     pub(super) fn consume(&mut self, len: usize) {
         self.buffer.advance(len);
         self.release();

@@ -163,6 +163,7 @@ pub(crate) async fn serve(
 impl Connection {
     fn new(input: Input, output: Output, mut client: Client, open: OpenConnection) -> Self {
         let (now, server) = (Instant::now(), client.server.clone());
+        client.count_published(0);
         for subscription in &server.hub.borrow().sessions[client.session].subscriptions {
             client.has_no_local |= subscription.options.no_local;
             client.has_identifiers |= subscription.identifier.is_some();
@@ -229,8 +230,9 @@ impl Connection {
             if !self.has_room() {
                 return Poll::Ready(Ok(()));
             }
-            if self.client.pause_for_quota(self.input.bytes(), now) {
-                continue;
+            if self.client.poll_quota(context, self.input.bytes(), &mut self.output).is_pending() {
+                (self.heard_at, self.reading) = (now, Progress::new(now));
+                return Poll::Pending;
             }
             if let Some(packet) = self.input.packet(server.packet_bytes_max)? {
                 match self.client.handle(packet, &mut self.output)? {
@@ -246,7 +248,11 @@ impl Connection {
                 return self.input.poll_readable(context).map(|_| Ok(()));
             } else {
                 let read = ready!(self.input.poll_fill(context, &server.network))?;
-                (has_read, self.heard_at) = (true, now);
+                has_read = true;
+                // A proxy may send pings of WebSocket for a client that hangs.
+                if self.input.has_data() {
+                    self.heard_at = now;
+                }
                 self.reading.add(read, now);
                 self.client.listed.usage.bytes_in.add(read as u64);
                 server.broker().metrics().mqtt.bytes_in.add(read as u64);
@@ -290,6 +296,9 @@ impl Connection {
                     Reason::KEEP_ALIVE_TIMEOUT,
                     "the client was silent for too long",
                 ));
+            }
+            if self.output.is_blocked() && self.output.is_draining() {
+                self.writing = Progress::new(now);
             }
             let server = &self.client.server;
             if (self.input.held().is_wanted() && now - self.reading.since > PROGRESS_TIME)

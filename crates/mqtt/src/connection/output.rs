@@ -37,6 +37,8 @@ pub(super) struct Output {
     pub(super) is_broken: bool,
     /// Whether each chunk is a frame of WebSocket.
     has_frames: bool,
+    /// How many bytes the socket held at the last look.
+    unsent: Option<i32>,
     charge: Charge,
 }
 
@@ -60,6 +62,7 @@ impl Output {
             earlier_bytes: 0,
             is_broken: false,
             has_frames: false,
+            unsent: None,
             charge,
         }
     }
@@ -115,6 +118,12 @@ impl Output {
     /// Whether it waits for the client, and not for a commit.
     pub(super) fn is_blocked(&self) -> bool {
         self.chunks.front().is_some_and(|first| first.after.is_none())
+    }
+
+    /// Whether the client has taken bytes from the socket since the last call.
+    pub(super) fn is_draining(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.unsent, self.writer.unsent_bytes());
+        before.is_some() && before != self.unsent
     }
 
     /// Writes until everything is sent, and counts the bytes.

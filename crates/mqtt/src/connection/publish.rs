@@ -92,6 +92,8 @@ impl Client {
                 self.log_refusal("an MQTT message", &why);
                 answer.reason = reason;
             }
+            // A bridge would send the message again after each reconnect, and never get to the next one.
+            Err((Reason::NOT_AUTHORIZED, why)) if self.is_bridge => self.log_refusal("an MQTT message", &why),
             // The protocol has no other way to tell the client.
             Err((reason, why)) => return Err(Ending::Refused(reason, why.into())),
         }

@@ -79,11 +79,18 @@ pub(super) fn upgrade(bytes: &[u8], origins: &[String]) -> Result<Option<Upgrade
 fn is_trusted(origin: &str, host: &str, origins: &[String]) -> bool {
     let machine = origin.split_once("://").map_or("", |(_, authority)| without_port(authority));
     let is_own = |address: IpAddr| address.is_loopback() || machine == without_port(host);
-    machine == "localhost"
-        || machine.trim_matches(['[', ']']).parse().is_ok_and(is_own)
-        || origins
+    let is_listed = |listed: &str| {
+        let listed = listed.trim_end_matches('/');
+        // A browser omits the default port.
+        let default_port = if listed.starts_with("https:") { ":443" } else { ":80" };
+        [origin, machine]
             .iter()
-            .any(|listed| listed == "*" || listed.trim_end_matches('/').eq_ignore_ascii_case(origin))
+            .any(|it| it.eq_ignore_ascii_case(listed.strip_suffix(default_port).unwrap_or(listed)))
+    };
+    machine == "localhost"
+        || machine.ends_with(".localhost")
+        || machine.trim_matches(['[', ']']).parse().is_ok_and(is_own)
+        || origins.iter().any(|listed| listed == "*" || is_listed(listed))
 }
 
 fn without_port(authority: &str) -> &str {
@@ -99,7 +106,7 @@ mod tests {
 
     #[test]
     fn only_near_and_listed_pages_are_trusted() {
-        let listed = ["https://Panel.example/".to_owned()];
+        let listed = ["https://Panel.example/", "pi.local", "https://b.example:443"].map(String::from);
         for (origin, host, expected) in [
             ("http://localhost:3000", "broker:1883", true),
             ("http://[::1]:3000", "broker:1883", true),
@@ -108,6 +115,10 @@ mod tests {
             ("http://192.0.2.8", "192.0.2.7:1883", false),
             ("http://rebound.example:1883", "rebound.example:1883", false),
             ("http://localhost.example", "localhost:1883", false),
+            ("http://app.localhost", "broker:1883", true),
+            ("http://pi.local:8123", "broker:1883", true),
+            ("https://b.example", "broker:1883", true),
+            ("http://b.example", "broker:1883", false),
             ("null", "localhost:1883", false),
         ] {
             assert_eq!(is_trusted(origin, host, &listed), expected, "{origin}");

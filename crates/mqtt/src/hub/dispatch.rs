@@ -11,6 +11,9 @@ use crate::{
 /// For this long after its expiry, in milliseconds, a message that has never waited for its subscriber is still sent.
 pub(crate) const PROMPT_MS: i64 = 5000;
 
+/// A message of up to this size may use [`Use::Reserve`].
+const SMALL_BYTES: usize = 4 << 10;
+
 /// The work of the follower since it has let the connections run. A queue must not fill up before its connection had a turn.
 #[derive(Default)]
 pub(crate) struct Turn(usize);
@@ -47,7 +50,11 @@ impl Hub {
                 self.shed_messages();
             }
             message.is_prompt = message.expires.is_some_and(|expires| expires <= self.clock.wall());
-            let (is_kept, message) = (!self.memory.is_short(), message.share(&self.memory));
+            let is_short = self.memory.is_short();
+            let is_reserved = is_short && bytes <= SMALL_BYTES && self.memory.has_room(Use::Reserve, bytes);
+            let message =
+                message.share_as(if is_reserved { Use::Reserve } else { Use::Messages }, &self.memory);
+            let is_kept = is_reserved || !is_short;
             for (id, options) in matches.drain(..) {
                 self.offer(id, entry(&message, options, is_kept));
             }
@@ -99,7 +106,10 @@ impl Hub {
         }
         let queue = &mut self.sessions[id].queue;
         let (waiting, is_behind) = (queue.waiting(), is_reliable && queue.is_behind(place.log));
-        if !is_behind && queue.has_room(waiting, &self.memory, is_attended) {
+        if !is_behind
+            && (queue.has_room(waiting, &self.memory, is_attended)
+                || (!is_reliable && queue.has_spare_room(&self.memory)))
+        {
             entry.message.take_if(|_| !is_attended);
             queue.push(entry);
         } else if is_reliable {

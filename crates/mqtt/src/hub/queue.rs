@@ -112,6 +112,12 @@ impl Queue {
                 && (len < capacity || memory.has_room(Use::Queues, len * size_of::<Entry>())))
     }
 
+    /// Whether a message of QoS 0 fits beyond that. It has no backlog to wait in. Half of the queues' memory stays free.
+    pub(super) fn has_spare_room(&self, memory: &Memory) -> bool {
+        let more = self.entries.len() * size_of::<Entry>() + 2 * memory.sixteenth();
+        self.waiting() < 10 * WAITING_MAX && memory.has_room(Use::Queues, more)
+    }
+
     pub(super) fn is_behind(&self, log: LogId) -> bool {
         !self.backlog.is_empty() && self.backlog.first_in(log).is_some()
     }

@@ -13,6 +13,7 @@ use super::{
     queue::{SharedTopic, WAITING_MAX},
 };
 use crate::{
+    memory::Use,
     page::Page,
     record::{Message, Place},
 };
@@ -114,8 +115,12 @@ impl Hub {
         let now = self.now();
         if now.0 - self.shed_at.0 >= SHED_INTERVAL_MS {
             self.shed_at = now;
-            let sessions = self.sessions.slots.iter_mut().flatten();
-            sessions.flat_map(|session| &mut session.queue.entries).for_each(|entry| entry.message = None);
+            let keeps_reserve = self.memory.has_room(Use::Reserve, self.memory.sixteenth() / 8);
+            for entry in
+                self.sessions.slots.iter_mut().flatten().flat_map(|session| &mut session.queue.entries)
+            {
+                entry.message.take_if(|message| !(keeps_reserve && message.kind() == Use::Reserve));
+            }
         }
     }
 

@@ -4,11 +4,13 @@
 //! retained ones, and only then the later messages. So a retained message never follows a newer one.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
+    hash::BuildHasher,
     rc::Rc,
 };
 
 use ottla_mqtt_protocol::QoS;
+use ottla_records::{LogId, TimestampMs};
 
 use super::{Entry, Hub, Refill, Session, SessionId, Stage, queue::SharedTopic};
 use crate::{
@@ -34,6 +36,9 @@ pub(crate) struct NewRetained {
     charge: Charge,
     /// Whether there may be any retained message, here or in the index.
     pub(crate) may_exist: bool,
+    /// Set while a start repeats several logs, one after the other. It has the last retained record for the hash of each
+    /// topic, so that an older one in a later log does not replace it.
+    pub(crate) replayed: Option<HashMap<u64, (LogId, TimestampMs)>>,
 }
 
 /// The subscriptions of a session that have yet to get retained messages, in their order. There is at least one.
@@ -63,11 +68,20 @@ pub(crate) struct ScanRequest {
 
 impl NewRetained {
     pub(super) fn new(memory: &Memory) -> Self {
-        Self { rows: Rows::new(), charge: memory.charge(Use::Unindexed, 0), may_exist: false }
+        Self { rows: Rows::new(), charge: memory.charge(Use::Unindexed, 0), may_exist: false, replayed: None }
     }
 
     /// Keeps a message, or removes the one of its topic if it is empty.
     pub(super) fn put(&mut self, message: &Message) {
+        if let Some(replayed) = &mut self.replayed {
+            let (hash, this) =
+                (replayed.hasher().hash_one(&message.topic), (message.place.log, message.time));
+            let last = replayed.entry(hash).or_insert(this);
+            if last.0 != this.0 && last.1 > this.1 {
+                return;
+            }
+            *last = this;
+        }
         let value = (!message.payload().is_empty()).then(|| format::encode_retained(message));
         self.insert([format::RETAINED, &message.topic].concat(), value);
     }

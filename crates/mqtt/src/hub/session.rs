@@ -79,6 +79,8 @@ pub(crate) struct Will {
     pub(crate) payload: Box<[u8]>,
     /// The commit for which its CONNACK waits. `None` if it comes from the journal.
     pub(crate) saved: Option<Commit>,
+    /// The key of its session and the client's address, to check the permission again. `None` if it comes from the journal.
+    pub(crate) owner: Option<(Arc<str>, std::net::SocketAddr)>,
 }
 
 /// The hub's handle on a connection.
@@ -89,6 +91,17 @@ pub(crate) struct Link {
     /// Once this is set, the connection must not use its session any more.
     pub(crate) ending: Cell<Option<Ending>>,
     pub(crate) connection: Arc<Connection>,
+    pub(crate) pacing: Cell<Pacing>,
+}
+
+/// Whether a quota delays the next message that a client has published.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum Pacing {
+    #[default]
+    Free,
+    Delayed,
+    /// A new connection is about to replace this one. Until this time, no quota delays it.
+    Hurried(tokio::time::Instant),
 }
 
 /// Why a connection ends.
@@ -216,7 +229,17 @@ impl Will {
 
 impl Link {
     pub(crate) fn new(window: usize, connection: Arc<Connection>) -> Rc<Self> {
-        Rc::new(Self { window, waker: Cell::default(), ending: Cell::default(), connection })
+        Rc::new(Self {
+            window,
+            waker: Cell::default(),
+            ending: Cell::default(),
+            connection,
+            pacing: Cell::default(),
+        })
+    }
+
+    pub(crate) fn is_hurried(&self) -> bool {
+        matches!(self.pacing.get(), Pacing::Hurried(until) if tokio::time::Instant::now() < until)
     }
 
     pub(crate) fn wake(&self) {

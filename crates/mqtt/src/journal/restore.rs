@@ -45,6 +45,7 @@ impl Server {
     /// Brings the hub to the end of the logs, and saves that.
     pub(crate) async fn replay(&self, publishers: Publishers, ends: &LogEnds) {
         let mut turn = Turn::default();
+        self.hub.borrow_mut().retained.replayed = (self.all_logs().len() > 1).then(HashMap::new);
         for log in self.all_logs() {
             let replayed = async {
                 self.recover_receipts(log, &publishers).await?;
@@ -170,7 +171,7 @@ impl Server {
 
 impl Hub {
     fn finish_replay(&mut self) {
-        self.saved_at = HashMap::new();
+        (self.saved_at, self.retained.replayed) = (HashMap::new(), None);
         self.end_empty_groups();
         for id in self.sessions.ids() {
             if let Some(session) = self.sessions.get_mut(id) {

@@ -43,3 +43,14 @@ fn a_subscription_gets_the_current_figures_and_their_changes() {
     second.expect(&["1"]);
     assert_eq!(watcher.take(), Message::new("$SYS/broker/clients/connected", "2", 0));
 }
+
+#[test]
+fn a_forbidden_message_does_not_block_a_bridge() {
+    let broker = start(&setup(&[]));
+    let mut watcher = subscriber(&broker, "", "a", 1);
+    let mut bridge =
+        Client::connect(broker.mqtt_address(), &Hello { version: 0x84, ..Hello::persistent("edge") });
+    (0..3).for_each(|qos| bridge.publish(&Message::new("$SYS/broker/uptime", "1", qos)));
+    bridge.publish(&Message::new("a", "next", 1));
+    watcher.expect(&["next"]);
+}

@@ -103,12 +103,12 @@ fn a_client_that_is_far_behind_loses_only_messages_of_qos_0() {
     let mut slow =
         Client::connect(broker.mqtt_address(), &Hello { properties: vec![0x21, 0, 1], ..Hello::new("slow") });
     slow.subscribe_with(&[], &[("reliable", 1), ("lossy", 0)]);
-    let topics = ["reliable"; 2].into_iter().chain(["lossy"; 1500]).chain(["reliable"]);
+    let topics = ["reliable"; 2].into_iter().chain(["lossy"; 10_500]).chain(["reliable"]);
     connect(&broker, "p").publish_all(topics.map(|topic| Message::new(topic, topic, 1)));
     settle(&broker);
     let dropped = broker.broker().metrics().mqtt.dropped.get() as usize;
     assert!((501..=502).contains(&dropped), "{dropped}");
-    slow.expect(&[vec!["reliable"; 2], vec!["lossy"; 1500 - dropped], vec!["reliable"]].concat());
+    slow.expect(&[vec!["reliable"; 2], vec!["lossy"; 10_500 - dropped], vec!["reliable"]].concat());
 }
 
 #[test]
@@ -146,6 +146,55 @@ fn subscribers_that_do_not_read_cannot_stop_the_others() {
     publish(&broker, "a", "through");
     quick.expect(&["through"]);
     assert!(broker.broker().metrics().mqtt.memory_bytes.get() <= 9 << 20);
+}
+
+#[test]
+fn slow_downloads_are_not_cut_and_delay_no_small_message() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory_with(dir.path(), &setup(&["memory.budget=32MiB"]));
+    let is_over = Arc::new(AtomicBool::new(false));
+    let devices = Vec::from_iter((0..9).map(|number| {
+        let link = SlowDownload(TcpStream::connect(broker.mqtt_address()).unwrap(), is_over.clone());
+        let mut client = Client::greet(link, &Hello::new(""));
+        assert_eq!(client.code(), 0);
+        client.subscribe(&number.to_string(), 1);
+        thread::spawn(move || (0..6).for_each(|_| assert_eq!(client.take().payload.len(), 990_000)))
+    }));
+    let (mut publisher, mut quick) = (connect(&broker, "p"), subscriber(&broker, "quick", "a", 1));
+    for number in 0..9 {
+        publisher.publish_all((0..6).map(|_| Message::new(&number.to_string(), vec![0; 990_000], 1)));
+    }
+    for _ in 0..14 {
+        publisher.publish(&Message::new("a", "through", 1));
+        quick.expect(&["through"]);
+        thread::park_timeout(Duration::from_millis(500));
+    }
+    assert!(!devices.iter().any(thread::JoinHandle::is_finished));
+    is_over.store(true, Ordering::Relaxed);
+    devices.into_iter().for_each(|device| device.join().unwrap());
+}
+
+/// A link that receives 80 kB a second until its flag is set.
+struct SlowDownload(TcpStream, Arc<AtomicBool>);
+
+impl Read for SlowDownload {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.1.load(Ordering::Relaxed) || buffer.len() < 4000 {
+            return self.0.read(buffer);
+        }
+        thread::park_timeout(Duration::from_millis(50));
+        self.0.read(&mut buffer[..4000])
+    }
+}
+
+impl Write for SlowDownload {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A link that sends 20 kB a second until its flag is set.

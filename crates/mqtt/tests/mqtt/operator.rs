@@ -140,3 +140,17 @@ fn connects_and_disconnects_become_records_in_their_order() {
     ]);
     assert_eq!(Value::from_iter(events), expected);
 }
+
+#[test]
+fn the_backlog_of_a_member_includes_that_of_its_group() {
+    let broker = start(&setup(&[]));
+    let mut worker = Client::connect(broker.mqtt_address(), &Hello::persistent("worker"));
+    worker.subscribe("$share/g/jobs", 1);
+    worker.disconnect();
+    (0..3).for_each(|_| publish(&broker, "jobs", "job"));
+    let query = SessionQuery { client_id: Some("worker".into()), ..SessionQuery::default() };
+    assert_eq!(
+        list(&broker, |paging| OperatorCall::Sessions(query.clone(), paging), &["backlog"]),
+        json!([[3]])
+    );
+}

@@ -4,7 +4,10 @@ use ottla_testing_internal::TestBroker;
 
 use crate::{
     client::{Client, Hello, Message, PUBACK, property},
-    support::{add_partitions, block_on, connect, publish, records, settle, setup, start, subscriber},
+    support::{
+        add_partitions, block_on, connect, publish, records, settle, setup, start, start_with_clock,
+        subscriber,
+    },
 };
 
 /// A lasting session that takes one message at a time.
@@ -103,4 +106,17 @@ fn a_restart_continues_the_retained_messages_of_a_subscription_even_without_thei
     let mut client = Client::connect(broker.mqtt_address(), &Hello::persistent("s"));
     names[200..].iter().for_each(|name| client.expect(&[name]));
     client.expect(&["live"]);
+}
+
+#[test]
+fn a_crash_keeps_the_last_retained_message_of_a_topic_that_has_moved_to_another_partition() {
+    let (broker, clock) = start_with_clock(&[]);
+    let mut publisher = connect(&broker, "p");
+    for (partitions, payload) in [(3, "old"), (4, "new")] {
+        add_partitions(&broker, partitions);
+        publisher.publish_all((0..60).map(|number| Message::retained(&number.to_string(), payload, 1)));
+        clock.advance(std::time::Duration::from_millis(1));
+    }
+    let broker = TestBroker::over(broker.memory_storage().restart(), &setup(&[]));
+    subscriber(&broker, "s", "+", 1).expect(&["new"; 60]);
 }

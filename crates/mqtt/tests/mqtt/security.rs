@@ -251,3 +251,16 @@ fn removing_a_user_ends_its_connections_and_publishes_their_wills() {
     assert_eq!(alice.receive(), Got::Disconnect(0x87));
     admin.expect(&["alice"]);
 }
+
+#[test]
+fn a_will_needs_its_permission_when_it_is_due() {
+    let broker = start_with_users();
+    add(&broker, Permission::Allow, "alice", Operation::Write, "mqtt");
+    let mut admin = Client::connect(broker.mqtt_address(), &hello("admin"));
+    admin.subscribe("#", 1);
+    let with_will = Hello { will: Some(Message::new("door", "open", 1)), ..hello("alice") };
+    let _first = Client::connect(broker.mqtt_address(), &with_will);
+    add(&broker, Permission::Deny, "alice", Operation::Write, "mqtt:door");
+    Client::connect(broker.mqtt_address(), &hello("alice")).publish(&Message::new("a", "end", 1));
+    admin.expect(&["end"]);
+}

@@ -186,3 +186,16 @@ fn a_page_of_another_site_needs_a_password_or_the_setting() {
     let checking = setup(&["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"]);
     assert_eq!(code(&Setup { users: &[("alice", "secret")], ..checking }, "Mozilla/5.0", login), 0);
 }
+
+#[test]
+fn pings_of_websocket_do_not_keep_a_client_alive() {
+    let broker = start(&setup(&[]));
+    let (mut frames, _) = Frames::open(socket(&broker), "", usize::MAX);
+    frames.send(0x82, b"\x10\x0c\0\x04MQTT\x04\x02\0\x01\0\0").unwrap();
+    assert_eq!(frames.receive().unwrap(), (0x82, vec![0x20, 2, 0, 0]));
+    let mut is_answered = || {
+        std::thread::park_timeout(Duration::from_millis(100));
+        frames.send(0x89, b"").is_ok() && frames.receive().is_ok_and(|(first, _)| first == 0x8a)
+    };
+    assert!((0..300).any(|_| !is_answered()));
+}

@@ -176,7 +176,15 @@ fn put_subscription(out: &mut Vec<u8>, subscription: &Subscription) {
 fn will(rest: &mut &[u8]) -> Option<Box<Will>> {
     let (topic, qos, retain) = (text(rest).filter(|it| names::is_name(it))?.into(), qos(rest)?, flag(rest)?);
     let properties = bytes(rest).filter(|it| Properties::of_will(it).is_ok())?.into();
-    Some(Box::new(Will { topic, qos, retain, properties, payload: bytes(rest)?.into(), saved: None }))
+    Some(Box::new(Will {
+        topic,
+        qos,
+        retain,
+        properties,
+        payload: bytes(rest)?.into(),
+        saved: None,
+        owner: None,
+    }))
 }
 
 /// The fields that both versions have.
