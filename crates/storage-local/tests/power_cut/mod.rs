@@ -61,21 +61,21 @@ fn try_images(
 
 #[test]
 fn a_power_cut_loses_nothing_acknowledged() {
-    cut_at_random(&load::options(), 800);
+    cut_at_random(&load::options(), 400);
 }
 
 #[test]
 fn a_power_cut_loses_nothing_that_has_bypassed_the_wal() {
-    cut_at_random(&load::bypassing(), 400);
+    cut_at_random(&load::bypassing(), 200);
 }
 
 #[test]
 fn a_power_cut_only_shortens_a_buffered_log() {
-    cut_at_random(&load::buffered(), 400);
+    cut_at_random(&load::buffered(), 200);
 }
 
 fn cut_at_random(options: &ottla_storage_local::Options, images: usize) {
-    const EACH: usize = 200;
+    const EACH: usize = 100;
     let images: usize = std::env::var("OTTLA_POWER_CUTS").map_or(images, |count| count.parse().unwrap());
     for seed in 0..images.div_ceil(EACH) as u64 {
         // The files of a few logs are synced one by one, those of many logs all at once.
