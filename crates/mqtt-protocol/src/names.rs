@@ -86,8 +86,9 @@ pub fn prefix(filter: &str) -> &str {
 }
 
 fn fits(name: &str) -> bool {
+    // A shorter text cannot have too many levels.
     (1..=NAME_BYTES_MAX).contains(&name.len())
-        && name.bytes().filter(|byte| *byte == b'/').count() < LEVELS_MAX
+        && (name.len() < LEVELS_MAX || name.bytes().filter(|byte| *byte == b'/').count() < LEVELS_MAX)
 }
 
 /// A wildcard at the start does not match names that begin with `$`.
