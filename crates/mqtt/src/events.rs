@@ -4,7 +4,7 @@ use ottla_records::NewRecord;
 use serde_json::json;
 
 use crate::{
-    hub::Link,
+    hub::{Link, split_key},
     server::{Server, create_topic},
 };
 
@@ -20,7 +20,7 @@ pub(crate) struct Event {
 impl Event {
     /// The event of a session with this key. A disconnect has a reason.
     pub(crate) fn new(key: &str, Link { connection, .. }: &Link, reason: Option<&str>) -> Self {
-        let (user, client_id) = key.split_once('\0').unwrap_or_default();
+        let (user, client_id) = split_key(key);
         let json = json!({
             "event": if reason.is_some() { "disconnected" } else { "connected" },
             "client_id": client_id,

@@ -18,7 +18,7 @@ use crate::{
     access::{FilterPermissions, Identity, KnownPasswords},
     connection,
     figures::Figures,
-    hub::{Hub, Will},
+    hub::{Hub, Will, split_key},
     index::Index,
     journal::{self, LogEnds},
     memory::{Memory, Use},
@@ -317,7 +317,7 @@ impl Server {
 
     fn may_publish_will(&self, will: &Will) -> bool {
         will.owner.as_ref().is_none_or(|(key, peer)| {
-            let (user, client_id) = key.split_once('\0').unwrap_or_default();
+            let (user, client_id) = split_key(key);
             self.may_publish(&Identity::new(user, client_id, *peer), &will.topic)
         })
     }

@@ -199,6 +199,12 @@ impl Writer {
         }
     }
 
+    /// Whether the client has taken bytes from the socket since the last call. `unsent` keeps the count between calls.
+    pub fn is_draining(&self, unsent: &mut Option<i32>) -> bool {
+        let before = std::mem::replace(unsent, self.unsent_bytes());
+        before.is_some() && before != *unsent
+    }
+
     /// Whether written bytes may still wait to be sent.
     pub fn needs_flush(&self) -> bool {
         matches!(self.0, Half::Tls(_))

@@ -139,7 +139,7 @@ impl<'a> Answers<'a> {
                 _ => self.write_next().await?,
             };
             self.advance(written);
-            stalled = if written == 0 && !self.is_draining(&mut unsent) {
+            stalled = if written == 0 && !self.stream.is_draining(&mut unsent) {
                 stalled + patience
             } else {
                 Duration::ZERO
@@ -158,7 +158,7 @@ impl<'a> Answers<'a> {
         while self.stream.needs_flush()
             && timeout(patience, self.stream.writable()).await.ok().transpose()?.is_none()
         {
-            stalled = if self.is_draining(&mut unsent) { Duration::ZERO } else { stalled + patience };
+            stalled = if self.stream.is_draining(&mut unsent) { Duration::ZERO } else { stalled + patience };
             self.check_stall(stalled)?;
         }
         self.report_memory();
@@ -230,12 +230,6 @@ impl<'a> Answers<'a> {
             written -= part.len();
             self.ready.pop_front();
         }
-    }
-
-    /// Whether the client has taken bytes from the socket since the last call.
-    fn is_draining(&self, unsent: &mut Option<i32>) -> bool {
-        let before = std::mem::replace(unsent, self.stream.unsent_bytes());
-        before.is_some() && before != *unsent
     }
 
     fn forget_records(&mut self) {

@@ -37,7 +37,7 @@ pub(super) struct Output {
     pub(super) is_broken: bool,
     /// Whether each chunk is a frame of WebSocket.
     has_frames: bool,
-    /// How many bytes the socket held at the last look.
+    /// How many unsent bytes the socket held at the last check.
     unsent: Option<i32>,
     charge: Charge,
 }
@@ -122,8 +122,7 @@ impl Output {
 
     /// Whether the client has taken bytes from the socket since the last call.
     pub(super) fn is_draining(&mut self) -> bool {
-        let before = std::mem::replace(&mut self.unsent, self.writer.unsent_bytes());
-        before.is_some() && before != self.unsent
+        self.writer.is_draining(&mut self.unsent)
     }
 
     /// Writes until everything is sent, and counts the bytes.

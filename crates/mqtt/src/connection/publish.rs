@@ -22,7 +22,7 @@ use crate::{
 
 /// A client may have this many unreleased messages even if memory is short.
 const RECEIPTS_MIN: usize = 10;
-/// A bridge tells its state here. Clients cannot publish to other topics below `$SYS/`.
+/// A bridge reports its state here. Clients cannot publish to other topics below `$SYS/`.
 const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
 /// The longest wait of a retained message for the index. After that, only the follower waits.
 const INDEX_WAIT_MAX: Duration = Duration::from_secs(1);

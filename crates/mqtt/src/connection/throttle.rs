@@ -44,7 +44,7 @@ impl Delay {
             .then(|| Self { until: Instant::now() + wait, step: Box::pin(sleep(wait.min(STEP))) })
     }
 
-    /// Whether its time has passed, or `wait` tells that the quota no longer demands it. Otherwise, it wakes the task later.
+    /// Whether the delay has ended, or `wait` returns zero because the quota was raised. If not, the task is woken later.
     fn is_over(&mut self, context: &mut Context<'_>, wait: impl Fn() -> Duration) -> bool {
         while self.step.as_mut().poll(context).is_ready() {
             let now = Instant::now();
@@ -59,7 +59,7 @@ impl Delay {
 
 impl Server {
     /// Lets the delayed connection of a client read its remaining packets before a new one replaces it. They may end with
-    /// DISCONNECT. The new connection serves the delay instead.
+    /// DISCONNECT. The new connection then waits for the quota instead.
     pub(super) async fn hurry_predecessor(&self, client: &Identity) {
         let link = || {
             let sessions = &self.hub.borrow().sessions;
@@ -74,7 +74,7 @@ impl Server {
         sleep(self.count_published(client, 0)).await;
     }
 
-    /// Counts a PUBLISH of this length, or none for 0. Returns how long the next one must wait.
+    /// Counts a PUBLISH of this length, and returns how long the next one must wait. A length of 0 counts nothing.
     fn count_published(&self, client: &Identity, bytes: usize) -> Duration {
         let wait = self.use_quota(QuotaKind::MqttMessageRate, client, bytes.min(1));
         wait.max(self.use_quota(QuotaKind::ProducerByteRate, client, bytes))

@@ -67,15 +67,15 @@ pub(super) fn upgrade(bytes: &[u8], origins: &[String]) -> Result<Option<Upgrade
     let response = format!(
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {accept}\r\n{subprotocol}\r\n"
     );
-    // Some libraries send an origin too. Every browser has this name, and a page cannot change it.
+    // Some libraries send an origin too. Every browser has this word in its User-Agent, and a page cannot change that.
     let is_browser = values("user-agent").any(|agent| agent.starts_with("Mozilla/"));
     let host = values("host").next().unwrap_or_default();
     let foreign_origin = values("origin").find(|origin| is_browser && !is_trusted(origin, host, origins));
     Ok(Some(Upgrade { request_len, response, foreign_origin: foreign_origin.map(Into::into) }))
 }
 
-/// Trusts the listed sites, the browser's own machine, and the broker's. That must be named by its address, because anybody
-/// can make a name point to it.
+/// Trusts the listed sites, the browser's own machine, and the broker's machine. The origin must give the broker's IP
+/// address, because anybody can point a domain name at that machine.
 fn is_trusted(origin: &str, host: &str, origins: &[String]) -> bool {
     let machine = origin.split_once("://").map_or("", |(_, authority)| without_port(authority));
     let is_own = |address: IpAddr| address.is_loopback() || machine == without_port(host);

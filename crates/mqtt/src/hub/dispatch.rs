@@ -19,7 +19,7 @@ const SMALL_BYTES: usize = 4 << 10;
 pub(crate) struct Turn(usize);
 
 impl Turn {
-    /// In deliveries or in bytes. A connection writes this many bytes in one step.
+    /// The most work in one turn, counted in deliveries or in bytes. A connection writes this many bytes in one step.
     const WORK: usize = 32_768;
 
     pub(crate) fn is_over(&self) -> bool {

@@ -51,7 +51,7 @@ pub(crate) use self::{
     receipts::{Proof, Receipt, Receipts},
     refills::{Need, Refill},
     retained::{SavedScans, share_topic},
-    session::{Ending, Link, Pacing, Session, SessionId, Will},
+    session::{Ending, Link, Pacing, Session, SessionId, Will, split_key},
     subscriptions::{History, Subscription},
 };
 use self::{parked::Parked, refills::Refills, retained::NewRetained};

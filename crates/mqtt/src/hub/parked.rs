@@ -20,7 +20,7 @@ use crate::{
 
 /// A `+` after this many levels is watched as `#`. That bounds the number of shapes.
 const PLUS_LEVELS_MAX: usize = 8;
-/// How many counters a filter has. With the default budget and a million filters, one other in 40 counts as watched.
+/// How many counters a filter has. With the default budget and a million filters, one in 40 other filters wrongly counts as watched.
 const PROBES: u64 = 4;
 /// A counter has four bits. At this value, it never falls again.
 const COUNTER_MAX: u8 = 15;

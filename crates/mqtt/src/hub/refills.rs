@@ -52,7 +52,7 @@ pub(crate) struct Refill {
     pub(crate) need: Need,
 }
 
-/// What a session needs next.
+/// The data that a session needs next.
 #[derive(Debug)]
 pub(crate) enum Need {
     /// The message of its next entry, from the log.

@@ -1,10 +1,14 @@
 //! A session, and the link to its connection.
 
-use std::{borrow::Cow, cell::Cell, collections::VecDeque, ops::Range, rc::Rc, sync::Arc, task::Waker};
+use std::{
+    borrow::Cow, cell::Cell, collections::VecDeque, net::SocketAddr, ops::Range, rc::Rc, sync::Arc,
+    task::Waker,
+};
 
 use ottla_engine::metrics::Connection;
 use ottla_mqtt_protocol::{Properties, Publish, QoS, Reason, names::SHARED};
 use ottla_records::TimestampMs;
+use tokio::time::Instant;
 
 use super::{Entry, Queue, Receipts, Subscription, retained::Scans};
 use crate::{
@@ -15,6 +19,11 @@ use crate::{
 
 /// The memory of a session in the hub's tables, besides its own.
 const TABLE_BYTES: usize = 112;
+
+/// The user and the client id in the key of a session.
+pub(crate) fn split_key(key: &str) -> (&str, &str) {
+    key.split_once('\0').unwrap_or_default()
+}
 
 /// The number of a session while it exists.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -80,7 +89,7 @@ pub(crate) struct Will {
     /// The commit for which its CONNACK waits. `None` if it comes from the journal.
     pub(crate) saved: Option<Commit>,
     /// The key of its session and the client's address, to check the permission again. `None` if it comes from the journal.
-    pub(crate) owner: Option<(Arc<str>, std::net::SocketAddr)>,
+    pub(crate) owner: Option<(Arc<str>, SocketAddr)>,
 }
 
 /// The hub's handle on a connection.
@@ -101,7 +110,7 @@ pub(crate) enum Pacing {
     Free,
     Delayed,
     /// A new connection is about to replace this one. Until this time, no quota delays it.
-    Hurried(tokio::time::Instant),
+    Hurried(Instant),
 }
 
 /// Why a connection ends.
@@ -169,7 +178,7 @@ impl Session {
 
     /// Its user and its client id.
     pub(crate) fn names(&self) -> (&str, &str) {
-        self.key.split_once('\0').unwrap_or_default()
+        split_key(&self.key)
     }
 
     /// Whether its subscriptions and its queue must survive a restart.
@@ -239,7 +248,7 @@ impl Link {
     }
 
     pub(crate) fn is_hurried(&self) -> bool {
-        matches!(self.pacing.get(), Pacing::Hurried(until) if tokio::time::Instant::now() < until)
+        matches!(self.pacing.get(), Pacing::Hurried(until) if Instant::now() < until)
     }
 
     pub(crate) fn wake(&self) {

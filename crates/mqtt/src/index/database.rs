@@ -43,7 +43,7 @@ pub(crate) struct Database {
     is_loading: bool,
 }
 
-/// What the network thread needs to know without asking.
+/// Figures that each use of the index returns, so that the network thread needs no query for them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Summary {
     pub(crate) retained: usize,

@@ -15,7 +15,7 @@ use crate::{
 /// A scan steps over this many names before it seeks. A seek costs about as much.
 const STEPS_BEFORE_SEEK: usize = 4;
 
-/// What is left of the limits of a page.
+/// The room that remains in a page.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScanLimits {
     pub(crate) messages: usize,

@@ -1,4 +1,4 @@
-//! What an operator sees of MQTT: `ottla mqtt`, the same over HTTP, and the log.
+//! Tests `ottla mqtt`, the same calls over HTTP, and the log lines about MQTT clients.
 
 use std::io::{BufRead, BufReader};
 
