@@ -4,6 +4,8 @@
 //! The module `spec` parses the attributes, and `generate` creates the code. The encoding of the types
 //! (strings, arrays, null) is defined by the `Wire` trait in `ottla-protocol`.
 
+#![warn(missing_docs)]
+
 mod generate;
 mod spec;
 

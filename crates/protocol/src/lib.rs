@@ -32,6 +32,8 @@
 //! * The meaning of offsets, epochs and other values is defined in other crates.
 //! * Each message is defined once, as a struct. The code that decodes, encodes and measures it is generated.
 
+#![warn(missing_docs)]
+
 // The generated code refers to this crate by name, and some of it is in this crate.
 extern crate self as ottla_protocol;
 

@@ -20,6 +20,8 @@
 //! files never determine an allocation or cause a panic: each is checked against the bytes that are present.
 //! Parsing copies nothing; its results borrow from the batch.
 
+#![warn(missing_docs)]
+
 pub mod batch;
 pub mod builder;
 mod by_time;

@@ -114,6 +114,8 @@
 //!   can create is limited.
 //! * Only mistakes in the test cause panics, and they happen in the test's thread.
 
+#![warn(missing_docs)]
+
 mod cluster;
 mod connection;
 mod cutter;
