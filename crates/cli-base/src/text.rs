@@ -1,45 +1,13 @@
-//! Decodes text files, as editors and shells on any system save them.
+//! Reads the text files that a command is given.
 
-use std::{fmt, fs::File, io::Read, path::Path};
+use std::{fs::File, io::Read, path::Path};
+
+pub use ottla_text::{Fallback, decode, line_at_end};
 
 use crate::failure::Failure;
 
 /// The size of the largest file of settings or offsets, in MiB.
 const FILE_MIB_MAX: u64 = 64;
-
-/// The reasons why a file is not text, with the line.
-#[derive(Debug, Eq, PartialEq)]
-pub struct NotText {
-    /// The line, from 1.
-    pub line: usize,
-    /// What is wrong.
-    pub fault: &'static str,
-}
-
-impl fmt::Display for NotText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: save the file as UTF-8", self.fault)
-    }
-}
-
-/// The encoding of a file that is neither UTF-8 nor marked as UTF-16.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Fallback {
-    /// Refuse the file.
-    Refuse,
-    /// Read it as Latin-1, as Java does with properties.
-    Latin1,
-}
-
-/// Decodes UTF-8, and UTF-16 with a byte-order mark. Removes the mark.
-pub fn decode(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
-    match *bytes {
-        [0xff, 0xfe, ref rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, ref rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => utf8(bytes, fallback),
-    }
-    .and_then(without_nul)
-}
 
 /// Reads and decodes a file of settings or offsets.
 pub fn read_file(path: &Path, fallback: Fallback) -> Result<String, Failure> {
@@ -51,99 +19,4 @@ pub fn read_file(path: &Path, fallback: Fallback) -> Result<String, Failure> {
         return Err(Failure::usage(format!("{name} is larger than {FILE_MIB_MAX} MiB")));
     }
     decode(bytes, fallback).map_err(|error| Failure::usage(format!("{name}:{}: {error}", error.line)))
-}
-
-fn utf8(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
-    match (String::from_utf8(bytes), fallback) {
-        (Ok(text), _) => Ok(match text.strip_prefix('\u{feff}') {
-            Some(text) => text.to_owned(),
-            None => text,
-        }),
-        (Err(error), Fallback::Latin1) => Ok(error.as_bytes().iter().copied().map(char::from).collect()),
-        (Err(error), Fallback::Refuse) => {
-            let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
-            let line = 1 + valid.filter(|byte| **byte == b'\n').count();
-            Err(NotText { line, fault: "this line is not UTF-8, but perhaps Latin-1 or Windows-1252" })
-        }
-    }
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(bytes.len() / 2);
-    for char in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        match char {
-            Ok(char) => text.push(char),
-            Err(_) => return Err(not_utf16(&text)),
-        }
-    }
-    if rest.is_empty() { Ok(text) } else { Err(not_utf16(&text)) }
-}
-
-fn not_utf16(before: &str) -> NotText {
-    NotText { line: line_at_end(before), fault: "the file starts like UTF-16, but this line is not" }
-}
-
-/// Text has no NUL. UTF-16 without a byte-order mark has many.
-fn without_nul(text: String) -> Result<String, NotText> {
-    match text.split_once('\0') {
-        None => Ok(text),
-        Some((before, _)) => Err(NotText {
-            line: line_at_end(before),
-            fault: "this line has a NUL byte, as in UTF-16 without a byte-order mark",
-        }),
-    }
-}
-
-/// The number of the last line, from 1.
-pub fn line_at_end(text: &str) -> usize {
-    1 + text.matches('\n').count()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const TEXT: &str = "a = 1\r\nb = \"é😀\"\r\n";
-
-    fn in_utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect()
-    }
-
-    #[test]
-    fn every_marked_encoding_gives_the_same_text() {
-        for bytes in [
-            TEXT.as_bytes().to_vec(),
-            format!("\u{feff}{TEXT}").into_bytes(),
-            in_utf16(TEXT, u16::to_le_bytes),
-            in_utf16(TEXT, u16::to_be_bytes),
-        ] {
-            for fallback in [Fallback::Refuse, Fallback::Latin1] {
-                assert_eq!(decode(bytes.clone(), fallback).as_deref(), Ok(TEXT), "{bytes:?}");
-            }
-        }
-        assert_eq!(decode(Vec::new(), Fallback::Refuse).as_deref(), Ok(""));
-    }
-
-    #[test]
-    fn other_encodings_are_refused_with_the_line() {
-        let refused = |bytes: &[u8]| decode(bytes.to_vec(), Fallback::Refuse).unwrap_err();
-        let latin1 = refused(b"a = 1\r\nb = \"caf\xe9\"\r\nc = \"\xe9\"\r\n");
-        assert_eq!(
-            (latin1.line, latin1.to_string()),
-            (2, "this line is not UTF-8, but perhaps Latin-1 or Windows-1252: save the file as UTF-8".into()),
-        );
-        let unmarked: Vec<u8> = "a = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert!(refused(&unmarked).fault.contains("UTF-16 without a byte-order mark"));
-        let mut odd = in_utf16("a\nb", u16::to_le_bytes);
-        odd.push(b'c');
-        assert_eq!(refused(&odd).line, 2);
-        // An unpaired surrogate.
-        assert_eq!(refused(&[0xff, 0xfe, b'\n', 0, 0, 0xd8]).line, 2);
-    }
-
-    #[test]
-    fn properties_may_be_latin_1() {
-        assert_eq!(decode(b"a=caf\xe9".to_vec(), Fallback::Latin1).as_deref(), Ok("a=café"));
-    }
 }
