@@ -17,7 +17,7 @@ pub mod lookup;
 pub mod position;
 pub mod produce;
 mod profile;
-pub mod properties;
 pub mod table;
 pub mod terminal;
 pub mod text;
+pub use ottla_text::properties;

@@ -5,11 +5,10 @@ use std::{
     os::fd::{AsFd, BorrowedFd},
 };
 
+use ottla_security::{PASSWORD_BYTES_MAX, check_password};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use thiserror::Error;
 
-/// The maximum length of a password in bytes. Clients send it in one message of at most 4 KiB.
-const BYTES_MAX: usize = 1000;
 const TOO_LONG: PasswordError = PasswordError::Invalid("must have at most 1000 bytes");
 const NOT_UTF_8: PasswordError = PasswordError::Invalid("must be text in UTF-8");
 /// The key Control-C.
@@ -74,7 +73,7 @@ fn first_line(input: &mut impl BufRead) -> Result<String, PasswordError> {
             return Err(PasswordError::Interrupted);
         }
         // A line may also have a byte-order mark and two bytes at its end.
-        if line.len() > BYTES_MAX + 5 {
+        if line.len() > PASSWORD_BYTES_MAX + 5 {
             return Err(TOO_LONG);
         }
         if end.is_some() || read == 0 {
@@ -96,17 +95,11 @@ fn check(line: &[u8]) -> Result<String, PasswordError> {
 ///
 /// # Errors
 /// [`PasswordError::None`] if it is empty, and [`PasswordError::Invalid`].
-pub fn validate(password: &str) -> Result<(), PasswordError> {
+fn validate(password: &str) -> Result<(), PasswordError> {
     if password.is_empty() {
         return Err(PasswordError::None);
     }
-    if password.len() > BYTES_MAX {
-        return Err(TOO_LONG);
-    }
-    if password.chars().any(char::is_control) {
-        return Err(PasswordError::Invalid("must not contain control characters"));
-    }
-    Ok(())
+    check_password(password).map_err(PasswordError::Invalid)
 }
 
 /// A terminal that does not show what is typed, until this is dropped.
@@ -150,7 +143,7 @@ mod tests {
         ] {
             assert_eq!(first_line(&mut input.as_bytes()).unwrap(), expected, "{input:?}");
         }
-        let longest = "x".repeat(BYTES_MAX);
+        let longest = "x".repeat(PASSWORD_BYTES_MAX);
         assert_eq!(first_line(&mut format!("\u{feff}{longest}\r\n").as_bytes()).unwrap(), longest);
     }
 

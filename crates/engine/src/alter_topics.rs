@@ -135,7 +135,7 @@ mod tests {
 
     async fn start(storage: MemoryStorage) -> Arc<Broker> {
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        Arc::new(Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
+        Arc::new(Broker::start(Arc::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
     }
 
     async fn with_topic(settings: &[(&str, &str)]) -> Arc<Broker> {

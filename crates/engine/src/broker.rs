@@ -50,7 +50,7 @@ pub enum StartError {
 
 /// A broker.
 pub struct Broker {
-    storage: Box<dyn Storage>,
+    storage: Arc<dyn Storage>,
     pub(crate) client_settings: ClientSettings,
     pub(crate) security: Security,
     pub(crate) transactions: Transactions,
@@ -88,7 +88,7 @@ impl Broker {
     /// # Errors
     /// See [`StartError`].
     pub fn start(
-        storage: Box<dyn Storage>,
+        storage: Arc<dyn Storage>,
         settings: BrokerSettings,
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
@@ -97,7 +97,7 @@ impl Broker {
     }
 
     async fn load(
-        storage: Box<dyn Storage>,
+        storage: Arc<dyn Storage>,
         mut settings: BrokerSettings,
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
@@ -350,7 +350,7 @@ mod tests {
         let storage = MemoryStorage::new(MemoryOptions::default());
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
         let broker =
-            Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap();
+            Broker::start(Arc::new(storage), BrokerSettings::default(), clock, random).await.unwrap();
         for expected in 0..i64::from(PRODUCER_ID_BLOCK) + 5 {
             assert_eq!(broker.next_producer_id().await.unwrap(), ProducerId(expected));
         }

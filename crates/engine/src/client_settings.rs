@@ -292,7 +292,7 @@ mod tests {
 
     async fn start(storage: MemoryStorage) -> Arc<Broker> {
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        Arc::new(Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
+        Arc::new(Broker::start(Arc::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
     }
 
     fn set(name: &str, value: &str) -> SettingChanges {
@@ -347,7 +347,7 @@ mod tests {
         settings.apply("node.id", "5").unwrap();
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
         let next =
-            Broker::start(Box::new(MemoryStorage::of(broker.storage()).restart()), settings, clock, random)
+            Broker::start(Arc::new(MemoryStorage::of(broker.storage()).restart()), settings, clock, random)
                 .await
                 .unwrap();
         assert_eq!(next.settings().given("log.retention.ms").unwrap().to_string(), "-1");

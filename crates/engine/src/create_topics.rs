@@ -105,7 +105,7 @@ mod tests {
     async fn broker() -> Arc<Broker> {
         let storage = MemoryStorage::new(MemoryOptions::default());
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-        Arc::new(Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
+        Arc::new(Broker::start(Arc::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
     }
 
     fn request(name: impl Into<String>, partitions: i32) -> TopicRequest {

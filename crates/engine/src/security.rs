@@ -438,7 +438,7 @@ mod tests {
         for (name, value) in settings {
             given.apply(name, value).unwrap();
         }
-        Arc::new(Broker::start(Box::new(storage), given, clock, random).await.unwrap())
+        Arc::new(Broker::start(Arc::new(storage), given, clock, random).await.unwrap())
     }
 
     const ALICE: Client<'_> = Client { principal: "User:alice", host: "127.0.0.1" };

@@ -463,7 +463,7 @@ mod tests {
     async fn start(storage: MemoryStorage, settings: BrokerSettings) -> Arc<Broker> {
         let seed = u64::try_from(storage.leader_epoch().0).unwrap();
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(seed)));
-        Arc::new(Broker::start(Box::new(storage), settings, clock, random).await.unwrap())
+        Arc::new(Broker::start(Arc::new(storage), settings, clock, random).await.unwrap())
     }
 
     fn names(broker: &Broker) -> Vec<Arc<str>> {

@@ -94,7 +94,8 @@ impl<A> Handed<A> {
         // Keepalive detects clients that vanished without closing the connection, even while a response waits
         // for them.
         sockopt::set_socket_keepalive(&socket, true)?;
-        sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+        // A socket that lacks this option keeps the time of the system.
+        let _ = sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE);
         Ok(Accepted {
             local: socket.local_addr()?,
             peer: socket.peer_addr()?,

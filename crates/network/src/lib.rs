@@ -8,7 +8,7 @@
 //! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
 //! | `spool` | keeps frames that arrive slowly in a file instead |
 //! | `probation`, `passwords` | limit what clients cost before they have authenticated |
-//! | [`runtime`] | runs the tasks of the binary's other threads |
+//! | [`runtime`] | runs the tasks of the other threads |
 //!
 //! Architecture invariant: this crate knows no protocol.
 

@@ -1,15 +1,81 @@
-//! Runs Tokio's scheduler for the binary's threads that are not network threads.
+//! Runs Tokio's scheduler for the threads that are not network threads.
 //!
 //! Tokio's scheduler is generic, so the crate that calls it compiles it. These functions let this crate do that, because a
-//! release does not optimise the binary's own crate.
+//! release does not optimise the binary and the server's crate.
 
-use std::pin::{Pin, pin};
+use std::{
+    io,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, Wake, Waker},
+    thread::{self, Thread},
+    time::Duration,
+};
 
 use ottla_storage::BoxFuture;
 use tokio::{
-    runtime::{Handle, Runtime},
+    runtime::{Builder, Handle, Runtime},
+    sync::oneshot,
     task::JoinHandle,
 };
+
+/// How long the end of a [`RuntimeThread`] waits for blocking work. Resolving a host name can take much longer.
+const BLOCKING_WORK_MAX: Duration = Duration::from_secs(1);
+
+/// A runtime on a thread of its own. Dropping it cancels the tasks, and waits for the end of the thread.
+#[derive(Debug)]
+pub struct RuntimeThread {
+    handle: Handle,
+    running: Option<(oneshot::Sender<()>, thread::JoinHandle<()>)>,
+}
+
+impl RuntimeThread {
+    /// # Errors
+    /// The system refuses a thread.
+    pub fn start(name: &str) -> io::Result<Self> {
+        let (runtime, (stop, stopped)) =
+            (Builder::new_current_thread().enable_all().build()?, oneshot::channel());
+        let handle = runtime.handle().clone();
+        let thread = thread::Builder::new().name(name.into()).spawn(move || {
+            let _ = block_on(&runtime, stopped);
+            runtime.shutdown_timeout(BLOCKING_WORK_MAX);
+        })?;
+        Ok(Self { handle, running: Some((stop, thread)) })
+    }
+
+    pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+}
+
+impl Drop for RuntimeThread {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            // A thread that panicked has already reported that.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Blocks this thread until a future ends. The future must need no runtime. Unlike Tokio's functions, this also works inside one.
+pub fn block_thread_on<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    // A task that has used up its share of Tokio's time would never see the result otherwise.
+    let mut future = pin!(tokio::task::coop::unconstrained(future));
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => thread::park(),
+        }
+    }
+}
 
 /// Works like [`Runtime::block_on`].
 pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand};
+use ottla_server::config::Flags;
 
 /// Event streaming that speaks the Kafka protocol, in one small binary.
 #[derive(Debug, Parser)]
@@ -87,6 +88,26 @@ pub struct ServeArgs {
     pub show_config: bool,
 }
 
+impl From<ServeArgs> for Flags {
+    fn from(args: ServeArgs) -> Self {
+        let ServeArgs {
+            config,
+            data,
+            listen,
+            advertise,
+            mqtt,
+            memory,
+            cluster,
+            bucket,
+            node_id,
+            zone,
+            set,
+            ..
+        } = args;
+        Self { config, data, listen, advertise, mqtt, memory, cluster, bucket, node_id, zone, set }
+    }
+}
+
 /// The flags of `ottla health`: those of `ottla serve` that decide where the broker listens.
 #[derive(Clone, Debug, clap::Args)]
 pub struct HealthArgs {
@@ -101,7 +122,7 @@ pub struct HealthArgs {
     set: Vec<String>,
 }
 
-impl From<HealthArgs> for ServeArgs {
+impl From<HealthArgs> for Flags {
     fn from(HealthArgs { config, listen, set }: HealthArgs) -> Self {
         Self { config, listen, set, ..Self::default() }
     }
@@ -124,7 +145,7 @@ pub struct ClusterPlace {
     set: Vec<String>,
 }
 
-impl From<ClusterPlace> for ServeArgs {
+impl From<ClusterPlace> for Flags {
     fn from(ClusterPlace { cluster, bucket, config, set }: ClusterPlace) -> Self {
         Self { cluster, bucket, config, set, ..Self::default() }
     }

@@ -15,6 +15,11 @@ use ottla_cli::{
     properties, terminal,
     text::{self, Fallback},
 };
+use ottla_server::{
+    config::{self, Flags, Machine},
+    http,
+    listen::dialled,
+};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde_json::Value;
 use ureq::{
@@ -22,12 +27,7 @@ use ureq::{
     tls::{Certificate, RootCerts, TlsConfig},
 };
 
-use crate::{
-    args::{MemoryArgs, ServeArgs},
-    config::{self, Machine},
-    http,
-    start_output::dialled,
-};
+use crate::args::MemoryArgs;
 
 /// The longest wait for the report.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -74,7 +74,7 @@ fn url(MemoryArgs { url, config, set, .. }: MemoryArgs, scheme: &str) -> Result<
     if let Some(url) = url {
         return Ok(if url.contains("://") { url } else { format!("{scheme}://{url}") });
     }
-    let config = config::load(&ServeArgs { config, set, ..ServeArgs::default() }, &Machine)?;
+    let config = config::load(&Flags { config, set, ..Flags::default() }, &Machine)?;
     match http::addresses(&config)?.pop() {
         None => Err("the report needs HTTP, but http.listen is off".into()),
         Some(address) if address.port() == 0 => {

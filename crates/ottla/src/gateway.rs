@@ -11,9 +11,10 @@ use std::{
 use ottla_cli::{Context, Exit, Failure, Single};
 use ottla_engine::settings::BrokerSettings;
 use ottla_gateway::{Config, Gateway, Links, TlsSource};
+use ottla_server::{config::HostPort, listen, listener_security::start_tls};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{config::HostPort, glibc, listen, listener_security::start_tls, log, serve::raise_file_limit};
+use crate::{glibc, log, serve::raise_file_limit};
 
 /// How long a slow peer may hold memory that others wait for.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -13,10 +13,9 @@ use std::{
 
 use rustls::{ClientConfig, ClientConnection, RootCertStore, crypto::aws_lc_rs};
 
-use crate::{
-    args::ServeArgs,
-    config::{self, Machine},
-    start_output::dialled,
+use ottla_server::{
+    config::{self, Flags, Machine},
+    listen::dialled,
 };
 
 /// The longest wait for the connection, and for the answer.
@@ -27,7 +26,7 @@ const API_VERSIONS: &[u8] = b"\0\0\0\x16\0\x12\0\0\0\0\0\x01\0\x0cottla-health";
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
 /// Runs the check. Every failure has exit code 1, because Docker reserves 2.
-pub fn run(args: &ServeArgs) -> ExitCode {
+pub fn run(args: &Flags) -> ExitCode {
     match check(args) {
         Ok(address) => {
             // The exit code is the result, even if nobody reads the output.
@@ -41,7 +40,7 @@ pub fn run(args: &ServeArgs) -> ExitCode {
     }
 }
 
-fn check(args: &ServeArgs) -> Result<SocketAddr, String> {
+fn check(args: &Flags) -> Result<SocketAddr, String> {
     let config = config::load(args, &Machine).map_err(|error| error.to_string())?;
     let known = config.listeners.iter().filter(|it| !it.optional && it.address.port() != 0);
     let listener = known

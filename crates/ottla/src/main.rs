@@ -1,32 +1,23 @@
-//! The `ottla` binary.
+//! The `ottla` binary: flags, signals and printing. The broker itself is `ottla-server`.
 //!
 //! A release does not optimise this crate, and an `async fn` is compiled in the crate that polls it. So functions of other
 //! crates that start tasks or read much data return boxed futures. `docs/internals/build.md` has the details.
 
-mod admin;
 mod args;
-mod certificates;
 mod cluster;
-mod config;
 mod debug;
-mod declared_topics;
 mod gateway;
 mod glibc;
 mod health;
-mod http;
-mod listen;
-mod listener_security;
 mod log;
 mod log_levels;
 mod manual;
-mod mqtt;
 mod program_pages;
 mod progress;
 mod repair;
 mod serve;
 mod start_output;
 mod storage;
-mod tokens;
 mod user;
 
 use std::{
@@ -37,18 +28,19 @@ use std::{
 use clap::{CommandFactory, FromArgMatches};
 
 use args::{Args, Command, DebugCommand, ServeArgs};
-use config::{Config, Machine};
+use ottla_server::config::{self, Config, Machine};
 
 fn main() -> ExitCode {
     glibc::resolve_names_without_plugins();
     glibc::limit_heaps();
+    ottla_storage_local::handle_bus_errors();
     let matches =
         Args::command().try_get_matches().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit());
     if let Some(command) = cluster::find_command(&matches) {
         return cluster::run(command);
     }
     match Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
-        Command::Serve(args) => serve(&args),
+        Command::Serve(args) => serve(args),
         Command::Gateway(args) => gateway::run(&args),
         Command::Health(args) => health::run(&args.into()),
         Command::Debug(DebugCommand::Memory(args)) => debug::memory(args),
@@ -66,16 +58,17 @@ fn main() -> ExitCode {
     }
 }
 
-fn serve(args: &ServeArgs) -> ExitCode {
+fn serve(args: ServeArgs) -> ExitCode {
     glibc::release_large_buffers();
-    let config = match config::load(args, &Machine) {
+    let shows_config = args.show_config;
+    let config = match config::load(&args.into(), &Machine) {
         Ok(config) => config,
         Err(error) => {
             eprintln!("ottla: {error}");
             return ExitCode::from(config::EXIT_CODE);
         }
     };
-    if args.show_config {
+    if shows_config {
         return show(&config);
     }
     glibc::share_heap_if_small(config.settings.memory_budget);

@@ -1,10 +1,6 @@
 //! The text that `ottla serve` prints when the broker is ready.
 
-use std::{
-    fs,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
-};
+use std::{fs, net::SocketAddr, sync::Arc};
 
 use ottla_engine::settings::Durability;
 use ottla_engine::{
@@ -12,34 +8,11 @@ use ottla_engine::{
     settings::{BROKER, Source},
 };
 use ottla_kafka::SaslMechanism;
-
-use crate::{config::Config, listener_security::Secured, mqtt::MqttAddress};
-
-/// Where the broker keeps its data.
-pub enum Kept {
-    /// In the data directory.
-    OnDisk {
-        /// Whether writes bypass the page cache.
-        is_direct: bool,
-        /// How many batches the start has read from the write-ahead log.
-        replayed: u64,
-    },
-    /// In a cluster.
-    InCluster {
-        /// The address of its database.
-        database: String,
-    },
-}
+use ottla_server::{Description, Kept, MqttAddress, Secured, listen::dialled};
 
 /// Prints where the broker listens, its main settings, and notes about them.
-pub fn print(
-    config: &Config,
-    listeners: &[(SocketAddr, &Secured)],
-    mqtt: &[MqttAddress],
-    console: Option<&str>,
-    kept: &Kept,
-    broker: &Broker,
-) {
+pub fn print(server: &Description, broker: &Broker) {
+    let Description { config, kafka: listeners, mqtt, http, kept } = server;
     println!("ottla {}", env!("CARGO_PKG_VERSION"));
     for (address, secured) in listeners {
         println!("  listening on {address}{}", way_in(secured));
@@ -74,7 +47,7 @@ pub fn print(
         };
         println!("  mqtt         {}{way}", it.address);
     }
-    if let Some(console) = console {
+    if let Some(console) = &http.description {
         println!("  console      {console}");
     }
     match kept {
@@ -95,6 +68,7 @@ pub fn print(
             println!("  database     {database}");
             println!("  bucket       {}", config.settings.cluster.bucket.as_deref().unwrap_or_default());
         }
+        Kept::Given => {}
     }
     println!("  memory       {} MiB", config.settings.memory_budget >> 20);
     let topics = broker.topics().all().count();
@@ -156,10 +130,13 @@ pub fn print(
         );
         println!("               kcat -b {kafka} -C -t {} -K ' ' -e", config.settings.mqtt.topic);
     }
+    if config.image.as_ref().is_some_and(|image| image.replaces_kafka) {
+        print_kafkas_lines(config.settings.node_id);
+    }
 }
 
 /// Prints the lines of Kafka's log that Testcontainers and scripts wait for.
-pub fn print_kafkas_lines(node_id: i32) {
+fn print_kafkas_lines(node_id: i32) {
     println!("For tools that wait for Apache Kafka's log:");
     println!("  [BrokerLifecycleManager id={node_id}] Transitioning from RECOVERY to RUNNING.");
     println!("  [KafkaRaftServer nodeId={node_id}] Kafka Server started (kafka.server.KafkaRaftServer)");
@@ -167,9 +144,9 @@ pub fn print_kafkas_lines(node_id: i32) {
 }
 
 /// Warnings about a broker that is open to everybody, or to nobody.
-fn warnings(listeners: &[(SocketAddr, &Secured)], broker: &Broker) -> impl Iterator<Item = &'static str> {
+fn warnings(listeners: &[(SocketAddr, Secured)], broker: &Broker) -> impl Iterator<Item = &'static str> {
     let public =
-        || listeners.iter().filter(|(address, _)| !address.ip().to_canonical().is_loopback()).map(|it| it.1);
+        || listeners.iter().filter(|(address, _)| !address.ip().to_canonical().is_loopback()).map(|it| &it.1);
     let is_open = public().any(|secured| !secured.authenticates);
     let is_readable = |it: &SaslMechanism| matches!(it, SaslMechanism::Plain | SaslMechanism::OAuthBearer);
     let mut mechanisms = listeners.iter().flat_map(|(_, secured)| &secured.security.mechanisms);
@@ -237,17 +214,6 @@ fn way_in(secured: &Secured) -> String {
         (false, names) => format!(" with {}", names.join(", ")),
         (true, names) => format!(" with TLS and {}", names.join(", ")),
     }
-}
-
-/// The address with which a client on this machine can reach a listener.
-pub fn dialled(mut address: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() {
-        address.set_ip(match address {
-            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
-    }
-    address
 }
 
 fn in_container() -> bool {

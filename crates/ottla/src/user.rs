@@ -13,12 +13,9 @@ use ottla_cli::{
     password::{self, PasswordError},
     user::{Command, Outcome},
 };
-use ottla_engine::{
-    SECURITY_TEXT_MAX, USERS_MAX,
-    rules::{Credential, ITERATIONS_DEFAULT, Mechanism, text_salt},
-    user_row,
-};
-use ottla_storage::{Random, SecurityChange, SecurityStore, StateStoreError, SystemRandom, UserRow};
+use ottla_engine::{SECURITY_TEXT_MAX, USERS_MAX, rules::Mechanism, user_row};
+use ottla_server::credentials;
+use ottla_storage::{SecurityChange, SecurityStore, StateStoreError, SystemRandom, UserRow};
 use ottla_storage_local::{IdleState, IdleStateError, LocalStorageError};
 use thiserror::Error;
 
@@ -142,16 +139,4 @@ fn opening(data: &Path, error: IdleStateError) -> UserError {
         IdleStateError::Open(LocalStorageError::InUse { .. }) => UserError::InUse(data.display().to_string()),
         error => UserError::Data(error),
     }
-}
-
-/// The stored form of a password: one credential for each mechanism.
-pub fn credentials(password: &str, random: &dyn Random) -> [Credential; 2] {
-    Mechanism::ALL.map(|it| {
-        Credential::new(
-            it,
-            password,
-            text_salt(&[random.next_16(), random.next_16()].concat()),
-            ITERATIONS_DEFAULT,
-        )
-    })
 }

@@ -16,6 +16,7 @@
 mod acl;
 mod certificate_name;
 mod der;
+mod password;
 mod plain;
 mod quota;
 mod quota_usage;
@@ -24,6 +25,7 @@ mod scram;
 
 pub use acl::{Acl, AclFilter, Acls, Client, MQTT_FILTER_PREFIX, NameFilter, Permission, Policy};
 pub use certificate_name::{InvalidRules, NameRules, distinguished_name};
+pub use password::{PASSWORD_BYTES_MAX, check_password};
 pub use plain::{InvalidPlain, PlainMessage};
 pub use quota::{QuotaChange, QuotaEntity, QuotaKind, Quotas};
 pub use quota_usage::{Bucket, QuotaUsage};

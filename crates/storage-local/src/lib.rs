@@ -61,4 +61,5 @@ pub use progress::SEGMENT_BYTES_DONE;
 pub use recovery::{KnownLogs, RecoveryError};
 pub use state::{StateDb, StateError, StateProblem};
 pub use store::{LogStore, OpenError, World};
+pub use system::mapped_pages::handle_bus_errors;
 pub use wal::{intake::LocalAppender, replay::WalError};

@@ -1,29 +1,30 @@
-//! A broker in the test's own process: the engine and the Kafka server with a given storage, on a free port
-//! of the loopback interface.
+//! A broker in the test's own process: a [`Server`] with a given storage, on a free port of the loopback interface.
 
 use std::{
     fmt,
+    hash::{BuildHasher, RandomState},
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::Path,
-    sync::{Arc, mpsc},
-    thread::{self, JoinHandle},
+    sync::Arc,
+    time::Duration,
 };
 
 use ottla_engine::{
     Broker, UserChange,
-    groups::{GroupSettings, Groups, Owner},
+    groups::Groups,
     rules::{Credential, ITERATIONS_MIN, Mechanism},
-    settings::BrokerSettings,
 };
-use ottla_kafka::{
-    EMBEDDED_PROTOCOL, Identity, Listener, ListenerSecurity, Patience, ServerConfig, subscription_topics,
+use ottla_kafka::{ListenerSecurity, Patience};
+use ottla_mqtt::MqttConfig;
+use ottla_network::{Tls, runtime::block_thread_on};
+use ottla_records::TimestampMs;
+use ottla_server::{
+    Listeners, MqttAddress, Parts, Secured, Server,
+    config::{self, Advertised, Config, HostPort},
 };
-use ottla_mqtt::{Mqtt, MqttConfig};
-use ottla_network::{Network, NetworkConfig, Server, Tls};
-use ottla_storage::{Clock, SeededRandom, Storage, SystemClock, SystemRandom};
+use ottla_storage::{Clock, SeededRandom, Storage, SystemClock};
 use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
 use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
-use tokio::runtime::Runtime;
 
 use crate::TestClient;
 
@@ -60,7 +61,7 @@ impl Default for Setup<'_> {
             settings: &[],
             socket: None,
             advertise: None,
-            clock: Arc::new(SystemClock::new()),
+            clock: Arc::new(LibraryClock(SystemClock::new())),
             patience: Patience::default(),
             threads: 2,
             security: ListenerSecurity::default(),
@@ -69,6 +70,41 @@ impl Default for Setup<'_> {
             seed: 1,
             mqtt: None,
         }
+    }
+}
+
+impl Setup<'_> {
+    fn config(&self) -> Config {
+        let mut config = config::load_embedded(&config::Flags::default()).expect("the defaults are valid");
+        for setting in self.settings.iter().chain(self.mqtt.as_ref().map(|_| &"mqtt.listen=127.0.0.1:0")) {
+            let (name, value) =
+                setting.split_once('=').unwrap_or_else(|| panic!("{setting} is not of the form name=value"));
+            config.settings.apply(name, value).unwrap_or_else(|error| panic!("{error}"));
+        }
+        let advertised = self.advertise.map(|(host, port)| HostPort { host: host.into(), port });
+        config.advertise.extend(advertised.map(|address| Advertised { listener: None, address }));
+        config
+    }
+
+    /// The listeners do not turn on permissions, so that tests can choose.
+    fn listeners(&self) -> Listeners {
+        let free = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
+        let socket = self.socket.map_or_else(free, TcpListener::try_clone).expect("a port is free");
+        let secured = Secured {
+            security: Arc::new(self.security.clone()),
+            tls: self.tls.clone(),
+            authenticates: false,
+        };
+        let mqtt = self.mqtt.iter().map(|_| {
+            let (socket, tls) = (free().expect("a port is free"), self.tls.clone());
+            let address = socket.local_addr().expect("a listener has an address");
+            let requires_password = !self.security.mechanisms.is_empty();
+            let shown =
+                MqttAddress { address, has_tls: tls.is_some(), requires_password, authenticates: false };
+            let security = Arc::new(ottla_mqtt::ListenerSecurity { requires_password, ..Default::default() });
+            (ottla_mqtt::Listener { socket, tls, security }, shown)
+        });
+        Listeners { kafka: vec![(socket, secured)], mqtt: mqtt.collect() }
     }
 }
 
@@ -85,16 +121,8 @@ impl fmt::Debug for Setup<'_> {
 /// A broker that serves clients until it is dropped. Dropping it shuts it down cleanly.
 ///
 /// It is only for tests, so its functions panic if anything fails.
-pub struct TestBroker {
-    broker: Arc<Broker>,
-    address: SocketAddr,
-    mqtt_address: Option<SocketAddr>,
-    /// Set until the broker is dropped.
-    server: Option<Server>,
-    groups: Option<Groups>,
-    owner: Option<JoinHandle<()>>,
-    runtime: Runtime,
-}
+#[derive(Debug)]
+pub struct TestBroker(Server);
 
 impl TestBroker {
     /// Starts a broker that keeps all data in memory. Each setting has the form `name=value`.
@@ -114,7 +142,7 @@ impl TestBroker {
         let world = World {
             disk: Arc::new(disk),
             clock: setup.clock.clone(),
-            random: Arc::new(SystemRandom::open().expect("/dev/urandom opens")),
+            random: fresh_random(),
             faults: Arc::new(|fault: &str| eprintln!("storage failed: {fault}")),
         };
         let options = Options { arena_bytes: 16 << 20, wal_max: Some(64 << 20), ..Options::default() };
@@ -125,80 +153,65 @@ impl TestBroker {
 
     /// Starts a broker with the given storage.
     pub fn over(storage: impl Storage, setup: &Setup<'_>) -> Self {
-        Self::over_boxed(Box::new(storage), setup)
+        Self::try_over(Box::new(storage), setup).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// This function is not generic, so the tests' programs do not compile it again.
-    fn over_boxed(storage: Box<dyn Storage>, setup: &Setup<'_>) -> Self {
-        let settings = parse(
-            &[setup.settings, setup.mqtt.as_ref().map_or(&[], |_| &["mqtt.listen=127.0.0.1:0"])].concat(),
-        );
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime starts");
-        let random = Arc::new(SeededRandom::new(setup.seed));
-        let broker = Broker::start(storage, settings, setup.clock.clone(), random);
-        let broker = Arc::new(runtime.block_on(broker).expect("the broker starts"));
-        let listener =
-            setup.socket.map_or_else(|| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)), TcpListener::try_clone);
-        let listener = listener.expect("a port is free");
-        let address = listener.local_addr().expect("a listener has an address");
+    /// The same for a storage that may fail. This function is not generic, so the tests' programs do not compile it again.
+    pub fn try_over(storage: Box<dyn Storage>, setup: &Setup<'_>) -> Result<Self, ottla_server::Error> {
+        let parts = Parts {
+            storage: Some(storage),
+            listeners: Some(setup.listeners()),
+            clock: Some(setup.clock.clone()),
+            random: Some(Arc::new(SeededRandom::new(setup.seed))),
+            network_threads: Some(setup.threads),
+            patience: setup.patience,
+            mqtt: setup.mqtt.clone(),
+            log_levels: None,
+        };
+        let server = Server::start_blocking(setup.config(), parts)?;
         for (name, password) in setup.users {
             let changes = Mechanism::ALL.map(|mechanism| {
                 let credential =
                     Credential::new(mechanism, password, name.as_bytes().to_vec(), ITERATIONS_MIN);
                 ((*name).to_owned(), UserChange::Set(credential))
             });
-            runtime.block_on(broker.alter_users(changes.into())).expect("the user is stored");
+            let broker = server.broker().clone();
+            let stored = server.runtime().spawn(async move { broker.alter_users(changes.into()).await });
+            block_thread_on(stored).expect("the server runs").expect("the user is stored");
         }
-        let listener =
-            Listener { socket: listener, tls: setup.tls.clone(), security: Arc::new(setup.security.clone()) };
-        let config = config(&broker.settings(), setup);
-        let (groups, owner) = start_groups(&broker);
-        let mut network =
-            Network::new(&broker, NetworkConfig { threads: setup.threads, sockets_max: usize::MAX });
-        ottla_kafka::serve(&mut network, &groups, vec![listener], &config).expect("the listener works");
-        let mqtt_address =
-            setup.mqtt.clone().map(|mqtt| runtime.block_on(add_mqtt(&mut network, mqtt, setup)));
-        let server = network.start().expect("the server starts");
-        Self {
-            broker,
-            address,
-            mqtt_address,
-            server: Some(server),
-            groups: Some(groups),
-            owner: Some(owner),
-            runtime,
-        }
+        Ok(Self(server))
     }
 
-    /// The address it listens on.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.0.address()
     }
 
-    /// The address for MQTT clients.
     pub fn mqtt_address(&self) -> SocketAddr {
-        self.mqtt_address.expect("the setup has MQTT")
+        self.0.mqtt_address().expect("the setup has MQTT")
+    }
+
+    /// The setup must set `http.listen`.
+    pub fn http_address(&self) -> SocketAddr {
+        self.0.http_address().expect("the setup has HTTP")
     }
 
     /// Opens a new connection to the broker.
     pub fn client(&self) -> TestClient {
-        TestClient::connect(self.address)
+        TestClient::connect(self.address())
     }
 
     /// The engine, with its topics and settings.
     pub fn broker(&self) -> &Arc<Broker> {
-        &self.broker
+        self.0.broker()
     }
 
     /// The groups. Drop all clones before the broker, which waits for them.
     pub fn groups(&self) -> &Groups {
-        self.groups.as_ref().expect("the broker is not dropped")
+        self.0.groups()
     }
 
-    /// The storage.
     pub fn storage(&self) -> &dyn Storage {
-        self.broker.storage()
+        self.broker().storage()
     }
 
     /// The storage of a broker that keeps all data in memory.
@@ -208,83 +221,28 @@ impl TestBroker {
 
     /// The log of a partition in such a broker.
     pub fn memory_log(&self, topic: &str, partition: usize) -> Arc<MemoryLog> {
-        self.broker.topics().named(topic).expect("the topic exists").partitions[partition].clone().downcast()
+        self.broker().topics().named(topic).expect("the topic exists").partitions[partition]
+            .clone()
+            .downcast()
     }
 }
 
-impl Drop for TestBroker {
-    fn drop(&mut self) {
-        if let Some(server) = self.server.take() {
-            server.shutdown();
-        }
-        // This drops the last handle to the groups, so their owner ends.
-        self.groups = None;
-        if let Some(owner) = self.owner.take()
-            && owner.join().is_err()
-        {
-            eprintln!("the owner of the groups panicked");
-        }
-        if let Err(error) = self.runtime.block_on(self.broker.storage().close()) {
-            eprintln!("the storage did not close: {error}");
-        }
+/// The system's clock, read only through the C library, so that a simulation can replace it.
+struct LibraryClock(SystemClock);
+
+impl Clock for LibraryClock {
+    fn wall(&self) -> TimestampMs {
+        self.0.wall()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
     }
 }
 
-impl fmt::Debug for TestBroker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TestBroker").field("address", &self.address).finish_non_exhaustive()
-    }
-}
-
-/// Starts the groups of a broker. Their owner runs on its own thread until all handles are dropped.
-fn start_groups(broker: &Arc<Broker>) -> (Groups, JoinHandle<()>) {
-    let (loaded, groups) = mpsc::channel();
-    let settings = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
-    let broker = broker.clone();
-    let run = move || {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime starts");
-        runtime.block_on(async move {
-            let (owner, groups) = Owner::load(broker, settings).await.expect("groups are read");
-            loaded.send(groups).expect("the test waits for the groups");
-            owner.run().await;
-        });
-    };
-    let owner = thread::Builder::new().name("groups".into()).spawn(run).expect("a thread starts");
-    (groups.recv().expect("groups are read"), owner)
-}
-
-async fn add_mqtt(network: &mut Network, config: MqttConfig, setup: &Setup<'_>) -> SocketAddr {
-    let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-    let address = socket.local_addr().expect("a listener has an address");
-    let requires_password = !setup.security.mechanisms.is_empty();
-    let security = Arc::new(ottla_mqtt::ListenerSecurity { requires_password, ..Default::default() });
-    let mqtt = Mqtt::open(network.broker(), config).await.unwrap_or_else(|error| panic!("{error}"));
-    mqtt.serve(network, vec![ottla_mqtt::Listener { socket, tls: setup.tls.clone(), security }])
-        .expect("the listener works");
-    address
-}
-
-fn parse(given: &[&str]) -> BrokerSettings {
-    let mut settings = BrokerSettings::default();
-    for setting in given {
-        let (name, value) =
-            setting.split_once('=').unwrap_or_else(|| panic!("{setting} is not of the form name=value"));
-        settings.apply(name, value).unwrap_or_else(|error| panic!("{error}"));
-    }
-    settings
-}
-
-fn config(settings: &BrokerSettings, setup: &Setup<'_>) -> ServerConfig {
-    ServerConfig {
-        identity: Identity {
-            node_id: settings.node_id,
-            advertise: setup.advertise.map(|(host, port)| (host.to_owned(), port)),
-        },
-        fetch_sessions_max: settings.fetch_sessions_max as usize,
-        connections_max_idle: settings.connections_max_idle,
-        patience: setup.patience,
-    }
+/// Other numbers for each call. In a simulation, the seed decides them.
+pub(crate) fn fresh_random() -> Arc<SeededRandom> {
+    Arc::new(SeededRandom::new(RandomState::new().hash_one(())))
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub use broker::{Setup, TestBroker};
 pub use client::{Sent, TestClient, request_frame};
 pub use failing_disk::{FailingDisk, Failure};
 pub use power_cut::{Forgets, NOTHING, PowerCut, Recording};
-pub use security::{SecuredBroker, Security};
+pub use security::Security;
 pub use sim_disk::{Data, Image, Op, SimDisk};
 pub use sim_machine::{MachineImage, MachineRecording, SimMachine};
 pub use times::{checks_times, eventually, time_limit};

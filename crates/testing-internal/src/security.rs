@@ -1,6 +1,6 @@
 //! A [`TestBroker`] with TLS or SASL, for tests of clients.
 
-use std::{net::SocketAddr, sync::Arc, thread, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use ottla_kafka::{ListenerSecurity, SaslMechanism, TokenCheck, TokenUser};
 use ottla_network::Tls;
@@ -26,7 +26,7 @@ pub struct Security<'a> {
 
 impl Security<'_> {
     /// Starts a broker that keeps all data in memory.
-    pub fn start(self) -> SecuredBroker {
+    pub fn start(self) -> TestBroker {
         let Self { tls, mechanisms, users, session, settings } = self;
         let mechanisms =
             mechanisms.iter().map(|name| SaslMechanism::named(name).expect("a mechanism")).collect();
@@ -34,35 +34,8 @@ impl Security<'_> {
             ListenerSecurity { mechanisms, session, tokens: Some(Arc::new(Tokens)), ..Default::default() };
         let tls = tls.map(|config| Arc::new(Tls::new(config, Default::default())));
         let setup = Setup { security, tls, users, settings, ..Setup::default() };
-        let start = || TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
-        let broker = on_another_thread(start);
-        SecuredBroker { address: broker.address(), broker: Some(broker) }
+        TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup)
     }
-}
-
-/// A broker that serves until it is dropped. Unlike a [`TestBroker`], it also works in asynchronous tests.
-#[derive(Debug)]
-pub struct SecuredBroker {
-    address: SocketAddr,
-    broker: Option<TestBroker>,
-}
-
-impl SecuredBroker {
-    /// The address it listens on.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-}
-
-impl Drop for SecuredBroker {
-    fn drop(&mut self) {
-        on_another_thread(|| self.broker = None);
-    }
-}
-
-/// The broker's runtime cannot start or end inside of the test's.
-fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    thread::scope(|scope| scope.spawn(work).join().expect("the broker starts and stops"))
 }
 
 #[derive(Debug)]

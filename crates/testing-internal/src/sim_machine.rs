@@ -13,12 +13,11 @@ use std::{
     sync::Arc,
 };
 
-use ottla_storage::SystemRandom;
 use ottla_storage_local::{LocalStorage, Options, STATE_FILE, World};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
-use crate::{Forgets, Image, Op, PowerCut, Recording, Setup, SimDisk, TestBroker};
+use crate::{Forgets, Image, Op, PowerCut, Recording, Setup, SimDisk, TestBroker, broker::fresh_random};
 
 const STATE_WAL_FILE: &str = "state.db-wal";
 /// The sizes of the headers in SQLite's -wal file, in bytes.
@@ -73,7 +72,7 @@ impl SimMachine {
         let world = World {
             disk: Arc::new(disk.clone()),
             clock: setup.clock.clone(),
-            random: Arc::new(SystemRandom::open().expect("/dev/urandom opens")),
+            random: fresh_random(),
             faults: Arc::new(|fault: &str| eprintln!("storage failed: {fault}")),
         };
         let storage = LocalStorage::open(world, root, options).unwrap_or_else(|error| panic!("{error}"));

@@ -1,5 +1,7 @@
 //! Decodes text files, as editors and shells on any system save them.
 
+pub mod properties;
+
 use std::fmt;
 
 /// The reason why a file is not text.

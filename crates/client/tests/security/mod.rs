@@ -20,7 +20,7 @@ use ottla_client::{
     config::{Acks, Dialer},
     consumer::StartAt,
 };
-use ottla_testing_internal::{SecuredBroker, Security};
+use ottla_testing_internal::{Security, TestBroker};
 use tokio::{
     io::BufStream,
     net::TcpStream,
@@ -46,7 +46,7 @@ impl Count {
     }
 }
 
-fn client(broker: &SecuredBroker) -> KafkaBuilder {
+fn client(broker: &TestBroker) -> KafkaBuilder {
     Kafka::builder([broker.address().to_string()])
 }
 

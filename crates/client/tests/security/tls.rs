@@ -9,7 +9,7 @@ use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 
 use super::*;
 
-fn start(authority: &Authority, requires_certificate: bool) -> SecuredBroker {
+fn start(authority: &Authority, requires_certificate: bool) -> TestBroker {
     let tls = Some(authority.server_with(&authority.sign("broker"), requires_certificate));
     Security { tls, ..Security::default() }.start()
 }

@@ -10,7 +10,8 @@ use ottla_storage_cluster::{
 };
 use tokio::runtime::Builder;
 
-use crate::{config::Config, serve::ServeError, storage::DAMAGED};
+use super::{Config, ServeError};
+use crate::storage::DAMAGED;
 
 /// Prints the report. The exit code is that of `ottla storage check`.
 pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, ServeError> {

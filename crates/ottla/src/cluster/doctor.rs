@@ -10,11 +10,7 @@ use ottla_storage_cluster::{
 };
 use tokio::runtime::Builder;
 
-use crate::{
-    args::ServeArgs,
-    config::{self, Machine},
-    serve::ServeError,
-};
+use super::{Machine, ServeError, config};
 
 /// A deletion that is later than this, after its delay, counts as failed.
 const DELETION_LATENESS_MAX: Duration = Duration::from_secs(3600);
@@ -100,7 +96,7 @@ pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
     if cluster.is_none() && bucket.is_none() {
         return Ok(());
     }
-    let config = config::load(&ServeArgs { cluster, bucket, ..ServeArgs::default() }, &Machine)?;
+    let config = config::load(&config::Flags { cluster, bucket, ..config::Flags::default() }, &Machine)?;
     let database = flags.cluster.as_ref().map(|_| super::database(&config, None)).transpose()?;
     let bucket = flags.bucket.as_ref().map(|_| super::bucket(&config)).transpose()?;
     let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;

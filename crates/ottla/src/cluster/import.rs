@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_network::runtime::RuntimeThread;
 use ottla_records::{LogId, Marker, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
     Clock, GroupChange, GroupStore, NewTopic, OffsetStore, SecurityChange, SecurityRows, SecurityStore,
@@ -23,7 +24,7 @@ use ottla_storage_cluster::{Identity, Import, ImportedLog};
 use ottla_storage_local::offline::StoredData;
 use tokio::runtime::Handle;
 
-use crate::{config::Config, serve::ServeError};
+use super::{Config, ServeError};
 
 /// The exit code if the directory or the cluster cannot be used, as for a broker.
 const UNUSABLE: u8 = 4;
@@ -37,7 +38,8 @@ type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
 /// Imports the directory, and prints a line for each topic.
 pub(super) fn run(config: &Config, dir: &Path) -> Result<ExitCode, ServeError> {
     let (database, bucket) = (super::database(config, Some(Import::NODE_ID))?, super::bucket(config)?);
-    let (runtime, clock) = (super::start_thread().map_err(ServeError::System)?, SystemClock::new());
+    let thread = RuntimeThread::start("cluster").map_err(ServeError::System)?;
+    let (runtime, clock) = (thread.handle().clone(), SystemClock::new());
     let (random, now) = (SystemRandom::open().map_err(ServeError::System)?, clock.wall());
     let copy = || -> Result {
         let source = &StoredData::open(dir)?;

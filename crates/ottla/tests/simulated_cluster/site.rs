@@ -2,38 +2,32 @@
 
 use std::{net::TcpListener, thread, time::Duration};
 
-use ottla_http::{Access, HttpConfig, HttpServer, RemoteAccess};
+use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Cluster, Endpoint, Node, SHARDS, Shard, SystemClock};
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{SimCluster, SimHost};
 use ottla_testing_internal::{Setup, TestBroker};
 use serde_json::Value;
-use tokio::{
-    runtime::{Builder, Handle, Runtime},
-    sync::oneshot,
-};
+use tokio::runtime::{Builder, Handle, Runtime};
 use ureq::{Agent, http::Request};
 
 /// The database and the bucket. One thread runs the storage of all brokers, so drop the brokers first.
 pub struct Site {
     pub cluster: SimCluster,
     pub runtime: Handle,
-    _stop: oneshot::Sender<()>,
+    _thread: RuntimeThread,
 }
 
 pub struct Member {
     pub host: SimHost,
     pub kafka: TestBroker,
-    http: Option<HttpServer>,
     url: String,
 }
 
 impl Site {
     pub fn new() -> Self {
-        let (runtime, (stop, stopped)) = (new_runtime(), oneshot::channel::<()>());
-        let handle = runtime.handle().clone();
-        thread::spawn(move || runtime.block_on(stopped));
-        Self { cluster: SimCluster::default(), runtime: handle, _stop: stop }
+        let thread = RuntimeThread::start("cluster").unwrap();
+        Self { cluster: SimCluster::default(), runtime: thread.handle().clone(), _thread: thread }
     }
 
     /// Starts brokers, and waits until each serves its share.
@@ -44,7 +38,7 @@ impl Site {
     }
 
     pub fn join(&self, id: i32, settings: &[&str], options: impl FnOnce(Node) -> Options) -> Member {
-        let [socket, web] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let endpoints = vec![Endpoint { listener: "PLAINTEXT".into(), host: "127.0.0.1".into(), port }];
         let (host, storage) = self.runtime.block_on(async {
@@ -53,15 +47,11 @@ impl Site {
             (host, storage)
         });
         let node = format!("node.id={id}");
-        let settings = &[&[&node, "cluster.bucket=s3://events/test"], settings].concat();
+        let settings =
+            &[&[&node, "cluster.bucket=s3://events/test", "http.listen=127.0.0.1:0"], settings].concat();
         let setup = Setup { settings, socket: Some(&socket), seed: id as u64, ..Setup::default() };
         let kafka = TestBroker::over(storage, &setup);
-
-        let url = format!("http://{}", web.local_addr().unwrap());
-        let access = Access { hosts: Vec::new(), remote: RemoteAccess::Tls, authenticates: false };
-        let http = HttpServer::start(web, HttpConfig { access, tls: None, connections_max: 128 }).unwrap();
-        http.ready(kafka.broker(), kafka.groups());
-        let member = Member { host, kafka, http: Some(http), url };
+        let member = Member { host, url: format!("http://{}", kafka.http_address()), kafka };
         until(|| member.get("/readyz").0 == 200);
         member
     }
@@ -123,7 +113,6 @@ impl Drop for Member {
         // After a failed assertion, the storage must still be able to close.
         self.host.set_frozen(false);
         self.host.set_reaches_database(true);
-        self.http.take().unwrap().shutdown();
     }
 }
 

@@ -13,12 +13,16 @@ thread_local! {
     static AWAIT_ROOM: RefCell<Option<AwaitRoom>> = const { RefCell::new(None) };
 }
 
-/// Runs `work`, which may write to mapped files. On other threads, SIGBUS still ends the process.
-pub(crate) fn guard_mapped_pages<T>(await_room: AwaitRoom, work: impl FnOnce() -> T) -> T {
+/// Installs the handler of SIGBUS for the whole process. Without it, a full disk that copies on write can end the process.
+pub fn handle_bus_errors() {
     if cfg!(target_os = "linux") {
         // SAFETY: the handler is a function of the right type that lives as long as the process.
         unsafe { libc::signal(libc::SIGBUS, on_bus_error as extern "C" fn(c_int) as libc::sighandler_t) };
     }
+}
+
+/// Runs `work`, which may write to mapped files. On other threads, SIGBUS still ends the process.
+pub(crate) fn guard_mapped_pages<T>(await_room: AwaitRoom, work: impl FnOnce() -> T) -> T {
     let outer = AWAIT_ROOM.replace(Some(await_room));
     let result = work();
     AWAIT_ROOM.set(outer);
@@ -54,6 +58,7 @@ mod tests {
         };
         assert_ne!(page, libc::MAP_FAILED);
         let grown = file.clone();
+        handle_bus_errors();
         // SAFETY: the page is mapped for writing, and nothing else uses it.
         guard_mapped_pages(Arc::new(move || grown.set_len(1).is_ok()), || unsafe {
             page.cast::<u8>().write_volatile(7)

@@ -66,7 +66,7 @@ impl World {
         let clock = Arc::new(ManualClock::default());
         let storage = MemoryStorage::new(MemoryOptions::default());
         let random = Arc::new(SeededRandom::new(1));
-        let broker = Broker::start(Box::new(storage), settings, clock.clone(), random).await.unwrap();
+        let broker = Broker::start(Arc::new(storage), settings, clock.clone(), random).await.unwrap();
         let broker = Arc::new(broker);
         let (groups, running) = Self::start(&broker).await;
         let world = Self { clock, broker, groups, running };

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    ConfigError, DeclaredTopic, Place, World,
+    ConfigError, DeclaredTopic, Host, Place,
     layer::{Layer, Placed},
     topics,
 };
@@ -35,47 +35,47 @@ pub struct Image {
 
 impl Image {
     /// Finds the image. `None` outside the images.
-    pub(super) fn find(world: &impl World) -> Option<Self> {
+    pub(super) fn find(machine: &impl Host) -> Option<Self> {
         // Scripts on a host may keep the name of an image in this variable, so the values are not such names.
-        let replaces_kafka = match variable(world, IMAGE)?.as_str() {
+        let replaces_kafka = match variable(machine, IMAGE)?.as_str() {
             "inside-ottla" => false,
             "inside-ottla-kafka" => true,
             _ => return None,
         };
         let table = |path| {
-            String::from_utf8_lossy(&world.read(Path::new(path), ROUTES_BYTES_MAX).unwrap_or_default())
+            String::from_utf8_lossy(&machine.read(Path::new(path), ROUTES_BYTES_MAX).unwrap_or_default())
                 .into_owned()
         };
         let mut host_peers = Vec::new();
         // In Kubernetes, connections from other pods can have the gateway as their source too.
-        if variable(world, "KUBERNETES_SERVICE_HOST").is_none() {
+        if variable(machine, "KUBERNETES_SERVICE_HOST").is_none() {
             host_peers.extend(table("/proc/net/route").lines().filter_map(ipv4_gateway));
             host_peers.extend(table("/proc/net/ipv6_route").lines().filter_map(ipv6_gateway));
             host_peers.push(DOCKER_DESKTOP);
         }
-        let cluster_id = variable(world, "CLUSTER_ID").filter(|_| replaces_kafka);
+        let cluster_id = variable(machine, "CLUSTER_ID").filter(|_| replaces_kafka);
         Some(Self { replaces_kafka, cluster_id, host_peers })
     }
 
     /// The configuration file that applies without `--config`, if it exists.
-    pub(super) fn file(&self, world: &impl World) -> Option<PathBuf> {
+    pub(super) fn file(&self, machine: &impl Host) -> Option<PathBuf> {
         let path = Path::new(match self.replaces_kafka {
             true => "/opt/kafka/config/server.properties",
             false => "/etc/ottla/ottla.toml",
         });
-        let is_missing = world.read(path, 0).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        let is_missing = machine.read(path, 0).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         (!is_missing).then(|| path.into())
     }
 
     /// The image's defaults, and the topics that its variables declare.
-    pub(super) fn layer(&self, world: &impl World) -> Result<Layer, ConfigError> {
+    pub(super) fn layer(&self, machine: &impl Host) -> Result<Layer, ConfigError> {
         let mut layer = Layer::default();
         let data = if self.replaces_kafka { "/var/lib/kafka/data" } else { "/var/lib/ottla" };
         for (name, value) in [("data", data), ("listen", "PLAINTEXT://:9092"), ("http.listen", ":9080")] {
             layer.give(name, value.into(), Place::Variable(IMAGE.into()))?;
         }
-        if let Some(list) = variable(world, CREATE_TOPICS).filter(|_| self.replaces_kafka) {
-            let separators = variable(world, "KAFKA_CREATE_TOPICS_SEPARATOR").unwrap_or_else(|| ",".into());
+        if let Some(list) = variable(machine, CREATE_TOPICS).filter(|_| self.replaces_kafka) {
+            let separators = variable(machine, "KAFKA_CREATE_TOPICS_SEPARATOR").unwrap_or_else(|| ",".into());
             let entries = list.split(|it| separators.contains(it)).map(str::trim).filter(|it| !it.is_empty());
             layer.topics = entries.map(topic).collect::<Result<_, _>>()?;
             topics::check_names(&layer.topics)?;
@@ -85,8 +85,8 @@ impl Image {
 }
 
 /// The value of a variable, unless it is empty.
-fn variable(world: &impl World, name: &str) -> Option<String> {
-    let (_, value) = world.variables().into_iter().find(|(other, _)| other == name)?;
+fn variable(machine: &impl Host, name: &str) -> Option<String> {
+    let (_, value) = machine.variables().into_iter().find(|(other, _)| other == name)?;
     (!value.is_empty()).then(|| value.to_string_lossy().into_owned())
 }
 

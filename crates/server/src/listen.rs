@@ -2,12 +2,12 @@
 
 use std::{
     io,
-    net::{SocketAddr, TcpListener},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
 };
 
 use rustix::net::{AddressFamily, SocketType, bind as bind_socket, listen as listen_on, socket, sockopt};
 
-use crate::{config::Listener, serve::ServeError};
+use crate::{Error, config::Listener};
 
 /// The number of connections that wait until the broker accepts them, as in the standard library.
 const BACKLOG: i32 = 4096;
@@ -16,15 +16,15 @@ const BACKLOG: i32 = 4096;
 /// with each socket.
 ///
 /// # Errors
-/// [`ServeError::Listen`] for the first other address that cannot be bound.
-pub fn listen(wanted: &[Listener]) -> Result<Vec<(usize, TcpListener)>, ServeError> {
+/// [`Error::Listen`] for the first other address that cannot be bound.
+pub fn listen(wanted: &[Listener]) -> Result<Vec<(usize, TcpListener)>, Error> {
     let mut listeners = Vec::new();
     for (index, listener) in wanted.iter().enumerate() {
         match bind(listener.address, wanted) {
             Ok(bound) => listeners.push((index, bound)),
             // The host has no IPv6.
             Err(error) if listener.optional && error.kind() != io::ErrorKind::AddrInUse => {}
-            Err(error) => return Err(ServeError::Listen(listener.address, error)),
+            Err(error) => return Err(Error::Listen(listener.address, error)),
         }
     }
     Ok(listeners)
@@ -50,6 +50,17 @@ fn bind(address: SocketAddr, all: &[Listener]) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
+/// The address with which a client on this machine can reach a listener.
+pub fn dialled(mut address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        address.set_ip(match address {
+            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    address
+}
+
 /// Advice for an address that cannot be bound.
 pub fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
@@ -67,8 +78,6 @@ pub fn advice(error: &io::Error) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, Ipv6Addr};
-
     use super::*;
 
     #[test]

@@ -1,4 +1,4 @@
-//! Starts the HTTP server of `ottla serve`, from the settings.
+//! Starts the HTTP server from the settings.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
@@ -8,21 +8,20 @@ use std::{
 use ottla_http::{Access, CertificateSource, HttpConfig, HttpServer, RemoteAccess};
 
 use crate::{
+    Error, Secured,
     config::{Config, ConfigError},
-    listener_security::Secured,
-    serve::ServeError,
-    start_output::dialled,
+    listen::dialled,
 };
 
-/// The HTTP side of a broker.
-#[derive(Default)]
+/// The HTTP side of a server.
+#[derive(Debug, Default)]
 pub struct Http {
     /// `None` if it is off, or its port is taken.
-    pub server: Option<HttpServer>,
+    pub address: Option<SocketAddr>,
     /// Its URL, or why it has none. `None` if it is off.
     pub description: Option<String>,
     /// How many file descriptors it may use.
-    pub files: usize,
+    pub(crate) files: usize,
 }
 
 /// The addresses to try for `http.listen`, in order. None if it is off.
@@ -41,25 +40,25 @@ pub fn addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
 }
 
 /// Starts the server. `authenticates` tells whether any listener does. `files` is the process's limit of open files.
-pub fn start(
+pub(crate) fn start(
     config: &Config,
-    listeners: &[Secured],
+    listeners: &[(SocketAddr, Secured)],
     authenticates: bool,
     files: usize,
-) -> Result<Http, ServeError> {
+) -> Result<(Option<HttpServer>, Http), Error> {
     let (settings, addresses) = (&config.settings.http, addresses(config)?);
     let listener = match TcpListener::bind(&addresses[..]) {
         Ok(listener) => listener,
-        Err(_) if addresses.is_empty() => return Ok(Http::default()),
+        Err(_) if addresses.is_empty() => return Ok((None, Http::default())),
         Err(error) => {
             let why = format!(
                 "none: cannot listen on {}: {error}. Set http.listen to another port",
                 settings.listen
             );
-            return Ok(Http { description: Some(why), ..Http::default() });
+            return Ok((None, Http { description: Some(why), ..Http::default() }));
         }
     };
-    let address = listener.local_addr().map_err(ServeError::System)?;
+    let address = listener.local_addr().map_err(Error::System)?;
     let access = Access {
         hosts: config.advertise.iter().map(|it| &it.address.host).chain(&settings.hosts).cloned().collect(),
         remote: match &*settings.security {
@@ -79,14 +78,18 @@ pub fn start(
     // Browsers rarely have certificates, so a listener that requires none is the first choice.
     let secured = listeners
         .iter()
+        .map(|it| &it.1)
         .filter(|it| it.tls.is_some())
         .min_by_key(|it| it.authenticates && it.security.mechanisms.is_empty());
     let tls =
         secured.and_then(|it| it.tls.clone()).map(|tls| Arc::new(move || tls.config()) as CertificateSource);
     let connections_max = (files / 32).clamp(8, 128);
-    let server = HttpServer::start(listener, HttpConfig { access, tls, connections_max })
-        .map_err(ServeError::System)?;
+    let server =
+        HttpServer::start(listener, HttpConfig { access, tls, connections_max }).map_err(Error::System)?;
     let url = dialled(*addresses.last().unwrap_or(&address));
     let description = format!("http://{}{note}", SocketAddr::new(url.ip(), address.port()));
-    Ok(Http { server: Some(server), description: Some(description), files: connections_max })
+    Ok((
+        Some(server),
+        Http { address: Some(address), description: Some(description), files: connections_max },
+    ))
 }

@@ -5,6 +5,7 @@
 use std::{fmt, path::Path, sync::Arc};
 
 use ottla_engine::settings::{BrokerSettings, Value};
+use ottla_text::{Fallback, decode};
 use rustls::{
     RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::{CryptoProvider, aws_lc_rs::default_provider},
@@ -13,7 +14,7 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 
-use crate::config::{Fallback, Machine, World, decode};
+use crate::config::{Host, Machine};
 
 /// The maximum size of a file with keys or certificates.
 const FILE_BYTES_MAX: usize = 16 << 20;

@@ -12,7 +12,7 @@ use std::{
 use ottla_engine::settings::BrokerSettings;
 
 use super::{
-    ConfigError, World,
+    ConfigError, Host,
     address::{AddressError, HostPort},
     layer::Placed,
 };
@@ -116,7 +116,7 @@ pub fn default_listeners() -> Vec<Listener> {
 pub fn listeners(
     listen: &[Placed<String>],
     settings: &BrokerSettings,
-    world: &impl World,
+    machine: &impl Host,
 ) -> Result<Vec<Listener>, ConfigError> {
     let map = settings.given("listener.security.protocol.map").map(ToString::to_string).unwrap_or_default();
     let mut listeners = Vec::new();
@@ -138,7 +138,7 @@ pub fn listeners(
         };
         for address in every {
             let host = address.parse::<HostPort>().map_err(|error| ConfigError::new(place.clone(), error))?;
-            let addresses = match world.addresses(&host) {
+            let addresses = match machine.addresses(&host) {
                 Ok(addresses) if addresses.is_empty() => Err("it has no address".to_owned()),
                 other => other.map_err(|error| error.to_string()),
             };

@@ -7,11 +7,10 @@ use std::{fmt, path::PathBuf};
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, SettingError, nearest};
 
 use super::{
-    ConfigError, Place,
+    ConfigError, Flags, Place,
     mqtt::{self, DeclaredRoute},
     topics::DeclaredTopic,
 };
-use crate::args::ServeArgs;
 
 /// The names in the file that are not broker settings.
 const PLAIN_KEYS: [&str; 4] = ["data", "listen", "advertise", "memory"];
@@ -54,7 +53,7 @@ pub struct Layer {
 }
 
 /// Collects the flags into a layer.
-pub fn of_flags(args: &ServeArgs) -> Result<Layer, ConfigError> {
+pub fn of_flags(args: &Flags) -> Result<Layer, ConfigError> {
     let mut layer = Layer::default();
     if let Some(data) = &args.data {
         layer.data = Some(Placed { value: data.clone(), place: Place::Flag("--data") });

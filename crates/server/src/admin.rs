@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 
-use ottla_cli::password;
 use ottla_engine::{
     Broker, SecurityError, UserChange,
-    rules::Mechanism,
+    rules::{Credential, ITERATIONS_DEFAULT, Mechanism, check_password, text_salt},
     settings::{BrokerSettings, SettingError},
 };
+use ottla_storage::Random;
 
-use crate::{
-    config::{Config, ConfigError},
-    user,
-};
+use crate::config::{Config, ConfigError};
 
 /// The setting with the password.
 pub const PASSWORD: &str = "admin.password";
@@ -25,10 +22,7 @@ const ADMIN: &str = "admin";
 /// [`ConfigError`] if clients could not send the password.
 pub fn configure(config: &mut Config) -> Result<(), ConfigError> {
     let Some(password) = config.settings.given(PASSWORD).map(ToString::to_string) else { return Ok(()) };
-    if password.is_empty() {
-        return Err(config.fault("", PASSWORD, "the password is empty"));
-    }
-    password::validate(&password).map_err(|error| config.fault("", PASSWORD, error))?;
+    check_password(&password).map_err(|why| config.fault("", PASSWORD, format!("the password {why}")))?;
     add_super_user(&mut config.settings).map_err(|error| config.fault("", "super.users", error))
 }
 
@@ -53,11 +47,23 @@ pub async fn create(broker: &Arc<Broker>, password: &str) -> Result<(), Security
         }
         return Ok(());
     }
-    let credentials = user::credentials(password, broker.random().as_ref());
+    let credentials = credentials(password, broker.random().as_ref());
     let changes = credentials.into_iter().map(|it| (ADMIN.into(), UserChange::Set(it))).collect();
     broker.alter_users(changes).await?;
     tracing::info!("created the user {ADMIN}");
     Ok(())
+}
+
+/// The stored form of a password: one credential for each mechanism.
+pub fn credentials(password: &str, random: &dyn Random) -> [Credential; 2] {
+    Mechanism::ALL.map(|it| {
+        Credential::new(
+            it,
+            password,
+            text_salt(&[random.next_16(), random.next_16()].concat()),
+            ITERATIONS_DEFAULT,
+        )
+    })
 }
 
 #[cfg(test)]
@@ -72,7 +78,7 @@ mod tests {
         let storage = MemoryStorage::new(MemoryOptions::default());
         let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
         let broker = Arc::new(
-            Broker::start(Box::new(storage), BrokerSettings::default(), clock, random).await.unwrap(),
+            Broker::start(Arc::new(storage), BrokerSettings::default(), clock, random).await.unwrap(),
         );
         create(&broker, "first").await.unwrap();
         create(&broker, "second").await.unwrap();

@@ -10,8 +10,8 @@ use std::{
     path::Path,
 };
 
-use ottla_cli::properties::{self, Property};
 use ottla_engine::settings::{BROKER, Setting, nearest};
+use ottla_text::properties::{self, Property};
 
 use super::{
     ConfigError, Place,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_engine::settings::BrokerSettings;
 use ottla_mqtt::{Route, Routes};
 
-use super::{ConfigError, Listener, Place, World, layer::Placed, listeners};
+use super::{ConfigError, Host, Listener, Place, layer::Placed, listeners};
 
 /// The setting with the addresses.
 pub const LISTEN: &str = "mqtt.listen";
@@ -61,7 +61,7 @@ impl MqttConfig {
         settings: &BrokerSettings,
         declared: Vec<DeclaredRoute>,
         places: &BTreeMap<&'static str, Place>,
-        world: &impl World,
+        machine: &impl Host,
     ) -> Result<Self, ConfigError> {
         let place = |name| places.get(name).cloned().unwrap_or(Place::Flag("--mqtt"));
         let is_mistaken = |address: &&String| match address.split_once("://") {
@@ -79,7 +79,7 @@ impl MqttConfig {
             .listen
             .iter()
             .map(|address| Placed { value: address.clone(), place: place(LISTEN) });
-        let listeners = listeners::listeners(&Vec::from_iter(addresses), settings, world)?;
+        let listeners = listeners::listeners(&Vec::from_iter(addresses), settings, machine)?;
         if !listeners.is_empty()
             && settings.given("cluster.database").is_some_and(|url| !url.to_string().is_empty())
         {

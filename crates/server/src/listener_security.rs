@@ -20,13 +20,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
 /// The security of a listener.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Secured {
     /// How clients authenticate.
     pub security: Arc<ListenerSecurity>,
     /// TLS, if the listener has it.
     pub tls: Option<Arc<Tls>>,
-    /// Whether clients must authenticate.
+    /// Whether clients must authenticate. If they must on any listener, the broker checks permissions.
     pub authenticates: bool,
 }
 

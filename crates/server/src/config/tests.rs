@@ -30,7 +30,7 @@ impl Fake {
     }
 }
 
-impl World for Fake {
+impl Host for Fake {
     fn read(&self, _: &Path, most: usize) -> io::Result<Vec<u8>> {
         let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
         Ok(file.iter().take(most).copied().collect())
@@ -53,14 +53,14 @@ impl World for Fake {
     }
 }
 
-fn flags(change: impl FnOnce(&mut ServeArgs)) -> ServeArgs {
-    let mut args = ServeArgs::default();
+fn flags(change: impl FnOnce(&mut Flags)) -> Flags {
+    let mut args = Flags::default();
     change(&mut args);
     args
 }
 
 /// Loads `file` together with flags.
-fn load_file(file: &str, change: impl FnOnce(&mut ServeArgs)) -> Result<Config, ConfigError> {
+fn load_file(file: &str, change: impl FnOnce(&mut Flags)) -> Result<Config, ConfigError> {
     let mut args = flags(change);
     args.config = Some("ottla.toml".into());
     load(&args, &Fake::with_file(file))
@@ -70,7 +70,7 @@ fn fault_of_file(file: &str) -> String {
     load_file(file, |_| {}).unwrap_err().to_string()
 }
 
-fn fault_of_flags(change: impl FnOnce(&mut ServeArgs)) -> String {
+fn fault_of_flags(change: impl FnOnce(&mut Flags)) -> String {
     load(&flags(change), &Fake::default()).unwrap_err().to_string()
 }
 
@@ -80,7 +80,7 @@ fn addresses(config: &Config) -> Vec<String> {
 
 #[test]
 fn without_flags_and_file_the_defaults_apply() {
-    let config = load(&ServeArgs::default(), &Fake::default()).unwrap();
+    let config = load(&Flags::default(), &Fake::default()).unwrap();
     assert_eq!(config.data, Path::new("ottla-data"));
     assert_eq!(addresses(&config), ["127.0.0.1:9092", "[::1]:9092"]);
     assert_eq!(config.listeners.iter().map(|it| it.optional).collect::<Vec<_>>(), [false, true]);
@@ -354,7 +354,7 @@ fn the_file_can_declare_topics() {
 
 #[test]
 fn variables_override_the_file_and_flags_override_both() {
-    let mut world = Fake::with_variables(&[
+    let mut machine = Fake::with_variables(&[
         ("OTTLA_SET_LOG_RETENTION_HOURS", "24"),
         ("OTTLA_SET_NUM_PARTITIONS", "4"),
         ("OTTLA_SET_BROKER_ID", "7"),
@@ -365,13 +365,13 @@ fn variables_override_the_file_and_flags_override_both() {
         ("OTTLA_LOG", "debug"),
         ("ottla_set_nothing", "1"),
     ]);
-    world.file =
+    machine.file =
         Some(b"log.retention.hours = 3\nnode.id = 3\nmax.connections = 3\ndata = 'of-file'".to_vec());
     let args = flags(|args| {
         args.config = Some("ottla.toml".into());
         args.set = vec!["num.partitions=5".into()];
     });
-    let config = load(&args, &world).unwrap();
+    let config = load(&args, &machine).unwrap();
     assert_eq!(config.settings.given("log.retention.hours").unwrap().to_string(), "24");
     assert_eq!((config.settings.num_partitions, config.settings.node_id), (5, 7));
     assert_eq!((config.settings.max_connections, config.settings.memory_budget), (3, 64 << 20));
@@ -383,8 +383,8 @@ fn variables_override_the_file_and_flags_override_both() {
 #[test]
 fn errors_in_variables_name_the_variable() {
     let fault = |variables: Vec<(OsString, OsString)>| {
-        let world = Fake { variables, ..Fake::default() };
-        load(&ServeArgs::default(), &world).unwrap_err().to_string()
+        let machine = Fake { variables, ..Fake::default() };
+        load(&Flags::default(), &machine).unwrap_err().to_string()
     };
     for (name, value, expected) in [
         (
@@ -418,7 +418,7 @@ fn errors_in_variables_name_the_variable() {
         "OTTLA_SET_DATA: the name or the value of this variable is not UTF-8",
     );
     let other = Fake { variables: vec![("OTHER".into(), not_utf8())], ..Fake::default() };
-    assert!(load(&ServeArgs::default(), &other).is_ok());
+    assert!(load(&Flags::default(), &other).is_ok());
 }
 
 #[test]
@@ -474,8 +474,8 @@ fn shown(config: &Config) -> String {
 
 #[test]
 fn the_shown_settings_are_up_to_date() {
-    let mut world = Fake::with_variables(&[("OTTLA_SET_LOG_RETENTION_HOURS", "24")]);
-    world.file = Some(
+    let mut machine = Fake::with_variables(&[("OTTLA_SET_LOG_RETENTION_HOURS", "24")]);
+    machine.file = Some(
         b"data = 'a \"b\"'\nlisten = [\n  'both:9092',\n  '127.0.0.1:0'\n]\nwal.max = '1GiB'\n\
           message.max.bytes = 90000000\nmin.insync.replicas = 2\n\n\
           [topics.'orders.eu']\nretention.ms = 1000\ncleanup.policy = 'compact, delete'\n\
@@ -487,7 +487,7 @@ fn the_shown_settings_are_up_to_date() {
         args.advertise = Some("a:1".into());
         args.set = vec!["num.partitions=3".into()];
     });
-    let shown = shown(&load(&args, &world).unwrap());
+    let shown = shown(&load(&args, &machine).unwrap());
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/config/shown-config.txt");
     if env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, &shown).unwrap();
@@ -495,7 +495,7 @@ fn the_shown_settings_are_up_to_date() {
     let expected = fs::read_to_string(&path).unwrap();
     assert!(
         shown == expected,
-        "differs from {}; if that is right, run UPDATE_DOCS=1 cargo test -p ottla settings:\n{shown}",
+        "differs from {}; if that is right, run UPDATE_DOCS=1 cargo test -p ottla-server settings:\n{shown}",
         path.display(),
     );
 }

@@ -1,8 +1,8 @@
-//! The configuration of `ottla serve`: a file, then variables of the environment, then flags. Later ones override
+//! The configuration of a server: a file, then variables of the environment, then flags. Later ones override
 //! earlier ones.
 //!
-//! It is loaded in two steps. [`Layered::parse`] is pure: it turns each source into a layer, in which each value has
-//! a [`Place`]. [`Layered::resolve`] puts the layers over the defaults, checks the settings, and asks the [`World`]
+//! It is loaded in two steps. `Layered::parse` is pure: it turns each source into a layer, in which each value has
+//! a [`Place`]. `Layered::resolve` puts the layers over the defaults, checks the settings, and asks the [`Host`]
 //! for the addresses of host names. Every error names the place of the invalid value.
 
 mod address;
@@ -28,17 +28,17 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, BrokerSettings};
+use ottla_text::{Fallback, decode};
 use thiserror::Error;
 
 pub use address::HostPort;
 pub use image::Image;
 pub use listeners::{Advertised, Listener};
 pub use mqtt::MqttConfig;
-pub use ottla_cli::text::{Fallback, decode};
 pub use show::show;
 pub use topics::DeclaredTopic;
 
-use crate::{admin, args::ServeArgs};
+use crate::admin;
 use layer::{Layer, Placed};
 use listeners::{advertised, default_listeners, listeners};
 
@@ -52,7 +52,24 @@ const OTHER_FORMS: [(&str, &[&str]); 3] = [
     ("ssl.truststore.location", &["ssl.truststore.certificates"]),
 ];
 
-/// The configuration of `ottla serve`.
+/// The values that override the file and the variables. Each is the flag of `ottla serve` with the same name.
+#[derive(Clone, Debug, Default)]
+pub struct Flags {
+    pub config: Option<PathBuf>,
+    pub data: Option<PathBuf>,
+    pub listen: Vec<String>,
+    pub advertise: Option<String>,
+    pub mqtt: Vec<String>,
+    pub memory: Option<String>,
+    pub cluster: Option<String>,
+    pub bucket: Option<String>,
+    pub node_id: Option<String>,
+    pub zone: Option<String>,
+    /// Broker settings, each as `NAME=VALUE`.
+    pub set: Vec<String>,
+}
+
+/// The checked configuration of a server.
 #[derive(Debug)]
 pub struct Config {
     /// The data directory.
@@ -125,7 +142,12 @@ impl Config {
         ConfigError::new(place, format!("{name}: {fault}"))
     }
 
-    /// What the user should know about the configuration: values that were reduced, settings without an effect, and
+    /// Whether a flag, a variable or the file names the data directory.
+    pub(crate) fn has_data(&self) -> bool {
+        self.places.contains_key("data")
+    }
+
+    /// Notes for the user: values that were reduced, settings without an effect, and
     /// notes about the file.
     pub fn notes(&self) -> impl Iterator<Item = String> {
         let reduced = self.settings.reduced().into_iter().map(|reduced| reduced.to_string());
@@ -182,7 +204,7 @@ impl ConfigError {
 pub const EXIT_CODE: u8 = 2;
 
 /// The access to the machine that the configuration needs.
-pub trait World {
+pub trait Host {
     /// Reads a file, but not more than `most` bytes of it.
     ///
     /// # Errors
@@ -203,7 +225,7 @@ pub trait World {
 #[derive(Clone, Copy, Debug)]
 pub struct Machine;
 
-impl World for Machine {
+impl Host for Machine {
     fn read(&self, path: &Path, most: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         File::open(path)?.take(most as u64).read_to_end(&mut bytes)?;
@@ -223,20 +245,20 @@ impl World for Machine {
 ///
 /// # Errors
 /// [`ConfigError`] for the first error found.
-pub fn load(args: &ServeArgs, world: &impl World) -> Result<Config, ConfigError> {
-    let image = Image::find(world);
-    let path = args.config.clone().or_else(|| image.as_ref()?.file(world));
-    let args = &ServeArgs { config: path, ..args.clone() };
-    let file = args.config.as_deref().map(|path| read(path, world)).transpose()?;
-    let mut layered = Layered::parse(args, world.variables(), file)?;
+pub fn load(args: &Flags, machine: &impl Host) -> Result<Config, ConfigError> {
+    let image = Image::find(machine);
+    let path = args.config.clone().or_else(|| image.as_ref()?.file(machine));
+    let args = &Flags { config: path, ..args.clone() };
+    let file = args.config.as_deref().map(|path| read(path, machine)).transpose()?;
+    let mut layered = Layered::parse(args, machine.variables(), file)?;
     if let Some(image) = &image {
-        layered.layers.insert(0, image.layer(world)?);
+        layered.layers.insert(0, image.layer(machine)?);
     }
-    let mut config = Config { image, ..layered.resolve(world)? };
+    let mut config = Config { image, ..layered.resolve(machine)? };
     if args.config.is_none() {
         let places =
             [Path::new("ottla.toml"), &config.data.join("ottla.toml"), Path::new("/etc/ottla/ottla.toml")];
-        let unread = places.into_iter().find(|path| world.read(path, 0).is_ok()).map(Path::display);
+        let unread = places.into_iter().find(|path| machine.read(path, 0).is_ok()).map(Path::display);
         config
             .notes
             .extend(unread.map(|path| format!("{path} was not read; to use it, add --config {path}")));
@@ -245,8 +267,24 @@ pub fn load(args: &ServeArgs, world: &impl World) -> Result<Config, ConfigError>
     Ok(config)
 }
 
-fn read(path: &Path, world: &impl World) -> Result<Vec<u8>, ConfigError> {
-    let fault = match world.read(path, FILE_BYTES_MAX + 1) {
+/// Loads the configuration of a server inside another program. That program's variables are not meant for it. Its ports are
+/// free ones and HTTP is off, unless the flags or the file say otherwise.
+///
+/// # Errors
+/// [`ConfigError`] for the first error found.
+pub fn load_embedded(flags: &Flags) -> Result<Config, ConfigError> {
+    let file = flags.config.as_deref().map(|path| read(path, &Machine)).transpose()?;
+    let (mut layered, mut defaults) = (Layered::parse(flags, Vec::new(), file)?, Layer::default());
+    defaults.give("listen", "127.0.0.1:0".into(), Place::Flag("--listen"))?;
+    defaults.give("http.listen", "off".into(), Place::Flag("--set"))?;
+    layered.layers.insert(0, defaults);
+    let mut config = layered.resolve(&Machine)?;
+    admin::configure(&mut config)?;
+    Ok(config)
+}
+
+fn read(path: &Path, machine: &impl Host) -> Result<Vec<u8>, ConfigError> {
+    let fault = match machine.read(path, FILE_BYTES_MAX + 1) {
         Ok(bytes) if bytes.len() <= FILE_BYTES_MAX => return Ok(bytes),
         Ok(_) => format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20),
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => "it is a directory".into(),
@@ -257,7 +295,7 @@ fn read(path: &Path, world: &impl World) -> Result<Vec<u8>, ConfigError> {
 
 /// All given values. Later layers override earlier ones.
 #[derive(Debug)]
-pub struct Layered {
+struct Layered {
     layers: Vec<Layer>,
 }
 
@@ -266,8 +304,8 @@ impl Layered {
     ///
     /// # Errors
     /// [`ConfigError`] if the file is not valid, a name is unknown, or a layer sets a value twice.
-    pub fn parse(
-        args: &ServeArgs,
+    fn parse(
+        args: &Flags,
         variables: Vec<(OsString, OsString)>,
         file: Option<Vec<u8>>,
     ) -> Result<Self, ConfigError> {
@@ -282,7 +320,7 @@ impl Layered {
     ///
     /// # Errors
     /// [`ConfigError`] if a value is invalid or a host is unknown.
-    pub fn resolve(self, world: &impl World) -> Result<Config, ConfigError> {
+    fn resolve(self, machine: &impl Host) -> Result<Config, ConfigError> {
         let mut settings = BrokerSettings::default();
         let mut places = BTreeMap::new();
         let mut data = PathBuf::from(DEFAULT_DATA);
@@ -314,9 +352,9 @@ impl Layered {
         places.extend(advertise.as_ref().map(|given| ("advertise", given.place.clone())));
         let listeners = match listen.is_empty() {
             true => default_listeners(),
-            false => listeners(&listen, &settings, world)?,
+            false => listeners(&listen, &settings, machine)?,
         };
-        let mqtt = MqttConfig::resolve(&settings, routes, &places, world)?;
+        let mqtt = MqttConfig::resolve(&settings, routes, &places, machine)?;
         if mqtt.listeners.is_empty() && !mqtt.declared.is_empty() {
             notes.push("the routes have no effect, because MQTT is off: add --mqtt".into());
         }

@@ -1,0 +1,20 @@
+//! The passwords that a user may have.
+
+/// The maximum length of a password in bytes. Clients send it in one message of at most 4 KiB.
+pub const PASSWORD_BYTES_MAX: usize = 1000;
+
+/// Checks that clients can send this password.
+///
+/// # Errors
+/// The broken rule, as the end of a sentence that begins with "the password".
+pub fn check_password(password: &str) -> Result<(), &'static str> {
+    if password.is_empty() {
+        Err("is empty")
+    } else if password.len() > PASSWORD_BYTES_MAX {
+        Err("must have at most 1000 bytes")
+    } else if password.chars().any(char::is_control) {
+        Err("must not contain control characters")
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! Opens the database and the bucket of a cluster, and joins it.
+
+use std::{env, net::SocketAddr, sync::Arc, time::Duration};
+
+use ottla_network::runtime::spawn;
+use ottla_storage::{Clock, Endpoint, Node, Random};
+use ottla_storage_cluster::{
+    ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World, meta::Database, objects::LifeId,
+};
+use tokio::runtime::Handle;
+
+use crate::{
+    Error,
+    config::{Config, ConfigError},
+    listener_security::Secured,
+};
+
+/// The setting with the database's URL.
+pub const DATABASE: &str = "cluster.database";
+const BUCKET: &str = "cluster.bucket";
+const NODE_ID: &str = "node.id";
+
+/// Whether the configuration is for a cluster.
+///
+/// # Errors
+/// If it names only one of the database and the bucket.
+pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
+    match (database_url(config), &config.settings.cluster.bucket) {
+        (Some(_), None) => {
+            Err(config.fault("", DATABASE, "a cluster also needs a bucket: add --bucket s3://BUCKET/PREFIX"))
+        }
+        (None, Some(_)) => {
+            Err(config.fault("", BUCKET, "a cluster also needs a database: add --cluster postgres://…"))
+        }
+        (database, _) => Ok(database.is_some()),
+    }
+}
+
+/// Advice for the operator of a broker that cannot join.
+pub(crate) fn advice(error: &JoinError) -> &'static str {
+    match error {
+        JoinError::Database(lost) if ["pooler", "former primary"].iter().any(|it| lost.0.contains(it)) => "",
+        JoinError::Database(_) => {
+            "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
+        }
+        JoinError::Bucket(_) => "; check --bucket, AWS_ENDPOINT_URL and the credentials",
+        _ => "",
+    }
+}
+
+fn database_url(config: &Config) -> Option<String> {
+    config.settings.given(DATABASE).map(ToString::to_string).filter(|url| !url.is_empty())
+}
+
+/// The database, for a broker with this node id or only for reading.
+pub fn database(config: &Config, node_id: Option<i32>) -> Result<Postgres, ConfigError> {
+    let (url, password) = (database_url(config).unwrap_or_default(), env::var("PGPASSWORD").ok());
+    let database = match node_id {
+        Some(node_id) => Postgres::new(&url, password.as_deref(), node_id),
+        None => Postgres::read_only(&url, password.as_deref()),
+    };
+    database.map_err(|error| config.fault("", DATABASE, error))
+}
+
+/// The bucket. The variables of AWS give its server and credentials.
+pub fn bucket(config: &Config) -> Result<S3, ConfigError> {
+    let settings = &config.settings.cluster;
+    let texts = env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let options = S3Options {
+        url: settings.bucket.clone().unwrap_or_default(),
+        variables: texts.collect(),
+        uses_instance_role: settings.uses_instance_role,
+    };
+    S3::new(&options).map_err(|error| config.fault("", BUCKET, error))
+}
+
+/// This broker as the others describe it to clients. They cannot see which address a client has dialled.
+pub(crate) fn node(config: &Config, listeners: &[(SocketAddr, Secured)]) -> Result<Node, ConfigError> {
+    let for_all = config.advertise.iter().find(|advertised| advertised.listener.is_none());
+    let mut endpoints: Vec<Endpoint> = Vec::new();
+    for (address, secured) in listeners {
+        let listener = secured.security.name.clone();
+        if endpoints.iter().any(|endpoint| endpoint.listener == listener) {
+            continue;
+        }
+        let given = secured
+            .security
+            .advertise
+            .clone()
+            .or(for_all.map(|it| (it.address.host.clone(), it.address.port)));
+        let own = (!address.ip().is_unspecified()).then(|| (address.ip().to_string(), address.port()));
+        let why = format!("a broker of a cluster that listens on {address} needs --advertise HOST:PORT");
+        let (host, port) = given.or(own).ok_or_else(|| config.fault("", "advertise", why))?;
+        endpoints.push(Endpoint { listener, host, port });
+    }
+    Ok(Node { id: config.settings.node_id, zone: config.settings.cluster.zone.clone(), endpoints })
+}
+
+/// Joins the cluster. `thread` runs all I/O with the database and the bucket. Also returns the database's address for people. If the settings have no node id, they get a free one.
+///
+/// # Errors
+/// See [`Error`].
+pub(crate) async fn open(
+    config: &mut Config,
+    node: Node,
+    thread: Handle,
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Random>,
+    faults: Arc<dyn Fn(&str) + Send + Sync>,
+) -> Result<(ClusterStorage, String), Error> {
+    let (reader, objects) = (database(config, None)?, Arc::new(bucket(config)?));
+    let settings = &config.settings;
+    let mut options = Options {
+        memory_bytes: settings.memory_shares().arena,
+        upload_interval: settings.cluster.upload_interval,
+        inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
+        deletion_delay: settings.cluster.deletion_delay,
+        retention_interval: settings.retention_check_interval,
+        // The stored settings may keep producers for longer than the configured ones.
+        producer_expiration: Duration::MAX,
+        ..Options::new(node)
+    };
+    let spawn = Arc::new(move |task| drop(spawn(&thread, task)));
+    let world = World { database: Arc::new(reader.clone()), objects, clock, random, spawn, faults };
+    let needs_id = settings.given(NODE_ID).is_none();
+    loop {
+        if needs_id {
+            options.node.id = free_node_id(&reader, options.node.id).await;
+        }
+        let database = database(config, Some(options.node.id))?;
+        let world = World { database: Arc::new(database.clone()), ..world.clone() };
+        match ClusterStorage::open(world, Box::new(database), options.clone()).await {
+            // Another broker has taken it meanwhile.
+            Err(JoinError::NodeId(taken)) if needs_id => options.node.id = taken + 1,
+            opened => {
+                if options.node.id != config.settings.node_id {
+                    let applied = config.settings.apply(NODE_ID, &options.node.id.to_string());
+                    applied.map_err(|error| config.fault("", NODE_ID, error))?;
+                }
+                return Ok((opened?, reader.to_string()));
+            }
+        }
+    }
+}
+
+/// The lowest id from this one on that no connected broker has. Joining reports any error of the database.
+async fn free_node_id(database: &Postgres, lowest: i32) -> i32 {
+    let roster = async { database.connect(LifeId(0)).await?.roster().await };
+    let brokers = roster.await.map(|roster| roster.brokers).unwrap_or_default();
+    (lowest..i32::MAX)
+        .find(|id| !brokers.iter().any(|row| row.node.id == *id && row.is_connected))
+        .unwrap_or(lowest)
+}

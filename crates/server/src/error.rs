@@ -1,0 +1,137 @@
+//! The errors of a server. Their messages tell the operator what to do.
+
+use std::{io, net::SocketAddr, path::PathBuf};
+
+use ottla_engine::{SecurityError, StartError, groups::GroupError};
+use ottla_storage_cluster::JoinError;
+use ottla_storage_local::LocalStorageError;
+
+use crate::{
+    cluster,
+    config::{self, ConfigError},
+    declared_topics::NotCreated,
+    listen,
+};
+
+/// The reasons why a server does not start, or stops by itself.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The configuration is wrong.
+    #[error("{0}")]
+    Config(#[from] ConfigError),
+    /// The broker cannot listen on an address.
+    #[error("cannot listen on {0}: {1}; {advice}", advice = listen::advice(.1))]
+    Listen(SocketAddr, io::Error),
+    /// The same for an address of MQTT.
+    #[error(
+        "cannot listen for MQTT on {0}: {1}; stop the program that uses it, such as Mosquitto, or give --mqtt another address"
+    )]
+    ListenMqtt(SocketAddr, io::Error),
+    /// The state of MQTT cannot be loaded.
+    #[error("{0}")]
+    Mqtt(#[from] ottla_mqtt::StartError),
+    /// The builder was given no place for the data.
+    #[error(
+        "the server needs a place for its data: give the builder a data directory, a cluster or a storage"
+    )]
+    NoStorage,
+    /// The data directory cannot be created or written.
+    #[error("cannot write to the data directory {}: {error}; {advice}", dir.display(), advice = data_advice(error))]
+    Data { dir: PathBuf, error: io::Error },
+    /// The contents of the data directory cannot be used.
+    #[error("{0}")]
+    Open(#[from] LocalStorageError),
+    /// The broker cannot join its cluster.
+    #[error("{0}{advice}", advice = cluster::advice(.0))]
+    Join(#[from] JoinError),
+    /// The topics cannot be loaded.
+    #[error("{0}")]
+    Start(#[from] StartError),
+    /// The declared topics cannot be created.
+    #[error("{0}")]
+    Declared(#[from] NotCreated),
+    /// The first user cannot be stored.
+    #[error("cannot create the user admin: {0}")]
+    Admin(#[from] SecurityError),
+    /// The groups cannot be loaded.
+    #[error("{0}")]
+    Groups(#[from] GroupError),
+    /// The system refuses threads or random numbers.
+    #[error("the system refused a resource that the broker needs: {0}")]
+    System(io::Error),
+    /// Storage failed while the broker was running.
+    #[error("stopped, because {0}; all acknowledged records are in the data directory")]
+    Fault(String),
+    /// The broker cannot stay in its cluster.
+    #[error("stopped, because {0}")]
+    Expelled(String),
+}
+
+impl Error {
+    /// The exit code of `ottla serve`, as documented in `docs/operating.md`.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Declared(error) if !error.is_of_storage() => config::EXIT_CODE,
+            Self::Config(_) | Self::NoStorage => config::EXIT_CODE,
+            Self::Listen(..) | Self::ListenMqtt(..) => 3,
+            Self::Data { .. }
+            | Self::Open(_)
+            | Self::Join(_)
+            | Self::Start(_)
+            | Self::Declared(_)
+            | Self::Admin(_)
+            | Self::Mqtt(_)
+            | Self::Groups(_) => 4,
+            Self::Fault(_) | Self::Expelled(_) => 5,
+            Self::System(_) => 1,
+        }
+    }
+}
+
+fn data_advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
+            "a file with this name exists: use --data with a directory, which is created if it is missing"
+        }
+        io::ErrorKind::PermissionDenied => {
+            "allow the user who runs ottla to write there, or use another directory with --data"
+        }
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "the file system is mounted read-only: use another directory with --data"
+        }
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "free some space, or use another directory with --data"
+        }
+        _ => "use another directory with --data",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_at_startup_contain_advice() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 80));
+        let listen = |kind: io::ErrorKind| Error::Listen(address, kind.into()).to_string();
+        let data = |kind: io::ErrorKind| Error::Data { dir: "d".into(), error: kind.into() }.to_string();
+        for (message, beginning, advice) in [
+            (
+                listen(io::ErrorKind::AddrInUse),
+                "cannot listen on 127.0.0.1:80: ",
+                "stop the process that uses it",
+            ),
+            (listen(io::ErrorKind::PermissionDenied), "cannot listen on 127.0.0.1:80: ", "a port from 1024"),
+            (listen(io::ErrorKind::AddrNotAvailable), "cannot listen on 127.0.0.1:80: ", "with --advertise"),
+            (
+                data(io::ErrorKind::AlreadyExists),
+                "cannot write to the data directory d: ",
+                "a file with this name",
+            ),
+            (data(io::ErrorKind::StorageFull), "cannot write to the data directory d: ", "free some space"),
+        ] {
+            assert!(message.starts_with(beginning) && message.contains(advice), "{message}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The Ottla broker as a library. It is the same broker as `ottla serve`, and speaks Kafka's protocol, MQTT and HTTP.
+//!
+//! This starts a broker in a temporary directory on a free port, uses it, and shuts it down. Any Kafka client works in place
+//! of `ottla-client`.
+//!
+//! ```
+//! use ottla_client::{Kafka, Record, consumer::StartAt};
+//! use ottla_server::Server;
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let dir = tempfile::tempdir()?;
+//! let server = Server::builder().data(dir.path()).start().await?;
+//!
+//! let kafka = Kafka::builder([server.address().to_string()]).allow_auto_create_topics(true).build()?;
+//! kafka.producer().build()?.send(Record::new("orders").value("one tea")).await?;
+//!
+//! let mut consumer = kafka.consumer().build()?;
+//! consumer.assign_topic("orders", StartAt::Earliest).await?;
+//! assert_eq!(consumer.recv().await?.value().unwrap(), "one tea".as_bytes());
+//!
+//! server.shutdown().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`Builder`] has the other options. A program can run several servers. Each has its own threads, and its own memory budget
+//! (`memory.budget`, 256 MiB by default).
+//!
+//! # The process belongs to the program
+//!
+//! A server prints nothing, and writes its log through `tracing`. It installs no signal handler, logger or allocator option, and
+//! does not raise the limit of open files. A program that keeps a server for long should consider what `ottla serve` does:
+//!
+//! | `ottla serve` | reason |
+//! |---|---|
+//! | raises the limit of open files | A server shares the limit out between segment files and connections, as if it were alone. |
+//! | lowers glibc's `M_MMAP_THRESHOLD` to 2 MiB | Otherwise glibc keeps freed buffers, and the process can exceed the budget. |
+//! | calls [`handle_bus_errors`] | Otherwise a full disk that copies on write, such as btrfs, can end the process. |
+
+// To follow a start, read `builder.rs`, `server.rs` and `running.rs`. The hidden items are for the binary's other commands.
+
+mod admin;
+mod builder;
+mod certificates;
+#[doc(hidden)]
+pub mod cluster;
+pub mod config;
+mod declared_topics;
+mod error;
+#[doc(hidden)]
+pub mod http;
+#[doc(hidden)]
+pub mod listen;
+#[doc(hidden)]
+pub mod listener_security;
+mod mqtt;
+mod parts;
+mod running;
+mod server;
+mod storage;
+mod tokens;
+
+#[doc(hidden)]
+pub use admin::credentials;
+pub use builder::Builder;
+pub use error::Error;
+pub use http::Http;
+pub use listener_security::Secured;
+pub use mqtt::MqttAddress;
+pub use ottla_storage_local::handle_bus_errors;
+pub use parts::{Listeners, Parts};
+pub use running::Description;
+pub use server::Server;
+pub use storage::Kept;

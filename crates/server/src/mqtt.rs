@@ -1,0 +1,40 @@
+//! Binds the listeners of MQTT.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use ottla_mqtt::{Listener, ListenerSecurity};
+
+use crate::{Error, config::Config, listen, listener_security};
+
+/// An address for MQTT clients.
+#[derive(Debug)]
+pub struct MqttAddress {
+    pub address: SocketAddr,
+    pub has_tls: bool,
+    /// Whether clients need a password.
+    pub requires_password: bool,
+    /// Whether they need a password or a certificate.
+    pub authenticates: bool,
+}
+
+/// Binds the addresses, and reads their certificates.
+pub(crate) fn bind(config: &Config) -> Result<Vec<(Listener, MqttAddress)>, Error> {
+    let bound = listen::listen(&config.mqtt.listeners).map_err(|error| match error {
+        Error::Listen(address, error) => Error::ListenMqtt(address, error),
+        other => other,
+    })?;
+    let mut listeners = Vec::new();
+    for (index, socket) in bound {
+        let wanted = &config.mqtt.listeners[index];
+        let settings = listener_security::own_settings(config, wanted)?;
+        let tls = listener_security::tls(config, wanted, &settings)?;
+        let (has_tls, requires_password) = (tls.is_some(), wanted.protocol.sasl);
+        let authenticates = listener_security::authenticates(wanted, &settings);
+        let address = socket.local_addr().map_err(Error::System)?;
+        let shown = MqttAddress { address, has_tls, requires_password, authenticates };
+        let failure_delay = settings.failed_authentication_delay;
+        let security = ListenerSecurity { name: wanted.name.clone(), requires_password, failure_delay };
+        listeners.push((Listener { socket, tls, security: Arc::new(security) }, shown));
+    }
+    Ok(listeners)
+}

@@ -1,0 +1,197 @@
+//! The order in which the parts of a broker start and stop.
+//!
+//! Everything here runs on the server's own thread, which also runs the owner of the groups.
+
+use std::{
+    mem,
+    net::{SocketAddr, TcpListener},
+    num::NonZeroUsize,
+    sync::Arc,
+    thread,
+};
+
+use ottla_engine::{
+    Broker, StartError,
+    groups::{GroupSettings, Groups, Owner},
+};
+use ottla_http::HttpServer;
+use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, ServerConfig, subscription_topics};
+use ottla_mqtt::{Mqtt, MqttConfig};
+use ottla_network::{
+    Network, NetworkConfig,
+    runtime::{RuntimeThread, spawn},
+};
+use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom};
+use rustix::process::{Resource, getrlimit};
+use tokio::{
+    runtime::Handle,
+    task::{JoinHandle, spawn_blocking},
+};
+
+use crate::{
+    Error, Kept, Listeners, MqttAddress, Parts, Secured, admin,
+    config::Config,
+    declared_topics,
+    http::{self, Http},
+    storage::{Opened, Wanted},
+};
+
+/// File descriptors for the write-ahead log, checkpoints, compaction, the database and listeners.
+const OTHER_FILES: usize = 64;
+/// File descriptors of each network thread.
+const THREAD_FILES: usize = 4;
+
+/// Where a started server listens, and where it keeps its data.
+#[derive(Debug)]
+pub struct Description {
+    pub config: Config,
+    pub kafka: Vec<(SocketAddr, Secured)>,
+    pub mqtt: Vec<MqttAddress>,
+    pub http: Http,
+    pub kept: Kept,
+}
+
+/// The parts that have started. [`stop`](Self::stop) ends them, also after a start that has failed halfway.
+#[derive(Default)]
+pub(crate) struct Running {
+    http: Option<HttpServer>,
+    cluster_thread: Option<RuntimeThread>,
+    storage: Option<Arc<dyn Storage>>,
+    group_owner: Option<JoinHandle<()>>,
+    network: Option<ottla_network::Server>,
+}
+
+impl Running {
+    /// Starts all parts. `faults` gets the reason if the storage cannot go on.
+    pub(crate) async fn start(
+        &mut self,
+        mut config: Config,
+        parts: Parts,
+        faults: Arc<dyn Fn(&str) + Send + Sync>,
+    ) -> Result<(Arc<Broker>, Groups, Description), Error> {
+        let clock = parts.clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
+        let random: Arc<dyn Random> = match parts.random {
+            Some(random) => random,
+            None => Arc::new(SystemRandom::open().map_err(Error::System)?),
+        };
+
+        // The sockets come first, so that a port in use leaves the data untouched.
+        let listeners = parts.listeners.map_or_else(|| Listeners::bind(&config, &clock), Ok)?;
+        let (mqtt_listeners, mqtt): (Vec<_>, Vec<_>) = listeners.mqtt.into_iter().unzip();
+        let described =
+            |(socket, secured): &(TcpListener, Secured)| Ok((socket.local_addr()?, secured.clone()));
+        let kafka =
+            listeners.kafka.iter().map(described).collect::<Result<Vec<_>, _>>().map_err(Error::System)?;
+        let authenticates =
+            kafka.iter().any(|it| it.1.authenticates) || mqtt.iter().any(|it| it.authenticates);
+        let wanted =
+            parts.storage.map_or_else(|| Wanted::of(&config, &kafka), |given| Ok(Wanted::Given(given)))?;
+
+        // HTTP answers probes while the storage recovers.
+        let files =
+            getrlimit(Resource::Nofile).current.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
+        let http;
+        (self.http, http) = http::start(&config, &kafka, authenticates, files)?;
+
+        let Opened { storage, kept, files: storage_files, thread } =
+            wanted.open(&mut config, files, clock.clone(), random.clone(), faults).await?;
+        let storage = Arc::<dyn Storage>::from(storage);
+        (self.storage, self.cluster_thread) = (Some(storage.clone()), thread);
+        let broker = start_engine(&mut config, storage, clock, random).await?;
+        parts.log_levels.into_iter().for_each(|levels| broker.set_log_levels(levels));
+        // With authentication, the broker denies everything that no permission allows. Groups must know that when they load.
+        if authenticates {
+            broker.check_permissions();
+        }
+        let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
+        let (owner, groups) = Owner::load(broker.clone(), groups).await?;
+        self.group_owner = Some(spawn(&Handle::current(), owner.run()));
+
+        let settings = &config.settings;
+        let threads =
+            parts.network_threads.or(settings.network_threads).unwrap_or_else(|| default_threads(&kafka));
+        let sockets_max =
+            files.saturating_sub(storage_files + OTHER_FILES + http.files + THREAD_FILES * threads.min(64));
+        let mut network = Network::new(&broker, NetworkConfig { threads, sockets_max });
+        if !mqtt_listeners.is_empty() {
+            let mqtt = parts.mqtt.unwrap_or_else(|| MqttConfig::new(config.mqtt.routes.clone()));
+            Mqtt::open(&broker, mqtt).await?.serve(&mut network, mqtt_listeners).map_err(Error::System)?;
+        }
+        let advertised = config.advertise.iter().find(|advertised| advertised.listener.is_none());
+        let kafka_config = ServerConfig {
+            identity: Identity {
+                node_id: settings.node_id,
+                advertise: advertised.map(|it| (it.address.host.clone(), it.address.port)),
+            },
+            fetch_sessions_max: settings.fetch_sessions_max as usize,
+            connections_max_idle: settings.connections_max_idle,
+            patience: parts.patience,
+        };
+        let listener = |(socket, Secured { security, tls, .. })| Listener { socket, security, tls };
+        let kafka_listeners = listeners.kafka.into_iter().map(listener).collect();
+        ottla_kafka::serve(&mut network, &groups, kafka_listeners, &kafka_config).map_err(Error::System)?;
+        self.network = Some(network.start().map_err(Error::System)?);
+        self.http.iter().for_each(|http| http.ready(&broker, &groups));
+        Ok((broker, groups, Description { config, kafka, mqtt, http, kept }))
+    }
+
+    /// Answers pending requests, closes the storage, and ends all threads. It waits until every handle to the groups is dropped.
+    /// `fault` is the reason if the storage has asked for the stop.
+    pub(crate) async fn stop(self, fault: Option<String>) -> Result<(), Error> {
+        let Self { http, cluster_thread, storage, group_owner, network } = self;
+        let cluster = storage.as_ref().and_then(|storage| storage.cluster());
+        http.iter().for_each(HttpServer::stopping);
+        // Clients learn the new leaders from this broker, while it still answers.
+        if let Some(cluster) = cluster {
+            cluster.leave().await;
+        }
+        // Pending requests may wait for a group. So the owner of the groups runs until the network has shut down.
+        let servers = spawn_blocking(move || {
+            network.into_iter().for_each(ottla_network::Server::shutdown);
+            http.into_iter().for_each(HttpServer::shutdown);
+        });
+        for task in [servers].into_iter().chain(group_owner) {
+            if let Err(error) = task.await {
+                tracing::error!("a task of the broker did not shut down cleanly: {error}");
+            }
+        }
+        let closed = match &storage {
+            Some(storage) => storage.close().await,
+            None => Ok(()),
+        };
+        drop(cluster_thread);
+        match fault {
+            Some(fault) if cluster.is_some() => Err(Error::Expelled(fault)),
+            Some(fault) => Err(Error::Fault(fault)),
+            None => closed.map_err(|error| Error::Fault(error.to_string())),
+        }
+    }
+}
+
+/// Starts the engine, with the cluster id, the first user and the topics that the configuration asks for.
+async fn start_engine(
+    config: &mut Config,
+    storage: Arc<dyn Storage>,
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Random>,
+) -> Result<Arc<Broker>, Error> {
+    if let Some(wanted) = config.image.as_ref().and_then(|image| image.cluster_id.as_ref()) {
+        let stored = storage.topics().cluster_id(wanted).await.map_err(StartError::from)?;
+        if stored != *wanted {
+            tracing::warn!("CLUSTER_ID has no effect: the data directory already has the id {stored}");
+        }
+    }
+    let broker = Arc::new(Broker::start(storage, config.settings.clone(), clock, random).await?);
+    if let Some(password) = config.settings.given(admin::PASSWORD) {
+        admin::create(&broker, &password.to_string()).await?;
+    }
+    // The declarations are not needed any more.
+    declared_topics::create(&broker, &mem::take(&mut config.topics)).await?;
+    Ok(broker)
+}
+
+/// One core is left for storage, unless encryption needs it more.
+fn default_threads(listeners: &[(SocketAddr, Secured)]) -> usize {
+    let spare = usize::from(listeners.iter().all(|(_, secured)| secured.tls.is_none()));
+    (thread::available_parallelism().map_or(1, NonZeroUsize::get) - spare).max(1)
+}

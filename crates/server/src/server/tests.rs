@@ -1,0 +1,142 @@
+//! Tests of servers inside a program.
+
+use std::{
+    fs,
+    net::{TcpListener, TcpStream},
+    path::Path,
+    task::{Context, Waker},
+    time::Duration,
+};
+
+use ottla_client::{Kafka, Record, block_on, consumer::StartAt};
+use ottla_simulator::in_own_process;
+use ottla_storage::{Clock, SystemClock};
+use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use ottla_testing_internal::time_limit;
+
+use super::*;
+
+fn start(dir: &Path) -> Server {
+    Server::builder().data(dir).start_blocking().unwrap()
+}
+
+/// Produces a value, and returns the first one of the topic.
+async fn produce_and_consume(server: &Server, value: &'static str) -> Vec<u8> {
+    let kafka = Kafka::builder([server.address().to_string()]).allow_auto_create_topics(true);
+    let kafka = kafka.on_current_runtime().build().unwrap();
+    kafka.producer().build().unwrap().send(Record::new("t").value(value)).await.unwrap();
+    let mut consumer = kafka.consumer().build().unwrap();
+    consumer.assign_topic("t", StartAt::Earliest).await.unwrap();
+    consumer.recv().await.unwrap().value().unwrap().into()
+}
+
+#[tokio::test]
+async fn two_servers_keep_their_own_records_across_restarts() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (a, b) = (start(dirs[0].path()), start(dirs[1].path()));
+    assert_eq!([produce_and_consume(&a, "a").await, produce_and_consume(&b, "b").await], [b"a", b"b"]);
+    assert_eq!((a.http_address(), a.mqtt_address()), (None, None));
+    a.shutdown().await.unwrap();
+    drop(b);
+    for (dir, first) in dirs.iter().zip([b"a", b"b"]) {
+        assert_eq!(produce_and_consume(&start(dir.path()), "later").await, first);
+    }
+}
+
+#[tokio::test]
+async fn a_server_takes_a_storage_and_the_last_value_of_a_setting() {
+    let storage = Box::new(MemoryStorage::new(MemoryOptions::default()));
+    let server =
+        Server::builder().storage(storage).set("node.id", 2).set("node.id", 3).start().await.unwrap();
+    assert_eq!(produce_and_consume(&server, "a").await, b"a");
+    assert_eq!(server.broker().settings().node_id, 3);
+}
+
+#[test]
+fn errors_name_their_cause() {
+    let (dir, taken) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let _running = start(dir.path());
+    let builder = || Server::builder().data(dir.path());
+    for (builder, cause) in [
+        (Server::builder(), "needs a place for its data"),
+        (builder(), "is in use"),
+        (builder().set("num.partition", 1), "num.partitions"),
+        (builder().listen(taken.local_addr().unwrap()), "cannot listen on"),
+    ] {
+        let error = builder.start_blocking().unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_start_that_is_given_up_releases_its_directory() {
+    let (dir, mut context) = (tempfile::tempdir().unwrap(), Context::from_waker(Waker::noop()));
+    for wait_ms in [0, 5, 300] {
+        let mut starting = Box::pin(Server::builder().data(dir.path()).start());
+        let _ = starting.as_mut().poll(&mut context);
+        thread::park_timeout(Duration::from_millis(wait_ms));
+    }
+    block_on(start(dir.path()).shutdown()).unwrap();
+}
+
+#[test]
+fn a_server_starts_within_50_ms() {
+    let start_time = |_| {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
+        let server = start(dir.path());
+        TcpStream::connect(server.address()).unwrap();
+        clock.monotonic()
+    };
+    let mut times = Vec::from_iter((0..5).map(start_time));
+    times.sort();
+    assert!(times[2] < time_limit(Duration::from_millis(50)), "{times:?}");
+}
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[test]
+fn a_hundred_rounds_leave_nothing_behind() {
+    in_own_process(|| {
+        let round = || {
+            let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+            let builder = || Server::builder().data(dir.path()).mqtt("127.0.0.1:0").http("127.0.0.1:0");
+            let server = builder().start_blocking().unwrap();
+            builder().start_blocking().unwrap_err();
+            let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            assert_eq!(runtime.block_on(produce_and_consume(&server, "a")), b"a");
+            let _open = [server.mqtt_address(), server.http_address()]
+                .map(|it| TcpStream::connect(it.unwrap()).unwrap());
+            server.shutdown_blocking().unwrap();
+        };
+        let count = |dir| fs::read_dir(dir).unwrap().count();
+        let status = |name| {
+            fs::read_to_string("/proc/self/status")
+                .unwrap()
+                .lines()
+                .find(|it| it.starts_with(name))
+                .map(String::from)
+        };
+        // glibc catches a signal of its own as soon as a process has threads, and Rust catches SIGBUS.
+        let bus_handler = || {
+            // SAFETY: the call only writes the action, which is valid when it is zero.
+            unsafe {
+                let mut action = std::mem::zeroed::<libc::sigaction>();
+                libc::sigaction(libc::SIGBUS, std::ptr::null(), &mut action);
+                action.sa_sigaction
+            }
+        };
+        // SAFETY: the call has no arguments.
+        let heap = || unsafe { libc::mallinfo2() };
+        let heap_bytes = || heap().uordblks + heap().hblkhd;
+        let (threads, handlers) = (count("/proc/self/task"), (status("SigCgt"), bus_handler()));
+        // Libraries keep a little after their first use, such as Tokio's pipe for signals.
+        (0..5).for_each(|_| round());
+        let (files, bytes) = (count("/proc/self/fd"), heap_bytes());
+        (0..100).for_each(|_| round());
+        // The system lists a thread for a moment after it was joined.
+        assert!(ottla_testing_internal::eventually(|| count("/proc/self/task") == threads));
+        assert_eq!((count("/proc/self/fd"), (status("SigCgt"), bus_handler())), (files, handlers));
+        let grown = heap_bytes().saturating_sub(bytes);
+        println!("the heap has grown by {grown} bytes");
+        assert!(grown < 64 << 10);
+    });
+}

@@ -1,0 +1,116 @@
+//! Opens the storage that the configuration names: a data directory or a cluster.
+
+use std::{fs, net::SocketAddr, num::NonZeroUsize, sync::Arc};
+
+use ottla_engine::settings::Durability;
+use ottla_network::runtime::RuntimeThread;
+use ottla_storage::{Clock, Node, Random, Storage};
+use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
+
+use crate::{Error, Secured, cluster, config::Config};
+
+/// The maximum number of segment files to keep open, even if the system allows more.
+const OPEN_FILES_MAX: usize = 16_384;
+/// File descriptors for the connections to the bucket and the database.
+const CLUSTER_FILES: usize = 256;
+
+/// Where the broker keeps its data.
+#[derive(Debug)]
+pub enum Kept {
+    /// In the data directory.
+    OnDisk {
+        /// Whether writes bypass the page cache.
+        is_direct: bool,
+        /// How many batches the start has read from the write-ahead log.
+        replayed: u64,
+    },
+    /// In a cluster.
+    InCluster {
+        /// The address of its database.
+        database: String,
+    },
+    /// In a storage that the program has given.
+    Given,
+}
+
+/// The storage that a server is about to open.
+pub(crate) enum Wanted {
+    Directory,
+    Cluster(Node),
+    Given(Box<dyn Storage>),
+}
+
+pub(crate) struct Opened {
+    pub storage: Box<dyn Storage>,
+    pub kept: Kept,
+    /// How many file descriptors the storage may use.
+    pub files: usize,
+    /// Runs the tasks of a cluster's storage, so it must live until that is closed.
+    pub thread: Option<RuntimeThread>,
+}
+
+impl Wanted {
+    /// Checks the configuration, before the server creates anything.
+    pub(crate) fn of(config: &Config, listeners: &[(SocketAddr, Secured)]) -> Result<Self, Error> {
+        Ok(if cluster::is_configured(config)? {
+            Self::Cluster(cluster::node(config, listeners)?)
+        } else {
+            Self::Directory
+        })
+    }
+
+    /// `files` is the process's limit of open files. `faults` gets the reason if the storage cannot go on.
+    pub(crate) async fn open(
+        self,
+        config: &mut Config,
+        files: usize,
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+        faults: Arc<dyn Fn(&str) + Send + Sync>,
+    ) -> Result<Opened, Error> {
+        Ok(match self {
+            Self::Given(storage) => Opened { storage, kept: Kept::Given, files: 0, thread: None },
+            Self::Cluster(node) => {
+                let thread = RuntimeThread::start("cluster").map_err(Error::System)?;
+                let (storage, database) =
+                    cluster::open(config, node, thread.handle().clone(), clock, random, faults).await?;
+                let (kept, files) = (Kept::InCluster { database }, CLUSTER_FILES.min(files / 2));
+                Opened { storage: Box::new(storage), kept, files, thread: Some(thread) }
+            }
+            Self::Directory => {
+                let unusable = |error| Error::Data { dir: config.data.clone(), error };
+                let disk = fs::create_dir_all(&config.data)
+                    .and_then(|()| RealDisk::probe(&config.data))
+                    .map_err(unusable)?;
+                let (is_direct, options) = (disk.is_direct(), options(config, files));
+                let storage = LocalStorage::open(
+                    World { disk: Arc::new(disk), clock, random, faults },
+                    &config.data,
+                    &options,
+                )?;
+                let kept = Kept::OnDisk { is_direct, replayed: storage.logs().replayed() };
+                Opened { storage: Box::new(storage), kept, files: options.max_open_files.get(), thread: None }
+            }
+        })
+    }
+}
+
+/// The options of the store for this memory budget and this limit of open files.
+fn options(config: &Config, files: usize) -> Options {
+    let settings = &config.settings;
+    let shares = settings.memory_shares();
+    Options {
+        arena_bytes: shares.arena,
+        producer_bytes: shares.producers,
+        cleaner_bytes: shares.cleaner,
+        bypass_bytes: settings.wal_bypass_bytes,
+        is_buffered: settings.durability == Durability::Os,
+        wal_max: settings.wal_max,
+        retention_interval: settings.retention_check_interval,
+        retention_disk_percent: settings.retention_disk_percent,
+        producer_expiration: settings.producer_id_expiration,
+        max_open_files: NonZeroUsize::new(OPEN_FILES_MAX.min(files / 2)).unwrap_or(NonZeroUsize::MIN),
+        max_batch: shares.large_frames,
+        ..Options::default()
+    }
+}
