@@ -39,7 +39,7 @@ impl Accumulator {
         if matches!(fit, Fit::Opens { .. }) {
             self.touch(slot, now());
             let next = self.timers.first().map_or(Duration::MAX, |(due, _)| *due);
-            is_urgent |= self.slots[slot].is_queued || next < self.looks_at;
+            is_urgent |= self.want_leader(slot) || self.slots[slot].is_queued || next < self.looks_at;
         }
         Ok(self.taken(delivery, is_urgent))
     }

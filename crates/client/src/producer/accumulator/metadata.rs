@@ -57,10 +57,16 @@ impl Accumulator {
             }
             self.touch(at, now);
         }
-        let slot = &self.slots[at];
-        if slot.leader.is_none() && slot.bytes > 0 {
+        self.want_leader(at);
+    }
+
+    /// Asks for metadata if a slot has records and no leader. Returns whether that is so.
+    pub(super) fn want_leader(&mut self, at: usize) -> bool {
+        let is_stuck = self.slots[at].leader.is_none() && self.slots[at].bytes > 0;
+        if is_stuck {
             self.refresh.want();
         }
+        is_stuck
     }
 
     /// Moves waiting records into their partitions, now that the topic is known. Records for unknown

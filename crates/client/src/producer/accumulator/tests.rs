@@ -409,3 +409,13 @@ fn a_topic_that_stays_missing_is_reported() {
     world.learn(&[1], 1001);
     assert!(world.accumulator.missing_topic(at(5000)).is_none());
 }
+
+#[test]
+fn a_record_for_a_partition_without_a_leader_asks_for_metadata() {
+    let mut world = World::new(Partitioning::ByHand);
+    world.learn(&[1, 0], 0);
+    let _first = world.send(0, 10, 0);
+    assert_eq!(world.accumulator.asks_at(), None);
+    let _second = world.send(1, 10, 0);
+    assert!(world.accumulator.metadata_wanted(at(0)).is_some());
+}
