@@ -1,8 +1,9 @@
-//! The promises of QoS 1 and 2, with lost packets, restarts and power cuts. `OTTLA_MQTT_SEEDS` makes the tests longer.
+//! The promises of QoS 1 and 2, with lost packets, restarts and power cuts. `OTTLA_SEEDS` makes the tests longer.
 
 use std::{panic::catch_unwind, path::Path, time::Duration};
 
 use ottla_mqtt::MqttConfig;
+use ottla_simulator::simulate;
 use ottla_storage::{Random, SeededRandom};
 use ottla_storage_local::Options;
 use ottla_testing_internal::{Forgets, MachineImage, NOTHING, Op, Setup, SimMachine, TestBroker};
@@ -11,10 +12,6 @@ use crate::{
     device::{Device, TOPICS},
     support::{add_partitions, config, records},
 };
-
-fn seeds(usual: u64) -> u64 {
-    std::env::var("OTTLA_MQTT_SEEDS").map_or(usual, |seeds| seeds.parse().unwrap())
-}
 
 fn setup(checkpoint_ms: u64) -> Setup<'static> {
     let mqtt = Some(MqttConfig { checkpoint_interval: Duration::from_millis(checkpoint_ms), ..config() });
@@ -40,7 +37,7 @@ fn finish(device: &mut Device, broker: &TestBroker) -> Result<(), String> {
 
 #[test]
 fn lost_packets_and_restarts_neither_lose_nor_repeat() {
-    for seed in 0..seeds(6) {
+    simulate(6, |seed| {
         let (random, dir) = (SeededRandom::new(seed), tempfile::tempdir().unwrap());
         let filter = if seed % 3 == 0 { "$share/g/n/#" } else { "n/#" };
         let mut device = Device::new([4, 5][seed as usize / 2 % 2], filter, [2, 1][seed as usize % 2]);
@@ -58,7 +55,7 @@ fn lost_packets_and_restarts_neither_lose_nor_repeat() {
             }
         }
         assert_eq!(finish(&mut device, &broker), Ok(()), "seed {seed}");
-    }
+    });
 }
 
 /// Cuts the power at each step of a run, and lets the device go on from what it knew then. Returns the first anomaly.
@@ -93,7 +90,7 @@ fn cut_at_each_step(
 
 #[test]
 fn a_power_cut_at_any_step_neither_loses_nor_repeats() {
-    for seed in 0..seeds(1) {
+    simulate(1, |seed| {
         for (filter, qos, checkpoint_ms) in
             [("n/#", 2, 60_000), ("n/#", 2, 1), ("$share/g/n/#", 2, 1), ("n/#", 1, 1)]
         {
@@ -103,7 +100,7 @@ fn a_power_cut_at_any_step_neither_loses_nor_repeats() {
                 "{filter} with QoS {qos}, seed {seed}: {steps:?}"
             );
         }
-    }
+    });
 }
 
 #[test]

@@ -49,7 +49,7 @@ enum Reaction {
 }
 
 fn cut_each_step(ending: Ending) {
-    Run::each_seed(|run, dice| {
+    Run::simulate(|run, dice| {
         for protocol in [Protocol::V1, Protocol::V2] {
             for durability in [Durability::Fsync, Durability::Os] {
                 let (uptime, steps) = record(protocol, durability, ending);

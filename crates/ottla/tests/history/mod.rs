@@ -14,5 +14,6 @@ mod planted;
 mod producer;
 mod requests;
 mod run;
+mod simulated;
 mod under_load;
 mod workload;

@@ -1,7 +1,8 @@
 //! The seeds of a test, and its report.
 
-use std::{env, fmt::Write, fs, ops::Range, path::Path, thread};
+use std::{env, fmt::Write, fs, path::Path, thread};
 
+use ottla_simulator::{seeds, simulate};
 use ottla_storage::{Random, SeededRandom};
 
 use super::{check::check, events::Event};
@@ -31,10 +32,10 @@ impl Dice {
     }
 }
 
-/// The counts of a test. It prints them when it is dropped, so that a failed test shows its seed too.
+/// The counts of a run. It prints them when it is dropped, so that a failed test shows its seed too.
 #[derive(Default)]
 pub struct Run {
-    seeds: Range<u64>,
+    seed: u64,
     histories: usize,
     operations: usize,
     commits: usize,
@@ -45,19 +46,24 @@ pub struct Run {
 }
 
 impl Run {
-    /// Calls `test` with each of `OTTLA_HISTORY_SEEDS` seeds, from `OTTLA_HISTORY_SEED` on.
+    /// Calls `test` with each seed. The seed fixes the random numbers, but not the order of threads and processes.
     pub fn each_seed(test: impl Fn(&mut Self, &Dice)) {
-        let variable = |name| env::var(name).map_or(1, |value| value.parse::<u64>().expect(name));
-        let first = variable("OTTLA_HISTORY_SEED");
+        seeds(1).for_each(|seed| test(&mut Self::of_seed(seed), &Dice::new(seed)));
+    }
+
+    /// The same in a simulation, where the seed fixes everything.
+    pub fn simulate(test: impl Fn(&mut Self, &Dice) + Sync) {
+        simulate(1, |seed| test(&mut Self::of_seed(seed), &Dice::new(seed)));
+    }
+
+    pub fn of_seed(seed: u64) -> Self {
         let mut run = Self::default();
-        for seed in first..first + variable("OTTLA_HISTORY_SEEDS") {
-            run.seeds = first..seed + 1;
-            test(&mut run, &Dice::new(seed));
-        }
+        run.seed = seed;
+        run
     }
 
     pub fn is_long() -> bool {
-        env::var_os("OTTLA_HISTORY_SEEDS").is_some()
+        env::var_os("OTTLA_SEEDS").is_some()
     }
 
     /// Checks a history. If it has anomalies, this writes it to a file and panics.
@@ -85,19 +91,17 @@ impl Run {
         events.iter().enumerate().for_each(|(at, event)| writeln!(text, "{at} {event:?}").unwrap());
         let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(test_name().replace("::", "-") + ".history");
         fs::write(&path, text).unwrap();
-        panic!("seed {}, {case}: {anomalies:#?}\nthe history is in {}", self.seeds.end - 1, path.display());
+        panic!("seed {}, {case}: {anomalies:#?}\nthe history is in {}", self.seed, path.display());
     }
 }
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let Self { seeds, histories, operations, commits, refusals, gaps, crashes, anomalies } = self;
+        let Self { seed, histories, operations, commits, refusals, gaps, crashes, anomalies } = self;
         println!(
-            "{}: seeds {} to {}, {histories} histories, {operations} operations, {commits} commits, \
+            "{}: seed {seed}, {histories} histories, {operations} operations, {commits} commits, \
              {refusals} refusals, {gaps} polls with gaps, {crashes} crashes, {anomalies} anomalies",
             test_name(),
-            seeds.start,
-            seeds.end.saturating_sub(1),
         );
     }
 }

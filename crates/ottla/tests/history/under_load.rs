@@ -19,12 +19,12 @@ const RESTORES: usize = 3;
 
 #[test]
 fn power_cuts() {
-    Run::each_seed(|run, dice| run.check("fsync", &cut_at_random(Durability::Fsync, dice)));
+    Run::simulate(|run, dice| run.check("fsync", &cut_at_random(Durability::Fsync, dice)));
 }
 
 #[test]
 fn power_cuts_with_durability_os() {
-    Run::each_seed(|run, dice| run.check("os", &cut_at_random(Durability::Os, dice)));
+    Run::simulate(|run, dice| run.check("os", &cut_at_random(Durability::Os, dice)));
 }
 
 #[test]

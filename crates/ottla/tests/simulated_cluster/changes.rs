@@ -7,115 +7,128 @@ use ottla_engine::{
     rules::{Credential, ITERATIONS_MIN, Mechanism},
     settings::{Brokers, SettingChange, SettingChanges},
 };
+use ottla_simulator::simulate;
 use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, TopicStore};
 
 use super::site::{Member, Site, until};
 
 #[test]
 fn a_broker_stops_if_it_cannot_read_a_permission() {
-    let site = Site::new();
-    let [member] = site.start();
-    let prohibit = |operation: &str| {
-        let row = AclRow {
-            resource_type: "TOPIC".into(),
-            pattern_type: "LITERAL".into(),
-            resource_name: "a".into(),
-            principal: "User:shop".into(),
-            host: "*".into(),
-            operation: operation.into(),
-            permission: "DENY".into(),
+    simulate(1, |_| {
+        let site = Site::new();
+        let [member] = site.start();
+        let prohibit = |operation: &str| {
+            let row = AclRow {
+                resource_type: "TOPIC".into(),
+                pattern_type: "LITERAL".into(),
+                resource_name: "a".into(),
+                principal: "User:shop".into(),
+                host: "*".into(),
+                operation: operation.into(),
+                permission: "DENY".into(),
+            };
+            site.runtime
+                .block_on(site.cluster.stores().change_security(vec![SecurityChange::AddAcl(row)]))
+                .unwrap();
         };
-        site.runtime
-            .block_on(site.cluster.stores().change_security(vec![SecurityChange::AddAcl(row)]))
-            .unwrap();
-    };
-    prohibit("READ");
-    site.runtime.block_on(member.kafka.broker().catch_up()).unwrap();
-    assert_eq!(member.host.stop_reason(), None);
+        prohibit("READ");
+        site.runtime.block_on(member.kafka.broker().catch_up()).unwrap();
+        assert_eq!(member.host.stop_reason(), None);
 
-    prohibit("OF_A_LATER_VERSION");
-    until(|| member.host.stop_reason().is_some());
-    let reason = member.host.stop_reason().unwrap();
-    assert!(
-        reason.contains("table acls has an invalid row") && reason.contains("OF_A_LATER_VERSION"),
-        "{reason}"
-    );
+        prohibit("OF_A_LATER_VERSION");
+        until(|| member.host.stop_reason().is_some());
+        let reason = member.host.stop_reason().unwrap();
+        assert!(
+            reason.contains("table acls has an invalid row") && reason.contains("OF_A_LATER_VERSION"),
+            "{reason}"
+        );
+    });
 }
 
 #[test]
 fn removing_a_user_ends_its_connections_to_other_brokers() {
-    let site = Site::new();
-    let members = site.start();
-    let [one, other] = members.each_ref().map(|member| member.kafka.broker());
-    let mechanism = Mechanism::ALL[0];
-    let set = UserChange::Set(Credential::new(mechanism, "secret", b"salt".into(), ITERATIONS_MIN));
-    site.runtime.block_on(one.alter_users(vec![("alice".into(), set.clone()), ("bob".into(), set)])).unwrap();
-    site.runtime.block_on(other.catch_up()).unwrap();
-    let [alice, bob] = ["alice", "bob"].map(|user| {
-        let peer = "127.0.0.1:1".parse().unwrap();
-        let listed = other.metrics().connections.add(peer, "kafka", "CLIENTS", other.clock().wall());
-        listed.claim(user);
-        listed
-    });
+    simulate(1, |_| {
+        let site = Site::new();
+        let members = site.start();
+        let [one, other] = members.each_ref().map(|member| member.kafka.broker());
+        let mechanism = Mechanism::ALL[0];
+        let set = UserChange::Set(Credential::new(mechanism, "secret", b"salt".into(), ITERATIONS_MIN));
+        site.runtime
+            .block_on(one.alter_users(vec![("alice".into(), set.clone()), ("bob".into(), set)]))
+            .unwrap();
+        site.runtime.block_on(other.catch_up()).unwrap();
+        let [alice, bob] = ["alice", "bob"].map(|user| {
+            let peer = "127.0.0.1:1".parse().unwrap();
+            let listed = other.metrics().connections.add(peer, "kafka", "CLIENTS", other.clock().wall());
+            listed.claim(user);
+            listed
+        });
 
-    site.runtime.block_on(one.alter_users(vec![("alice".into(), UserChange::Remove(mechanism))])).unwrap();
-    until(|| alice.is_revoked());
-    assert!(!bob.is_revoked());
+        site.runtime
+            .block_on(one.alter_users(vec![("alice".into(), UserChange::Remove(mechanism))]))
+            .unwrap();
+        until(|| alice.is_revoked());
+        assert!(!bob.is_revoked());
+    });
 }
 
 #[test]
 fn two_brokers_change_one_topic_at_once() {
-    let site = Site::new();
-    let members @ [one, other] = &site.start();
-    site.runtime.block_on(async {
-        one.kafka
-            .broker()
-            .create(TopicRequest { name: "a".into(), ..TopicRequest::default() })
-            .await
-            .unwrap();
-        for member in members {
-            member.kafka.broker().catch_up().await.unwrap();
-            // Both read the version before either writes.
-            member.host.set_answer_delay(Duration::from_millis(100));
-        }
-        tokio::try_join!(set(one, "a", "retention.ms"), set(other, "a", "retention.bytes")).unwrap();
+    simulate(1, |_| {
+        let site = Site::new();
+        let members @ [one, other] = &site.start();
+        site.runtime.block_on(async {
+            one.kafka
+                .broker()
+                .create(TopicRequest { name: "a".into(), ..TopicRequest::default() })
+                .await
+                .unwrap();
+            for member in members {
+                member.kafka.broker().catch_up().await.unwrap();
+                // Both read the version before either writes.
+                member.host.set_answer_delay(Duration::from_millis(100));
+            }
+            tokio::try_join!(set(one, "a", "retention.ms"), set(other, "a", "retention.bytes")).unwrap();
 
-        let stored = site.cluster.stores().load().await.unwrap().remove(0).settings;
-        assert_eq!(Vec::from_iter(stored.keys()), ["retention.bytes", "retention.ms"]);
-        for member in members {
-            member.kafka.broker().catch_up().await.unwrap();
-            assert_eq!(member.kafka.broker().topics().named("a").unwrap().given.to_stored(), stored);
-        }
-        let refused = set(one, "__consumer_offsets", "retention.ms").await;
-        assert!(matches!(refused, Err(AlterError::Internal)), "{refused:?}");
+            let stored = site.cluster.stores().load().await.unwrap().remove(0).settings;
+            assert_eq!(Vec::from_iter(stored.keys()), ["retention.bytes", "retention.ms"]);
+            for member in members {
+                member.kafka.broker().catch_up().await.unwrap();
+                assert_eq!(member.kafka.broker().topics().named("a").unwrap().given.to_stored(), stored);
+            }
+            let refused = set(one, "__consumer_offsets", "retention.ms").await;
+            assert!(matches!(refused, Err(AlterError::Internal)), "{refused:?}");
+        });
     });
 }
 
 #[test]
 fn two_brokers_change_the_settings_of_brokers_of_a_group_and_of_metrics_at_once() {
-    let site = Site::new();
-    let members @ [one, other] = &site.start();
-    // Both read the version before either writes.
-    members.iter().for_each(|member| member.host.set_answer_delay(Duration::from_millis(100)));
-    let (one, other) = (one.kafka.broker(), other.kafka.broker());
-    site.runtime.block_on(async {
-        tokio::try_join!(
-            one.alter_broker(Brokers::All, change("log.retention.ms", "7000"), false),
-            other.alter_broker(Brokers::All, change("log.retention.bytes", "7000"), false),
-        )
-        .unwrap();
-        tokio::try_join!(
-            one.alter_group("g", change("consumer.session.timeout.ms", "50000"), false),
-            other.alter_group("g", change("consumer.heartbeat.interval.ms", "7000"), false),
-        )
-        .unwrap();
-        tokio::try_join!(
-            one.alter_client_metrics("m", change("interval.ms", "7000"), false),
-            other.alter_client_metrics("m", change("metrics", "org"), false),
-        )
-        .unwrap();
-        let stored = site.cluster.stores().load_settings().await.unwrap();
-        assert_eq!(Vec::from_iter(stored.values().map(|it| it.len())), [2, 2, 2], "{stored:?}");
+    simulate(1, |_| {
+        let site = Site::new();
+        let members @ [one, other] = &site.start();
+        // Both read the version before either writes.
+        members.iter().for_each(|member| member.host.set_answer_delay(Duration::from_millis(100)));
+        let (one, other) = (one.kafka.broker(), other.kafka.broker());
+        site.runtime.block_on(async {
+            tokio::try_join!(
+                one.alter_broker(Brokers::All, change("log.retention.ms", "7000"), false),
+                other.alter_broker(Brokers::All, change("log.retention.bytes", "7000"), false),
+            )
+            .unwrap();
+            tokio::try_join!(
+                one.alter_group("g", change("consumer.session.timeout.ms", "50000"), false),
+                other.alter_group("g", change("consumer.heartbeat.interval.ms", "7000"), false),
+            )
+            .unwrap();
+            tokio::try_join!(
+                one.alter_client_metrics("m", change("interval.ms", "7000"), false),
+                other.alter_client_metrics("m", change("metrics", "org"), false),
+            )
+            .unwrap();
+            let stored = site.cluster.stores().load_settings().await.unwrap();
+            assert_eq!(Vec::from_iter(stored.values().map(|it| it.len())), [2, 2, 2], "{stored:?}");
+        });
     });
 }
 

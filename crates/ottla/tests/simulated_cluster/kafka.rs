@@ -18,6 +18,7 @@ use ottla_protocol::{
         metadata::MetadataRequest,
     },
 };
+use ottla_simulator::simulate;
 use ottla_storage::{SHARDS, Shard};
 
 use super::site::{Member, Site, until};
@@ -25,44 +26,53 @@ use crate::cli::shell::Shell;
 
 #[test]
 fn a_broker_without_its_database_refuses_requests() {
-    let site = Site::new();
-    let [member] = site.start();
-    member.host.set_reaches_database(false);
-    until(|| member.cluster().view().is_outdated);
-    check_refuses(&member);
+    simulate(1, |_| {
+        let site = Site::new();
+        let [member] = site.start();
+        member.host.set_reaches_database(false);
+        until(|| member.cluster().view().is_outdated);
+        check_refuses(&member);
 
-    member.host.set_reaches_database(true);
-    check_recovers(&member);
+        member.host.set_reaches_database(true);
+        check_recovers(&member);
+    });
 }
 
 #[test]
 fn a_broker_that_has_joined_again_refuses_requests_until_it_has_caught_up() {
-    let site = Site::new();
-    let [member] = site.start();
-    let behind = site.rejoin_slowly(&member);
-    check_refuses(&member);
+    simulate(1, |_| {
+        let site = Site::new();
+        let [member] = site.start();
+        let behind = site.rejoin_slowly(&member);
+        check_refuses(&member);
 
-    drop(behind);
-    check_recovers(&member);
+        drop(behind);
+        check_recovers(&member);
+    });
 }
 
 #[test]
 fn each_broker_describes_a_topic_that_another_has_just_created() {
-    let site = Site::new();
-    let [creator, other] = site.start();
-    // Its beats are late, so it knows only what it asks for.
-    other.host.set_answer_delay(Duration::from_millis(100));
-    let (mut client, create) = (other.kafka.client(), |name| {
-        site.runtime.block_on(creator.kafka.broker().get_or_create(name)).unwrap()
+    simulate(1, |_| {
+        let site = Site::new();
+        let [creator, other] = site.start();
+        // Its beats are late, so it knows only what it asks for.
+        other.host.set_answer_delay(Duration::from_millis(100));
+        let (mut client, create) = (other.kafka.client(), |name| {
+            site.runtime.block_on(creator.kafka.broker().get_or_create(name)).unwrap()
+        });
+        create("a");
+        let resources = vec![DescribeConfigsResource {
+            resource_type: 2,
+            resource_name: "a".into(),
+            ..Default::default()
+        }];
+        let settings = client.call(4, &DescribeConfigsRequest { resources, ..Default::default() });
+        create("b");
+        let topics = vec![describe_topic_partitions::TopicRequest { name: "b".into(), ..Default::default() }];
+        let partitions = client.call(0, &DescribeTopicPartitionsRequest { topics, ..Default::default() });
+        assert_eq!([settings.results[0].error_code, partitions.topics[0].error_code], [ErrorCode::NONE; 2]);
     });
-    create("a");
-    let resources =
-        vec![DescribeConfigsResource { resource_type: 2, resource_name: "a".into(), ..Default::default() }];
-    let settings = client.call(4, &DescribeConfigsRequest { resources, ..Default::default() });
-    create("b");
-    let topics = vec![describe_topic_partitions::TopicRequest { name: "b".into(), ..Default::default() }];
-    let partitions = client.call(0, &DescribeTopicPartitionsRequest { topics, ..Default::default() });
-    assert_eq!([settings.results[0].error_code, partitions.topics[0].error_code], [ErrorCode::NONE; 2]);
 }
 
 #[test]
@@ -106,26 +116,31 @@ fn a_topic_shows_the_replicas_that_it_has_asked_for() {
 
 #[test]
 fn all_brokers_name_the_same_controller_and_have_no_directories() {
-    let site = Site::new();
-    let members: [Member; 2] = site.start();
-    let partitions = vec![describe_quorum::PartitionRequest::default()];
-    let topics = vec![describe_quorum::TopicRequest {
-        topic_name: "__cluster_metadata".into(),
-        partitions,
-        ..Default::default()
-    }];
-    let quorum = DescribeQuorumRequest { topics, ..Default::default() };
-    let topics =
-        vec![AlterReplicaLogDirTopic { name: "a".into(), partitions: vec![0], ..Default::default() }];
-    let dirs = vec![AlterReplicaLogDir { path: "/disk".into(), topics, ..Default::default() }];
-    let moving = AlterReplicaLogDirsRequest { dirs, ..Default::default() };
-    for member in &members {
-        let mut client = member.kafka.client();
-        let (controller, quorum) =
-            (client.call(9, &MetadataRequest::default()).controller_id, client.call(2, &quorum));
-        assert_eq!([quorum.topics[0].partitions[0].leader_id, quorum.nodes[0].node_id], [controller; 2]);
-        assert_eq!(client.call(2, &moving).results[0].partitions[0].error_code, ErrorCode::LOG_DIR_NOT_FOUND);
-    }
+    simulate(1, |_| {
+        let site = Site::new();
+        let members: [Member; 2] = site.start();
+        let partitions = vec![describe_quorum::PartitionRequest::default()];
+        let topics = vec![describe_quorum::TopicRequest {
+            topic_name: "__cluster_metadata".into(),
+            partitions,
+            ..Default::default()
+        }];
+        let quorum = DescribeQuorumRequest { topics, ..Default::default() };
+        let topics =
+            vec![AlterReplicaLogDirTopic { name: "a".into(), partitions: vec![0], ..Default::default() }];
+        let dirs = vec![AlterReplicaLogDir { path: "/disk".into(), topics, ..Default::default() }];
+        let moving = AlterReplicaLogDirsRequest { dirs, ..Default::default() };
+        for member in &members {
+            let mut client = member.kafka.client();
+            let (controller, quorum) =
+                (client.call(9, &MetadataRequest::default()).controller_id, client.call(2, &quorum));
+            assert_eq!([quorum.topics[0].partitions[0].leader_id, quorum.nodes[0].node_id], [controller; 2]);
+            assert_eq!(
+                client.call(2, &moving).results[0].partitions[0].error_code,
+                ErrorCode::LOG_DIR_NOT_FOUND
+            );
+        }
+    });
 }
 
 #[test]

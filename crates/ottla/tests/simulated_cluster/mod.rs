@@ -1,4 +1,5 @@
-//! Whole brokers in this process, over the simulated database and bucket of a cluster. They run in real time.
+//! Whole brokers in this process, over the simulated database and bucket of a cluster. A test runs in a simulation,
+//! unless it starts the command line.
 
 mod changes;
 mod http;

@@ -1,0 +1,201 @@
+//! Applications that use `ottla-client`, and record what they ask for and see. No outage is as long as the client's time-outs,
+//! so every error is an anomaly.
+
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    error::Error,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use futures_util::future::{FutureExt, join_all};
+use ottla_client::{
+    Kafka, Record,
+    config::IsolationLevel,
+    consumer::StartAt,
+    producer::{Delivery, ProducerBuilder},
+};
+use tokio::{
+    runtime::Builder,
+    time::{sleep, timeout},
+};
+
+use super::network::Network;
+use crate::history::{
+    connection::Target,
+    events::{Batch, Event, History, Isolation, Partition, Poll, RecordId, TxnId},
+    run::{Dice, Run},
+    workload::{PARTITIONS, conclude, create_topics},
+};
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+/// The numbers of the producers without transactions, and with them.
+const IDEMPOTENT: [u32; 3] = [0, 1, 2];
+const TRANSACTIONAL: [u32; 2] = [3, 4];
+
+struct Application<'a> {
+    kafka: Kafka,
+    history: &'a History,
+    dice: Dice,
+    is_over: &'a AtomicBool,
+    /// Counts the records that it has sent.
+    records: Cell<u32>,
+}
+
+pub fn prepare(target: Target<'_>) {
+    let connection = &mut target.connect();
+    connection.set("log.cleaner.backoff.ms", "500").unwrap();
+    create_topics(connection);
+}
+
+/// Runs the applications until `faults` returns, and until each record has its outcome.
+pub fn load<T>(network: &Arc<Network>, history: &History, dice: &Dice, faults: impl FnOnce() -> T) -> T {
+    let (is_over, own_dice) = (&AtomicBool::new(false), Dice::new(dice.seed()));
+    let applications = async move || {
+        let start = || {
+            let kafka = Kafka::builder(network.seeds()).dialer(network.dialer()).build().unwrap();
+            Application { kafka, history, dice: Dice::new(own_dice.seed()), is_over, records: Cell::new(0) }
+        };
+        let mut all = Vec::from(IDEMPOTENT.map(|number| start().produce(number).boxed_local()));
+        all.extend(TRANSACTIONAL.map(|number| start().transact(number).boxed_local()));
+        all.extend(
+            [Isolation::Committed, Isolation::Uncommitted].map(|it| start().consume(it).boxed_local()),
+        );
+        for error in join_all(all).await.into_iter().filter_map(Result::err) {
+            history.record(Event::WrongAnswer(error.to_string()));
+        }
+    };
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            Builder::new_current_thread().enable_time().build().unwrap().block_on(applications())
+        });
+        let result = faults();
+        is_over.store(true, Ordering::Relaxed);
+        result
+    })
+}
+
+/// Reads everything, and checks the history.
+pub fn check(case: &str, seed: u64, target: Target<'_>, history: History) {
+    conclude(&mut target.connect(), &history);
+    let events = history.into_events();
+    Run::of_seed(seed).check(case, &events);
+    let count = |is_counted: fn(&Event) -> bool| events.iter().filter(|event| is_counted(event)).count();
+    assert!(
+        count(|it| matches!(it, Event::Committed(_))) > 0 && count(|it| matches!(it, Event::Polled(_))) > 20
+    );
+}
+
+impl Application<'_> {
+    async fn goes_on(&self) -> bool {
+        sleep(self.dice.time(200)).await;
+        !self.is_over.load(Ordering::Relaxed)
+    }
+
+    /// With small batches, several are in flight for one partition.
+    fn producer(&self) -> ProducerBuilder {
+        self.kafka.producer().linger(self.dice.time(2)).batch_size(self.dice.pick(&[100, 100, 16 << 10]))
+    }
+
+    /// Starts new producers often, because a log treats the first batch of a producer differently.
+    async fn produce(self, number: u32) -> Outcome {
+        let mut producer = self.producer().build()?;
+        while self.goes_on().await {
+            if self.dice.one_in(3) {
+                producer = self.producer().build()?;
+            }
+            self.send(number, None, |record| producer.try_send(record).map_err(Into::into)).await?;
+        }
+        Ok(())
+    }
+
+    async fn transact(self, number: u32) -> Outcome {
+        let mut producer =
+            self.producer().transactional_id(format!("p{number}")).build_transactional().await?;
+        let mut id = TxnId { producer: number, number: 0 };
+        while self.goes_on().await {
+            id.number += 1;
+            let transaction = producer.begin().await?;
+            self.send(number, Some(id), |record| transaction.try_send(record).map_err(Into::into)).await?;
+            if self.dice.one_in(4) {
+                transaction.abort().await?;
+                self.history.record(Event::Aborted(id));
+            } else {
+                self.history.record(Event::Committing(id));
+                transaction.commit().await?;
+                self.history.record(Event::Committed(id));
+            }
+        }
+        Ok(producer.close().await?)
+    }
+
+    /// Sends some records to two partitions, and waits for all of them.
+    async fn send(
+        &self,
+        producer: u32,
+        txn: Option<TxnId>,
+        send: impl Fn(Record) -> Result<Delivery, Box<dyn Error>>,
+    ) -> Outcome {
+        let (partitions, mut sent) = ([(); 2].map(|()| self.dice.pick(&PARTITIONS)), Vec::new());
+        for _ in 0..=self.dice.below(6) {
+            let id = RecordId { producer, number: self.records.replace(self.records.get() + 1) };
+            let (partition, padding) = (self.dice.pick(&partitions), self.dice.pick(&[100, 100, 100, 3000]));
+            let batch = Batch { partition, txn, records: vec![id], padding };
+            let mut record = Record::new(partition.0)
+                .partition(partition.1)
+                .key(id.key().to_vec())
+                .header("id", id.to_header());
+            record.value = (!batch.is_tombstone(id)).then(|| vec![b'.'; padding].into());
+            self.history.record(Event::Sending(batch.clone()));
+            sent.push((batch, send(record)?));
+            sleep(self.dice.time(3)).await;
+        }
+        let mut last = BTreeMap::new();
+        for (batch, delivery) in sent {
+            let offset = delivery.await?.offset.ok_or("a record has no offset")?;
+            if let Some(earlier) = last.insert(batch.partition, offset).filter(|earlier| *earlier >= offset) {
+                self.history.record(Event::WrongAnswer(format!(
+                    "{batch:?} at {offset} has overtaken the record at {earlier}"
+                )));
+            }
+            self.history.record(Event::Written { batch, offset });
+        }
+        Ok(())
+    }
+
+    async fn consume(self, isolation: Isolation) -> Outcome {
+        let level = match isolation {
+            Isolation::Committed => IsolationLevel::ReadCommitted,
+            Isolation::Uncommitted => IsolationLevel::ReadUncommitted,
+        };
+        let mut consumer = self.kafka.consumer().isolation_level(level).build()?;
+        consumer.assign(PARTITIONS.map(|(topic, index)| (topic, index, StartAt::Earliest)));
+        let mut positions = BTreeMap::<Partition, i64>::new();
+        while !self.is_over.load(Ordering::Relaxed) {
+            let Ok(received) = timeout(Duration::from_millis(500), consumer.recv_batch()).await else {
+                continue;
+            };
+            let received = received?;
+            let partition =
+                PARTITIONS.into_iter().find(|it| *it == (&**received.topic(), received.partition())).unwrap();
+            let records = received.iter().map(|record| {
+                (record.offset(), RecordId::from_header(record.headers().next().unwrap().value.unwrap()))
+            });
+            let passed =
+                positions.insert(partition, received.next_offset()).unwrap_or(0)..received.next_offset();
+            self.history.record(Event::Polled(Poll {
+                partition,
+                isolation,
+                passed,
+                records: records.collect(),
+            }));
+        }
+        Ok(())
+    }
+}

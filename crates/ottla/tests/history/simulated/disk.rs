@@ -1,0 +1,59 @@
+//! One broker on the simulated disk.
+
+use ottla_storage::PRODUCER_BYTES;
+use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine};
+
+use super::{
+    clients,
+    network::{HOST, Network, port},
+    pause, start_log,
+};
+use crate::history::{
+    connection::Target,
+    events::{Event, History},
+    machine::{Durability, Machine},
+    run::Dice,
+};
+
+const POWER_CUTS: usize = 3;
+
+pub fn run(seed: u64) {
+    start_log();
+    let (dice, history) = (&Dice::new(seed), History::default());
+    let (network, mut options) = (Network::new(1, dice), Machine::new(Durability::Fsync).options);
+    options.checkpoint_interval = dice.time(1000);
+    // The broker forgets evicted producers when it starts. So a run has either evictions or power cuts.
+    let evicts = seed % 4 == 1;
+    if evicts {
+        options.producer_bytes = 10 * PRODUCER_BYTES;
+    }
+    let start = |image| {
+        let setup = Setup { advertise: Some((HOST, port(0))), seed: dice.seed(), ..Setup::default() };
+        let machine = SimMachine::start(image, &options, &setup);
+        network.route(0, Some(machine.address()));
+        machine
+    };
+    let mut machine = start(MachineImage::default());
+    clients::prepare(Target::new(machine.address()));
+    let machine = clients::load(&network, &history, dice, || {
+        for _ in 0..POWER_CUTS {
+            pause(dice, 3000);
+            network.route(0, None);
+            if evicts {
+                network.route(0, Some(machine.address()));
+                continue;
+            }
+            // The clients have seen nothing that is later than this step.
+            let first_step = machine.disk().record().ops().len();
+            pause(dice, 5);
+            let recording = machine.stop();
+            let steps = Vec::from_iter(recording.steps().into_iter().filter(|step| *step >= first_step));
+            history.record(Event::Crashed { may_lose: false });
+            pause(dice, 1000);
+            machine = start(recording.cut(dice.pick(&steps), dice.seed(), NOTHING));
+        }
+        pause(dice, 1000);
+        machine
+    });
+    clients::check("disk", seed, Target::new(machine.address()), history);
+}
