@@ -4,11 +4,12 @@ use std::{cell::Cell, convert::Infallible, io, net::SocketAddr, pin::Pin, rc::Rc
 
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ottla_network::next_connection;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     task::{JoinHandle, spawn_local},
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 
@@ -24,8 +25,6 @@ const IDLE: Duration = Duration::from_secs(30);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// The pause after an error, which most likely is a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers a request.
 pub(crate) type Answering =
@@ -60,10 +59,8 @@ pub(crate) async fn accept(
 ) {
     let mut open: Vec<(Rc<Peer>, JoinHandle<()>)> = Vec::new();
     loop {
-        let Ok((stream, address)) = listener.accept().await else {
-            sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
+        let report = |error: &io::Error| tracing::debug!("accepting an HTTP connection failed: {error}");
+        let (stream, address) = next_connection(&listener, report).await;
         open.retain(|(_, task)| !task.is_finished());
         // Close clients that were not admitted first, unless they are so few that they may just have arrived.
         let is_flooded = open.iter().filter(|(peer, _)| !peer.is_admitted.get()).count() > most / 4;
@@ -99,7 +96,6 @@ async fn serve(
     tls: Option<CertificateSource>,
     answering: Answering,
 ) -> io::Result<()> {
-    stream.set_nodelay(true)?;
     let stream = timeout(IDLE, handshake(stream, &peer, tls)).await??;
     let service = service_fn(|request| {
         peer.mark_active();

@@ -12,7 +12,7 @@ use hyper::{
 
 use crate::reply::Error;
 
-/// What clients on other machines need (`http.security`).
+/// The requirements for clients on other machines (`http.security`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RemoteAccess {
     /// A user, and TLS.
@@ -23,12 +23,11 @@ pub enum RemoteAccess {
     Open,
 }
 
-/// Who may use the server.
+/// The rules that admit requests.
 #[derive(Clone, Debug)]
 pub struct Access {
     /// The names of this machine, besides `localhost` and IP addresses.
     pub hosts: Vec<String>,
-    /// What clients on other machines need.
     pub remote: RemoteAccess,
     /// Whether a Kafka listener asks for authentication. Every client then needs a user.
     pub authenticates: bool,

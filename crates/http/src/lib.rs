@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `server`, `connection` | the thread, its listener and its connections |
 //! | `service` | the way of a request: health, admission, endpoint or file |
-//! | `guard`, `passwords` | who may ask |
+//! | `guard`, `login` | the checks of host, origin and password |
 //! | `endpoints` | the table of endpoints |
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `observe` | metrics, memory, history, findings and connections |
@@ -20,8 +20,8 @@ mod console;
 mod endpoints;
 mod guard;
 mod lag;
+mod login;
 mod observe;
-mod passwords;
 mod reply;
 mod request;
 mod server;

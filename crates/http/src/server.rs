@@ -10,12 +10,12 @@ use std::{
 };
 
 use ottla_engine::{Broker, groups::Groups};
+use ottla_network::Passwords;
 use tokio::{runtime::Builder, sync::mpsc, task::LocalSet};
 
 use crate::{
     connection::{self, Answering},
     guard::Access,
-    passwords::Passwords,
     service::Service,
     services::Services,
 };
@@ -23,9 +23,7 @@ use crate::{
 /// Returns the current configuration of TLS.
 pub type CertificateSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
-/// The configuration of the server.
 pub struct HttpConfig {
-    /// The access rules.
     pub access: Access,
     /// `None` if the broker has no certificate.
     pub tls: Option<CertificateSource>,
@@ -34,7 +32,7 @@ pub struct HttpConfig {
 }
 
 enum Phase {
-    Ready(Arc<Broker>, Groups),
+    Ready(Arc<Broker>, Groups, Arc<Passwords>),
     Stopping,
 }
 
@@ -65,9 +63,9 @@ impl HttpServer {
         Ok(Self { phases, thread })
     }
 
-    /// Reports that the broker serves clients.
-    pub fn ready(&self, broker: &Arc<Broker>, groups: &Groups) {
-        let _ = self.phases.send(Phase::Ready(broker.clone(), groups.clone()));
+    /// Reports that the broker serves clients. `passwords` are those of its network.
+    pub fn ready(&self, broker: &Arc<Broker>, groups: &Groups, passwords: &Arc<Passwords>) {
+        let _ = self.phases.send(Phase::Ready(broker.clone(), groups.clone(), passwords.clone()));
     }
 
     /// Reports that the broker stops. Requests that have begun go on.
@@ -90,7 +88,7 @@ async fn run(
 ) {
     let services =
         RefCell::new(Err("the broker is starting: it reads its data directory, or joins its cluster"));
-    let service = Rc::new(Service { access: config.access, passwords: Passwords::default(), services });
+    let service = Rc::new(Service { access: config.access, services });
     let shared = service.clone();
     let answering: Answering = Rc::new(move |request, peer| {
         let service = shared.clone();
@@ -99,8 +97,8 @@ async fn run(
     tokio::task::spawn_local(connection::accept(listener, config.connections_max, config.tls, answering));
     while let Some(phase) = phases.recv().await {
         match phase {
-            Phase::Ready(broker, groups) => {
-                *service.services.borrow_mut() = Ok(Services::start(broker, groups))
+            Phase::Ready(broker, groups, passwords) => {
+                *service.services.borrow_mut() = Ok(Services::start(broker, groups, passwords))
             }
             // Changes of topics that requests have begun run on this thread.
             Phase::Stopping => {

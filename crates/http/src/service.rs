@@ -18,7 +18,7 @@ use crate::{
     console,
     endpoints::Endpoint,
     guard::{Access, header},
-    passwords::Passwords,
+    login,
     reply::{Answer, Error, Reply, holding},
     request::{Caller, Query, Request},
     services::Services,
@@ -41,7 +41,6 @@ const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Answers requests.
 pub(crate) struct Service {
     pub(crate) access: Access,
-    pub(crate) passwords: Passwords,
     /// The running broker, or why there is none.
     pub(crate) services: RefCell<Result<Rc<Services>, &'static str>>,
 }
@@ -68,7 +67,7 @@ impl Service {
             .then(|| broker.metrics().http_requests.add(peer.address, "HTTP", "", broker.clock().wall()));
         let user = match &listed {
             Some(listed) => {
-                Some(self.passwords.user(broker, header(&head.headers, "authorization"), listed).await?)
+                Some(login::user(&services, header(&head.headers, "authorization"), listed).await?)
             }
             None => None,
         };

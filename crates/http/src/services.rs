@@ -1,8 +1,9 @@
-//! What all requests share while the broker runs.
+//! The state that all requests share while the broker runs.
 
 use std::{rc::Rc, sync::Arc};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
+use ottla_network::Passwords;
 use tokio::{sync::Semaphore, task::spawn_local};
 
 use crate::{
@@ -18,6 +19,7 @@ const CHANGES_MAX: usize = 128;
 pub(crate) struct Services {
     pub(crate) handle: BrokerHandle,
     pub(crate) groups: Groups,
+    pub(crate) passwords: Arc<Passwords>,
     /// Each request other than GET holds a permit until its work is done.
     pub(crate) changes: Arc<Semaphore>,
     pub(crate) lag: Lag,
@@ -28,13 +30,14 @@ pub(crate) struct Services {
 
 impl Services {
     /// Starts the tasks of the thread.
-    pub(crate) fn start(broker: Arc<Broker>, groups: Groups) -> Rc<Self> {
+    pub(crate) fn start(broker: Arc<Broker>, groups: Groups, passwords: Arc<Passwords>) -> Rc<Self> {
         let searches = Searches::new(&broker.settings(), broker.memory());
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
         let services = Rc::new(Self {
             handle,
             groups,
+            passwords,
             changes: Arc::new(Semaphore::new(CHANGES_MAX)),
             lag: Lag::default(),
             searches,

@@ -25,11 +25,6 @@ impl Context {
         }
     }
 
-    /// Records that the client could not authenticate. The claimed name is left out: people type passwords there.
-    pub(crate) fn audit_failed_authentication(&self) {
-        tracing::info!(target: AUDIT, peer = %self.peer, "authentication failed");
-    }
-
     /// Records a change that the client made, such as "created a topic".
     pub(crate) fn audit_change(&self, change: &'static str, name: &dyn fmt::Debug) {
         if is_on() {

@@ -31,7 +31,7 @@ pub(crate) struct Context {
     pub(crate) identity: Arc<Identity>,
     /// The client's identity.
     pub(crate) session: Rc<Session>,
-    pub(crate) authentication: Passwords,
+    pub(crate) authentication: Arc<Passwords>,
     pub(crate) sessions: Arc<FetchSessions>,
     pub(crate) memory: Memory,
     pub(crate) conversions: Conversions,

@@ -7,7 +7,7 @@ use ottla_engine::{
     metrics::Connection,
     rules::{ClientFirst, Exchange, Mechanism, PlainMessage, ScramError},
 };
-use ottla_network::Passwords;
+use ottla_network::Attempt;
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,11 +21,9 @@ pub enum SaslMechanism {
 }
 
 impl SaslMechanism {
-    /// All mechanisms.
     pub const ALL: [Self; 4] =
         [Self::Plain, Self::Scram(Mechanism::Sha256), Self::Scram(Mechanism::Sha512), Self::OAuthBearer];
 
-    /// Its name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -43,7 +41,6 @@ impl SaslMechanism {
 /// A user whose token was valid.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TokenUser {
-    /// The name of the user.
     pub name: String,
     /// How long the token is valid.
     pub expires_in: Duration,
@@ -69,7 +66,6 @@ pub(crate) enum Step {
     Next(Dialogue, Vec<u8>),
     /// The user is known.
     Done {
-        /// The name of the user.
         user: String,
         /// The broker's last message.
         answer: Vec<u8>,
@@ -93,11 +89,11 @@ impl Dialogue {
         message: &[u8],
         broker: &Arc<Broker>,
         connection: &Connection,
-        checks: &Passwords,
+        attempt: &Attempt<'_>,
         tokens: Option<&dyn TokenCheck>,
     ) -> Step {
         match self {
-            Self::Begun(SaslMechanism::Plain) => plain(message, broker, connection, checks).await,
+            Self::Begun(SaslMechanism::Plain) => plain(message, connection, attempt).await,
             Self::Begun(SaslMechanism::Scram(mechanism)) => match ClientFirst::parse(message) {
                 Ok(first) => {
                     connection.claim(&first.user);
@@ -127,10 +123,10 @@ impl Dialogue {
     }
 }
 
-async fn plain(message: &[u8], broker: &Arc<Broker>, connection: &Connection, checks: &Passwords) -> Step {
+async fn plain(message: &[u8], connection: &Connection, attempt: &Attempt<'_>) -> Step {
     let Ok(PlainMessage { user, password }) = PlainMessage::parse(message) else { return Step::Refused };
     connection.claim(user);
-    match checks.check(broker.password_credential(user), password).await {
+    match attempt.check(user, password.as_bytes()).await {
         true => Step::Done { user: user.into(), answer: Vec::new(), expires_in: None },
         false => Step::Refused,
     }

@@ -18,9 +18,9 @@ use ottla_engine::{
     metrics::{ClientNames, Connection},
     rules::{ANONYMOUS, Client},
 };
-use ottla_network::{Passwords, Probation};
+use ottla_network::{Attempt, Login, Probation};
 use ottla_protocol::{ApiKey, ErrorCode};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     context::Context,
@@ -50,21 +50,19 @@ pub struct ListenerSecurity {
     /// In a container, the source addresses of its host. Without an address to advertise, the broker tells these clients
     /// to connect to `localhost`, because they may have no route to the container.
     pub host_peers: Vec<IpAddr>,
-    /// How long a failed authentication is answered late (`connection.failed.authentication.delay.ms`).
+    /// The delay before a failed authentication is answered (`connection.failed.authentication.delay.ms`).
     pub failure_delay: Duration,
 }
 
 /// The client, as permissions name it.
 #[derive(Debug)]
-struct Known {
+struct ClientIdentity {
     principal: String,
     host: String,
 }
 
-/// Where the authentication stands.
 #[derive(Debug)]
-enum State {
-    /// Nothing is going on.
+enum SaslState {
     Idle,
     /// The client has chosen a mechanism.
     Dialogue {
@@ -73,7 +71,7 @@ enum State {
         /// Whether the messages come without requests around them.
         is_bare: bool,
     },
-    /// It has failed. The connection ends after the answer.
+    /// The connection ends after the answer.
     Failed,
 }
 
@@ -83,8 +81,8 @@ pub(crate) struct Session {
     /// Its entry in the list of connections.
     pub(crate) connection: Arc<Connection>,
     listener: Arc<ListenerSecurity>,
-    client: RefCell<Rc<Known>>,
-    state: RefCell<State>,
+    client: RefCell<Rc<ClientIdentity>>,
+    state: RefCell<SaslState>,
     /// The mechanism with which the client became known. `None` if it is not known yet, or need not be.
     mechanism: Cell<Option<SaslMechanism>>,
     ends_at: Cell<Option<Instant>>,
@@ -105,18 +103,20 @@ pub(crate) struct Authenticated {
 impl Context {
     /// Handles a SASL message of the client, and logs and delays a failure. See [`Session::receive`].
     pub(crate) async fn authenticate(&self, message: &[u8]) -> Result<Authenticated, ErrorCode> {
-        let Self { session, authentication, .. } = self;
-        let _turn = authentication.turn(self.peer.ip()).await;
+        let Self { session, authentication, peer, .. } = self;
         // In a box, so that the task of a connection has this state only while it needs it.
-        let received = Box::pin(session.receive(message, self.broker(), authentication)).await;
-        if received.is_err() {
-            let why = "the client did not authenticate: its user, password or token is wrong";
-            self.broker().notices().closed("a failed authentication", self.peer, &why);
-            self.audit_failed_authentication();
-            self.broker().metrics().failed_logins.add(1);
-            sleep(session.listener.failure_delay).await;
-        }
-        received
+        Box::pin(async {
+            let attempt =
+                authentication.attempt(*peer, Login::Connection, session.listener.failure_delay).await;
+            let received = session.receive(message, self.broker(), &attempt).await;
+            if received.is_err() {
+                let why = "the client did not authenticate: its user, password or token is wrong";
+                self.broker().notices().closed("a failed authentication", *peer, &why);
+            }
+            attempt.end(received.is_ok()).await;
+            received
+        })
+        .await
     }
 }
 
@@ -132,8 +132,8 @@ impl Session {
         Self {
             connection,
             listener,
-            client: RefCell::new(Rc::new(Known { principal, host })),
-            state: RefCell::new(State::Idle),
+            client: RefCell::new(Rc::new(ClientIdentity { principal, host })),
+            state: RefCell::new(SaslState::Idle),
             mechanism: Cell::new(None),
             ends_at: Cell::new(None),
             early_requests: Cell::new(0),
@@ -160,7 +160,6 @@ impl Session {
         self.listener.advertise.as_ref()
     }
 
-    /// The name of the listener.
     pub(crate) fn listener_name(&self) -> &str {
         if self.listener.name.is_empty() { "PLAINTEXT" } else { &self.listener.name }
     }
@@ -177,7 +176,7 @@ impl Session {
 
     /// Whether the authentication has failed.
     pub(crate) fn has_failed(&self) -> bool {
-        matches!(*self.state.borrow(), State::Failed)
+        matches!(*self.state.borrow(), SaslState::Failed)
     }
 
     /// Whether the client is known and its session has not ended.
@@ -187,7 +186,7 @@ impl Session {
 
     /// Whether the next frame is a message of the mechanism, without a request around it.
     pub(crate) fn expects_bare_message(&self) -> bool {
-        matches!(*self.state.borrow(), State::Dialogue { is_bare: true, .. })
+        matches!(*self.state.borrow(), SaslState::Dialogue { is_bare: true, .. })
     }
 
     /// The maximum size of the next request, if it is smaller than usual.
@@ -244,7 +243,7 @@ impl Session {
     pub(crate) fn begin(&self, mechanism: &str, is_bare: bool) -> Result<(), ErrorCode> {
         // As in Kafka, only a session that ends can be renewed.
         let is_endless = self.is_open() && self.ends_at.get().is_none();
-        if is_endless || matches!(*self.state.borrow(), State::Dialogue { .. }) {
+        if is_endless || matches!(*self.state.borrow(), SaslState::Dialogue { .. }) {
             return Err(ErrorCode::ILLEGAL_SASL_STATE);
         }
         let offered = self.listener.mechanisms.iter().find(|offered| offered.name() == mechanism);
@@ -252,11 +251,11 @@ impl Session {
         match offered.filter(|offered| self.mechanism.get().is_none_or(|before| before == **offered)) {
             Some(&mechanism) => {
                 let dialogue = Dialogue::Begun(mechanism);
-                *self.state.borrow_mut() = State::Dialogue { dialogue, mechanism, is_bare };
+                *self.state.borrow_mut() = SaslState::Dialogue { dialogue, mechanism, is_bare };
                 Ok(())
             }
             None => {
-                *self.state.borrow_mut() = State::Failed;
+                *self.state.borrow_mut() = SaslState::Failed;
                 Err(ErrorCode::UNSUPPORTED_SASL_MECHANISM)
             }
         }
@@ -270,16 +269,16 @@ impl Session {
         &self,
         message: &[u8],
         broker: &Arc<Broker>,
-        checks: &Passwords,
+        attempt: &Attempt<'_>,
     ) -> Result<Authenticated, ErrorCode> {
-        let state = self.state.replace(State::Failed);
-        let State::Dialogue { dialogue, mechanism, is_bare } = state else {
+        let state = self.state.replace(SaslState::Failed);
+        let SaslState::Dialogue { dialogue, mechanism, is_bare } = state else {
             return Err(ErrorCode::ILLEGAL_SASL_STATE);
         };
-        match dialogue.step(message, broker, &self.connection, checks, self.listener.tokens.as_deref()).await
+        match dialogue.step(message, broker, &self.connection, attempt, self.listener.tokens.as_deref()).await
         {
             Step::Next(dialogue, answer) => {
-                *self.state.borrow_mut() = State::Dialogue { dialogue, mechanism, is_bare };
+                *self.state.borrow_mut() = SaslState::Dialogue { dialogue, mechanism, is_bare };
                 Ok(Authenticated { answer, lasts: None })
             }
             Step::Done { user, answer, expires_in } if self.adopt(&user) => {
@@ -289,7 +288,7 @@ impl Session {
                 self.mechanism.set(Some(mechanism));
                 self.early_requests.set(0);
                 self.pass_probation();
-                *self.state.borrow_mut() = State::Idle;
+                *self.state.borrow_mut() = SaslState::Idle;
                 Ok(Authenticated { answer, lasts })
             }
             Step::Done { .. } | Step::Refused => Err(ErrorCode::SASL_AUTHENTICATION_FAILED),
@@ -304,7 +303,7 @@ impl Session {
             return before.principal == principal;
         }
         self.connection.names.lock().user = ClientNames::cut(user).filter(|_| user != ANONYMOUS);
-        *self.client.borrow_mut() = Rc::new(Known { principal, host: before.host.clone() });
+        *self.client.borrow_mut() = Rc::new(ClientIdentity { principal, host: before.host.clone() });
         true
     }
 }

@@ -1,19 +1,14 @@
 //! Checks the passwords and permissions of MQTT clients. They share their users with Kafka clients.
 
-use std::{
-    cell::RefCell,
-    collections::HashSet,
-    hash::{BuildHasher, RandomState},
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::{net::SocketAddr, sync::Arc};
 
 use ottla_engine::{
     AUDIT, Broker,
     rules::{Client, MQTT_FILTER_PREFIX, Operation, ResourceKind},
 };
 use ottla_mqtt_protocol::{FilterTree, names};
-use tokio::{sync::watch, time::sleep};
+use ottla_network::Login;
+use tokio::sync::watch;
 
 use crate::{
     memory::{Charge, Memory, Use},
@@ -30,15 +25,6 @@ const CLIENT_LEVEL: &str = "{client}";
 const FILTER_BYTES: usize = 256;
 /// How many of a name's levels are tried as [`USER_LEVEL`].
 const USER_LEVELS_MAX: usize = 4;
-/// How many correct passwords are remembered.
-const REMEMBERED_MAX: usize = 50_000;
-
-/// The keyed hashes of correct passwords. A check takes milliseconds, and thousands of devices may reconnect at once.
-#[derive(Default)]
-pub(crate) struct KnownPasswords {
-    hashes: RefCell<HashSet<[u64; 2]>>,
-    hasher: RandomState,
-}
 
 /// Finds the permissions whose names are filters.
 pub(crate) struct FilterPermissions {
@@ -132,29 +118,9 @@ impl Server {
         peer: SocketAddr,
         listener: &ListenerSecurity,
     ) -> bool {
-        let (broker, KnownPasswords { hashes, hasher }) = (self.broker(), &self.passwords);
-        // Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.
-        let _turn = self.network.passwords.turn(peer.ip()).await;
-        let credential = broker.password_credential(user);
-        let hash = [0, 1].map(|half| hasher.hash_one((half, user, password, &credential.stored_key)));
-        if hashes.borrow().contains(&hash) {
-            return true;
-        }
-        let is_correct = match str::from_utf8(password) {
-            Ok(password) => self.network.passwords.check(credential, password).await,
-            Err(_) => false,
-        };
-        if is_correct {
-            let mut hashes = hashes.borrow_mut();
-            if hashes.len() >= REMEMBERED_MAX {
-                hashes.clear();
-            }
-            hashes.insert(hash);
-        } else {
-            tracing::info!(target: AUDIT, %peer, "authentication failed");
-            broker.metrics().failed_logins.add(1);
-            sleep(listener.failure_delay).await;
-        }
+        let attempt = self.network.passwords.attempt(peer, Login::Connection, listener.failure_delay).await;
+        let is_correct = attempt.check(user, password).await;
+        attempt.end(is_correct).await;
         is_correct
     }
 

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    access::{FilterPermissions, Identity, KnownPasswords},
+    access::{FilterPermissions, Identity},
     connection,
     figures::Figures,
     hub::{Hub, Will, split_key},
@@ -166,7 +166,6 @@ pub(crate) struct Server {
     pub(crate) logs: RefCell<BTreeMap<LogId, Arc<dyn Log>>>,
     /// Signals that the follower has moved.
     pub(crate) progress: Notify,
-    pub(crate) passwords: KnownPasswords,
     pub(crate) filter_permissions: RefCell<FilterPermissions>,
     pub(crate) figures: RefCell<Figures>,
     pub(crate) memory: Memory,
@@ -204,7 +203,6 @@ impl Server {
             outbox: Outbox::new(network.handle.clone()),
             logs: RefCell::default(),
             progress: Notify::new(),
-            passwords: KnownPasswords::default(),
             memory,
             memory_bytes,
             packet_bytes_max,

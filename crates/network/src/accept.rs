@@ -4,24 +4,19 @@ use std::{
     io,
     net::{self, SocketAddr},
     sync::Arc,
-    time::Duration,
 };
 
 use ottla_engine::Broker;
-use rustix::net::sockopt;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
-    time::sleep,
 };
 
 use crate::{
     connection_limits::{ConnectionLimits, OpenConnection},
+    sockets::next_connection,
     tls::Tls,
 };
-
-/// After this much silence, the operating system checks whether the client is still there.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 
 /// A bound socket. `A` says how the clients of its protocol authenticate.
 #[derive(Debug)]
@@ -90,12 +85,6 @@ impl<A> Handed<A> {
     fn register(self) -> io::Result<Accepted<A>> {
         let Self { socket, tls, security, open, waiting } = self;
         let socket = TcpStream::from_std(socket)?;
-        socket.set_nodelay(true)?;
-        // Keepalive detects clients that vanished without closing the connection, even while a response waits
-        // for them.
-        sockopt::set_socket_keepalive(&socket, true)?;
-        // A socket that lacks this option keeps the time of the system.
-        let _ = sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE);
         Ok(Accepted {
             local: socket.local_addr()?,
             peer: socket.peer_addr()?,
@@ -125,20 +114,14 @@ pub(crate) async fn accept<A>(
     };
     let mut turn = 0;
     while let Ok(waiting) = waiting.clone().acquire_owned().await {
-        match listener.accept().await.and_then(|(socket, peer)| Ok((socket.into_std()?, peer))) {
-            Ok((socket, peer)) => {
-                let Some((socket, open)) = limits.admit(socket, peer).await else { continue };
-                turn = (turn + 1) % threads.len();
-                let handed = Handed { socket, tls: tls.clone(), security: security.clone(), open, waiting };
-                if threads[turn].send(handed).is_err() {
-                    return;
-                }
-            }
-            Err(error) => {
-                // Most likely the process has no free file descriptors, so an immediate retry would fail too.
-                broker.notices().failed("accepting a connection", &error);
-                sleep(Duration::from_millis(100)).await;
-            }
+        let report = |error: &io::Error| broker.notices().failed("accepting a connection", error);
+        let (socket, peer) = next_connection(&listener, report).await;
+        let Ok(socket) = socket.into_std().inspect_err(report) else { continue };
+        let Some((socket, open)) = limits.admit(socket, peer).await else { continue };
+        turn = (turn + 1) % threads.len();
+        let handed = Handed { socket, tls: tls.clone(), security: security.clone(), open, waiting };
+        if threads[turn].send(handed).is_err() {
+            return;
         }
     }
 }

@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `threads` | [`Network`]: starts the threads, and runs each protocol on them |
-//! | `accept`, `connection_limits` | accept connections, within the limits |
+//! | `accept`, `sockets`, `connection_limits` | accept connections, within the limits |
 //! | `stream`, `tls` | a connection's bytes, with or without TLS |
 //! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
 //! | `spool` | keeps frames that arrive slowly in a file instead |
@@ -19,6 +19,7 @@ mod passwords;
 mod probation;
 mod read_size;
 pub mod runtime;
+mod sockets;
 mod spare_buffers;
 mod spool;
 mod stream;
@@ -30,9 +31,10 @@ pub use connection_limits::OpenConnection;
 pub use frame_memory::{
     Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, SLOW_ARRIVAL, TINY_BYTES,
 };
-pub use passwords::Passwords;
+pub use passwords::{Attempt, Login, Passwords};
 pub use probation::{HANDSHAKE_TIME_MAX, Probation, Probations};
 pub use read_size::ReadSize;
+pub use sockets::next_connection;
 pub use spool::{SPOOL_AFTER, SPOOL_PIECE_BYTES, Spool, Spooled, Unspooled};
 pub use stream::{Reader, Stream, Writer};
 pub use threads::{Network, NetworkConfig, NetworkThread, Server, Threads};

@@ -1,58 +1,159 @@
-//! Checks passwords in clear text, and limits how fast clients can guess them.
+//! Checks passwords in clear text, and limits how fast clients can guess passwords and tokens.
+//!
+//! A broker has one [`Passwords`], so the guesses through all protocols count together. Each attempt to log in needs one of the turns
+//! of its address. Unless it succeeds, it keeps that turn for the delay after a failure. So neither more connections nor leaving early
+//! speeds up guessing.
 
 use std::{
+    collections::{HashMap, HashSet},
+    fmt,
     hash::{BuildHasher, RandomState},
-    net::IpAddr,
-    sync::Arc,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, Weak},
+    time::Duration,
 };
 
-use ottla_engine::rules::Credential;
+use ottla_engine::{AUDIT, Broker};
+use parking_lot::Mutex;
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore},
     task::spawn_blocking,
+    time::sleep,
 };
 
 use crate::probation::site;
 
 /// How many passwords are checked at once. Each check takes a few milliseconds of a core, and any client can cause one.
 const CHECKS_AT_ONCE: usize = 1;
-/// How many attempts of one address run at once. A failed one keeps its turn during its delay, so more connections do not
-/// speed up guessing.
-const ATTEMPTS_AT_ONCE: usize = 8;
-/// Addresses share this many queues, so that their number takes no memory.
-const QUEUES: usize = 256;
+/// How many attempts of one address run at once.
+const TURNS: usize = 8;
+/// How many of those turns [`Login::Request`] may take.
+const TURNS_OF_REQUESTS: usize = 1;
+/// How many correct passwords are remembered. Thousands of devices may reconnect at once, and each HTTP request has a password.
+const REMEMBERED_MAX: usize = 50_000;
 
-/// Limits the work on passwords. All connections share one.
-#[derive(Clone, Debug)]
+/// The password checks of one broker.
 pub struct Passwords {
+    broker: Arc<Broker>,
     checks: Arc<Semaphore>,
-    attempts: Arc<[Semaphore]>,
+    turns: Mutex<HashMap<(IpAddr, Login), Weak<Semaphore>>>,
+    /// The keyed hashes of correct passwords. A hash includes the user's stored key, so it no longer matches after a change.
+    remembered: Mutex<HashSet<[u64; 2]>>,
     hasher: RandomState,
 }
 
+/// The scope of a login.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub enum Login {
+    /// A failure closes the connection.
+    Connection,
+    /// After a failure, the client can try again on the same connection.
+    Request,
+}
+
+/// An attempt to log in that has its turn. Dropping it before [`end`](Self::end) delays its address like a failure.
+pub struct Attempt<'a> {
+    passwords: &'a Passwords,
+    peer: SocketAddr,
+    failure_delay: Duration,
+    turns: Vec<OwnedSemaphorePermit>,
+}
+
 impl Passwords {
-    pub(crate) fn new() -> Self {
-        Self {
+    pub fn new(broker: Arc<Broker>) -> Arc<Self> {
+        Arc::new(Self {
+            broker,
             checks: Arc::new(Semaphore::new(CHECKS_AT_ONCE)),
-            attempts: (0..QUEUES).map(|_| Semaphore::new(ATTEMPTS_AT_ONCE)).collect(),
+            turns: Mutex::default(),
+            remembered: Mutex::default(),
             hasher: RandomState::new(),
-        }
+        })
     }
 
     /// Waits until an address may make another attempt.
-    pub async fn turn(&self, peer: IpAddr) -> Option<SemaphorePermit<'_>> {
-        self.attempts[self.hasher.hash_one(site(peer)) as usize % QUEUES].acquire().await.ok()
+    pub async fn attempt(&self, peer: SocketAddr, login: Login, failure_delay: Duration) -> Attempt<'_> {
+        let mut turns = Vec::new();
+        if login == Login::Request {
+            turns.extend(self.turns_of(peer, login, TURNS_OF_REQUESTS).acquire_owned().await);
+        }
+        turns.extend(self.turns_of(peer, Login::Connection, TURNS).acquire_owned().await);
+        Attempt { passwords: self, peer, failure_delay, turns }
     }
 
-    /// Whether a credential has this password. Another thread computes that.
-    pub async fn check(&self, credential: Credential, password: &str) -> bool {
-        let Ok(turn) = self.checks.clone().acquire_owned().await else { return false };
-        let password = password.to_owned();
+    fn turns_of(&self, peer: SocketAddr, login: Login, count: usize) -> Arc<Semaphore> {
+        let mut all = self.turns.lock();
+        // Before the table grows, it forgets the addresses without attempts.
+        if all.len() == all.capacity() {
+            all.retain(|_, turns| turns.strong_count() > 0);
+            let kept = all.len();
+            all.reserve(kept);
+        }
+        let entry = all.entry((site(peer.ip()), login)).or_default();
+        let turns = entry.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(count)));
+        *entry = Arc::downgrade(&turns);
+        turns
+    }
+}
+
+impl Attempt<'_> {
+    /// Whether a user has this password. Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.
+    pub async fn check(&self, user: &str, password: &[u8]) -> bool {
+        let Passwords { broker, checks, remembered, hasher, .. } = self.passwords;
+        let credential = broker.password_credential(user);
+        let hash = [0, 1].map(|half| hasher.hash_one((half, user, password, &credential.stored_key)));
+        if remembered.lock().contains(&hash) {
+            return true;
+        }
+        let Ok(password) = String::from_utf8(password.into()) else { return false };
+        let permit = checks.clone().acquire_owned().await;
         let check = move || {
-            // The check keeps its turn even if the connection closes.
-            let _turn = turn;
+            // The check keeps its permit even if the connection closes.
+            let _permit = permit;
             credential.has_password(&password)
         };
-        spawn_blocking(check).await.unwrap_or(false)
+        let is_correct = spawn_blocking(check).await.unwrap_or(false);
+        if is_correct {
+            let mut remembered = remembered.lock();
+            if remembered.len() >= REMEMBERED_MAX {
+                remembered.clear();
+            }
+            remembered.insert(hash);
+        }
+        is_correct
+    }
+
+    /// Frees the turn after a success. Records a failure, and returns after its delay.
+    pub async fn end(mut self, has_succeeded: bool) {
+        if has_succeeded {
+            return self.turns.clear();
+        }
+        // The log leaves out the claimed name: people type passwords there.
+        tracing::info!(target: AUDIT, peer = %self.peer, "authentication failed");
+        self.passwords.broker.metrics().failed_logins.add(1);
+        let delay = self.failure_delay;
+        drop(self);
+        sleep(delay).await;
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        // A thread that stops may drop its tasks outside their runtime.
+        if !self.turns.is_empty()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let (turns, delay) = (std::mem::take(&mut self.turns), self.failure_delay);
+            runtime.spawn(async move {
+                sleep(delay).await;
+                drop(turns);
+            });
+        }
+    }
+}
+
+impl fmt::Debug for Passwords {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Passwords").finish_non_exhaustive()
     }
 }

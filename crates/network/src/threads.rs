@@ -69,7 +69,7 @@ pub struct NetworkThread {
     /// The connections whose clients have not authenticated yet.
     pub probations: Probations,
     /// Checks passwords.
-    pub passwords: Passwords,
+    pub passwords: Arc<Passwords>,
     /// Becomes true when the server stops.
     pub stopping: watch::Receiver<bool>,
 }
@@ -90,6 +90,7 @@ pub struct Network {
     limits: ConnectionLimits,
     frames: FrameMemory,
     spool: Spool,
+    passwords: Arc<Passwords>,
     threads: Vec<Tasks>,
 }
 
@@ -108,6 +109,7 @@ impl Network {
         Self {
             spool: Spool::new(data.into_iter().chain([std::env::temp_dir()]).collect()),
             broker: broker.clone(),
+            passwords: Passwords::new(broker.clone()),
             limits: ConnectionLimits::new(broker.clone(), config.sockets_max),
             frames: FrameMemory::new(&broker.settings().memory_shares()),
             threads: (0..config.threads.clamp(1, THREADS_MAX)).map(idle).collect(),
@@ -127,6 +129,11 @@ impl Network {
     /// The file for frames that arrive slowly.
     pub fn spool(&self) -> &Spool {
         &self.spool
+    }
+
+    /// The password checks, for a protocol that has its own thread.
+    pub fn passwords(&self) -> &Arc<Passwords> {
+        &self.passwords
     }
 
     /// Adds a protocol. `serve` runs once on each of its threads. It must return soon after the last connection.
@@ -170,7 +177,7 @@ impl Network {
         let (stop, stopping) = watch::channel(false);
         let shares = self.broker.settings().memory_shares();
         let probations = Probations::new(shares.frames + shares.small_responses);
-        let passwords = Passwords::new();
+        let passwords = self.passwords;
         let mut threads = Vec::new();
         for (number, tasks) in self.threads.into_iter().enumerate() {
             let (broker, frames, stopping) = (self.broker.clone(), self.frames.clone(), stopping.clone());

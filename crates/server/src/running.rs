@@ -130,8 +130,9 @@ impl Running {
         let listener = |(socket, Secured { security, tls, .. })| Listener { socket, security, tls };
         let kafka_listeners = listeners.kafka.into_iter().map(listener).collect();
         ottla_kafka::serve(&mut network, &groups, kafka_listeners, &kafka_config).map_err(Error::System)?;
+        let passwords = network.passwords().clone();
         self.network = Some(network.start().map_err(Error::System)?);
-        self.http.iter().for_each(|http| http.ready(&broker, &groups));
+        self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords));
         Ok((broker, groups, Description { config, kafka, mqtt, http, kept }))
     }
 
