@@ -5,32 +5,28 @@ use std::{
     error::Error,
     fs,
     io::{self, Write},
+    path::Path,
     process::ExitCode,
-    sync::Arc,
     time::Duration,
 };
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use ottla_cli::{
     properties, terminal,
     text::{self, Fallback},
 };
+use ottla_outbound::{HttpClient, RootCertStore, trusted};
 use ottla_server::{
     config::{self, Flags, Machine},
     http,
     listen::dialled,
 };
-use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde_json::Value;
-use ureq::{
-    Agent,
-    tls::{Certificate, RootCerts, TlsConfig},
-};
 
 use crate::args::MemoryArgs;
 
 /// The longest wait for the report.
 const TIMEOUT: Duration = Duration::from_secs(15);
+const REPORT_BYTES_MAX: usize = 10 << 20;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -49,18 +45,19 @@ fn request(args: MemoryArgs) -> Result<Value> {
     let given = client_properties(&args)?;
     let has_tls = given.get("security.protocol").is_some_and(|it| it.trim().to_uppercase().ends_with("SSL"));
     let url = url(args, if has_tls { "https" } else { "http" })?;
-    let mut request = agent(&url, given.get("ssl.ca.location").or(given.get("ssl.truststore.location")))?
-        .get(format!("{}/api/v1/memory", url.trim_end_matches('/')));
-    if let Some((user, password)) = given.get("sasl.username").zip(given.get("sasl.password")) {
-        request = request
-            .header("authorization", format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
-    }
-    let mut response = request.call().map_err(|error| {
+    let ca_file = given.get("ssl.ca.location").or(given.get("ssl.truststore.location")).map(Path::new);
+    let roots =
+        if url.to_lowercase().starts_with("https:") { trusted(ca_file)? } else { RootCertStore::empty() };
+    let login = given.get("sasl.username").zip(given.get("sasl.password"));
+    let login = login.map(|(user, password)| format!("{user}:{password}").into_bytes());
+    let client = HttpClient::new(roots, TIMEOUT, REPORT_BYTES_MAX);
+    let report = format!("{}/api/v1/memory", url.trim_end_matches('/'));
+    let response = client.get(&report, "*/*", login.as_deref()).map_err(|error| {
         let hint = if error.to_string().contains("UnknownIssuer") { "; set ssl.ca.location" } else { "" };
         format!("cannot reach the broker at {url}: {error}{hint}")
     })?;
-    let body: Value = serde_json::from_slice(&response.body_mut().read_to_vec()?).unwrap_or_default();
-    match (response.status().as_u16(), body["error"].as_str()) {
+    let body: Value = serde_json::from_slice(&response.body?).unwrap_or_default();
+    match (response.status, body["error"].as_str()) {
         (200, _) if body["uses"].is_array() => Ok(body),
         (401, Some(why)) => Err(format!("{why}: give sasl.username and sasl.password with -X or -F").into()),
         (_, Some(why)) => Err(why.into()),
@@ -100,22 +97,6 @@ fn client_properties(args: &MemoryArgs) -> Result<HashMap<String, String>> {
         given.insert(name.into(), value.into());
     }
     Ok(given)
-}
-
-/// A client that trusts the certificates in a file, or else those of the system.
-fn agent(url: &str, trusted: Option<&String>) -> Result<Agent> {
-    let roots = match trusted {
-        _ if url.starts_with("http:") => Vec::new(),
-        Some(path) => CertificateDer::pem_file_iter(path)
-            .and_then(Iterator::collect)
-            .map_err(|error| format!("cannot read {path}: {error}"))?,
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .root_certs(RootCerts::from(roots.iter().map(|it| Certificate::from_der(it).to_owned())));
-    let config = Agent::config_builder().tls_config(tls.build()).proxy(None).max_redirects(0);
-    Ok(config.http_status_as_error(false).timeout_global(Some(TIMEOUT)).build().new_agent())
 }
 
 fn render(report: &Value) -> String {

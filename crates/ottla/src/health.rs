@@ -11,7 +11,8 @@ use std::{
     time::Duration,
 };
 
-use rustls::{ClientConfig, ClientConnection, RootCertStore, crypto::aws_lc_rs};
+use ottla_outbound::tls_config;
+use rustls::{ClientConnection, RootCertStore};
 
 use ottla_server::{
     config::{self, Flags, Machine},
@@ -81,9 +82,5 @@ fn ask(address: SocketAddr, tls: bool) -> io::Result<()> {
 
 /// A client that only begins a handshake, so it trusts no certificate.
 fn tls_client(address: SocketAddr) -> Result<ClientConnection, rustls::Error> {
-    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(RootCertStore::empty())
-        .with_no_client_auth();
-    ClientConnection::new(Arc::new(config), address.ip().into())
+    ClientConnection::new(Arc::new(tls_config(RootCertStore::empty())), address.ip().into())
 }

@@ -1,27 +1,22 @@
-//! Requests to the registry. No other address is contacted: there are no redirects and no proxies.
+//! Requests to the registry, with advice for each failure.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use ottla_outbound::{HttpClient, HttpError, Response, RootCertStore, Uri, trusted};
 use percent_encoding::percent_decode_str;
-use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde::{Deserialize, de::DeserializeOwned};
-use ureq::{
-    Agent,
-    http::Uri,
-    tls::{Certificate, RootCerts, TlsConfig, TlsProvider},
-};
 
 use crate::{Error, Options};
 
-const RESPONSE_BYTES_MAX: u64 = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
+const ACCEPT: &str = "application/vnd.schemaregistry.v1+json, application/json";
 
 pub(crate) struct Http {
     /// Without the user, the password and a final slash.
     pub url: String,
-    authorization: Option<String>,
-    agent: Agent,
+    user_info: Option<Vec<u8>>,
+    pub client: HttpClient,
 }
 
 #[derive(Deserialize)]
@@ -40,50 +35,33 @@ impl Http {
         if user_info.as_ref().is_some_and(|it| !it.contains(&b':')) {
             return Err(Error::registry("the schema registry's user has no password; write USER:PASSWORD"));
         }
-        let roots = if url.starts_with("https:") { roots(options.ca_file.as_deref())? } else { Vec::new() };
-        let tls = TlsConfig::builder()
-            .provider(TlsProvider::Rustls)
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-            .root_certs(RootCerts::Specific(Arc::new(roots)))
-            .build();
-        let agent = Agent::config_builder()
-            .tls_config(tls)
-            .accept("application/vnd.schemaregistry.v1+json, application/json")
-            .http_status_as_error(false)
-            .proxy(None)
-            .max_redirects(0)
-            .max_idle_connections(0)
-            .timeout_global(Some(TIMEOUT))
-            .build()
-            .new_agent();
-        Ok(Self { url, authorization: user_info.map(|it| format!("Basic {}", STANDARD.encode(it))), agent })
+        let roots = match url.starts_with("https:") {
+            true => {
+                trusted(options.ca_file.as_deref()).map_err(|error| Error::registry(error.to_string()))?
+            }
+            false => RootCertStore::empty(),
+        };
+        Ok(Self { url, user_info, client: HttpClient::new(roots, TIMEOUT, RESPONSE_BYTES_MAX) })
     }
 
     /// Returns `None` if the registry does not know the schema, subject or version.
     /// Errors do not quote the response, because a server may repeat the credentials in it.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Error> {
-        let mut request = self.agent.get(format!("{}{path}", self.url));
-        if let Some(authorization) = &self.authorization {
-            request = request.header("Authorization", authorization);
-        }
-        let mut response = request.call().map_err(|error| self.failed(&error))?;
-        let status = response.status().as_u16();
-        let mut body = || {
-            let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
-            body.read_to_vec().map_err(|error| self.failed(&error))
-        };
+        let response = self.client.get(&format!("{}{path}", self.url), ACCEPT, self.user_info.as_deref());
+        let Response { status, body } = response.map_err(|error| self.failed(&error))?;
+        let body = body.map_err(|error| self.failed(&error));
         let advice = match status {
-            200 => match serde_json::from_slice(&body()?) {
+            200 => match serde_json::from_slice(&body?) {
                 Ok(value) => return Ok(Some(value)),
                 Err(_) => "the response is not a schema, so check the URL",
             },
             // A wrong path gives 404 too, but without one of these codes.
-            404 => match serde_json::from_slice(&body()?) {
+            404 => match serde_json::from_slice(&body?) {
                 Ok(Refusal { error_code: 40401..=40499 }) => return Ok(None),
                 _ => "check the port and the path of the URL",
             },
             300..=399 => "use the URL that it redirects to",
-            401 if self.authorization.is_none() => "give a user and a password",
+            401 if self.user_info.is_none() => "give a user and a password",
             401 => "check the user and the password",
             403 => "check that the user may read schemas",
             429 | 500.. => "try again later, or look at the registry's log",
@@ -96,17 +74,13 @@ impl Http {
         Error::registry(format!("the schema registry at {} {predicate}", self.url))
     }
 
-    fn failed(&self, error: &ureq::Error) -> Error {
-        let why = match error {
-            ureq::Error::BodyExceedsLimit(_) => {
-                return Error::record(format!(
-                    "the record's schema has more than {RESPONSE_BYTES_MAX} bytes; read the record without decoding"
-                ));
-            }
-            ureq::Error::Timeout(_) => format!("no response in {} seconds", TIMEOUT.as_secs()),
-            ureq::Error::Io(error) => error.to_string(),
-            error => error.to_string(),
-        };
+    fn failed(&self, error: &HttpError) -> Error {
+        if let HttpError::TooLarge(most) = error {
+            return Error::record(format!(
+                "the record's schema has more than {most} bytes; read the record without decoding"
+            ));
+        }
+        let why = error.to_string();
         let advice = if why.contains("certificate") {
             "check the host name, or give a CA file that vouches for the registry"
         } else {
@@ -130,21 +104,4 @@ fn split_url(url: &str) -> Option<(String, Option<Vec<u8>>)> {
     let is_port_valid = authority.port().is_some() || authority.as_str() == authority.host();
     (is_port_valid && !authority.host().is_empty() && !rest.contains(['?', '#', ',']))
         .then(|| (url, user_info.map(|it| percent_decode_str(it).collect())))
-}
-
-fn roots(file: Option<&Path>) -> Result<Vec<Certificate<'static>>, Error> {
-    let roots = match file {
-        Some(file) => CertificateDer::pem_file_iter(file).and_then(Iterator::collect).map_err(|error| {
-            Error::registry(format!("cannot read the CA file {}: {error}; name a PEM file", file.display()))
-        })?,
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    if roots.is_empty() {
-        return Err(Error::registry(match file {
-            Some(file) => format!("the CA file {} has no certificate; name a PEM file", file.display()),
-            None => "the system trusts no certificate authority; install ca-certificates, or give a CA file"
-                .into(),
-        }));
-    }
-    Ok(roots.iter().map(|it| Certificate::from_der(it).to_owned()).collect())
 }

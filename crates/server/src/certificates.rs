@@ -1,23 +1,16 @@
 //! Reads the key and the certificates of a listener, and builds its TLS configuration.
-//!
-//! Invariant: no error repeats any of the PEM text, because it can contain the private key.
 
-use std::{fmt, path::Path, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use ottla_engine::settings::{BrokerSettings, Value};
-use ottla_text::{Fallback, decode};
+use ottla_outbound::{Pem, PemError};
 use rustls::{
     RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::{CryptoProvider, aws_lc_rs::default_provider},
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
     version::{TLS12, TLS13},
 };
-
-use crate::config::{Host, Machine};
-
-/// The maximum size of a file with keys or certificates.
-const FILE_BYTES_MAX: usize = 16 << 20;
 
 const KEYSTORE: &str = "ssl.keystore.location";
 const TRUSTSTORE: &str = "ssl.truststore.location";
@@ -27,14 +20,11 @@ const SUITES: &str = "ssl.cipher.suites";
 /// A setting that cannot be used.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
-    /// Its name.
     pub setting: &'static str,
-    /// The reason.
     pub why: String,
 }
 
 impl Fault {
-    /// A fault of this setting.
     pub fn new(setting: &'static str, why: impl fmt::Display) -> Self {
         Self { setting, why: why.to_string() }
     }
@@ -43,17 +33,17 @@ impl Fault {
 /// The key and the certificates of a listener, as they were at one moment.
 #[derive(PartialEq)]
 pub struct Certificates {
-    key: Pem,
-    chain: Pem,
+    key: GivenPem,
+    chain: GivenPem,
     /// `None` if the listener does not ask clients for certificates.
-    authorities: Option<Pem>,
+    authorities: Option<GivenPem>,
 }
 
 /// PEM text, with the setting that gave it.
 #[derive(PartialEq)]
-struct Pem {
+struct GivenPem {
     setting: &'static str,
-    text: String,
+    pem: Pem,
 }
 
 impl Certificates {
@@ -71,13 +61,14 @@ impl Certificates {
         let authorities = || {
             let missing =
                 "ssl.client.auth needs the file with the authorities that sign clients' certificates";
-            Pem::read(settings, &["ssl.truststore.certificates", TRUSTSTORE])?
+            GivenPem::read(settings, &["ssl.truststore.certificates", TRUSTSTORE])?
                 .ok_or_else(|| Fault::new(TRUSTSTORE, missing))
         };
         Ok(Self {
-            key: Pem::read(settings, &["ssl.keystore.key", "ssl.key.location", KEYSTORE])?
+            key: GivenPem::read(settings, &["ssl.keystore.key", "ssl.key.location", KEYSTORE])?
                 .ok_or_else(no_key)?,
-            chain: Pem::read(settings, &["ssl.keystore.certificate.chain", KEYSTORE])?.ok_or_else(no_key)?,
+            chain: GivenPem::read(settings, &["ssl.keystore.certificate.chain", KEYSTORE])?
+                .ok_or_else(no_key)?,
             authorities: (settings.client_certificates != "none").then(authorities).transpose()?,
         })
     }
@@ -114,7 +105,7 @@ impl Certificates {
     }
 }
 
-impl Pem {
+impl GivenPem {
     /// Reads the first of these settings that is not empty. Secret settings contain the text, and the others a path.
     fn read(settings: &BrokerSettings, names: &[&'static str]) -> Result<Option<Self>, Fault> {
         let given = |name: &&'static str| {
@@ -123,11 +114,12 @@ impl Pem {
         let Some((setting, value)) = names.iter().find_map(given) else {
             return Ok(None);
         };
-        let text = match value {
-            Value::Text(path) => read_file(path).map_err(|why| Fault::new(setting, why))?,
-            text => text.to_string().replace("\\n", "\n"),
+        let pem = match value {
+            Value::Text(path) => Pem::read(path.as_ref())
+                .map_err(|error| Fault::new(setting, format!("cannot read {path}: {error}")))?,
+            text => Pem::new(&text.to_string()),
         };
-        Ok(Some(Self { setting, text: with_line_ends(&text) }))
+        Ok(Some(Self { setting, pem }))
     }
 
     fn fault(&self, why: impl fmt::Display) -> Fault {
@@ -135,22 +127,16 @@ impl Pem {
     }
 
     fn private_key(&self) -> Result<PrivateKeyDer<'static>, Fault> {
-        PrivateKeyDer::from_pem_slice(self.text.as_bytes()).map_err(|_| {
-            match self.text.contains("ENCRYPTED") {
-                true => self
-                    .fault("the private key has a password: remove it with `openssl pkey -in OLD -out NEW`"),
-                false => self.fault(
-                    "there is no private key in PEM; if it has a file of its own, set ssl.key.location",
-                ),
+        self.pem.private_key().map_err(|error| match error {
+            PemError::NoKey => {
+                self.fault(format!("{error}; if it has a file of its own, set ssl.key.location"))
             }
+            error => self.fault(error),
         })
     }
 
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Fault> {
-        match CertificateDer::pem_slice_iter(self.text.as_bytes()).collect::<Result<Vec<_>, _>>() {
-            Ok(found) if found.is_empty() => Err(self.fault("there are no certificates in PEM")),
-            found => found.map_err(|_| self.fault("the PEM text is damaged or incomplete")),
-        }
+        self.pem.certificates().map_err(|error| self.fault(error))
     }
 
     fn verifier(
@@ -166,28 +152,6 @@ impl Pem {
         let verifier = if is_optional { verifier.allow_unauthenticated() } else { verifier };
         verifier.build().map_err(|error| self.fault(error))
     }
-}
-
-fn read_file(path: &str) -> Result<String, String> {
-    let bytes = Machine
-        .read(Path::new(path), FILE_BYTES_MAX + 1)
-        .map_err(|error| format!("cannot read {path}: {error}"))?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err(format!("{path} is larger than {} MiB", FILE_BYTES_MAX >> 20));
-    }
-    decode(bytes, Fallback::Latin1).map_err(|_| {
-        format!("{path} is not PEM text; docs/security-from-kafka.md shows how to convert JKS and PKCS #12")
-    })
-}
-
-/// Puts each BEGIN and END marker on a line of its own. Values in a properties file have no line ends, and `cat` joins
-/// two markers if a file lacks the last line end.
-fn with_line_ends(text: &str) -> String {
-    let line = |part: &str| match part.starts_with("BEGIN ") || part.starts_with("END ") {
-        true => format!("-----{part}-----\n"),
-        false => part.split_whitespace().chain(["\n"]).collect(),
-    };
-    text.split("-----").map(line).collect()
 }
 
 /// Whether a list names something. A list that is empty or not given allows everything.

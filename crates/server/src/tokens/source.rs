@@ -1,4 +1,4 @@
-//! Where the keys of the identity provider come from: a file, or an HTTPS address. No other address is contacted.
+//! Reads the keys of the identity provider from a file or an HTTPS address. No other address is contacted.
 
 use std::{
     ffi::OsString,
@@ -7,55 +7,42 @@ use std::{
     io::{self, Read},
     os::unix::ffi::OsStringExt,
     path::PathBuf,
-    sync::Arc,
     time::Duration,
 };
 
+use ottla_outbound::{HttpClient, HttpError, RootCertStore, TrustError, Uri, trusted};
 use percent_encoding::percent_decode_str;
 use thiserror::Error;
-use ureq::{
-    Agent,
-    tls::{Certificate, RootCerts, TlsConfig, TlsProvider},
-};
 
 use super::keys::Keys;
 
 /// The maximum size of a document in bytes.
-const DOCUMENT_BYTES_MAX: u64 = 1 << 20;
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// How long reading it from a server may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where to read the document.
 #[derive(Clone)]
 pub enum Source {
-    /// A file.
     File(PathBuf),
     /// An address that begins with `https:`.
-    Https(String, Agent),
+    Https(String, HttpClient),
 }
 
 /// Why a source cannot be used.
 #[derive(Debug, Error)]
 pub enum SourceError {
-    /// The address has another form.
     #[error("it must be the address of a JWKS document: https://HOST/PATH, or file:///PATH for a local file")]
     Address,
-    /// The system trusts nobody.
-    #[error(
-        "the system has no certificates of certificate authorities: install the package ca-certificates, or name a \
-         file with certificates in the variable SSL_CERT_FILE"
-    )]
-    NoRoots,
-    /// The file cannot be read.
+    #[error(transparent)]
+    NoRoots(#[from] TrustError),
     #[error("cannot read the file {0}: {1}")]
     File(String, io::Error),
     /// The server does not answer, or answers with something else.
     #[error("cannot read the document from the server: {0}")]
     Server(String),
-    /// It is too long.
     #[error("the document has more than {DOCUMENT_BYTES_MAX} bytes")]
     Size,
-    /// It has no keys.
     #[error("the document cannot be used: {0}")]
     Content(&'static str),
 }
@@ -68,9 +55,10 @@ impl Source {
     pub fn new(address: &str) -> Result<Self, SourceError> {
         let (scheme, rest) = address.split_once(':').ok_or(SourceError::Address)?;
         if scheme.eq_ignore_ascii_case("https") {
-            let roots = rustls_native_certs::load_native_certs().certs;
-            let roots: Vec<_> = roots.iter().map(|it| Certificate::from_der(it).to_owned()).collect();
-            return Self::https(address, roots);
+            if !address.parse().is_ok_and(|uri: Uri| uri.host().is_some_and(|host| !host.is_empty())) {
+                return Err(SourceError::Address);
+            }
+            return Ok(Self::https(address, trusted(None)?));
         }
         let path = rest.strip_prefix("//localhost").or_else(|| rest.strip_prefix("//")).unwrap_or(rest);
         if !scheme.eq_ignore_ascii_case("file") || !path.starts_with('/') {
@@ -79,30 +67,8 @@ impl Source {
         Ok(Self::File(OsString::from_vec(percent_decode_str(path).collect()).into()))
     }
 
-    /// A server that one of these certificates vouches for.
-    pub(super) fn https(address: &str, roots: Vec<Certificate<'static>>) -> Result<Self, SourceError> {
-        let uri: ureq::http::Uri = address.parse().map_err(|_| SourceError::Address)?;
-        if uri.host().is_none_or(str::is_empty) {
-            return Err(SourceError::Address);
-        }
-        if roots.is_empty() {
-            return Err(SourceError::NoRoots);
-        }
-        let tls = TlsConfig::builder()
-            .provider(TlsProvider::Rustls)
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-            .root_certs(RootCerts::Specific(Arc::new(roots)))
-            .build();
-        let agent = Agent::config_builder()
-            .tls_config(tls)
-            .https_only(true)
-            .proxy(None)
-            .max_redirects(0)
-            .max_idle_connections(0)
-            .timeout_global(Some(TIMEOUT))
-            .build()
-            .new_agent();
-        Ok(Self::Https(address.into(), agent))
+    fn https(address: &str, roots: RootCertStore) -> Self {
+        Self::Https(address.into(), HttpClient::new(roots, TIMEOUT, DOCUMENT_BYTES_MAX))
     }
 
     /// Reads the keys. Waits for the disk or the server.
@@ -114,9 +80,9 @@ impl Source {
             Self::File(path) => {
                 read_file(path).map_err(|error| SourceError::File(path.display().to_string(), error))?
             }
-            Self::Https(address, agent) => request(address, agent)?,
+            Self::Https(address, client) => request(address, client)?,
         };
-        if document.len() as u64 > DOCUMENT_BYTES_MAX {
+        if document.len() > DOCUMENT_BYTES_MAX {
             return Err(SourceError::Size);
         }
         Keys::parse(&document).map_err(SourceError::Content)
@@ -130,20 +96,23 @@ fn read_file(path: &PathBuf) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("it is not a regular file"));
     }
     let mut document = Vec::new();
-    File::open(path)?.take(DOCUMENT_BYTES_MAX + 1).read_to_end(&mut document)?;
+    File::open(path)?.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut document)?;
     Ok(document)
 }
 
-fn request(address: &str, agent: &Agent) -> Result<Vec<u8>, SourceError> {
-    let failed = |error: ureq::Error| match error {
-        ureq::Error::BodyExceedsLimit(_) => SourceError::Size,
+fn request(address: &str, client: &HttpClient) -> Result<Vec<u8>, SourceError> {
+    let failed = |error| match error {
+        HttpError::TooLarge(_) => SourceError::Size,
         error => SourceError::Server(error.to_string()),
     };
-    let mut answer = agent.get(address).call().map_err(failed)?;
-    if answer.status().is_redirection() {
-        return Err(SourceError::Server("it redirects to another address, which must be set instead".into()));
+    let response = client.get(address, "*/*", None).map_err(failed)?;
+    match response.status {
+        ..300 => response.body.map_err(failed),
+        300..400 => {
+            Err(SourceError::Server("it redirects to another address, which must be set instead".into()))
+        }
+        status => Err(SourceError::Server(format!("http status: {status}"))),
     }
-    answer.body_mut().with_config().limit(DOCUMENT_BYTES_MAX).read_to_vec().map_err(failed)
 }
 
 impl fmt::Debug for Source {
@@ -161,6 +130,7 @@ mod tests {
     use std::{
         io::{BufRead, BufReader, Write},
         net::TcpListener,
+        sync::Arc,
         thread,
     };
 
@@ -225,8 +195,9 @@ mod tests {
             let _ = stream.write_all(&body).and_then(|()| stream.flush());
         });
         let trusted = if is_trusted { certificate.cert } else { other.cert };
-        let roots = vec![Certificate::from_der(trusted.der()).to_owned()];
-        let keys = Source::https(&format!("https://localhost:{port}/keys"), roots).unwrap().read();
+        let mut roots = RootCertStore::empty();
+        roots.add(trusted.der().clone()).unwrap();
+        let keys = Source::https(&format!("https://localhost:{port}/keys"), roots).read();
         server.join().unwrap();
         keys
     }

@@ -1,14 +1,15 @@
 //! The URL of a database, with the meaning that libpq gives to its parameters.
 
-use std::{env, fmt, net::IpAddr, sync::Arc, time::Duration};
+use std::{env, fmt, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
+use ottla_outbound::{Pem, tls_builder, trusted};
 use percent_encoding::percent_decode_str;
 use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, SignatureScheme,
     client::WantsClientCert,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use thiserror::Error;
 use tokio_postgres::{
@@ -62,8 +63,7 @@ impl Target {
         }
         let (mut mode, mut root, mut others) = ("prefer", None, Vec::new());
         // The variable may be meant for other programs. Like libpq, the broker ignores it if the file is missing.
-        let mut password_file =
-            env::var("PGPASSFILE").ok().filter(|file| std::path::Path::new(file).exists());
+        let mut password_file = env::var("PGPASSFILE").ok().filter(|file| Path::new(file).exists());
         let (mut certificate_file, mut key_file) = (None, None);
         let decoded = |value| Some(percent_decode_str(value).decode_utf8_lossy().into_owned());
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
@@ -98,14 +98,12 @@ impl Target {
             _ => return Err(invalid("sslmode must be disable, prefer, require or verify-full")),
         });
 
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let anyone = Arc::new(Unverified(provider.signature_verification_algorithms));
-        let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let tls = tls.map_err(|error| invalid(&error.to_string()))?;
         let tls = if root.is_some() || mode.starts_with("verify") {
-            tls.with_root_certificates(roots(root.as_deref())?)
+            let roots = trusted(root.as_deref().filter(|file| *file != "system").map(Path::new));
+            tls_builder().with_root_certificates(roots.map_err(|error| invalid(&error.to_string()))?)
         } else {
-            tls.dangerous().with_custom_certificate_verifier(anyone)
+            let anyone = Unverified(aws_lc_rs::default_provider().signature_verification_algorithms);
+            tls_builder().dangerous().with_custom_certificate_verifier(Arc::new(anyone))
         };
         let password_file = password_file.filter(|file| !file.is_empty() && config.get_password().is_none());
         let target = Self { config, tls, password_file, certificate_file, key_file };
@@ -150,9 +148,7 @@ impl Target {
         if let Some(file) = &self.password_file {
             let (user, port) = (self.config.get_user().unwrap_or_default(), port.to_string());
             let login = [&*name, &port, self.config.get_dbname().unwrap_or(user), user];
-            if let Some(password) =
-                password_file::find(&read("passfile", file).map_err(|error| error.0)?, login)
-            {
+            if let Some(password) = password_file::find(&read_passwords(file)?, login) {
                 config.password(password);
             }
         }
@@ -199,16 +195,12 @@ impl Target {
                 None => Ok(MakeRustlsConnect::new(tls.with_no_client_auth())),
             };
         };
-        let chain =
-            Vec::from_iter(CertificateDer::pem_slice_iter(read("sslcert", file)?.as_bytes()).flatten());
-        if chain.is_empty() {
-            return Err(PostgresUrlError(format!("sslcert {file} has no certificate in PEM")));
-        }
+        let chain = Pem::read(file.as_ref()).and_then(|pem| pem.intact_certificates());
+        let chain = chain.map_err(|error| PostgresUrlError(format!("sslcert {file}: {error}")))?;
         let key_file = self.key_file.as_ref().unwrap_or(file);
-        let key = PrivateKeyDer::from_pem_slice(read("sslkey", key_file)?.as_bytes()).map_err(|_| {
-            PostgresUrlError(format!(
-                "{key_file} has no private key in PEM without a password; name one with sslkey"
-            ))
+        let key = Pem::read(key_file.as_ref()).and_then(|pem| pem.private_key());
+        let key = key.map_err(|error| {
+            PostgresUrlError(format!("{key_file}: {error}; name the key's file with sslkey"))
         })?;
         let tls = tls
             .with_client_auth_cert(chain, key)
@@ -217,30 +209,12 @@ impl Target {
     }
 }
 
-/// The text of the file that a parameter names.
-fn read(parameter: &str, file: &str) -> Result<String, PostgresUrlError> {
-    let bytes =
-        std::fs::read(file).map_err(|error| PostgresUrlError(format!("{parameter} {file}: {error}")))?;
+fn read_passwords(file: &str) -> Result<String, String> {
+    let bytes = std::fs::read(file).map_err(|error| format!("passfile {file}: {error}"))?;
     if bytes.contains(&0) {
-        return Err(PostgresUrlError(format!(
-            "{parameter} {file} is binary or in UTF-16; save it as text in UTF-8"
-        )));
+        return Err(format!("passfile {file} is binary or in UTF-16; save it as text in UTF-8"));
     }
     Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').into())
-}
-
-fn roots(file: Option<&str>) -> Result<RootCertStore, PostgresUrlError> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match file {
-        None | Some("system") => rustls_native_certs::load_native_certs().certs,
-        Some(file) => {
-            CertificateDer::pem_slice_iter(read("sslrootcert", file)?.as_bytes()).flatten().collect()
-        }
-    });
-    if roots.is_empty() {
-        return Err(PostgresUrlError(format!("{} has no certificate in PEM", file.unwrap_or("this system"))));
-    }
-    Ok(roots)
 }
 
 impl fmt::Display for Target {

@@ -117,7 +117,7 @@ impl S3 {
             return Err(S3Error::Credentials);
         }
         let backoff = BackoffConfig { init_backoff: Duration::from_millis(25), ..BackoffConfig::default() };
-        let transport = Transport::new(&options.variables)?;
+        let transport = Transport::new(&options.variables);
         let mut builder = AmazonS3Builder::new()
             .with_allow_http(true)
             // The callers make further attempts.

@@ -1,4 +1,5 @@
-//! HTTP for `object_store`, from the libraries that the binary has anyway. It follows the usual variables for proxies.
+//! HTTP for `object_store`. Unlike `ottla_outbound::HttpClient`, it keeps connections, streams bodies, and follows the usual variables
+//! for proxies.
 
 use std::{
     net::IpAddr,
@@ -27,9 +28,8 @@ use object_store::{
         HttpResponseBody, HttpService,
     },
 };
-use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
-
-use super::S3Error;
+use ottla_outbound::{tls_config, trusted};
+use rustls::{ClientConfig, RootCertStore};
 
 /// S3 closes a connection after 20 s without a request.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -63,13 +63,9 @@ struct Route {
 }
 
 impl Transport {
-    pub(super) fn new(variables: &[(String, String)]) -> Result<Self, S3Error> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| S3Error::Variable(error.to_string()))?;
-        let tls = tls.with_root_certificates(roots).with_no_client_auth();
+    pub(super) fn new(variables: &[(String, String)]) -> Self {
+        // An endpoint with `http` needs no authorities.
+        let tls = tls_config(trusted(None).unwrap_or_else(|_| RootCertStore::empty()));
         let first = |names: &[&str]| {
             let value = |wanted: &&str| {
                 variables.iter().find(|(name, value)| name.eq_ignore_ascii_case(wanted) && !value.is_empty())
@@ -81,7 +77,7 @@ impl Transport {
             .https(first(&["AWS_PROXY_URL", "HTTPS_PROXY", "ALL_PROXY"]))
             .no(first(&["NO_PROXY"]))
             .build();
-        Ok(Self(Arc::new(Routes { direct: pool(&tls, tcp()), tls, proxies, tunnels: Default::default() })))
+        Self(Arc::new(Routes { direct: pool(&tls, tcp()), tls, proxies, tunnels: Default::default() }))
     }
 }
 

@@ -1,0 +1,161 @@
+//! Gets small documents over HTTP, within limits of time and size.
+//!
+//! Only the address in the URL is contacted: there are no redirects and no proxies. Each request has its own connection.
+
+use std::{error::Error, iter, sync::Arc, thread, time::Duration};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use http_body_util::BodyExt;
+use hyper::{Request, Uri, body::Incoming, client::conn::http1, header};
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::connect::HttpConnector;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::{
+    runtime::Builder,
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+use tower_service::Service;
+
+use crate::tls::tls_config;
+
+/// How long a request that has ended waits for its thread that looks up names. Nothing can interrupt a lookup.
+const LOOKUP_END_MAX: Duration = Duration::from_millis(100);
+
+type Cause = Box<dyn Error + Send + Sync>;
+
+/// A client with blocking calls. Its clones are cancelled together.
+#[derive(Clone, Debug)]
+pub struct HttpClient {
+    tls: Arc<ClientConfig>,
+    timeout: Duration,
+    body_bytes_max: usize,
+    is_cancelled: watch::Sender<bool>,
+}
+
+/// A response with any status.
+#[derive(Debug)]
+pub struct Response {
+    pub status: u16,
+    pub body: Result<Vec<u8>, HttpError>,
+}
+
+/// The reason why a response or its body did not arrive. The text repeats neither the URL nor the response.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    #[error("no response in {} seconds", .0.as_secs())]
+    Timeout(Duration),
+    #[error("the response has more than {0} bytes")]
+    TooLarge(usize),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl HttpClient {
+    /// `timeout` covers a whole request, from the lookup of the name to the end of the body.
+    pub fn new(roots: RootCertStore, timeout: Duration, body_bytes_max: usize) -> Self {
+        Self {
+            tls: Arc::new(tls_config(roots)),
+            timeout,
+            body_bytes_max,
+            is_cancelled: watch::Sender::new(false),
+        }
+    }
+
+    /// Sends a GET request. `login` is `USER:PASSWORD` for basic authentication, and takes precedence over a user in the URL.
+    pub fn get(&self, url: &str, accept: &str, login: Option<&[u8]>) -> Result<Response, HttpError> {
+        let run = || {
+            let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
+            let mut is_cancelled = self.is_cancelled.subscribe();
+            let response = runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = is_cancelled.wait_for(|it| *it) => Err(failed("the request was cancelled")),
+                    response = self.exchange(url, accept, login) => response,
+                }
+            });
+            runtime.shutdown_timeout(LOOKUP_END_MAX);
+            response
+        };
+        // The caller's thread may have a runtime already, and then cannot run another one.
+        thread::scope(|scope| {
+            let thread = thread::Builder::new().name("http-request".into()).spawn_scoped(scope, run);
+            thread.map_err(failed)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+
+    /// Makes all running and later requests fail at once.
+    pub fn cancel(&self) {
+        self.is_cancelled.send_replace(true);
+    }
+
+    async fn exchange(&self, url: &str, accept: &str, login: Option<&[u8]>) -> Result<Response, HttpError> {
+        let (deadline, late) = (Instant::now() + self.timeout, |_| HttpError::Timeout(self.timeout));
+        let response =
+            timeout_at(deadline, self.send(url, accept, login)).await.map_err(late)?.map_err(failed)?;
+        let status = response.status().as_u16();
+        Ok(Response { status, body: timeout_at(deadline, self.body(response)).await.map_err(late).flatten() })
+    }
+
+    async fn send(
+        &self,
+        url: &str,
+        accept: &str,
+        login: Option<&[u8]>,
+    ) -> Result<hyper::Response<Incoming>, Cause> {
+        let uri: Uri = url.parse()?;
+        let request = request(&uri, accept, login)?;
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        // The connector divides this time among the addresses of the host.
+        tcp.set_connect_timeout(Some(self.timeout));
+        let stream = HttpsConnector::from((tcp, self.tls.clone())).call(uri).await?;
+        let (mut sender, connection) = http1::handshake(stream).await?;
+        tokio::spawn(connection);
+        Ok(sender.send_request(request).await?)
+    }
+
+    async fn body(&self, mut response: hyper::Response<Incoming>) -> Result<Vec<u8>, HttpError> {
+        let ends_at_close = ![header::CONTENT_LENGTH, header::TRANSFER_ENCODING]
+            .iter()
+            .any(|it| response.headers().contains_key(it));
+        let mut body = Vec::new();
+        while let Some(frame) = response.frame().await {
+            match frame {
+                Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                // Many servers close the connection without ending TLS.
+                Err(_) if ends_at_close => break,
+                Err(error) => return Err(failed(error)),
+            }
+            if body.len() > self.body_bytes_max {
+                return Err(HttpError::TooLarge(self.body_bytes_max));
+            }
+        }
+        Ok(body)
+    }
+}
+
+fn request(uri: &Uri, accept: &str, login: Option<&[u8]>) -> Result<Request<String>, Cause> {
+    let (authority, path) = uri.authority().zip(uri.path_and_query()).ok_or("the URL has no host")?;
+    let (user, host) = authority
+        .as_str()
+        .rsplit_once('@')
+        .map_or((None, authority.as_str()), |(user, host)| (Some(user), host));
+    let default_port = if uri.scheme_str() == Some("https") { ":443" } else { ":80" };
+    let mut request = Request::get(path.to_string())
+        .header(header::HOST, host.strip_suffix(default_port).unwrap_or(host))
+        .header(header::USER_AGENT, concat!("ottla/", env!("CARGO_PKG_VERSION")))
+        .header(header::ACCEPT, accept);
+    let user = user.map(|user| if user.contains(':') { user.into() } else { format!("{user}:") });
+    if let Some(login) = login.or(user.as_ref().map(String::as_bytes)) {
+        request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(login)));
+    }
+    Ok(request.body(String::new())?)
+}
+
+/// Keeps the innermost cause. The others only name the step that failed.
+fn failed(error: impl Into<Cause>) -> HttpError {
+    let error: Cause = error.into();
+    let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| error.source());
+    HttpError::Failed(causes.last().map(ToString::to_string).unwrap_or_default())
+}

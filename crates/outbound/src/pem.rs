@@ -1,0 +1,79 @@
+//! Reads certificates and keys as people save them: with a byte-order mark, in UTF-16, and with any line ends or none.
+//!
+//! Invariant: no error repeats any of the text, because it can contain a private key.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
+
+use ottla_text::{Fallback, decode};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use thiserror::Error;
+
+const FILE_MIB_MAX: u64 = 16;
+
+/// PEM text.
+#[derive(PartialEq)]
+pub struct Pem(String);
+
+/// The reason why PEM text cannot be used. The caller names the file or the setting.
+#[derive(Debug, Error)]
+pub enum PemError {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error("it is larger than {FILE_MIB_MAX} MiB")]
+    TooLarge,
+    #[error("it is not PEM text; docs/security-from-kafka.md shows how to convert JKS and PKCS #12")]
+    NotText,
+    #[error("the PEM text is damaged or incomplete")]
+    Damaged,
+    #[error("it has no certificate in PEM")]
+    NoCertificate,
+    #[error("there is no private key in PEM")]
+    NoKey,
+    #[error("the private key has a password: remove it with `openssl pkey -in OLD -out NEW`")]
+    EncryptedKey,
+}
+
+impl Pem {
+    pub fn read(path: &Path) -> Result<Self, PemError> {
+        let mut bytes = Vec::new();
+        File::open(path)?.take((FILE_MIB_MAX << 20) + 1).read_to_end(&mut bytes)?;
+        if bytes.len() as u64 > FILE_MIB_MAX << 20 {
+            return Err(PemError::TooLarge);
+        }
+        Ok(Self::new(&decode(bytes, Fallback::Latin1).map_err(|_| PemError::NotText)?))
+    }
+
+    /// Puts each BEGIN and END marker on a line of its own. Values in a properties file have no line ends or spell them out, and `cat`
+    /// joins two markers if a file lacks the last line end.
+    pub fn new(text: &str) -> Self {
+        let line = |part: &str| match part.starts_with("BEGIN ") || part.starts_with("END ") {
+            true => format!("-----{part}-----\n"),
+            false => part.split_whitespace().chain(["\n"]).collect(),
+        };
+        Self(text.replace("\\n", "\n").split("-----").map(line).collect())
+    }
+
+    /// All certificates, and at least one. A damaged section is an error.
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemError> {
+        match CertificateDer::pem_slice_iter(self.0.as_bytes()).collect::<Result<Vec<_>, _>>() {
+            Ok(found) if found.is_empty() => Err(PemError::NoCertificate),
+            found => found.map_err(|_| PemError::Damaged),
+        }
+    }
+
+    /// The same, but it skips damaged sections if a certificate remains.
+    pub fn intact_certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemError> {
+        let found = Vec::from_iter(CertificateDer::pem_slice_iter(self.0.as_bytes()).flatten());
+        if found.is_empty() { self.certificates() } else { Ok(found) }
+    }
+
+    /// The first private key.
+    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, PemError> {
+        PrivateKeyDer::from_pem_slice(self.0.as_bytes())
+            .map_err(|_| if self.0.contains("ENCRYPTED") { PemError::EncryptedKey } else { PemError::NoKey })
+    }
+}

@@ -1,0 +1,46 @@
+//! The authorities that an outgoing connection trusts, and its TLS configuration.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, crypto::aws_lc_rs};
+use thiserror::Error;
+
+use crate::pem::{Pem, PemError};
+
+/// The reason why no authority is trusted.
+#[derive(Debug, Error)]
+pub enum TrustError {
+    #[error("cannot use the CA file {}: {}", .0.display(), .1)]
+    File(PathBuf, PemError),
+    #[error(
+        "the system has no certificates of certificate authorities: install the package ca-certificates, or name a \
+         file with certificates in the variable SSL_CERT_FILE"
+    )]
+    System,
+}
+
+/// The authorities in a PEM file, or else those of the system. Skips unusable certificates, but needs at least one.
+pub fn trusted(file: Option<&Path>) -> Result<RootCertStore, TrustError> {
+    let fault = |error| file.map_or(TrustError::System, |file| TrustError::File(file.into(), error));
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(match file {
+        Some(file) => Pem::read(file).and_then(|pem| pem.intact_certificates()).map_err(fault)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    if roots.is_empty() { Err(fault(PemError::NoCertificate)) } else { Ok(roots) }
+}
+
+/// The configuration of a client that trusts these authorities, and has no certificate.
+pub fn tls_config(roots: RootCertStore) -> ClientConfig {
+    tls_builder().with_root_certificates(roots).with_no_client_auth()
+}
+
+/// The start of any other configuration.
+pub fn tls_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the default provider supports the default versions")
+}

@@ -1,0 +1,78 @@
+//! Requests to a server on the loopback interface.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use ottla_outbound::{HttpClient, HttpError, Response, RootCertStore};
+use rustls::{ServerConfig, ServerConnection, StreamOwned, crypto::aws_lc_rs, pki_types::PrivatePkcs8KeyDer};
+
+/// Answers one request over TLS, and closes the socket. Returns the head of the request, and the client's result.
+fn check(user: &str, answer: &str) -> (String, Result<Response, HttpError>) {
+    let signed = rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
+    let key = PrivatePkcs8KeyDer::from(signed.signing_key.serialize_der());
+    let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![signed.cert.der().clone()], key.into())
+        .unwrap();
+    let (listener, mut roots) = (TcpListener::bind("127.0.0.1:0").unwrap(), RootCertStore::empty());
+    roots.add(signed.cert.der().clone()).unwrap();
+    let url = format!("HTTPS://{user}{}?a=b", listener.local_addr().unwrap());
+    thread::scope(|scope| {
+        let client =
+            scope.spawn(|| HttpClient::new(roots, Duration::from_secs(30), 4).get(&url, "*/*", None));
+        let tls = ServerConnection::new(config.into()).unwrap();
+        let (mut stream, mut head) =
+            (BufReader::new(StreamOwned::new(tls, listener.accept().unwrap().0)), String::new());
+        while stream.read_line(&mut head).unwrap() > 2 {}
+        stream.into_inner().write_all(answer.as_bytes()).unwrap();
+        (head, client.join().unwrap())
+    })
+}
+
+#[test]
+fn a_user_in_the_url_becomes_a_header() {
+    for (user, login) in [("u:p@", "dTpw"), ("u@", "dTo=")] {
+        let (head, _) = check(user, "");
+        assert!(head.starts_with("GET /?a=b HTTP/1.1\r\nhost: 127.0.0.1:"), "{head}");
+        assert!(head.contains(&format!("authorization: Basic {login}\r\n")), "{head}");
+    }
+}
+
+#[test]
+fn bodies_are_complete_and_bounded() {
+    for (rest, expected) in [
+        ("200 OK\r\ncontent-length: 4\r\n\r\nabcd", Some("abcd")),
+        ("200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n", Some("ab")),
+        ("200 OK\r\n\r\nabc", Some("abc")),
+        ("302 Found\r\nlocation: /other\r\ncontent-length: 0\r\n\r\n", Some("")),
+        ("200 OK\r\ncontent-length: 4\r\n\r\nabc", None),
+        ("200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n", None),
+        ("500 No\r\n\r\nabcde", None),
+    ] {
+        let response = check("", &format!("HTTP/1.1 {rest}")).1.unwrap();
+        assert_eq!(response.status.to_string(), rest[..3]);
+        assert_eq!(response.body.ok().as_deref(), expected.map(str::as_bytes), "{rest}");
+    }
+}
+
+#[test]
+fn a_request_to_a_silent_server_times_out_or_is_cancelled() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let client = |timeout| HttpClient::new(RootCertStore::empty(), timeout, 4);
+    let patient = client(Duration::from_secs(60));
+    thread::scope(|scope| {
+        let request = scope.spawn(|| patient.get(&url, "*/*", None));
+        let _open = listener.accept().unwrap();
+        patient.cancel();
+        assert_eq!(request.join().unwrap().unwrap_err().to_string(), "the request was cancelled");
+    });
+    assert!(matches!(client(Duration::from_millis(20)).get(&url, "*/*", None), Err(HttpError::Timeout(_))));
+}

@@ -1,0 +1,4 @@
+//! The tests of outgoing connections.
+
+mod http;
+mod tls;
