@@ -7,11 +7,12 @@ use std::{
     rc::Rc,
     sync::Arc,
     thread::{self, JoinHandle},
+    time::Duration,
 };
 
 use ottla_engine::{Broker, groups::Groups};
 use ottla_network::Passwords;
-use tokio::{runtime::Builder, sync::mpsc, task::LocalSet};
+use tokio::{runtime::Builder, sync::mpsc, task::LocalSet, time::timeout};
 
 use crate::{
     connection::{self, Answering},
@@ -19,6 +20,11 @@ use crate::{
     service::Service,
     services::Services,
 };
+
+/// How long a stop waits for searches and changes on other threads. Only a storage that hangs makes them take longer.
+const LAST_WORK_MAX: Duration = Duration::from_secs(3);
+/// How long it then waits for those threads to end.
+const THREADS_END_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the current configuration of TLS.
 pub type CertificateSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
@@ -56,9 +62,12 @@ impl HttpServer {
         };
         let (phases, changes) = mpsc::unbounded_channel();
         let thread = thread::Builder::new().name("http".into()).spawn(move || {
-            LocalSet::new().block_on(&runtime, run(listener, config, changes));
-            // A slow schema registry must not delay the stop.
-            runtime.shutdown_background();
+            let idle = LocalSet::new().block_on(&runtime, run(listener, config, changes));
+            // The connections are closed now. Work on other threads may still need the timers of this runtime.
+            if let Some(idle) = idle {
+                let _ = runtime.block_on(async { timeout(LAST_WORK_MAX, idle).await });
+            }
+            runtime.shutdown_timeout(THREADS_END_MAX);
         })?;
         Ok(Self { phases, thread })
     }
@@ -73,7 +82,7 @@ impl HttpServer {
         let _ = self.phases.send(Phase::Stopping);
     }
 
-    /// Closes all connections, and waits until the thread has released the groups.
+    /// Closes all connections, and waits until the server has released the groups and ended its threads.
     pub fn shutdown(self) {
         drop(self.phases);
         // A thread that panicked has already reported that.
@@ -81,11 +90,12 @@ impl HttpServer {
     }
 }
 
+/// Serves until the shutdown. Returns [`Services::idle`] if the broker has started.
 async fn run(
     listener: tokio::net::TcpListener,
     config: HttpConfig,
     mut phases: mpsc::UnboundedReceiver<Phase>,
-) {
+) -> Option<impl Future<Output = ()>> {
     let services =
         RefCell::new(Err("the broker is starting: it reads its data directory, or joins its cluster"));
     let service = Rc::new(Service { access: config.access, services });
@@ -95,10 +105,13 @@ async fn run(
         Box::pin(async move { service.answer(request, &peer).await })
     });
     tokio::task::spawn_local(connection::accept(listener, config.connections_max, config.tls, answering));
+    let mut idle = None;
     while let Some(phase) = phases.recv().await {
         match phase {
             Phase::Ready(broker, groups, passwords) => {
-                *service.services.borrow_mut() = Ok(Services::start(broker, groups, passwords))
+                let services = Services::start(broker, groups, passwords);
+                idle = Some(services.idle());
+                *service.services.borrow_mut() = Ok(services);
             }
             // Changes of topics that requests have begun run on this thread.
             Phase::Stopping => {
@@ -108,4 +121,5 @@ async fn run(
             }
         }
     }
+    idle
 }

@@ -48,6 +48,15 @@ impl Services {
         services
     }
 
+    /// Completes when the changes and searches on other threads have ended.
+    pub(crate) fn idle(&self) -> impl Future<Output = ()> + use<> {
+        let (changes, searches) = (self.changes.clone(), self.searches.clone());
+        async move {
+            let _ = changes.acquire_many(CHANGES_MAX as u32).await;
+            searches.idle().await;
+        }
+    }
+
     pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.handle.broker()
     }

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
-    thread,
+    thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
 
@@ -14,8 +14,11 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Like [`Registry`](crate::Registry), but it fetches schemas in the background, one at a time. Known schemas stay usable
-/// while the registry is down.
-pub struct SharedRegistry {
+/// while the registry is down. Dropping it cancels the request and waits for its thread.
+pub struct SharedRegistry(Arc<Fetcher>);
+
+/// The part that the fetching thread shares.
+struct Fetcher {
     http: Http,
     schemas: Mutex<Schemas>,
     fetched: Condvar,
@@ -36,6 +39,8 @@ pub struct Decoded {
 struct Schemas {
     cache: Cache,
     fetching_since: Option<Instant>,
+    /// The thread of the latest request.
+    thread: Option<JoinHandle<()>>,
     /// Why and when the last request failed.
     failure: Option<(Error, Instant)>,
 }
@@ -46,11 +51,9 @@ impl SharedRegistry {
     /// # Errors
     /// The URL or an option cannot be used.
     pub fn new(url: &str, options: Options) -> Result<Arc<Self>, Error> {
-        Ok(Arc::new(Self {
-            http: Http::new(url, options)?,
-            schemas: Mutex::default(),
-            fetched: Condvar::new(),
-        }))
+        let fetcher =
+            Fetcher { http: Http::new(url, options)?, schemas: Mutex::default(), fetched: Condvar::new() };
+        Ok(Arc::new(Self(Arc::new(fetcher))))
     }
 
     /// Decodes a key or value to at most `bytes_max` of JSON. Returns `None` if the bytes are not in the wire format.
@@ -59,16 +62,27 @@ impl SharedRegistry {
     /// # Errors
     /// See [`Error::is_about_record`].
     pub fn decode(
-        self: &Arc<Self>,
+        &self,
         bytes: &[u8],
         bytes_max: usize,
         patience: &mut Duration,
     ) -> Result<Option<Decoded>, Error> {
         let Some((id, payload)) = split(bytes) else { return Ok(None) };
-        let schema = self.schema(id, patience)?;
+        let schema = self.0.schema(id, patience)?;
         Ok(Some(Decoded { id, format: schema.format(), json: schema.decode(id, payload, bytes_max)? }))
     }
+}
 
+impl Drop for SharedRegistry {
+    fn drop(&mut self) {
+        self.0.http.client.cancel();
+        let thread = self.0.lock().thread.take();
+        // A thread that panicked has already reported that.
+        let _ = thread.map(JoinHandle::join);
+    }
+}
+
+impl Fetcher {
     fn schema(self: &Arc<Self>, id: u32, patience: &mut Duration) -> Result<Arc<Schema>, Error> {
         let mut schemas = self.lock();
         loop {
@@ -80,7 +94,8 @@ impl SharedRegistry {
             if schemas.fetching_since.is_none() && !is_paused {
                 let registry = self.clone();
                 let spawned = thread::Builder::new().name("schema".into()).spawn(move || registry.fetch(id));
-                spawned.map_err(|error| self.http.error(&format!("cannot be asked: {error}")))?;
+                schemas.thread =
+                    Some(spawned.map_err(|error| self.http.error(&format!("cannot be asked: {error}")))?);
                 schemas.fetching_since = Some(start);
             }
             let wait = schemas

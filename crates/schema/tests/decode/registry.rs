@@ -1,8 +1,8 @@
 //! Framing, caching, authentication, TLS, and failures of the registry.
 
-use std::{net::TcpListener, sync::Arc, thread};
+use std::{io::Read, net::TcpListener, sync::Arc, thread, time::Duration};
 
-use ottla_schema::{Options, Registry};
+use ottla_schema::{Options, Registry, SharedRegistry};
 use rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 
 use crate::mock::{Mock, ROOT, check, decode, subject};
@@ -72,6 +72,20 @@ fn a_closed_connection_is_not_about_the_record() {
     thread::spawn(move || drop(listener.accept()));
     let error = decode(&mut Registry::new(&url, Options::default()).unwrap(), &[0]).unwrap_err();
     assert!(!error.is_about_record() && error.to_string().contains("cannot be reached"), "{error}");
+}
+
+#[test]
+fn dropping_a_shared_registry_ends_its_request() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let registry = SharedRegistry::new(&url, Options::default()).unwrap();
+    registry.decode(&[0, 0, 0, 0, 1], 100, &mut Duration::default()).unwrap_err();
+    let mut stream = listener.accept().unwrap().0;
+    // The request itself would time out later.
+    stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    let dropping = thread::spawn(move || drop(registry));
+    stream.read_to_end(&mut Vec::new()).unwrap();
+    dropping.join().unwrap();
 }
 
 #[test]

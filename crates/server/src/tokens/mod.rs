@@ -20,9 +20,9 @@ use std::{
     fmt, io,
     sync::{
         Arc,
-        mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel},
+        mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError, channel, sync_channel},
     },
-    thread,
+    thread::{self, JoinHandle},
     time::Duration,
 };
 
@@ -131,6 +131,21 @@ struct Tokens {
     unknown_key: SyncSender<()>,
     /// Ends the thread when this is dropped.
     _end: Sender<Infallible>,
+    /// Must be the last field: the thread ends only after both senders are dropped.
+    _thread: ReaderThread,
+}
+
+/// Dropping it cancels the request of the thread that reads the keys, and waits for that thread.
+struct ReaderThread(Source, Option<JoinHandle<()>>);
+
+impl Drop for ReaderThread {
+    fn drop(&mut self) {
+        if let Source::Https(_, client) = &self.0 {
+            client.cancel();
+        }
+        // A thread that panicked has already reported that.
+        let _ = self.1.take().map(JoinHandle::join);
+    }
 }
 
 impl Tokens {
@@ -150,9 +165,9 @@ impl Tokens {
             );
             Keys::default()
         }))));
-        let reader = Reader { source, keys: keys.clone(), pace, wanted, ended };
-        thread::Builder::new().name("token-keys".into()).spawn(move || reader.run(is_read))?;
-        Ok(Self { keys, rules, clock, unknown_key, _end: end })
+        let reader = Reader { source: source.clone(), keys: keys.clone(), pace, wanted, ended };
+        let thread = thread::Builder::new().name("token-keys".into()).spawn(move || reader.run(is_read))?;
+        Ok(Self { keys, rules, clock, unknown_key, _end: end, _thread: ReaderThread(source, Some(thread)) })
     }
 }
 
@@ -196,8 +211,8 @@ impl Reader {
             pause = if is_new { self.pace.pause } else { (pause * 2).min(self.pace.pause_max) };
             match read {
                 Ok(_) if !is_read => tracing::info!("read the keys of {ADDRESS}"),
-                // One message for each outage.
-                Err(ref error) if is_read => {
+                // One message for each outage, and none for a request that the stop has cancelled.
+                Err(ref error) if is_read && self.ended.try_recv() == Err(TryRecvError::Empty) => {
                     tracing::warn!("cannot read the keys of {ADDRESS}; the earlier ones stay: {error}");
                 }
                 _ => {}

@@ -101,6 +101,11 @@ impl Searches {
         Self { places, turn, decoder: Decoder::new(settings), memory: memory.clone() }
     }
 
+    /// Waits until no step of a search runs.
+    pub(crate) async fn idle(&self) {
+        let _ = self.turn.acquire().await;
+    }
+
     fn start(self, options: Options, find: FindTopic) -> Answer {
         let place = self.places.clone().try_acquire_owned().map_err(|_| {
             Error::new(
