@@ -9,6 +9,7 @@ use std::{
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ottla_kafka::{ListenerSecurity, SaslMechanism, TokenCheck, TokenUser};
+use ottla_network::{Login, Passwords};
 use ottla_protocol::{
     ErrorCode, Message,
     messages::{
@@ -257,6 +258,32 @@ fn more_connections_do_not_speed_up_guessing() {
         clients.iter_mut().for_each(|client| drop(client.receive_frame()));
         assert!(begun.elapsed() >= 5 * failure_delay, "{mechanism}: eight at a time");
     }
+}
+
+#[test]
+fn all_logins_of_a_site_share_its_turns_and_leaving_frees_none() {
+    let broker = broker_with(None);
+    let passwords = Passwords::new(broker.broker().clone());
+    let attempt = async |peer: &str, login| {
+        let attempt = passwords.attempt(peer.parse().unwrap(), login, Duration::from_secs(3600));
+        tokio::time::timeout(Duration::ZERO, attempt).await.ok()
+    };
+    let (peer, neighbour, stranger) = ("[2001:db8::1]:1", "[2001:db8:0:1::1]:1", "[2001:db8:1::1]:1");
+    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
+        for login in [Login::Request, Login::Connection].repeat(10) {
+            let attempt = attempt(peer, login).await.expect("a success frees its turn");
+            assert!(attempt.check("alice", b"secret").await);
+            attempt.end(true).await;
+        }
+        let abandoned = attempt(peer, Login::Request).await.unwrap();
+        assert!(!abandoned.check("bob", b"secret").await, "a password is remembered for its user only");
+        drop(abandoned);
+        assert!(attempt(neighbour, Login::Request).await.is_none());
+        for is_free in [true, true, true, true, true, true, true, false] {
+            assert_eq!(attempt(neighbour, Login::Connection).await.is_some(), is_free);
+        }
+        assert!(attempt(stranger, Login::Request).await.is_some());
+    });
 }
 
 #[test]
