@@ -21,6 +21,7 @@ mod names;
 mod notices;
 pub mod operator;
 mod partitioner;
+pub mod read;
 mod security;
 pub mod settings;
 mod stored_limit;

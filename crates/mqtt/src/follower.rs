@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_engine::read::Isolation;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Log, ReadError};
 use tokio::{
@@ -212,7 +213,11 @@ impl Server {
         };
         let request = PageRequest {
             offsets,
-            is_committed: purpose != Purpose::Receipts,
+            isolation: if purpose == Purpose::Receipts {
+                Isolation::Uncommitted
+            } else {
+                Isolation::Committed
+            },
             bytes_max: self.memory_bytes / 32,
         };
         // Otherwise, a permission for one Kafka topic would reach the subscribers of another.

@@ -1,35 +1,30 @@
-//! Reads some records of a log. Markers and the records of aborted transactions are left out.
+//! Reads some records of a log, and converts them. Large or compressed batches are decoded on another thread.
 
 use std::{ops::Range, sync::Arc};
 
-use bytes::Bytes;
-use ottla_records::{
-    BatchError, Batches, Compression, Offset, ProducerId, Record, RecordBatch, convert::BatchFilter,
-};
-use ottla_storage::{AbortedSearch, Log, ReadError, ReadPiece, ReadRequest};
+use ottla_engine::read::{Isolation, VisibleRead, read_visible};
+use ottla_records::{Compression, Offset, Record, RecordBatch, convert::BatchFilter};
+use ottla_storage::{Log, ReadError};
 use tokio::task::spawn_blocking;
 
 /// How many bytes one read asks for.
 const READ_BYTES: usize = 64 << 10;
 /// A network thread decodes at most this many bytes itself, and only if they are not compressed.
 const INLINE_BYTES: usize = 2 * READ_BYTES;
-/// The most aborted transactions in one read.
-const ABORTED_MAX: usize = 256;
 /// The overhead of a record, in bytes.
 const RECORD_BYTES: usize = 128;
 
 /// The offsets and limits of a read.
 #[derive(Clone, Debug)]
 pub(crate) struct PageRequest {
-    /// It must not be empty.
+    /// It must not be empty, and not go beyond [`Isolation::end`].
     pub(crate) offsets: Range<Offset>,
-    /// Whether aborted records are left out. The offsets must then end at the last stable one, or earlier.
-    pub(crate) is_committed: bool,
+    pub(crate) isolation: Isolation,
     /// The page ends when its records have this size. The codecs get twice as much, and at least 4 MiB.
     pub(crate) bytes_max: usize,
 }
 
-/// Converted records.
+/// Converted records, or their batches.
 #[derive(Debug)]
 pub(crate) struct Page<T> {
     pub(crate) items: Vec<T>,
@@ -47,79 +42,37 @@ pub(crate) async fn read_page<T: Send + 'static>(
     request: PageRequest,
     convert: impl Fn(&Record<'_>) -> Option<T> + Send + 'static,
 ) -> Result<Page<T>, ReadError> {
-    let offsets = request.offsets.clone();
-    match read(log, request, convert).await {
-        Err(ReadError::OutOfRange { bounds, .. }) if offsets.start < bounds.log_start => {
-            let next = bounds.log_start.min(offsets.end);
-            Ok(Page { items: Vec::new(), next, skipped: 0, deleted: next.0.abs_diff(offsets.start.0) })
-        }
-        page => page,
-    }
-}
-
-async fn read<T: Send + 'static>(
-    log: &Arc<dyn Log>,
-    mut request: PageRequest,
-    convert: impl Fn(&Record<'_>) -> Option<T> + Send + 'static,
-) -> Result<Page<T>, ReadError> {
-    // The search comes first. Afterwards, retention could have removed the index of records that were read.
-    let mut search = AbortedSearch::new(request.offsets.clone(), ABORTED_MAX);
-    if request.is_committed {
-        search = log.clone().find_aborted(search).await?;
-    }
-    request.offsets.end = search.range().end;
-    let wanted = ReadRequest::new(request.offsets.start, READ_BYTES);
-    let read = log.read_now_or_later(wanted).await?;
-    let aborted = search.into_found();
-    let is_inline =
-        read.bytes() <= INLINE_BYTES && read.pieces.iter().all(|it| matches!(it, ReadPiece::Memory(_)));
-    if is_inline {
-        let batches = batches(read.load(usize::MAX)?, request.offsets.start)?;
-        if batches.iter().all(|batch| batch.header().compression() == Ok(Compression::None)) {
-            return Ok(decode(&batches, &request, aborted, &convert));
+    let read = read_visible(log, request.offsets.clone(), READ_BYTES, request.isolation).await?;
+    if read.bytes() <= INLINE_BYTES && read.is_in_memory() {
+        let loaded = load(&read)?;
+        if loaded.items.iter().all(|batch| batch.header().compression() == Ok(Compression::None)) {
+            return Ok(decode(loaded, &request, &convert));
         }
     }
-    let work = move || {
-        Ok(decode(&batches(read.load(usize::MAX)?, request.offsets.start)?, &request, aborted, &convert))
-    };
+    let work = move || Ok(decode(load(&read)?, &request, &convert));
     spawn_blocking(work).await.map_err(|error| ReadError::Failed(error.to_string().into()))?
 }
 
-fn batches(bytes: Bytes, offset: Offset) -> Result<Vec<RecordBatch>, ReadError> {
-    let mut batches = Vec::new();
-    for batch in Batches::new(bytes) {
-        match batch {
-            Ok(batch) => batches.push(batch),
-            Err(BatchError::Torn { .. }) if !batches.is_empty() => {}
-            Err(error) => return Err(ReadError::Damaged { offset, detail: error.to_string().into() }),
-        }
-    }
-    Ok(batches)
+fn load(read: &VisibleRead) -> Result<Page<RecordBatch>, ReadError> {
+    let mut batches = read.load()?;
+    let items = batches.by_ref().collect::<Result<_, _>>();
+    let next = batches.covered.end;
+    let items =
+        items.map_err(|error| ReadError::Damaged { offset: next, detail: error.to_string().into() })?;
+    Ok(Page { items, next, skipped: 0, deleted: read.deleted() })
 }
 
 fn decode<T>(
-    batches: &[RecordBatch],
+    Page { items: batches, next, deleted, .. }: Page<RecordBatch>,
     PageRequest { offsets, bytes_max, .. }: &PageRequest,
-    mut aborted: Vec<(Offset, ProducerId)>,
     convert: &dyn Fn(&Record<'_>) -> Option<T>,
 ) -> Page<T> {
-    // Without a batch, compaction has removed the rest.
-    let next = batches.last().map_or(offsets.end, |last| last.header().next_offset().min(offsets.end));
-    let mut page = Page { items: Vec::new(), next, skipped: 0, deleted: 0 };
+    let mut page = Page { items: Vec::new(), next, skipped: 0, deleted };
     let (mut codecs, mut bytes) = (BatchFilter::new((2 * bytes_max).max(4 << 20)), 0);
-    for batch in batches {
+    for batch in &batches {
         let header = batch.header();
-        let includes_batch =
-            |&(first, id): &(Offset, _)| id == header.producer_id && first <= header.last_offset();
         if header.base_offset >= page.next {
             break;
-        } else if header.is_control() {
-            aborted.retain(|it| !includes_batch(it));
-            continue;
-        } else if header.record_count == 0
-            || (header.is_transactional() && aborted.iter().any(includes_batch))
-        {
-            continue;
         }
         let mut unread = u64::from(header.record_count.unsigned_abs());
         let decoded = codecs.for_each(batch, &mut |record| {

@@ -14,7 +14,10 @@
 
 use std::sync::Arc;
 
-use ottla_engine::rules::{Operation, ResourceKind};
+use ottla_engine::{
+    read::Isolation,
+    rules::{Operation, ResourceKind},
+};
 use ottla_protocol::{
     EncodeError, ErrorCode,
     messages::list_offsets::{
@@ -25,7 +28,7 @@ use ottla_protocol::{
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{FoundRecord, Log, TimeQuery};
 
-use super::{check_epoch, check_still_leads, count, epoch_at, transactions::READ_COMMITTED};
+use super::{check_epoch, check_still_leads, count, epoch_at, transactions::isolation};
 use crate::{
     context::{Call, Context},
     errors,
@@ -107,7 +110,11 @@ async fn find(
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let current = check_epoch(context, log, asked.current_leader_epoch)?;
     let bounds = log.bounds();
-    let end = if isolation_level == READ_COMMITTED { bounds.last_stable } else { Offset(i64::MAX) };
+    let end = if isolation(isolation_level) == Isolation::Committed {
+        bounds.last_stable
+    } else {
+        Offset(i64::MAX)
+    };
     let without_time = |offset, leader_epoch| {
         check_still_leads(context, log, current)?;
         Ok(Some(FoundRecord { offset, timestamp: TimestampMs::NONE, leader_epoch }))

@@ -1,12 +1,13 @@
-//! What the handlers of transactions share: the isolation level, and the error codes that each version knows.
+//! The parts that the handlers of transactions share: the isolation level, and the error codes that each version knows.
 
-use ottla_engine::transactions::TransactionError;
+use ottla_engine::{read::Isolation, transactions::TransactionError};
 use ottla_protocol::ErrorCode;
 
 use crate::{context::Call, errors};
 
-/// The isolation level of consumers that see only committed records.
-pub(super) const READ_COMMITTED: i8 = 1;
+pub(super) fn isolation(level: i8) -> Isolation {
+    if level == 1 { Isolation::Committed } else { Isolation::Uncommitted }
+}
 
 /// The first versions of a request whose clients know the newer error codes.
 #[derive(Clone, Copy)]

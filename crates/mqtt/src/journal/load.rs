@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, error::Error, ops::Range, sync::Arc};
 
+use ottla_engine::read::Isolation;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::Log;
 
@@ -164,7 +165,7 @@ fn all_offsets(journal: &Arc<dyn Log>) -> Range<Offset> {
 }
 
 fn request(offsets: &Range<Offset>) -> PageRequest {
-    PageRequest { offsets: offsets.clone(), is_committed: false, bytes_max: PAGE_BYTES }
+    PageRequest { offsets: offsets.clone(), isolation: Isolation::Uncommitted, bytes_max: PAGE_BYTES }
 }
 
 #[cfg(test)]

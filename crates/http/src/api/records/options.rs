@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use ottla_engine::Topic;
+use ottla_engine::{Topic, read::Isolation};
 use ottla_records::{TimestampMs, TopicId};
 
 use super::filter::Filter;
@@ -17,7 +17,7 @@ pub(super) struct Options {
     pub(super) start: Start,
     pub(super) newest_first: bool,
     pub(super) follows: bool,
-    pub(super) uncommitted: bool,
+    pub(super) isolation: Isolation,
     /// Whether long data stays whole.
     pub(super) full: bool,
     pub(super) limit: usize,
@@ -62,7 +62,7 @@ impl Options {
             start: Start::End,
             newest_first: query.choice("order", &["newest", "oldest"])? == "newest" && !follows,
             follows,
-            uncommitted: flag("uncommitted")?,
+            isolation: if flag("uncommitted")? { Isolation::Uncommitted } else { Isolation::Committed },
             full: flag("full")?,
             limit: if follows { usize::MAX } else { query.value("limit")?.unwrap_or(USUAL_LIMIT) },
             filter: Filter::parse(query),

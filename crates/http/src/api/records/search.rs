@@ -107,7 +107,7 @@ impl Search {
         }
         let (memory, mut selected) = (self.memory.clone(), Vec::new());
         let _decoding = reserve(&memory, self.decoder.memory())?;
-        let mut reader = Reader::new(topic, self.options.uncommitted, &memory)?;
+        let mut reader = Reader::new(topic, self.options.isolation, &memory)?;
         let status = self.select(&mut reader, deadline, &mut selected);
         Ok((self.lines(&mut reader, selected)?, status))
     }
@@ -233,7 +233,7 @@ impl Search {
 
 fn readable(topic: &Topic, partition: usize, options: &Options) -> Range<i64> {
     let Some(bounds) = partitions::led_bounds(topic, partition) else { return 0..0 };
-    bounds.log_start.0..if options.uncommitted { bounds.high_watermark.0 } else { bounds.last_stable.0 }
+    bounds.log_start.0..options.isolation.end(bounds).0
 }
 
 /// The offsets that remain for a search that starts before this one.

@@ -94,8 +94,7 @@ pub(super) async fn convert(context: &Context, readable: Readable, fetching: &Fe
         let offset = slot.skipped_to.unwrap_or(Offset(asked.fetch_offset));
         let partition_max = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
         let bytes_max = partition_max.min(PARTITION_BYTES_MAX).min(room);
-        let end =
-            slot.result.committed.as_ref().map_or(log.bounds().high_watermark, |committed| committed.end);
+        let end = slot.result.aborted.as_ref().map_or(log.bounds().high_watermark, |list| list.end);
         let converted = match room {
             0 => Ok(Found::Nothing),
             _ => Stored { log, readable, bytes_max, end }.convert(&mut turn, offset, slot.result.bytes).await,

@@ -6,30 +6,32 @@
 //! wake it up. Unknown partitions do not end the wait. Otherwise, a client that requests one of them would
 //! fetch in a busy loop.
 //!
-//! Consumers of committed records read up to the last stable offset; see [`committed`].
+//! The path of a fetch: `answer` finds the logs, `read_when_ready` waits, `read` shares the room of the response among the
+//! partitions, and `read_one` calls the engine's [`read_stored`].
 
 use std::{collections::HashSet, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{
     Topic, Topics,
+    read::{AbortedList, Isolation, read_stored},
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
     EncodeError, ErrorCode, Records,
     messages::fetch::{
-        EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
+        AbortedTransaction, EpochEndOffset, FetchPartition, FetchRequest, FetchResponse,
+        FetchableTopicResponse, PartitionData,
     },
 };
-use ottla_records::{LeaderEpoch, LogId, Offset, TopicId};
+use ottla_records::{LeaderEpoch, LogId, Offset, ProducerId, TopicId};
 use ottla_storage::{Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest};
 use tokio::time::{Instant, timeout_at};
 
-mod committed;
 mod convert;
 
-use self::{committed::Committed, convert::Readable};
+use self::convert::Readable;
 use super::{
-    check_epoch, check_still_leads, end_of_epoch, storage_error_known_from, transactions::READ_COMMITTED,
+    check_epoch, check_still_leads, end_of_epoch, storage_error_known_from, transactions::isolation,
 };
 use crate::{
     context::{Call, Context},
@@ -82,7 +84,7 @@ struct PartitionResult {
     more: bool,
     diverging: Option<EpochEndOffset>,
     /// Set for a consumer of committed records.
-    committed: Option<Committed>,
+    aborted: Option<AbortedList>,
 }
 
 pub(crate) fn handle(context: &Context, call: Call, request: FetchRequest) -> Reply {
@@ -286,7 +288,7 @@ async fn read(
                 Ok(None) => {
                     let asked = read_request(from, room, at_least_one);
                     let asked = ReadRequest { offset: slot.skipped_to.unwrap_or(asked.offset), ..asked };
-                    read_one(context, readable, request.isolation_level, log, asked).await
+                    read_one(context, readable, isolation(request.isolation_level), log, asked).await
                 }
                 Ok(diverging) => {
                     PartitionResult { bounds: Some(log.bounds()), diverging, ..PartitionResult::default() }
@@ -313,45 +315,31 @@ fn read_request(from: &FetchPartition, room: usize, at_least_one: bool) -> ReadR
 async fn read_one(
     context: &Context,
     readable: Readable,
-    isolation_level: i8,
+    isolation: Isolation,
     log: &Arc<dyn Log>,
     request: ReadRequest,
 ) -> PartitionResult {
-    let read = match isolation_level {
-        READ_COMMITTED => {
-            committed::read(log, request).await.map(|(read, committed)| (read, Some(committed)))
-        }
-        _ => log.read_now_or_later(request).await.map(|read| (read, None)),
+    let (read, aborted) = match read_stored(log, request, isolation).await {
+        Ok(read) => read,
+        Err(error) => return failed(context, log, &error),
     };
-    match read {
-        Ok((read, committed)) => {
-            let (more, bounds) = (read.more, Some(read.bounds));
-            let (bytes, readable_bytes) = (read.bytes(), readable.readable_bytes(&read.pieces));
-            if readable_bytes == 0 && bytes > 0 {
-                return PartitionResult {
-                    bounds,
-                    bytes,
-                    more,
-                    committed,
-                    to_convert: true,
-                    ..PartitionResult::default()
-                };
-            }
-            let mut result = PartitionResult {
-                bounds,
-                bytes,
-                more,
-                committed,
-                parts: parts(context, log, read),
-                ..PartitionResult::default()
-            };
-            if readable_bytes < bytes {
-                result.truncate(readable_bytes);
-            }
-            result
-        }
-        Err(error) => failed(context, log, &error),
+    let (bytes, readable_bytes) = (read.bytes(), readable.readable_bytes(&read.pieces));
+    let mut result = PartitionResult {
+        bounds: Some(read.bounds),
+        bytes,
+        more: read.more,
+        aborted,
+        ..PartitionResult::default()
+    };
+    if readable_bytes == 0 && bytes > 0 {
+        result.to_convert = true;
+        return result;
     }
+    result.parts = parts(context, log, read);
+    if readable_bytes < bytes {
+        result.truncate(readable_bytes);
+    }
+    result
 }
 
 /// Turns the pieces that were read into parts of the response. Records in memory count against the memory for
@@ -470,7 +458,7 @@ impl PartitionResult {
             bytes: parts.iter().map(Part::len).sum(),
             parts,
             more: true,
-            committed: self.committed.take(),
+            aborted: self.aborted.take(),
             ..Self::default()
         }
     }
@@ -507,6 +495,11 @@ impl PartitionResult {
         let id = u32::try_from(externals.len()).unwrap_or(u32::MAX);
         let records = Records::External { id, len: u32::try_from(self.bytes).unwrap_or(u32::MAX) };
         externals.push(self.parts);
+        let aborted = |(first, id): (Offset, ProducerId)| AbortedTransaction {
+            producer_id: id.0,
+            first_offset: first.0,
+            ..AbortedTransaction::default()
+        };
         PartitionData {
             partition_index: index,
             error_code: storage_error_known_from(STORAGE_ERROR_FROM, call, self.error),
@@ -514,7 +507,9 @@ impl PartitionResult {
             last_stable_offset: self.bounds.map_or(-1, |bounds| bounds.last_stable.0),
             log_start_offset: summary.log_start,
             diverging_epoch: self.diverging.unwrap_or_default(),
-            aborted_transactions: self.committed.map(|committed| committed.aborted),
+            aborted_transactions: self
+                .aborted
+                .map(|list| list.transactions.into_iter().map(aborted).collect()),
             records,
             ..PartitionData::default()
         }

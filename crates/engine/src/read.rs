@@ -1,0 +1,197 @@
+//! Reads records for consumers of any protocol, and decides which of them they see.
+//!
+//! A consumer of committed records sees nothing from the last stable offset on, and no record of an aborted transaction.
+//! No consumer sees markers. Kafka's clients skip those batches by themselves, so [`read_stored`] only lists the aborted
+//! transactions. [`read_visible`] skips them for the other protocols.
+
+use std::{ops::Range, sync::Arc};
+
+use ottla_records::{BatchError, BatchHeader, Batches, Offset, ProducerId, RecordBatch};
+use ottla_storage::{AbortedSearch, Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest};
+
+/// [`read_stored`] lists at most one aborted transaction for this many requested bytes. Its records end before the next one.
+const BYTES_PER_ABORTED: usize = 1024;
+/// The least and the most that it lists, if there are that many.
+const ABORTED_LIMITS: (usize, usize) = (16, 2048);
+/// The most aborted transactions in one call of [`read_visible`].
+const ABORTED_MAX: usize = 256;
+
+/// Whether a consumer sees the records of open and aborted transactions.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Isolation {
+    Uncommitted,
+    Committed,
+}
+
+impl Isolation {
+    /// The consumer sees no record from this offset on.
+    pub fn end(self, bounds: LogBounds) -> Offset {
+        match self {
+            Self::Uncommitted => bounds.high_watermark,
+            Self::Committed => bounds.last_stable,
+        }
+    }
+}
+
+/// The aborted transactions among the records of a read.
+#[derive(Clone, Debug)]
+pub struct AbortedList {
+    /// The list is complete up to here. The consumer must get no later record.
+    pub end: Offset,
+    /// The first offset and the producer of each transaction, sorted by offset.
+    pub transactions: Vec<(Offset, ProducerId)>,
+}
+
+impl AbortedList {
+    /// This must precede the read. Afterwards, retention could have removed the index of records that were read.
+    async fn find(log: &Arc<dyn Log>, offsets: Range<Offset>, max: usize) -> Result<Self, ReadError> {
+        let search = log.clone().find_aborted(AbortedSearch::new(offsets, max)).await?;
+        Ok(Self { end: search.range().end, transactions: search.into_found() })
+    }
+
+    fn empty(end: Offset) -> Self {
+        Self { end, transactions: Vec::new() }
+    }
+
+    /// Whether a consumer sees records of this batch. Call it for each batch, in order.
+    fn is_visible(&mut self, header: &BatchHeader) -> bool {
+        let includes_batch =
+            |&(first, id): &(Offset, _)| id == header.producer_id && first <= header.last_offset();
+        if header.is_control() {
+            self.transactions.retain(|it| !includes_batch(it));
+            return false;
+        }
+        header.record_count != 0
+            && !(header.is_transactional() && self.transactions.iter().any(includes_batch))
+    }
+}
+
+/// Reads batches as they are stored. A consumer of committed records also gets the list of those that it must skip.
+///
+/// # Errors
+/// See [`ReadError`].
+pub async fn read_stored(
+    log: &Arc<dyn Log>,
+    request: ReadRequest,
+    isolation: Isolation,
+) -> Result<(Read, Option<AbortedList>), ReadError> {
+    if isolation == Isolation::Uncommitted {
+        return Ok((log.read_now_or_later(request).await?, None));
+    }
+    let LogBounds { log_start, last_stable, .. } = log.bounds();
+    let has_room = request.at_least_one || request.max_bytes > 0;
+    let mut aborted = if has_room && (log_start..last_stable).contains(&request.offset) {
+        let max = (request.max_bytes / BYTES_PER_ABORTED).clamp(ABORTED_LIMITS.0, ABORTED_LIMITS.1);
+        AbortedList::find(log, request.offset..last_stable, max).await?
+    } else {
+        AbortedList::empty(last_stable)
+    };
+    let mut read = log.read_now_or_later(ReadRequest { end: aborted.end, ..request }).await?;
+    read.more |= aborted.end.max(request.offset) < read.bounds.last_stable;
+    if read.pieces.is_empty() {
+        aborted.transactions.clear();
+    }
+    Ok((read, Some(aborted)))
+}
+
+/// Reads about `max_bytes` from the start of `offsets`, which must not be empty and not go beyond [`Isolation::end`].
+///
+/// # Errors
+/// See [`ReadError`]. Deleted offsets are no error.
+pub async fn read_visible(
+    log: &Arc<dyn Log>,
+    offsets: Range<Offset>,
+    max_bytes: usize,
+    isolation: Isolation,
+) -> Result<VisibleRead, ReadError> {
+    let Range { start, end } = offsets;
+    let reading = async {
+        let bounds = log.bounds();
+        if start < bounds.log_start {
+            return Err(ReadError::OutOfRange { offset: start, bounds });
+        }
+        let aborted = match isolation {
+            Isolation::Uncommitted => AbortedList::empty(end),
+            Isolation::Committed => AbortedList::find(log, start..end, ABORTED_MAX).await?,
+        };
+        let read = log.read_now_or_later(ReadRequest::new(start, max_bytes)).await?;
+        Ok(VisibleRead { start, read: Some(read), aborted })
+    };
+    match reading.await {
+        Err(ReadError::OutOfRange { bounds, .. }) if start < bounds.log_start => {
+            Ok(VisibleRead { start, read: None, aborted: AbortedList::empty(bounds.log_start.min(end)) })
+        }
+        read => read,
+    }
+}
+
+/// The result of [`read_visible`]. Its bytes may still be in files.
+#[derive(Debug)]
+pub struct VisibleRead {
+    start: Offset,
+    /// `None` if the offsets were deleted.
+    read: Option<Read>,
+    aborted: AbortedList,
+}
+
+impl VisibleRead {
+    /// How many of the offsets were deleted from the start of the log.
+    pub fn deleted(&self) -> u64 {
+        if self.read.is_some() { 0 } else { self.aborted.end.0.abs_diff(self.start.0) }
+    }
+
+    /// The memory that [`load`](Self::load) needs.
+    pub fn bytes(&self) -> usize {
+        self.read.as_ref().map_or(0, Read::bytes)
+    }
+
+    /// Whether [`load`](Self::load) reads no file, and so does not block.
+    pub fn is_in_memory(&self) -> bool {
+        self.read.iter().flat_map(|read| &read.pieces).all(|piece| matches!(piece, ReadPiece::Memory(_)))
+    }
+
+    /// # Errors
+    /// If a file cannot be read.
+    pub fn load(&self) -> Result<VisibleBatches, ReadError> {
+        let bytes = self.read.as_ref().map(|read| read.load(usize::MAX)).transpose()?.unwrap_or_default();
+        // Without a batch, retention or compaction has removed them all.
+        let end = if bytes.is_empty() { self.aborted.end } else { self.start };
+        let (batches, aborted) = (Batches::new(bytes), self.aborted.clone());
+        Ok(VisibleBatches { batches, aborted, covered: self.start..end, stored_bytes: 0 })
+    }
+}
+
+/// The batches that a consumer sees. The first and the last one may have records outside the requested offsets.
+#[derive(Debug)]
+pub struct VisibleBatches {
+    batches: Batches,
+    aborted: AbortedList,
+    /// The offsets of the batches so far, also of skipped ones. It ends within the requested offsets. The next read begins there.
+    pub covered: Range<Offset>,
+    /// The size of the same batches.
+    pub stored_bytes: usize,
+}
+
+impl Iterator for VisibleBatches {
+    type Item = Result<RecordBatch, BatchError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let batch = match self.batches.next()? {
+                Ok(batch) => batch,
+                // A read may cut off any batch but the first.
+                Err(BatchError::Torn { .. }) if self.batches.position() > 0 => return None,
+                Err(error) => return Some(Err(error)),
+            };
+            let (header, end) = (batch.header(), self.aborted.end);
+            self.covered = self.covered.start.min(header.base_offset)..end.min(header.next_offset());
+            if header.base_offset >= end {
+                return None;
+            }
+            self.stored_bytes += header.length;
+            if self.aborted.is_visible(header) {
+                return Some(Ok(batch));
+            }
+        }
+    }
+}
