@@ -20,7 +20,7 @@ use crate::{
     broker::Broker,
     memory_waits::MemoryFor,
     topics::Topic,
-    transactions::{Turn, partition_of},
+    transactions::{TransactionLock, partition_of},
 };
 
 /// The reasons why a batch is refused.
@@ -94,7 +94,7 @@ impl BrokerHandle {
     }
 
     /// Appends a batch to a partition without waiting. Batches keep the order of the calls. `limits` must be
-    /// those of the topic. A transactional batch needs the `turn` of its transactional id, except in a cluster.
+    /// those of the topic. A transactional batch needs the `lock` of its transactional id, except in a cluster.
     ///
     /// # Errors
     /// See [`ProduceError`].
@@ -104,15 +104,15 @@ impl BrokerHandle {
         partition: i32,
         bytes: &Bytes,
         limits: &ProduceLimits,
-        mut turn: Option<&mut Turn>,
+        mut lock: Option<&mut TransactionLock>,
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
         let checked = check_produced(bytes, limits)?;
         // In a cluster, the storage verifies the transaction.
         if checked.header.is_transactional() && self.broker.cluster().is_none() {
-            let (turn, partition) = (turn.as_mut().ok_or(Refusal::NotAdded)?, partition_of(topic, partition));
-            turn.admit(ProducerInstance::of(&checked.header), partition)?;
-            if let Err(error) = turn.keep_order(&checked.header, partition) {
+            let (lock, partition) = (lock.as_mut().ok_or(Refusal::NotAdded)?, partition_of(topic, partition));
+            lock.admit(ProducerInstance::of(&checked.header), partition)?;
+            if let Err(error) = lock.keep_order(&checked.header, partition) {
                 let (answer, ticket) = Ticket::new();
                 let _ = answer.send(Err(error));
                 return Ok(ticket);
@@ -128,8 +128,8 @@ impl BrokerHandle {
         let batch = Produced { bytes: bytes.clone(), header: checked.header, stamp };
         self.broker.metrics().note_activity();
         let ticket = self.appender.append(log.clone(), batch);
-        Ok(match turn {
-            Some(turn) => turn.track(ticket),
+        Ok(match lock {
+            Some(lock) => lock.track(ticket),
             None => ticket,
         })
     }

@@ -398,7 +398,7 @@ impl Broker {
     }
 
     /// Runs one change to topics, after all earlier ones. The caller may be dropped at any time: while it
-    /// waits for its turn, nothing has changed yet, and after that the change runs in its own task. So there
+    /// waits for the lock, nothing has changed yet, and after that the change runs in its own task. So there
     /// is at most one such task.
     pub(crate) async fn change_topics<T: Send + 'static, C>(
         self: &Arc<Self>,
@@ -410,7 +410,7 @@ impl Broker {
         finished(self.begin_topic_change(change).await).await
     }
 
-    /// The first half of [`change_topics`](Self::change_topics): waits for the turn, and starts the task.
+    /// The first half of [`change_topics`](Self::change_topics): waits for the lock, and starts the task.
     pub(crate) async fn begin_topic_change<T: Send + 'static, C>(
         self: &Arc<Self>,
         change: impl FnOnce(Arc<Self>) -> C,
@@ -418,10 +418,10 @@ impl Broker {
     where
         C: Future<Output = T> + Send + 'static,
     {
-        let turn = self.changing.clone().lock_owned().await;
+        let lock = self.changing.clone().lock_owned().await;
         let (broker, change) = (self.clone(), change(self.clone()));
         tokio::spawn(async move {
-            let _turn = turn;
+            let _lock = lock;
             // The change builds on those of other brokers. If the store fails here, it fails for the change too.
             let _ = broker.follow().await;
             change.await

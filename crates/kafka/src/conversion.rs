@@ -40,7 +40,7 @@ pub(crate) struct Conversions {
     /// The part of it that conversions may hold.
     share: Budget,
     /// One permit per core.
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// Why records were not converted.
@@ -59,8 +59,8 @@ impl Conversions {
         let responses = broker.memory().clone();
         let cores = available_parallelism().map_or(1, usize::from);
         let share = Budget::new(responses.total() / SHARE);
-        let turns = Arc::new(Semaphore::new(cores));
-        Self { broker, responses, share, turns }
+        let permits = Arc::new(Semaphore::new(cores));
+        Self { broker, responses, share, permits }
     }
 
     /// The maximum size of the converted records in one response, in bytes.
@@ -74,18 +74,18 @@ impl Conversions {
     }
 
     /// Waits until another conversion may start. The caller must hold no memory for responses.
-    pub(crate) async fn turn(&self) -> Turn {
+    pub(crate) async fn permit(&self) -> ConversionPermit {
         // The semaphore is never closed.
-        let permit = self.turns.clone().acquire_owned().await.ok();
-        Turn { conversions: self.clone(), permit: Arc::new(permit), holds_memory: false }
+        let permit = self.permits.clone().acquire_owned().await.ok();
+        ConversionPermit { conversions: self.clone(), permit: Arc::new(permit), holds_memory: false }
     }
 }
 
 /// A permit to convert records for one request.
-pub(crate) struct Turn {
+pub(crate) struct ConversionPermit {
     conversions: Conversions,
     permit: Arc<Option<OwnedSemaphorePermit>>,
-    /// Whether results of this turn hold memory. If so, it must not wait for more.
+    /// Whether results of this permit hold memory. If so, it must not wait for more.
     holds_memory: bool,
 }
 
@@ -114,7 +114,7 @@ pub(crate) struct Input {
     pub(crate) loaded: usize,
 }
 
-impl Turn {
+impl ConversionPermit {
     /// Runs a conversion, and returns its result with the memory that it holds. `convert` gets the number of
     /// bytes that it may use in addition to its input. If they do not suffice, it is called again with more.
     ///

@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     commit::Commit,
-    hub::{Position, Turn},
+    hub::{Position, WorkSinceYield},
     memory::Use,
     outbox::Run,
     page::{Page, PageRequest, read_page},
@@ -55,14 +55,14 @@ impl Server {
             let (mut due, mut failed) = (self.all_logs(), BTreeSet::new());
             let mut retry_at = Instant::now();
             loop {
-                let mut turn = Turn::default();
-                self.follow_runs(&mut due, &mut turn).await;
+                let mut work = WorkSinceYield::default();
+                self.follow_runs(&mut due, &mut work).await;
                 for log in std::mem::take(&mut due) {
                     // The end of the run makes the log due again.
                     if self.outbox.order.borrow().runs.iter().any(|run| run.log == log) {
                         continue;
                     }
-                    match self.advance(log, &mut turn).await {
+                    match self.advance(log, &mut work).await {
                         Ok(has_more) => due.extend(has_more.then_some(log)),
                         Err(error) => {
                             self.broker().notices().failed("reading records for MQTT", &error);
@@ -120,13 +120,13 @@ impl Server {
     }
 
     /// Gives the next page of a log to the hub. Returns whether the log has more.
-    pub(crate) async fn advance(&self, id: LogId, turn: &mut Turn) -> Result<bool, ReadError> {
+    pub(crate) async fn advance(&self, id: LogId, work: &mut WorkSinceYield) -> Result<bool, ReadError> {
         let Some((log, next)) = self.log(id).filter(|(log, next)| *next < log.bounds().last_stable) else {
             return Ok(false);
         };
         let page = self.read_new(id, next..log.bounds().last_stable).await?;
         for message in page.items {
-            self.dispatch(message, turn).await;
+            self.dispatch(message, work).await;
         }
         self.move_to(id, page.next);
         Ok(page.next < log.bounds().last_stable)
@@ -134,7 +134,7 @@ impl Server {
 
     /// Gives the durable messages of MQTT clients to the hub in the order of their arrival, whatever their logs. Adds those logs
     /// to `due`, which also leaves failed reads and open transactions to [`advance`](Self::advance).
-    async fn follow_runs(&self, due: &mut BTreeSet<LogId>, turn: &mut Turn) {
+    async fn follow_runs(&self, due: &mut BTreeSet<LogId>, work: &mut WorkSinceYield) {
         // For each log: the messages that were read ahead, and the offset after them. They belong to one flush of the outbox.
         let mut read = BTreeMap::<LogId, (VecDeque<Message>, Offset)>::new();
         let count = self.outbox.order.borrow().runs.len();
@@ -155,7 +155,7 @@ impl Server {
                     (*messages, *read_to) = (page.items.into(), page.next);
                 }
                 while let Some(message) = messages.pop_front_if(|message| message.place.offset < end) {
-                    self.dispatch(message, turn).await;
+                    self.dispatch(message, work).await;
                 }
                 self.move_to(id, end.min(*read_to));
             }
@@ -181,15 +181,15 @@ impl Server {
         Ok(page)
     }
 
-    async fn dispatch(&self, message: Message, turn: &mut Turn) {
-        if turn.is_over() {
-            *turn = Turn::default();
+    async fn dispatch(&self, message: Message, work: &mut WorkSinceYield) {
+        if work.must_yield() {
+            *work = WorkSinceYield::default();
             yield_now().await;
         }
         while !self.memory.has_room(Use::Unindexed, 0) {
             self.indexed.notified().await;
         }
-        self.hub.borrow_mut().dispatch(message, turn);
+        self.hub.borrow_mut().dispatch(message, work);
     }
 
     fn move_to(&self, id: LogId, next: Offset) {

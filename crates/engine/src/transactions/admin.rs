@@ -129,10 +129,10 @@ impl Broker {
             }
             return Ok(());
         };
-        self.in_turn(&id, move |mut turn| async move {
-            match (turn.transaction()?.state(), marker.outcome) {
+        self.with_lock(&id, move |mut lock| async move {
+            match (lock.transaction()?.state(), marker.outcome) {
                 _ if find() != Some(open) => Ok(()),
-                (State::Ongoing, Outcome::Abort) => turn.abort().await,
+                (State::Ongoing, Outcome::Abort) => lock.abort().await,
                 _ => Err(Refusal::InvalidState.into()),
             }
         })

@@ -9,12 +9,12 @@ use ottla_records::{ProducerId, ProducerInstance};
 use ottla_storage::{Admission, GroupStore, OffsetKey, PendingOffsets};
 use tokio::time::{Instant, sleep};
 
-use super::{OFFSETS_PARTITION, TransactionError, TransactionalOffsets, Turn, rows::Pages};
+use super::{OFFSETS_PARTITION, TransactionError, TransactionLock, TransactionalOffsets, rows::Pages};
 use crate::{Broker, cluster::ShardWatch, groups::Groups};
 
 /// How long a request waits for the markers of its transaction. A leader that takes over needs less.
 const MARKERS_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The pause between two looks at the markers. It grows with the time that they have taken.
+/// The pause between two checks of the markers. It grows with the time that they have taken.
 const MARKERS_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
 /// The pause before the next attempt to load the open transactions.
 const LOAD_PAUSE: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ impl Broker {
         let mut pages = Pages::default();
         while let Some(page) = pages.next(self.storage().groups()).await? {
             let open = page.iter().filter(|(id, record)| record.state() == State::Ongoing && is_gained(id));
-            let loaded = join_all(open.map(|(id, _)| self.in_turn(id, |_| async { Ok(()) }))).await;
+            let loaded = join_all(open.map(|(id, _)| self.with_lock(id, |_| async { Ok(()) }))).await;
             // The next owner loads the transactions of a shard that has moved on.
             loaded
                 .into_iter()
@@ -103,7 +103,7 @@ impl Broker {
     }
 }
 
-impl Turn {
+impl TransactionLock {
     /// Waits a while for the leaders to write the markers. The next transaction must not begin before that: a leader
     /// would take its batches for those of the last one.
     pub(super) async fn await_markers(&mut self) {

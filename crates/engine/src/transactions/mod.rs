@@ -3,25 +3,25 @@
 //! | module | contents |
 //! |---|---|
 //! | `table` | the transactional ids in memory, and their recovery |
-//! | `turn` | [`Turn`]: the right to use one id, and the steps of a change |
-//! | `requests` | what producers do |
-//! | `admin` | what operators do |
+//! | `lock` | [`TransactionLock`], and the steps of a change |
+//! | `requests` | the requests of producers |
+//! | `admin` | the requests of operators |
 //! | `upkeep` | time-outs, missing markers and expired ids |
-//! | `cluster` | what differs when other brokers lead the partitions |
+//! | `cluster` | the steps that differ when other brokers lead the partitions |
 //! | `rows` | records as rows of the store, and back |
 //!
 //! Invariants:
-//! - The requests of one id take turns. A batch is appended during a turn, and a decision waits until all batches are
+//! - Each request holds the lock of its id. A batch is appended under that lock, and a decision waits until all batches are
 //!   durable. So no batch follows the marker of its transaction.
-//! - A turn runs in a task of its own, so a closed connection does not interrupt it.
+//! - A change runs in a task of its own, so a closed connection does not interrupt it.
 //! - Ids with an unfinished transaction are in memory. Others may exist only as rows.
 
 mod admin;
 mod cluster;
+mod lock;
 mod requests;
 mod rows;
 mod table;
-mod turn;
 mod upkeep;
 
 use std::{sync::Arc, time::Duration};
@@ -37,8 +37,8 @@ use thiserror::Error;
 pub(crate) use self::table::Transactions;
 pub use self::{
     admin::{TransactionMetrics, TransactionOverview},
+    lock::TransactionLock,
     requests::TransactionalOffsets,
-    turn::Turn,
 };
 use crate::{Topic, groups::GroupError, internal::OFFSETS_TOPIC};
 

@@ -9,7 +9,7 @@ use ottla_coordinator::{
 use ottla_records::{Outcome, ProducerInstance};
 use ottla_storage::{GroupStore, OffsetRow, TransactionChange};
 
-use super::{OFFSETS_PARTITION, TransactionError, Turn, rows};
+use super::{OFFSETS_PARTITION, TransactionError, TransactionLock, rows};
 use crate::{
     Broker,
     groups::{CommitClaim, Groups},
@@ -46,15 +46,15 @@ impl Broker {
             self.notices().failed("starting a transactional producer", &error);
             return Err(error);
         }
-        self.in_turn(id, move |mut turn| async move {
+        self.with_lock(id, move |mut lock| async move {
             loop {
-                let (next, now) = (turn.next_producer().await?, turn.now());
-                let change = match turn.transaction() {
+                let (next, now) = (lock.next_producer().await?, lock.now());
+                let change = match lock.transaction() {
                     Ok(known) => known.init(sender, timeout, next, now)?,
                     Err(_) => Some(Change::to(Record::new(next, timeout, now.wall))),
                 };
-                turn.make(change).await?;
-                if let &Record { producer, phase: Phase::Empty, .. } = turn.transaction()?.record() {
+                lock.make(change).await?;
+                if let &Record { producer, phase: Phase::Empty, .. } = lock.transaction()?.record() {
                     return Ok(producer);
                 }
             }
@@ -62,7 +62,7 @@ impl Broker {
         .await
     }
 
-    /// Adds partitions to the sender's transaction. Returns the turn, during which the caller can append batches.
+    /// Adds partitions to the sender's transaction. Returns the lock of its id.
     ///
     /// # Errors
     /// See [`TransactionError`].
@@ -72,11 +72,11 @@ impl Broker {
         sender: ProducerInstance,
         partitions: Vec<TopicPartition>,
         adding: Adding,
-    ) -> Result<Turn, TransactionError> {
-        self.in_turn(id, move |mut turn| async move {
-            let change = turn.transaction()?.add(sender, partitions, adding, turn.now())?;
-            turn.make(change).await?;
-            Ok(turn)
+    ) -> Result<TransactionLock, TransactionError> {
+        self.with_lock(id, move |mut lock| async move {
+            let change = lock.transaction()?.add(sender, partitions, adding, lock.now())?;
+            lock.make(change).await?;
+            Ok(lock)
         })
         .await
     }
@@ -96,18 +96,18 @@ impl Broker {
             return self.commit_in_any_transaction(groups, id, sender, offsets).await;
         }
         let TransactionalOffsets { group, claim, rows, joins } = offsets;
-        self.in_turn(id, move |mut turn| async move {
-            let transaction = turn.transaction()?;
+        self.with_lock(id, move |mut lock| async move {
+            let transaction = lock.transaction()?;
             if !joins {
                 transaction.admit(sender, OFFSETS_PARTITION)?;
             }
-            let change = transaction.add(sender, vec![OFFSETS_PARTITION], Adding::InAdvance, turn.now())?;
+            let change = transaction.add(sender, vec![OFFSETS_PARTITION], Adding::InAdvance, lock.now())?;
             let change = change.unwrap_or(Change::to(*transaction.record()));
-            let stored = rows::to_stored(&turn.id, &change);
+            let stored = rows::to_stored(&lock.id, &change);
             let store = |store: &dyn GroupStore, group: &str, rows| {
                 store.change_transaction(TransactionChange { offsets: Some((group.into(), rows)), ..stored })
             };
-            turn.make_with(change, async {
+            lock.make_with(change, async {
                 Ok(groups.begin_commit(&group, claim, rows, store).await?.await?)
             })
             .await
@@ -127,12 +127,12 @@ impl Broker {
         outcome: Outcome,
         raises_epoch: bool,
     ) -> Result<ProducerInstance, TransactionError> {
-        self.in_turn(id, move |mut turn| async move {
-            let transaction = turn.transaction()?;
-            let next = if raises_epoch { Some(turn.next_producer().await?) } else { None };
-            let change = transaction.end(sender, outcome, next, turn.now())?;
-            turn.make(change).await?;
-            Ok(turn.transaction()?.record().producer)
+        self.with_lock(id, move |mut lock| async move {
+            let transaction = lock.transaction()?;
+            let next = if raises_epoch { Some(lock.next_producer().await?) } else { None };
+            let change = transaction.end(sender, outcome, next, lock.now())?;
+            lock.make(change).await?;
+            Ok(lock.transaction()?.record().producer)
         })
         .await
     }

@@ -26,7 +26,7 @@ const ID_BYTES: usize = 1024;
 /// The memory for a partition of a transaction, which includes its marker and its refused sequence.
 const PARTITION_BYTES: usize = 320;
 
-/// The lock of a slot is the turn of its id.
+/// A [`TransactionLock`](super::TransactionLock) holds this mutex.
 pub(super) type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
 
 /// The state of one id.
@@ -45,7 +45,7 @@ pub(super) struct Slot {
     pub(super) refused: BTreeMap<TopicPartition, Sequence>,
     /// Set while a transaction is open that this start has found. It has the partitions whose sequences were checked since.
     pub(super) inherited: Option<BTreeSet<TopicPartition>>,
-    /// Has a receiver for each batch that is on its way to the disk.
+    /// Has a receiver for each batch that is not durable yet.
     pub(super) appending: watch::Sender<()>,
     _memory: Option<Reservation>,
 }

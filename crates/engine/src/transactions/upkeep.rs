@@ -46,8 +46,8 @@ impl Broker {
             .transactions
             .ids(|slot| slot.and_then(|slot| slot.transaction.as_ref()).is_some_and(is_overdue));
         for ids in ids.chunks(AT_ONCE) {
-            // Each turn begins with what is overdue. After an error, the next tick tries again.
-            join_all(ids.iter().map(|id| self.in_turn(id, |_| async { Ok(()) }))).await;
+            // Taking the lock runs the overdue steps. After an error, the next tick tries again.
+            join_all(ids.iter().map(|id| self.with_lock(id, |_| async { Ok(()) }))).await;
         }
         self.transactions
             .evict(now.monotonic.saturating_sub(IDLE.min(self.settings().transactional_id_expiration)));
@@ -64,9 +64,9 @@ impl Broker {
                 is_old(record) && self.coordinates(id) && self.transactions.get(id).is_none()
             });
             let deletions = old.map(|(id, _)| {
-                self.in_turn(id, move |mut turn| async move {
-                    if turn.slot.transaction.take_if(|it| it.is_idle() && is_old(it.record())).is_some() {
-                        turn.broker.storage().groups().delete_transaction(&turn.id).await?;
+                self.with_lock(id, move |mut lock| async move {
+                    if lock.slot.transaction.take_if(|it| it.is_idle() && is_old(it.record())).is_some() {
+                        lock.broker.storage().groups().delete_transaction(&lock.id).await?;
                     }
                     Ok(())
                 })

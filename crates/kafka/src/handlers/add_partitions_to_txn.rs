@@ -85,9 +85,9 @@ async fn add(context: &Context, call: Call, asked: &AddPartitionsToTxnTransactio
     let sender = ProducerInstance::new(asked.producer_id, asked.producer_epoch);
     let new = if asked.verify_only { Vec::new() } else { partitions.clone() };
     match context.broker().add_to_transaction(&asked.transactional_id, sender, new, Adding::InAdvance).await {
-        Ok(turn) => partitions
+        Ok(lock) => partitions
             .iter()
-            .map(|it| turn.admit(sender, *it).err().map_or(ErrorCode::NONE, |why| CODES.of(call, why)))
+            .map(|it| lock.admit(sender, *it).err().map_or(ErrorCode::NONE, |why| CODES.of(call, why)))
             .collect(),
         Err(error) => vec![CODES.of(call, error); partitions.len()],
     }

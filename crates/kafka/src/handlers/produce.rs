@@ -16,7 +16,7 @@ use bytes::Bytes;
 use ottla_engine::{
     ProduceError, Topic, Topics,
     rules::{Operation, ResourceKind},
-    transactions::{Turn, partition_of},
+    transactions::{TransactionLock, partition_of},
 };
 use ottla_protocol::{
     ApiKey, EncodeError, ErrorCode, KEEP_OFFSETS, Records, Str, Uuid,
@@ -118,8 +118,8 @@ fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Resul
     };
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
-        let turn = transaction::enter_in_order(&context, call, &request, sender).await?;
-        start_all(&context, call, request, turn)
+        let lock = transaction::enter_in_order(&context, call, &request, sender).await?;
+        start_all(&context, call, request, lock)
     })))
 }
 
@@ -152,11 +152,11 @@ fn start_all(
     context: &Context,
     call: Call,
     request: ProduceRequest,
-    turn: Result<Option<Turn>, Refusal>,
+    lock: Result<Option<TransactionLock>, Refusal>,
 ) -> Result<Reply, RequestError> {
     let topics = context.broker().topics();
     let mut producing =
-        Producing { call, acks: request.acks, turn, to_name: NAMED_RECORDS_MAX, unread: None };
+        Producing { call, acks: request.acks, lock, to_name: NAMED_RECORDS_MAX, unread: None };
     let mut started = Vec::with_capacity(request.topic_data.len());
     let mut rest = request.topic_data.into_iter();
     while let Some(data) = rest.as_slice().first() {
@@ -241,8 +241,8 @@ async fn convert_and_append(
 struct Producing {
     call: Call,
     acks: i16,
-    /// If the request has transactional batches: the turn of their transactional id.
-    turn: Result<Option<Turn>, Refusal>,
+    /// If the request has transactional batches: the lock of their transactional id.
+    lock: Result<Option<TransactionLock>, Refusal>,
     /// How many more invalid records the response may list.
     to_name: usize,
     /// Why the batch was not read, apart from its header.
@@ -273,8 +273,8 @@ impl Producing {
     ) {
         let (Ok(topic), Records::Bytes(records)) = (topic, &partition.records) else { return };
         let Ok(header) = BatchHeader::parse(records) else { return };
-        if let Ok(Some(turn)) = &mut self.turn {
-            turn.note_refused(&header, partition_of(topic, partition.index));
+        if let Ok(Some(lock)) = &mut self.lock {
+            lock.note_refused(&header, partition_of(topic, partition.index));
         }
         if let (Some(cluster), Some(log)) = (context.broker().cluster(), topic.partition(partition.index)) {
             cluster.note_refused(log.id(), &header);
@@ -330,7 +330,7 @@ impl Producing {
         partition: &'a PartitionProduceData,
     ) -> Result<(&'a Arc<Topic>, &'a Bytes), Refusal> {
         let Self { call, acks, .. } = *self;
-        self.turn.as_ref().map_err(Refusal::clone)?;
+        self.lock.as_ref().map_err(Refusal::clone)?;
         let topic = topic.map_err(|code| match code {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => Refusal::new(code, DENIED),
             _ => Refusal::new(code, "there is no such topic"),
@@ -355,8 +355,8 @@ impl Producing {
         batch: &Bytes,
         limits: &ProduceLimits,
     ) -> Outcome {
-        let turn = self.turn.as_mut().ok().and_then(Option::as_mut);
-        let appended = context.broker_handle.append(topic, partition, batch, limits, turn);
+        let lock = self.lock.as_mut().ok().and_then(Option::as_mut);
+        let appended = context.broker_handle.append(topic, partition, batch, limits, lock);
         appended.map_err(|error| self.refuse(batch, limits, &error))
     }
 

@@ -14,26 +14,26 @@ pub(crate) const PROMPT_MS: i64 = 5000;
 /// A message of up to this size may use [`Use::Reserve`].
 const SMALL_BYTES: usize = 4 << 10;
 
-/// The work of the follower since it has let the connections run. A queue must not fill up before its connection had a turn.
+/// The work of the follower since it has let the connections run. A queue must not fill up before its connection has run.
 #[derive(Default)]
-pub(crate) struct Turn(usize);
+pub(crate) struct WorkSinceYield(usize);
 
-impl Turn {
-    /// The most work in one turn, counted in deliveries or in bytes. A connection writes this many bytes in one step.
-    const WORK: usize = 32_768;
+impl WorkSinceYield {
+    /// The most work between two yields, counted in deliveries or in bytes. A connection writes this many bytes in one step.
+    const MAX: usize = 32_768;
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.0 >= Self::WORK
+    pub(crate) fn must_yield(&self) -> bool {
+        self.0 >= Self::MAX
     }
 }
 
 impl Hub {
     /// Gives the follower's next message to its subscribers.
-    pub(crate) fn dispatch(&mut self, mut message: Message, turn: &mut Turn) {
+    pub(crate) fn dispatch(&mut self, mut message: Message, work: &mut WorkSinceYield) {
         let mut matches = self.subscribers_of(&message);
-        let least = if self.memory.has_room(Use::Queues, 0) { 64 } else { Turn::WORK / WAITING_MIN };
+        let least = if self.memory.has_room(Use::Queues, 0) { 64 } else { WorkSinceYield::MAX / WAITING_MIN };
         let bytes = message.topic.len() + message.body.len();
-        turn.0 += 8 + if matches.is_empty() { 0 } else { matches.len().max(least).max(bytes) };
+        work.0 += 8 + if matches.is_empty() { 0 } else { matches.len().max(least).max(bytes) };
         if let Some(position) = self.positions.get_mut(&message.place.log) {
             position.next = message.place.offset.plus(1);
         }

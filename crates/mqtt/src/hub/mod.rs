@@ -44,7 +44,7 @@ use tokio::sync::Notify;
 
 pub(crate) use self::{
     changes::Changes,
-    dispatch::{PROMPT_MS, Turn},
+    dispatch::{PROMPT_MS, WorkSinceYield},
     lifetime::{Arrival, deadline},
     parked::{SavedSession, watched_hashes},
     queue::{Entry, Queue, Stage},

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     follower::Purpose,
-    hub::{Hub, SavedSession, SessionId, Turn},
+    hub::{Hub, SavedSession, SessionId, WorkSinceYield},
     index::IndexError,
     parking::{SESSIONS_AT_ONCE, decode, read_due, read_without_matches},
     record::Origin,
@@ -44,7 +44,7 @@ impl Server {
 
     /// Brings the hub to the end of the logs, and saves that.
     pub(crate) async fn replay(&self, publishers: Publishers, ends: &LogEnds) {
-        let mut turn = Turn::default();
+        let mut work = WorkSinceYield::default();
         self.hub.borrow_mut().retained.replayed = (self.all_logs().len() > 1).then(HashMap::new);
         for log in self.all_logs() {
             let replayed = async {
@@ -52,7 +52,7 @@ impl Server {
                 // Kafka's clients may be writing already.
                 let end = self.log(log).map_or(Offset::ZERO, |(log, _)| log.bounds().last_stable);
                 while self.log(log).is_some_and(|(_, next)| next < end)
-                    && self.advance(log, &mut turn).await?
+                    && self.advance(log, &mut work).await?
                 {}
                 Ok::<_, ReadError>(())
             };

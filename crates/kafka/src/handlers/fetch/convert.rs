@@ -28,7 +28,7 @@ use thiserror::Error;
 use super::{PartitionResult, Slot, failed};
 use crate::{
     context::Context,
-    conversion::{Input, Room, Turn, Unconverted},
+    conversion::{ConversionPermit, Input, Room, Unconverted},
     fetch_session::Fetching,
     reply::Part,
 };
@@ -78,7 +78,7 @@ enum Failure {
 
 /// Converts the records of partitions whose first batch the client cannot read.
 pub(super) async fn convert(context: &Context, readable: Readable, fetching: &Fetching, slots: &mut [Slot]) {
-    let mut turn = context.conversions.turn().await;
+    let mut permit = context.conversions.permit().await;
     let mut room = context.conversions.answer_bytes_max();
     // Old clients list their partitions in the same order each time. Starting with a random one ensures that
     // each partition is served eventually.
@@ -97,7 +97,9 @@ pub(super) async fn convert(context: &Context, readable: Readable, fetching: &Fe
         let end = slot.result.aborted.as_ref().map_or(log.bounds().high_watermark, |list| list.end);
         let converted = match room {
             0 => Ok(Found::Nothing),
-            _ => Stored { log, readable, bytes_max, end }.convert(&mut turn, offset, slot.result.bytes).await,
+            _ => {
+                Stored { log, readable, bytes_max, end }.convert(&mut permit, offset, slot.result.bytes).await
+            }
         };
         slot.result = match converted {
             Ok(Found::Records(part)) => slot.result.converted(Some(part)),
@@ -144,7 +146,12 @@ struct Stored<'a> {
 impl Stored<'_> {
     /// Converts records from `offset` on, where the first read found `size` bytes. Skips batches without
     /// records for consumers.
-    async fn convert(&self, turn: &mut Turn, mut offset: Offset, mut size: usize) -> Result<Found, Failure> {
+    async fn convert(
+        &self,
+        permit: &mut ConversionPermit,
+        mut offset: Offset,
+        mut size: usize,
+    ) -> Result<Found, Failure> {
         loop {
             let request = ReadRequest::new(offset, size.min(PARTITION_BYTES_MAX));
             let read = self.log.read_now_or_later(ReadRequest { end: self.end, ..request }).await?;
@@ -156,7 +163,7 @@ impl Stored<'_> {
                 let records = load(&pieces)?;
                 convert_batches(&records, readable, offset, bytes_max, room)
             };
-            let (Converted { bytes, next }, room) = turn.convert(input, work).await?;
+            let (Converted { bytes, next }, room) = permit.convert(input, work).await?;
             if !bytes.is_empty() {
                 return Ok(Found::Records(part(bytes, room)));
             }

@@ -81,10 +81,10 @@ impl Conversion {
             Self::Check => Some(usual_memory(0)),
         };
         let (records, limits) = (records.clone(), *limits);
-        let mut turn = context.conversions.turn().await;
+        let mut permit = context.conversions.permit().await;
         let input = Input { size, codec_memory, loaded: 0 };
         let (batch, mut room) =
-            turn.convert(input, move |room| self.convert(&records, &limits, room)).await?;
+            permit.convert(input, move |room| self.convert(&records, &limits, room)).await?;
         room.shrink(batch.len());
         Ok((batch, room))
     }

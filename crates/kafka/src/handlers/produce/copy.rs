@@ -26,7 +26,7 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
         return Err(RequestError::Unanswered("batches that keep their offsets need acks".into()));
     }
     let topics = context.broker().topics();
-    let producing = Producing { call, acks: request.acks, turn: Ok(None), to_name: 0, unread: None };
+    let producing = Producing { call, acks: request.acks, lock: Ok(None), to_name: 0, unread: None };
     let (mut pending, mut batches_left) = (Vec::new(), BATCHES_MAX);
     for data in &request.topic_data {
         // Copies ignore the topic's limits, so the client must be one that could change them.

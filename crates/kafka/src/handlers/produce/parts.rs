@@ -33,13 +33,13 @@ impl Parts {
         if may_be_new(context, call, &part) {
             context.look_for_new_topics().await;
         }
-        let turn = match transaction::first_sender(&part) {
+        let lock = match transaction::first_sender(&part) {
             Some(sender) => transaction::enter_in_order(context, call, &part, sender).await?,
             None => Ok(None),
         };
         let unread = skipped.map(|bytes| too_large(context, bytes));
         let (mut producing, mut started) =
-            (Producing { call, acks: part.acks, turn, to_name, unread }, Vec::new());
+            (Producing { call, acks: part.acks, lock, to_name, unread }, Vec::new());
         convert_and_append(context, &mut producing, &mut started, part.topic_data.into_iter()).await?;
         self.to_name = producing.to_name;
         let mut started = started.into_iter();

@@ -1,10 +1,10 @@
-//! Transactional batches. They are appended during the turn of their transactional id, so that none can follow the end of
+//! Transactional batches. They are appended during the lock of their transactional id, so that none can follow the end of
 //! its transaction.
 
 use ottla_engine::{
     coordinator::transaction::Adding,
     rules::{Operation, ResourceKind},
-    transactions::{TransactionError, Turn, partition_of},
+    transactions::{TransactionError, TransactionLock, partition_of},
 };
 use ottla_protocol::{
     ErrorCode, Records,
@@ -42,14 +42,14 @@ pub(super) async fn enter_in_order(
     call: Call,
     request: &ProduceRequest,
     producer: ProducerInstance,
-) -> Result<Result<Option<Turn>, Refusal>, RequestError> {
+) -> Result<Result<Option<TransactionLock>, Refusal>, RequestError> {
     match enter(context, call, request, producer).await {
         Err(Refusal {
             code: ErrorCode::CONCURRENT_TRANSACTIONS | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             why,
             ..
         }) => Err(RequestError::TransactionBusy(why)),
-        turn => Ok(turn),
+        lock => Ok(lock),
     }
 }
 
@@ -60,13 +60,13 @@ fn transactional_header(partition: &PartitionProduceData) -> Option<BatchHeader>
     (header.is_transactional() && header.has_producer_id()).then_some(header)
 }
 
-/// Waits for the turn of the request's transactional id. In a cluster there is none: the storage verifies the batches.
+/// Waits for the lock of the request's transactional id. In a cluster there is none: the storage verifies the batches.
 async fn enter(
     context: &Context,
     call: Call,
     request: &ProduceRequest,
     producer: ProducerInstance,
-) -> Result<Option<Turn>, Refusal> {
+) -> Result<Option<TransactionLock>, Refusal> {
     let Some(id) = &request.transactional_id else {
         return Err(Refusal::new(
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -99,11 +99,11 @@ async fn enter(
         Vec::new()
     };
     let entering = async {
-        let turn = context.broker().add_to_transaction(id, producer, joining, Adding::WithRecords).await?;
-        if !turn.is_inherited() {
-            return Ok(turn);
+        let lock = context.broker().add_to_transaction(id, producer, joining, Adding::WithRecords).await?;
+        if !lock.is_inherited() {
+            return Ok(lock);
         }
-        turn.check_inherited(
+        lock.check_inherited(
             batches().map(|(partition, log, header)| (partition, log.clone(), header)).collect(),
         )
         .await

@@ -1,4 +1,4 @@
-//! The right to use one transactional id, and the steps of a change: store it, apply it, write its markers.
+//! The lock of one transactional id, and the steps of a change: store it, apply it, write its markers.
 
 use std::sync::Arc;
 
@@ -19,25 +19,25 @@ use crate::Broker;
 /// How many markers are appended before other tasks get the thread.
 const MARKERS_AT_ONCE: usize = 500;
 
-/// The right to use one transactional id. Its other requests wait until this is dropped.
-pub struct Turn {
+/// The lock of one transactional id. Its other requests wait until this is dropped.
+pub struct TransactionLock {
     pub(super) broker: Arc<Broker>,
     pub(super) id: Arc<str>,
     pub(super) slot: OwnedMutexGuard<Slot>,
 }
 
 impl Broker {
-    /// Runs `work` in the turn of an id. It runs to its end even if the caller stops waiting.
-    pub(super) async fn in_turn<T: Send + 'static, F>(
+    /// Runs `work` with the lock of an id. It runs to its end even if the caller stops waiting.
+    pub(super) async fn with_lock<T: Send + 'static, F>(
         self: &Arc<Self>,
         id: &str,
-        work: impl FnOnce(Turn) -> F + Send + 'static,
+        work: impl FnOnce(TransactionLock) -> F + Send + 'static,
     ) -> Result<T, TransactionError>
     where
         F: Future<Output = Result<T, TransactionError>> + Send,
     {
         let (broker, id) = (self.clone(), id.into());
-        let task = tokio::spawn(async move { work(Turn::take(broker, id).await?).await });
+        let task = tokio::spawn(async move { work(TransactionLock::take(broker, id).await?).await });
         task.await.unwrap_or(Err(TransactionError::Stopping)).inspect_err(|error| {
             if matches!(
                 error,
@@ -56,42 +56,42 @@ impl Broker {
     }
 }
 
-impl Turn {
-    /// Waits for the turn, and does what is overdue.
+impl TransactionLock {
+    /// Waits for the lock, and then runs the overdue steps.
     async fn take(broker: Arc<Broker>, id: Arc<str>) -> Result<Self, TransactionError> {
         if id.is_empty() {
             return Err(TransactionError::EmptyId);
         }
         let tenure = broker.tenure(&id).ok_or(TransactionError::Moved)?;
         let slot = broker.transactions.get_or_add(&id, tenure)?.lock_owned().await;
-        let mut turn = Self { broker, id, slot };
-        if turn.slot.tenure.is_over() {
+        let mut lock = Self { broker, id, slot };
+        if lock.slot.tenure.is_over() {
             // The slot may have been added just after those of its shard were dropped.
-            turn.broker.transactions.retain(|id| *id != *turn.id);
+            lock.broker.transactions.retain(|id| *id != *lock.id);
             return Err(TransactionError::Moved);
         }
-        if turn.slot.is_unsure {
+        if lock.slot.is_unsure {
             return Err(TransactionError::Stopping);
         }
-        let now = turn.now();
-        turn.slot.used_at = now.monotonic;
-        if turn.slot.transaction.is_none() {
-            turn.slot.transaction = rows::restore(turn.broker.storage().groups(), &turn.id, now).await?;
-            turn.slot.awaits_markers = turn.broker.cluster().is_some();
+        let now = lock.now();
+        lock.slot.used_at = now.monotonic;
+        if lock.slot.transaction.is_none() {
+            lock.slot.transaction = rows::restore(lock.broker.storage().groups(), &lock.id, now).await?;
+            lock.slot.awaits_markers = lock.broker.cluster().is_some();
         }
-        turn.write_markers().await;
-        if turn.slot.awaits_markers {
+        lock.write_markers().await;
+        if lock.slot.awaits_markers {
             return Err(Refusal::Ending.into());
         }
-        if turn.transaction().is_ok_and(|it| it.is_timed_out(now)) {
-            turn.abort().await?;
+        if lock.transaction().is_ok_and(|it| it.is_timed_out(now)) {
+            lock.abort().await?;
             let why =
-                format!("{:?} was open for longer than its transaction.timeout.ms, and is aborted", turn.id);
-            turn.broker.notices().failed("a transaction", &why);
+                format!("{:?} was open for longer than its transaction.timeout.ms, and is aborted", lock.id);
+            lock.broker.notices().failed("a transaction", &why);
         }
-        let change = turn.transaction().ok().and_then(|it| it.overdue_store(now));
-        turn.make(change).await?;
-        Ok(turn)
+        let change = lock.transaction().ok().and_then(|it| it.overdue_store(now));
+        lock.make(change).await?;
+        Ok(lock)
     }
 
     /// Checks that a producer may write to a partition now.
@@ -234,7 +234,7 @@ impl Turn {
         Ok(())
     }
 
-    /// Writes the missing markers. The next turn repeats those that fail; the decision holds anyway.
+    /// Writes the missing markers. The next holder of the lock repeats those that fail; the decision holds anyway.
     async fn write_markers(&mut self) {
         if self.broker.cluster().is_some() {
             if let Some(transaction) = self.slot.transaction.as_mut().filter(|it| !it.markers().is_empty()) {
@@ -290,8 +290,8 @@ fn follows(later: Sequence, earlier: Sequence) -> bool {
     (1..1 << 30).contains(&(later.0.wrapping_sub(earlier.0) & i32::MAX))
 }
 
-impl std::fmt::Debug for Turn {
+impl std::fmt::Debug for TransactionLock {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Turn").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("TransactionLock").field("id", &self.id).finish_non_exhaustive()
     }
 }
