@@ -7,6 +7,7 @@
 
 mod alter_settings;
 mod alter_topics;
+mod append;
 mod broker;
 mod broker_handle;
 mod client_settings;
@@ -31,8 +32,9 @@ pub mod transactions;
 
 pub use alter_settings::AlterError;
 pub use alter_topics::AddPartitionsError;
+pub use append::{ProduceError, holds_back_later_batches};
 pub use broker::{Broker, StartError};
-pub use broker_handle::{Advances, BrokerHandle, ProduceError, Watch};
+pub use broker_handle::{Advances, BrokerHandle, Watch};
 /// The state machines of groups, with the types of their requests and answers.
 pub use ottla_coordinator as coordinator;
 

@@ -30,7 +30,7 @@ use crate::{
     Flaw, SimHost,
     faults::{Fate, pause},
     stores::at_once,
-    tables::{Tables, judge},
+    tables::Tables,
 };
 
 /// The time limit for each call.
@@ -351,7 +351,7 @@ impl Meta for Session {
             let Some((row, partitions)) = tables.transactions.get(&transaction) else {
                 return Ok(Admission::UnknownProducer);
             };
-            let admission = judge(row, sender, partitions.contains(&requires));
+            let admission = Admission::of(sender, row.producer, partitions.contains(&requires));
             if admission == Admission::Admitted {
                 let change = TransactionChange {
                     row: row.clone(),

@@ -312,7 +312,11 @@ impl Tables {
             return Admission::UnknownProducer;
         };
         let is_added = self.logs.get(&log).is_some_and(|(key, _)| partitions.contains(key));
-        let admission = judge(row, producer, is_added && self.pending_markers(&row.id).all(|it| it != log));
+        let admission = Admission::of(
+            producer,
+            row.producer,
+            is_added && self.pending_markers(&row.id).all(|it| it != log),
+        );
         let is_same = |(_, old): &mut (_, MarkerRow)| old.log == log && old.marker.producer.id == producer.id;
         if admission == Admission::Admitted
             && let Some((id, old)) = self.written_markers.extract_if(.., is_same).last()
@@ -351,18 +355,5 @@ impl Tables {
             self.logs.entry(log).and_modify(|(_, row)| row.segment_bytes -= u64::from(gone.size));
             self.add_dead(gone.object);
         }
-    }
-}
-
-/// Judges a producer by the epoch of its transactional id, and by whether the transaction has the partition.
-pub(crate) fn judge(row: &TransactionRow, producer: ProducerInstance, is_added: bool) -> Admission {
-    if row.producer.id != producer.id {
-        Admission::UnknownProducer
-    } else if row.producer.epoch != producer.epoch {
-        Admission::Fenced(row.producer.epoch)
-    } else if is_added {
-        Admission::Admitted
-    } else {
-        Admission::NotAdded
     }
 }

@@ -11,10 +11,10 @@ use std::{
     },
 };
 
-use ottla_records::{BatchHeader, LeaderEpoch, LogId, ProducerEpoch, ProducerInstance, crc::crc32c};
+use ottla_records::{BatchHeader, LeaderEpoch, LogId, ProducerInstance, crc::crc32c};
 use tokio::sync::watch;
 
-use crate::{OffsetKey, OffsetRow, StateStoreError};
+use crate::{Admission, OffsetKey, OffsetRow, StateStoreError};
 
 /// The number of shards. Stored data depends on it.
 pub const SHARDS: usize = 1024;
@@ -142,19 +142,6 @@ impl Tenure {
     pub fn is_held(&self) -> bool {
         self.0.as_ref().is_some_and(|shared| Arc::strong_count(shared) > 1)
     }
-}
-
-/// Whether a producer may add something to its transaction, according to the stored state.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Admission {
-    /// Its open transaction has the partition.
-    Admitted,
-    /// It has no open transaction with this partition.
-    NotAdded,
-    /// Its transactional id has this other epoch.
-    Fenced(ProducerEpoch),
-    /// No transactional id has this producer.
-    UnknownProducer,
 }
 
 /// Offsets for a transaction that another broker may coordinate.

@@ -8,6 +8,7 @@
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O,
 //! except that [`SystemClock`] and [`SystemRandom`] read the clock and the entropy of the machine.
 
+mod admission;
 mod budget;
 mod clock;
 pub mod clock_numbers;
@@ -29,11 +30,12 @@ mod topics;
 mod transactions;
 mod wall_clock;
 
+pub use admission::Admission;
 pub use budget::{Budget, LONG_WAIT, Reservation, Waiter, as_own_holder, report_long_wait};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use cluster::{
-    Admission, Cluster, ClusterCall, ClusterView, Endpoint, Leader, Node, PendingOffsets, SHARDS, Shard,
-    Tenure, Versions,
+    Cluster, ClusterCall, ClusterView, Endpoint, Leader, Node, PendingOffsets, SHARDS, Shard, Tenure,
+    Versions,
 };
 pub use compaction::{CleanerPace, Compaction, CompactionRules, KeptBatch, KeyMap, RecordFilter};
 pub use copies::Copies;
@@ -55,7 +57,7 @@ pub use offsets::{
 };
 pub use producers::{
     PRODUCER_BYTES, PRODUCER_ENTRY_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES,
-    Refusals, Sender, Sequenced, UndoProducer,
+    Refusals, Sender, Sequenced, UndoProducer, follows,
 };
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use security::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow};

@@ -254,14 +254,9 @@ impl Transaction {
         }))
     }
 
-    /// Checks that the sender may write to a partition now.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
-    pub fn admit(&self, sender: ProducerInstance, partition: TopicPartition) -> Result<(), Refusal> {
-        self.record.check(sender)?;
-        self.check_ended()?;
-        if self.partitions.contains_key(&partition) { Ok(()) } else { Err(Refusal::NotAdded) }
+    /// Whether the open transaction has this partition.
+    pub fn has(&self, partition: TopicPartition) -> bool {
+        self.partitions.contains_key(&partition)
     }
 
     /// Decides the transaction. With `next`, the producer continues as that one (KIP-890).

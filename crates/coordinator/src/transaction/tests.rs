@@ -109,7 +109,10 @@ fn a_start_finishes_a_decision_and_never_applies_it_to_the_next_transaction() {
             NOW,
         );
         restored.adopt([(PARTITION, next)], NOW);
-        assert_eq!((restored.state(), restored.admit(next, PARTITION)), (State::Ongoing, Ok(())));
+        assert_eq!(
+            (restored.state(), restored.record().producer, restored.has(PARTITION)),
+            (State::Ongoing, next, true)
+        );
     }
 }
 

@@ -4,12 +4,15 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use ottla_coordinator::transaction::{Refusal, State};
+use ottla_coordinator::transaction::State;
 use ottla_records::{ProducerId, ProducerInstance};
-use ottla_storage::{Admission, GroupStore, OffsetKey, PendingOffsets};
+use ottla_storage::{GroupStore, OffsetKey, PendingOffsets};
 use tokio::time::{Instant, sleep};
 
-use super::{OFFSETS_PARTITION, TransactionError, TransactionLock, TransactionalOffsets, rows::Pages};
+use super::{
+    OFFSETS_PARTITION, TransactionError, TransactionLock, TransactionalOffsets, batches::admitted,
+    rows::Pages,
+};
 use crate::{Broker, cluster::ShardWatch, groups::Groups};
 
 /// How long a request waits for the markers of its transaction. A leader that takes over needs less.
@@ -81,12 +84,7 @@ impl Broker {
             broker.cluster().map(|cluster| cluster.add_pending_offsets(offsets))
         };
         let stored = groups.begin_commit(&group, claim, rows, store).await?.ok_or(TransactionError::Moved)?;
-        match stored.await? {
-            Admission::Admitted => Ok(()),
-            Admission::NotAdded => Err(Refusal::NotAdded.into()),
-            Admission::Fenced(_) => Err(Refusal::Fenced.into()),
-            Admission::UnknownProducer => Err(Refusal::UnknownProducer.into()),
-        }
+        Ok(admitted(stored.await?)?)
     }
 
     /// Whether a stored transactional id has or had this producer. Its coordinator may be another broker.

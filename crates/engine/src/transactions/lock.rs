@@ -2,12 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::{
-    assignor::TopicPartition,
-    transaction::{Change, Now, Refusal, Transaction},
-};
-use ottla_records::{BatchHeader, Marker, ProducerInstance, Sequence};
-use ottla_storage::{AppendError, Log, Produced, ProducerEntry, Stamp, StateStoreError, Ticket};
+use ottla_coordinator::transaction::{Change, Now, Refusal, Transaction};
+use ottla_records::{BatchHeader, Marker, ProducerInstance};
+use ottla_storage::{AppendError, Log, Produced, Refusals, Stamp, StateStoreError, Ticket};
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
 use super::{
@@ -94,84 +91,6 @@ impl TransactionLock {
         Ok(lock)
     }
 
-    /// Checks that a producer may write to a partition now.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
-    pub fn admit(&self, sender: ProducerInstance, partition: TopicPartition) -> Result<(), Refusal> {
-        self.transaction()?.admit(sender, partition)
-    }
-
-    /// Whether the transaction was open when the broker started.
-    pub fn is_inherited(&self) -> bool {
-        self.slot.inherited.is_some()
-    }
-
-    /// Aborts such a transaction if a batch does not continue its log. The broker has then started from a snapshot, which
-    /// lacks records of this transaction or its end.
-    ///
-    /// # Errors
-    /// [`Refusal::Fenced`] after an abort, or see [`TransactionError`].
-    pub async fn check_inherited(
-        mut self,
-        batches: Vec<(TopicPartition, Arc<dyn Log>, BatchHeader)>,
-    ) -> Result<Self, TransactionError> {
-        // The abort must not be interrupted.
-        let checking = tokio::spawn(async move {
-            for (partition, log, header) in batches {
-                if self.slot.inherited.as_mut().is_some_and(|checked| checked.insert(partition))
-                    && !continues(&self.broker.storage().producers(&log).await, &header)
-                {
-                    self.abort().await?;
-                    let why = format!(
-                        "{:?} is aborted, because {} lacks its earlier records; was the data directory restored?",
-                        self.id,
-                        log.name()
-                    );
-                    self.broker.notices().failed("a transaction", &why);
-                    return Err(Refusal::Fenced.into());
-                }
-            }
-            Ok(self)
-        });
-        checking.await.unwrap_or(Err(TransactionError::Stopping))
-    }
-
-    /// Records that a batch was refused before it reached its log. A log accepts any sequence from a producer that it does
-    /// not know, so the batches behind this one could otherwise overtake it.
-    pub fn note_refused(&mut self, header: &BatchHeader, partition: TopicPartition) {
-        if header.is_transactional() && self.admit(ProducerInstance::of(header), partition).is_ok() {
-            let first = self.slot.refused.entry(partition).or_insert(header.base_sequence);
-            if follows(*first, header.base_sequence) {
-                *first = header.base_sequence;
-            }
-        }
-    }
-
-    /// Checks that a batch overtakes no refused one. If it passes, the log checks the batches behind it.
-    pub(crate) fn keep_order(
-        &mut self,
-        header: &BatchHeader,
-        partition: TopicPartition,
-    ) -> Result<(), AppendError> {
-        let got = header.base_sequence;
-        if let Some(&expected) = self.slot.refused.get(&partition).filter(|first| follows(got, **first)) {
-            return Err(AppendError::OutOfOrderSequence { producer: header.producer_id.0, expected, got });
-        }
-        self.slot.refused.remove(&partition);
-        Ok(())
-    }
-
-    /// Makes the decision wait for an append, even if the producer does not.
-    pub(crate) fn track(&self, append: Ticket) -> Ticket {
-        let (appending, (answer, ticket)) = (self.slot.appending.subscribe(), Ticket::new());
-        tokio::spawn(async move {
-            let _ = answer.send(append.await);
-            drop(appending);
-        });
-        ticket
-    }
-
     pub(super) fn transaction(&self) -> Result<&Transaction, Refusal> {
         self.slot.transaction.as_ref().ok_or(Refusal::UnknownProducer)
     }
@@ -221,7 +140,7 @@ impl TransactionLock {
         self.slot.is_unsure = matches!(stored, Err(TransactionError::Store(StateStoreError::Failed(_))));
         stored?;
         if change.record.marker().is_some() {
-            self.slot.refused.clear();
+            self.slot.refusals = Refusals::default();
             self.slot.inherited = None;
         }
         let now = self.now();
@@ -272,26 +191,5 @@ impl TransactionLock {
         if slot.is_idle() {
             slot.partitions = PartitionMemory::default();
         }
-    }
-}
-
-/// Whether a batch leaves no gap after the last one of its producer.
-fn continues(producers: &[ProducerEntry], header: &BatchHeader) -> bool {
-    let known = producers
-        .iter()
-        .find(|it| (it.producer_id, it.producer_epoch) == (header.producer_id, header.producer_epoch));
-    let expected =
-        known.and_then(|it| it.batches.last()).map_or(Sequence(0), |last| last.last_sequence.plus(1));
-    !follows(header.base_sequence, expected)
-}
-
-/// Whether `later` comes after `earlier`. Sequences start again at 0 after `i32::MAX`.
-fn follows(later: Sequence, earlier: Sequence) -> bool {
-    (1..1 << 30).contains(&(later.0.wrapping_sub(earlier.0) & i32::MAX))
-}
-
-impl std::fmt::Debug for TransactionLock {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TransactionLock").field("id", &self.id).finish_non_exhaustive()
     }
 }

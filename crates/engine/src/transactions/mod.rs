@@ -5,6 +5,7 @@
 //! | `table` | the transactional ids in memory, and their recovery |
 //! | `lock` | [`TransactionLock`], and the steps of a change |
 //! | `requests` | the requests of producers |
+//! | `batches` | admits the batches of a transaction |
 //! | `admin` | the requests of operators |
 //! | `upkeep` | time-outs, missing markers and expired ids |
 //! | `cluster` | the steps that differ when other brokers lead the partitions |
@@ -17,6 +18,7 @@
 //! - Ids with an unfinished transaction are in memory. Others may exist only as rows.
 
 mod admin;
+mod batches;
 mod cluster;
 mod lock;
 mod requests;
@@ -37,6 +39,7 @@ use thiserror::Error;
 pub(crate) use self::table::Transactions;
 pub use self::{
     admin::{TransactionMetrics, TransactionOverview},
+    batches::BatchesError,
     lock::TransactionLock,
     requests::TransactionalOffsets,
 };

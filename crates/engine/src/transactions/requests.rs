@@ -98,10 +98,10 @@ impl Broker {
         let TransactionalOffsets { group, claim, rows, joins } = offsets;
         self.with_lock(id, move |mut lock| async move {
             let transaction = lock.transaction()?;
-            if !joins {
-                transaction.admit(sender, OFFSETS_PARTITION)?;
-            }
             let change = transaction.add(sender, vec![OFFSETS_PARTITION], Adding::InAdvance, lock.now())?;
+            if !joins {
+                lock.admit(sender, OFFSETS_PARTITION)?;
+            }
             let change = change.unwrap_or(Change::to(*transaction.record()));
             let stored = rows::to_stored(&lock.id, &change);
             let store = |store: &dyn GroupStore, group: &str, rows| {

@@ -1,7 +1,7 @@
 //! The transactional ids in memory, and how a start finds the unfinished transactions.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
     time::Duration,
 };
@@ -10,8 +10,7 @@ use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{State, Transaction},
 };
-use ottla_records::Sequence;
-use ottla_storage::{Budget, Clock, Reservation, StateStoreError, Storage, Tenure};
+use ottla_storage::{Budget, Clock, Refusals, Reservation, StateStoreError, Storage, Tenure};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -41,8 +40,8 @@ pub(super) struct Slot {
     pub(super) used_at: Duration,
     /// The memory for the partitions.
     pub(super) partitions: PartitionMemory,
-    /// For partitions of the open transaction: the first sequence that was refused and has not been sent again.
-    pub(super) refused: BTreeMap<TopicPartition, Sequence>,
+    /// The batches of the open transaction that were refused and have not been sent again. At most one for each partition.
+    pub(super) refusals: Refusals,
     /// Set while a transaction is open that this start has found. It has the partitions whose sequences were checked since.
     pub(super) inherited: Option<BTreeSet<TopicPartition>>,
     /// Has a receiver for each batch that is not durable yet.
@@ -91,7 +90,7 @@ impl Slot {
                 used_at: Duration::ZERO,
                 appending,
                 partitions,
-                refused: BTreeMap::new(),
+                refusals: Refusals::default(),
                 _memory: memory,
             }
             .into(),

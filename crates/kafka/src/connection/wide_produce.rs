@@ -130,7 +130,7 @@ impl Wide<'_, '_> {
         self.fields.consume(len)?;
         let Fields { input, left, .. } = &mut self.fields;
         if len > self.context.memory.batch_bytes_max {
-            // The header tells whose later batches must not overtake this one.
+            // The engine needs the header of a refused batch.
             let header = input.copy(HEADER_SIZE).await?;
             input.skip(len - HEADER_SIZE).await?;
             self.skipped = Some(len);

@@ -4,6 +4,9 @@
 //!
 //! The response is sent when all batches are durable. With acks=0 there is no response, so an error closes
 //! the connection.
+//!
+//! The path of a batch: `handle`, `start_all`, `Producing::start`, and then the engine's
+//! [`append`](ottla_engine::BrokerHandle::append). `answer` waits for its result.
 
 mod convert;
 mod copy;
@@ -14,9 +17,9 @@ use std::{iter, sync::Arc, vec};
 
 use bytes::Bytes;
 use ottla_engine::{
-    ProduceError, Topic, Topics,
+    ProduceError, Topic, Topics, holds_back_later_batches,
     rules::{Operation, ResourceKind},
-    transactions::{TransactionLock, partition_of},
+    transactions::TransactionLock,
 };
 use ottla_protocol::{
     ApiKey, EncodeError, ErrorCode, KEEP_OFFSETS, Records, Str, Uuid,
@@ -118,7 +121,7 @@ fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Resul
     };
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
-        let lock = transaction::enter_in_order(&context, call, &request, sender).await?;
+        let lock = transaction::lock(&context, call, &request, sender).await?;
         start_all(&context, call, request, lock)
     })))
 }
@@ -264,21 +267,20 @@ impl Producing {
         outcome.inspect_err(|_| self.note_refused(context, topic, partition))
     }
 
-    /// Keeps the later batches of a producer from overtaking a refused one.
+    /// Tells the engine that the batch of a partition was refused.
     fn note_refused(
         &mut self,
         context: &Context,
         topic: Result<&Arc<Topic>, ErrorCode>,
         partition: &PartitionProduceData,
     ) {
-        let (Ok(topic), Records::Bytes(records)) = (topic, &partition.records) else { return };
-        let Ok(header) = BatchHeader::parse(records) else { return };
-        if let Ok(Some(lock)) = &mut self.lock {
-            lock.note_refused(&header, partition_of(topic, partition.index));
+        if let (Ok(topic), Records::Bytes(records)) = (topic, &partition.records) {
+            context.broker_handle.note_refused(topic, partition.index, records, self.lock());
         }
-        if let (Some(cluster), Some(log)) = (context.broker().cluster(), topic.partition(partition.index)) {
-            cluster.note_refused(log.id(), &header);
-        }
+    }
+
+    fn lock(&mut self) -> Option<&mut TransactionLock> {
+        self.lock.as_mut().ok()?.as_mut()
     }
 
     /// Like [`start`](Self::start), for records that must be converted first. An error closes the connection.
@@ -293,7 +295,6 @@ impl Producing {
             Ok(checked) => checked,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let is_idempotent = || BatchHeader::parse(records).is_ok_and(|header| header.producer_id.0 >= 0);
         let limits = context.broker_handle.limits(topic);
         let (batch, _memory) = match conversion.run(context, records, &limits).await {
             Ok(converted) => converted,
@@ -303,8 +304,9 @@ impl Producing {
             Err(Unconverted::Impossible(ConvertError::Records(faults))) => {
                 return Ok(Err(self.refuse_records(|| faults.iter().copied())));
             }
-            // A log accepts any sequence from a new producer, so it would not notice the gap.
-            Err(Unconverted::Busy) if is_idempotent() => return Err(RequestError::ConversionBusy),
+            Err(Unconverted::Busy) if holds_back_later_batches(records) => {
+                return Err(RequestError::ConversionBusy);
+            }
             Err(error @ Unconverted::Impossible(ConvertError::Memory)) => {
                 let why = format!(
                     "a batch of {} bytes for topic {} needs more memory to be checked or converted than memory.budget allows",
@@ -355,8 +357,7 @@ impl Producing {
         batch: &Bytes,
         limits: &ProduceLimits,
     ) -> Outcome {
-        let lock = self.lock.as_mut().ok().and_then(Option::as_mut);
-        let appended = context.broker_handle.append(topic, partition, batch, limits, lock);
+        let appended = context.broker_handle.append(topic, partition, batch, limits, self.lock());
         appended.map_err(|error| self.refuse(batch, limits, &error))
     }
 

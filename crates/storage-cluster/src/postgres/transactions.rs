@@ -192,12 +192,14 @@ pub(super) fn admissions(writers: &[(LogId, ProducerInstance)]) -> Sql {
 
 /// Judges a producer by the epoch of its transactional id, and by whether the transaction has the partition.
 pub(super) fn admission(row: &Row, producer: ProducerInstance) -> Admission {
-    match row.get::<_, Option<i16>>(0).map(ProducerEpoch) {
-        None => Admission::UnknownProducer,
-        Some(current) if current != producer.epoch => Admission::Fenced(current),
-        Some(_) if row.get(1) => Admission::Admitted,
-        Some(_) => Admission::NotAdded,
-    }
+    let Some(epoch) = row.get::<_, Option<i16>>(0).map(ProducerEpoch) else {
+        return Admission::UnknownProducer;
+    };
+    Admission::of(
+        producer,
+        ProducerInstance { epoch, ..producer },
+        row.get::<_, Option<bool>>(1) == Some(true),
+    )
 }
 
 pub(super) fn markers(shards: ShardSet) -> Sql {

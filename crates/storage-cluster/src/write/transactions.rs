@@ -1,9 +1,9 @@
 //! The part of transactions that the leader of a log does. Their coordinator may be another broker.
 //!
 //! The first batch of a transaction in a log is parked until the database confirms that the transaction is open and has
-//! the log. A decision leaves a row for each marker, which the leader writes and then deletes.
+//! the log; [`Admission::of`] is the rule. A decision leaves a row for each marker, which the leader writes and then deletes.
 //!
-//! Invariant: one task does both, in turn. So no marker comes between the confirmation of a batch and its append, and
+//! Invariant: one task does both, one after the other. So no marker comes between the confirmation of a batch and its append, and
 //! no batch follows the marker of its transaction.
 
 use std::{collections::BTreeMap, convert::Infallible, mem, time::Duration};
@@ -27,7 +27,7 @@ const BUSY_ROUNDS: u32 = 100;
 
 /// Verifies parked batches, and writes markers.
 pub(crate) async fn follow_transactions(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
-    // The markers that are on their way, by the numbers of their rows.
+    // The markers that are being appended, by the numbers of their rows.
     let mut appending: BTreeMap<i64, Ticket> = BTreeMap::new();
     let mut idle_rounds = BUSY_ROUNDS * 25;
     loop {
@@ -102,15 +102,9 @@ async fn admit_parked(shared: &Shared, life: &Life) -> Result<bool, Lost> {
                 break;
             };
             state.intake.pending_bytes -= append.memory();
-            match admission {
-                Admission::Admitted => shared.sequence(&mut state, append),
-                Admission::Fenced(current) => {
-                    let (producer, got) = (header.producer_id.0, header.producer_epoch);
-                    state.refuse(append, AppendError::StaleProducerEpoch { producer, current, got });
-                }
-                Admission::NotAdded | Admission::UnknownProducer => {
-                    state.refuse(append, AppendError::NotInTransaction)
-                }
+            match admission.append_error(&header) {
+                None => shared.sequence(&mut state, append),
+                Some(error) => state.refuse(append, error),
             }
         }
     }

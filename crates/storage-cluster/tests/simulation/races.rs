@@ -85,6 +85,19 @@ async fn a_later_batch_does_not_overtake_one_that_was_refused_before_its_shard_c
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_batch_does_not_overtake_a_refused_one_when_sequences_start_again() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let idempotent = |sequence| build(builder(ProducerInstance::new(1, 0), sequence), 0, 10, 1);
+    broker.cluster().note_refused(log, &idempotent(i32::MAX).header);
+    let early = broker.write(log, idempotent(0)).await;
+    assert!(matches!(early, Err(AppendError::OutOfOrderSequence { .. })), "{early:?}");
+    for sequence in [i32::MAX, 0] {
+        broker.write(log, idempotent(sequence)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_small_batch_does_not_overtake_a_large_one_that_was_refused_without_the_bucket() {
     let (cluster, topic) = cluster(2).await;
     let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);

@@ -23,7 +23,7 @@ use ottla_records::{
 };
 
 use self::evicted::EvictedBatches;
-pub use self::refusals::{Refusals, Sender};
+pub use self::refusals::{Refusals, Sender, follows};
 use crate::AppendError;
 
 /// How many batches of a producer are remembered: as many as a client may have in flight.

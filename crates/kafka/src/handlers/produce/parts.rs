@@ -34,7 +34,7 @@ impl Parts {
             context.look_for_new_topics().await;
         }
         let lock = match transaction::first_sender(&part) {
-            Some(sender) => transaction::enter_in_order(context, call, &part, sender).await?,
+            Some(sender) => transaction::lock(context, call, &part, sender).await?,
             None => Ok(None),
         };
         let unread = skipped.map(|bytes| too_large(context, bytes));

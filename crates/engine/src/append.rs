@@ -1,0 +1,163 @@
+//! Appends batches for producers of any protocol: checks each batch, admits it to its transaction, and hands it to the
+//! storage's [`Appender`](ottla_storage::Appender).
+//!
+//! No batch may overtake a refused one; [`Refusals`](ottla_storage::Refusals) has that rule. So an adapter whose clients number
+//! their batches reports each refusal to [`BrokerHandle::note_refused`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_coordinator::transaction::Refusal;
+use ottla_records::{
+    BatchError, BatchHeader, ProduceLimits, ProducerInstance, RecordBatch, TimestampMs, TimestampType,
+    check_produced, copied::check_copied,
+};
+use ottla_storage::{Log, Produced, Stamp, Ticket};
+use thiserror::Error;
+
+use crate::{
+    BrokerHandle, MemoryFor, Topic,
+    transactions::{TransactionLock, partition_of},
+};
+
+/// The reasons why a batch is refused.
+#[derive(Debug, Error)]
+pub enum ProduceError {
+    /// The batch is invalid.
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    /// The topic is internal.
+    #[error("internal topics cannot be written to")]
+    Internal,
+    /// The topic has no such partition.
+    #[error("the topic has no partition {0}")]
+    UnknownPartition(i32),
+    /// The batch belongs to no open transaction.
+    #[error(transparent)]
+    Transaction(#[from] Refusal),
+}
+
+impl BrokerHandle {
+    /// Waits until this many more bytes can be appended.
+    pub async fn ready(&self, bytes: usize) {
+        self.broker.wait_for_memory(MemoryFor::Records, self.appender.ready(bytes)).await;
+    }
+
+    /// The limits for a batch that is produced to a topic now.
+    pub fn limits(&self, topic: &Topic) -> ProduceLimits {
+        let now = self.broker.clock().wall();
+        let settings = &topic.settings;
+        let mut limits = ProduceLimits {
+            size_max: settings.max_message_bytes as usize,
+            key_required: settings.compaction.is_some(),
+            ..ProduceLimits::default()
+        };
+        if settings.timestamp_type == TimestampType::CreateTime {
+            limits.earliest = TimestampMs(now.0.saturating_sub(settings.timestamp_before_max_ms));
+            limits.latest = TimestampMs(now.0.saturating_add(settings.timestamp_after_max_ms));
+        }
+        limits
+    }
+
+    /// Appends a batch to a partition without waiting. Batches keep the order of the calls. `limits` must be
+    /// those of the topic. A transactional batch needs the result of [`lock_for_batches`](crate::Broker::lock_for_batches).
+    ///
+    /// # Errors
+    /// See [`ProduceError`].
+    pub fn append(
+        &self,
+        topic: &Topic,
+        partition: i32,
+        bytes: &Bytes,
+        limits: &ProduceLimits,
+        mut lock: Option<&mut TransactionLock>,
+    ) -> Result<Ticket, ProduceError> {
+        let log = writable(topic, partition)?;
+        let checked = check_produced(bytes, limits)?;
+        // In a cluster, the storage verifies the transaction.
+        if checked.header.is_transactional() && self.broker.cluster().is_none() {
+            let lock = lock.as_mut().ok_or(Refusal::NotAdded)?;
+            lock.admit(ProducerInstance::of(&checked.header), partition_of(topic, partition))?;
+            if let Err(error) = lock.refusals().pass(log.id(), &checked.header) {
+                return Ok(Ticket::done(Err(error)));
+            }
+        }
+        let stamp = match topic.settings.timestamp_type {
+            TimestampType::AppendTime => Stamp::AppendTime(self.broker.clock().wall()),
+            TimestampType::CreateTime if checked.max_timestamp_differs() => {
+                Stamp::MaxTimestamp(checked.max_timestamp)
+            }
+            TimestampType::CreateTime => Stamp::Keep,
+        };
+        let batch = Produced { bytes: bytes.clone(), header: checked.header, stamp };
+        self.broker.metrics().note_activity();
+        let ticket = self.appender.append(log.clone(), batch);
+        Ok(match lock {
+            Some(lock) => lock.track(ticket),
+            None => ticket,
+        })
+    }
+
+    /// Keeps the later batches of a producer behind one that the caller or [`append`](Self::append) has refused. `bytes` need
+    /// only have its header. A single broker does this only within a transaction.
+    pub fn note_refused(
+        &self,
+        topic: &Topic,
+        partition: i32,
+        bytes: &[u8],
+        lock: Option<&mut TransactionLock>,
+    ) {
+        let (Some(log), Ok(header)) = (topic.partition(partition), BatchHeader::parse(bytes)) else { return };
+        if let Some(cluster) = self.broker.cluster() {
+            cluster.note_refused(log.id(), &header);
+        } else if let Some(lock) = lock
+            && header.is_transactional()
+            && lock.admit(ProducerInstance::of(&header), partition_of(topic, partition)).is_ok()
+        {
+            lock.refusals().note_lasting(log.id(), &header);
+        }
+    }
+
+    /// Appends a batch that the broker has built to [its own topic](crate::Broker::own_topic).
+    ///
+    /// # Errors
+    /// If the bytes are not a batch.
+    pub fn append_own(&self, topic: &Topic, bytes: Bytes) -> Result<Ticket, BatchError> {
+        let header = BatchHeader::parse(&bytes)?;
+        Ok(self.appender.append(topic.partitions[0].clone(), Produced { bytes, header, stamp: Stamp::Keep }))
+    }
+
+    /// Appends batches of another log with their offsets. The topic's limits and codec do not apply, because the other
+    /// log may have accepted them under earlier settings.
+    ///
+    /// # Errors
+    /// See [`ProduceError`]. Nothing is appended then.
+    pub fn append_copies(
+        &self,
+        topic: &Topic,
+        partition: i32,
+        batches: Vec<RecordBatch>,
+    ) -> Result<Vec<Ticket>, ProduceError> {
+        let log = writable(topic, partition)?;
+        batches.iter().try_for_each(check_copied)?;
+        self.broker.metrics().note_activity();
+        let append = |(index, batch): (usize, RecordBatch)| {
+            let stamp = Stamp::Copy { is_first: index == 0 };
+            self.appender
+                .append(log.clone(), Produced { header: *batch.header(), bytes: batch.into_bytes(), stamp })
+        };
+        Ok(batches.into_iter().enumerate().map(append).collect())
+    }
+}
+
+/// Whether a caller that cannot append these records now must drop the client's later requests, whose batches would overtake them.
+pub fn holds_back_later_batches(records: &[u8]) -> bool {
+    BatchHeader::parse(records).is_ok_and(|header| header.has_producer_id())
+}
+
+fn writable(topic: &Topic, partition: i32) -> Result<&Arc<dyn Log>, ProduceError> {
+    if topic.is_internal {
+        return Err(ProduceError::Internal);
+    }
+    topic.partition(partition).ok_or(ProduceError::UnknownPartition(partition))
+}
