@@ -48,7 +48,7 @@ impl Broker {
         }
         let seen = self.followed.lock().topics;
         if !self.storage().topics().set_settings(topic.id, given.to_stored(), seen).await? {
-            return if self.cluster().is_some() { Ok(false) } else { Err(AlterError::Unknown) };
+            return Ok(false);
         }
         self.notices().without_effect(&topic.name, &given);
         let settings = given.resolve(&self.settings());

@@ -74,8 +74,7 @@ impl BrokerHandle {
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
         let checked = check_produced(bytes, limits)?;
-        // In a cluster, the storage verifies the transaction.
-        if checked.header.is_transactional() && self.broker.cluster().is_none() {
+        if checked.header.is_transactional() && !self.broker.capabilities().admits_transactions {
             let lock = lock.as_mut().ok_or(Refusal::NotAdded)?;
             lock.admit(ProducerInstance::of(&checked.header), partition_of(topic, partition))?;
             if let Err(error) = lock.refusals().pass(log.id(), &checked.header) {

@@ -8,8 +8,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, Budget, Clock, Random, StateStoreError, Storage, StorageError, StoredSettings, TopicRow,
-    TopicState, Versions, WallClock,
+    BoxFuture, Budget, Capabilities, Clock, ClusterView, Random, StateStoreError, Storage, StorageError,
+    StoredSettings, TopicRow, TopicState, Versions, WallClock,
     clock_numbers::{lowest_epoch, lowest_producer_id},
 };
 use parking_lot::{Mutex, RwLock};
@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     client_settings::ClientSettings,
+    cluster::view_of_one,
     internal,
     log_levels::LogLevels,
     metrics::Metrics,
@@ -48,7 +49,6 @@ pub enum StartError {
     Setting(String, SettingError),
 }
 
-/// A broker.
 pub struct Broker {
     storage: Arc<dyn Storage>,
     pub(crate) client_settings: ClientSettings,
@@ -70,6 +70,8 @@ pub struct Broker {
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
     /// In a cluster, the versions of the stored state that the broker has adopted.
     pub(crate) followed: Mutex<Versions>,
+    /// The view while there is no cluster.
+    pub(crate) view_of_one: Arc<ClusterView>,
     /// The reserved producer ids: the next one, and how many are left.
     producer_ids: tokio::sync::Mutex<(i64, u32)>,
     expiry_clock: Mutex<WallClock>,
@@ -131,6 +133,7 @@ impl Broker {
                 "the expiry of offsets and transactional ids",
             )),
             kept_settings,
+            view_of_one: Arc::new(view_of_one(&settings, storage.leader_epoch())),
             storage,
             client_settings,
             security,
@@ -153,9 +156,13 @@ impl Broker {
         })
     }
 
-    /// The storage.
     pub fn storage(&self) -> &dyn Storage {
         &*self.storage
+    }
+
+    /// The limits and abilities of the storage.
+    pub fn capabilities(&self) -> &'static Capabilities {
+        self.storage.capabilities()
     }
 
     /// The current settings.
@@ -169,12 +176,10 @@ impl Broker {
         self.kept_settings.as_ref()
     }
 
-    /// The clock.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// The source of randomness.
     pub fn random(&self) -> &Arc<dyn Random> {
         &self.random
     }

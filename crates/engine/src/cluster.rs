@@ -1,19 +1,42 @@
-//! A broker among others: which logs, groups and transactions are its own, and how it follows their changes.
+//! Tells which broker serves each log, group and transaction, and follows the changes that other brokers make.
+//!
+//! A broker that runs alone is a cluster of one, and owns all shards. So protocol adapters use these functions for both.
 //!
 //! Every broker has all topics, settings, users and permissions in memory. Any broker may change them in the store. The
-//! others notice a new version, and read what has changed. A broker that runs alone owns everything, and follows nobody.
+//! others notice a new version, and read what has changed.
 
-use std::sync::Arc;
+use std::{io, sync::Arc, time::Duration};
 
 use ottla_records::LeaderEpoch;
-use ottla_storage::{Cluster, ClusterView, Log, Shard, StateStoreError, Tenure, TopicRow, TopicState};
-use tokio::sync::watch;
+use ottla_storage::{
+    Cluster, ClusterView, Leader, Log, Node, SHARDS, Shard, StateStoreError, Tenure, TopicRow, TopicState,
+};
+use tokio::{sync::watch, time::timeout};
 
 use crate::{
     broker::Broker,
-    settings::TopicSettings,
+    settings::{BrokerSettings, TopicSettings},
     topics::{Topic, Topics},
 };
+
+/// How long a request waits for the topics that other brokers have just created.
+const NEW_TOPICS_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The data directory or the bucket.
+#[derive(Debug)]
+pub struct LogDir {
+    pub name: String,
+    /// `None` for a bucket, like `free_bytes`.
+    pub total_bytes: Option<u64>,
+    pub free_bytes: Option<u64>,
+}
+
+/// The view of a broker that runs alone.
+pub(crate) fn view_of_one(settings: &BrokerSettings, epoch: LeaderEpoch) -> ClusterView {
+    let node = Node { id: settings.node_id, zone: settings.cluster.zone.clone(), endpoints: Vec::new() };
+    let leaders = vec![Leader { node: Some(node.id), epoch }; SHARDS];
+    ClusterView { nodes: vec![node], leaders, ..ClusterView::default() }
+}
 
 /// Notices which shards a broker has gained.
 pub(crate) struct ShardWatch {
@@ -57,6 +80,36 @@ impl Broker {
         self.storage().cluster()
     }
 
+    /// The brokers, and the leader of each shard.
+    pub fn view(&self) -> Arc<ClusterView> {
+        self.cluster().map_or_else(|| self.view_of_one.clone(), Cluster::view)
+    }
+
+    /// The place of the records.
+    ///
+    /// # Errors
+    /// If the file system does not tell its size.
+    pub fn log_dir(&self) -> io::Result<LogDir> {
+        if self.cluster().is_some() {
+            let name = self.settings().cluster.bucket.as_deref().unwrap_or("bucket").into();
+            return Ok(LogDir { name, total_bytes: None, free_bytes: None });
+        }
+        let dir = self.storage().data_dir()?;
+        let name = dir.path.to_string_lossy().into();
+        Ok(LogDir { name, total_bytes: Some(dir.total_bytes), free_bytes: Some(dir.free_bytes) })
+    }
+
+    /// The leader epoch of a shard, if this broker serves it.
+    pub fn epoch(&self, shard: Shard) -> Option<LeaderEpoch> {
+        self.cluster().map_or_else(|| Some(self.leader_epoch()), |cluster| cluster.epoch(shard))
+    }
+
+    /// Whether clients take this broker for the leader of shards that it does not serve yet. Its lists are incomplete then.
+    pub fn is_loading(&self) -> bool {
+        let (view, me) = (self.view(), Some(self.settings().node_id));
+        Shard::all().any(|shard| view.leader(shard).node == me && self.epoch(shard).is_none())
+    }
+
     /// The leader epoch of a log, if this broker leads it.
     pub fn leader_epoch_of(&self, log: &Arc<dyn Log>) -> Option<LeaderEpoch> {
         match self.cluster() {
@@ -68,6 +121,11 @@ impl Broker {
     /// Whether this broker leads a log. It knows the offsets and the size of no other.
     pub fn leads(&self, log: &Arc<dyn Log>) -> bool {
         self.leader_epoch_of(log).is_some()
+    }
+
+    /// Whether this broker leads all partitions of a topic.
+    pub fn leads_all(&self, topic: &Topic) -> bool {
+        self.cluster().is_none() || topic.partitions.iter().all(|log| self.leads(log))
     }
 
     /// Whether this broker coordinates the group or the transactional id with this name.
@@ -91,6 +149,19 @@ impl Broker {
     /// Whether the broker has read all topics since it last joined. Until then, it could deny offsets that a group has.
     fn is_in_step(&self, cluster: &dyn Cluster) -> bool {
         self.followed.lock().life == cluster.view().versions.life
+    }
+
+    /// Whether `lacks` misses a topic or a partition that another broker may have just created.
+    pub fn may_lack_topics(&self, lacks: impl FnOnce(&Topics) -> bool) -> bool {
+        self.cluster().is_some() && lacks(&self.topics())
+    }
+
+    /// Catches up if the broker [may lack topics](Self::may_lack_topics), but does not wait long. A producer's batches must wait
+    /// for this: if only the first were refused, the next could overtake it.
+    pub async fn look_for_topics(self: &Arc<Self>, lacks: impl FnOnce(&Topics) -> bool) {
+        if self.may_lack_topics(lacks) {
+            let _ = timeout(NEW_TOPICS_WAIT_MAX, self.catch_up()).await;
+        }
     }
 
     /// Adopts all changes that other brokers have completed before this call.
@@ -123,7 +194,7 @@ impl Broker {
         tokio::join!(following, self.follow_transactions());
     }
 
-    /// Reads what other brokers have changed. The caller must hold [`changing`](Self::changing).
+    /// Reads the changes of other brokers. The caller must hold [`changing`](Self::changing).
     pub(crate) async fn follow(&self) -> Result<(), StateStoreError> {
         let Some(cluster) = self.cluster() else { return Ok(()) };
         let (current, seen) = (cluster.versions().await?, *self.followed.lock());

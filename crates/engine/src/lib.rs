@@ -38,6 +38,7 @@ pub use broker_handle::{Advances, BrokerHandle, Watch};
 /// The state machines of groups, with the types of their requests and answers.
 pub use ottla_coordinator as coordinator;
 
+pub use cluster::LogDir;
 pub use internal::{MQTT_STATE_TOPIC, OwnTopicError, is_internal};
 pub use log_levels::{AUDIT, LogLevel, LogLevels};
 pub use memory_waits::MemoryFor;

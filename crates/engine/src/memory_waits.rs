@@ -54,11 +54,11 @@ impl Broker {
                 self.memory().used() >> 10,
                 self.largest_connections(|usage| &usage.response_bytes)
             ),
-            MemoryFor::Records => format!(
-                "records that wait for the {} hold {} KiB",
-                if self.cluster().is_some() { "bucket" } else { "disk" },
-                self.storage().metrics().memory.records >> 10
-            ),
+            MemoryFor::Records => {
+                let storage = self.storage().metrics();
+                let place = if storage.bucket.is_some() { "bucket" } else { "disk" };
+                format!("records that wait for the {place} hold {} KiB", storage.memory.records >> 10)
+            }
         }
     }
 

@@ -302,7 +302,7 @@ impl Broker {
         if wanted < 1 {
             return Err(CreateError::ReplicationFactor("a replication factor is at least 1".into()));
         }
-        let brokers = self.cluster().map_or(1, |cluster| cluster.view().nodes.len());
+        let brokers = self.view().nodes.len();
         if usize::from(wanted.unsigned_abs()) > brokers && self.settings().strict_replication {
             let what = format!(
                 "replication factor {wanted} is larger than the number of brokers, which is {brokers}"

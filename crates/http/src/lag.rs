@@ -176,17 +176,10 @@ impl Position {
 }
 
 /// The current offsets of a group. Those of a topic follow each other.
-pub(crate) async fn positions(
-    broker: &Broker,
-    groups: &Groups,
-    group: &str,
-) -> Result<Vec<Position>, GroupError> {
+pub(crate) async fn positions(broker: &Broker, group: &str) -> Result<Vec<Position>, GroupError> {
     let (mut positions, mut from) = (Vec::new(), None);
     loop {
-        let page = match broker.cluster() {
-            Some(_) => broker.storage().groups().read_offset_page(group, from, PAGE).await?,
-            None => groups.fetch_offset_page(group, None, from, PAGE).await?,
-        };
+        let page = broker.storage().groups().read_offset_page(group, from, PAGE).await?;
         let topics = broker.topics();
         positions.extend(page.rows.iter().filter_map(|row| Position::of(row, &topics)));
         from = page.next;
@@ -228,7 +221,7 @@ async fn measure(broker: Arc<Broker>, groups: Groups) -> Result<LagSnapshot, Gro
     }
     let mut snapshot = LagSnapshot { is_incomplete, ..LagSnapshot::default() };
     for (overview, is_own) in overviews.into_values() {
-        let positions = positions(&broker, &groups, &overview.id).await?;
+        let positions = positions(&broker, &overview.id).await?;
         let topics = by_topic(&positions);
         let Some(rest) =
             room.checked_sub(group_bytes(&overview.id, &overview.protocol_type) + size_of_val(&*topics))

@@ -50,8 +50,8 @@ pub(crate) async fn broker(request: Request) -> Answer {
         "durability": settings.durability.to_string(),
         "schema_registry": settings.given("schema.registry.url").is_some(),
     });
-    if let Some(view) = broker.cluster().map(|cluster| cluster.view()) {
-        item["brokers"] = broker.is_in_touch().then_some(view.nodes.len()).into();
+    if broker.capabilities().moves_shards {
+        item["brokers"] = broker.is_in_touch().then_some(broker.view().nodes.len()).into();
         item["durability"] = "cluster".into();
     }
     Ok(Reply::json(&item))

@@ -1,18 +1,16 @@
 //! The context of requests: everything that handlers have access to.
 
-use std::{net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
+use std::{net::SocketAddr, rc::Rc, sync::Arc};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_network::Passwords;
 use ottla_protocol::{RequestHeader, Str};
-use tokio::{sync::watch, time::timeout};
+use tokio::sync::watch;
 
 use crate::{
     conversion::Conversions, fetch_session::FetchSessions, memory::Memory, session::Session,
     throttle::Throttle,
 };
-
-const NEW_TOPICS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How this broker identifies itself to clients.
 #[derive(Clone, Debug)]
@@ -50,17 +48,9 @@ impl Context {
         self.broker_handle.broker()
     }
 
-    /// In a cluster, asks the store for topics that other brokers have just created. It does not wait long.
-    pub(crate) async fn look_for_new_topics(&self) {
-        let _ = timeout(NEW_TOPICS_WAIT_MAX, self.broker().catch_up()).await;
-    }
-
-    /// The same, if one of these topics is unknown.
+    /// Catches up with other brokers if one of these topics is unknown.
     pub(crate) async fn look_for_topics<'a>(&self, mut names: impl Iterator<Item = &'a Str>) {
-        if self.broker().cluster().is_some() && names.any(|name| self.broker().topics().named(name).is_none())
-        {
-            self.look_for_new_topics().await;
-        }
+        self.broker().look_for_topics(|topics| names.any(|name| topics.named(name).is_none())).await;
     }
 
     /// The host and port under which clients reach this broker.

@@ -1,4 +1,4 @@
-//! Where things are, as clients see it: the brokers, the leader and the replicas of each partition, and the coordinators.
+//! The clients' view of the brokers, of the leader and the replicas of each partition, and of the coordinators.
 //!
 //! A broker that runs alone has everything. In a cluster, the records are in a bucket, so replicas have no meaning. Each
 //! partition still lists as many replicas as its topic was created with, all in sync, because tools compare that number
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_engine::Topic;
 use ottla_protocol::{ErrorCode, Str};
 use ottla_records::LeaderEpoch;
-use ottla_storage::{ClusterView, Leader, Log, Shard};
+use ottla_storage::{ClusterView, Leader, Log, Node, Shard};
 
 use crate::context::Context;
 
@@ -42,39 +42,29 @@ pub(crate) struct Place {
 pub(crate) struct Placement {
     /// The brokers that have the client's listener, sorted by id.
     pub(crate) brokers: Vec<Reachable>,
-    /// `None` for a broker that runs alone.
-    view: Option<Arc<ClusterView>>,
-    alone: Leader,
+    view: Arc<ClusterView>,
 }
 
 impl Context {
     pub(crate) fn placement(&self) -> Placement {
-        let (node_id, view) = (self.identity.node_id, self.broker().cluster().map(|cluster| cluster.view()));
-        let mut brokers = match &view {
-            Some(view) => reachable(view, self.session.listener_name()),
-            None => {
-                let ((host, port), rack) =
-                    (self.advertised(), self.broker().settings().cluster.zone.as_deref().map(Str::from));
-                vec![Reachable { node_id, host, port, rack, replicas: Vec::new() }]
-            }
-        };
+        let view = self.broker().view();
+        let mut brokers = Vec::from_iter(view.nodes.iter().filter_map(|node| self.reachable(node)));
         for at in 0..brokers.len() {
             brokers[at].replicas = replicas(&brokers, at);
         }
-        Placement {
-            brokers,
-            view,
-            alone: Leader { node: Some(node_id), epoch: self.broker().leader_epoch() },
-        }
+        Placement { brokers, view }
     }
 
-    /// Whether clients take this broker for the coordinator of shards that it does not serve yet. Its lists are
-    /// incomplete then.
-    pub(crate) fn is_loading(&self) -> bool {
-        self.broker().cluster().is_some_and(|cluster| {
-            let (view, me) = (cluster.view(), Some(self.identity.node_id));
-            Shard::all().any(|shard| view.leader(shard).node == me && cluster.epoch(shard).is_none())
-        })
+    /// `None` if the broker lacks the client's listener.
+    fn reachable(&self, node: &Node) -> Option<Reachable> {
+        let listener = self.session.listener_name();
+        let (host, port) = match node.endpoints.iter().find(|it| it.listener.eq_ignore_ascii_case(listener)) {
+            Some(endpoint) => (endpoint.host.as_str().into(), endpoint.port.into()),
+            None if node.endpoints.is_empty() && node.id == self.identity.node_id => self.advertised(),
+            None => return None,
+        };
+        let rack = node.zone.as_deref().map(Str::from);
+        Some(Reachable { node_id: node.id, host, port, rack, replicas: Vec::new() })
     }
 }
 
@@ -91,7 +81,7 @@ impl Placement {
     }
 
     pub(crate) fn partition(&self, topic: &Topic, log: &Arc<dyn Log>) -> Place {
-        let Leader { node, epoch } = self.leader(Shard::of_log(log.id()));
+        let Leader { node, epoch } = self.view.leader(Shard::of_log(log.id()));
         let shown = |leader: &Reachable| leader.replicas[..self.replication_factor(topic.replicas)].to_vec();
         match node.and_then(|node| self.broker(node)) {
             Some(it) => Place { error_code: ErrorCode::NONE, leader: it.node_id, epoch, replicas: shown(it) },
@@ -104,7 +94,7 @@ impl Placement {
 
     /// The coordinator of a group or a transactional id.
     pub(crate) fn coordinator(&self, name: &str) -> Option<&Reachable> {
-        self.broker(self.leader(Shard::of_name(name)).node?)
+        self.broker(self.view.leader(Shard::of_name(name)).node?)
     }
 
     /// Whether a client may name these brokers as the replicas of a partition. That decides nothing.
@@ -114,28 +104,9 @@ impl Placement {
         (1..=self.brokers.len()).contains(&replicas.len()) && replicas.iter().enumerate().all(is_first)
     }
 
-    fn leader(&self, shard: Shard) -> Leader {
-        self.view.as_ref().map_or(self.alone, |view| view.leader(shard))
-    }
-
     fn broker(&self, node: i32) -> Option<&Reachable> {
         self.brokers.binary_search_by_key(&node, |broker| broker.node_id).ok().map(|at| &self.brokers[at])
     }
-}
-
-fn reachable(view: &ClusterView, listener: &str) -> Vec<Reachable> {
-    let brokers = view.nodes.iter().filter_map(|node| {
-        let endpoint =
-            node.endpoints.iter().find(|endpoint| endpoint.listener.eq_ignore_ascii_case(listener))?;
-        Some(Reachable {
-            node_id: node.id,
-            host: endpoint.host.as_str().into(),
-            port: endpoint.port.into(),
-            rack: node.zone.as_deref().map(Str::from),
-            replicas: Vec::new(),
-        })
-    });
-    brokers.collect()
 }
 
 /// The leader at this index, and the brokers that follow it. Those in other zones come first.

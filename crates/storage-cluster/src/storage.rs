@@ -10,10 +10,10 @@ use std::{
 use async_trait::async_trait;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    Admission, AppendError, Appender, BoxFuture, BucketMetrics, CleanerPace, Cluster, ClusterCall,
-    ClusterView, DataDir, DeliveryReceiver, GroupStore, Log, LogSettings, PendingOffsets, Produced,
-    ProducerEntry, SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
-    StorageMetrics, Tenure, Ticket, TopicStore, Versions,
+    Admission, AppendError, Appender, BoxFuture, BucketMetrics, Capabilities, CleanerPace, Cluster,
+    ClusterCall, ClusterView, DataDir, DeliveryReceiver, GroupStore, Log, LogSettings, PendingOffsets,
+    Produced, ProducerEntry, SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError,
+    StorageMemory, StorageMetrics, Tenure, Ticket, TopicStore, Versions,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -192,6 +192,19 @@ impl Storage for ClusterStorage {
 
     fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(0)
+    }
+
+    fn capabilities(&self) -> &'static Capabilities {
+        // Each read may cost a download.
+        const CAPABILITIES: Capabilities = Capabilities {
+            reads_at_once: 16,
+            reads_time_max: Some(Duration::from_secs(1)),
+            reread_bytes: 1 << 20,
+            has_slow_appends: true,
+            admits_transactions: true,
+            moves_shards: true,
+        };
+        &CAPABILITIES
     }
 
     fn cluster(&self) -> Option<&dyn Cluster> {

@@ -1,4 +1,4 @@
-//! What a broker knows about the other brokers of its cluster, and which share of the work is its own.
+//! The brokers of a cluster, and the share of the work that each one has.
 //!
 //! Each log, group and transactional id belongs to a [`Shard`]. At most one broker serves a shard at a time.
 
@@ -64,7 +64,7 @@ pub struct Node {
     pub id: i32,
     /// Its zone, which clients see as its rack.
     pub zone: Option<String>,
-    /// Its listeners.
+    /// Its listeners. Empty for a broker that runs alone, whose address depends on the connection.
     pub endpoints: Vec<Endpoint>,
 }
 
@@ -93,7 +93,7 @@ pub struct Versions {
 /// The cluster as this broker saw it last.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ClusterView {
-    /// The living brokers, sorted by id.
+    /// The running brokers, sorted by id.
     pub nodes: Vec<Node>,
     /// The leader of each shard. Empty before the broker has joined.
     pub leaders: Vec<Leader>,
@@ -109,7 +109,7 @@ impl ClusterView {
         self.leaders.get(shard.index()).copied().unwrap_or(Leader { node: None, epoch: LeaderEpoch::NONE })
     }
 
-    /// The living broker with this id.
+    /// The running broker with this id.
     pub fn node(&self, id: i32) -> Option<&Node> {
         self.nodes.binary_search_by_key(&id, |node| node.id).ok().map(|at| &self.nodes[at])
     }

@@ -10,6 +10,7 @@
 
 mod admission;
 mod budget;
+mod capabilities;
 mod clock;
 pub mod clock_numbers;
 mod cluster;
@@ -32,6 +33,7 @@ mod wall_clock;
 
 pub use admission::Admission;
 pub use budget::{Budget, LONG_WAIT, Reservation, Waiter, as_own_holder, report_long_wait};
+pub use capabilities::Capabilities;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use cluster::{
     Cluster, ClusterCall, ClusterView, Endpoint, Leader, Node, PendingOffsets, SHARDS, Shard, Tenure,

@@ -28,8 +28,8 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    AbortedSearch, CleanerPace, Cluster, Compaction, DiskFile, GroupStore, LogMemory, LogTraffic,
-    OpenTransaction, ProducerEntry, SecurityStore, SettingStore, StorageMetrics, TopicStore,
+    AbortedSearch, Capabilities, CleanerPace, Cluster, Compaction, DiskFile, GroupStore, LogMemory,
+    LogTraffic, OpenTransaction, ProducerEntry, SecurityStore, SettingStore, StorageMetrics, TopicStore,
 };
 
 /// The settings of a topic that its logs use.
@@ -630,6 +630,10 @@ pub trait Storage: Any + Send + Sync {
 
     /// The leader epoch of this run of the broker. In a cluster, each shard has its own instead.
     fn leader_epoch(&self) -> LeaderEpoch;
+
+    fn capabilities(&self) -> &'static Capabilities {
+        &Capabilities::LOCAL
+    }
 
     /// The cluster, if several brokers can share this storage.
     fn cluster(&self) -> Option<&dyn Cluster> {

@@ -51,7 +51,7 @@ impl Broker {
         joins: bool,
         batches: impl Fn() -> I,
     ) -> Result<Option<TransactionLock>, BatchesError> {
-        if self.cluster().is_some() {
+        if self.capabilities().admits_transactions {
             return Ok(None);
         }
         let own = || {

@@ -92,7 +92,7 @@ impl Broker {
         sender: ProducerInstance,
         offsets: TransactionalOffsets,
     ) -> Result<(), TransactionError> {
-        if self.cluster().is_some() {
+        if self.capabilities().admits_transactions {
             return self.commit_in_any_transaction(groups, id, sender, offsets).await;
         }
         let TransactionalOffsets { group, claim, rows, joins } = offsets;

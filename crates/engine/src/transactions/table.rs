@@ -121,8 +121,18 @@ impl Transactions {
         clock: &dyn Clock,
         memory_bytes: usize,
     ) -> Result<Self, StateStoreError> {
+        let mut table = Self {
+            slots: Mutex::default(),
+            memory: Budget::new(memory_bytes),
+            overdraft: Arc::new(Semaphore::new(1)),
+            listing: tokio::sync::Mutex::default(),
+        };
+        // Transactions then come with their shards.
+        if storage.capabilities().moves_shards {
+            return Ok(table);
+        }
         let mut in_logs: HashMap<_, Vec<_>> = HashMap::new();
-        for topic in topics.all().filter(|_| storage.cluster().is_none()) {
+        for topic in topics.all() {
             for (index, log) in (0..).zip(topic.partitions.iter()) {
                 for open in log.open_transactions() {
                     in_logs
@@ -132,11 +142,8 @@ impl Transactions {
                 }
             }
         }
-        let (mut slots, memory, mut pages) = (HashMap::new(), Budget::new(memory_bytes), Pages::default());
-        // In a cluster, transactions come with their shards.
-        while storage.cluster().is_none()
-            && let Some(page) = pages.next(storage.groups()).await?
-        {
+        let (slots, memory, mut pages) = (table.slots.get_mut(), &table.memory, Pages::default());
+        while let Some(page) = pages.next(storage.groups()).await? {
             for (id, record) in page {
                 let producers = record.previous.map(|it| it.producer).into_iter().chain([record.producer]);
                 let open =
@@ -168,12 +175,7 @@ impl Transactions {
                  `ottla transaction abort --topic TOPIC` ends it"
             );
         }
-        Ok(Self {
-            slots: Mutex::new(slots),
-            memory,
-            overdraft: Arc::new(Semaphore::new(1)),
-            listing: tokio::sync::Mutex::default(),
-        })
+        Ok(table)
     }
 
     /// The slot of an id that is in memory.

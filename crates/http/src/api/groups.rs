@@ -47,7 +47,7 @@ pub(super) async fn find(request: &Request) -> Result<(Option<GroupDescription>,
     let (groups, id) = (&request.services.groups, &request.names[0]);
     request.check(Operation::Describe, ResourceKind::Group, id)?;
     check_coordinates(request, id)?;
-    let mut positions = positions(request.broker(), groups, id).await?;
+    let mut positions = positions(request.broker(), id).await?;
     positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
     Ok((groups.describe(id).await?, positions))
 }

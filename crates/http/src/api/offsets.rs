@@ -94,7 +94,7 @@ fn page<'a>(
                 "lag": position.lag(),
                 "lag_ms": time.map(|time| now.0.saturating_sub(time.0).max(0)),
             });
-            if peers.is_cluster() {
+            if peers.shows_leaders {
                 let topic = find(&position.topic).ok().filter(|it| position.partition < it.partitions.len());
                 item["leader"] = topic
                     .and_then(|it| peers.leader(Shard::of_log(it.partitions[position.partition].id())))

@@ -11,23 +11,24 @@ use crate::reply::Error;
 
 /// The cluster at one moment.
 pub(super) struct Peers {
-    /// `None` if the broker runs alone.
-    view: Option<Arc<ClusterView>>,
+    view: Arc<ClusterView>,
     me: i32,
+    /// If leaders never change, the API leaves out the fields that name them.
+    pub(super) shows_leaders: bool,
 }
 
 impl Peers {
     pub(super) fn of(broker: &Broker) -> Self {
-        Self { view: broker.cluster().map(|cluster| cluster.view()), me: broker.settings().node_id }
-    }
-
-    pub(super) fn is_cluster(&self) -> bool {
-        self.view.is_some()
+        Self {
+            view: broker.view(),
+            me: broker.settings().node_id,
+            shows_leaders: broker.capabilities().moves_shards,
+        }
     }
 
     /// The node id of a shard's leader, if it is known.
     pub(super) fn leader(&self, shard: Shard) -> Option<i32> {
-        self.view.as_ref().filter(|view| !view.is_outdated)?.leader(shard).node
+        self.view.leader(shard).node.filter(|_| !self.view.is_outdated)
     }
 
     /// The bounds of a partition, which this broker must lead.
@@ -52,7 +53,7 @@ impl Peers {
                 "this broker does not know yet which broker {does}; try again"
             ));
         };
-        let endpoint = self.view.as_ref().and_then(|view| view.node(id)?.endpoints.first());
+        let endpoint = self.view.node(id).and_then(|node| node.endpoints.first());
         let host = endpoint.map(|it| format!(" on {}", it.host)).unwrap_or_default();
         Error::new(
             StatusCode::MISDIRECTED_REQUEST,

@@ -35,8 +35,11 @@ pub(crate) async fn list(request: Request) -> Answer {
     let topics = request.broker().topics();
     let all = Vec::from_iter(topics.all().map(|it| &**it));
     let sees = |kind, name: &str| request.sees(kind, name);
-    Usage::new(&lag, &sees, request.broker().cluster().is_some(), &|id| request.services.rates.of_topic(id))
-        .list(&all, &sees, &request.query)
+    Usage::new(&lag, &sees, &Peers::of(request.broker()), &|id| request.services.rates.of_topic(id)).list(
+        &all,
+        &sees,
+        &request.query,
+    )
 }
 
 pub(crate) async fn get(request: Request) -> Answer {
@@ -134,7 +137,7 @@ pub(super) fn not_created(request: &Request, error: CreateError) -> Error {
 fn describe(request: &Request, topic: &Topic, lag: &LagSnapshot) -> Reply {
     let given =
         request.allows(Operation::DescribeConfigs, ResourceKind::Topic, &topic.name).then_some(&topic.given);
-    Usage::new(lag, &|kind, name| request.sees(kind, name), request.broker().cluster().is_some(), &|id| {
+    Usage::new(lag, &|kind, name| request.sees(kind, name), &Peers::of(request.broker()), &|id| {
         request.services.rates.of_topic(id)
     })
     .describe(topic, given, &request.broker().settings())
@@ -159,7 +162,7 @@ impl TopicBody {
 struct Usage<'a> {
     /// The lag and the id of each group that the user sees, by topic.
     groups: HashMap<&'a str, Vec<(Option<i64>, &'a str)>>,
-    is_cluster: bool,
+    shows_leaders: bool,
     rates: &'a dyn Fn(TopicId) -> (f64, f64),
 }
 
@@ -167,7 +170,7 @@ impl<'a> Usage<'a> {
     fn new(
         lag: &'a LagSnapshot,
         sees: Sees<'_>,
-        is_cluster: bool,
+        peers: &Peers,
         rates: &'a dyn Fn(TopicId) -> (f64, f64),
     ) -> Self {
         let mut groups = HashMap::<_, Vec<_>>::new();
@@ -176,7 +179,7 @@ impl<'a> Usage<'a> {
                 groups.entry(&*topic.name).or_default().push((topic.whole(), &*group.overview.id));
             }
         }
-        Self { groups, is_cluster, rates }
+        Self { groups, shows_leaders: peers.shows_leaders, rates }
     }
 
     fn list(&self, all: &[&Topic], sees: Sees<'_>, query: &Query) -> Answer {
@@ -228,7 +231,7 @@ impl<'a> Usage<'a> {
             "groups": Value::from_iter(shown),
             "group_count": groups.len(),
         });
-        if self.is_cluster {
+        if self.shows_leaders {
             let led = partitions::led(topic).len();
             item["led"] = json!({ "partitions": led });
             for name in ["records", "bytes", "bytes_in_rate", "bytes_out_rate"] {
@@ -273,7 +276,7 @@ fn list_partitions(topic: &Topic, peers: &Peers, query: &Query) -> Answer {
             "stable": bounds.map(|it| it.last_stable.0),
             "bytes": bounds.map(|_| size),
         });
-        if peers.is_cluster() {
+        if peers.shows_leaders {
             item["leader"] = peers.leader(Shard::of_log(topic.partitions[partition].id())).into();
         }
         item

@@ -52,13 +52,13 @@ pub(super) struct Facts<'a> {
     pub(super) transactions: TransactionMetrics,
     pub(super) group_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
-    pub(super) partitions: usize,
-    /// `None` if the broker runs alone.
-    pub(super) cluster: Option<ClusterFacts>,
+    pub(super) share: Share,
 }
 
-/// The broker's share of its cluster.
-pub(super) struct ClusterFacts {
+/// The broker's share of the work.
+pub(super) struct Share {
+    /// Whether it can change.
+    pub(super) moves: bool,
     /// `None` while the broker is out of touch with the cluster.
     pub(super) brokers: Option<usize>,
     pub(super) shards: usize,
@@ -72,10 +72,10 @@ impl<'a> Facts<'a> {
         let (broker, topics) = (services.broker(), services.broker().topics());
         Self {
             topics: topics.all().map(|topic| TopicFacts::of(topic)).collect(),
-            partitions: topics.partitions(),
-            cluster: broker.cluster().map(|cluster| ClusterFacts {
-                brokers: broker.is_in_touch().then(|| cluster.view().nodes.len()),
-                shards: Shard::all().filter(|shard| cluster.epoch(*shard).is_some()).count(),
+            share: Share {
+                moves: broker.capabilities().moves_shards,
+                brokers: broker.is_in_touch().then(|| broker.view().nodes.len()),
+                shards: Shard::all().filter_map(|shard| broker.epoch(shard)).count(),
                 topics: topics
                     .all()
                     .filter(|it| it.partitions.first().is_some_and(|log| broker.leads(log)))
@@ -85,7 +85,7 @@ impl<'a> Facts<'a> {
                     .flat_map(|it| &it.partitions)
                     .filter(|log| broker.leads(log))
                     .count(),
-            }),
+            },
             now: broker.clock().wall(),
             uptime: broker.clock().monotonic(),
             settings: broker.settings(),

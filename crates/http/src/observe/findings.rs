@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
 use ottla_engine::{rules::ResourceKind, settings::Durability};
+use ottla_storage::BucketMetrics;
 use serde_json::{Value, json};
 
 use super::{Visible, facts::Facts, history::History, memory, process};
@@ -23,21 +24,21 @@ pub(super) fn report(
     visible: Visible<'_>,
 ) -> Reply {
     let mut findings = Findings { items: Vec::new(), visible };
-    match &facts.cluster {
-        Some(cluster) if cluster.brokers.is_none() => findings.add(
+    match &facts.gauges.storage.bucket {
+        _ if facts.share.brokers.is_none() => findings.add(
             "error",
             "This broker is out of touch with its cluster",
             "It serves no partitions and no groups until it has caught up with the database again. Its log has the reason.",
             None,
         ),
-        Some(_) => findings.bucket(facts),
+        Some(bucket) => findings.bucket(bucket),
         None => findings.disk(facts),
     }
     findings.compaction(facts);
     findings.limits(facts, history);
     findings.transactions(facts);
     if let Some(lag) = lag {
-        findings.groups(lag, if facts.cluster.is_some() { " on this broker's partitions" } else { "" });
+        findings.groups(lag, if facts.share.moves { " on this broker's partitions" } else { "" });
     }
     findings.full_windows(facts);
     findings.notes(facts, history);
@@ -72,8 +73,7 @@ impl Findings<'_> {
         }
     }
 
-    fn bucket(&mut self, facts: &Facts<'_>) {
-        let Some(bucket) = &facts.gauges.storage.bucket else { return };
+    fn bucket(&mut self, bucket: &BucketMetrics) {
         let command = || Some("ottla doctor --cluster URL --bucket URL".into());
         if bucket.is_failing {
             let detail = "Large batches are refused, and older records cannot be read. Small batches go on. The broker's log has the error.";
@@ -103,7 +103,7 @@ impl Findings<'_> {
     fn compaction(&mut self, facts: &Facts<'_>) {
         let storage = &facts.gauges.storage;
         let Some(failure) = &storage.compaction_failure else { return };
-        let (advice, command) = match facts.cluster {
+        let (advice, command) = match storage.bucket {
             Some(_) => (
                 "Look for damage in the bucket.",
                 Some("ottla cluster check --records --cluster URL --bucket URL".into()),
@@ -225,7 +225,7 @@ impl Findings<'_> {
             let detail = format!("{count} failed in the last ten minutes. The broker's log has addresses.");
             self.add("note", "Logins fail", &detail, Some("ottla user list".into()));
         }
-        if facts.settings.durability == Durability::Os && facts.cluster.is_none() {
+        if facts.settings.durability == Durability::Os && facts.gauges.storage.bucket.is_none() {
             self.add(
                 "note",
                 "A power failure can lose acknowledged records",

@@ -8,7 +8,7 @@ use ottla_storage::{BucketCall, BucketCalls, BucketMetrics};
 use super::{
     Observed,
     exposition::Exposition,
-    facts::{ClusterFacts, Facts},
+    facts::Facts,
     memory, process,
     rates::{OTHER, Rates},
 };
@@ -36,8 +36,11 @@ pub(super) fn write(
     if let Some(lag) = lag {
         observed.lag_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.pairs()));
     }
-    match &facts.cluster {
-        Some(share) => cluster(&mut out, facts, share),
+    match &facts.gauges.storage.bucket {
+        Some(metrics) => {
+            cluster(&mut out, facts);
+            bucket(&mut out, metrics);
+        }
         None => disk(&mut out, facts),
     }
     compaction(&mut out, facts);
@@ -113,12 +116,8 @@ fn mqtt(out: &mut Exposition, mqtt: &MqttMetrics) {
 }
 
 fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {
-    let (topics, partitions) = facts
-        .cluster
-        .as_ref()
-        .map_or((facts.topics.len(), facts.partitions), |it| (it.topics, it.partitions));
-    out.gauge("ottla_topics", "The number of topics.").value(&topics);
-    out.gauge("ottla_partitions", "The number of partitions.").value(&partitions);
+    out.gauge("ottla_topics", "The number of topics.").value(&facts.share.topics);
+    out.gauge("ottla_partitions", "The number of partitions.").value(&facts.share.partitions);
     let series = rates.series();
     out.counter(
         "ottla_topic_bytes_total",
@@ -154,7 +153,8 @@ fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {
     .value(&facts.topics.iter().map(|topic| topic.unstable).sum::<i64>());
 }
 
-fn cluster(out: &mut Exposition, facts: &Facts<'_>, share: &ClusterFacts) {
+fn cluster(out: &mut Exposition, facts: &Facts<'_>) {
+    let share = &facts.share;
     out.gauge("ottla_cluster_brokers", "The living brokers, as this one sees them.")
         .known(share.brokers.map(|it| it as u64));
     out.gauge("ottla_cluster_shards", "The shards that this broker serves, of 1,024.").value(&share.shards);
@@ -162,7 +162,6 @@ fn cluster(out: &mut Exposition, facts: &Facts<'_>, share: &ClusterFacts) {
         .value(&u8::from(share.brokers.is_none()));
     out.histogram("ottla_cluster_commit_seconds", "The time of one commit of batches to the database.")
         .buckets(&[], &facts.gauges.storage.wal_commits);
-    facts.gauges.storage.bucket.iter().for_each(|metrics| bucket(out, metrics));
 }
 
 fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {

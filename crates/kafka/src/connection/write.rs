@@ -33,10 +33,7 @@ use crate::{
 const GATHER_BYTES: usize = 256 << 10;
 /// The maximum number of buffers in one vectored write.
 const SLICES_MAX: usize = 256;
-/// How much of the dropped records is read at a time. In a cluster, each read may cost a download.
-const REREAD_BYTES: usize = 256 << 10;
-const CLUSTER_REREAD_BYTES: usize = 1 << 20;
-/// How long a response waits for the memory of such a piece. The broker reports the wait before it ends.
+/// How long a response waits for the memory to read dropped records again. The broker reports the wait before it ends.
 const REREAD_WAIT_MAX: Duration = Duration::from_secs(6);
 /// A client that reads nothing may keep this many bytes besides records. A slow one can look the same for many seconds.
 const KEPT_BYTES_MAX: usize = 128 << 10;
@@ -183,8 +180,7 @@ impl<'a> Answers<'a> {
         let patience = self.limits.patience.records;
         let Ok(writable) = timeout(patience, self.stream.writable()).await else { return Ok(0) };
         writable?;
-        let most =
-            if self.context.broker().cluster().is_some() { CLUSTER_REREAD_BYTES } else { REREAD_BYTES };
+        let most = self.context.broker().capabilities().reread_bytes;
         let memory = self.memory_to_reread(len.min(most)).await;
         let len = memory.as_ref().map_or(len.min(UNCOUNTED_BYTES), Reservation::bytes);
         let mut bytes = origin.read(len).await.map_err(gone)?;

@@ -37,7 +37,7 @@ pub(crate) fn handle(
                 Some(replicas) if current.is_some_and(|current| **replicas == *current) => {
                     (ErrorCode::NONE, None)
                 }
-                Some(_) if context.broker().cluster().is_some() => {
+                Some(_) if context.broker().capabilities().moves_shards => {
                     (ErrorCode::INVALID_REPLICA_ASSIGNMENT, Some("the cluster places partitions by itself"))
                 }
                 Some(_) => {

@@ -22,15 +22,12 @@ pub(crate) fn handle(
     call: Call,
     request: &AlterReplicaLogDirsRequest,
 ) -> Result<Reply, RequestError> {
-    let here = match context.broker().cluster() {
-        Some(_) => Ok(context.broker().settings().cluster.bucket.clone()),
-        None => context.broker().storage().data_dir().map(|dir| dir.path.to_str().map(String::from)),
-    };
+    let here = context.broker().log_dir();
     let topics = context.broker().topics();
     let allowed = context.check_cluster(Operation::Alter);
     let mut results: BTreeMap<&Str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for dir in &request.dirs {
-        let is_here = here.as_ref().map(|here| here.as_deref() == Some(&*dir.path));
+        let is_here = here.as_ref().map(|here| here.name == *dir.path);
         for topic in &dir.topics {
             let found = topics.named(&topic.name);
             let move_there = |partition_index: &i32| {

@@ -26,17 +26,13 @@ pub(crate) fn handle(
         let response = DescribeLogDirsResponse { error_code, ..DescribeLogDirsResponse::default() };
         return frame(call.correlation_id, call.version, &response);
     }
-    let result = match context.broker().storage().data_dir() {
-        _ if context.broker().cluster().is_some() => DescribeLogDirsResult {
-            log_dir: context.broker().settings().cluster.bucket.as_deref().unwrap_or("bucket").into(),
-            topics: topics(context, request.topics.as_deref()),
-            ..DescribeLogDirsResult::default()
-        },
+    let known = |bytes: Option<u64>| bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+    let result = match context.broker().log_dir() {
         Ok(dir) => DescribeLogDirsResult {
-            log_dir: dir.path.to_string_lossy().as_ref().into(),
+            log_dir: dir.name.into(),
             topics: topics(context, request.topics.as_deref()),
-            total_bytes: i64::try_from(dir.total_bytes).unwrap_or(i64::MAX),
-            usable_bytes: i64::try_from(dir.free_bytes).unwrap_or(i64::MAX),
+            total_bytes: known(dir.total_bytes),
+            usable_bytes: known(dir.free_bytes),
             ..DescribeLogDirsResult::default()
         },
         Err(error) => {

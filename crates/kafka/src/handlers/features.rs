@@ -17,9 +17,8 @@ pub(crate) struct Feature {
 
 /// The features, sorted by name. They never change while the broker runs.
 pub(crate) fn features(context: &Context) -> [Feature; 3] {
-    // With the transactions of KIP-890, a leader tells the coordinator about new partitions. Brokers of a cluster do not
-    // talk to each other, so there the producer must do that.
-    let transactions = if context.broker().cluster().is_some() { 1 } else { 2 };
+    // With the transactions of KIP-890, producers do not add their partitions in advance.
+    let transactions = if context.broker().capabilities().admits_transactions { 1 } else { 2 };
     [
         // Groups of KIP-848.
         Feature { name: Str::from_static("group.version"), min: 0, level: 1 },

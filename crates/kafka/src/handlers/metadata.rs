@@ -5,7 +5,7 @@
 use std::{collections::HashSet, sync::Arc};
 
 use ottla_engine::{
-    CreateError, Topic,
+    CreateError, Topic, Topics,
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
@@ -41,13 +41,14 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
     let operations = request.include_topic_authorized_operations;
     // In version 0, an empty list requests all topics.
     let all = request.topics.as_ref().is_none_or(|topics| call.version == 0 && topics.is_empty());
-    let is_unknown = |asked: &MetadataRequestTopic| match &asked.name {
-        Some(name) if asked.topic_id.is_zero() => context.broker().topics().named(name).is_none(),
-        _ => context.broker().topics().with_id(TopicId(asked.topic_id.into())).is_none(),
+    let is_unknown = |topics: &Topics, asked: &MetadataRequestTopic| match &asked.name {
+        Some(name) if asked.topic_id.is_zero() => topics.named(name).is_none(),
+        _ => topics.with_id(TopicId(asked.topic_id.into())).is_none(),
     };
-    if context.broker().cluster().is_some() && request.topics.iter().flatten().any(is_unknown) {
-        context.look_for_new_topics().await;
-    }
+    context
+        .broker()
+        .look_for_topics(|topics| request.topics.iter().flatten().any(|it| is_unknown(topics, it)))
+        .await;
     let mut found_topics = Vec::new();
     if all {
         let known = context.broker().topics();

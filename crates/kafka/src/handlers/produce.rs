@@ -84,12 +84,12 @@ struct Started {
 }
 
 pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
-    if !may_be_new(context, call, &request) {
+    if !context.broker().may_lack_topics(|topics| has_unknown(topics, call, &request)) {
         return handle_known(context, call, request);
     }
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
-        context.look_for_new_topics().await;
+        context.broker().look_for_topics(|topics| has_unknown(topics, call, &request)).await;
         match handle_known(&context, call, request)? {
             Reply::First(reply) => reply.await,
             reply => Ok(reply),
@@ -97,18 +97,16 @@ pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> 
     })))
 }
 
-/// Whether the request has a partition that another broker may have just created. If only its batch were refused, the next
-/// one could overtake it.
-fn may_be_new(context: &Context, call: Call, request: &ProduceRequest) -> bool {
+/// Whether the request has a partition that these topics lack.
+fn has_unknown(topics: &Topics, call: Call, request: &ProduceRequest) -> bool {
     let is_unknown = |data: &TopicProduceData| {
-        let topics = context.broker().topics();
         let topic = match call.version {
             BY_ID_FROM.. => topics.with_id(TopicId(data.topic_id.into())),
             _ => topics.named(&data.name),
         };
         topic.is_none_or(|topic| data.partition_data.iter().any(|it| topic.partition(it.index).is_none()))
     };
-    context.broker().cluster().is_some() && request.topic_data.iter().any(is_unknown)
+    request.topic_data.iter().any(is_unknown)
 }
 
 fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
@@ -116,7 +114,7 @@ fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Resul
         return copy::handle(context, call, &request);
     }
     let Some(sender) = transaction::first_sender(&request) else {
-        let batch_bytes = context.broker().cluster().map(|_| largest_batch(&request));
+        let batch_bytes = context.broker().capabilities().has_slow_appends.then(|| largest_batch(&request));
         return Ok(count_in_window(context, batch_bytes, start_all(context, call, request, Ok(None))?));
     };
     let context = context.clone();
@@ -134,7 +132,7 @@ fn largest_batch(request: &ProduceRequest) -> usize {
     request.topic_data.iter().flat_map(|topic| &topic.partition_data).map(length).max().unwrap_or(0)
 }
 
-/// Counts a request until it is answered. `batch_bytes` is the length of its largest batch, or `None` outside a cluster.
+/// Counts a request until it is answered. `batch_bytes` is the length of its largest batch, or `None` if it is not counted.
 fn count_in_window(context: &Context, batch_bytes: Option<usize>, reply: Reply) -> Reply {
     match (batch_bytes, reply) {
         (Some(bytes), Reply::Detached(answer)) => {

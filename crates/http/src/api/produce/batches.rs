@@ -27,7 +27,7 @@ pub(super) struct Rules {
     pub(super) partitions: usize,
     /// Records without a key go to the partitions in turn. This one had the last turn.
     pub(super) keyless: usize,
-    /// In a cluster, only these partitions take turns, if there are any. This broker leads them.
+    /// If this broker leads only some of the partitions, records without a key go to these.
     pub(super) led: Vec<usize>,
     pub(super) limits: ProduceLimits,
     pub(super) codec: Option<Level>,

@@ -60,7 +60,7 @@ async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[O
     let rules = Rules {
         partitions: topic.partitions.len(),
         keyless: broker.random().next_u64() as usize % topic.partitions.len(),
-        led: if broker.cluster().is_some() { partitions::led(topic) } else { Vec::new() },
+        led: if broker.leads_all(topic) { Vec::new() } else { partitions::led(topic) },
         limits,
         codec: topic.settings.compression,
         now: now.max(limits.earliest),

@@ -66,24 +66,19 @@ pub(crate) async fn read(request: Request) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
     let (searches, mut options) =
         (request.services.searches.clone(), Options::parse(&request.query, &topic)?);
-    let (peers, selected) = (Peers::of(request.broker()), partitions::select(&topic, options.partition)?);
-    let led = peers.is_cluster().then(|| led_among(&topic, &selected));
-    if let Some(led) = &led {
-        if led.is_empty() {
-            return Err(peers.not_leader(&topic, selected.start));
-        }
-        options.warning = (led.len() < selected.len()).then(|| {
-            format!(
-                "this broker leads {} of the {} partitions, and searches only those",
-                led.len(),
-                selected.len()
-            )
-        });
+    let selected = partitions::select(&topic, options.partition)?;
+    let foreign = foreign_among(&topic, &selected);
+    if foreign.len() == selected.len() {
+        return Err(Peers::of(request.broker()).not_leader(&topic, selected.start));
     }
+    options.warning = (!foreign.is_empty()).then(|| {
+        let (led, all) = (selected.len() - foreign.len(), selected.len());
+        format!("this broker leads {led} of the {all} partitions, and searches only those")
+    });
     let find = move || {
         let topic = topics::find(&request, Operation::Read, &request.names[0])?;
-        // A search that went on would miss records without a word, or follow a partition from its start.
-        if led.as_ref().is_some_and(|led| *led != led_among(&topic, &selected)) {
+        // A search that went on would silently miss records, or follow a partition from its start.
+        if foreign != foreign_among(&topic, &selected) {
             return Err(Error::unavailable("a partition has moved to another broker; search again"));
         }
         Ok(topic)
@@ -91,8 +86,10 @@ pub(crate) async fn read(request: Request) -> Answer {
     searches.start(options, Box::new(find))
 }
 
-fn led_among(topic: &Topic, selected: &Range<usize>) -> Vec<usize> {
-    partitions::led(topic).into_iter().filter(|partition| selected.contains(partition)).collect()
+/// The selected partitions that other brokers lead.
+fn foreign_among(topic: &Topic, selected: &Range<usize>) -> Vec<usize> {
+    let existing = selected.start..selected.end.min(topic.partitions.len());
+    existing.filter(|partition| partitions::led_bounds(topic, *partition).is_none()).collect()
 }
 
 impl Searches {

@@ -49,11 +49,6 @@ const LARGE_PARTITIONS: usize = 8;
 /// How often it checks that.
 const MEMORY_CHECK: Duration = Duration::from_millis(500);
 
-/// How many partitions of a fetch wait for a cluster's bucket at a time.
-const READS_AT_ONCE: usize = 16;
-/// After this time, a fetch in a cluster that has records reads no further partition.
-const DOWNLOADS_TIME: Duration = Duration::from_secs(1);
-
 /// The first version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
 
@@ -263,10 +258,10 @@ async fn read(
     let quota = context.fetch_quota().unwrap_or(usize::MAX);
     let mut room = usize::try_from(request.max_bytes).unwrap_or(0).min(most).min(quota);
     let mut at_least_one = quota > 0;
-    // The logs of a cluster are far away, so several are read at once.
-    let is_cluster = context.broker().cluster().is_some();
-    let mut prepared = if is_cluster { 0 } else { slots.len() };
-    let downloads_end = is_cluster.then(|| Instant::now() + DOWNLOADS_TIME);
+    let storage = context.broker().capabilities();
+    let downloads_end = storage.reads_time_max.map(|time| Instant::now() + time);
+    // The logs before this index have been announced to the storage, or read.
+    let mut prepared = 0;
     for (index, wanted) in fetching.partitions.iter().enumerate() {
         // Records that find no memory would be downloaded twice, and hundreds of downloads could outlast the client's time-out.
         // The client gets the other partitions with its next request instead.
@@ -275,8 +270,9 @@ async fn read(
         {
             room = 0;
         }
-        while prepared < slots.len().min(index + READS_AT_ONCE) && room > 0 {
-            if let (true, Ok(log)) = (slots[prepared].stale && prepared > index, &slots[prepared].log) {
+        prepared = prepared.max(index + 1);
+        while prepared < slots.len().min(index + storage.reads_at_once) && room > 0 {
+            if let (true, Ok(log)) = (slots[prepared].stale, &slots[prepared].log) {
                 log.prepare_read(read_request(&fetching.partitions[prepared].from, room, false));
             }
             prepared += 1;

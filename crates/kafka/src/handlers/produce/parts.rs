@@ -3,7 +3,7 @@
 use ottla_protocol::{ErrorCode, messages::produce::ProduceRequest};
 
 use super::{
-    NAMED_RECORDS_MAX, Producing, Refusal, Started, convert_and_append, copy, may_be_new, reply, transaction,
+    NAMED_RECORDS_MAX, Producing, Refusal, Started, convert_and_append, copy, has_unknown, reply, transaction,
 };
 use crate::{
     context::{Call, Context},
@@ -30,9 +30,7 @@ impl Parts {
         skipped: Option<usize>,
     ) -> Result<(), RequestError> {
         let Self { call, to_name, .. } = *self;
-        if may_be_new(context, call, &part) {
-            context.look_for_new_topics().await;
-        }
+        context.broker().look_for_topics(|topics| has_unknown(topics, call, &part)).await;
         let lock = match transaction::first_sender(&part) {
             Some(sender) => transaction::lock(context, call, &part, sender).await?,
             None => Ok(None),
