@@ -44,8 +44,8 @@ impl Server {
         for Event { client_id, json } in std::mem::take(events) {
             let (key, value) = (Some(client_id.as_bytes()), Some(json.as_bytes()));
             let record = NewRecord { timestamp: broker.clock().wall(), key, value, headers: &[] };
-            if self.outbox.push(topic, &record).is_err() {
-                broker.notices().failed("recording an MQTT event", &"it is larger than max.message.bytes");
+            if let Err(error) = self.outbox.push(topic, &record) {
+                broker.notices().failed("recording an MQTT event", &error.why("it"));
             }
         }
     }

@@ -67,8 +67,15 @@ struct OpenBatch {
     commit: Commit,
 }
 
-/// A message is larger than the `max.message.bytes` of its topic.
-pub(crate) struct TooLarge;
+/// A message is larger than the `max.message.bytes` of this topic.
+pub(crate) struct TooLarge(Arc<str>);
+
+impl TooLarge {
+    /// The reason of the refusal. `subject` names the message.
+    pub(crate) fn why(&self, subject: &str) -> String {
+        format!("{subject} is larger than the max.message.bytes of the topic {}", self.0)
+    }
+}
 
 impl Outbox {
     pub(crate) fn new(handle: Rc<BrokerHandle>) -> Self {
@@ -103,12 +110,12 @@ impl Outbox {
         if open.get(&log).is_some_and(|batch| batch.builder.would_be_size(record) > bytes_max) {
             open.remove(&log).into_iter().for_each(|batch| self.append(batch));
         }
-        if !open.contains_key(&log) && !self.has_room_for(topic, record) {
-            return Err(TooLarge);
+        if !open.contains_key(&log) {
+            self.check_record(topic, record)?;
         }
         let batch = open.entry(log).or_insert_with(|| self.begin(topic, partition));
         let before = batch.builder.size();
-        batch.builder.push(record).map_err(|_| TooLarge)?;
+        batch.builder.push(record).map_err(|_| TooLarge(topic.name.clone()))?;
         self.open_bytes.update(|bytes| bytes + batch.builder.size() - before);
         let run = Run { log, commit: batch.commit.clone(), end: batch.builder.record_count() as i64 };
         drop(open);
@@ -130,15 +137,16 @@ impl Outbox {
         }
     }
 
-    /// Whether a topic takes a message of this size.
-    pub(crate) fn takes(&self, topic: &Topic, key: &str, message: &Publish<'_>) -> bool {
+    /// Checks that a topic takes a message of this size.
+    pub(crate) fn check_size(&self, topic: &Topic, key: &str, message: &Publish<'_>) -> Result<(), TooLarge> {
         let now = self.handle.broker().clock().wall();
-        with_record(message, key, Origin::default(), now, |record| self.has_room_for(topic, record))
+        with_record(message, key, Origin::default(), now, |record| self.check_record(topic, record))
     }
 
-    fn has_room_for(&self, topic: &Topic, record: &NewRecord<'_>) -> bool {
+    fn check_record(&self, topic: &Topic, record: &NewRecord<'_>) -> Result<(), TooLarge> {
         let size = BatchBuilder::new().would_be_size(record);
-        size <= topic.settings.max_message_bytes as usize || size <= self.batch_bytes_max(topic)
+        let fits = size <= topic.settings.max_message_bytes as usize || size <= self.batch_bytes_max(topic);
+        if fits { Ok(()) } else { Err(TooLarge(topic.name.clone())) }
     }
 
     /// `mqtt.max.packet.bytes` has limited the message already. A further limit counts only if the operator has asked for it.

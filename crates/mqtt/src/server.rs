@@ -22,7 +22,7 @@ use crate::{
     index::Index,
     journal::{self, LogEnds},
     memory::{Memory, Use},
-    outbox::{Outbox, TooLarge},
+    outbox::Outbox,
     record::Origin,
     routes::Routes,
 };
@@ -305,10 +305,7 @@ impl Server {
                     hub.changes.wills.push((will, commit));
                     hub.changes.wanted.notify_one();
                 }
-                Err(TooLarge) => {
-                    let why = format!("it is larger than the max.message.bytes of the topic {name}");
-                    self.broker().notices().failed("publishing a will", &why);
-                }
+                Err(error) => self.broker().notices().failed("publishing a will", &error.why("it")),
             }
         }
     }

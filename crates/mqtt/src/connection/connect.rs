@@ -246,14 +246,10 @@ fn admit(
             .check_publish(&identity, topic)
             .map_err(|(reason, why)| Ending::Refused(reason, format!("its will: {why}").into()))?;
         let (name, key) = server.config.routes.place(topic);
-        if server
-            .broker()
-            .topics()
-            .named(name)
-            .is_some_and(|it| !server.outbox.takes(it, &key, &will.message))
+        if let Some(topic) = server.broker().topics().named(name)
+            && let Err(error) = server.outbox.check_size(topic, &key, &will.message)
         {
-            let why = format!("its will is larger than the max.message.bytes of the topic {name}");
-            return Err(Ending::Refused(Reason::QUOTA_EXCEEDED, why.into()));
+            return Err(Ending::Refused(Reason::QUOTA_EXCEEDED, error.why("its will").into()));
         }
         let (topic, properties, payload) = (topic.into(), will.encoded_properties.into(), payload.into());
         Ok::<_, Ending>(Box::new(Will {

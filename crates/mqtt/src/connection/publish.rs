@@ -169,12 +169,10 @@ impl Client {
         let packet = (has_receipt && session.is_persistent()).then_some((session.receipts.next, message.id));
         let origin =
             Origin { session: (packet.is_some() || self.has_no_local).then_some(session.token), packet };
-        let commit = server.outbox.publish(topic, &key, message, origin).map_err(|_| {
-            (
-                Reason::QUOTA_EXCEEDED,
-                format!("a message is larger than the max.message.bytes of the topic {name}"),
-            )
-        })?;
+        let commit = server
+            .outbox
+            .publish(topic, &key, message, origin)
+            .map_err(|error| (Reason::QUOTA_EXCEEDED, error.why("a message")))?;
         if has_receipt {
             session.receipts.add(message.id, commit.clone());
             session.recount();
