@@ -18,19 +18,15 @@ const PAUSE_STEP: Duration = Duration::from_millis(1);
 /// The reasons why settings are not changed.
 #[derive(Debug, Error)]
 pub enum AlterError {
-    /// The topic does not exist.
     #[error("there is no such topic")]
     Unknown,
-    /// The topic is internal.
     #[error("the settings of this internal topic cannot change")]
     Internal,
-    /// A setting is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
     /// The change would exceed a limit.
     #[error("{0}")]
     Limit(String),
-    /// Storage failed.
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }

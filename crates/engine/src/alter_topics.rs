@@ -15,16 +15,13 @@ use crate::{
 /// The reasons why a topic gets no more partitions.
 #[derive(Debug, Error)]
 pub enum AddPartitionsError {
-    /// The topic does not exist.
     #[error("there is no such topic")]
     Unknown,
-    /// The topic is internal.
     #[error("internal topics cannot be changed")]
     Internal,
     /// The number of partitions is out of range.
     #[error("{0}")]
     Count(String),
-    /// Storage failed.
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }
@@ -62,9 +59,6 @@ impl Broker {
 
     /// Gives a topic more partitions, `count` in total, or only checks that if `validate_only` is set. The change
     /// completes even if the caller is dropped.
-    ///
-    /// # Errors
-    /// See [`AddPartitionsError`].
     pub async fn add_partitions(
         self: &Arc<Self>,
         topic: &str,

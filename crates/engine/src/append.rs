@@ -23,13 +23,10 @@ use crate::{
 /// The reasons why a batch is refused.
 #[derive(Debug, Error)]
 pub enum ProduceError {
-    /// The batch is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// The topic is internal.
     #[error("internal topics cannot be written to")]
     Internal,
-    /// The topic has no such partition.
     #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
     /// The batch belongs to no open transaction.
@@ -61,9 +58,6 @@ impl BrokerHandle {
 
     /// Appends a batch to a partition without waiting. Batches keep the order of the calls. `limits` must be
     /// those of the topic. A transactional batch needs the result of [`lock_for_batches`](crate::Broker::lock_for_batches).
-    ///
-    /// # Errors
-    /// See [`ProduceError`].
     pub fn append(
         &self,
         topic: &Topic,

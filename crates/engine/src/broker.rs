@@ -86,9 +86,6 @@ pub struct Broker {
 
 impl Broker {
     /// Starts a broker: loads its topics and opens their logs.
-    ///
-    /// # Errors
-    /// See [`StartError`].
     pub fn start(
         storage: Arc<dyn Storage>,
         settings: BrokerSettings,
@@ -165,7 +162,6 @@ impl Broker {
         self.storage.capabilities()
     }
 
-    /// The current settings.
     pub fn settings(&self) -> Arc<BrokerSettings> {
         self.client_settings.broker()
     }
@@ -226,7 +222,6 @@ impl Broker {
         true
     }
 
-    /// The current topics.
     pub fn topics(&self) -> Arc<Topics> {
         self.topics.read().clone()
     }

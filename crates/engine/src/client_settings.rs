@@ -35,7 +35,6 @@ const VALUES_BYTES_MAX: usize = 4000;
 /// The settings that clients gave to groups, by group.
 pub(crate) type OwnSettingsOfGroups = Arc<RwLock<BTreeMap<Arc<str>, OwnGroupSettings>>>;
 
-/// The current settings.
 #[derive(Debug)]
 pub(crate) struct ClientSettings {
     /// The settings of the start, without the stored ones.

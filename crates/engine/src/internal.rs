@@ -50,9 +50,6 @@ pub enum OwnTopicError {
 impl Broker {
     /// Creates an internal topic with one partition, or gives an existing one these settings. Until the broker stops, clients
     /// can neither change nor delete it.
-    ///
-    /// # Errors
-    /// See [`OwnTopicError`].
     pub async fn own_topic(
         self: &Arc<Self>,
         name: &str,

@@ -8,13 +8,11 @@ pub const NAME_LEN_MAX: usize = 249;
 /// The reasons why a topic name is invalid.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum InvalidName {
-    /// It is empty.
     #[error("a topic name must not be empty")]
     Empty,
     /// It is `.` or `..`.
     #[error("'.' and '..' are not valid topic names")]
     Dots,
-    /// It is too long.
     #[error("a topic name can have at most {NAME_LEN_MAX} characters, but this one has {0}")]
     TooLong(usize),
     /// It contains a character that is not allowed.
@@ -23,9 +21,6 @@ pub enum InvalidName {
 }
 
 /// Checks a topic name by Kafka's rules.
-///
-/// # Errors
-/// See [`InvalidName`].
 pub fn validate(name: &str) -> Result<(), InvalidName> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     match name {

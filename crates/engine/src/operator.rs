@@ -55,9 +55,7 @@ pub struct SessionQuery {
 /// The name of an MQTT session. Each user has its own client ids.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct SessionName {
-    /// The user.
     pub user: String,
-    /// The client id.
     pub client_id: String,
 }
 
@@ -120,9 +118,6 @@ impl Broker {
     }
 
     /// Makes a call. The caller must check its [permission](OperatorCall::permission).
-    ///
-    /// # Errors
-    /// See [`OperatorError`].
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
         match &call {
             OperatorCall::DisconnectUser(user) => {

@@ -67,9 +67,6 @@ impl AbortedList {
 }
 
 /// Reads batches as they are stored. A consumer of committed records also gets the list of those that it must skip.
-///
-/// # Errors
-/// See [`ReadError`].
 pub async fn read_stored(
     log: &Arc<dyn Log>,
     request: ReadRequest,

@@ -37,7 +37,6 @@ pub enum SecurityError {
     /// There would be too many, or a text is too long or invalid.
     #[error("{0}")]
     Limit(String),
-    /// Storage failed.
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }
@@ -165,9 +164,7 @@ fn from_row(row: &AclRow) -> Option<Acl> {
 /// A change to a password.
 #[derive(Clone, Debug)]
 pub enum UserChange {
-    /// Sets it.
     Set(Credential),
-    /// Removes it.
     Remove(Mechanism),
 }
 

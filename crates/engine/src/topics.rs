@@ -38,11 +38,8 @@ pub(crate) fn fresh_id(random: &dyn Random) -> TopicId {
     }
 }
 
-/// A topic.
 pub struct Topic {
-    /// Its id.
     pub id: TopicId,
-    /// Its name.
     pub name: Arc<str>,
     /// Whether this is an internal topic. Clients cannot write to it.
     pub is_internal: bool,
@@ -141,7 +138,6 @@ impl Topics {
         self.by_name.get(name).or_else(|| self.built_in.iter().find(|topic| &*topic.name == name))
     }
 
-    /// The topic with this id.
     pub fn with_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.by_id.get(&id).or_else(|| self.built_in(id))
     }
@@ -207,7 +203,6 @@ impl Topics {
 /// A request to create a topic.
 #[derive(Clone, Debug, Default)]
 pub struct TopicRequest {
-    /// Its name.
     pub name: String,
     /// The number of partitions. `None` means `num.partitions`.
     pub partitions: Option<i32>,
@@ -220,7 +215,6 @@ pub struct TopicRequest {
 /// The reasons why a topic is not created.
 #[derive(Debug, Error)]
 pub enum CreateError {
-    /// Its name is invalid.
     #[error("{0}")]
     Name(#[from] InvalidName),
     /// Its name collides with another topic's.
@@ -238,10 +232,8 @@ pub enum CreateError {
     /// Its settings would exceed a limit.
     #[error("{0}")]
     Limit(String),
-    /// A setting is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
-    /// Storage failed.
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }
@@ -249,7 +241,6 @@ pub enum CreateError {
 /// The reasons why a topic is not deleted.
 #[derive(Debug, Error)]
 pub enum DeleteError {
-    /// The topic does not exist.
     #[error("there is no such topic")]
     Unknown,
     /// The topic is internal, and is empty or in use.
@@ -258,7 +249,6 @@ pub enum DeleteError {
     /// `delete.topic.enable` is off.
     #[error("deleting topics is disabled (delete.topic.enable)")]
     SwitchedOff,
-    /// Storage failed.
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }
@@ -266,9 +256,6 @@ pub enum DeleteError {
 impl Broker {
     /// Checks a request to create a topic. Returns the number of partitions and the settings that the topic
     /// would get.
-    ///
-    /// # Errors
-    /// See [`CreateError`].
     pub fn check_create(&self, request: &TopicRequest) -> Result<(u32, TopicSettings), CreateError> {
         self.claim(request, &mut Claimed::default())
     }
@@ -324,9 +311,6 @@ impl Broker {
 
     /// Creates a topic. Clients can write to it when this returns. Once the topic's row is being written, the
     /// creation completes even if the caller is dropped.
-    ///
-    /// # Errors
-    /// See [`CreateError`].
     pub async fn create(self: &Arc<Self>, request: TopicRequest) -> Result<Arc<Topic>, CreateError> {
         self.begin_creating(vec![request]).await.outcomes().await.remove(0)
     }
@@ -360,17 +344,11 @@ impl Broker {
     }
 
     /// The topic with this name. It is created with default settings if it does not exist.
-    ///
-    /// # Errors
-    /// See [`CreateError`].
     pub async fn get_or_create(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, CreateError> {
         self.get_or_create_with(name, None).await
     }
 
     /// The same, with this number of partitions instead of `num.partitions`.
-    ///
-    /// # Errors
-    /// See [`CreateError`].
     pub async fn get_or_create_with(
         self: &Arc<Self>,
         name: &str,
@@ -390,9 +368,6 @@ impl Broker {
     /// Deletes a topic. When this returns, clients no longer see the topic, not even after a restart, and its
     /// committed offsets are deleted. Once the topic's row is being marked, the deletion completes even if
     /// the caller is dropped.
-    ///
-    /// # Errors
-    /// See [`DeleteError`].
     pub async fn delete(self: &Arc<Self>, id: TopicId) -> Result<(), DeleteError> {
         self.begin_deleting(vec![id]).await.outcomes().await.remove(0).map(drop)
     }

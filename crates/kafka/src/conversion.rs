@@ -117,9 +117,6 @@ pub(crate) struct Input {
 impl ConversionPermit {
     /// Runs a conversion, and returns its result with the memory that it holds. `convert` gets the number of
     /// bytes that it may use in addition to its input. If they do not suffice, it is called again with more.
-    ///
-    /// # Errors
-    /// See [`Unconverted`].
     pub(crate) async fn convert<T: Send + 'static>(
         &mut self,
         input: Input,

@@ -32,7 +32,6 @@ type Handler = fn(&Context, Call, &RequestFrame) -> Result<Reply, RequestError>;
 
 /// An API of the table.
 pub struct Api {
-    /// Its key.
     pub key: ApiKey,
     /// The oldest supported version.
     pub min: i16,

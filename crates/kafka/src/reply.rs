@@ -14,7 +14,6 @@ use crate::{conversion::Room, memory::ResponseRoom, metrics};
 /// An error that closes the connection.
 #[derive(Debug, Error)]
 pub(crate) enum RequestError {
-    /// The broker does not support the API.
     #[error("this broker does not support this API. Disable the feature that needs it in the client")]
     UnknownApi,
     /// The broker does not support the version.

@@ -53,7 +53,6 @@ pub struct Endpoint {
     pub listener: String,
     /// The host name or IP address.
     pub host: String,
-    /// The port.
     pub port: u16,
 }
 
@@ -82,7 +81,6 @@ pub struct Leader {
 pub struct Versions {
     /// Changes when the broker joins the cluster again. It may have missed changes then.
     pub life: u64,
-    /// Of topics.
     pub topics: u64,
     /// Of the other settings.
     pub settings: u64,
@@ -104,7 +102,6 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// The leader of a shard.
     pub fn leader(&self, shard: Shard) -> Leader {
         self.leaders.get(shard.index()).copied().unwrap_or(Leader { node: None, epoch: LeaderEpoch::NONE })
     }
@@ -133,7 +130,6 @@ impl Tenure {
         self.0.as_ref().is_some_and(|is_over| is_over.load(Ordering::Acquire))
     }
 
-    /// Ends it.
     pub fn end(&self) {
         self.0.iter().for_each(|is_over| is_over.store(true, Ordering::Release));
     }
@@ -153,9 +149,7 @@ pub struct PendingOffsets {
     pub sender: ProducerInstance,
     /// The partition that the transaction must have. It stands for offsets.
     pub requires: OffsetKey,
-    /// The group.
     pub group: Arc<str>,
-    /// The offsets.
     pub rows: Vec<OffsetRow>,
 }
 

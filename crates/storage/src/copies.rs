@@ -37,7 +37,6 @@ impl Copies {
         Ok(())
     }
 
-    /// Forgets a log.
     pub fn forget(&mut self, log: LogId) {
         // Without a mirror, an append computes no hash.
         if !self.0.is_empty() {

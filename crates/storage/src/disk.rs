@@ -88,7 +88,6 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Renames a file or directory. An existing file with the new name is replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
     /// Removes an empty directory.
@@ -145,7 +144,6 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// The file's length.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }

@@ -46,7 +46,6 @@ impl GroupKind {
 pub struct GroupRow {
     /// Its name.
     pub id: Arc<str>,
-    /// Its protocol.
     pub kind: GroupKind,
     /// The generation of a classic group, or the group epoch of a KIP-848 group.
     pub epoch: i32,
@@ -63,7 +62,6 @@ pub struct GroupRow {
 /// A stored member of a group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct MemberRow {
-    /// Its member id.
     pub member_id: Arc<str>,
     /// The instance id of a static member (KIP-345).
     pub instance_id: Option<Arc<str>>,
@@ -78,7 +76,6 @@ pub struct MemberRow {
 /// A group with its members.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct StoredGroup {
-    /// The group.
     pub row: GroupRow,
     /// Its members, sorted by id.
     pub members: Vec<MemberRow>,
@@ -97,33 +94,18 @@ pub struct GroupListing {
     pub has_members: bool,
 }
 
-/// A change of a group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum GroupChange {
     /// Writes the group's row and replaces an existing one. Members are not changed.
     PutGroup(GroupRow),
     /// Deletes the row and all members, if they exist. Committed offsets are kept.
-    DeleteGroup {
-        /// The group.
-        group: Arc<str>,
-    },
+    DeleteGroup { group: Arc<str> },
     /// Writes a member and replaces an existing one with the same id. The group must have a row.
-    PutMember {
-        /// The group.
-        group: Arc<str>,
-        /// The member.
-        member: MemberRow,
-    },
+    PutMember { group: Arc<str>, member: MemberRow },
     /// Deletes a member, if it exists.
-    DeleteMember {
-        /// The group.
-        group: Arc<str>,
-        /// The member.
-        member_id: Arc<str>,
-    },
+    DeleteMember { group: Arc<str>, member_id: Arc<str> },
     /// Replaces all members of the group by these. The group must have a row.
     ReplaceMembers {
-        /// The group.
         group: Arc<str>,
         /// The members, without duplicate ids.
         members: Vec<MemberRow>,

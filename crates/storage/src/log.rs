@@ -100,7 +100,6 @@ pub fn log_deletion(partition: &str, deleted: Range<Offset>, cause: &str) {
 pub struct Produced {
     /// The whole batch, as received.
     pub bytes: Bytes,
-    /// Its header.
     pub header: BatchHeader,
     /// How to change its timestamps.
     pub stamp: Stamp,
@@ -160,30 +159,20 @@ pub struct Appended {
 pub enum AppendError {
     /// The batch of an idempotent producer does not follow its previous batch.
     #[error("producer {producer} sent sequence {got}, but {expected} was expected")]
-    OutOfOrderSequence {
-        /// The producer id.
-        producer: i64,
-        /// The expected sequence number.
-        expected: Sequence,
-        /// The received sequence number.
-        got: Sequence,
-    },
+    OutOfOrderSequence { producer: i64, expected: Sequence, got: Sequence },
     /// A copy does not continue the log.
     #[error("the batch at offset {offset} does not continue the partition, which ends at {end}")]
     Misplaced {
         /// The first offset of the batch.
         offset: Offset,
-        /// The end of the log.
         end: Offset,
     },
     /// A newer instance of the producer has written to this log.
     #[error("producer {producer} sent epoch {got}, but epoch {current} has written here")]
     StaleProducerEpoch {
-        /// The producer id.
         producer: i64,
         /// The newest epoch that has written.
         current: ProducerEpoch,
-        /// The received epoch.
         got: ProducerEpoch,
     },
     /// The batch is not transactional, but its producer has an open transaction in this log.
@@ -201,13 +190,11 @@ pub enum AppendError {
     /// The disk is full. Writes succeed again as soon as there is free space.
     #[error("the disk of the data directory is full")]
     DiskFull,
-    /// The log has been deleted.
     #[error("the partition has been deleted")]
     Deleted,
     /// The batch is too large for the store.
     #[error("a batch of {bytes} bytes is too large: memory.budget limits batches to {limit} bytes")]
     TooLarge {
-        /// The size of the batch.
         bytes: usize,
         /// The maximum size.
         limit: usize,
@@ -257,14 +244,12 @@ pub struct FileRange {
     pub file: Arc<dyn DiskFile>,
     /// The position where the range begins.
     pub at: u64,
-    /// The length of the range.
     pub len: u32,
 }
 
 /// Consecutive bytes of a log.
 #[derive(Clone, Debug)]
 pub enum ReadPiece {
-    /// Bytes in memory.
     Memory(Bytes),
     /// A range of a file whose pages are in memory and whose batches have been checked.
     File(FileRange),
@@ -279,7 +264,6 @@ impl ReadPiece {
         }
     }
 
-    /// Whether the piece is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -351,13 +335,7 @@ impl Read {
 pub enum ReadError {
     /// The offset is before the log start or after the high watermark.
     #[error("offset {offset} is outside of [{}, {}]", bounds.log_start, bounds.high_watermark)]
-    OutOfRange {
-        /// The requested offset.
-        offset: Offset,
-        /// The bounds of the log.
-        bounds: LogBounds,
-    },
-    /// The stored data is damaged.
+    OutOfRange { offset: Offset, bounds: LogBounds },
     #[error("the log is damaged at offset {offset}: {detail}")]
     Damaged {
         /// The first offset that cannot be read.
@@ -365,13 +343,11 @@ pub enum ReadError {
         /// The file, the position and the problem.
         detail: Arc<str>,
     },
-    /// The log has been deleted.
     #[error("the partition has been deleted")]
     Deleted,
     /// This broker does not lead the log.
     #[error("this broker does not lead the partition")]
     Moved,
-    /// The disk returned an error.
     #[error("reading failed: {0}")]
     Failed(Arc<str>),
 }
@@ -380,7 +356,6 @@ pub enum ReadError {
 /// its end.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct EpochEnd {
-    /// The epoch.
     pub epoch: LeaderEpoch,
     /// The offset after its last record.
     pub end_offset: Offset,
@@ -398,11 +373,8 @@ pub enum TimeQuery {
 /// A record that was found by its timestamp.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct FoundRecord {
-    /// Its offset.
     pub offset: Offset,
-    /// Its timestamp.
     pub timestamp: TimestampMs,
-    /// Its leader epoch.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -423,22 +395,14 @@ pub trait Log: Any + fmt::Debug + Send + Sync {
     /// The length of its records in bytes.
     fn size(&self) -> u64;
 
-    /// Its counters.
     fn traffic(&self) -> &LogTraffic;
 
-    /// Its memory.
     fn memory(&self) -> LogMemory;
 
     /// Reads data that is in memory, without waiting. Returns `None` if the disk is needed.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     fn read_now(&self, request: ReadRequest) -> Result<Option<Read>, ReadError>;
 
     /// Reads data, from disk if necessary.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>>;
 
     /// Announces a read that will follow soon, so that a slow store can begin several at once.
@@ -463,28 +427,18 @@ pub trait Log: Any + fmt::Debug + Send + Sync {
 
     /// Finds a record by its timestamp. `None` if there is no such record. Records without a timestamp are
     /// never found.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>>;
 
     /// The first offset of each segment, oldest first, with the greatest timestamp in it. A segment without
     /// timestamps has the time of its last write. An empty log has no segments.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>>;
 
     /// The open transactions, sorted by producer id.
     fn open_transactions(&self) -> Vec<OpenTransaction>;
 
     /// Completes a search for aborted transactions. Its range must end at the last stable offset or earlier.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     fn find_aborted(self: Arc<Self>, search: AbortedSearch) -> BoxFuture<Result<AbortedSearch, ReadError>>;
 
-    /// Whether the log has been deleted.
     fn is_deleted(&self) -> bool;
 
     /// Reports each advance of the high watermark, a deletion and a move to the appender with this number. Events
@@ -501,9 +455,6 @@ pub trait Log: Any + fmt::Debug + Send + Sync {
 
 impl dyn Log {
     /// Reads from memory if the data is there, and from disk otherwise.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn read_now_or_later(self: &Arc<Self>, request: ReadRequest) -> Result<Read, ReadError> {
         match self.read_now(request)? {
             Some(read) => Ok(read),
@@ -594,10 +545,8 @@ pub trait Appender: Send + Sync {
 /// The reasons why an operation of the store failed.
 #[derive(Clone, Debug, Error)]
 pub enum StorageError {
-    /// The disk is full.
     #[error("the disk of the data directory is full")]
     DiskFull,
-    /// The store has stopped.
     #[error("storage has stopped: {0}")]
     Failed(Arc<str>),
 }

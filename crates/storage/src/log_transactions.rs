@@ -19,7 +19,6 @@ pub struct OpenTransaction {
 /// An aborted transaction in a log.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Aborted {
-    /// Its producer.
     pub producer_id: ProducerId,
     /// The offset of its first record.
     pub first: Offset,

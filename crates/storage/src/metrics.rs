@@ -15,12 +15,10 @@ use ottla_records::BatchHeader;
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// A counter at 0.
     pub const fn new() -> Self {
         Self(AtomicU64::new(0))
     }
 
-    /// Adds to it.
     #[inline]
     pub fn add(&self, more: u64) {
         self.0.fetch_add(more, Ordering::Relaxed);
@@ -49,7 +47,6 @@ impl Histogram {
         2_500_000, 10_000_000, 30_000_000,
     ];
 
-    /// Counts a duration.
     pub fn record(&mut self, time: Duration) {
         let micros = time.as_micros();
         self.counts[Self::BOUNDS_MICROS.partition_point(|bound| u128::from(*bound) < micros)] += 1;
@@ -89,7 +86,6 @@ impl Histogram {
 pub struct LogTraffic {
     /// The length of the appended batches.
     pub bytes_in: Counter,
-    /// Their records.
     pub records_in: Counter,
     /// The bytes for consumers. The protocol adapter counts them, because it may read the same bytes several times.
     pub bytes_out: Counter,
@@ -169,7 +165,6 @@ pub struct BucketCalls {
     pub errors: u64,
     /// The bytes of those that succeeded.
     pub bytes: u64,
-    /// Their times.
     pub times: Histogram,
 }
 
@@ -209,7 +204,6 @@ pub struct BucketMetrics {
 /// The state of a storage, and its work since the broker started.
 #[derive(Clone, Debug, Default)]
 pub struct StorageMetrics {
-    /// Its memory.
     pub memory: StorageMemory,
     /// Whether it refuses writes for lack of space.
     pub is_disk_full: bool,

@@ -16,7 +16,6 @@ use crate::{BoxFuture, StateStoreError};
 /// The partition of an offset.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct OffsetKey {
-    /// The topic.
     pub topic: TopicId,
     /// The partition index, from 0.
     pub partition: PartitionIndex,
@@ -44,9 +43,7 @@ pub struct OffsetRow {
 /// A topic with committed offsets.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct OffsetTopic {
-    /// Its id.
     pub id: TopicId,
-    /// Its name.
     pub name: Arc<str>,
 }
 
@@ -54,9 +51,7 @@ pub struct OffsetTopic {
 /// numbers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct OffsetCursor {
-    /// The topic.
     pub topic: u128,
-    /// The partition.
     pub partition: PartitionIndex,
 }
 
@@ -117,7 +112,6 @@ pub struct ExpiringGroups {
 /// The result of one call to [`OffsetStore::expire_offsets`].
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Expired {
-    /// The deleted offsets.
     pub deleted: Vec<OffsetKey>,
     /// Whether there may be more expired offsets. If so, call it again.
     pub more: bool,

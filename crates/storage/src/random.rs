@@ -29,7 +29,6 @@ pub struct SeededRandom {
 }
 
 impl SeededRandom {
-    /// A generator with this seed.
     pub fn new(seed: u64) -> Self {
         Self { state: AtomicU64::new(seed) }
     }

@@ -7,13 +7,10 @@ use crate::StateStoreError;
 /// A password of a user, as the keys that follow from it (SCRAM).
 #[derive(Clone, Eq, PartialEq)]
 pub struct UserRow {
-    /// The name of the user.
     pub name: String,
     /// The mechanism. A user has one row for each.
     pub mechanism: String,
-    /// The salt.
     pub salt: Vec<u8>,
-    /// The number of iterations.
     pub iterations: u32,
     /// The key with which clients are checked.
     pub stored_key: Vec<u8>,
@@ -37,7 +34,6 @@ pub struct AclRow {
     pub resource_type: String,
     /// How the name is meant: `LITERAL` or `PREFIXED`.
     pub pattern_type: String,
-    /// The name of the resource.
     pub resource_name: String,
     /// The user, as `User:NAME`.
     pub principal: String,
@@ -52,22 +48,17 @@ pub struct AclRow {
 /// Whom a quota is for. At least one part is given. The inner `None` stands for the default of this part.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct QuotaEntity {
-    /// The user.
     pub user: Option<Option<String>>,
-    /// The client id.
     pub client_id: Option<Option<String>>,
     /// The address of the client. It excludes the other parts.
     pub ip: Option<Option<String>>,
 }
 
-/// A quota.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuotaRow {
-    /// Whom it is for.
     pub entity: QuotaEntity,
     /// Its name, such as `producer_byte_rate`.
     pub name: String,
-    /// Its value.
     pub value: f64,
 }
 
@@ -91,20 +82,14 @@ pub enum SecurityChange {
     RemoveUser {
         /// The name of the user.
         name: String,
-        /// The mechanism.
         mechanism: String,
     },
-    /// Adds a permission.
     AddAcl(AclRow),
-    /// Removes a permission.
     RemoveAcl(AclRow),
     /// Sets a quota, and replaces its earlier value.
     SetQuota(QuotaRow),
-    /// Removes a quota.
     RemoveQuota {
-        /// Whom it is for.
         entity: QuotaEntity,
-        /// Its name.
         name: String,
     },
 }

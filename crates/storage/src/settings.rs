@@ -10,7 +10,6 @@ use crate::StateStoreError;
 /// The owner of stored settings.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum SettingsOwner {
-    /// All brokers.
     AllBrokers,
     /// The broker that uses this store, whatever its id is.
     ThisBroker,
@@ -23,7 +22,6 @@ pub enum SettingsOwner {
 /// Settings by name, with the values as given.
 pub type StoredSettings = BTreeMap<String, String>;
 
-/// The store of settings.
 #[async_trait]
 pub trait SettingStore: Send + Sync + 'static {
     /// All settings, by owner. Owners without settings are left out.

@@ -7,7 +7,6 @@ use thiserror::Error;
 /// The reasons why a call to one of these stores failed.
 #[derive(Clone, Debug, Error)]
 pub enum StateStoreError {
-    /// The disk is full. Nothing was changed.
     #[error("the disk of the data directory is full; nothing was changed")]
     DiskFull,
     /// The store refused this request and changed nothing. Other requests still work.

@@ -12,7 +12,6 @@ use thiserror::Error;
 
 use crate::StateStoreError;
 
-/// The state of a topic.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TopicState {
     /// Clients can see it.
@@ -21,7 +20,6 @@ pub enum TopicState {
     Deleting,
 }
 
-/// A stored topic.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TopicRow {
     /// Its id. A later topic with the same name has another id (KIP-516).
@@ -39,10 +37,8 @@ pub struct TopicRow {
     pub state: TopicState,
 }
 
-/// A topic to create.
 #[derive(Clone, Debug)]
 pub struct NewTopic {
-    /// The id to give it.
     pub id: TopicId,
     /// Its name, already checked.
     pub name: String,
@@ -60,7 +56,6 @@ pub enum CreateTopicError {
     /// A live topic with this name exists.
     #[error("topic {0} already exists")]
     Exists(String),
-    /// The store failed.
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }
@@ -68,13 +63,11 @@ pub enum CreateTopicError {
 /// A reserved block of producer ids. The reservation is durable.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ProducerIdBlock {
-    /// The first id of the block.
     pub first: ProducerId,
     /// The number of consecutive ids in the block.
     pub count: u32,
 }
 
-/// The store of topics.
 #[async_trait]
 pub trait TopicStore: Send + Sync + 'static {
     /// All topics in any state, in no particular order.

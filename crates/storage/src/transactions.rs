@@ -33,7 +33,6 @@ pub struct TransactionRow {
 pub struct TransactionChange {
     /// The new row. An outcome removes all partitions, and commits or drops all pending offsets.
     pub row: TransactionRow,
-    /// Partitions to add.
     pub partitions: Vec<OffsetKey>,
     /// A group, and pending offsets to add for it.
     pub offsets: Option<(Arc<str>, Vec<OffsetRow>)>,
@@ -56,7 +55,6 @@ pub trait TransactionStore: Send + Sync + 'static {
     /// The partitions of an open transaction, sorted.
     async fn transaction_partitions(&self, id: &str) -> Result<Vec<OffsetKey>, StateStoreError>;
 
-    /// Makes a change.
     fn change_transaction(&self, change: TransactionChange) -> BoxFuture<Result<(), StateStoreError>>;
 
     /// Deletes an id whose transaction is not open.

@@ -122,7 +122,6 @@ impl Connection {
 /// The traffic and the memory of a connection.
 #[derive(Debug, Default)]
 pub struct ConnectionUsage {
-    /// The number of its requests.
     pub requests: Counter,
     /// Their length.
     pub bytes_in: Counter,

@@ -34,12 +34,10 @@ pub struct MqttMetrics {
 pub struct Gauge(AtomicUsize);
 
 impl Gauge {
-    /// Replaces it.
     pub fn set(&self, value: usize) {
         self.0.store(value, Ordering::Relaxed);
     }
 
-    /// The last value.
     pub fn get(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }

@@ -20,7 +20,6 @@ pub struct ApiCounts {
 pub struct RequestCounts(pub BTreeMap<&'static str, ApiCounts>);
 
 impl RequestCounts {
-    /// The counts of an API.
     pub fn of(&mut self, api: &'static str) -> &mut ApiCounts {
         self.0.entry(api).or_default()
     }

@@ -109,7 +109,6 @@ pub struct BrokerSettings {
     pub offsets_retention_check_interval: Duration,
     /// `log.cleaner.backoff.ms` and `log.cleaner.io.max.bytes.per.second`.
     pub cleaner_pace: CleanerPace,
-    /// The settings of a broker in a cluster.
     pub cluster: ClusterSettings,
     /// The settings that begin with `http.`.
     pub http: HttpSettings,
@@ -184,7 +183,6 @@ impl Layers {
 pub enum Brokers {
     /// All brokers, unless they have a value of their own.
     All,
-    /// This broker.
     This,
 }
 

@@ -23,7 +23,6 @@ pub enum Source {
     DynamicDefaultBrokerConfig,
     /// Set for the broker when it started.
     StaticBrokerConfig,
-    /// The default.
     DefaultConfig,
     /// Set by a client for the subscription to metrics.
     ClientMetricsConfig,
@@ -34,7 +33,6 @@ pub enum Source {
 /// A setting as described to clients.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Described {
-    /// Its name.
     pub name: &'static str,
     /// Its value. `None` if it has none or if the value is secret.
     pub value: Option<String>,
@@ -44,7 +42,6 @@ pub struct Described {
     pub read_only: bool,
     /// Whether the value is secret.
     pub sensitive: bool,
-    /// Its type.
     pub kind: Kind,
     /// What it does.
     pub documentation: &'static str,

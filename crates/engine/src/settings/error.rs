@@ -17,7 +17,6 @@ const SHOWN_CHARS_MAX: usize = 100;
 pub enum Scope {
     /// One topic.
     Topic,
-    /// The broker.
     Broker,
     /// One group.
     Group,
@@ -26,7 +25,6 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// The settings of this scope.
     pub fn table(self) -> &'static [Setting] {
         match self {
             Self::Topic => TOPIC,
@@ -54,63 +52,43 @@ pub enum SettingError {
     /// There is no setting with this name.
     #[error("unknown {scope} setting {}{}", Shown(name), Hint(nearest.as_deref()))]
     Unknown {
-        /// The given name.
         name: String,
-        /// The scope of the setting.
         scope: Scope,
         /// The setting that was probably meant.
         nearest: Option<String>,
     },
-    /// It cannot change while the broker runs.
     #[error(
         "{name} cannot change while the broker runs: set it in the configuration file or with --set, and \
          restart the broker"
     )]
-    NeedsRestart {
-        /// The setting.
-        name: String,
-    },
+    NeedsRestart { name: String },
     /// It is about the broker's key and certificates. Kafka's tools set it to make a broker read them again.
     #[error(
         "{name} cannot change while the broker runs: replace the file, which the broker reloads by itself, or \
          restart the broker with another value"
     )]
-    KeystoreNeedsRestart {
-        /// The setting.
-        name: String,
-    },
+    KeystoreNeedsRestart { name: String },
     /// Elements can only be added to a list, or removed from one.
     #[error("{name} is not a list: it can only be set or reset")]
-    NotAList {
-        /// The setting.
-        name: &'static str,
-    },
-    /// The value is invalid.
+    NotAList { name: &'static str },
     #[error("invalid value {} for {name}: {demand}", Shown(value))]
     Invalid {
-        /// The setting.
         name: &'static str,
         /// The given value.
         value: String,
         /// What a valid value looks like.
         demand: String,
     },
-    /// The setting has no value.
     #[error("{name} has no value: give one, or leave the setting out for its default")]
-    Null {
-        /// The setting.
-        name: &'static str,
-    },
+    Null { name: &'static str },
     /// Two settings contradict each other.
     #[error("{lesser} ({lesser_value}) must be at most {greater} ({greater_value})")]
     Conflict {
         /// The setting whose value is too large.
         lesser: &'static str,
-        /// Its value.
         lesser_value: i64,
         /// The setting whose value is too small.
         greater: &'static str,
-        /// Its value.
         greater_value: i64,
     },
     /// A setting must be less than another one.
@@ -118,11 +96,9 @@ pub enum SettingError {
     NotLess {
         /// The setting whose value is too large.
         lesser: &'static str,
-        /// Its value.
         lesser_value: i64,
         /// The setting whose value is too small.
         greater: &'static str,
-        /// Its value.
         greater_value: i64,
     },
 }

@@ -182,11 +182,9 @@ impl fmt::Display for Valid {
 /// The checked value of a setting. It is displayed as in DescribeConfigs: `compact,delete`, `0.5`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// The value of a BOOLEAN.
     Boolean(bool),
     /// The value of a SHORT, INT, LONG or size.
     Number(i64),
-    /// The value of a DOUBLE.
     Double(f64),
     /// The value of a STRING or CLASS.
     Text(String),

@@ -17,18 +17,15 @@ use crate::{Broker, groups::compile_for};
 /// A transactional id in a list.
 #[derive(Clone, Debug)]
 pub struct TransactionOverview {
-    /// The id.
     pub id: Arc<str>,
     /// Its producer and its latest transaction.
     pub record: Record,
-    /// The state of that transaction.
     pub state: State,
 }
 
 /// A summary of the transactional ids in memory.
 #[derive(Clone, Debug, Default)]
 pub struct TransactionMetrics {
-    /// Their memory.
     pub memory_bytes: usize,
     /// How many have an unfinished transaction, or a request in progress.
     pub open: usize,
@@ -99,9 +96,6 @@ impl Broker {
 
     /// Ends the transaction that the marker's producer has open in this log, if there is one. If it belongs to a
     /// transactional id, it can only be aborted, and that happens in all its partitions.
-    ///
-    /// # Errors
-    /// See [`TransactionError`].
     pub async fn force_end(
         self: &Arc<Self>,
         log: &Arc<dyn Log>,

@@ -41,9 +41,6 @@ impl Broker {
     ///
     /// `batches` lists the topic, the partition and the header of each. With `joins`, their partitions join the transaction
     /// by themselves (KIP-890).
-    ///
-    /// # Errors
-    /// See [`BatchesError`].
     pub async fn lock_for_batches<'a, I: Iterator<Item = (&'a Topic, i32, BatchHeader)>>(
         self: &Arc<Self>,
         id: &str,
@@ -75,9 +72,6 @@ impl Broker {
 
 impl TransactionLock {
     /// Checks that a producer may write to a partition now.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub fn admit(&self, sender: ProducerInstance, partition: TopicPartition) -> Result<(), Refusal> {
         let transaction = self.transaction()?;
         admitted(Admission::of(sender, transaction.record().producer, transaction.has(partition)))

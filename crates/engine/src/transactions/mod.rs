@@ -54,13 +54,11 @@ pub enum TransactionError {
     /// The state of the transactional id does not allow it.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The transactional id is empty.
     #[error("the transactional id is empty")]
     EmptyId,
     /// The time-out is not between 1 ms and this maximum.
     #[error("transaction.timeout.ms must be between 1 and {}, the broker's transaction.max.timeout.ms", .0.as_millis())]
     Timeout(Duration),
-    /// A regular expression is invalid.
     #[error("the regular expression is invalid: {0}")]
     Pattern(Arc<str>),
     /// The request can succeed when other transactions have ended.
@@ -72,7 +70,6 @@ pub enum TransactionError {
     /// The group refuses the offsets.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// The store failed.
     #[error(transparent)]
     Store(#[from] StateStoreError),
     /// An operator's marker was not written.
@@ -81,7 +78,6 @@ pub enum TransactionError {
     /// Another broker coordinates the id, or none does at the moment.
     #[error("this broker does not coordinate the transactional id")]
     Moved,
-    /// The broker is stopping.
     #[error("the broker is stopping")]
     Stopping,
 }

@@ -18,11 +18,9 @@ use crate::{
 /// Offsets that count if their transaction commits.
 #[derive(Debug)]
 pub struct TransactionalOffsets {
-    /// The group.
     pub group: Arc<str>,
     /// The consumer that has read up to these offsets.
     pub claim: CommitClaim,
-    /// The offsets.
     pub rows: Vec<OffsetRow>,
     /// Whether they join the transaction by themselves (KIP-890). Otherwise it must have the [`OFFSETS_PARTITION`].
     pub joins: bool,
@@ -31,9 +29,6 @@ pub struct TransactionalOffsets {
 impl Broker {
     /// Gives a transactional id to a producer. Aborts its open transaction, and fences earlier producers. `sender` is
     /// `None` for a new instance.
-    ///
-    /// # Errors
-    /// See [`TransactionError`].
     pub async fn init_transactions(
         self: &Arc<Self>,
         id: &str,
@@ -63,9 +58,6 @@ impl Broker {
     }
 
     /// Adds partitions to the sender's transaction. Returns the lock of its id.
-    ///
-    /// # Errors
-    /// See [`TransactionError`].
     pub async fn add_to_transaction(
         self: &Arc<Self>,
         id: &str,
@@ -82,9 +74,6 @@ impl Broker {
     }
 
     /// Stores offsets in the sender's transaction.
-    ///
-    /// # Errors
-    /// See [`TransactionError`].
     pub async fn commit_in_transaction(
         self: &Arc<Self>,
         groups: Groups,
@@ -117,9 +106,6 @@ impl Broker {
 
     /// Ends the sender's transaction, and returns the producer of the next one. Consumers see the outcome when this
     /// returns, unless a full disk delays the markers.
-    ///
-    /// # Errors
-    /// See [`TransactionError`].
     pub async fn end_transaction(
         self: &Arc<Self>,
         id: &str,

@@ -161,7 +161,6 @@ async fn alter_all(context: &Context, alterations: Vec<Alteration>, validate_onl
     outcomes
 }
 
-/// The names of the settings that change.
 fn names(changes: &SettingChanges) -> Vec<String> {
     match changes {
         SettingChanges::Some(settings) => settings.iter().map(|(name, _)| name.clone()).collect(),

@@ -24,7 +24,6 @@ pub(crate) type Refusal = (ErrorCode, String);
 /// A resource that has settings.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum ConfigResource<'a> {
-    /// A topic.
     Topic(&'a str),
     /// This broker, or all brokers.
     Broker(Brokers),
@@ -32,7 +31,6 @@ pub(crate) enum ConfigResource<'a> {
     LogLevels,
     /// A subscription to metrics of clients.
     ClientMetrics(&'a str),
-    /// A group.
     Group(&'a str),
 }
 

@@ -5,9 +5,7 @@ use ottla_protocol::Str;
 
 use crate::context::Context;
 
-/// A feature.
 pub(crate) struct Feature {
-    /// Its name.
     pub(crate) name: Str,
     /// The lowest level that the broker supports.
     pub(crate) min: i16,

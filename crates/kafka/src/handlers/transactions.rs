@@ -19,7 +19,6 @@ pub(super) struct Codes {
 }
 
 impl Codes {
-    /// The code of an error.
     pub(super) fn of(self, call: Call, error: impl Into<TransactionError>) -> ErrorCode {
         let error = error.into();
         // After INVALID_TXN_STATE, a Java producer could not even abort.

@@ -29,7 +29,6 @@ const UNKNOWN: LogBounds = LogBounds {
     leader_epoch: LeaderEpoch::NONE,
 };
 
-/// A log of a cluster.
 #[derive(Clone)]
 pub struct ClusterLog {
     pub(crate) shared: Arc<Shared>,

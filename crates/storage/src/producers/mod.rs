@@ -55,7 +55,6 @@ pub struct ProducerBatch {
 /// A producer as stored in a checkpoint.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ProducerEntry {
-    /// Its id.
     pub producer_id: ProducerId,
     /// The epoch of its last batch.
     pub producer_epoch: ProducerEpoch,

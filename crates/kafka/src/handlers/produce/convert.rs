@@ -52,9 +52,6 @@ impl Conversion {
     }
 
     /// Converts the records. Returns the batch and the memory that it holds.
-    ///
-    /// # Errors
-    /// See [`Unconverted`].
     pub(super) async fn run(
         self,
         context: &Context,
