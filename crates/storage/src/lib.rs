@@ -14,7 +14,7 @@ mod capabilities;
 mod clock;
 pub mod clock_numbers;
 mod cluster;
-mod compaction;
+pub mod compaction;
 mod copies;
 mod disk;
 mod groups;
@@ -39,7 +39,7 @@ pub use cluster::{
     Cluster, ClusterCall, ClusterView, Endpoint, Leader, Node, PendingOffsets, SHARDS, Shard, Tenure,
     Versions,
 };
-pub use compaction::{CleanerPace, Compaction, CompactionRules, KeptBatch, KeyMap, RecordFilter};
+pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;
 pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};

@@ -63,7 +63,7 @@ pub(super) struct Planner {
 }
 
 /// The input of the rules.
-struct Scene<'a> {
+struct MergeInput<'a> {
     shared: &'a Shared,
     state: &'a StorageState,
     now: TimestampMs,
@@ -74,40 +74,40 @@ struct Scene<'a> {
 impl Planner {
     /// The next jobs. The rules take turns.
     pub(super) fn plan(&mut self, shared: &Shared, state: &StorageState) -> Vec<Job> {
-        let scene = Scene {
+        let input = MergeInput {
             shared,
             state,
             now: shared.world.clock.wall(),
             is_tight: state.runs > shared.limits.runs / 2,
         };
         if shared.bucket.is_failing() {
-            return scene.condense();
+            return input.condense();
         }
         for _ in 0..3 {
             self.turn = (self.turn + 1) % 3;
             let jobs = match self.turn {
-                0 => scene.sort(),
-                1 => self.cut(&scene, false),
-                _ => self.join(&scene),
+                0 => input.sort(),
+                1 => self.cut(&input, false),
+                _ => self.join(&input),
             };
             if !jobs.is_empty() {
                 return jobs;
             }
         }
         // Only segments leave the index.
-        if scene.is_tight { self.cut(&scene, true) } else { Vec::new() }
+        if input.is_tight { self.cut(&input, true) } else { Vec::new() }
     }
 
-    fn cut(&mut self, scene: &Scene<'_>, is_forced: bool) -> Vec<Job> {
-        let (from, size) = (self.cutting.take().unwrap_or(LogId(0)), scene.shared.limits.merged);
-        let average = scene.state.runs / scene.state.logs.len().max(1);
+    fn cut(&mut self, input: &MergeInput<'_>, is_forced: bool) -> Vec<Job> {
+        let (from, size) = (self.cutting.take().unwrap_or(LogId(0)), input.shared.limits.merged);
+        let average = input.state.runs / input.state.logs.len().max(1);
         let mut jobs = Vec::new();
-        for (log, content) in scene.logs(from).chain(scene.logs(LogId(0)).take_while(|(log, _)| *log < from))
+        for (log, content) in input.logs(from).chain(input.logs(LogId(0)).take_while(|(log, _)| *log < from))
         {
             let Some(first) = content.runs.front() else { continue };
             let is_due = content.run_bytes >= size as u64
                 || content.aborted.len() >= ABORTED_MAX
-                || scene.is_older(first.object, scene.cut_age(log))
+                || input.is_older(first.object, input.cut_age(log))
                 || (is_forced && content.runs.len() >= average);
             // A gap means that rows were lost. A segment would hide that.
             if !(is_due || content.awaits_cut()) || first.run.base > content.cut.max(content.start) {
@@ -131,11 +131,11 @@ impl Planner {
         jobs
     }
 
-    fn join(&mut self, scene: &Scene<'_>) -> Vec<Job> {
-        let rule = Joining { size: scene.shared.limits.merged, only_rows: false };
-        let lowest = || scene.crowded_levels(rule).next().map(|(level, _)| (level, LogId(0)));
+    fn join(&mut self, input: &MergeInput<'_>) -> Vec<Job> {
+        let rule = Joining { size: input.shared.limits.merged, only_rows: false };
+        let lowest = || input.crowded_levels(rule).next().map(|(level, _)| (level, LogId(0)));
         let Some((level, from)) = self.joining.take().or_else(lowest) else { return Vec::new() };
-        let runs = scene
+        let runs = input
             .logs(from)
             .flat_map(|(log, content)| joinable(content, level, rule).map(move |placed| (log, placed)));
         let (jobs, rest) = pack(runs, rule.size);
@@ -144,7 +144,7 @@ impl Planner {
     }
 }
 
-impl Scene<'_> {
+impl MergeInput<'_> {
     /// Retention deletes whole runs and segments, so `segment.ms` limits the time that one of them covers.
     fn cut_age(&self, log: LogId) -> Duration {
         let settings = self.state.opened.get(&log).map(|opened| opened.settings.lock());

@@ -2,12 +2,12 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `plan` | whether a log needs a round, and which segments it may change |
+//! | `plan` | closes the segments that are due, and hands the closed ones to the planner |
 //! | `round` | one round: maps the keys of the new records, then rewrites the segments in order |
 //! | `source`, `output` | read the old segments, and write a new one |
 //! | `pacer` | pauses, the limit of bytes per second, and the stop |
 //!
-//! [`CompactionRules`](ottla_storage::CompactionRules) decides which records and markers stay.
+//! [`ottla_storage::compaction`] decides when a round is due, and which records and markers stay.
 //!
 //! An error before a [swap](crate::segment::swap) changes nothing, and the log is tried again later. So does a full disk at
 //! its commit. Any other error during a swap stops the store.
@@ -26,11 +26,10 @@ use std::{
 };
 
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{Clock, Log, Random, StorageMetrics, WallClock};
+use ottla_storage::{Clock, Log, Random, StorageMetrics, WallClock, compaction::CompactionNeed};
 use parking_lot::Mutex;
 
 pub(crate) use self::pacer::Pacer;
-use self::plan::Need;
 use crate::{
     arena::Arena,
     faults::Faults,
@@ -42,8 +41,6 @@ use crate::{
 
 /// The longest pause while a log waits for a checkpoint.
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
-/// After an error, a log waits for this many times `log.cleaner.backoff.ms`.
-const BACKOFFS_AFTER_ERROR: u32 = 20;
 
 /// The cleaner thread.
 pub(crate) struct Cleaner {
@@ -79,12 +76,12 @@ impl Cleaner {
         system().lower_priority();
         let mut wall_clock = WallClock::new(self.clock.clone(), "compaction by time");
         let (mut pause, mut failed) = (Duration::MAX, HashMap::<LogId, Failure>::new());
-        while let Some(backoff) = self.pacer.pause(pause) {
+        while let Some(pace) = self.pacer.pause(pause) {
             pause = Duration::MAX;
             let mut logs =
                 Vec::from_iter(self.logs.lock().values().filter(|log| log.is_compacted()).cloned());
             failed = logs.iter().filter_map(|log| failed.remove_entry(&log.id())).collect();
-            let wait = backoff.saturating_mul(BACKOFFS_AFTER_ERROR);
+            let wait = pace.pause_after_error();
             logs.retain(|log| {
                 failed.get(&log.id()).is_none_or(|failure| self.clock.monotonic() - failure.at >= wait)
             });
@@ -114,25 +111,19 @@ impl Cleaner {
         }
     }
 
-    /// Does what a log needs, and returns how soon it needs more. `now` is `None` while the clock cannot be trusted.
+    /// Runs a round if one is due, and returns the time until the next visit. `now` is `None` while the clock cannot be trusted.
     fn visit(&mut self, log: &Arc<LocalLog>, now: Option<TimestampMs>) -> io::Result<Duration> {
-        Ok(match self.need(log, now)? {
-            Need::Nothing => Duration::MAX,
-            Need::Checkpoint => {
+        let Some(plan) = self.plan(log, now)? else { return Ok(Duration::MAX) };
+        Ok(match plan.need.clone() {
+            CompactionNeed::Nothing => Duration::MAX,
+            CompactionNeed::MoreSegments => {
                 self.writer.flush_queue.want_checkpoint(log);
                 CHECKPOINT_PAUSE
             }
-            Need::Round(plan) => {
-                if self.clean(log, *plan, now)? {
-                    Duration::ZERO
-                } else {
-                    Duration::MAX
-                }
+            CompactionNeed::Round(dirty) => {
+                let needs_more = self.clean(log, plan, dirty, now)?;
+                if needs_more { Duration::ZERO } else { Duration::MAX }
             }
         })
     }
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

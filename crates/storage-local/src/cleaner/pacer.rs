@@ -5,18 +5,15 @@ use std::{io, sync::Arc, time::Duration};
 use ottla_storage::{CleanerPace, Clock};
 use parking_lot::{Condvar, Mutex};
 
-/// The shortest pause without work, so that a setting of 0 does not take a whole core.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-
 /// The cleaner waits here. A new pace or the stop wakes it.
 pub(crate) struct Pacer {
-    state: Mutex<State>,
+    state: Mutex<PacerState>,
     changed: Condvar,
     clock: Arc<dyn Clock>,
 }
 
 #[derive(Default)]
-struct State {
+struct PacerState {
     pace: Option<CleanerPace>,
     is_stopped: bool,
     /// When the last read or write was allowed.
@@ -29,7 +26,6 @@ impl Pacer {
         Self { state: Mutex::default(), changed: Condvar::new(), clock }
     }
 
-    /// Changes the pace.
     pub(crate) fn set(&self, pace: CleanerPace) {
         if self.state.lock().pace.replace(pace) != Some(pace) {
             self.changed.notify_one();
@@ -46,13 +42,13 @@ impl Pacer {
         self.state.lock().is_stopped
     }
 
-    /// Waits for the backoff, but at most this long. Returns the backoff; `None` after the stop.
-    pub(super) fn pause(&self, at_most: Duration) -> Option<Duration> {
+    /// Waits for the backoff, but at most this long. Returns the pace; `None` after the stop.
+    pub(super) fn pause(&self, at_most: Duration) -> Option<CleanerPace> {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| state.pace.is_none() && !state.is_stopped);
-        let backoff = state.pace.filter(|_| !state.is_stopped)?.backoff.max(BACKOFF_MIN);
-        self.changed.wait_for(&mut state, backoff.min(at_most));
-        Some(backoff)
+        let pace = state.pace.filter(|_| !state.is_stopped)?;
+        self.changed.wait_for(&mut state, pace.pause().min(at_most));
+        Some(pace)
     }
 
     /// Waits for at most this long. Fails with `Interrupted` after the stop.
@@ -66,8 +62,7 @@ impl Pacer {
     pub(super) fn allow(&self, bytes: usize) -> io::Result<()> {
         let mut state = self.state.lock();
         let pace = state.pace.filter(|_| !state.is_stopped).ok_or(io::ErrorKind::Interrupted)?;
-        let wait = (state.last + Duration::from_secs_f64(bytes as f64 / pace.bytes_per_second.max(1.0)))
-            .saturating_sub(self.clock.monotonic());
+        let wait = (state.last + pace.time_for(bytes)).saturating_sub(self.clock.monotonic());
         if !wait.is_zero() {
             self.changed.wait_for(&mut state, wait);
         }

@@ -6,16 +6,20 @@
 use std::{
     collections::VecDeque,
     io::{self, ErrorKind},
+    ops::Range,
     sync::Arc,
 };
 
-use ottla_records::{ConvertError, LeaderEpoch, Offset, RecordBatch, TimestampMs};
-use ottla_storage::{CompactionRules, KeptBatch, KeyMap, Log, LogSettings, RecordFilter};
+use ottla_records::{LeaderEpoch, Offset, TimestampMs};
+use ottla_storage::{
+    Log, LogSettings,
+    compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, UnreadableBatch, retention_period},
+};
 
 use super::{
-    Cleaner, millis,
+    Cleaner,
     output::Output,
-    plan::{Closed, Plan},
+    plan::{Closed, LogPlan},
     source::Source,
 };
 use crate::{
@@ -26,8 +30,6 @@ use crate::{
 
 /// The most segments that become one. Their files are open during the swap.
 const MERGED_MAX: usize = 8;
-/// Merging delays retention by at most `retention.ms` divided by this.
-const RETENTION_PERIODS: i64 = 16;
 /// The usual memory for buffers and codecs.
 const BUFFER_BYTES: usize = 4 << 20;
 
@@ -43,37 +45,37 @@ struct Rewrite<'a> {
 }
 
 impl Cleaner {
-    /// Runs a round. Returns whether some keys did not fit into memory, and need another one.
+    /// Runs a round that maps the offsets `dirty`. Returns whether some keys did not fit into memory, and need another one.
     pub(super) fn clean(
         &self,
         log: &Arc<LocalLog>,
-        plan: Plan,
+        plan: LogPlan,
+        dirty: Range<Offset>,
         now: Option<TimestampMs>,
     ) -> io::Result<bool> {
         let began = self.clock.monotonic();
-        let mut keys = KeyMap::new(&plan.dirty, self.map_bytes, &self.random.next_16());
+        let mut keys = KeyMap::new(&dirty, self.map_bytes, &self.random.next_16());
         let loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
         let arena = self.arena.clone();
         // A producer's batch was checked within the same limit.
         let mut filter = RecordFilter::new(BUFFER_BYTES, self.map_bytes + 2 * BUFFER_BYTES, move |bytes| {
             arena.loan(bytes)
         });
-        let start = plan.dirty.start;
-        for closed in plan.segments.iter().filter(|it| start < it.end) {
-            let base = closed.segment.base();
-            if base < keys.end()
-                && let Err(error) = self.map_keys(log, closed, start, &mut keys, &mut filter)
+        for closed in &plan.segments {
+            let (start, base) = (dirty.start, closed.segment.base());
+            if keys.wants(base..closed.end)
+                && let Err(error) = self.map_keys(log, closed, &mut keys, &mut filter)
             {
                 // The segments before an unreadable one can still be cleaned.
                 drop((keys, loan, filter));
                 if start < base && error.kind() == ErrorKind::InvalidData {
-                    self.clean(log, Plan { dirty: start..base, ..plan }, now)?;
+                    self.clean(log, plan, start..base, now)?;
                 }
                 return Err(error);
             }
         }
 
-        let Plan { settings, compaction, mut segments, dirty } = plan;
+        let LogPlan { settings, compaction, mut segments, .. } = plan;
         let mapped_end = keys.end();
         segments.retain(|it| it.segment.base() < mapped_end);
         let (bytes_before, mut bytes_after) = (segments.iter().map(|it| it.segment.len()).sum::<u64>(), 0);
@@ -107,28 +109,17 @@ impl Cleaner {
         Ok(mapped_end < dirty.end)
     }
 
-    /// Maps the keys of a segment, from the offset `start` on.
     fn map_keys(
         &self,
         log: &LocalLog,
         closed: &Closed,
-        start: Offset,
         keys: &mut KeyMap,
         filter: &mut RecordFilter,
     ) -> io::Result<()> {
         let mut source = Source::open(self, log, closed)?;
         while let Some(batch) = source.next()?.filter(|batch| batch.header().base_offset < keys.end()) {
-            if batch.header().is_control() || batch.header().next_offset() <= start {
-                continue;
-            }
-            let mapped = filter.for_each(&batch, &mut |record| {
-                if let Some(key) = record.key.filter(|_| record.offset >= start) {
-                    keys.insert(key, record.offset);
-                }
-            });
-            mapped.map_err(|error| unreadable(&batch, &error))?;
+            keys.add(&batch, filter).map_err(unreadable)?;
         }
-        keys.flush();
         Ok(())
     }
 }
@@ -162,15 +153,14 @@ impl Rewrite<'_> {
         Ok(len)
     }
 
-    /// Writes what stays of the next segments. Returns them, and the new one.
+    /// Compacts the next segments into a new one. Returns the old ones and the new one.
     fn write(&mut self, base: Offset) -> io::Result<(Vec<Arc<Segment>>, Segment)> {
         let settings = &self.settings;
         let mut output = Output::create(self.cleaner, self.log.id(), base, settings)?;
         let (mut old, mut cleaned, mut epoch) = (Vec::new(), Cleaned::unknown(base, base), LeaderEpoch(0));
-        // Retention goes by the newest record of a segment. So only segments of the same period are merged.
         let period = |it: &Closed| {
-            let length = (millis(settings.retention_age?) / RETENTION_PERIODS).max(1);
-            Some(self.cleaner.readers.segment_time(self.log, &it.segment).ok()?.0 / length)
+            let retention = settings.retention_age?;
+            Some(retention_period(self.cleaner.readers.segment_time(self.log, &it.segment).ok()?, retention))
         };
         let first_period = self.segments.front().and_then(period);
         let fits = |len, next: &Closed| {
@@ -183,9 +173,7 @@ impl Rewrite<'_> {
         }) {
             let mut source = Source::open(self.cleaner, self.log, &closed)?;
             while let Some(batch) = source.next()? {
-                if let Some(KeptBatch { batch, horizon }) =
-                    self.rules.apply(&batch).map_err(|error| unreadable(&batch, &error))?
-                {
+                if let Some(KeptBatch { batch, horizon }) = self.rules.apply(&batch).map_err(unreadable)? {
                     output.append(batch.header(), batch.bytes())?;
                     cleaned.records_end = batch.header().next_offset();
                     cleaned.horizon = cleaned.horizon.into_iter().chain(horizon).min();
@@ -239,10 +227,6 @@ impl Rewrite<'_> {
     }
 }
 
-fn unreadable(batch: &RecordBatch, error: &ConvertError) -> io::Error {
-    let advice = if *error == ConvertError::Memory { "; raise memory.budget" } else { "" };
-    io::Error::new(
-        ErrorKind::InvalidData,
-        format!("the batch at offset {} cannot be read: {error}{advice}", batch.header().base_offset),
-    )
+fn unreadable(error: UnreadableBatch) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error)
 }

@@ -1,15 +1,14 @@
 //! Reads the batches of a closed segment, checks them, and leaves out those that are aborted or deleted.
 
 use std::{
-    collections::{HashSet, VecDeque},
     fmt::Display,
     io::{self, ErrorKind},
     sync::Arc,
 };
 
 use bytes::BytesMut;
-use ottla_records::{BatchHeader, LeaderEpoch, Offset, ProducerId, RecordBatch, batch::HEADER_SIZE};
-use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError};
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, RecordBatch, batch::HEADER_SIZE};
+use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError, compaction::BatchVisibility};
 
 use super::{Cleaner, plan::Closed};
 use crate::{
@@ -46,28 +45,26 @@ pub(super) struct Source<'a> {
     buffer: BytesMut,
     /// The memory for a large batch and its copy.
     loan: Option<Loan>,
-    /// The producers whose current transaction is aborted.
-    aborting: HashSet<ProducerId>,
-    /// The aborted transactions that begin before `searched`.
-    ahead: VecDeque<(Offset, ProducerId)>,
+    /// Knows the aborted transactions that begin before `searched`.
+    visibility: BatchVisibility,
     searched: Offset,
 }
 
 impl<'a> Source<'a> {
     pub(super) fn open(cleaner: &'a Cleaner, log: &'a LocalLog, closed: &'a Closed) -> io::Result<Self> {
+        let log_start = log.bounds().log_start;
         Ok(Self {
             cleaner,
             log,
             closed,
             file: cleaner.files.of(&closed.segment, Part::Log)?,
-            log_start: log.bounds().log_start,
+            log_start,
             at: 0,
             next: closed.segment.base(),
             epoch: LeaderEpoch(0),
             buffer: BytesMut::new(),
             loan: None,
-            aborting: HashSet::new(),
-            ahead: VecDeque::new(),
+            visibility: BatchVisibility::new(log_start, Vec::new()),
             searched: Offset::ZERO,
         })
     }
@@ -76,10 +73,12 @@ impl<'a> Source<'a> {
     pub(super) fn next(&mut self) -> io::Result<Option<RecordBatch>> {
         while self.at < self.closed.segment.len() {
             let batch = self.read()?;
-            if self.next > self.log_start
-                && batch.header().record_count > 0
-                && !self.is_aborted(batch.header())?
+            let header = batch.header();
+            if header.is_transactional() && header.base_offset >= self.searched && self.next > self.log_start
             {
+                self.search_aborted(header.base_offset.max(self.log_start))?;
+            }
+            if self.visibility.shows(header) {
                 return Ok(Some(batch));
             }
         }
@@ -129,24 +128,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Follows the transactions as a consumer does.
-    fn is_aborted(&mut self, header: &BatchHeader) -> io::Result<bool> {
-        if !header.is_transactional() {
-            return Ok(false);
-        }
-        if header.base_offset >= self.searched {
-            self.search(header.base_offset.max(self.log_start))?;
-        }
-        while let Some((_, producer)) = self.ahead.pop_front_if(|(first, _)| *first <= header.base_offset) {
-            self.aborting.insert(producer);
-        }
-        if header.is_control() {
-            self.aborting.remove(&header.producer_id);
-        }
-        Ok(self.aborting.contains(&header.producer_id))
-    }
-
-    fn search(&mut self, from: Offset) -> io::Result<()> {
+    fn search_aborted(&mut self, from: Offset) -> io::Result<()> {
         let mut search = AbortedSearch::new(from..self.closed.end, ABORTED_AT_ONCE);
         let indexes = self.log.with(|view| view.search_aborted(&mut search));
         let search =
@@ -154,8 +136,8 @@ impl<'a> Source<'a> {
                 ReadError::OutOfRange { .. } => ErrorKind::Interrupted.into(),
                 error => io::Error::other(error),
             })?;
-        (self.searched, self.ahead) = (search.range().end, search.into_found().into());
-        self.aborting.clear();
+        self.searched = search.range().end;
+        self.visibility = BatchVisibility::new(self.log_start, search.into_found());
         Ok(())
     }
 

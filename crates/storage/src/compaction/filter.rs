@@ -30,10 +30,7 @@ impl RecordFilter {
     }
 
     /// Calls `each` once with the key of every record.
-    ///
-    /// # Errors
-    /// See [`BatchFilter::for_each_key`].
-    pub fn for_each(
+    pub(super) fn for_each(
         &mut self,
         batch: &RecordBatch,
         each: &mut dyn FnMut(&RecordKey<'_>),

@@ -5,8 +5,10 @@
 
 use std::{fmt, hint::black_box, ops::Range};
 
-use ottla_records::Offset;
+use ottla_records::{Offset, RecordBatch};
 use siphasher::sip128::SipHasher13;
+
+use super::{RecordFilter, UnreadableBatch};
 
 /// A hash, and the number of its last record. Numbers count offsets from 1, so 0 is a free slot.
 type Slot = [u32; 5];
@@ -29,7 +31,8 @@ pub struct KeyMap {
     replaced: Vec<u8>,
     /// The offset of number 1.
     first: Option<Offset>,
-    /// Records before this offset are mapped.
+    /// The records from `start` to before `end` are mapped.
+    start: Offset,
     end: Offset,
 }
 
@@ -46,6 +49,7 @@ impl KeyMap {
             room: slots * LOAD / 100,
             replaced,
             first: None,
+            start: offsets.start,
             end: offsets.end,
         }
     }
@@ -60,8 +64,27 @@ impl KeyMap {
         self.end
     }
 
+    /// Whether any of these offsets is to be mapped.
+    pub fn wants(&self, offsets: Range<Offset>) -> bool {
+        offsets.start.max(self.start) < offsets.end.min(self.end)
+    }
+
+    /// Adds the keys of the next batch that is not aborted.
+    pub fn add(&mut self, batch: &RecordBatch, filter: &mut RecordFilter) -> Result<(), UnreadableBatch> {
+        let header = batch.header();
+        if header.is_control() || !self.wants(header.base_offset..header.next_offset()) {
+            return Ok(());
+        }
+        let added = filter.for_each(batch, &mut |record| {
+            if let Some(key) = record.key.filter(|_| record.offset >= self.start) {
+                self.insert(key, record.offset);
+            }
+        });
+        added.map_err(|error| UnreadableBatch(header.base_offset, error))
+    }
+
     /// Adds the next record. It counts after [`flush`](Self::flush).
-    pub fn insert(&mut self, key: &[u8], offset: Offset) {
+    fn insert(&mut self, key: &[u8], offset: Offset) {
         let number = u32::try_from(offset.0 - self.first.get_or_insert(offset).0 + 1).ok();
         let Some(number) = number.filter(|_| offset < self.end && self.room > 0) else {
             self.end = self.end.min(offset);
@@ -74,7 +97,7 @@ impl KeyMap {
     }
 
     /// Puts the queued keys into their slots.
-    pub fn flush(&mut self) {
+    pub(super) fn flush(&mut self) {
         // These reads do not depend on each other, so their cache misses overlap.
         black_box(self.queue.iter().fold(0, |all, new| all ^ self.slots[self.home(new)][4]));
         for new in &self.queue {
@@ -92,7 +115,7 @@ impl KeyMap {
     }
 
     /// Whether a later mapped record has the same key.
-    pub fn is_replaced(&self, key: &[u8], offset: Offset) -> bool {
+    pub(super) fn is_replaced(&self, key: &[u8], offset: Offset) -> bool {
         let Some(first) = self.first.filter(|_| offset < self.end) else { return false };
         let number = (offset.0 - first.0 + 1).max(0);
         if number > 0 && number / 8 < self.replaced.len() as i64 {
@@ -102,7 +125,7 @@ impl KeyMap {
     }
 
     /// Whether the offset alone tells that a later record has the same key.
-    pub fn is_known_replaced(&self, offset: Offset) -> bool {
+    pub(super) fn is_known_replaced(&self, offset: Offset) -> bool {
         let number = self.first.and_then(|first| usize::try_from(offset.0 - first.0 + 1).ok()).unwrap_or(0);
         self.replaced.get(number / 8).is_some_and(|bits| bits & 1 << (number % 8) != 0)
     }

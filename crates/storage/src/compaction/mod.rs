@@ -1,22 +1,39 @@
-//! Compaction keeps the last record of each key. These are its settings, and the parts that all storages share.
+//! Compaction keeps the last record of each key. These are its settings and rules. A storage supplies its closed segments,
+//! reads their batches, and writes the batches that stay.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `key_map` | the last offset of each key |
+//! | `plan` | whether a log needs a round, and which offsets the round maps |
+//! | `visibility` | leaves out aborted and deleted batches |
+//! | `key_map` | the first half of a round: finds the last offset of each key |
+//! | `rules` | the second half: which records and markers stay |
 //! | `filter` | reads and removes the records of a batch, within the memory budget |
-//! | `rules` | which records and markers stay |
 
 mod filter;
 mod key_map;
+mod plan;
 mod rules;
+mod visibility;
 
 use std::time::Duration;
+
+use ottla_records::{ConvertError, Offset, TimestampMs};
+use thiserror::Error;
 
 pub use self::{
     filter::RecordFilter,
     key_map::KeyMap,
+    plan::{Cleanable, CompactionNeed, SegmentSummary},
     rules::{CompactionRules, KeptBatch},
+    visibility::BatchVisibility,
 };
+
+/// Joining segments delays retention by at most `retention.ms` divided by this.
+const RETENTION_PERIODS: i64 = 16;
+/// The shortest pause without work, so that a setting of 0 does not take a whole core.
+pub const CLEANER_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// After an error, a log waits for this many times `log.cleaner.backoff.ms`.
+const BACKOFFS_AFTER_ERROR: u32 = 20;
 
 /// The settings of a compacted topic.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -31,6 +48,18 @@ pub struct Compaction {
     pub delete_retention: Duration,
 }
 
+impl Compaction {
+    /// Whether a record of this time may be cleaned. `now` is `None` while the clock cannot be trusted.
+    pub fn is_old_enough(&self, time: TimestampMs, now: Option<TimestampMs>) -> bool {
+        self.min_lag.is_zero() || has_age(time, self.min_lag, now)
+    }
+
+    /// Whether a record of this time must be cleaned.
+    pub fn is_overdue(&self, time: TimestampMs, now: Option<TimestampMs>) -> bool {
+        self.max_lag.is_some_and(|lag| has_age(time, lag, now))
+    }
+}
+
 /// How often and how fast logs are cleaned.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanerPace {
@@ -38,4 +67,42 @@ pub struct CleanerPace {
     pub backoff: Duration,
     /// `log.cleaner.io.max.bytes.per.second`: the limit for reads and writes together.
     pub bytes_per_second: f64,
+}
+
+impl CleanerPace {
+    /// The pause between two passes over all logs.
+    pub fn pause(self) -> Duration {
+        self.backoff.max(CLEANER_PAUSE_MIN)
+    }
+
+    /// How long the cleaner leaves a log alone after an error.
+    pub fn pause_after_error(self) -> Duration {
+        self.pause().saturating_mul(BACKOFFS_AFTER_ERROR)
+    }
+
+    /// The least time that reading or writing this many bytes must take.
+    pub fn time_for(self, bytes: usize) -> Duration {
+        Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.max(1.0))
+    }
+}
+
+/// The records of the batch at this offset cannot be read or compressed.
+#[derive(Debug, Error)]
+#[error(
+    "the batch at offset {0} cannot be read: {1}{advice}",
+    advice = if *.1 == ConvertError::Memory { "; raise memory.budget" } else { "" }
+)]
+pub struct UnreadableBatch(Offset, ConvertError);
+
+/// A round joins only segments of the same period, because retention goes by the newest record of a segment.
+pub fn retention_period(newest: TimestampMs, retention: Duration) -> i64 {
+    newest.0 / (millis(retention) / RETENTION_PERIODS).max(1)
+}
+
+fn has_age(time: TimestampMs, age: Duration, now: Option<TimestampMs>) -> bool {
+    now.is_some_and(|now| now.0.saturating_sub(time.0) >= millis(age))
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

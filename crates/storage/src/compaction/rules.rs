@@ -9,7 +9,7 @@ use std::{collections::HashSet, time::Duration};
 
 use ottla_records::{ConvertError, Offset, ProducerId, RecordBatch, TimestampMs};
 
-use super::{filter::RecordFilter, key_map::KeyMap};
+use super::{UnreadableBatch, filter::RecordFilter, key_map::KeyMap, millis};
 
 /// A marker stays at least this long. A fetch that has just listed an aborted transaction must still find its end.
 const MARKER_RETENTION: Duration = Duration::from_secs(60);
@@ -42,20 +42,22 @@ pub struct CompactionRules {
 impl CompactionRules {
     /// `now` is `None` if the clock cannot be trusted. `last` is the last offset of the log.
     pub fn new(
-        keys: KeyMap,
+        mut keys: KeyMap,
         filter: RecordFilter,
         now: Option<TimestampMs>,
         delete_retention: Duration,
         last: Offset,
     ) -> Self {
+        keys.flush();
         Self { keys, filter, now, delete_retention, last, with_records: HashSet::new(), kept: Vec::new() }
     }
 
     /// Compacts a batch that is not aborted. Returns `None` if no record stays.
-    ///
-    /// # Errors
-    /// If its records cannot be read or compressed.
-    pub fn apply(&mut self, batch: &RecordBatch) -> Result<Option<KeptBatch>, ConvertError> {
+    pub fn apply(&mut self, batch: &RecordBatch) -> Result<Option<KeptBatch>, UnreadableBatch> {
+        self.compact(batch).map_err(|error| UnreadableBatch(batch.header().base_offset, error))
+    }
+
+    fn compact(&mut self, batch: &RecordBatch) -> Result<Option<KeptBatch>, ConvertError> {
         let header = batch.header();
         let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
         // A mirrored batch can bring a horizon, although the earlier values of its keys are still here.
@@ -75,10 +77,11 @@ impl CompactionRules {
         if header.is_transactional() && !header.is_control() {
             self.with_records.insert(header.producer_id);
         }
-        let new_horizon =
-            self.now.zip(retention).filter(|_| horizon.is_none() && is_mapped).map(|(now, retention)| {
-                TimestampMs(now.0.saturating_add(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX)))
-            });
+        let new_horizon = self
+            .now
+            .zip(retention)
+            .filter(|_| horizon.is_none() && is_mapped)
+            .map(|(now, retention)| TimestampMs(now.0.saturating_add(millis(retention))));
         let batch = if new_horizon.is_some() || self.kept.contains(&false) {
             RecordBatch::parse(self.filter.retain(batch, &self.kept, new_horizon)?)?
         } else {

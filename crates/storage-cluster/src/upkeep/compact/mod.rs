@@ -2,11 +2,13 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `plan` | whether a log needs a new segment or a round |
+//! | `plan` | hands the segments to the planner, and decides whether runs must become a segment first |
 //! | `round` | one round: maps the keys of the new records, then replaces the segments in order |
 //! | `source`, `output` | read the old segments, and write the new ones |
 //!
-//! It cleans only segments, and one log at a time. The rows of the segments have all its progress.
+//! [`ottla_storage::compaction`] decides when a round is due, and which records and markers stay.
+//!
+//! The cleaner cleans only segments, and one log at a time. The rows of the segments have all its progress.
 
 mod output;
 mod plan;
@@ -24,14 +26,17 @@ use std::{
 };
 
 use ottla_records::{LeaderEpoch, LogId, Offset};
-use ottla_storage::{CleanerPace, Log, ReadError, StorageMetrics};
+use ottla_storage::{
+    CleanerPace, Log, ReadError, StorageMetrics,
+    compaction::{CLEANER_PAUSE_MIN, UnreadableBatch},
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
 
-use self::plan::Scene;
+use self::plan::LogPlan;
 use crate::{
     content::Content,
     log::{ClusterLog, fetch::FetchError},
@@ -39,16 +44,12 @@ use crate::{
     shared::{Life, Shared},
 };
 
-/// The shortest pause without work, so that a setting of 0 does not take a whole core.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// The longest pause while a log waits for a segment or for its next round.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
-/// After an error, a log waits for this many times `log.cleaner.backoff.ms`.
-const BACKOFFS_AFTER_ERROR: u32 = 20;
 /// How many segments one query returns.
 const PAGE: usize = 1000;
 
-/// The cleaner's pace, memory and metrics. They outlast a life.
+/// The cleaner's pace, memory and metrics. They outlast an incarnation of the broker.
 #[derive(Default)]
 pub(crate) struct Cleaning {
     /// The cleaner waits until this is set.
@@ -104,20 +105,20 @@ pub(super) async fn keep_compacting(shared: &Arc<Shared>, life: &Life) -> Result
         let is_busy = watched.values().any(|it| it.next != Next::Pass);
         let pause = |pace: CleanerPace| {
             let left = pace.backoff.saturating_sub(passed_at.elapsed());
-            if is_busy { left.min(BUSY_PAUSE) } else { left }.max(BACKOFF_MIN)
+            if is_busy { left.min(BUSY_PAUSE) } else { left }.max(CLEANER_PAUSE_MIN)
         };
-        let backoff = shared.cleaning.pause(pause).await.backoff.max(BACKOFF_MIN);
-        let is_pass = passed_at.elapsed() >= backoff;
+        let pace = shared.cleaning.pause(pause).await;
+        let is_pass = passed_at.elapsed() >= pace.pause();
         if is_pass {
             watched = compacted_logs(shared, watched);
         }
         for log in watched.values_mut().filter(|it| is_pass || it.next != Next::Pass) {
-            let wait = backoff.saturating_mul(BACKOFFS_AFTER_ERROR);
+            let wait = pace.pause_after_error();
             if shared.bucket.is_failing() || log.failure.as_ref().is_some_and(|(at, _)| at.elapsed() < wait) {
                 continue;
             }
             log.failure = None;
-            let Err(stop) = log.visit(life, backoff, is_pass).await else { continue };
+            let Err(stop) = log.visit(life, pace.pause(), is_pass).await else { continue };
             log.next = Next::Pass;
             match stop {
                 Stop::Lost(lost) => return Err(lost),
@@ -160,6 +161,12 @@ impl From<FetchError> for Stop {
             FetchError::Lost(lost) => Self::Lost(lost),
             error => Self::Failed(error.to_string()),
         }
+    }
+}
+
+impl From<UnreadableBatch> for Stop {
+    fn from(error: UnreadableBatch) -> Self {
+        Self::Failed(error.to_string())
     }
 }
 
@@ -226,25 +233,25 @@ struct Watched {
 }
 
 impl Watched {
-    /// Does what the log needs.
+    /// Asks for a new segment or runs a round, if one is due.
     async fn visit(&mut self, life: &Life, backoff: Duration, is_pass: bool) -> Result<(), Stop> {
         let (start, cut, awaits_cut) = self.served.look(|it| (it.start, it.cut, it.awaits_cut()))?;
         if awaits_cut && !is_pass {
             return Ok(());
         }
         self.list_segments(life, start, cut).await?;
-        let scene = Scene::of(&self.served, &self.segments)?;
+        let plan = LogPlan::of(&self.served, &self.segments)?;
         // A round follows each cut. Otherwise a busy log could ask for one cut after the other.
         if self.next == Next::Pass
-            && let Some(end) = scene.wanted_cut(&self.served, backoff)
+            && let Some(end) = plan.wanted_cut(&self.served, backoff)
         {
             self.next = Next::Cut;
             return self.served.look(|content| content.wanted_cut = end);
         }
         self.next = if awaits_cut { Next::Cut } else { Next::Pass };
-        if let Some(plan) = scene.round() {
+        if let Some(dirty) = plan.round() {
             self.listed = None;
-            if round::clean(&self.served, life, plan).await? {
+            if round::clean(&self.served, life, plan, dirty).await? {
                 self.next = Next::Round;
             }
         }
@@ -279,7 +286,7 @@ impl Watched {
     }
 }
 
-/// The compacted logs that this broker serves, with what is known about them.
+/// The compacted logs that this broker serves, each with its state from `known`.
 fn compacted_logs(shared: &Arc<Shared>, mut known: BTreeMap<LogId, Watched>) -> BTreeMap<LogId, Watched> {
     let state = shared.state.lock();
     let watch = |id: &LogId| {
@@ -299,8 +306,4 @@ fn compacted_logs(shared: &Arc<Shared>, mut known: BTreeMap<LogId, Watched>) -> 
         Some((*id, known.remove(id).filter(is_same).unwrap_or_else(new)))
     };
     state.logs.keys().filter_map(watch).collect()
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

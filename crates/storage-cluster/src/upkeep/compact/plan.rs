@@ -1,53 +1,47 @@
-//! Decides whether a log needs a new segment or a round of cleaning, and which segments that may change.
+//! Asks [`Cleanable`] whether the segments of a log need a round, and decides whether its runs must become a segment first.
 
-use std::{ops::Range, time::Duration};
+use std::{convert::Infallible, ops::Range, time::Duration};
 
 use ottla_records::{Offset, TimestampMs};
-use ottla_storage::{Compaction, Log, LogSettings};
+use ottla_storage::{
+    Compaction, Log, LogSettings,
+    compaction::{Cleanable, CompactionNeed, SegmentSummary},
+};
 
-use super::{Served, Stop, millis};
+use super::{Served, Stop};
 use crate::{content::Placed, meta::SegmentRow};
 
 /// A cut and its round cost two uploads. So the runs of a slow log wait for this many times `log.cleaner.backoff.ms`,
 /// multiplied by `min.cleanable.dirty.ratio`. That is half an hour by default.
 const BACKOFFS_BEFORE_CUT: f64 = 240.0;
 
-/// The work of a round.
-pub(super) struct Plan<'a> {
+/// The settings and segments of a log at one moment.
+pub(super) struct LogPlan<'a> {
     pub(super) settings: LogSettings,
     pub(super) compaction: Compaction,
-    /// The first segments of the log.
-    pub(super) segments: &'a [SegmentRow],
-    /// The offsets whose keys are mapped. Empty if the round only removes tombstones and markers.
-    pub(super) dirty: Range<Offset>,
-}
-
-/// The input of the rules.
-pub(super) struct Scene<'a> {
-    settings: LogSettings,
-    compaction: Compaction,
     now: TimestampMs,
     last_stable: Offset,
-    /// The segments that may be cleaned, and how many of them are clean.
-    segments: &'a [SegmentRow],
-    clean: usize,
-    /// Whether no other segments follow them.
-    has_all: bool,
+    pub(super) segments: &'a [SegmentRow],
+    cleanable: Cleanable,
 }
 
-impl<'a> Scene<'a> {
-    pub(super) fn of(served: &Served, all: &'a [SegmentRow]) -> Result<Self, Stop> {
+impl<'a> LogPlan<'a> {
+    pub(super) fn of(served: &Served, segments: &'a [SegmentRow]) -> Result<Self, Stop> {
         let last_stable = served.look(|content| content.bounds().last_stable)?;
         let settings = served.log.opened.settings.lock().clone();
         let (compaction, now) =
             (settings.compaction.ok_or(Stop::Interrupted)?, served.log.shared.world.clock.wall());
-        let stable = &all[..all.partition_point(|row| row.end <= last_stable)];
-        let clean = stable.iter().take_while(|row| row.clean_end == Some(row.end)).count();
-        let mut scene =
-            Self { settings, compaction, now, last_stable, segments: stable, clean, has_all: false };
-        let old = stable[clean..].iter().take_while(|row| scene.is_old_enough(time_of(row))).count();
-        (scene.segments, scene.has_all) = (&stable[..clean + old], clean + old == all.len());
-        Ok(scene)
+        let summaries = segments.iter().map(|row| SegmentSummary {
+            offsets: row.base..row.end,
+            bytes: row.size.into(),
+            clean_end: row.clean_end,
+            horizon: row.horizon,
+        });
+        // The maximum lag goes by the time of writing. Records with old timestamps would otherwise cause a cut in each pass.
+        let (newest, oldest) = (|at| Ok(time_of(&segments[at])), |at: usize| Ok(segments[at].oldest_at));
+        let Ok(cleanable) =
+            Cleanable::new::<Infallible>(&compaction, Some(now), last_stable, summaries, newest, oldest);
+        Ok(Self { settings, compaction, now, last_stable, segments, cleanable })
     }
 
     /// The offset up to which the runs should become segments, so that they can be cleaned.
@@ -57,57 +51,31 @@ impl<'a> Scene<'a> {
         let written_at =
             |placed: &Placed| state.objects.get(&placed.object).map_or(self.now, |it| it.written_at);
         let oldest_at = written_at(content.runs.front()?);
-        if self.is_overdue(oldest_at) {
+        if self.compaction.is_overdue(oldest_at, Some(self.now)) {
             return Some(content.end);
+        }
+        if self.cleanable.segment_count() < self.segments.len() {
+            return None;
         }
         let may_be_cleaned = |placed: &&Placed| {
             let time = if placed.run.max_time.0 < 0 { written_at(placed) } else { placed.run.max_time };
-            self.has_all && placed.run.next <= self.last_stable && self.is_old_enough(time)
+            placed.run.next <= self.last_stable && self.compaction.is_old_enough(time, Some(self.now))
         };
         let runs = content.runs.iter().take_while(may_be_cleaned);
         let (bytes, end) =
             runs.fold((0, None), |(bytes, _), it| (bytes + u64::from(it.run.len), Some(it.run.next)));
-        let patience = millis(backoff) as f64 * BACKOFFS_BEFORE_CUT * self.compaction.dirty_ratio;
-        let has_waited = self.age(oldest_at) >= (patience as i64).min(millis(self.settings.segment_age));
-        end.filter(|_| (has_waited || bytes >= self.settings.segment_bytes.into()) && self.is_dirty(bytes))
+        let patience = backoff.as_millis() as f64 * BACKOFFS_BEFORE_CUT * self.compaction.dirty_ratio;
+        let patience = patience.min(self.settings.segment_age.as_millis() as f64) as i64;
+        let has_waited = self.now.0.saturating_sub(oldest_at.0) >= patience;
+        end.filter(|_| {
+            (has_waited || bytes >= self.settings.segment_bytes.into()) && self.cleanable.is_dirty_with(bytes)
+        })
     }
 
-    /// The round that is due.
-    pub(super) fn round(self) -> Option<Plan<'a>> {
-        let (clean, dirty) = self.segments.split_at(self.clean);
-        let end = self.segments.last()?.end;
-        let start = dirty.first().map_or(end, |row| row.clean_end.unwrap_or(row.base));
-        // A round that ran out of memory has left its last segment partly clean.
-        let is_begun = dirty.first().is_some_and(|row| row.clean_end.is_some());
-        let dirty = if is_begun || self.is_dirty(0) || dirty.iter().any(|row| self.is_overdue(row.oldest_at))
-        {
-            start..end
-        } else if clean.iter().any(|row| row.horizon.is_some_and(|horizon| horizon <= self.now)) {
-            start..start
-        } else {
-            return None;
-        };
-        Some(Plan { settings: self.settings, compaction: self.compaction, segments: self.segments, dirty })
-    }
-
-    /// Whether the ratio is exceeded with this many more new bytes.
-    fn is_dirty(&self, more: u64) -> bool {
-        let bytes =
-            |rows: &[SegmentRow]| (more + rows.iter().map(|row| u64::from(row.size)).sum::<u64>()) as f64;
-        bytes(&self.segments[self.clean..]) > self.compaction.dirty_ratio * bytes(self.segments)
-    }
-
-    fn is_old_enough(&self, time: TimestampMs) -> bool {
-        self.compaction.min_lag.is_zero() || self.age(time) >= millis(self.compaction.min_lag)
-    }
-
-    /// This goes by the time of writing. Records with old timestamps would otherwise cause a cut in each pass.
-    fn is_overdue(&self, written_at: TimestampMs) -> bool {
-        self.compaction.max_lag.is_some_and(|lag| self.age(written_at) >= millis(lag))
-    }
-
-    fn age(&self, time: TimestampMs) -> i64 {
-        self.now.0.saturating_sub(time.0)
+    /// The offsets to map, if a round is due.
+    pub(super) fn round(&self) -> Option<Range<Offset>> {
+        let CompactionNeed::Round(dirty) = self.cleanable.need(self.last_stable) else { return None };
+        Some(dirty)
     }
 }
 

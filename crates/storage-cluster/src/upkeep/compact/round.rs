@@ -3,18 +3,19 @@
 //! Each step replaces some neighbours in one commit, from the oldest on. So a tombstone, a marker or the entry of an aborted
 //! transaction never goes before the records that it hides, wherever the round is interrupted.
 
-use std::{mem, ops::Range, time::Duration};
+use std::{mem, ops::Range};
 
-use ottla_records::{ConvertError, LeaderEpoch, Offset, RecordBatch, TimestampMs};
+use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
-    CleanerPace, CompactionRules, KeptBatch, KeyMap, Log, LogSettings, RecordFilter, Reservation,
+    CleanerPace, Log, LogSettings, Reservation,
+    compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, retention_period},
 };
 use tokio::{task::spawn_blocking, time::Instant};
 
 use super::{
-    Counted, Served, Stop, millis,
+    Counted, Served, Stop,
     output::Output,
-    plan::{Plan, time_of},
+    plan::{LogPlan, time_of},
     source::Source,
 };
 use crate::{
@@ -24,8 +25,6 @@ use crate::{
     upkeep::save::{Addition, Snapshot, save},
 };
 
-/// Joining delays retention by at most `retention.ms` divided by this.
-const RETENTION_PERIODS: i64 = 16;
 /// Even with very little memory, a batch may take this much to be decompressed.
 const CODEC_BYTES_MIN: usize = 8 << 20;
 
@@ -80,11 +79,16 @@ struct Rewrite<'a> {
     new: Vec<SegmentRow>,
 }
 
-/// Runs a round. Returns whether some keys did not fit into memory, and need another one.
-pub(super) async fn clean(served: &Served, life: &Life, plan: Plan<'_>) -> Result<bool, Stop> {
+/// Runs a round that maps the offsets `dirty`. Returns whether some keys did not fit into memory, and need another one.
+pub(super) async fn clean(
+    served: &Served,
+    life: &Life,
+    plan: LogPlan<'_>,
+    mut dirty: Range<Offset>,
+) -> Result<bool, Stop> {
     let (shared, began) = (&*served.log.shared, Instant::now());
     let mut round = Round { shared, life, served, sizes: Sizes::new(&shared.limits), allowed_at: began };
-    let (mut dirty, mut failure) = (plan.dirty.clone(), None);
+    let mut failure = None;
     let Mapped { keys, filter, memory: _memory } = loop {
         match round.map_keys(plan.segments, &dirty).await {
             Ok(mapped) => break mapped,
@@ -130,10 +134,7 @@ pub(super) async fn clean(served: &Served, life: &Life, plan: Plan<'_>) -> Resul
 impl Round<'_> {
     /// Waits until this many bytes may be read or written.
     pub(super) async fn allow(&mut self, bytes: usize) -> Result<(), Stop> {
-        let wait = |pace: CleanerPace| {
-            Duration::from_secs_f64(bytes as f64 / pace.bytes_per_second.max(1.0))
-                .saturating_sub(self.allowed_at.elapsed())
-        };
+        let wait = |pace: CleanerPace| pace.time_for(bytes).saturating_sub(self.allowed_at.elapsed());
         self.shared.cleaning.pause(wait).await;
         self.allowed_at = Instant::now();
         self.served.look(|_| ())
@@ -158,8 +159,8 @@ impl Round<'_> {
         let (borrowed, most) = (cleaning.borrowed.clone(), limits.pending.max(CODEC_BYTES_MIN));
         let filter = RecordFilter::new(self.sizes.codecs, most, move |bytes| Counted::new(&borrowed, bytes));
         let mut mapped = Mapped { keys, filter, memory };
-        for row in segments.iter().filter(|row| dirty.start < row.end) {
-            if row.base.max(dirty.start) < mapped.keys.end() {
+        for row in segments {
+            if mapped.keys.wants(row.base..row.end) {
                 mapped = self.map_segment(row, dirty.start, mapped).await.map_err(|stop| (row.base, stop))?;
             }
         }
@@ -179,23 +180,7 @@ impl Round<'_> {
         let (mut source, mut visibility) = Source::open(self, row, start).await?;
         while let Some(chunk) = source.next(self, mapped.keys.end()).await? {
             (mapped, visibility) = compute(move || {
-                let Mapped { keys, filter, .. } = &mut mapped;
-                chunk.for_each(&mut visibility, |batch| {
-                    let header = batch.header();
-                    if header.is_control()
-                        || header.next_offset() <= start
-                        || header.base_offset >= keys.end()
-                    {
-                        return Ok(());
-                    }
-                    let inserted = filter.for_each(batch, &mut |record| {
-                        if let Some(key) = record.key.filter(|_| record.offset >= start) {
-                            keys.insert(key, record.offset);
-                        }
-                    });
-                    inserted.map_err(|error| unreadable(batch, &error))
-                })?;
-                keys.flush();
+                chunk.for_each(&mut visibility, |batch| Ok(mapped.keys.add(batch, &mut mapped.filter)?))?;
                 Ok((mapped, visibility))
             })
             .await?;
@@ -213,10 +198,8 @@ impl Rewrite<'_> {
     ) -> Result<CompactionRules, Stop> {
         let (log, first, size) = (round.served.log.id(), self.old[0], round.sizes.output);
         let (mut output, mut last, mut epoch) = (Output::new(log, first.base), first, LeaderEpoch(0));
-        // Retention goes by the newest record of a segment. So only segments of the same period are joined.
-        let retention = self.settings.retention_age;
         let period =
-            |row: &SegmentRow| Some(time_of(row).0 / (millis(retention?) / RETENTION_PERIODS).max(1));
+            |row: &SegmentRow| self.settings.retention_age.map(|age| retention_period(time_of(row), age));
         let joined_max = size.min(self.settings.segment_bytes as usize);
         while let Some((row, rest)) = self.old.split_first()
             && (*row == first
@@ -230,8 +213,7 @@ impl Rewrite<'_> {
                 (rules, visibility, output, full) = compute(move || {
                     let mut full = Vec::new();
                     chunk.for_each(&mut visibility, |batch| {
-                        let kept = rules.apply(batch).map_err(|error| unreadable(batch, &error))?;
-                        let Some(KeptBatch { batch, horizon }) = kept else { return Ok(()) };
+                        let Some(KeptBatch { batch, horizon }) = rules.apply(batch)? else { return Ok(()) };
                         if output.size() > 0 && output.size() + batch.bytes().len() > size {
                             let next = output.successor();
                             full.push(mem::replace(&mut output, next));
@@ -291,7 +273,7 @@ impl Rewrite<'_> {
     }
 }
 
-/// Runs work that decompresses and hashes on another thread than the beats.
+/// Runs work that decompresses and hashes on another thread, so that it does not delay the heartbeats.
 async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Stop> + Send + 'static,
 ) -> Result<T, Stop> {
@@ -300,12 +282,4 @@ async fn compute<T: Send + 'static>(
 
 fn bytes_of(segments: &[SegmentRow]) -> u64 {
     segments.iter().map(|row| u64::from(row.size)).sum()
-}
-
-fn unreadable(batch: &RecordBatch, error: &ConvertError) -> Stop {
-    let advice = if *error == ConvertError::Memory { "; raise memory.budget" } else { "" };
-    Stop::Failed(format!(
-        "the batch at offset {} cannot be read: {error}{advice}",
-        batch.header().base_offset
-    ))
 }

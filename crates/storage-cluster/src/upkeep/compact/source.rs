@@ -1,10 +1,10 @@
 //! Downloads the batches of a segment, checks them, and leaves out those that are aborted or deleted.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ottla_records::{BatchHeader, Batches, LeaderEpoch, Offset, ProducerId, RecordBatch, crc::crc32c};
-use ottla_storage::{AbortedSearch, Log};
+use ottla_records::{Batches, LeaderEpoch, Offset, RecordBatch, crc::crc32c};
+use ottla_storage::{AbortedSearch, Log, compaction::BatchVisibility};
 
 use super::{Stop, round::Round};
 use crate::{format::Run, log::fetch::FetchError, meta::SegmentRow, objects::ObjectId};
@@ -26,34 +26,25 @@ pub(super) struct Chunk {
     bytes: Bytes,
 }
 
-/// Follows the transactions over the chunks of a segment, as a consumer does.
-pub(super) struct Visibility {
-    log_start: Offset,
-    /// The producers whose current transaction is aborted.
-    aborting: HashSet<ProducerId>,
-    /// The aborted transactions that begin later.
-    ahead: VecDeque<(Offset, ProducerId)>,
-}
-
 impl Source {
     /// Opens a segment at the run that has this offset.
     pub(super) async fn open(
         round: &Round<'_>,
         row: &SegmentRow,
         from: Offset,
-    ) -> Result<(Self, Visibility), Stop> {
+    ) -> Result<(Self, BatchVisibility), Stop> {
         let log_start = round.served.look(|content| content.start)?;
         let directory = round.shared.open_segment(round.life, *row).await?.directory;
         let epoch = directory.runs.last().map_or(LeaderEpoch(0), |(_, run)| run.epoch);
         let runs = directory.runs.into_iter().map(|(_, run)| run);
         let runs = VecDeque::from_iter(runs.filter(|run| run.next > from.max(log_start)));
-        let mut ahead = VecDeque::new();
+        let mut aborted = Vec::new();
         // A segment that compaction wrote has no aborted records.
         if let Some(first) = runs.front().filter(|_| row.clean_end.is_none()) {
             let search = AbortedSearch::new(first.base.max(log_start)..row.end, usize::MAX);
-            ahead = round.served.log.clone().find_aborted(search).await?.into_found().into();
+            aborted = round.served.log.clone().find_aborted(search).await?.into_found();
         }
-        let visibility = Visibility { log_start, aborting: HashSet::new(), ahead };
+        let visibility = BatchVisibility::new(log_start, aborted);
         Ok((Self { object: row.object, end: row.end, runs, epoch }, visibility))
     }
 
@@ -80,7 +71,7 @@ impl Chunk {
     /// Calls `each` with the batches that a consumer of committed records gets, and with the markers.
     pub(super) fn for_each(
         mut self,
-        visibility: &mut Visibility,
+        visibility: &mut BatchVisibility,
         mut each: impl FnMut(&RecordBatch) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
         for run in self.runs {
@@ -99,20 +90,5 @@ impl Chunk {
             }
         }
         Ok(())
-    }
-}
-
-impl Visibility {
-    fn shows(&mut self, header: &BatchHeader) -> bool {
-        if header.next_offset() <= self.log_start {
-            return false;
-        }
-        while let Some((_, producer)) = self.ahead.pop_front_if(|(first, _)| *first <= header.base_offset) {
-            self.aborting.insert(producer);
-        }
-        if header.is_control() {
-            self.aborting.remove(&header.producer_id);
-        }
-        header.record_count > 0 && !(header.is_transactional() && self.aborting.contains(&header.producer_id))
     }
 }

@@ -1,0 +1,104 @@
+//! Decides whether a log needs a round of cleaning, and which offsets the round maps.
+
+use std::ops::Range;
+
+use ottla_records::{Offset, TimestampMs};
+
+use super::Compaction;
+
+/// A closed segment of any storage, as far as planning needs it.
+#[derive(Debug)]
+pub struct SegmentSummary {
+    pub offsets: Range<Offset>,
+    pub bytes: u64,
+    /// The first offset that no round has mapped. `None` unless a round wrote the segment.
+    pub clean_end: Option<Offset>,
+    /// When the first of its tombstones or markers may go.
+    pub horizon: Option<TimestampMs>,
+}
+
+/// The work that a log needs.
+#[derive(Clone, Debug)]
+pub enum CompactionNeed {
+    Nothing,
+    /// A round is due, but only with segments that the storage cannot replace yet.
+    MoreSegments,
+    /// A round that maps the keys of these offsets. They are empty if it only removes tombstones and markers.
+    Round(Range<Offset>),
+}
+
+/// The first segments of a log, which compaction may change.
+#[derive(Debug)]
+pub struct Cleanable {
+    segments: Vec<SegmentSummary>,
+    /// How many of them are clean.
+    clean: usize,
+    dirty_ratio: f64,
+    is_overdue: bool,
+    now: Option<TimestampMs>,
+}
+
+impl Cleanable {
+    /// Takes the segments before the last stable offset that `min.compaction.lag.ms` allows.
+    ///
+    /// `newest` and `oldest` give the times of the segment with an index, for the minimum and the maximum lag. They may read
+    /// the disk, so they are called only if that lag is set. `now` is `None` while the clock cannot be trusted.
+    pub fn new<E>(
+        compaction: &Compaction,
+        now: Option<TimestampMs>,
+        last_stable: Offset,
+        closed: impl Iterator<Item = SegmentSummary>,
+        newest: impl Fn(usize) -> Result<TimestampMs, E>,
+        oldest: impl Fn(usize) -> Result<TimestampMs, E>,
+    ) -> Result<Self, E> {
+        let mut segments = Vec::from_iter(closed.take_while(|it| it.offsets.end <= last_stable));
+        let clean = segments.iter().take_while(|it| it.clean_end == Some(it.offsets.end)).count();
+        for at in (clean..segments.len()).take_while(|_| !compaction.min_lag.is_zero()) {
+            if !compaction.is_old_enough(newest(at)?, now) {
+                segments.truncate(at);
+                break;
+            }
+        }
+        let mut is_overdue = false;
+        for at in (clean..segments.len()).take_while(|_| compaction.max_lag.is_some() && now.is_some()) {
+            is_overdue = is_overdue || compaction.is_overdue(oldest(at)?, now);
+        }
+        Ok(Self { segments, clean, dirty_ratio: compaction.dirty_ratio, is_overdue, now })
+    }
+
+    pub fn segment_count(&self) -> usize {
+        self.segments.len()
+    }
+
+    /// Whether `min.cleanable.dirty.ratio` would be exceeded with this many more new bytes.
+    pub fn is_dirty_with(&self, more: u64) -> bool {
+        self.exceeds_ratio(&self.segments, more)
+    }
+
+    /// The storage can replace only the segments before the offset `replaceable_end`.
+    pub fn need(&self, replaceable_end: Offset) -> CompactionNeed {
+        let Some(last) = self.segments.last() else { return CompactionNeed::Nothing };
+        let (clean, dirty) = self.segments.split_at(self.clean);
+        let start = dirty.first().map_or(last.offsets.end, |it| it.clean_end.unwrap_or(it.offsets.start));
+        // A round that ran out of memory has left its last segment partly clean.
+        let is_begun = dirty.first().is_some_and(|it| it.clean_end.is_some());
+        let is_due = |segments: &[SegmentSummary]| {
+            segments.len() > self.clean && (self.is_overdue || is_begun || self.exceeds_ratio(segments, 0))
+        };
+        let replaceable = self.segments.partition_point(|it| it.offsets.end <= replaceable_end);
+        if is_due(&self.segments[..replaceable]) {
+            CompactionNeed::Round(start..self.segments[replaceable - 1].offsets.end)
+        } else if is_due(&self.segments) {
+            CompactionNeed::MoreSegments
+        } else if clean.iter().any(|it| it.horizon.is_some() && it.horizon <= self.now) {
+            CompactionNeed::Round(start..start)
+        } else {
+            CompactionNeed::Nothing
+        }
+    }
+
+    fn exceeds_ratio(&self, segments: &[SegmentSummary], more: u64) -> bool {
+        let bytes = |of: &[SegmentSummary]| (more + of.iter().map(|it| it.bytes).sum::<u64>()) as f64;
+        bytes(&segments[self.clean..]) > self.dirty_ratio * bytes(segments)
+    }
+}
