@@ -133,6 +133,11 @@ impl Broker {
         self.tenure(name).is_some()
     }
 
+    /// Whether the broker owns all shards from its start to its end.
+    pub(crate) fn owns_all_shards(&self) -> bool {
+        self.cluster().is_none()
+    }
+
     /// The right to coordinate a group or a transactional id, if this broker has it.
     pub(crate) fn tenure(&self, name: &str) -> Option<Tenure> {
         match self.cluster() {

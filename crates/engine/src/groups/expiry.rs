@@ -9,16 +9,20 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_coordinator::consumer::Topics as _;
+use ottla_records::TopicId;
 use ottla_storage::{Expirable, Expiry, StateStoreError};
 
-use super::{error::GroupError, handle::WeakGroups};
+use super::{error::GroupError, group::EMPTY, handle::Groups};
 use crate::broker::Broker;
 
 /// How many groups one call to the store returns.
 const PAGE: usize = 200;
+/// How many expired offsets are deleted in one transaction.
+const EXPIRED_AT_ONCE: usize = 1000;
 
-/// Checks all groups once. Stops early when the broker stops.
-pub(super) async fn sweep(groups: &WeakGroups, retention: Duration) -> Result<(), GroupError> {
+/// Checks all groups once.
+pub(super) async fn sweep(groups: &Groups, retention: Duration) -> Result<(), GroupError> {
     delete_offsets_of_gone_topics(groups.broker()).await?;
     let Some(now) = groups.broker().time_for_expiry() else { return Ok(()) };
     let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
@@ -44,14 +48,13 @@ pub(super) async fn delete_offsets_of_gone_topics(broker: &Arc<Broker>) -> Resul
     Ok(())
 }
 
-async fn expire_of_memberless(groups: &WeakGroups, expiry: Expiry) -> Result<(), GroupError> {
+async fn expire_of_memberless(groups: &Groups, expiry: Expiry) -> Result<(), GroupError> {
     let mut after: Option<Arc<str>> = None;
     loop {
-        let store = groups.broker().storage().groups();
+        let store = groups.store();
         let found = store.groups_with_expired_offsets(expiry, after.as_deref(), PAGE).await?;
         for id in found.groups.into_iter().filter(|id| groups.broker().coordinates(id)) {
-            let groups = groups.upgrade().ok_or(GroupError::Stopping)?;
-            groups.expire(&id, Expirable::OfMemberless, expiry).await?;
+            expire(groups, &id, Expirable::OfMemberless, expiry).await?;
         }
         match found.next {
             Some(next) => after = Some(next),
@@ -60,22 +63,49 @@ async fn expire_of_memberless(groups: &WeakGroups, expiry: Expiry) -> Result<(),
     }
 }
 
-async fn expire_of_unsubscribed(groups: &WeakGroups, expiry: Expiry) -> Result<(), GroupError> {
-    let in_memory = groups.upgrade().ok_or(GroupError::Stopping)?.in_memory().await?;
+async fn expire_of_unsubscribed(groups: &Groups, expiry: Expiry) -> Result<(), GroupError> {
+    let in_memory = groups.in_memory().await?;
     for group in in_memory {
-        if group.state == "Empty" {
+        if group.state == EMPTY {
             continue;
         }
-        let topics = groups.broker().storage().groups().offset_topics(Some(&group.id)).await?;
+        let topics = groups.store().offset_topics(Some(&group.id)).await?;
         let which = Expirable::OfTopics(topics.into_iter().map(|topic| topic.id).collect());
-        let groups = groups.upgrade().ok_or(GroupError::Stopping)?;
-        groups.expire(&group.id, which, expiry).await?;
+        expire(groups, &group.id, which, expiry).await?;
     }
     Ok(())
 }
 
-async fn forget_empty(groups: &WeakGroups) -> Result<(), GroupError> {
-    let store = groups.broker().storage().groups();
+/// Deletes the expired offsets of a group. Offsets of unsubscribed topics expire only in groups with members, and all
+/// others only in groups without members.
+async fn expire(groups: &Groups, group: &str, which: Expirable, expiry: Expiry) -> Result<(), GroupError> {
+    loop {
+        let which = which.clone();
+        let begun = groups.run(group, move |group, step| {
+            let which = match which {
+                Expirable::OfMemberless if !group.has_members() => Expirable::OfMemberless,
+                Expirable::OfTopics(topics) if group.has_members() => {
+                    let (subscription, view) =
+                        (group.machine.subscription(&step.context.settings), step.topics());
+                    let is_free =
+                        |id: &TopicId| view.name(*id).is_some_and(|name| !subscription.may_have(&name));
+                    Expirable::OfTopics(topics.into_iter().filter(is_free).collect())
+                }
+                _ => return Ok(None),
+            };
+            let store = step.context.broker.storage().groups();
+            Ok(Some(store.expire_offsets(&group.id, which, expiry, EXPIRED_AT_ONCE)))
+        });
+        let Some(expiring) = begun.await? else { return Ok(()) };
+        if !expiring.await?.more {
+            return Ok(());
+        }
+    }
+}
+
+/// Deletes the groups that have neither members nor offsets.
+async fn forget_empty(groups: &Groups) -> Result<(), GroupError> {
+    let store = groups.store();
     let mut last: Option<Arc<str>> = None;
     loop {
         let page = store.list_groups(last.as_deref(), PAGE).await?;
@@ -83,7 +113,15 @@ async fn forget_empty(groups: &WeakGroups) -> Result<(), GroupError> {
         last = Some(end.id.clone());
         for group in page.into_iter().filter(|group| group.kind.is_some() && !group.has_members) {
             if groups.broker().coordinates(&group.id) && !store.has_offsets(&group.id).await? {
-                groups.upgrade().ok_or(GroupError::Stopping)?.forget(&group.id).await?;
+                let forget = groups.ask(&group.id, |group, step, requester| {
+                    // Offsets that were committed since the check are kept.
+                    if !group.has_members() {
+                        let _ = group.delete(step);
+                    }
+                    // The sweep does not wait for the write, so that many deletions share one sync.
+                    drop(requester.send(Ok(())));
+                });
+                forget.await?;
             }
         }
     }

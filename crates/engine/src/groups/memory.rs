@@ -5,8 +5,15 @@
 //! request that makes a group grow is refused. If more memory has been requested in the background, the
 //! client is told to retry.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
+
 use ottla_storage::{Budget, Reservation};
 
+/// Approximately how many bytes a member takes besides the data it sends.
+pub(super) const MEMBER_BYTES: usize = 512;
 /// How much is reserved at a time. Up to four such pieces may stay reserved but unused.
 const PIECE: usize = 1 << 20;
 
@@ -17,6 +24,8 @@ pub(super) struct Share {
     max: usize,
     held: usize,
     granted: Option<Reservation>,
+    /// The size of `granted`, for other threads.
+    gauge: Arc<AtomicUsize>,
     /// Whether a reservation is pending.
     is_reserving: bool,
 }
@@ -33,7 +42,7 @@ pub(super) enum Short {
 impl Share {
     /// The groups' share of `pool`: at most `max` bytes.
     pub(super) fn new(pool: Budget, max: usize) -> Self {
-        Self { max, pool, held: 0, granted: None, is_reserving: false }
+        Self { max, pool, held: 0, granted: None, gauge: Arc::default(), is_reserving: false }
     }
 
     /// Checks whether groups may grow by `more` bytes, and reserves memory from the pool if some is free.
@@ -62,6 +71,7 @@ impl Share {
             // Keep some unused memory, so that it need not be reserved again at once.
             if granted.bytes() > self.held + 4 * PIECE {
                 granted.shrink(self.held + 2 * PIECE);
+                self.gauge.store(granted.bytes(), Ordering::Relaxed);
             }
         }
     }
@@ -95,6 +105,7 @@ impl Share {
             Some(granted) => granted.merge(piece),
             granted @ None => *granted = Some(piece),
         }
+        self.gauge.store(self.granted_bytes(), Ordering::Relaxed);
     }
 
     /// How many bytes to reserve to grow by `more` bytes and one spare piece.
@@ -102,8 +113,12 @@ impl Share {
         (self.held + more + PIECE).min(self.max).saturating_sub(self.granted_bytes())
     }
 
-    /// How much of the pool the groups have reserved.
-    pub(super) fn granted_bytes(&self) -> usize {
+    /// Shows how many bytes of the pool the groups have reserved.
+    pub(super) fn gauge(&self) -> Arc<AtomicUsize> {
+        self.gauge.clone()
+    }
+
+    fn granted_bytes(&self) -> usize {
         self.granted.as_ref().map_or(0, Reservation::bytes)
     }
 }

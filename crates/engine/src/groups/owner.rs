@@ -1,51 +1,63 @@
-//! The task that handles timeouts, changed topics, results from the store, and requests that could not run
-//! directly on the caller's task.
+//! The task that runs all steps of groups: queued requests, timeouts, and changes of topics.
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
-use ottla_storage::BoxFuture;
-use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
+use futures_util::{StreamExt, future::join_all};
+use ottla_storage::{BoxFuture, Reservation, StateStoreError, StoredGroup};
+use tokio::{sync::mpsc, time::sleep};
 
 use super::{
     error::GroupError,
     expiry::{delete_offsets_of_gone_topics, sweep},
-    group::Group,
-    handle::{Groups, WeakGroups},
-    operation_context::{OperationContext, OwnerEvent},
-    pending_writes::complete_in_order,
+    handle::Groups,
+    patterns::Resolved,
+    scheduler::Scheduler,
     settings::GroupSettings,
-    shared_table::{Job, SharedTable},
-    table::Table,
+    step::StepContext,
+    table::{Message, Table},
 };
 use crate::{broker::Broker, cluster::ShardWatch};
 
-/// How many groups are read at a time at startup.
+/// How many groups are read at a time.
 const LOAD_PAGE: usize = 1000;
 /// The longest sleep. It limits how late a deadline is noticed if the clock jumps.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 /// The minimum time between two resolutions of regular expressions after topics have changed.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
-/// How many requests run before timeouts and events are checked.
-const JOBS_AT_ONCE: usize = 64;
+/// How many messages are handled before timeouts and events are checked.
+const MESSAGES_AT_ONCE: usize = 64;
+
+/// The result of background work.
+pub(super) enum Event {
+    Loaded(Arc<str>, Result<Option<StoredGroup>, StateStoreError>),
+    Written {
+        id: Arc<str>,
+        is_durable: bool,
+    },
+    Resolved(Resolved),
+    /// A regular expression has another subscriber.
+    SubscriberChanged,
+    Granted(Option<Reservation>),
+    /// The groups of gained shards are in memory.
+    Adopted,
+    /// The check for expired offsets has ended.
+    Swept,
+}
 
 /// The owner of all groups.
 pub struct Owner {
-    jobs: mpsc::UnboundedReceiver<Job>,
-    events: mpsc::UnboundedReceiver<OwnerEvent>,
-    shared: Arc<SharedTable>,
-    settings: GroupSettings,
+    messages: mpsc::UnboundedReceiver<Message>,
+    pub(super) scheduler: Scheduler,
+    /// The handle for background work. It does not keep the owner running.
+    groups: Groups,
     /// When regular expressions must be resolved again.
     resolve_at: Option<Duration>,
     resolved_at: Option<Duration>,
     is_resolving: bool,
     /// When to check for expired offsets next. `None` while a check is running.
     sweep_at: Option<Duration>,
-    /// For the check for expired offsets, which must not keep the owner running.
-    weak: WeakGroups,
-    /// Completes pending writes.
-    writes: JoinHandle<()>,
-    to_owner: mpsc::UnboundedSender<OwnerEvent>,
+    expiry_interval: Duration,
+    offsets_retention: Duration,
 }
 
 impl Owner {
@@ -61,87 +73,84 @@ impl Owner {
     }
 
     async fn load_groups(broker: Arc<Broker>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
-        let (to_jobs, jobs) = mpsc::unbounded_channel();
-        let (to_owner, events) = mpsc::unbounded_channel();
-        let (to_writes, writes) = mpsc::unbounded_channel();
-        let context = OperationContext::new(broker.clone(), settings.clone(), to_writes, to_owner.clone());
-        let mut table = Table::new(context);
+        let (to_owner, messages) = mpsc::unbounded_channel();
+        let table = Arc::new(Table::new(broker.clone(), to_owner));
+        let GroupSettings { expiry_interval, offsets_retention, .. } = settings;
+        let context = StepContext::new(broker.clone(), settings);
+        let [handle, groups] = Groups::pair(&table, &context);
+        let mut scheduler = Scheduler::new(table, context);
         delete_offsets_of_gone_topics(&broker).await?;
-        // In a cluster, groups come with their shards.
-        if broker.cluster().is_none() {
-            load_all(&broker, &mut table).await?;
+        // Otherwise the groups are loaded when the broker gains their shards.
+        if broker.owns_all_shards() {
+            load_all(&broker, &mut scheduler).await?;
         }
-        let sweep_at = Some(broker.clock().monotonic().saturating_add(settings.expiry_interval));
-        let shared = Arc::new(SharedTable::new(broker, table));
-        let groups = Groups::new(to_jobs, shared.clone());
         let mut owner = Self {
-            jobs,
-            events,
-            shared,
+            messages,
+            scheduler,
+            groups,
             resolve_at: None,
             resolved_at: None,
             is_resolving: false,
-            sweep_at,
-            weak: groups.downgrade(),
-            writes: tokio::spawn(complete_in_order(writes)),
-            to_owner,
-            settings,
+            sweep_at: Some(broker.clock().monotonic().saturating_add(expiry_interval)),
+            expiry_interval,
+            offsets_retention,
         };
         // Topics may have been created or deleted since the groups were stored.
         owner.topics_changed();
-        Ok((owner, groups))
-    }
-
-    /// Limits how many groups without members stay in memory.
-    #[cfg(test)]
-    pub(super) fn keep_memberless(&mut self, most: usize) {
-        self.shared.lock().keep_memberless(most);
+        Ok((owner, handle))
     }
 
     /// Serves requests until all handles are gone, then finishes pending changes.
-    pub fn run(self) -> BoxFuture<()> {
-        Box::pin(self.serve())
+    pub fn run(mut self) -> BoxFuture<()> {
+        Box::pin(async move {
+            self.serve().await;
+            while self.scheduler.writes.next().await.is_some() {}
+        })
     }
 
-    async fn serve(mut self) {
-        let mut topics = self.shared.broker.topic_changes();
-        let mut shards = ShardWatch::new(&self.shared.broker);
+    async fn serve(&mut self) {
+        let mut topics = self.groups.broker().topic_changes();
+        let mut shards = ShardWatch::new(self.groups.broker());
+        let mut messages = Vec::new();
         loop {
             let sleep = sleep(self.until_next());
             tokio::select! {
                 biased;
                 () = shards.changed() => {
-                    self.shared.lock().drop_moved();
+                    self.scheduler.drop_moved();
                     self.adopt_gained(&mut shards);
                 }
                 Ok(()) = topics.changed() => {
                     self.topics_changed();
                     self.adopt_gained(&mut shards);
                 }
-                Some(event) = self.events.recv() => self.handle_event(event),
-                job = self.jobs.recv() => match job {
-                    Some(job) => self.take_all(job),
-                    None => break,
-                },
+                Some(event) = self.scheduler.writes.next() => self.handle_event(event),
+                Some(event) = self.scheduler.context.background.next() => self.handle_event(event),
+                _ = self.messages.recv_many(&mut messages, MESSAGES_AT_ONCE) => {}
                 () = sleep => {}
+            }
+            for message in messages.drain(..) {
+                // The receivers of answers may be gone.
+                match message {
+                    Message::Visit(id) => self.scheduler.visit(&id),
+                    Message::Ping(answer) => _ = answer.send(()),
+                    Message::List(answer) => drop(answer.send(self.scheduler.overview())),
+                    Message::Stop => return,
+                }
             }
             self.run_due();
         }
-        // All handles are gone, so this is the last reference to the groups. Dropping it closes the
-        // channel of pending writes, and the task that completes them ends after the last one.
-        drop(self.shared);
-        let _ = self.writes.await;
     }
 
     /// How long the owner can sleep if no request comes.
     fn until_next(&self) -> Duration {
-        let of_groups = self.shared.lock().next();
-        let next = [of_groups, self.resolution_due(), self.sweep_at].into_iter().flatten().min();
+        let next =
+            [self.scheduler.next_due(), self.resolution_due(), self.sweep_at].into_iter().flatten().min();
         next.map_or(SLEEP_MAX, |at| at.saturating_sub(self.now()).min(SLEEP_MAX))
     }
 
     fn now(&self) -> Duration {
-        self.shared.broker.clock().monotonic()
+        self.scheduler.context.now()
     }
 
     /// When regular expressions are due to be resolved, unless this is already running.
@@ -149,38 +158,20 @@ impl Owner {
         self.resolve_at.filter(|_| !self.is_resolving)
     }
 
-    fn take_all(&mut self, first: Job) {
-        self.shared.take(first);
-        for _ in 1..JOBS_AT_ONCE {
-            let Ok(job) = self.jobs.try_recv() else { return };
-            self.shared.take(job);
-        }
-    }
-
-    fn handle_event(&mut self, event: OwnerEvent) {
-        let mut table = self.shared.lock();
+    fn handle_event(&mut self, event: Event) {
         match event {
-            OwnerEvent::Loaded(id, loaded) => table.loaded(&id, loaded.map_err(GroupError::from)),
-            OwnerEvent::Written(id, result) => table.written(&id, result.is_ok()),
-            OwnerEvent::Resolved(resolved) => {
-                table.queue_topic_change(&Arc::new(resolved), Group::has_patterns);
-                drop(table);
+            Event::Loaded(id, stored) => self.scheduler.loaded(&id, stored),
+            Event::Written { id, is_durable } => self.scheduler.written(&id, is_durable),
+            Event::Resolved(resolved) => {
+                self.scheduler
+                    .queue_topic_change(&Arc::new(resolved), |it| !it.machine.patterns().is_empty());
                 self.is_resolving = false;
                 self.resolved_at = Some(self.now());
             }
-            OwnerEvent::SubscriberChanged => {
-                drop(table);
-                self.resolve_soon();
-            }
-            OwnerEvent::Adopted => {
-                drop(table);
-                self.topics_changed();
-            }
-            OwnerEvent::Granted(piece) => table.granted(piece),
-            OwnerEvent::Swept => {
-                drop(table);
-                self.sweep_at = Some(self.now().saturating_add(self.settings.expiry_interval));
-            }
+            Event::SubscriberChanged => self.resolve_soon(),
+            Event::Adopted => self.topics_changed(),
+            Event::Granted(piece) => self.scheduler.context.share.grant(piece),
+            Event::Swept => self.sweep_at = Some(self.now().saturating_add(self.expiry_interval)),
         }
     }
 
@@ -189,13 +180,12 @@ impl Owner {
         self.resolve_at = Some(self.now().max(earliest));
     }
 
-    /// Handles changes to topics, or to who may see them.
+    /// Handles changes to topics, or to the permissions for them.
     fn topics_changed(&mut self) {
         self.resolve_soon();
-        self.shared.lock().queue_topic_change(&Arc::default(), Group::watches_topics);
+        self.scheduler.queue_topic_change(&Arc::default(), |group| group.machine.watches_topics());
     }
 
-    /// Runs everything that is due.
     fn run_due(&mut self) {
         let now = self.now();
         if self.resolution_due().is_some_and(|at| at <= now) {
@@ -206,47 +196,53 @@ impl Owner {
             self.sweep_at = None;
             self.sweep();
         }
-        let mut table = self.shared.lock();
-        table.run_due();
-        table.apply_topic_changes();
+        if self.scheduler.context.share.is_short() {
+            self.scheduler.context.ask_for_memory(0);
+        }
+        self.scheduler.run_due(now);
     }
 
     /// Starts to resolve the regular expressions of all groups.
     fn resolve_patterns(&mut self) {
-        let texts = self.shared.lock().patterns();
-        if texts.is_empty() {
+        let patterns = Vec::from_iter(self.scheduler.patterns());
+        if patterns.is_empty() {
             return;
         }
         self.is_resolving = true;
-        let SharedTable { resolver, broker, .. } = &*self.shared;
-        let (resolver, broker, to_owner) = (resolver.clone(), broker.clone(), self.to_owner.clone());
-        tokio::spawn(async move {
-            let resolved = resolver.resolve_all(&broker, texts.into_iter().collect()).await;
-            let _ = to_owner.send(OwnerEvent::Resolved(resolved));
+        let groups = self.groups.clone();
+        self.scheduler.context.start(async move {
+            Event::Resolved(groups.resolver().resolve_all(groups.broker(), patterns).await)
         });
     }
 
-    /// Starts to load the groups with members in gained shards, so that their time-outs run.
+    /// Starts to load the groups with members in gained shards, so that their timeouts run.
     fn adopt_gained(&self, shards: &mut ShardWatch) {
-        let Some(is_gained) = shards.gained(&self.shared.broker) else { return };
-        let (weak, to_owner) = (self.weak.clone(), self.to_owner.clone());
-        tokio::spawn(async move {
-            if let Err(error) = load_some(&weak, is_gained).await {
-                weak.broker().notices().failed("loading groups", &error);
+        let Some(is_gained) = shards.gained(self.groups.broker()) else { return };
+        let groups = self.groups.clone();
+        self.scheduler.context.start(async move {
+            if let Err(error) = load_some(&groups, is_gained).await {
+                groups.broker().notices().failed("loading groups", &error);
             }
-            let _ = to_owner.send(OwnerEvent::Adopted);
+            Event::Adopted
         });
     }
 
     fn sweep(&self) {
-        let (weak, to_owner) = (self.weak.clone(), self.to_owner.clone());
-        let (broker, retention) = (self.shared.broker.clone(), self.settings.offsets_retention);
-        tokio::spawn(async move {
-            if let Err(error) = sweep(&weak, retention).await {
-                broker.notices().failed("deleting expired offsets", &error);
+        let (groups, retention) = (self.groups.clone(), self.offsets_retention);
+        self.scheduler.context.start(async move {
+            if let Err(error) = sweep(&groups, retention).await {
+                groups.broker().notices().failed("deleting expired offsets", &error);
             }
-            let _ = to_owner.send(OwnerEvent::Swept);
+            Event::Swept
         });
+    }
+}
+
+impl Drop for Owner {
+    /// Releases the tenures, and ends the wait of all queued requests, also if handles still exist.
+    fn drop(&mut self) {
+        self.messages.close();
+        self.groups.table().clear();
     }
 }
 
@@ -256,26 +252,24 @@ impl std::fmt::Debug for Owner {
     }
 }
 
-/// Loads the wanted groups that have members, as a request to each would.
-async fn load_some(groups: &WeakGroups, is_wanted: impl Fn(&str) -> bool) -> Result<(), GroupError> {
+/// Loads the wanted groups that have members, by a request to each. If that fails, the next request tries again.
+async fn load_some(groups: &Groups, is_wanted: impl Fn(&str) -> bool) -> Result<(), GroupError> {
     let mut last: Option<Arc<str>> = None;
     loop {
-        let page = groups.broker().storage().groups().list_groups(last.as_deref(), LOAD_PAGE).await?;
-        let (Some(end), Some(groups)) = (page.last(), groups.upgrade()) else { return Ok(()) };
+        let page = groups.store().list_groups(last.as_deref(), LOAD_PAGE).await?;
+        let Some(end) = page.last() else { return Ok(()) };
         last = Some(end.id.clone());
         let wanted = page.iter().filter(|group| group.has_members && is_wanted(&group.id));
-        join_all(Vec::from_iter(wanted.map(|group| groups.load(&group.id)))).await;
+        join_all(Vec::from_iter(wanted.map(|group| groups.run(&group.id, |_, _| Ok(()))))).await;
     }
 }
 
-async fn load_all(broker: &Broker, table: &mut Table) -> Result<(), GroupError> {
+async fn load_all(broker: &Broker, scheduler: &mut Scheduler) -> Result<(), GroupError> {
     let mut last: Option<Arc<str>> = None;
     loop {
         let page = broker.storage().groups().load_groups(last.as_deref(), LOAD_PAGE).await?;
         let Some(end) = page.last() else { return Ok(()) };
         last = Some(end.row.id.clone());
-        for stored in page {
-            table.restore(&stored)?;
-        }
+        page.into_iter().try_for_each(|stored| scheduler.restore(stored))?;
     }
 }

@@ -5,6 +5,7 @@ mod conversion;
 mod failures;
 mod members;
 mod offsets;
+mod order;
 mod topics;
 
 use std::{sync::Arc, time::Duration};
@@ -89,7 +90,7 @@ impl World {
             ..GroupSettings::new(&broker.settings(), subscription, EMBEDDED)
         };
         let (mut owner, groups) = Owner::load(broker.clone(), settings).await.unwrap();
-        owner.keep_memberless(2);
+        owner.scheduler.memberless_max = 2;
         (groups, tokio::spawn(owner.run()))
     }
 

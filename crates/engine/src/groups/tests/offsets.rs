@@ -191,7 +191,7 @@ async fn a_clock_that_was_set_expires_no_offsets() {
     let world = World::new().await;
     world.groups.commit(GROUP, nobody(), vec![now(&world, 0)]).await.unwrap();
     world.clock.set_wall_by(100 * LONG.as_millis() as i64);
-    crate::groups::expiry::sweep(&world.groups.downgrade(), LONG).await.unwrap();
+    crate::groups::expiry::sweep(&world.groups, LONG).await.unwrap();
     assert_eq!(world.committed(0).await, Some(1));
 }
 

@@ -1,0 +1,130 @@
+//! Commits, fetches and deletes offsets. They exist only as rows, and the group in memory decides who may use them.
+
+use ottla_coordinator::{
+    InstanceId, MemberEpoch, MemberId, classic,
+    consumer::{CommitVia, Topics as _},
+};
+use ottla_storage::{GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
+
+use super::{error::GroupError, group::CONSUMER, handle::Groups};
+
+/// The sender of an offset commit, according to the request.
+#[derive(Clone, Debug)]
+pub struct CommitClaim {
+    /// Empty if the sender is no member.
+    pub member_id: MemberId,
+    /// The instance id of a static member.
+    pub instance_id: Option<InstanceId>,
+    /// The generation, or the member epoch of KIP-848. -1 if the sender is no member.
+    pub epoch: i32,
+    pub via: CommitVia,
+}
+
+/// The sender of an offset fetch, according to the request (from OffsetFetch 9).
+#[derive(Clone, Debug)]
+pub struct FetchClaim {
+    pub member_id: Option<MemberId>,
+    /// -1 if the sender is no member.
+    pub epoch: MemberEpoch,
+}
+
+impl Groups {
+    /// Commits offsets (OffsetCommit). They are durable when this returns. After an error, none is committed.
+    pub async fn commit(
+        &self,
+        group: &str,
+        claim: CommitClaim,
+        offsets: Vec<OffsetRow>,
+    ) -> Result<(), GroupError> {
+        let begun =
+            self.begin_commit(group, claim, offsets, |store, id, rows| store.commit_offsets(id, rows));
+        let stored = begun.await?;
+        Ok(stored.await?)
+    }
+
+    /// Calls `store` if the sender may commit these offsets. The group cannot change in between, so commits reach the
+    /// store in their order. The caller awaits the write, and the group does not wait for it.
+    pub(crate) async fn begin_commit<F: Send + 'static>(
+        &self,
+        group: &str,
+        claim: CommitClaim,
+        mut offsets: Vec<OffsetRow>,
+        store: impl FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F + Send + 'static,
+    ) -> Result<F, GroupError> {
+        self.run_short(group, move |group, broker| {
+            if group.is_blank() && claim.epoch >= 0 {
+                return Err(GroupError::NotFound);
+            }
+            group.machine.may_commit(&claim, &offsets, broker.clock().monotonic())?;
+            // A topic may have been deleted since the request was read. Its offsets are then left out. If a topic
+            // still exists here, it can only be deleted after this commit, and its offsets are deleted with it.
+            Ok(broker.while_topics_stay(|topics| {
+                offsets.retain(|row| topics.with_id(row.key.topic).is_some());
+                store(broker.storage().groups(), &group.id, offsets)
+            }))
+        })
+        .await
+    }
+
+    /// The partitions for which open transactions have offsets of the group, sorted. Ask before you fetch offsets:
+    /// a transaction may commit in between.
+    pub async fn unstable_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, GroupError> {
+        Ok(self.store().pending_offsets(group).await?)
+    }
+
+    /// The group's committed offsets for these partitions (OffsetFetch), in the order of `keys`. Partitions
+    /// without an offset are left out. If there is a `claim`, it must name a member in its current epoch.
+    pub async fn fetch_offsets(
+        &self,
+        group: &str,
+        claim: Option<FetchClaim>,
+        keys: Vec<OffsetKey>,
+    ) -> Result<Vec<OffsetRow>, GroupError> {
+        self.may_fetch_offsets(group, claim).await?;
+        Ok(self.store().read_offsets(group, keys).await?)
+    }
+
+    /// One page of all the group's offsets: at most `max`, beginning at `from`.
+    pub async fn fetch_offset_page(
+        &self,
+        group: &str,
+        claim: Option<FetchClaim>,
+        from: Option<OffsetCursor>,
+        max: usize,
+    ) -> Result<OffsetPage, GroupError> {
+        self.may_fetch_offsets(group, claim).await?;
+        Ok(self.store().read_offset_page(group, from, max).await?)
+    }
+
+    async fn may_fetch_offsets(&self, group: &str, claim: Option<FetchClaim>) -> Result<(), GroupError> {
+        match claim {
+            Some(claim) if claim.member_id.is_some() || claim.epoch.0 >= 0 => {
+                self.run_short(group, move |group, _| group.machine.may_fetch_offsets(&claim)).await
+            }
+            _ if self.broker().coordinates(group) => Ok(()),
+            _ => Err(GroupError::Moved),
+        }
+    }
+
+    /// Deletes the group's offsets for these partitions (OffsetDelete). Returns for each, in the same order,
+    /// whether it was deleted. Offsets of a topic that a member subscribes to are kept. After an error, all are kept.
+    pub async fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Result<Vec<bool>, GroupError> {
+        self.check_exists(group).await?;
+        let begun = self.run(group, move |group, step| {
+            // Only the subscriptions of consumers can be read.
+            if group.has_members() && group.machine.protocol_type() != CONSUMER {
+                return Err(classic::Refusal::NonEmptyGroup.into());
+            }
+            let (subscription, topics) = (group.machine.subscription(&step.context.settings), step.topics());
+            let is_free =
+                |key: &OffsetKey| topics.name(key.topic).is_none_or(|name| !subscription.may_have(&name));
+            let deleted: Vec<bool> = keys.iter().map(is_free).collect();
+            let free = keys.into_iter().zip(&deleted).filter(|(_, is_free)| **is_free).map(|(key, _)| key);
+            let stored = step.context.broker.storage().groups().delete_offsets(&group.id, free.collect());
+            Ok((deleted, stored))
+        });
+        let (deleted, stored) = begun.await?;
+        stored.await?;
+        Ok(deleted)
+    }
+}
