@@ -18,12 +18,10 @@ pub struct Effects<C, A> {
 }
 
 impl<C, A> Effects<C, A> {
-    /// Adds an answer.
     pub fn answer(&mut self, token: Token, answer: A) {
         self.answers.push((token, answer));
     }
 
-    /// Adds a change.
     pub fn change(&mut self, change: C) {
         self.changes.push(change);
     }

@@ -303,7 +303,7 @@ impl Client {
 
     fn act(&mut self, broker: &mut Broker, fresh: usize) {
         if self.kind == Kind::Kip848 {
-            return self.beat(broker);
+            return self.heartbeat(broker);
         }
         let id = self.id.clone();
         let claim = Claim { member_id: &id, instance_id: None, generation: Generation(self.epoch) };
@@ -377,7 +377,7 @@ impl Client {
         }
     }
 
-    fn beat(&mut self, broker: &mut Broker) {
+    fn heartbeat(&mut self, broker: &mut Broker) {
         let joins = self.epoch == 0;
         let owned: Assignment =
             self.uses.iter().map(|index| TopicPartition::new(TOPIC, PartitionIndex(*index))).collect();
@@ -445,13 +445,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 0..400)
 }
 
-struct World {
+struct Simulation {
     broker: Broker,
     clients: Vec<Client>,
     fresh: usize,
 }
 
-impl World {
+impl Simulation {
     fn take(&mut self, step: &Step) {
         self.fresh += 1;
         match *step {
@@ -469,7 +469,7 @@ impl World {
                 let before = std::mem::replace(&mut self.clients[number], after);
                 if says_so && before.kind == Kind::Kip848 && before.epoch > 0 {
                     let mut last = Client { uses: BTreeSet::new(), epoch: -1, ..before };
-                    last.beat(&mut self.broker);
+                    last.heartbeat(&mut self.broker);
                 } else if says_so && before.kind != Kind::Kip848 {
                     self.broker.leave(&before.id);
                 }
@@ -501,16 +501,16 @@ proptest! {
         let broker = Broker { group, disk: Disk::Classic(None), now: Duration::from_secs(1), answers: VecDeque::new() };
         let kinds = [Kind::Eager, Kind::Cooperative, Kind::Kip848, Kind::Eager];
         let clients = kinds.iter().enumerate().map(|(number, kind)| Client::new(number, *kind, 0)).collect();
-        let mut world = World { broker, clients, fresh: 0 };
-        steps.iter().for_each(|step| world.take(step));
+        let mut simulation = Simulation { broker, clients, fresh: 0 };
+        steps.iter().for_each(|step| simulation.take(step));
         // All clients continue, and those that vanished without leaving time out.
         for _ in 0..120 {
-            (0..CLIENTS).for_each(|client| world.take(&Step::Act(client)));
-            world.take(&Step::Time(1));
+            (0..CLIENTS).for_each(|client| simulation.take(&Step::Act(client)));
+            simulation.take(&Step::Time(1));
         }
-        let used: usize = world.clients.iter().map(|client| client.uses.len()).sum();
-        prop_assert_eq!(used, PARTITIONS as usize, "{:#?}", world.clients);
-        let is_classic = matches!(world.broker.group, Group::Classic(_));
-        prop_assert_eq!(is_classic, world.clients.iter().all(|client| client.kind != Kind::Kip848));
+        let used: usize = simulation.clients.iter().map(|client| client.uses.len()).sum();
+        prop_assert_eq!(used, PARTITIONS as usize, "{:#?}", simulation.clients);
+        let is_classic = matches!(simulation.broker.group, Group::Classic(_));
+        prop_assert_eq!(is_classic, simulation.clients.iter().all(|client| client.kind != Kind::Kip848));
     }
 }

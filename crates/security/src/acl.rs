@@ -1,7 +1,7 @@
 //! Permissions (ACLs), and the decisions that follow from them.
 //!
 //! The rules are Kafka's. A prohibition is stronger than any permission. Without a permission, an operation is denied,
-//! unless nothing at all is said about the resource and [`Policy::allows_without_acl`] is set. Super users may do
+//! unless no permission names the resource and [`Policy::allows_without_acl`] is set. Super users may do
 //! everything.
 //!
 //! A decision takes time proportional to the permissions that name the resource, and to the number of different
@@ -25,14 +25,11 @@ pub const MQTT_FILTER_PREFIX: &str = "mqtt+:";
 /// Whether an [`Acl`] permits or prohibits.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Permission {
-    /// It prohibits.
     Deny,
-    /// It permits.
     Allow,
 }
 
 impl Permission {
-    /// Both.
     pub const ALL: [Self; 2] = [Self::Deny, Self::Allow];
 
     /// Kafka's name.
@@ -48,7 +45,6 @@ impl Permission {
         self as i8 + 2
     }
 
-    /// The permission with this number.
     pub fn from_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|permission| permission.code() == code)
     }
@@ -57,19 +53,15 @@ impl Permission {
 /// A permission or a prohibition.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Acl {
-    /// The kind of the resources.
     pub kind: ResourceKind,
-    /// How `name` names them.
+    /// Whether `name` is a whole name or a prefix.
     pub pattern: Pattern,
-    /// Their name.
     pub name: String,
-    /// Whom it is about, as `User:NAME` or `User:*`.
+    /// The user, as `User:NAME` or `User:*`.
     pub principal: String,
     /// The address from which the user connects, or `*`.
     pub host: String,
-    /// The operation.
     pub operation: Operation,
-    /// Whether it permits or prohibits.
     pub permission: Permission,
 }
 
@@ -107,10 +99,9 @@ impl Acl {
 /// Which names of resources an [`AclFilter`] selects.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub enum NameFilter {
-    /// All.
     #[default]
     Any,
-    /// Those with this pattern, if one is given, and this name, if one is given.
+    /// Permissions with this pattern, if one is given, and this name, if one is given.
     Is(Option<Pattern>, Option<String>),
     /// Those that count for the resource with this name.
     Matches(String),
@@ -119,17 +110,11 @@ pub enum NameFilter {
 /// Selects permissions. `None` selects all.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct AclFilter {
-    /// The kind of the resources.
     pub kind: Option<ResourceKind>,
-    /// Their names.
     pub name: NameFilter,
-    /// Whom it is about.
     pub principal: Option<String>,
-    /// The host.
     pub host: Option<String>,
-    /// The operation.
     pub operation: Option<Operation>,
-    /// Whether it permits or prohibits.
     pub permission: Option<Permission>,
 }
 
@@ -161,7 +146,7 @@ impl AclFilter {
     }
 }
 
-/// Who asks.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<'a> {
     /// The user, as `User:NAME`.
@@ -170,7 +155,7 @@ pub struct Client<'a> {
     pub host: &'a str,
 }
 
-/// What holds apart from the permissions.
+/// The settings that decide together with the permissions.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Policy {
     /// Users who may do everything, as `User:NAME` (`super.users`).
@@ -180,7 +165,7 @@ pub struct Policy {
     pub allows_without_acl: bool,
 }
 
-/// What one permission says about its resource.
+/// A permission without its resource.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 struct Rule {
     principal: Box<str>,
@@ -208,7 +193,7 @@ impl Rule {
             && (&*self.host == ANY || self.address.as_deref() == Some(client.host))
     }
 
-    /// What it says about an operation, if anything.
+    /// Whether it allows or denies the operation. `None` if it does not apply.
     fn decides(&self, client: Client<'_>, operation: Operation) -> Option<Permission> {
         let concerns = match self.permission {
             Permission::Allow => self.operation.includes(operation),
@@ -278,7 +263,6 @@ pub struct Acls {
 }
 
 impl Acls {
-    /// The number of permissions.
     pub fn len(&self) -> usize {
         self.count
     }
@@ -288,7 +272,6 @@ impl Acls {
         self.text_bytes
     }
 
-    /// Whether there are no permissions.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -336,7 +319,6 @@ impl Acls {
         existed
     }
 
-    /// Whether this permission exists.
     pub fn contains(&self, acl: &Acl) -> bool {
         let rules = self.kinds[acl.kind as usize].rules(acl.pattern).get(&acl.name);
         rules.is_some_and(|rules| rules.contains(&Rule::of(acl)))
@@ -394,7 +376,7 @@ impl Acls {
         self.allows_by_any_name(policy, client, operation, kind, &[name])
     }
 
-    /// The same for a resource that has several names. The permissions for all of them count together.
+    /// Decides for a resource that has several names. The permissions for all of them count together.
     pub fn allows_by_any_name(
         &self,
         policy: &Policy,
@@ -403,11 +385,11 @@ impl Acls {
         kind: ResourceKind,
         names: &[impl AsRef<str>],
     ) -> bool {
-        // Few clients are super users, so this is the second question.
+        // Few clients are super users, so this is checked second.
         self.permits(policy, client, operation, kind, names) || policy.super_users.contains(client.principal)
     }
 
-    /// The decision for users who are no super users.
+    /// The decision for users other than super users.
     fn permits(
         &self,
         policy: &Policy,

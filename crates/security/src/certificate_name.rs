@@ -31,9 +31,7 @@ enum Case {
 /// Why rules are invalid.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub struct InvalidRules {
-    /// The rule.
     rule: String,
-    /// What is wrong.
     why: String,
 }
 

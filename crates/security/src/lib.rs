@@ -1,9 +1,9 @@
-//! Who a client is, and what it may do: the rules of users, permissions, certificates and quotas.
+//! Authentication and authorization: the rules of users, permissions, certificates and quotas.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `acl` | permissions (ACLs) and the decisions that follow from them |
-//! | `resource` | what permissions are about: operations, resources and patterns of names |
+//! | `resource` | operations, resources and patterns of names |
 //! | `scram` | SCRAM (RFC 5802): stored credentials, and the server's side of an exchange |
 //! | `plain` | the message of SASL PLAIN (RFC 4616) |
 //! | `certificate_name` | the names of users that follow from their certificates |

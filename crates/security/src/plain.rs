@@ -7,13 +7,10 @@ use thiserror::Error;
 /// A user with a password.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct PlainMessage<'a> {
-    /// The name of the user.
     pub user: &'a str,
-    /// The password.
     pub password: &'a str,
 }
 
-/// Why a message is invalid.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("the message of SASL PLAIN must have the form [user] NUL user NUL password")]
 pub struct InvalidPlain;

@@ -1,8 +1,8 @@
-//! Quotas: their names and valid values, whom they are for, and which one counts for a client.
+//! Quotas: their names, valid values and entities, and which one applies to a client.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// What a quota limits.
+/// The quantity that a quota limits.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum QuotaKind {
     /// Bytes per second in produce requests and published MQTT messages.
@@ -20,7 +20,6 @@ pub enum QuotaKind {
 }
 
 impl QuotaKind {
-    /// All kinds.
     pub const ALL: [Self; 6] = [
         Self::ProducerByteRate,
         Self::ConsumerByteRate,
@@ -42,7 +41,6 @@ impl QuotaKind {
         }
     }
 
-    /// The kind with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
@@ -50,7 +48,7 @@ impl QuotaKind {
     /// Checks a value.
     ///
     /// # Errors
-    /// The message says what is wrong.
+    /// A message that explains the error.
     pub fn check(self, value: f64) -> Result<(), String> {
         let name = self.name();
         if !value.is_finite() || value <= 0.0 {
@@ -71,12 +69,10 @@ impl QuotaKind {
     }
 }
 
-/// Whom a quota is for. The inner `None` stands for everybody without a quota of their own.
+/// The clients that a quota applies to. The inner `None` stands for all clients without a quota of their own.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct QuotaEntity {
-    /// The user.
     pub user: Option<Option<String>>,
-    /// The client id.
     pub client_id: Option<Option<String>>,
     /// The address of the client. It excludes the other parts.
     pub ip: Option<Option<String>>,
@@ -89,18 +85,15 @@ impl QuotaEntity {
     }
 }
 
-/// A change to a quota.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuotaChange {
-    /// Whom the quota is for.
     pub entity: QuotaEntity,
-    /// What it limits.
     pub kind: QuotaKind,
     /// The new value; `None` to remove the quota.
     pub value: Option<f64>,
 }
 
-/// The quotas of everybody.
+/// The quotas of all entities.
 #[derive(Clone, Debug, Default)]
 pub struct Quotas(BTreeMap<QuotaEntity, BTreeMap<QuotaKind, f64>>);
 
@@ -117,7 +110,6 @@ impl Quotas {
         }
     }
 
-    /// The value of a quota.
     pub fn get(&self, entity: &QuotaEntity, kind: QuotaKind) -> Option<f64> {
         self.0.get(entity)?.get(&kind).copied()
     }
@@ -127,12 +119,10 @@ impl Quotas {
         self.0.iter()
     }
 
-    /// The number of quotas.
     pub fn len(&self) -> usize {
         self.0.values().map(BTreeMap::len).sum()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

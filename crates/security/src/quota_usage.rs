@@ -1,6 +1,6 @@
 //! How much of their quotas clients have used, and how long they have to wait.
 //!
-//! A quota is a bucket that refills steadily. A full bucket holds what the quota allows in the time of its windows, so a
+//! A quota is a bucket that refills steadily. A full bucket holds the quota's allowance for all its windows, so a
 //! client can send that much at once. A request may take more than the bucket holds. The client then waits until the
 //! bucket is no longer overdrawn.
 //!
@@ -23,7 +23,7 @@ const WAIT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 /// The size of a bucket, and its limits.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bucket {
-    /// What it gets per second.
+    /// The refill per second.
     pub rate: f64,
     /// How long it takes to fill when it is empty.
     pub fills_in: Duration,
@@ -183,7 +183,7 @@ mod tests {
             let start = 5 * SECOND;
             let (mut now, mut total) = (start, 0.0);
             for (pause, amount) in requests {
-                // A bucket that is full again would forget what Kafka still counts.
+                // A bucket that is full again would forget usage that Kafka still counts.
                 let pause = Duration::from_millis(pause).min(Duration::from_secs_f64(total / rate / 20.0));
                 now += pause;
                 total += amount;
@@ -194,7 +194,7 @@ mod tests {
             }
         }
 
-        /// However a client behaves that waits when it has to, it gets no more than the bucket and the rate allow, and
+        /// A client that waits when it has to gets no more than the bucket and the rate allow, and
         /// one request.
         #[test]
         fn a_client_that_waits_keeps_to_the_rate(

@@ -1,19 +1,14 @@
-//! What permissions are about: operations, resources, and patterns of their names.
+//! The operations, resources and patterns of names that permissions refer to.
 
-/// The kind of a resource.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum ResourceKind {
-    /// A topic.
     Topic,
-    /// A group.
     Group,
     /// The cluster. Its name is always `kafka-cluster`.
     Cluster,
     /// A transactional producer.
     TransactionalId,
-    /// A delegation token.
     DelegationToken,
-    /// A user.
     User,
 }
 
@@ -39,7 +34,6 @@ impl ResourceKind {
         }
     }
 
-    /// The kind with this number.
     pub fn from_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
     }
@@ -63,7 +57,6 @@ impl ResourceKind {
     }
 }
 
-/// What a client does with a resource.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Operation {
     /// Every operation. Only permissions have this one.
@@ -72,15 +65,12 @@ pub enum Operation {
     Read,
     /// Writing records.
     Write,
-    /// Creating the resource.
     Create,
-    /// Deleting the resource.
     Delete,
-    /// Changing the resource.
     Alter,
     /// Learning about the resource.
     Describe,
-    /// What only brokers do.
+    /// The requests that only brokers send.
     ClusterAction,
     /// Learning the settings of the resource.
     DescribeConfigs,
@@ -140,7 +130,6 @@ impl Operation {
         }
     }
 
-    /// The operation with this number.
     pub fn from_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|operation| operation.code() == code)
     }
@@ -166,7 +155,6 @@ pub enum Pattern {
 }
 
 impl Pattern {
-    /// Both patterns.
     pub const ALL: [Self; 2] = [Self::Literal, Self::Prefixed];
 
     /// Kafka's name.
@@ -182,7 +170,6 @@ impl Pattern {
         self as i8 + 3
     }
 
-    /// The pattern with this number.
     pub fn from_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|pattern| pattern.code() == code)
     }

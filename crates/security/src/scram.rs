@@ -19,20 +19,15 @@ pub const ITERATIONS_DEFAULT: u32 = 4096;
 /// The maximum length of a message and of a user's name, in bytes.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
-/// A SCRAM mechanism.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Mechanism {
-    /// SCRAM-SHA-256.
     Sha256,
-    /// SCRAM-SHA-512.
     Sha512,
 }
 
 impl Mechanism {
-    /// Both mechanisms.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// Its name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -45,7 +40,6 @@ impl Mechanism {
         self as i8 + 1
     }
 
-    /// The mechanism with this number.
     pub fn from_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.code() == code)
     }
@@ -77,14 +71,11 @@ impl Mechanism {
     }
 }
 
-/// What the server stores about a password.
+/// The keys that the server stores instead of a password.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Credential {
-    /// The mechanism.
     pub mechanism: Mechanism,
-    /// The salt.
     pub salt: Vec<u8>,
-    /// The number of iterations.
     pub iterations: u32,
     /// The key with which clients are checked.
     pub stored_key: Vec<u8>,
@@ -148,7 +139,6 @@ pub fn text_salt(random: &[u8]) -> Vec<u8> {
     digits
 }
 
-/// Why an exchange fails.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ScramError {
     /// A message does not follow RFC 5802.
@@ -165,7 +155,6 @@ pub enum ScramError {
 /// The first message of a client.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ClientFirst {
-    /// The name of the user.
     pub user: String,
     nonce: String,
     /// The message without its header for channel binding.

@@ -40,7 +40,7 @@ pub(super) fn level(group: &AssignedGroup<'_>, ownership: &mut Ownership) {
 
 /// Gives each partition of a topic that has no owner to the subscriber with the fewest partitions.
 fn hand_out(topic: usize, wanted_by: &[usize], ownership: &mut Ownership, loads: &mut Loads) {
-    let mut least = Least::new(wanted_by, loads);
+    let mut least = LeastLoaded::new(wanted_by, loads);
     for partition in ownership.of_topic(topic) {
         if ownership.owner(partition).is_some() {
             continue;
@@ -60,7 +60,7 @@ fn even_out(topic: usize, wanted_by: &[usize], ownership: &mut Ownership, loads:
         }
     }
     let mut most: BinaryHeap<_> = owned.keys().map(|owner| (loads.of[*owner], Reverse(*owner))).collect();
-    let mut least = Least::new(wanted_by, loads);
+    let mut least = LeastLoaded::new(wanted_by, loads);
     let mut moved = 0;
     while let Some((load, Reverse(from))) = most.pop() {
         let Some((least_load, to)) = least.find(loads) else { break };
@@ -106,12 +106,12 @@ impl Loads {
 }
 
 /// Finds the subscriber of a topic with the fewest partitions, without looking at every subscriber.
-struct Least {
+struct LeastLoaded {
     /// The least loaded member of each subscription when it was added. `find` drops outdated entries.
     candidates: BinaryHeap<Reverse<(usize, usize)>>,
 }
 
-impl Least {
+impl LeastLoaded {
     fn new(subscriptions: &[usize], loads: &Loads) -> Self {
         let least =
             subscriptions.iter().filter_map(|subscription| loads.by_subscription[*subscription].first());

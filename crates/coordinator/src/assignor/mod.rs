@@ -39,7 +39,6 @@ pub enum Assignor {
 }
 
 impl Assignor {
-    /// All assignors.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
     /// Its name in requests and settings.
@@ -50,7 +49,6 @@ impl Assignor {
         }
     }
 
-    /// The assignor with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
@@ -70,19 +68,14 @@ impl fmt::Display for Assignor {
     }
 }
 
-/// A topic that can be assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AssignedTopic {
-    /// Its id.
     pub id: TopicId,
-    /// How many partitions it has.
     pub partitions: u32,
 }
 
-/// A member that partitions are assigned to.
 #[derive(Clone, Copy, Debug)]
 pub struct AssignedMember<'a> {
-    /// Its id.
     pub id: &'a MemberId,
     /// The instance id of a static member.
     pub instance_id: Option<&'a InstanceId>,

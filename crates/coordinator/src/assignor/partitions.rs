@@ -2,17 +2,14 @@
 
 use ottla_records::{PartitionIndex, TopicId};
 
-/// A partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
-    /// The topic it belongs to.
     pub topic: TopicId,
     /// Its index, from 0.
     pub partition: PartitionIndex,
 }
 
 impl TopicPartition {
-    /// Partition `partition` of `topic`.
     pub const fn new(topic: TopicId, partition: PartitionIndex) -> Self {
         Self { topic, partition }
     }
@@ -29,17 +26,14 @@ pub struct Partitions<V> {
 pub type Assignment = Partitions<()>;
 
 impl<V: Copy> Partitions<V> {
-    /// An empty set.
     pub const fn new() -> Self {
         Self { entries: Vec::new() }
     }
 
-    /// The number of partitions.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are no partitions.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -50,7 +44,6 @@ impl<V: Copy> Partitions<V> {
         Some(self.entries[at].1)
     }
 
-    /// Whether a partition is in the set.
     pub fn contains(&self, partition: TopicPartition) -> bool {
         self.get(partition).is_some()
     }

@@ -11,7 +11,7 @@ use super::{AssignedGroup, AssignedMember, Assignment, TopicPartition};
 
 /// How much of a topic has been assigned.
 #[derive(Clone, Default)]
-struct Dealt {
+struct TopicProgress {
     subscribers: usize,
     /// The first partition of the next range.
     next: usize,
@@ -23,16 +23,16 @@ pub(super) fn assign(group: &AssignedGroup<'_>) -> Vec<Assignment> {
     let mut order: Vec<_> = (0..group.members.len()).collect();
     order.sort_by_key(|member| rank(&group.members[*member]));
 
-    let mut dealt = vec![Dealt::default(); group.topics.len()];
+    let mut progress = vec![TopicProgress::default(); group.topics.len()];
     for member in &order {
-        group.subscription(*member).iter().for_each(|topic| dealt[*topic].subscribers += 1);
+        group.subscription(*member).iter().for_each(|topic| progress[*topic].subscribers += 1);
     }
     let mut targets = vec![Assignment::new(); group.members.len()];
     for member in order {
         let mut partitions = Vec::new();
         for topic in group.subscription(member) {
             let of = group.topics[*topic];
-            let range = dealt[*topic].range(of.partitions as usize);
+            let range = progress[*topic].range(of.partitions as usize);
             partitions.extend(range.map(|index| TopicPartition::new(of.id, PartitionIndex(index as i32))));
         }
         targets[member] = partitions.into_iter().collect();
@@ -40,7 +40,7 @@ pub(super) fn assign(group: &AssignedGroup<'_>) -> Vec<Assignment> {
     targets
 }
 
-impl Dealt {
+impl TopicProgress {
     /// The range of the next subscriber. If the partitions do not divide evenly, the first subscribers get
     /// one more.
     fn range(&mut self, partitions: usize) -> std::ops::Range<usize> {

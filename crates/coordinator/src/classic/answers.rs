@@ -28,11 +28,8 @@ pub enum Answer {
 /// The outcome of a successful join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// The member's id.
     pub member_id: MemberId,
-    /// The generation.
     pub generation: Generation,
-    /// The protocol type of the group.
     pub protocol_type: Option<Arc<str>>,
     /// The chosen protocol.
     pub protocol: Option<Arc<str>>,
@@ -49,7 +46,6 @@ pub struct Joined {
 /// A member as described to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RosterEntry {
-    /// Its id.
     pub member_id: MemberId,
     /// Its instance id, for a static member.
     pub instance_id: Option<InstanceId>,
@@ -60,7 +56,6 @@ pub struct RosterEntry {
 /// A member's assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
-    /// The protocol type of the group.
     pub protocol_type: Option<Arc<str>>,
     /// The chosen protocol.
     pub protocol: Option<Arc<str>>,

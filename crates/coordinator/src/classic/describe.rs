@@ -10,15 +10,12 @@ use crate::{Generation, InstanceId, MemberId};
 /// A group as DescribeGroups reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// Its state.
     pub state: GroupState,
-    /// Its generation.
     pub generation: Generation,
     /// The protocol type of the current or the last members.
     pub protocol_type: Option<Arc<str>>,
     /// The protocol in use, if the group is stable.
     pub protocol: Option<Arc<str>>,
-    /// The leader.
     pub leader: Option<MemberId>,
     /// The members, sorted by id.
     pub members: Vec<DescribedMember>,
@@ -27,11 +24,9 @@ pub struct Description {
 /// A member as DescribeGroups reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// Its id.
     pub member_id: MemberId,
     /// Its instance id, for a static member.
     pub instance_id: Option<InstanceId>,
-    /// The client id that its client sent.
     pub client_id: Arc<str>,
     /// The address its client connected from. A static member that restarts keeps both its client id and this
     /// address, as in Kafka.
@@ -43,7 +38,6 @@ pub struct DescribedMember {
 }
 
 impl ClassicGroup {
-    /// Describes the group.
     pub fn describe(&self) -> Description {
         let protocol = self.protocol.clone().filter(|_| self.state() == GroupState::Stable);
         let member = |(id, member): (&MemberId, &Member)| DescribedMember {
@@ -72,7 +66,7 @@ impl ClassicGroup {
     pub fn delete(&mut self) -> Result<(), Refusal> {
         match self.state() {
             GroupState::Empty => {
-                self.die();
+                self.mark_dead();
                 Ok(())
             }
             GroupState::PreparingRebalance | GroupState::CompletingRebalance | GroupState::Stable => {
@@ -99,11 +93,11 @@ impl ClassicGroup {
         for token in self.members.take_joins().into_iter().chain(syncs) {
             effects.answer(token, Answer::Refused(refusal.clone()));
         }
-        self.die();
+        self.mark_dead();
         effects
     }
 
-    fn die(&mut self) {
+    fn mark_dead(&mut self) {
         self.phase = Phase::Dead;
         self.pending.clear();
         self.sessions.clear();

@@ -208,8 +208,8 @@ impl ClassicGroup {
     ) {
         let id = joining.fresh_id;
         let leader_before = self.leader.clone();
-        let orphans = self.members.rename(old.as_str(), id.clone());
-        for token in orphans.join.into_iter().chain(orphans.sync) {
+        let abandoned = self.members.rename(old.as_str(), id.clone());
+        for token in abandoned.join.into_iter().chain(abandoned.sync) {
             effects.answer(token, Answer::Refused(Refusal::FencedInstance));
         }
         if leader_before.as_ref() == Some(old) {

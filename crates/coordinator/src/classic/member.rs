@@ -12,11 +12,9 @@ use crate::{InstanceId, Token};
 pub(super) struct Member {
     /// The instance id of a static member.
     pub(super) instance_id: Option<InstanceId>,
-    /// The client id that its client sent.
     pub(super) client_id: Arc<str>,
     /// The address its client connected from.
     pub(super) client_host: Arc<str>,
-    /// Its session timeout.
     pub(super) session_timeout: Duration,
     /// How long a rebalance waits for it.
     pub(super) rebalance_timeout: Duration,

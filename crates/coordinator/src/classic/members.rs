@@ -18,7 +18,6 @@ use bytes::Bytes;
 use super::{Protocol, member::Member, sessions::Expiry};
 use crate::{InstanceId, MemberId, Token};
 
-/// The members of one group.
 #[derive(Debug, Default)]
 pub(super) struct Members {
     by_id: BTreeMap<MemberId, Box<Member>>,
@@ -30,10 +29,8 @@ pub(super) struct Members {
 
 /// Waiting requests of a member that is gone.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Orphans {
-    /// Its join.
+pub(super) struct AbandonedRequests {
     pub(super) join: Option<Token>,
-    /// Its sync.
     pub(super) sync: Option<Token>,
 }
 
@@ -116,7 +113,6 @@ impl Members {
         self.by_id.insert(id, Box::new(member));
     }
 
-    /// Removes a member.
     pub(super) fn remove(&mut self, id: &str) -> Option<Box<Member>> {
         let member = self.by_id.remove(id)?;
         if let Some(instance) = &member.instance_id {
@@ -130,13 +126,14 @@ impl Members {
 
     /// Gives a static member a new member id. The caller must schedule its session and answer the returned
     /// requests, which waited under the old id. If the old id had not synced, the new one still has to.
-    pub(super) fn rename(&mut self, id: &str, new_id: MemberId) -> Orphans {
-        let Some(mut member) = self.remove(id) else { return Orphans::default() };
-        let orphans = Orphans { join: member.awaiting_join.take(), sync: member.awaiting_sync.take() };
+    pub(super) fn rename(&mut self, id: &str, new_id: MemberId) -> AbandonedRequests {
+        let Some(mut member) = self.remove(id) else { return AbandonedRequests::default() };
+        let abandoned =
+            AbandonedRequests { join: member.awaiting_join.take(), sync: member.awaiting_sync.take() };
         member.is_new = false;
         member.expiry = Expiry::default();
         self.add(new_id, *member);
-        orphans
+        abandoned
     }
 
     /// Updates a member with the values of its latest join.
@@ -175,7 +172,7 @@ impl Members {
     }
 
     /// No longer expects any member to sync.
-    pub(super) fn forgive_syncs(&mut self) {
+    pub(super) fn expect_no_syncs(&mut self) {
         self.by_id.values_mut().for_each(|member| member.owes_sync = false);
         self.owing_syncs = 0;
     }
@@ -206,7 +203,6 @@ impl Members {
         syncs.filter_map(|(id, member)| Some((id.clone(), member.awaiting_sync.take()?))).collect()
     }
 
-    /// Clears the assignments of all members.
     pub(super) fn clear_assignments(&mut self) {
         self.by_id.values_mut().for_each(|member| member.assignment = Bytes::new());
     }

@@ -157,7 +157,6 @@ pub struct ClassicGroup {
 }
 
 impl ClassicGroup {
-    /// A group without members.
     pub fn new(settings: Arc<ClassicSettings>) -> Self {
         Self {
             settings,
@@ -178,7 +177,6 @@ impl ClassicGroup {
         self.settings = settings;
     }
 
-    /// Its state.
     pub fn state(&self) -> GroupState {
         match self.phase {
             Phase::Empty => GroupState::Empty,
@@ -189,7 +187,6 @@ impl ClassicGroup {
         }
     }
 
-    /// The current generation.
     pub fn generation(&self) -> Generation {
         self.generation
     }
@@ -210,7 +207,6 @@ impl ClassicGroup {
         self.state() == GroupState::Empty && self.generation == Generation(0) && self.pending.is_empty()
     }
 
-    /// The number of members.
     pub fn member_count(&self) -> usize {
         self.members.len()
     }

@@ -60,12 +60,12 @@ pub(super) struct Preparing {
     /// When the wait ends.
     pub(super) ends: Duration,
     /// Set if the group was empty before. It then waits for members it does not know yet.
-    pub(super) initial: Option<Initial>,
+    pub(super) initial: Option<InitialDelay>,
 }
 
 /// The delay before the first rebalance of an empty group.
 #[derive(Debug)]
-pub(super) struct Initial {
+pub(super) struct InitialDelay {
     /// The length of the current delay, which ends at [`Preparing::ends`].
     delay: Duration,
     /// By how much the delay can still be extended.
@@ -97,12 +97,12 @@ impl ClassicGroup {
             self.members.clear_assignments();
             self.answer_syncs(Err(Refusal::RebalanceInProgress), now, effects);
         }
-        self.members.forgive_syncs();
+        self.members.expect_no_syncs();
         self.last_rebalance = Some(why);
         let longest = self.members.rebalance_timeout();
         if let Phase::Empty = self.phase {
             let delay = self.settings.initial_rebalance_delay;
-            let initial = Initial { delay, remaining: longest.saturating_sub(delay), has_grown: false };
+            let initial = InitialDelay { delay, remaining: longest.saturating_sub(delay), has_grown: false };
             self.phase =
                 Phase::Preparing(Preparing { ends: now.saturating_add(delay), initial: Some(initial) });
             return;
@@ -138,7 +138,7 @@ impl ClassicGroup {
         {
             let delay = delay_max.min(initial.remaining);
             let remaining = initial.remaining.saturating_sub(initial.delay);
-            *initial = Initial { delay, remaining, has_grown: false };
+            *initial = InitialDelay { delay, remaining, has_grown: false };
             *ends = now.saturating_add(delay);
             return;
         }

@@ -27,7 +27,6 @@ pub struct Joining {
     pub fresh_id: MemberId,
     /// The instance id of a static member (KIP-345).
     pub instance_id: Option<InstanceId>,
-    /// The client id that the client sent.
     pub client_id: Arc<str>,
     /// The address the client connects from.
     pub client_host: Arc<str>,
@@ -65,7 +64,6 @@ pub struct Claim<'a> {
 /// A SyncGroup request: a member fetches its assignment, and the leader sends the assignments of all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Syncing<'a> {
-    /// The member that syncs.
     pub claim: Claim<'a>,
     /// The group's protocol type according to the member. Sent from SyncGroup 5.
     pub protocol_type: Option<&'a str>,

@@ -86,7 +86,6 @@ impl Sessions {
         self.entries.shrink_to_fit();
     }
 
-    /// Removes all sessions.
     pub(super) fn clear(&mut self) {
         self.entries = BinaryHeap::new();
     }

@@ -26,15 +26,12 @@ pub enum Change {
 /// A group as stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// Its generation.
     pub generation: Generation,
-    /// The protocol type.
     pub protocol_type: Option<Arc<str>>,
     /// The protocol of the generation. `None` if there are no members.
     pub protocol: Option<Arc<str>>,
     /// The leader. `None` if there are no members.
     pub leader: Option<MemberId>,
-    /// The members.
     pub members: Vec<StoredMember>,
     /// Whether the members must join again, because the assignments do not cover all partitions.
     pub rebalance_due: bool,
@@ -43,21 +40,17 @@ pub struct Stored {
 /// A member as stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMember {
-    /// Its id.
     pub member_id: MemberId,
     /// Its instance id, for a static member.
     pub instance_id: Option<InstanceId>,
-    /// The client id that its client sent.
     pub client_id: Arc<str>,
     /// The address its client connected from.
     pub client_host: Arc<str>,
-    /// Its session timeout.
     pub session_timeout: Duration,
     /// How long a rebalance waits for it.
     pub rebalance_timeout: Duration,
     /// The protocols it supports, in its order of preference.
     pub protocols: Arc<[Protocol]>,
-    /// Its assignment.
     pub assignment: Bytes,
 }
 

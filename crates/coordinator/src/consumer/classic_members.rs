@@ -11,7 +11,7 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 use super::{
     embedded::{EmbeddedProtocol, Subscription, identified},
     group::{ConsumerGroup, Member},
-    heartbeat::Place,
+    heartbeat::Membership,
     request::{Heartbeat, Pattern},
     stored::{Change, MemberState},
     topics::Topics,
@@ -29,7 +29,6 @@ pub const PROTOCOL_TYPE: &str = "consumer";
 /// Additional data of a member that uses the classic protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicMember {
-    /// Its session timeout.
     pub session_timeout: Duration,
     /// The protocols it supports, in its order of preference. There is at least one.
     pub protocols: Arc<[Protocol]>,
@@ -56,9 +55,9 @@ impl ConsumerGroup {
     ) -> Effects<Change, Answer> {
         let mut effects = Effects::default();
         let answer = match self.admit(&joining, settings, embedded) {
-            Ok((id, place, subscription)) => {
+            Ok((id, membership, subscription)) => {
                 let heartbeat = heartbeat_of(&id, joining, subscription, topics);
-                self.enter_classic(&id, &place, &heartbeat, topics, now, &mut effects.changes)
+                self.enter_classic(&id, &membership, &heartbeat, topics, now, &mut effects.changes)
             }
             Err(refusal) => Answer::Refused(refusal),
         };
@@ -72,7 +71,7 @@ impl ConsumerGroup {
         joining: &Joining,
         settings: &ClassicSettings,
         embedded: &EmbeddedProtocol,
-    ) -> Result<(MemberId, Place, Subscription), Refusal> {
+    ) -> Result<(MemberId, Membership, Subscription), Refusal> {
         if !(settings.session_timeout_min..=settings.session_timeout_max).contains(&joining.session_timeout) {
             return Err(Refusal::InvalidSessionTimeout);
         }
@@ -81,8 +80,8 @@ impl ConsumerGroup {
         }
         let named = joining.member_id.as_ref();
         let id = named.unwrap_or(&joining.fresh_id);
-        let place = self.classic_place(id, named.is_some(), joining.instance_id.as_ref())?;
-        if matches!(place, Place::New) && self.members.len() >= self.settings.max_size {
+        let membership = self.classic_membership(id, named.is_some(), joining.instance_id.as_ref())?;
+        if matches!(membership, Membership::New) && self.members.len() >= self.settings.max_size {
             return Err(Refusal::GroupMaxSizeReached);
         }
         if joining.protocol_type.as_ref() != PROTOCOL_TYPE || !self.shares_one_of(&joining.protocols, id) {
@@ -94,26 +93,26 @@ impl ConsumerGroup {
         if named.is_none() && joining.instance_id.is_none() && joining.requires_member_id {
             return Err(Refusal::MemberIdRequired(id.clone()));
         }
-        Ok((id.clone(), place, subscription))
+        Ok((id.clone(), membership, subscription))
     }
 
     /// Whether a joining member is new, known or restarted. A dynamic member with an unknown id is new,
     /// because the group does not remember the ids it gives out. A static member without a member id takes
     /// over its old place, whichever protocol it used before.
-    fn classic_place(
+    fn classic_membership(
         &self,
         id: &MemberId,
         is_named: bool,
         instance: Option<&InstanceId>,
-    ) -> Result<Place, Refusal> {
+    ) -> Result<Membership, Refusal> {
         let Some(instance) = instance else {
-            return Ok(if self.members.contains_key(id) { Place::Known } else { Place::New });
+            return Ok(if self.members.contains_key(id) { Membership::Known } else { Membership::New });
         };
         match self.instances.get(instance) {
             None if is_named => Err(Refusal::UnknownMember),
-            None => Ok(Place::New),
-            Some(owner) if !is_named => Ok(Place::Back(owner.clone())),
-            Some(owner) if owner == id => Ok(Place::Known),
+            None => Ok(Membership::New),
+            Some(owner) if !is_named => Ok(Membership::Back(owner.clone())),
+            Some(owner) if owner == id => Ok(Membership::Known),
             Some(_) => Err(Refusal::FencedInstance),
         }
     }
@@ -133,13 +132,13 @@ impl ConsumerGroup {
     fn enter_classic(
         &mut self,
         id: &MemberId,
-        place: &Place,
+        membership: &Membership,
         heartbeat: &Heartbeat,
         topics: &dyn Topics,
         now: Duration,
         changes: &mut Vec<Change>,
     ) -> Answer {
-        self.advance(id, place, heartbeat, topics, now, changes);
+        self.advance(id, membership, heartbeat, topics, now, changes);
         self.owe_answer(id, now, true);
         let Some((member, protocol)) =
             self.members.get(id).and_then(|member| Some((member, member.row.classic.as_ref()?.protocol()?)))

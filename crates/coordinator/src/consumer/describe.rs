@@ -13,7 +13,6 @@ use crate::{
     assignor::{Assignor, Partitions},
 };
 
-/// The state of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum GroupState {
     /// The group has no members.
@@ -50,13 +49,9 @@ impl fmt::Display for GroupState {
 /// The current state of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Its state.
     pub state: GroupState,
-    /// Its epoch.
     pub group_epoch: GroupEpoch,
-    /// The epoch of its target assignment.
     pub assignment_epoch: GroupEpoch,
-    /// The assignor in use.
     pub assignor: Assignor,
     /// The members, sorted by id.
     pub members: Vec<MemberDescription>,
@@ -65,15 +60,11 @@ pub struct GroupDescription {
 /// The current state of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberDescription {
-    /// Its id.
     pub member_id: MemberId,
     /// Its instance id, for a static member.
     pub instance_id: Option<InstanceId>,
-    /// The rack it runs in.
     pub rack: Option<Arc<str>>,
-    /// Its epoch.
     pub member_epoch: MemberEpoch,
-    /// The client id that its client sent.
     pub client_id: Arc<str>,
     /// The address its client connects from.
     pub client_host: Arc<str>,
@@ -92,9 +83,7 @@ pub struct MemberDescription {
 /// Partitions of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedTopic {
-    /// The topic's id.
     pub id: TopicId,
-    /// Its name.
     pub name: Arc<str>,
     /// The partitions, in order.
     pub partitions: Vec<PartitionIndex>,

@@ -17,7 +17,6 @@ pub type NamedPartitions = Vec<(Arc<str>, Vec<PartitionIndex>)>;
 pub struct Subscription {
     /// The topics it subscribes to.
     pub topics: Vec<Arc<str>>,
-    /// The rack it runs in.
     pub rack: Option<Arc<str>>,
     /// The partitions it still owns.
     pub owned: NamedPartitions,

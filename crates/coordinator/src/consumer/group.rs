@@ -26,7 +26,6 @@ use crate::{
 pub struct ConsumerGroup {
     pub(super) settings: ConsumerSettings,
     pub(super) row: GroupRow,
-    /// The epoch of the target assignment.
     pub(super) assignment_epoch: GroupEpoch,
     /// When the target assignment was last computed. `None` after a restart, and after the group was empty.
     assigned_at: Option<Duration>,
@@ -45,7 +44,6 @@ pub struct ConsumerGroup {
     pub(super) dead: bool,
 }
 
-/// A member.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) row: MemberRow,
@@ -141,12 +139,10 @@ impl ConsumerGroup {
             || heartbeat.instance_id.as_ref().is_some_and(is_static)
     }
 
-    /// The number of members.
     pub fn member_count(&self) -> usize {
         self.members.len()
     }
 
-    /// The ids of the members.
     pub fn member_ids(&self) -> impl Iterator<Item = &MemberId> {
         self.members.keys()
     }
@@ -220,7 +216,6 @@ impl ConsumerGroup {
         Ok(effects)
     }
 
-    /// The group's state.
     pub fn state(&self) -> GroupState {
         if self.dead {
             GroupState::Dead
@@ -235,12 +230,10 @@ impl ConsumerGroup {
         }
     }
 
-    /// The group epoch.
     pub fn epoch(&self) -> GroupEpoch {
         self.row.epoch
     }
 
-    /// The epoch of the target assignment.
     pub fn assignment_epoch(&self) -> GroupEpoch {
         self.assignment_epoch
     }
@@ -429,7 +422,6 @@ impl ConsumerGroup {
 }
 
 impl Member {
-    /// A member without any data.
     pub(super) fn new(now: Duration) -> Self {
         Self {
             row: MemberRow::default(),

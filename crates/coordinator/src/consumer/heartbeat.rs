@@ -17,16 +17,13 @@ use crate::{
 };
 
 /// How a heartbeat's sender relates to the group, if it does not leave.
-pub(super) enum Place {
-    /// It is a new member.
+pub(super) enum Membership {
     New,
-    /// It is already a member.
     Known,
     /// It is a static member that returns, and had this member id before.
     Back(MemberId),
 }
 
-/// What a heartbeat has changed.
 #[derive(Clone, Copy, Default)]
 struct HeartbeatChange {
     /// The member's topics have changed, or those that its regular expression matches.
@@ -76,12 +73,12 @@ impl ConsumerGroup {
         changes: &mut Vec<Change>,
     ) -> Answer {
         let id = heartbeat.sender();
-        let place = self.place(&id, heartbeat)?;
-        self.check_pattern(&id, &place, heartbeat)?;
+        let membership = self.membership(&id, heartbeat)?;
+        self.check_pattern(&id, &membership, heartbeat)?;
 
         // A member that sends an older epoch has not seen the assignment of its current epoch.
         let behind = self.members.get(&id).is_some_and(|it| it.current.epoch != heartbeat.member_epoch);
-        let reassigned = self.advance(&id, &place, heartbeat, topics, now, changes);
+        let reassigned = self.advance(&id, &membership, heartbeat, topics, now, changes);
         let current = self.members.get(&id).map(|member| &member.current);
         let assigned = || current.map(|current| current.assigned.keys()).unwrap_or_default();
         let member_epoch = current.map_or(MemberEpoch::JOINS, |current| current.epoch);
@@ -98,13 +95,13 @@ impl ConsumerGroup {
     pub(super) fn advance(
         &mut self,
         id: &MemberId,
-        place: &Place,
+        membership: &Membership,
         heartbeat: &Heartbeat,
         topics: &dyn Topics,
         now: Duration,
         changes: &mut Vec<Change>,
     ) -> bool {
-        let changed = self.enter(id, place, heartbeat, now, changes);
+        let changed = self.enter(id, membership, heartbeat, now, changes);
         // A group must leave epoch 0 even if its first member subscribes to nothing.
         if changed.resubscribed || changed.assignor || self.row.epoch.0 == 0 {
             self.bump(topics, changes);
@@ -166,7 +163,7 @@ impl ConsumerGroup {
     }
 
     /// How the sender relates to the group. The checks have the same order as in Kafka.
-    fn place(&self, id: &MemberId, heartbeat: &Heartbeat) -> Result<Place, Refusal> {
+    fn membership(&self, id: &MemberId, heartbeat: &Heartbeat) -> Result<Membership, Refusal> {
         let known = self.members.get(id);
         if known.is_none() && self.members.len() >= self.settings.max_size {
             return Err(Refusal::GroupFull { max_size: self.settings.max_size });
@@ -177,25 +174,25 @@ impl ConsumerGroup {
         }
         let Some(instance) = &heartbeat.instance_id else {
             return match known {
-                Some(member) => member.check_epoch(heartbeat).map(|()| Place::Known),
-                None if joins => Ok(Place::New),
+                Some(member) => member.check_epoch(heartbeat).map(|()| Membership::Known),
+                None if joins => Ok(Membership::New),
                 None => Err(Refusal::UnknownMember { member_id: id.clone() }),
             };
         };
         if joins {
-            return self.static_place(id, instance);
+            return self.static_membership(id, instance);
         }
         self.check_instance(instance, id)?;
-        known.map_or(Ok(()), |member| member.check_epoch(heartbeat)).map(|()| Place::Known)
+        known.map_or(Ok(()), |member| member.check_epoch(heartbeat)).map(|()| Membership::Known)
     }
 
     /// How a joining static member relates to the group.
-    fn static_place(&self, id: &MemberId, instance: &InstanceId) -> Result<Place, Refusal> {
+    fn static_membership(&self, id: &MemberId, instance: &InstanceId) -> Result<Membership, Refusal> {
         let owner = self.instances.get(instance);
         if self.members.contains_key(id) && owner != Some(id) {
             return Err(Refusal::Invalid(Invalid::OtherInstanceId));
         }
-        let Some(owner) = owner else { return Ok(Place::New) };
+        let Some(owner) = owner else { return Ok(Membership::New) };
         // A static member of the classic protocol does not announce that it leaves.
         let left = |member: &Member| {
             member.current.epoch == MemberEpoch::LEAVES_FOR_NOW || member.row.classic.is_some()
@@ -203,7 +200,7 @@ impl ConsumerGroup {
         if !self.members.get(owner).is_some_and(left) {
             return Err(Refusal::UnreleasedInstance { instance_id: instance.clone(), owner: owner.clone() });
         }
-        Ok(Place::Back(owner.clone()))
+        Ok(Membership::Back(owner.clone()))
     }
 
     fn check_instance(&self, instance: &InstanceId, id: &MemberId) -> Result<(), Refusal> {
@@ -218,12 +215,17 @@ impl ConsumerGroup {
 
     /// Refuses an invalid regular expression, unless the member already uses it: an expression that compiled
     /// once stays valid.
-    fn check_pattern(&self, id: &MemberId, place: &Place, heartbeat: &Heartbeat) -> Result<(), Refusal> {
+    fn check_pattern(
+        &self,
+        id: &MemberId,
+        membership: &Membership,
+        heartbeat: &Heartbeat,
+    ) -> Result<(), Refusal> {
         let Some(Pattern::Refused { text, reason }) = &heartbeat.pattern else { return Ok(()) };
-        let before = match place {
-            Place::New => None,
-            Place::Known => self.members.get(id),
-            Place::Back(old) => self.members.get(old),
+        let before = match membership {
+            Membership::New => None,
+            Membership::Known => self.members.get(id),
+            Membership::Back(old) => self.members.get(old),
         };
         match before.is_some_and(|member| member.row.pattern.as_ref() == Some(text)) {
             true => Ok(()),
@@ -235,18 +237,18 @@ impl ConsumerGroup {
     fn enter(
         &mut self,
         id: &MemberId,
-        place: &Place,
+        membership: &Membership,
         heartbeat: &Heartbeat,
         now: Duration,
         changes: &mut Vec<Change>,
     ) -> HeartbeatChange {
         let assignor = self.assignor();
-        match place {
-            Place::New => drop(self.members.insert(id.clone(), Member::new(now))),
-            Place::Known => {}
-            Place::Back(old) => self.replace(old, id, changes),
+        match membership {
+            Membership::New => drop(self.members.insert(id.clone(), Member::new(now))),
+            Membership::Known => {}
+            Membership::Back(old) => self.replace(old, id, changes),
         }
-        let resubscribed = self.update(id, matches!(place, Place::New), heartbeat, changes);
+        let resubscribed = self.update(id, matches!(membership, Membership::New), heartbeat, changes);
         // After the update, because the heartbeat may contain the session timeout.
         self.begin_session(id, now);
         HeartbeatChange { resubscribed, assignor: assignor != self.assignor() }

@@ -10,10 +10,7 @@ use crate::{InstanceId, MemberEpoch, MemberId, assignor::TopicPartition};
 pub enum OffsetRefusal {
     /// The group has no member with this id (UNKNOWN_MEMBER_ID).
     #[error("{member_id} is not a member of the group")]
-    UnknownMember {
-        /// The id.
-        member_id: MemberId,
-    },
+    UnknownMember { member_id: MemberId },
     /// The member is in another epoch (STALE_MEMBER_EPOCH).
     #[error("the member sent epoch {received}, but its epoch is {current}")]
     StaleEpoch {

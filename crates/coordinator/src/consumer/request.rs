@@ -23,7 +23,6 @@ pub struct Heartbeat {
     pub member_epoch: MemberEpoch,
     /// The instance id of a static member.
     pub instance_id: Option<InstanceId>,
-    /// The rack the member runs in.
     pub rack: Option<Arc<str>>,
     /// How long the member may take to revoke partitions.
     pub rebalance_timeout: Option<Duration>,
@@ -35,7 +34,6 @@ pub struct Heartbeat {
     pub assignor: Option<Arc<str>>,
     /// The partitions the member owns.
     pub owned: Option<Assignment>,
-    /// The client id that the client sent.
     pub client_id: Arc<str>,
     /// The address the client connects from.
     pub client_host: Arc<str>,
@@ -50,27 +48,19 @@ pub enum Pattern {
     None,
     /// A valid expression.
     Resolved {
-        /// Its text.
         text: Arc<str>,
         /// The names of the matching topics.
         topics: Vec<Arc<str>>,
     },
     /// An invalid expression.
-    Refused {
-        /// Its text.
-        text: Arc<str>,
-        /// Why it is invalid.
-        reason: Arc<str>,
-    },
+    Refused { text: Arc<str>, reason: Arc<str> },
 }
 
-/// The answer to a heartbeat.
 pub type Answer = Result<Accepted, Refusal>;
 
 /// The answer to an accepted heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// The member's id.
     pub member_id: MemberId,
     /// The member's current epoch, or the one with which it has left.
     pub member_epoch: MemberEpoch,
@@ -89,12 +79,7 @@ pub enum Refusal {
     Invalid(Invalid),
     /// The assignor does not exist or is not enabled (UNSUPPORTED_ASSIGNOR).
     #[error("the assignor {assignor} is not supported; supported assignors: {}", names(.supported))]
-    UnsupportedAssignor {
-        /// The requested assignor.
-        assignor: Arc<str>,
-        /// The supported assignors.
-        supported: Vec<Assignor>,
-    },
+    UnsupportedAssignor { assignor: Arc<str>, supported: Vec<Assignor> },
     /// The group has reached its maximum size (GROUP_MAX_SIZE_REACHED).
     #[error("the group has reached its maximum size of {max_size} members")]
     GroupFull {
@@ -103,16 +88,10 @@ pub enum Refusal {
     },
     /// The group has no member with this id. Its session may have timed out (UNKNOWN_MEMBER_ID).
     #[error("{member_id} is not a member of the group")]
-    UnknownMember {
-        /// The id.
-        member_id: MemberId,
-    },
+    UnknownMember { member_id: MemberId },
     /// The group has no member with this instance id (UNKNOWN_MEMBER_ID).
     #[error("the group has no static member {instance_id}")]
-    UnknownInstance {
-        /// The instance id.
-        instance_id: InstanceId,
-    },
+    UnknownInstance { instance_id: InstanceId },
     /// The epoch in the request is not the member's epoch. The member must join again (FENCED_MEMBER_EPOCH).
     #[error(
         "the member sent epoch {received}, but its epoch is {current}; it must revoke all partitions and join again"
@@ -127,7 +106,6 @@ pub enum Refusal {
     /// (UNRELEASED_INSTANCE_ID).
     #[error("the instance id {instance_id} belongs to the member {owner}, which has not left")]
     UnreleasedInstance {
-        /// The instance id.
         instance_id: InstanceId,
         /// The member that owns it.
         owner: MemberId,
@@ -135,19 +113,13 @@ pub enum Refusal {
     /// Another member has taken over this instance id (FENCED_INSTANCE_ID).
     #[error("the instance id {instance_id} now belongs to the member {owner}")]
     FencedInstance {
-        /// The instance id.
         instance_id: InstanceId,
         /// The member that owns it.
         owner: MemberId,
     },
     /// The regular expression is invalid (INVALID_REGULAR_EXPRESSION).
     #[error("the regular expression `{text}` is not valid: {reason}")]
-    InvalidPattern {
-        /// Its text.
-        text: Arc<str>,
-        /// Why it is invalid.
-        reason: Arc<str>,
-    },
+    InvalidPattern { text: Arc<str>, reason: Arc<str> },
     /// The group has been deleted (GROUP_ID_NOT_FOUND).
     #[error("the group has been deleted")]
     Dead,

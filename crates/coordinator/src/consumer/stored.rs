@@ -53,9 +53,7 @@ pub struct GroupRow {
 pub struct MemberRow {
     /// The instance id of a static member. It never changes.
     pub instance_id: Option<InstanceId>,
-    /// The rack it runs in.
     pub rack: Option<Arc<str>>,
-    /// The client id that its client sent.
     pub client_id: Arc<str>,
     /// The address its client connects from.
     pub client_host: Arc<str>,
@@ -71,7 +69,7 @@ pub struct MemberRow {
     pub classic: Option<ClassicMember>,
 }
 
-/// How far a member is on the way to its target.
+/// A member's progress toward its target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberState {
     /// It owns all partitions of its target.
@@ -91,7 +89,7 @@ pub struct CurrentRow {
     pub epoch: MemberEpoch,
     /// The epoch before that. The member may still send it, if the answer with the new epoch got lost.
     pub previous_epoch: MemberEpoch,
-    /// How far the member is on the way to its target.
+    /// The member's progress toward its target.
     pub state: MemberState,
     /// The partitions it may use, each with the epoch in which it got it (KIP-1251).
     pub assigned: Partitions<MemberEpoch>,
@@ -130,11 +128,8 @@ pub struct Stored {
     pub group: GroupRow,
     /// The epoch of the target assignment.
     pub assigned: GroupEpoch,
-    /// The rows of the members.
     pub members: BTreeMap<MemberId, MemberRow>,
-    /// The members' target assignments.
     pub targets: BTreeMap<MemberId, Assignment>,
-    /// The members' current assignments.
     pub currents: BTreeMap<MemberId, CurrentRow>,
     /// The topics that each regular expression matches.
     pub patterns: BTreeMap<Arc<str>, Vec<Arc<str>>>,
@@ -145,9 +140,7 @@ pub struct Stored {
 pub struct StoredMember<'a> {
     /// The member's data and subscription.
     pub row: &'a MemberRow,
-    /// Its target assignment.
     pub target: &'a Assignment,
-    /// Its current assignment.
     pub current: &'a CurrentRow,
 }
 

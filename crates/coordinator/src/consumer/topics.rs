@@ -9,9 +9,7 @@ use super::stored::MemberRow;
 /// The current id and size of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// Its id.
     pub id: TopicId,
-    /// The number of partitions.
     pub partitions: u32,
 }
 

@@ -48,12 +48,11 @@ use thiserror::Error;
 pub use self::record::{Phase, Previous, Record, State};
 use crate::assignor::TopicPartition;
 
-/// After a start, a producer has this long to end its transaction, unless its time-out is shorter.
+/// After a restart of the broker, a producer has this long to end its transaction, unless its time-out is shorter.
 const GRACE: Duration = Duration::from_secs(10);
-/// A transaction that has been open for this long is stored, so that a start knows its age.
+/// A transaction that has been open for this long is stored, so that its age survives a restart.
 const UNSTORED_MAX: Duration = Duration::from_secs(1);
 
-/// The reasons why a request is refused.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum Refusal {
     /// The producer id does not belong to the transactional id.
@@ -75,10 +74,9 @@ pub enum Refusal {
     Ending,
 }
 
-/// The current time.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// For what is stored and shown.
+    /// For times that are stored or shown.
     pub wall: TimestampMs,
     /// For time-outs.
     pub monotonic: Duration,
@@ -89,14 +87,13 @@ pub struct Now {
 pub enum Adding {
     /// By a request of its own. The producer will not ask again, so it must be stored.
     InAdvance,
-    /// With each of its batches. After a crash, the log tells that the transaction is open there.
+    /// With each of its batches. After a crash, the log shows that the transaction is open there.
     WithRecords,
 }
 
 /// The effect of a request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Change {
-    /// The new record.
     pub record: Record,
     /// The partitions to add.
     pub partitions: Vec<TopicPartition>,
@@ -133,7 +130,7 @@ impl Transaction {
         restored
     }
 
-    /// After a start: takes over the transactions that logs have open, each with the producer of its first batch.
+    /// After a restart: takes over the transactions that logs have open, each with the producer of its first batch.
     pub fn adopt(&mut self, open: impl IntoIterator<Item = (TopicPartition, ProducerInstance)>, now: Now) {
         let stored = self.record;
         for (partition, producer) in open {
@@ -149,7 +146,6 @@ impl Transaction {
         }
     }
 
-    /// Its record.
     pub fn record(&self) -> &Record {
         &self.record
     }
@@ -178,7 +174,7 @@ impl Transaction {
         self.markers = left;
     }
 
-    /// Whether the stored record says everything, and nothing is left to do.
+    /// Whether the stored record holds the whole state, and no work is pending.
     pub fn is_idle(&self) -> bool {
         self.deadline.is_none() && self.markers.is_empty()
     }
@@ -241,7 +237,7 @@ impl Transaction {
     ) -> Result<Option<Change>, Refusal> {
         self.record.check(sender)?;
         self.check_ended()?;
-        // If the last transaction had the same epoch, a start would apply its decision to the new records.
+        // If the last transaction had the same epoch, recovery would apply its decision to the new records.
         let must_store = adding == Adding::InAdvance
             || self.record.marker().is_some_and(|_| self.record.last_writer() == sender);
         partitions.retain(|it| self.partitions.get(it).is_none_or(|is_stored| must_store && !is_stored));

@@ -1,4 +1,4 @@
-//! What is stored of a transactional id.
+//! The stored state of a transactional id.
 
 use std::time::Duration;
 
@@ -27,7 +27,6 @@ pub enum State {
 }
 
 impl State {
-    /// All of them.
     pub const ALL: [Self; 6] = [
         Self::Empty,
         Self::Ongoing,
@@ -37,7 +36,6 @@ impl State {
         Self::CompleteAbort,
     ];
 
-    /// Its name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -50,7 +48,7 @@ impl State {
     }
 }
 
-/// How far the latest transaction has come.
+/// The progress of the latest transaction.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Phase {
     /// The producer has not begun one.
@@ -60,11 +58,10 @@ pub enum Phase {
         /// When it got its first partition.
         started_at: TimestampMs,
     },
-    /// It is decided. The logs tell whether markers are missing, so that is not stored.
+    /// It is decided. The logs show whether markers are missing, so that is not stored.
     Ended {
         /// When it got its first partition.
         started_at: TimestampMs,
-        /// The decision.
         outcome: Outcome,
     },
 }
@@ -78,10 +75,9 @@ pub struct Previous {
     pub is_fenced: bool,
 }
 
-/// What is stored of a transactional id, besides its partitions.
+/// The stored state of a transactional id, without its partitions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Record {
-    /// The producer that may use the id.
     pub producer: ProducerInstance,
     /// `None` for a new id, and after a transaction that ended without raising the epoch.
     pub previous: Option<Previous>,

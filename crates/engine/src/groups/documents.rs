@@ -28,13 +28,10 @@ const FIRST_VERSION: u32 = 1;
 #[derive(Clone, Debug, Error)]
 #[error("the stored state of group '{group}' cannot be read: {what}")]
 pub struct UnreadableGroup {
-    /// The group.
     pub group: Arc<str>,
-    /// Why it cannot be read.
     pub what: String,
 }
 
-/// A document with its version.
 #[derive(Serialize, Deserialize)]
 struct Versioned<T> {
     version: u32,

@@ -6,7 +6,6 @@ use thiserror::Error;
 
 use super::documents::UnreadableGroup;
 
-/// The reasons why a request to a group fails.
 #[derive(Clone, Debug, Error)]
 pub enum GroupError {
     /// A classic group refuses the request.
@@ -21,10 +20,8 @@ pub enum GroupError {
     /// The group has members that use the other protocol.
     #[error("the group has members that use the other group protocol")]
     OtherProtocol,
-    /// There is no such group.
     #[error("there is no such group")]
     NotFound,
-    /// Groups have reached their memory limit.
     #[error(
         "groups have reached their memory limit (three sixteenths of memory.budget); a larger budget raises it"
     )]
@@ -32,7 +29,6 @@ pub enum GroupError {
     /// Groups need more memory, which will be free shortly. The same request will then succeed.
     #[error("memory for groups is temporarily short; try again")]
     Busy,
-    /// The stored state of the group cannot be read.
     #[error(transparent)]
     Unreadable(#[from] UnreadableGroup),
     /// The store failed. Nothing has changed.
@@ -41,7 +37,6 @@ pub enum GroupError {
     /// Another broker coordinates the group, or none does at the moment.
     #[error("this broker does not coordinate the group")]
     Moved,
-    /// The broker is stopping.
     #[error("the broker is stopping")]
     Stopping,
 }

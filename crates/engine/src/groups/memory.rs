@@ -26,7 +26,6 @@ pub(super) struct Share {
     granted: Option<Reservation>,
     /// The size of `granted`, for other threads.
     gauge: Arc<AtomicUsize>,
-    /// Whether a reservation is pending.
     is_reserving: bool,
 }
 

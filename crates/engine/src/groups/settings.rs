@@ -16,7 +16,6 @@ pub type SubscriptionTopics = fn(&[u8]) -> Option<Vec<Arc<str>>>;
 /// The settings of groups, and the functions of the protocol adapter that they need.
 #[derive(Clone, Debug)]
 pub struct GroupSettings {
-    /// The settings of classic groups.
     pub classic: Arc<ClassicSettings>,
     /// The settings of KIP-848 groups that have none of their own.
     pub consumer: ConsumerSettings,

@@ -4,14 +4,14 @@ use super::*;
 
 /// Commits to a group and returns the outcome.
 fn commit(
-    bench: &mut Bench,
+    fixture: &mut Fixture,
     member_id: &str,
     instance_id: Option<&str>,
     generation: i32,
 ) -> Result<(), Refusal> {
     let claim = Claim { member_id, instance_id, generation: Generation(generation) };
-    let outcome = bench.group.may_commit(&claim, false, bench.now);
-    bench.group.check();
+    let outcome = fixture.group.may_commit(&claim, false, fixture.now);
+    fixture.group.check();
     outcome
 }
 
@@ -39,24 +39,24 @@ fn commits_are_checked() {
     ];
     for (member, instance, generation, expected) in table {
         let completing = || {
-            let mut bench = Bench::new();
-            bench.join_all(vec![new("a"), new_static("s", "i")]);
-            bench
+            let mut fixture = Fixture::new();
+            fixture.join_all(vec![new("a"), new_static("s", "i")]);
+            fixture
         };
         let stable = || {
-            let mut bench = completing();
-            bench.sync_all(&["a", "s"]);
-            bench
+            let mut fixture = completing();
+            fixture.sync_all(&["a", "s"]);
+            fixture
         };
         let preparing = || {
-            let mut bench = stable();
-            bench.join(new("c"));
-            bench
+            let mut fixture = stable();
+            fixture.join(new("c"));
+            fixture
         };
-        let groups = [Bench::new(), preparing(), completing(), stable()];
-        for (mut bench, expected) in groups.into_iter().zip(expected) {
-            let state = bench.group.state();
-            let outcome = commit(&mut bench, member, instance, generation);
+        let groups = [Fixture::new(), preparing(), completing(), stable()];
+        for (mut fixture, expected) in groups.into_iter().zip(expected) {
+            let state = fixture.group.state();
+            let outcome = commit(&mut fixture, member, instance, generation);
             assert_eq!(outcome, expected, "{member:?} {instance:?} {generation} in {state}");
         }
     }
@@ -72,37 +72,40 @@ fn commits_in_transactions_have_their_own_rules() {
     ];
     for (member_id, generation, empty, other) in table {
         let claim = Claim { member_id, instance_id: None, generation: Generation(generation) };
-        assert_eq!(Bench::new().group.may_commit(&claim, true, secs(1)), empty, "{claim:?}");
-        for mut bench in [Bench::completing(&["a"]), Bench::stable(&["a"])] {
-            assert_eq!(bench.group.may_commit(&claim, true, bench.now), other, "{claim:?}");
+        assert_eq!(Fixture::new().group.may_commit(&claim, true, secs(1)), empty, "{claim:?}");
+        for mut fixture in [Fixture::completing(&["a"]), Fixture::stable(&["a"])] {
+            assert_eq!(fixture.group.may_commit(&claim, true, fixture.now), other, "{claim:?}");
         }
     }
     // They do not count as heartbeats.
-    let mut bench = Bench::stable(&["a"]);
-    bench.pass(SESSION - secs(1));
-    let claim = bench.claim("a");
-    assert_eq!(bench.group.may_commit(&claim, true, bench.now), Ok(()));
-    bench.pass(secs(1));
-    assert_eq!(bench.group.state(), GroupState::Empty);
+    let mut fixture = Fixture::stable(&["a"]);
+    fixture.pass(SESSION - secs(1));
+    let claim = fixture.claim("a");
+    assert_eq!(fixture.group.may_commit(&claim, true, fixture.now), Ok(()));
+    fixture.pass(secs(1));
+    assert_eq!(fixture.group.state(), GroupState::Empty);
 }
 
 #[test]
 fn a_commit_counts_as_a_heartbeat() {
-    let mut bench = Bench::stable(&["a", "b"]);
+    let mut fixture = Fixture::stable(&["a", "b"]);
     for round in 0..5 {
-        bench.pass(SESSION - secs(1));
-        assert_eq!(commit(&mut bench, "a", None, 1), Ok(()), "{round}");
+        fixture.pass(SESSION - secs(1));
+        assert_eq!(commit(&mut fixture, "a", None, 1), Ok(()), "{round}");
         if round == 0 {
             // b is removed later, and a continues to commit during the rebalance.
-            assert_eq!(bench.group.state(), GroupState::Stable);
+            assert_eq!(fixture.group.state(), GroupState::Stable);
         }
     }
-    assert_eq!((bench.ids(), bench.group.state()), (vec!["a".to_owned()], GroupState::PreparingRebalance));
+    assert_eq!(
+        (fixture.ids(), fixture.group.state()),
+        (vec!["a".to_owned()], GroupState::PreparingRebalance)
+    );
 }
 
 #[test]
 fn a_dead_group_refuses_commits() {
-    let mut bench = Bench::new();
-    bench.group.delete().unwrap();
-    assert_eq!(commit(&mut bench, "", None, -1), Err(Refusal::CoordinatorNotAvailable));
+    let mut fixture = Fixture::new();
+    fixture.group.delete().unwrap();
+    assert_eq!(commit(&mut fixture, "", None, -1), Err(Refusal::CoordinatorNotAvailable));
 }

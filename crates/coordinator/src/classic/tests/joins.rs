@@ -13,10 +13,10 @@ fn roster(all: &[(&str, &str)]) -> Vec<RosterEntry> {
 
 #[test]
 fn the_first_member_leads_and_gets_the_list_of_members() {
-    let mut bench = Bench::new();
-    let (a, b) = (bench.join(new("a")), bench.join(new("b")));
-    assert_eq!(bench.group.state(), GroupState::PreparingRebalance);
-    bench.pass(DELAY * 2);
+    let mut fixture = Fixture::new();
+    let (a, b) = (fixture.join(new("a")), fixture.join(new("b")));
+    assert_eq!(fixture.group.state(), GroupState::PreparingRebalance);
+    fixture.pass(DELAY * 2);
     let expected = Joined {
         member_id: "a".into(),
         generation: Generation(1),
@@ -26,122 +26,122 @@ fn the_first_member_leads_and_gets_the_list_of_members() {
         skip_assignment: false,
         members: roster(&[("a", "a"), ("b", "b")]),
     };
-    assert_eq!(bench.joined(a), expected);
-    assert_eq!(bench.joined(b), Joined { member_id: "b".into(), members: Vec::new(), ..expected });
-    assert_eq!(bench.group.state(), GroupState::CompletingRebalance);
-    assert_eq!(bench.stored, [], "nothing is stored before the assignments arrive");
+    assert_eq!(fixture.joined(a), expected);
+    assert_eq!(fixture.joined(b), Joined { member_id: "b".into(), members: Vec::new(), ..expected });
+    assert_eq!(fixture.group.state(), GroupState::CompletingRebalance);
+    assert_eq!(fixture.stored, [], "nothing is stored before the assignments arrive");
 }
 
 #[test]
 fn session_timeouts_out_of_range_are_refused() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for (timeout, is_allowed) in [(5_999, false), (6_000, true), (1_800_000, true), (1_800_001, false)] {
         let timeout = Duration::from_millis(timeout);
-        let token = bench.join(Joining { session_timeout: timeout, ..new(&format!("{timeout:?}")) });
-        assert_eq!(bench.waits(token), is_allowed, "{timeout:?}");
+        let token = fixture.join(Joining { session_timeout: timeout, ..new(&format!("{timeout:?}")) });
+        assert_eq!(fixture.waits(token), is_allowed, "{timeout:?}");
         if !is_allowed {
-            assert_eq!(bench.refused(token), Refusal::InvalidSessionTimeout);
+            assert_eq!(fixture.refused(token), Refusal::InvalidSessionTimeout);
         }
     }
 }
 
 #[test]
 fn the_first_rebalance_waits_for_more_members() {
-    let mut bench = Bench::new();
-    let a = bench.join(new("a"));
-    bench.pass(DELAY - Duration::from_millis(1));
-    assert!(bench.waits(a));
-    bench.pass(Duration::from_millis(1));
-    assert_eq!(bench.joined(a).generation, Generation(1));
+    let mut fixture = Fixture::new();
+    let a = fixture.join(new("a"));
+    fixture.pass(DELAY - Duration::from_millis(1));
+    assert!(fixture.waits(a));
+    fixture.pass(Duration::from_millis(1));
+    assert_eq!(fixture.joined(a).generation, Generation(1));
 
     // Each new member extends the delay once more.
-    let mut bench = Bench::new();
-    let a = bench.join(new("a"));
-    bench.pass(secs(2));
-    bench.join(new("b"));
-    bench.pass(secs(3));
-    assert!(bench.waits(a), "b joined");
-    bench.pass(secs(1));
-    assert_eq!(bench.joined(a).members.len(), 2, "no member joined in the last three seconds");
+    let mut fixture = Fixture::new();
+    let a = fixture.join(new("a"));
+    fixture.pass(secs(2));
+    fixture.join(new("b"));
+    fixture.pass(secs(3));
+    assert!(fixture.waits(a), "b joined");
+    fixture.pass(secs(1));
+    assert_eq!(fixture.joined(a).members.len(), 2, "no member joined in the last three seconds");
 
     // At most up to the first member's rebalance timeout.
-    let mut bench = Bench::new();
-    let a = bench.join(Joining { rebalance_timeout: secs(7), ..new("a") });
+    let mut fixture = Fixture::new();
+    let a = fixture.join(Joining { rebalance_timeout: secs(7), ..new("a") });
     for second in 0..6 {
-        bench.pass(secs(1));
-        bench.join(new(&format!("b{second}")));
+        fixture.pass(secs(1));
+        fixture.join(new(&format!("b{second}")));
     }
-    assert!(bench.waits(a));
-    bench.pass(secs(1));
-    assert_eq!(bench.joined(a).members.len(), 7);
+    assert!(fixture.waits(a));
+    fixture.pass(secs(1));
+    assert_eq!(fixture.joined(a).members.len(), 7);
 }
 
 #[test]
 fn without_a_delay_the_first_rebalance_ends_with_the_next_tick() {
     let settings = ClassicSettings { initial_rebalance_delay: Duration::ZERO, ..ClassicSettings::default() };
-    let mut bench = Bench::with(settings);
-    let a = bench.join(new("a"));
-    assert_eq!(bench.group.next_deadline(), Some(bench.now));
-    bench.tick();
-    assert_eq!(bench.joined(a).generation, Generation(1));
+    let mut fixture = Fixture::with(settings);
+    let a = fixture.join(new("a"));
+    assert_eq!(fixture.group.next_deadline(), Some(fixture.now));
+    fixture.tick();
+    assert_eq!(fixture.joined(a).generation, Generation(1));
 }
 
 #[test]
 fn new_members_first_get_their_id() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let asked = Joining { requires_member_id: true, ..new("a") };
-    assert_eq!(bench.refused_join(asked.clone()), Refusal::MemberIdRequired("a".into()));
-    assert_eq!(bench.group.state(), GroupState::Empty);
-    assert!(!bench.group.is_blank());
-    let token = bench.join(Joining { requires_member_id: true, ..known("a") });
-    bench.pass(DELAY);
-    assert_eq!(bench.joined(token).member_id, "a".into());
+    assert_eq!(fixture.refused_join(asked.clone()), Refusal::MemberIdRequired("a".into()));
+    assert_eq!(fixture.group.state(), GroupState::Empty);
+    assert!(!fixture.group.is_blank());
+    let token = fixture.join(Joining { requires_member_id: true, ..known("a") });
+    fixture.pass(DELAY);
+    assert_eq!(fixture.joined(token).member_id, "a".into());
 
     // An id is unknown if the group never gave it out, or if no member joined with it in time.
     let unknown = Joining { requires_member_id: true, ..known("b") };
-    assert_eq!(bench.refused_join(unknown.clone()), Refusal::UnknownMember);
-    bench.refused_join(Joining { fresh_id: "b".into(), ..asked });
-    bench.pass(SESSION);
-    assert_eq!(bench.refused_join(unknown), Refusal::UnknownMember);
+    assert_eq!(fixture.refused_join(unknown.clone()), Refusal::UnknownMember);
+    fixture.refused_join(Joining { fresh_id: "b".into(), ..asked });
+    fixture.pass(SESSION);
+    assert_eq!(fixture.refused_join(unknown), Refusal::UnknownMember);
 }
 
 #[test]
 fn a_rebalance_waits_for_pending_members() {
-    let mut bench = Bench::stable(&["a"]);
-    bench.refused_join(Joining { requires_member_id: true, ..new("b") });
-    let a = bench.join(known("a"));
-    assert!(bench.waits(a), "b has not joined yet");
-    let b = bench.join(known("b"));
-    assert_eq!((bench.joined(a).members.len(), bench.joined(b).generation), (2, Generation(2)));
+    let mut fixture = Fixture::stable(&["a"]);
+    fixture.refused_join(Joining { requires_member_id: true, ..new("b") });
+    let a = fixture.join(known("a"));
+    assert!(fixture.waits(a), "b has not joined yet");
+    let b = fixture.join(known("b"));
+    assert_eq!((fixture.joined(a).members.len(), fixture.joined(b).generation), (2, Generation(2)));
 
     // The group waits for the session timeout, within which the member must join.
-    let mut bench = Bench::stable(&["a"]);
-    bench.refused_join(Joining { requires_member_id: true, ..new("b") });
-    let a = bench.join(known("a"));
-    bench.pass(SESSION - secs(1));
-    assert!(bench.waits(a));
-    bench.pass(secs(1));
-    assert_eq!(bench.joined(a).members.len(), 1);
+    let mut fixture = Fixture::stable(&["a"]);
+    fixture.refused_join(Joining { requires_member_id: true, ..new("b") });
+    let a = fixture.join(known("a"));
+    fixture.pass(SESSION - secs(1));
+    assert!(fixture.waits(a));
+    fixture.pass(secs(1));
+    assert_eq!(fixture.joined(a).members.len(), 1);
 }
 
 #[test]
 fn a_pending_member_cannot_be_static() {
-    let mut bench = Bench::stable(&["a"]);
-    bench.refused_join(Joining { requires_member_id: true, ..new("b") });
-    let token = bench.join(Joining { instance_id: Some("i".into()), ..known("b") });
-    assert_eq!(bench.refused(token), Refusal::UnknownMember);
+    let mut fixture = Fixture::stable(&["a"]);
+    fixture.refused_join(Joining { requires_member_id: true, ..new("b") });
+    let token = fixture.join(Joining { instance_id: Some("i".into()), ..known("b") });
+    assert_eq!(fixture.refused(token), Refusal::UnknownMember);
 }
 
 #[test]
 fn the_number_of_reserved_ids_is_limited() {
-    let mut bench = Bench::with(ClassicSettings { pending_members_max: 2, ..ClassicSettings::default() });
+    let mut fixture = Fixture::with(ClassicSettings { pending_members_max: 2, ..ClassicSettings::default() });
     let asked = |id: &str| Joining { requires_member_id: true, ..new(id) };
     for id in ["a", "b"] {
-        assert_eq!(bench.refused_join(asked(id)), Refusal::MemberIdRequired(id.into()));
+        assert_eq!(fixture.refused_join(asked(id)), Refusal::MemberIdRequired(id.into()));
     }
-    assert_eq!(bench.refused_join(asked("c")), Refusal::TooManyPendingMembers);
-    bench.pass(SESSION);
-    assert_eq!(bench.refused_join(asked("d")), Refusal::MemberIdRequired("d".into()));
+    assert_eq!(fixture.refused_join(asked("c")), Refusal::TooManyPendingMembers);
+    fixture.pass(SESSION);
+    assert_eq!(fixture.refused_join(asked("d")), Refusal::MemberIdRequired("d".into()));
 }
 
 #[test]
@@ -151,23 +151,23 @@ fn members_with_incompatible_protocols_are_refused() {
     let other_name = || Joining { protocols: protocols(&[("sticky", "")]), ..new("b") };
     let no_type = || Joining { protocol_type: "".into(), ..new("b") };
 
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for joining in [none(), no_type()] {
-        assert_eq!(bench.refused_join(joining), Refusal::InconsistentProtocol);
+        assert_eq!(fixture.refused_join(joining), Refusal::InconsistentProtocol);
     }
-    let mut bench = Bench::stable(&["a"]);
+    let mut fixture = Fixture::stable(&["a"]);
     for joining in [none(), other_type(), other_name(), no_type()] {
-        assert_eq!(bench.refused_join(joining), Refusal::InconsistentProtocol);
+        assert_eq!(fixture.refused_join(joining), Refusal::InconsistentProtocol);
     }
-    let token = bench.join(Joining { protocols: protocols(&[("sticky", "")]), ..known("a") });
-    assert_eq!(bench.refused(token), Refusal::InconsistentProtocol);
-    assert_eq!(bench.group.state(), GroupState::Stable);
+    let token = fixture.join(Joining { protocols: protocols(&[("sticky", "")]), ..known("a") });
+    assert_eq!(fixture.refused(token), Refusal::InconsistentProtocol);
+    assert_eq!(fixture.group.state(), GroupState::Stable);
 
     // An empty group accepts any protocol type.
-    bench.leave(&["a"]);
-    let token = bench.join(other_type());
-    bench.pass(DELAY);
-    assert_eq!(bench.joined(token).protocol_type.as_deref(), Some("connect"));
+    fixture.leave(&["a"]);
+    let token = fixture.join(other_type());
+    fixture.pass(DELAY);
+    assert_eq!(fixture.joined(token).protocol_type.as_deref(), Some("connect"));
 }
 
 #[test]
@@ -182,49 +182,49 @@ fn members_vote_for_a_protocol_that_all_support() {
         (&[&[s, s, r], &[r, s], &[s, r]], "sticky"), // a duplicate name counts once
     ];
     for (members, chosen) in table {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let tokens = members.iter().enumerate().map(|(number, own)| {
-            bench.join(Joining { protocols: protocols(own), ..new(&number.to_string()) })
+            fixture.join(Joining { protocols: protocols(own), ..new(&number.to_string()) })
         });
         let tokens: Vec<_> = tokens.collect();
-        bench.pass(DELAY * 2);
-        assert_eq!(bench.joined(tokens[0]).protocol.as_deref(), Some(chosen), "{members:?}");
+        fixture.pass(DELAY * 2);
+        assert_eq!(fixture.joined(tokens[0]).protocol.as_deref(), Some(chosen), "{members:?}");
     }
 }
 
 #[test]
 fn a_new_member_rebalances_a_stable_group() {
-    let mut bench = Bench::stable(&["a", "b"]);
-    let c = bench.join(Joining { reason: Some("scaled up".into()), ..new("c") });
-    let why = bench.group.last_rebalance().unwrap();
+    let mut fixture = Fixture::stable(&["a", "b"]);
+    let c = fixture.join(Joining { reason: Some("scaled up".into()), ..new("c") });
+    let why = fixture.group.last_rebalance().unwrap();
     assert_eq!(
         *why,
         Rebalance { cause: Cause::MemberJoined("c".into()), client_reason: Some("scaled up".into()) }
     );
-    assert_eq!(bench.heartbeat("a"), Err(Refusal::RebalanceInProgress));
-    let a = bench.join(known("a"));
-    assert!(bench.waits(a) && bench.waits(c));
-    let b = bench.join(known("b"));
-    assert_eq!(bench.joined(a).members.len(), 3);
-    assert_eq!((bench.joined(b).generation, bench.joined(c).generation), (Generation(2), Generation(2)));
+    assert_eq!(fixture.heartbeat("a"), Err(Refusal::RebalanceInProgress));
+    let a = fixture.join(known("a"));
+    assert!(fixture.waits(a) && fixture.waits(c));
+    let b = fixture.join(known("b"));
+    assert_eq!(fixture.joined(a).members.len(), 3);
+    assert_eq!((fixture.joined(b).generation, fixture.joined(c).generation), (Generation(2), Generation(2)));
 }
 
 #[test]
 fn a_join_without_changes_causes_no_rebalance() {
-    let mut bench = Bench::stable(&["a", "b"]);
-    let b = bench.join(known("b"));
-    let joined = bench.joined(b);
+    let mut fixture = Fixture::stable(&["a", "b"]);
+    let b = fixture.join(known("b"));
+    let joined = fixture.joined(b);
     assert_eq!(
         (joined.generation, joined.leader, joined.members),
         (Generation(1), Some("a".into()), Vec::new())
     );
-    assert_eq!(bench.group.state(), GroupState::Stable);
+    assert_eq!(fixture.group.state(), GroupState::Stable);
 
     // The member may have missed the answer to its first join. This also applies to the leader.
-    let mut bench = Bench::completing(&["a", "b"]);
-    let (a, b) = (bench.join(known("a")), bench.join(known("b")));
-    assert_eq!((bench.joined(a).members.len(), bench.joined(b).members.len()), (2, 0));
-    assert_eq!(bench.group.state(), GroupState::CompletingRebalance);
+    let mut fixture = Fixture::completing(&["a", "b"]);
+    let (a, b) = (fixture.join(known("a")), fixture.join(known("b")));
+    assert_eq!((fixture.joined(a).members.len(), fixture.joined(b).members.len()), (2, 0));
+    assert_eq!(fixture.group.state(), GroupState::CompletingRebalance);
 }
 
 #[test]
@@ -233,143 +233,143 @@ fn a_changed_member_or_the_leader_causes_a_rebalance_when_it_rejoins() {
     let reordered =
         |id: &str| Joining { protocols: protocols(&[("range", id), ("sticky", "")]), ..known(id) };
     let table = [
-        (Bench::stable(&["a", "b"]), changed("b"), Cause::MetadataChanged("b".into())),
-        (Bench::stable(&["a", "b"]), reordered("b"), Cause::MetadataChanged("b".into())),
-        (Bench::stable(&["a", "b"]), known("a"), Cause::LeaderRejoined("a".into())),
-        (Bench::completing(&["a", "b"]), changed("b"), Cause::MetadataChanged("b".into())),
+        (Fixture::stable(&["a", "b"]), changed("b"), Cause::MetadataChanged("b".into())),
+        (Fixture::stable(&["a", "b"]), reordered("b"), Cause::MetadataChanged("b".into())),
+        (Fixture::stable(&["a", "b"]), known("a"), Cause::LeaderRejoined("a".into())),
+        (Fixture::completing(&["a", "b"]), changed("b"), Cause::MetadataChanged("b".into())),
     ];
-    for (mut bench, joining, cause) in table {
-        let token = bench.join(joining);
-        assert!(bench.waits(token), "{cause:?}");
-        assert_eq!(bench.group.state(), GroupState::PreparingRebalance);
-        assert_eq!(bench.group.last_rebalance().unwrap().cause, cause);
+    for (mut fixture, joining, cause) in table {
+        let token = fixture.join(joining);
+        assert!(fixture.waits(token), "{cause:?}");
+        assert_eq!(fixture.group.state(), GroupState::PreparingRebalance);
+        assert_eq!(fixture.group.last_rebalance().unwrap().cause, cause);
     }
     // If the leader is the only member, the next generation begins at once.
-    let mut bench = Bench::stable(&["a"]);
-    let token = bench.join(known("a"));
-    assert_eq!(bench.joined(token).generation, Generation(2));
+    let mut fixture = Fixture::stable(&["a"]);
+    let token = fixture.join(known("a"));
+    assert_eq!(fixture.joined(token).generation, Generation(2));
 }
 
 #[test]
 fn a_repeated_join_replaces_the_first() {
-    let mut bench = Bench::stable(&["a", "b"]);
-    let (first, second) = (bench.join(known("a")), bench.join(known("a")));
-    assert_eq!(bench.refused(first), Refusal::RebalanceInProgress);
-    bench.join(known("b"));
-    assert_eq!(bench.joined(second).generation, Generation(2));
+    let mut fixture = Fixture::stable(&["a", "b"]);
+    let (first, second) = (fixture.join(known("a")), fixture.join(known("a")));
+    assert_eq!(fixture.refused(first), Refusal::RebalanceInProgress);
+    fixture.join(known("b"));
+    assert_eq!(fixture.joined(second).generation, Generation(2));
 }
 
 #[test]
 fn members_that_do_not_join_in_time_are_removed() {
-    let mut bench = Bench::stable(&["a", "b", "c"]);
-    let b = bench.join(Joining { protocols: protocols(&[("range", "new")]), ..known("b") });
+    let mut fixture = Fixture::stable(&["a", "b", "c"]);
+    let b = fixture.join(Joining { protocols: protocols(&[("range", "new")]), ..known("b") });
     for _ in 0..59 {
-        bench.pass(secs(1));
+        fixture.pass(secs(1));
         for id in ["a", "c"] {
-            assert_eq!(bench.heartbeat(id), Err(Refusal::RebalanceInProgress));
+            assert_eq!(fixture.heartbeat(id), Err(Refusal::RebalanceInProgress));
         }
     }
-    assert!(bench.waits(b));
-    bench.pass(secs(1));
-    let joined = bench.joined(b);
+    assert!(fixture.waits(b));
+    fixture.pass(secs(1));
+    let joined = fixture.joined(b);
     assert_eq!((joined.leader, joined.members), (Some("b".into()), roster(&[("b", "new")])));
-    assert_eq!(bench.heartbeat("a"), Err(Refusal::UnknownMember));
-    assert_eq!(bench.refused_join(known("c")), Refusal::UnknownMember);
+    assert_eq!(fixture.heartbeat("a"), Err(Refusal::UnknownMember));
+    assert_eq!(fixture.refused_join(known("c")), Refusal::UnknownMember);
 }
 
 #[test]
 fn a_rebalance_lasts_as_long_as_the_longest_rebalance_timeout() {
-    let mut bench = Bench::new();
-    bench.join_all(vec![new("a"), Joining { rebalance_timeout: secs(100), ..new("b") }]);
-    bench.sync_all(&["a", "b"]);
-    let a = bench.join(known("a"));
+    let mut fixture = Fixture::new();
+    fixture.join_all(vec![new("a"), Joining { rebalance_timeout: secs(100), ..new("b") }]);
+    fixture.sync_all(&["a", "b"]);
+    let a = fixture.join(known("a"));
     for _ in 0..99 {
-        bench.pass(secs(1));
-        bench.heartbeat("b").unwrap_err();
+        fixture.pass(secs(1));
+        fixture.heartbeat("b").unwrap_err();
     }
-    assert!(bench.waits(a));
-    bench.pass(secs(1));
-    assert_eq!(bench.joined(a).members.len(), 1);
+    assert!(fixture.waits(a));
+    fixture.pass(secs(1));
+    assert_eq!(fixture.joined(a).members.len(), 1);
 }
 
 #[test]
 fn the_leader_is_replaced_only_if_it_does_not_join() {
-    let mut bench = Bench::stable(&["b", "a", "c"]);
-    assert_eq!(bench.leader(), "b");
+    let mut fixture = Fixture::stable(&["b", "a", "c"]);
+    assert_eq!(fixture.leader(), "b");
     let tokens = ["c", "a", "b"].map(|id| {
         let protocols = protocols(&[("range", "new")]);
-        bench.join(Joining { protocols, ..known(id) })
+        fixture.join(Joining { protocols, ..known(id) })
     });
-    assert_eq!(bench.joined(tokens[0]).leader, Some("b".into()));
-    bench.sync_all(&["a", "b", "c"]);
-    bench.leave(&["b"]);
-    assert_eq!(bench.leader(), "a");
-    let c = bench.join(known("c"));
-    bench.pass(REBALANCE);
-    assert_eq!(bench.joined(c).leader, Some("c".into()), "a has not joined");
+    assert_eq!(fixture.joined(tokens[0]).leader, Some("b".into()));
+    fixture.sync_all(&["a", "b", "c"]);
+    fixture.leave(&["b"]);
+    assert_eq!(fixture.leader(), "a");
+    let c = fixture.join(known("c"));
+    fixture.pass(REBALANCE);
+    assert_eq!(fixture.joined(c).leader, Some("c".into()), "a has not joined");
 }
 
 #[test]
 fn the_number_of_members_is_limited() {
     let settings = ClassicSettings { group_size_max: 2, ..ClassicSettings::default() };
     // During the delay of the first rebalance, the members that have joined count.
-    let mut bench = Bench::with(settings.clone());
-    let a = bench.join(new("a"));
-    bench.join(new("b"));
-    assert_eq!(bench.refused_join(new("c")), Refusal::GroupMaxSizeReached);
-    let a2 = bench.join(known("a"));
-    assert_eq!(bench.refused(a), Refusal::RebalanceInProgress);
-    bench.pass(DELAY * 2);
-    assert_eq!(bench.joined(a2).members.len(), 2);
+    let mut fixture = Fixture::with(settings.clone());
+    let a = fixture.join(new("a"));
+    fixture.join(new("b"));
+    assert_eq!(fixture.refused_join(new("c")), Refusal::GroupMaxSizeReached);
+    let a2 = fixture.join(known("a"));
+    assert_eq!(fixture.refused(a), Refusal::RebalanceInProgress);
+    fixture.pass(DELAY * 2);
+    assert_eq!(fixture.joined(a2).members.len(), 2);
 
     // Later all members count, but not reserved member ids.
     for join_again in [true, false] {
-        assert_eq!(bench.refused_join(new("c")), Refusal::GroupMaxSizeReached);
+        assert_eq!(fixture.refused_join(new("c")), Refusal::GroupMaxSizeReached);
         if join_again {
-            let b = bench.join(known("b"));
-            bench.joined(b);
-            bench.sync_all(&["a", "b"]);
+            let b = fixture.join(known("b"));
+            fixture.joined(b);
+            fixture.sync_all(&["a", "b"]);
         }
     }
 
     // A reserved member id is dropped if the group became full in the meantime.
-    let mut bench = Bench::with(settings);
+    let mut fixture = Fixture::with(settings);
     for id in ["a", "b", "c"] {
-        bench.refused_join(Joining { requires_member_id: true, ..new(id) });
+        fixture.refused_join(Joining { requires_member_id: true, ..new(id) });
     }
-    bench.join(known("a"));
-    bench.join(known("b"));
-    assert_eq!(bench.refused_join(known("c")), Refusal::GroupMaxSizeReached);
-    bench.pass(DELAY * 2);
-    assert_eq!(bench.refused_join(known("c")), Refusal::GroupMaxSizeReached);
-    bench.leave(&["b"]);
-    assert_eq!(bench.refused_join(known("c")), Refusal::UnknownMember);
+    fixture.join(known("a"));
+    fixture.join(known("b"));
+    assert_eq!(fixture.refused_join(known("c")), Refusal::GroupMaxSizeReached);
+    fixture.pass(DELAY * 2);
+    assert_eq!(fixture.refused_join(known("c")), Refusal::GroupMaxSizeReached);
+    fixture.leave(&["b"]);
+    assert_eq!(fixture.refused_join(known("c")), Refusal::UnknownMember);
 }
 
 #[test]
 fn after_the_limit_is_lowered_the_last_members_to_join_are_refused() {
-    let mut bench = Bench::stable(&["a", "b", "c"]);
-    bench.group.settings = Arc::new(ClassicSettings { group_size_max: 2, ..ClassicSettings::default() });
-    let a = bench.join(known("a"));
-    let c = bench.join(known("c"));
-    assert_eq!(bench.refused_join(known("b")), Refusal::GroupMaxSizeReached);
-    assert_eq!(bench.ids(), ["a", "c"]);
-    bench.pass(REBALANCE);
-    assert_eq!((bench.joined(a).members.len(), bench.joined(c).generation), (2, Generation(2)));
+    let mut fixture = Fixture::stable(&["a", "b", "c"]);
+    fixture.group.settings = Arc::new(ClassicSettings { group_size_max: 2, ..ClassicSettings::default() });
+    let a = fixture.join(known("a"));
+    let c = fixture.join(known("c"));
+    assert_eq!(fixture.refused_join(known("b")), Refusal::GroupMaxSizeReached);
+    assert_eq!(fixture.ids(), ["a", "c"]);
+    fixture.pass(REBALANCE);
+    assert_eq!((fixture.joined(a).members.len(), fixture.joined(c).generation), (2, Generation(2)));
 }
 
 #[test]
 fn long_reasons_are_truncated() {
-    let mut bench = Bench::stable(&["a"]);
-    bench.join(Joining { reason: Some("ä".repeat(1000).into()), ..new("b") });
-    let reason = bench.group.last_rebalance().unwrap().client_reason.clone().unwrap();
+    let mut fixture = Fixture::stable(&["a"]);
+    fixture.join(Joining { reason: Some("ä".repeat(1000).into()), ..new("b") });
+    let reason = fixture.group.last_rebalance().unwrap().client_reason.clone().unwrap();
     assert_eq!(&*reason, "ä".repeat(255));
 }
 
 #[test]
 fn generations_wrap_to_one() {
-    let mut bench = Bench::stable(&["a"]);
-    bench.group.generation = Generation(i32::MAX);
-    let token = bench.join(known("a"));
-    assert_eq!(bench.joined(token).generation, Generation(1));
+    let mut fixture = Fixture::stable(&["a"]);
+    fixture.group.generation = Generation(i32::MAX);
+    let token = fixture.join(known("a"));
+    assert_eq!(fixture.joined(token).generation, Generation(1));
 }

@@ -8,21 +8,21 @@ fn leaving<'a>(member_id: &'a str, instance_id: Option<&'a str>) -> Leaving<'a> 
 
 #[test]
 fn a_leaving_member_causes_a_rebalance() {
-    for mut bench in [Bench::stable(&["a", "b", "c"]), Bench::completing(&["a", "b", "c"])] {
-        assert_eq!(bench.leave(&["a"]), [Ok(())]);
-        assert_eq!(bench.group.last_rebalance().unwrap().cause, Cause::MembersLeft(1));
-        assert_eq!(bench.group.state(), GroupState::PreparingRebalance);
-        assert_eq!(bench.heartbeat("a"), Err(Refusal::UnknownMember));
-        let (b, c) = (bench.join(known("b")), bench.join(known("c")));
-        assert_eq!((bench.joined(b).members.len(), bench.joined(c).generation), (2, Generation(2)));
+    for mut fixture in [Fixture::stable(&["a", "b", "c"]), Fixture::completing(&["a", "b", "c"])] {
+        assert_eq!(fixture.leave(&["a"]), [Ok(())]);
+        assert_eq!(fixture.group.last_rebalance().unwrap().cause, Cause::MembersLeft(1));
+        assert_eq!(fixture.group.state(), GroupState::PreparingRebalance);
+        assert_eq!(fixture.heartbeat("a"), Err(Refusal::UnknownMember));
+        let (b, c) = (fixture.join(known("b")), fixture.join(known("c")));
+        assert_eq!((fixture.joined(b).members.len(), fixture.joined(c).generation), (2, Generation(2)));
     }
 }
 
 #[test]
 fn several_members_leave_and_each_gets_its_outcome() {
-    let mut bench = Bench::new();
-    bench.join_all(vec![new("a"), new("b"), new_static("s", "i"), new_static("t", "j"), new("last")]);
-    bench.refused_join(Joining { requires_member_id: true, ..new("pending") });
+    let mut fixture = Fixture::new();
+    fixture.join_all(vec![new("a"), new("b"), new_static("s", "i"), new_static("t", "j"), new("last")]);
+    fixture.refused_join(Joining { requires_member_id: true, ..new("pending") });
     let all = [
         leaving("a", None),
         leaving("a", None),
@@ -52,107 +52,107 @@ fn several_members_leave_and_each_gets_its_outcome() {
         Ok(()),
         unknown(),
     ];
-    assert_eq!(bench.leave_as(&all), expected);
-    assert_eq!(bench.ids(), ["last"]);
-    assert_eq!(bench.group.last_rebalance().unwrap().cause, Cause::MembersLeft(5));
-    assert_eq!(bench.leave_as(&[]), []);
+    assert_eq!(fixture.leave_as(&all), expected);
+    assert_eq!(fixture.ids(), ["last"]);
+    assert_eq!(fixture.group.last_rebalance().unwrap().cause, Cause::MembersLeft(5));
+    assert_eq!(fixture.leave_as(&[]), []);
 }
 
 #[test]
 fn the_reason_comes_from_the_first_member_that_left() {
-    let mut bench = Bench::stable(&["a", "b"]);
+    let mut fixture = Fixture::stable(&["a", "b"]);
     let because = |id, reason| Leaving { reason: Some(reason), ..leaving(id, None) };
-    bench.leave_as(&[because("x", "unknown"), because("b", "scaled down")]);
-    assert_eq!(bench.group.last_rebalance().unwrap().client_reason.as_deref(), Some("scaled down"));
+    fixture.leave_as(&[because("x", "unknown"), because("b", "scaled down")]);
+    assert_eq!(fixture.group.last_rebalance().unwrap().client_reason.as_deref(), Some("scaled down"));
 }
 
 #[test]
 fn an_empty_group_is_stored_when_the_last_member_leaves() {
-    let mut bench = Bench::stable(&["a", "b"]);
-    assert_eq!(bench.leave(&["a", "b"]), [Ok(()), Ok(())]);
-    assert_eq!((bench.group.state(), bench.group.generation()), (GroupState::Empty, Generation(2)));
-    assert_eq!(bench.stored.last().unwrap().members, []);
-    assert_eq!(bench.leave(&["a"]), [Err(Refusal::UnknownMember)]);
-    assert_eq!(bench.stored.len(), 2);
+    let mut fixture = Fixture::stable(&["a", "b"]);
+    assert_eq!(fixture.leave(&["a", "b"]), [Ok(()), Ok(())]);
+    assert_eq!((fixture.group.state(), fixture.group.generation()), (GroupState::Empty, Generation(2)));
+    assert_eq!(fixture.stored.last().unwrap().members, []);
+    assert_eq!(fixture.leave(&["a"]), [Err(Refusal::UnknownMember)]);
+    assert_eq!(fixture.stored.len(), 2);
 }
 
 #[test]
 fn waiting_requests_of_a_leaving_member_are_refused() {
-    let mut bench = Bench::completing(&["a", "b"]);
-    let sync = bench.sync("b", &[]);
-    bench.leave(&["b"]);
-    assert_eq!(bench.refused(sync), Refusal::UnknownMember);
-    let mut bench = Bench::stable(&["a", "b"]);
-    let join = bench.join(known("a"));
-    bench.leave(&["a"]);
-    assert_eq!(bench.refused(join), Refusal::UnknownMember);
+    let mut fixture = Fixture::completing(&["a", "b"]);
+    let sync = fixture.sync("b", &[]);
+    fixture.leave(&["b"]);
+    assert_eq!(fixture.refused(sync), Refusal::UnknownMember);
+    let mut fixture = Fixture::stable(&["a", "b"]);
+    let join = fixture.join(known("a"));
+    fixture.leave(&["a"]);
+    assert_eq!(fixture.refused(join), Refusal::UnknownMember);
 }
 
 #[test]
 fn a_rebalance_completes_when_the_last_missing_member_leaves() {
-    let mut bench = Bench::stable(&["a", "b"]);
-    let a = bench.join(known("a"));
-    bench.leave(&["b"]);
-    assert_eq!(bench.joined(a).members.len(), 1);
+    let mut fixture = Fixture::stable(&["a", "b"]);
+    let a = fixture.join(known("a"));
+    fixture.leave(&["b"]);
+    assert_eq!(fixture.joined(a).members.len(), 1);
     // But the delay of the first rebalance continues.
-    let mut bench = Bench::new();
-    let a = bench.join(new("a"));
-    bench.join(new("b"));
-    bench.leave(&["b"]);
-    assert!(bench.waits(a));
-    bench.leave(&["a"]);
-    assert_eq!(bench.group.state(), GroupState::PreparingRebalance);
+    let mut fixture = Fixture::new();
+    let a = fixture.join(new("a"));
+    fixture.join(new("b"));
+    fixture.leave(&["b"]);
+    assert!(fixture.waits(a));
+    fixture.leave(&["a"]);
+    assert_eq!(fixture.group.state(), GroupState::PreparingRebalance);
     assert_eq!(
-        bench.refused_join(Joining { protocol_type: "sr".into(), ..new("c") }),
+        fixture.refused_join(Joining { protocol_type: "sr".into(), ..new("c") }),
         Refusal::InconsistentProtocol
     );
-    bench.pass(DELAY * 2);
-    assert_eq!((bench.group.state(), bench.group.generation()), (GroupState::Empty, Generation(1)));
+    fixture.pass(DELAY * 2);
+    assert_eq!((fixture.group.state(), fixture.group.generation()), (GroupState::Empty, Generation(1)));
 }
 
 #[test]
 fn only_an_empty_group_can_be_deleted() {
-    let mut preparing = Bench::new();
+    let mut preparing = Fixture::new();
     preparing.join(new("a"));
-    for mut bench in [preparing, Bench::completing(&["a"]), Bench::stable(&["a"])] {
-        assert_eq!(bench.group.delete(), Err(Refusal::NonEmptyGroup));
+    for mut fixture in [preparing, Fixture::completing(&["a"]), Fixture::stable(&["a"])] {
+        assert_eq!(fixture.group.delete(), Err(Refusal::NonEmptyGroup));
     }
-    let mut bench = Bench::new();
-    bench.refused_join(Joining { requires_member_id: true, ..new("a") });
-    assert_eq!(bench.group.delete(), Ok(()));
-    assert_eq!(bench.group.delete(), Err(Refusal::GroupNotFound));
-    assert_eq!((bench.group.state(), bench.group.next_deadline()), (GroupState::Dead, None));
+    let mut fixture = Fixture::new();
+    fixture.refused_join(Joining { requires_member_id: true, ..new("a") });
+    assert_eq!(fixture.group.delete(), Ok(()));
+    assert_eq!(fixture.group.delete(), Err(Refusal::GroupNotFound));
+    assert_eq!((fixture.group.state(), fixture.group.next_deadline()), (GroupState::Dead, None));
     for joining in [new("a"), known("a")] {
-        assert_eq!(bench.refused_join(joining), Refusal::CoordinatorNotAvailable);
+        assert_eq!(fixture.refused_join(joining), Refusal::CoordinatorNotAvailable);
     }
-    let sync = bench.sync("a", &[]);
-    assert_eq!(bench.refused(sync), Refusal::CoordinatorNotAvailable);
-    assert_eq!(bench.heartbeat("a"), Err(Refusal::CoordinatorNotAvailable));
-    let token = bench.token();
-    let effects = bench.group.leave(token, &[leaving("a", None)], bench.now);
-    bench.take(effects);
-    assert_eq!(bench.refused(token), Refusal::CoordinatorNotAvailable);
+    let sync = fixture.sync("a", &[]);
+    assert_eq!(fixture.refused(sync), Refusal::CoordinatorNotAvailable);
+    assert_eq!(fixture.heartbeat("a"), Err(Refusal::CoordinatorNotAvailable));
+    let token = fixture.token();
+    let effects = fixture.group.leave(token, &[leaving("a", None)], fixture.now);
+    fixture.take(effects);
+    assert_eq!(fixture.refused(token), Refusal::CoordinatorNotAvailable);
 }
 
 #[test]
 fn a_closed_group_refuses_waiting_requests() {
-    let mut preparing = Bench::stable(&["a", "b"]);
+    let mut preparing = Fixture::stable(&["a", "b"]);
     let join = preparing.join(known("a"));
-    let mut completing = Bench::completing(&["a", "b"]);
+    let mut completing = Fixture::completing(&["a", "b"]);
     let sync = completing.sync("b", &[]);
-    for (mut bench, token) in [(preparing, join), (completing, sync)] {
-        let effects = bench.group.close();
+    for (mut fixture, token) in [(preparing, join), (completing, sync)] {
+        let effects = fixture.group.close();
         assert_eq!(effects.changes, []);
-        bench.take(effects);
-        assert_eq!(bench.refused(token), Refusal::NotCoordinator);
-        assert_eq!(bench.refused_join(new("c")), Refusal::CoordinatorNotAvailable);
-        assert_eq!(bench.group.next_deadline(), None);
+        fixture.take(effects);
+        assert_eq!(fixture.refused(token), Refusal::NotCoordinator);
+        assert_eq!(fixture.refused_join(new("c")), Refusal::CoordinatorNotAvailable);
+        assert_eq!(fixture.group.next_deadline(), None);
     }
 }
 
 #[test]
 fn a_group_is_described() {
-    let mut bench = Bench::stable(&["a"]);
+    let mut fixture = Fixture::stable(&["a"]);
     let member = |metadata: &str| DescribedMember {
         member_id: "a".into(),
         instance_id: None,
@@ -169,8 +169,8 @@ fn a_group_is_described() {
         leader: Some("a".into()),
         members: vec![member("a")],
     };
-    assert_eq!(bench.group.describe(), stable);
-    bench.join(known("a"));
+    assert_eq!(fixture.group.describe(), stable);
+    fixture.join(known("a"));
     let completing = Description {
         state: GroupState::CompletingRebalance,
         generation: Generation(2),
@@ -178,8 +178,8 @@ fn a_group_is_described() {
         members: vec![member("")],
         ..stable.clone()
     };
-    assert_eq!(bench.group.describe(), completing);
-    bench.leave(&["a"]);
+    assert_eq!(fixture.group.describe(), completing);
+    fixture.leave(&["a"]);
     let empty = Description {
         state: GroupState::Empty,
         generation: Generation(3),
@@ -188,5 +188,5 @@ fn a_group_is_described() {
         members: Vec::new(),
         ..stable
     };
-    assert_eq!(bench.group.describe(), empty);
+    assert_eq!(fixture.group.describe(), empty);
 }

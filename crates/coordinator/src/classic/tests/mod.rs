@@ -2,7 +2,6 @@
 //! all invariants after each step.
 
 mod commits;
-mod dutiful;
 mod joins;
 mod large;
 mod leaves;
@@ -12,6 +11,7 @@ mod states;
 mod statics;
 mod stored;
 mod syncs;
+mod well_behaved;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -72,7 +72,7 @@ fn known(id: &str) -> Joining {
 }
 
 /// A group with its clock and its requests.
-struct Bench {
+struct Fixture {
     group: ClassicGroup,
     now: Duration,
     requests: u64,
@@ -82,7 +82,7 @@ struct Bench {
     stored: Vec<Stored>,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         Self::with(ClassicSettings::default())
     }
@@ -104,16 +104,16 @@ impl Bench {
 
     /// A stable group with these members, led by the first. The assignment of each is `for` and its id.
     fn stable(ids: &[&str]) -> Self {
-        let mut bench = Self::completing(ids);
-        bench.sync_all(ids);
-        bench
+        let mut fixture = Self::completing(ids);
+        fixture.sync_all(ids);
+        fixture
     }
 
     /// A group with these members, between the joins and the assignments.
     fn completing(ids: &[&str]) -> Self {
-        let mut bench = Self::new();
-        bench.join_all(ids.iter().map(|id| new(id)).collect());
-        bench
+        let mut fixture = Self::new();
+        fixture.join_all(ids.iter().map(|id| new(id)).collect());
+        fixture
     }
 
     /// Joins new members to an empty group. The first one leads.
@@ -224,9 +224,9 @@ impl Bench {
         let stored = self.stored.last().cloned().expect("something stored");
         let now = secs(5);
         let (group, effects) = ClassicGroup::restore(stored, self.group.settings.clone(), now).unwrap();
-        let mut bench = Self::over(group, now);
-        bench.take(effects);
-        bench
+        let mut fixture = Self::over(group, now);
+        fixture.take(effects);
+        fixture
     }
 
     fn claim<'a>(&self, id: &'a str) -> Claim<'a> {

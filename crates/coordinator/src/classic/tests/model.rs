@@ -29,12 +29,12 @@ enum Step {
     Join {
         client: usize,
         forgets_id: bool,
-        with: With,
+        with: JoinOptions,
     },
     /// Several members join with the same data, and the delay of the first rebalance passes.
     Rally {
         clients: Vec<usize>,
-        with: With,
+        with: JoinOptions,
     },
     Sync {
         client: usize,
@@ -63,7 +63,7 @@ enum Step {
 
 /// The contents of a join.
 #[derive(Clone, Debug)]
-struct With {
+struct JoinOptions {
     own: u8,
     session_secs: u64,
     rebalance_secs: u64,
@@ -77,13 +77,15 @@ fn step() -> impl Strategy<Value = Step> {
     let off = prop_oneof![8 => Just(0), 1 => Just(-1), 1 => Just(1), 1 => Just(-1000)];
     let with = (1u8..8, 5u64..30, 0u64..40, any::<bool>(), any::<bool>(), prop::bool::weighted(0.03))
         .prop_map(
-            |(own, session_secs, rebalance_secs, requires_member_id, skips_assignment, is_other_type)| With {
-                own,
-                session_secs,
-                rebalance_secs,
-                requires_member_id,
-                skips_assignment,
-                is_other_type,
+            |(own, session_secs, rebalance_secs, requires_member_id, skips_assignment, is_other_type)| {
+                JoinOptions {
+                    own,
+                    session_secs,
+                    rebalance_secs,
+                    requires_member_id,
+                    skips_assignment,
+                    is_other_type,
+                }
             },
         );
     prop_oneof![
@@ -104,22 +106,22 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What clients have learned about a generation.
+/// The answers that clients got in one generation.
 #[derive(Debug)]
-struct Told {
+struct GenerationAnswers {
     protocol: Option<Arc<str>>,
     leader: Option<MemberId>,
     assignments: Option<BTreeMap<MemberId, Bytes>>,
 }
 
-/// The clients and what they have learned.
+/// The clients and the answers that they got.
 struct Model {
-    bench: Bench,
+    fixture: Fixture,
     ids: [Option<MemberId>; CLIENTS],
     fresh: u64,
     /// The waiting requests: the client of each, and the member id it sent.
     waiting: BTreeMap<Token, (usize, Option<MemberId>)>,
-    generations: BTreeMap<Generation, Told>,
+    generations: BTreeMap<Generation, GenerationAnswers>,
     /// The previous id of each replaced static member.
     before: BTreeMap<MemberId, MemberId>,
     settings: Arc<ClassicSettings>,
@@ -129,7 +131,7 @@ impl Model {
     fn new(size_max: usize) -> Self {
         let settings = Arc::new(ClassicSettings { group_size_max: size_max, ..ClassicSettings::default() });
         Self {
-            bench: Bench::over(ClassicGroup::new(settings.clone()), secs(1000)),
+            fixture: Fixture::over(ClassicGroup::new(settings.clone()), secs(1000)),
             ids: [const { None }; CLIENTS],
             fresh: 0,
             waiting: BTreeMap::new(),
@@ -143,54 +145,54 @@ impl Model {
         match step {
             Step::Join { client, forgets_id, with } => self.join(client, forgets_id, &with),
             Step::Rally { clients, with } => {
-                let with = With { requires_member_id: false, ..with };
+                let with = JoinOptions { requires_member_id: false, ..with };
                 for client in clients {
                     self.join(client, false, &with);
                     self.listen();
                 }
-                self.bench.pass(DELAY * 2);
+                self.fixture.pass(DELAY * 2);
             }
             Step::Sync { client, off, assigns } => self.sync(client, off, &assigns),
             Step::Heartbeat { client, off } => {
                 let id = self.id(client);
                 let claim = self.claim(&id, client, off);
-                let outcome = self.bench.group.heartbeat(&claim, self.bench.now);
-                assert!(outcome.is_err() || claim.generation == self.bench.group.generation());
+                let outcome = self.fixture.group.heartbeat(&claim, self.fixture.now);
+                assert!(outcome.is_err() || claim.generation == self.fixture.group.generation());
             }
             Step::Commit { client, off, is_transactional } => {
                 let id = self.id(client);
                 let claim = self.claim(&id, client, off);
-                let outcome = self.bench.group.may_commit(&claim, is_transactional, self.bench.now);
-                let is_current = claim.generation == self.bench.group.generation();
+                let outcome = self.fixture.group.may_commit(&claim, is_transactional, self.fixture.now);
+                let is_current = claim.generation == self.fixture.group.generation();
                 let is_anybodys = is_transactional && id.is_empty() && claim.instance_id.is_none();
                 assert!(
                     outcome.is_err()
                         || is_current
                         || is_anybodys
-                        || self.bench.group.state() == GroupState::Empty
+                        || self.fixture.group.state() == GroupState::Empty
                 );
             }
             Step::Leave { clients } => {
                 let ids: Vec<_> = clients.iter().map(|client| self.id(*client)).collect();
-                self.bench.leave(&ids.iter().map(String::as_str).collect::<Vec<_>>());
+                self.fixture.leave(&ids.iter().map(String::as_str).collect::<Vec<_>>());
             }
             Step::Pass { millis, is_late: true } => {
-                self.bench.now += Duration::from_millis(millis);
-                self.bench.tick();
+                self.fixture.now += Duration::from_millis(millis);
+                self.fixture.tick();
             }
-            Step::Pass { millis, is_late: false } => self.bench.pass(Duration::from_millis(millis)),
+            Step::Pass { millis, is_late: false } => self.fixture.pass(Duration::from_millis(millis)),
             Step::Restart => self.restart(),
             Step::Delete => {
-                let was_empty = self.bench.group.state() == GroupState::Empty;
-                assert_eq!(self.bench.group.delete().is_ok(), was_empty);
+                let was_empty = self.fixture.group.state() == GroupState::Empty;
+                assert_eq!(self.fixture.group.delete().is_ok(), was_empty);
                 if was_empty {
                     assert!(self.waiting.is_empty());
-                    self.bench.stored.clear();
+                    self.fixture.stored.clear();
                     self.restart();
                 }
             }
         }
-        self.bench.group.check();
+        self.fixture.group.check();
         self.listen();
     }
 
@@ -203,11 +205,11 @@ impl Model {
     }
 
     fn claim<'a>(&self, id: &'a str, client: usize, off: i32) -> Claim<'a> {
-        let generation = if off < -1 { -1 } else { self.bench.group.generation().0 + off };
+        let generation = if off < -1 { -1 } else { self.fixture.group.generation().0 + off };
         Claim { member_id: id, instance_id: Self::instance(client), generation: Generation(generation) }
     }
 
-    fn join(&mut self, client: usize, forgets_id: bool, with: &With) {
+    fn join(&mut self, client: usize, forgets_id: bool, with: &JoinOptions) {
         self.fresh += 1;
         let fresh_id = MemberId::from(&*format!("{client}-{}", self.fresh));
         let member_id = self.ids[client].clone().filter(|_| !forgets_id);
@@ -215,7 +217,7 @@ impl Model {
         let own: Vec<_> = all.into_iter().enumerate().filter(|(bit, _)| with.own & (1 << bit) != 0).collect();
         let own: Vec<_> = own.into_iter().map(|(_, own)| own).collect();
         let instance = Self::instance(client);
-        if let Some(old) = instance.and_then(|instance| self.bench.group.members.static_id(instance)) {
+        if let Some(old) = instance.and_then(|instance| self.fixture.group.members.static_id(instance)) {
             self.before.insert(fresh_id.clone(), old.clone());
         }
         let joining = Joining {
@@ -232,7 +234,7 @@ impl Model {
         };
         // Until the answer tells the new id, the client has the one it sent.
         self.ids[client].clone_from(&member_id);
-        let token = self.bench.join(joining);
+        let token = self.fixture.join(joining);
         self.waiting.insert(token, (client, member_id));
     }
 
@@ -242,9 +244,9 @@ impl Model {
         let ids = self.ids.iter().flatten().zip(assigns).filter(|(_, assigns)| **assigns);
         let given = |id: &MemberId| text(&format!("{id} by {} of {}", claim.member_id, claim.generation));
         let assignments: Vec<_> = ids.map(|(id, _)| (id.clone(), given(id))).collect();
-        let token = self.bench.token();
+        let token = self.fixture.token();
         let syncing = Syncing { claim, protocol_type: None, protocol: None, assignments: &assignments };
-        let effects = self.bench.group.sync(token, syncing, self.bench.now);
+        let effects = self.fixture.group.sync(token, syncing, self.fixture.now);
         if let [Change::Store(stored)] = &effects.changes[..] {
             assert_eq!(
                 stored.leader.as_ref().map(MemberId::as_str),
@@ -261,13 +263,13 @@ impl Model {
             assert!(told.assignments.is_none(), "{:?} is assigned twice", stored.generation);
             told.assignments = Some(all.collect());
         }
-        self.bench.take(effects);
+        self.fixture.take(effects);
         self.waiting.insert(token, (client, self.ids[client].clone()));
     }
 
     /// Delivers the answers to the clients.
     fn listen(&mut self) {
-        for (token, answer) in std::mem::take(&mut self.bench.answers) {
+        for (token, answer) in std::mem::take(&mut self.fixture.answers) {
             let (client, asked_by) = self.waiting.remove(&token).expect("a request that waits");
             match answer {
                 Answer::Joined(joined) => self.hear_joined(client, joined),
@@ -287,7 +289,7 @@ impl Model {
         assert!(joined.generation >= last, "{joined:?} after {last}");
         assert!(!joined.skip_assignment || !joined.members.is_empty());
         assert!(joined.members.is_empty() || joined.leader.as_ref() == Some(&joined.member_id));
-        let told = self.generations.entry(joined.generation).or_insert_with(|| Told {
+        let told = self.generations.entry(joined.generation).or_insert_with(|| GenerationAnswers {
             protocol: joined.protocol.clone(),
             leader: joined.leader.clone(),
             assignments: None,
@@ -305,7 +307,7 @@ impl Model {
     }
 
     fn hear_synced(&mut self, asked_by: Option<&MemberId>, synced: &Synced) {
-        let told = &self.generations[&self.bench.group.generation()];
+        let told = &self.generations[&self.fixture.group.generation()];
         assert_eq!(synced.protocol, told.protocol);
         let given = told.assignments.as_ref().expect("assignments");
         let mut ids = std::iter::successors(asked_by, |id| self.before.get(*id));
@@ -315,12 +317,12 @@ impl Model {
 
     /// Restarts the broker from the stored state.
     fn restart(&mut self) {
-        let effects = self.bench.group.close();
-        self.bench.take(effects);
+        let effects = self.fixture.group.close();
+        self.fixture.take(effects);
         self.listen();
         assert!(self.waiting.is_empty(), "{:?} still wait for a closed group", self.waiting);
         let now = secs(1);
-        let stored = self.bench.stored.last().cloned();
+        let stored = self.fixture.stored.last().cloned();
         let group = match stored.clone() {
             None => ClassicGroup::new(self.settings.clone()),
             Some(stored) => {
@@ -335,20 +337,20 @@ impl Model {
             assert_eq!(group.next_deadline(), sessions.min().map(|session| now + session));
         }
         let stored = stored.into_iter().collect();
-        let requests = self.bench.requests;
-        self.bench = Bench { requests, stored, ..Bench::over(group, now) };
+        let requests = self.fixture.requests;
+        self.fixture = Fixture { requests, stored, ..Fixture::over(group, now) };
     }
 
     /// Stops all inputs.
     fn settle(&mut self) {
         for _ in 0..10_000 {
-            let Some(deadline) = self.bench.group.next_deadline() else { break };
-            self.bench.now = self.bench.now.max(deadline);
-            self.bench.tick();
+            let Some(deadline) = self.fixture.group.next_deadline() else { break };
+            self.fixture.now = self.fixture.now.max(deadline);
+            self.fixture.tick();
             self.listen();
         }
-        assert_eq!(self.bench.group.next_deadline(), None);
-        assert_eq!(self.bench.group.state(), GroupState::Empty);
+        assert_eq!(self.fixture.group.next_deadline(), None);
+        assert_eq!(self.fixture.group.state(), GroupState::Empty);
         assert!(self.waiting.is_empty(), "{:?} wait forever", self.waiting);
     }
 }

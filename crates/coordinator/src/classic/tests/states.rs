@@ -29,14 +29,14 @@ while new members join.
 /// An event and its outcome in each state.
 struct Row {
     event: &'static str,
-    happen: fn(Bench) -> (Bench, String),
+    happen: fn(Fixture) -> (Fixture, String),
     cells: [&'static str; 5],
 }
 
 const TABLE: [Row; 19] = [
     Row {
         event: "a new member joins",
-        happen: |bench| joins(bench, Joining { protocols: both(), ..new("c") }),
+        happen: |fixture| joins(fixture, Joining { protocols: both(), ..new("c") }),
         cells: [
             "waits, → PreparingRebalance",
             "waits",
@@ -47,7 +47,7 @@ const TABLE: [Row; 19] = [
     },
     Row {
         event: "a new member joins and must get its id first",
-        happen: |bench| joins(bench, Joining { protocols: both(), requires_member_id: true, ..new("c") }),
+        happen: |fixture| joins(fixture, Joining { protocols: both(), requires_member_id: true, ..new("c") }),
         cells: [
             "MemberIdRequired",
             "MemberIdRequired",
@@ -58,12 +58,12 @@ const TABLE: [Row; 19] = [
     },
     Row {
         event: "a member joins again and changes nothing",
-        happen: |bench| joins(bench, Joining { protocols: both(), ..known("b") }),
+        happen: |fixture| joins(fixture, Joining { protocols: both(), ..known("b") }),
         cells: ["UnknownMember", "waits", "joined", "joined", "CoordinatorNotAvailable"],
     },
     Row {
         event: "a member joins again with other metadata",
-        happen: |bench| joins(bench, known("b")),
+        happen: |fixture| joins(fixture, known("b")),
         cells: [
             "UnknownMember",
             "waits",
@@ -74,12 +74,12 @@ const TABLE: [Row; 19] = [
     },
     Row {
         event: "the leader joins again",
-        happen: |bench| joins(bench, Joining { protocols: both(), ..known("a") }),
+        happen: |fixture| joins(fixture, Joining { protocols: both(), ..known("a") }),
         cells: ["UnknownMember", "waits", "joined", "waits, → PreparingRebalance", "CoordinatorNotAvailable"],
     },
     Row {
         event: "a static member restarts",
-        happen: |bench| joins(bench, Joining { protocols: both(), ..new_static("s2", "i") }),
+        happen: |fixture| joins(fixture, Joining { protocols: both(), ..new_static("s2", "i") }),
         cells: [
             "waits, → PreparingRebalance",
             "waits",
@@ -90,8 +90,8 @@ const TABLE: [Row; 19] = [
     },
     Row {
         event: "a static member restarts and changes the protocol",
-        happen: |bench| {
-            joins(bench, Joining { protocols: protocols(&[("sticky", "s")]), ..new_static("s2", "i") })
+        happen: |fixture| {
+            joins(fixture, Joining { protocols: protocols(&[("sticky", "s")]), ..new_static("s2", "i") })
         },
         cells: [
             "waits, → PreparingRebalance",
@@ -103,12 +103,12 @@ const TABLE: [Row; 19] = [
     },
     Row {
         event: "a member syncs",
-        happen: |bench| syncs(bench, "b"),
+        happen: |fixture| syncs(fixture, "b"),
         cells: ["UnknownMember", "RebalanceInProgress", "waits", "assignment", "CoordinatorNotAvailable"],
     },
     Row {
         event: "the leader syncs",
-        happen: |bench| syncs(bench, "a"),
+        happen: |fixture| syncs(fixture, "a"),
         cells: [
             "UnknownMember",
             "RebalanceInProgress",
@@ -119,28 +119,28 @@ const TABLE: [Row; 19] = [
     },
     Row {
         event: "a member's heartbeat",
-        happen: |mut bench| {
-            let outcome = bench.heartbeat("b");
-            (bench, outcome.map_or_else(|refusal| name_of(&refusal), |()| "ok".into()))
+        happen: |mut fixture| {
+            let outcome = fixture.heartbeat("b");
+            (fixture, outcome.map_or_else(|refusal| name_of(&refusal), |()| "ok".into()))
         },
         cells: ["UnknownMember", "RebalanceInProgress", "ok", "ok", "CoordinatorNotAvailable"],
     },
     Row {
         event: "a member commits",
-        happen: |bench| {
-            let generation = bench.group.generation();
-            commits(bench, "b", generation)
+        happen: |fixture| {
+            let generation = fixture.group.generation();
+            commits(fixture, "b", generation)
         },
         cells: ["UnknownMember", "ok", "RebalanceInProgress", "ok", "CoordinatorNotAvailable"],
     },
     Row {
         event: "a client that is no member commits",
-        happen: |bench| commits(bench, "", Generation(-1)),
+        happen: |fixture| commits(fixture, "", Generation(-1)),
         cells: ["ok", "UnknownMember", "UnknownMember", "UnknownMember", "CoordinatorNotAvailable"],
     },
     Row {
         event: "a member leaves",
-        happen: |bench| leaves(bench, &["b"]),
+        happen: |fixture| leaves(fixture, &["b"]),
         cells: [
             "UnknownMember",
             "ok",
@@ -151,7 +151,7 @@ const TABLE: [Row; 19] = [
     },
     Row {
         event: "all members leave",
-        happen: |bench| leaves(bench, &["a", "b", "s", "n"]),
+        happen: |fixture| leaves(fixture, &["a", "b", "s", "n"]),
         cells: [
             "UnknownMember",
             "ok, stored, → Empty",
@@ -162,40 +162,41 @@ const TABLE: [Row; 19] = [
     },
     Row {
         event: "a member's session times out",
-        happen: |bench| {
-            let was_member = bench.group.members.contains("b");
-            let (bench, _) = passes(bench, SESSION, &[]);
-            let is_expelled = was_member && !bench.group.members.contains("b");
-            (bench, if is_expelled { "removed".into() } else { String::new() })
+        happen: |fixture| {
+            let was_member = fixture.group.members.contains("b");
+            let (fixture, _) = passes(fixture, SESSION, &[]);
+            let is_expelled = was_member && !fixture.group.members.contains("b");
+            (fixture, if is_expelled { "removed".into() } else { String::new() })
         },
         cells: ["–", "removed", "removed, → PreparingRebalance", "removed, → PreparingRebalance", "–"],
     },
     Row {
         event: "the wait for joins or syncs times out",
-        happen: |bench| passes(bench, REBALANCE, &["a", "b", "s"]),
+        happen: |fixture| passes(fixture, REBALANCE, &["a", "b", "s"]),
         cells: ["–", "→ CompletingRebalance", "stored, → Empty", "–", "–"],
     },
     Row {
         event: "the group is deleted",
-        happen: |mut bench| {
-            let outcome = bench.group.delete();
-            (bench, outcome.map_or_else(|refusal| name_of(&refusal), |()| "ok".into()))
+        happen: |mut fixture| {
+            let outcome = fixture.group.delete();
+            (fixture, outcome.map_or_else(|refusal| name_of(&refusal), |()| "ok".into()))
         },
         cells: ["ok, → Dead", "NonEmptyGroup", "NonEmptyGroup", "NonEmptyGroup", "GroupNotFound"],
     },
     Row {
         event: "the group is closed",
-        happen: |mut bench| {
-            let effects = bench.group.close();
-            bench.take(effects);
-            (bench, String::new())
+        happen: |mut fixture| {
+            let effects = fixture.group.close();
+            fixture.take(effects);
+            (fixture, String::new())
         },
         cells: ["→ Dead", "→ Dead", "→ Dead", "→ Dead", "–"],
     },
     Row {
         event: "the broker restarts",
-        happen: |bench| {
-            let mut after = if bench.group.state() == GroupState::Dead { bench } else { bench.restart() };
+        happen: |fixture| {
+            let mut after =
+                if fixture.group.state() == GroupState::Dead { fixture } else { fixture.restart() };
             after.stored.clear();
             (after, String::new())
         },
@@ -210,30 +211,30 @@ fn both() -> Vec<Protocol> {
 
 /// A group in the given state with the leader `a`, the member `b`, and the static member `s` with the
 /// instance id `i`.
-fn group_in(state: GroupState) -> Bench {
+fn group_in(state: GroupState) -> Fixture {
     let long = |joining| Joining { session_timeout: secs(1000), protocols: both(), ..joining };
-    let mut bench = Bench::new();
-    bench.join_all(vec![
+    let mut fixture = Fixture::new();
+    fixture.join_all(vec![
         long(new("a")),
         Joining { protocols: both(), ..new("b") },
         long(new_static("s", "i")),
     ]);
-    bench.sync_all(&["a", "b", "s"]);
+    fixture.sync_all(&["a", "b", "s"]);
     match state {
         GroupState::Stable => {}
-        GroupState::PreparingRebalance => drop(bench.join(long(new("n")))),
+        GroupState::PreparingRebalance => drop(fixture.join(long(new("n")))),
         GroupState::CompletingRebalance => {
             let b = Joining { protocols: both(), ..known("b") };
-            let tokens = [long(known("a")), b, long(known("s"))].map(|joining| bench.join(joining));
-            tokens.into_iter().for_each(|token| drop(bench.joined(token)));
+            let tokens = [long(known("a")), b, long(known("s"))].map(|joining| fixture.join(joining));
+            tokens.into_iter().for_each(|token| drop(fixture.joined(token)));
         }
-        GroupState::Empty | GroupState::Dead => drop(bench.leave(&["a", "b", "s"])),
+        GroupState::Empty | GroupState::Dead => drop(fixture.leave(&["a", "b", "s"])),
     }
     if state == GroupState::Dead {
-        bench.group.delete().unwrap();
+        fixture.group.delete().unwrap();
     }
-    assert_eq!(bench.group.state(), state);
-    bench
+    assert_eq!(fixture.group.state(), state);
+    fixture
 }
 
 fn name_of(refusal: &Refusal) -> String {
@@ -241,63 +242,63 @@ fn name_of(refusal: &Refusal) -> String {
 }
 
 /// The answer to a request, as the table shows it.
-fn told(mut bench: Bench, token: Token) -> (Bench, String) {
-    let told = match bench.answers.remove(&token) {
+fn told(mut fixture: Fixture, token: Token) -> (Fixture, String) {
+    let told = match fixture.answers.remove(&token) {
         None => "waits".into(),
         Some(Answer::Joined(_)) => "joined".into(),
         Some(Answer::Synced(_)) => "assignment".into(),
         Some(Answer::Refused(refusal)) => name_of(&refusal),
         Some(Answer::Left(outcomes)) => outcomes[0].as_ref().map_or_else(name_of, |()| "ok".into()),
     };
-    (bench, told)
+    (fixture, told)
 }
 
-fn joins(mut bench: Bench, joining: Joining) -> (Bench, String) {
-    let token = bench.join(joining);
-    told(bench, token)
+fn joins(mut fixture: Fixture, joining: Joining) -> (Fixture, String) {
+    let token = fixture.join(joining);
+    told(fixture, token)
 }
 
-fn syncs(mut bench: Bench, id: &str) -> (Bench, String) {
-    let token = bench.sync(id, &[]);
-    told(bench, token)
+fn syncs(mut fixture: Fixture, id: &str) -> (Fixture, String) {
+    let token = fixture.sync(id, &[]);
+    told(fixture, token)
 }
 
-fn leaves(mut bench: Bench, ids: &[&str]) -> (Bench, String) {
-    let token = bench.token();
+fn leaves(mut fixture: Fixture, ids: &[&str]) -> (Fixture, String) {
+    let token = fixture.token();
     let leaving: Vec<_> =
         ids.iter().map(|id| Leaving { member_id: id, instance_id: None, reason: None }).collect();
-    let effects = bench.group.leave(token, &leaving, bench.now);
-    bench.take(effects);
-    told(bench, token)
+    let effects = fixture.group.leave(token, &leaving, fixture.now);
+    fixture.take(effects);
+    told(fixture, token)
 }
 
-fn commits(mut bench: Bench, member_id: &str, generation: Generation) -> (Bench, String) {
+fn commits(mut fixture: Fixture, member_id: &str, generation: Generation) -> (Fixture, String) {
     let claim = Claim { member_id, instance_id: None, generation };
-    let outcome = bench.group.may_commit(&claim, false, bench.now);
+    let outcome = fixture.group.may_commit(&claim, false, fixture.now);
     let told = outcome.map_or_else(|refusal| name_of(&refusal), |()| "ok".into());
-    (bench, told)
+    (fixture, told)
 }
 
 /// Advances the time while only the members in `ids` send heartbeats.
-fn passes(mut bench: Bench, time: Duration, ids: &[&str]) -> (Bench, String) {
+fn passes(mut fixture: Fixture, time: Duration, ids: &[&str]) -> (Fixture, String) {
     for _ in 0..time.as_secs() {
-        bench.pass(secs(1));
+        fixture.pass(secs(1));
         for id in ids {
-            let _ = bench.heartbeat(id);
+            let _ = fixture.heartbeat(id);
         }
     }
-    (bench, String::new())
+    (fixture, String::new())
 }
 
 /// The text of a cell.
 fn cell(row: &Row, state: GroupState) -> String {
-    let bench = group_in(state);
-    let stored_before = bench.stored.len();
-    let (bench, told) = (row.happen)(bench);
+    let fixture = group_in(state);
+    let stored_before = fixture.stored.len();
+    let (fixture, told) = (row.happen)(fixture);
     let mut parts = Vec::new();
     parts.extend((!told.is_empty()).then_some(told));
-    parts.extend((bench.stored.len() > stored_before).then(|| "stored".to_owned()));
-    parts.extend((bench.group.state() != state).then(|| format!("→ {}", bench.group.state())));
+    parts.extend((fixture.stored.len() > stored_before).then(|| "stored".to_owned()));
+    parts.extend((fixture.group.state() != state).then(|| format!("→ {}", fixture.group.state())));
     if parts.is_empty() { "–".into() } else { parts.join(", ") }
 }
 

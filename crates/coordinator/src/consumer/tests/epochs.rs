@@ -8,18 +8,18 @@ fn a_member_may_send_its_current_or_previous_epoch() {
     let fenced =
         |received| Some(Refusal::FencedEpoch { received: MemberEpoch(received), current: MemberEpoch(2) });
     let cases: Vec<(Heartbeat, Option<Refusal>)> = vec![
-        (beat("a", 2), None),
+        (plain_heartbeat("a", 2), None),
         (owning("a", 2, ones([0, 1, 2])), None),
         // In the current epoch, the reported partitions do not matter.
         (owning("a", 2, ones([0, 5])), None),
-        (beat("a", 3), fenced(3)),
+        (plain_heartbeat("a", 3), fenced(3)),
         (owning("a", 3, ones([])), fenced(3)),
         (owning("a", 1, ones([0, 1, 2])), None),
         (owning("a", 1, ones([1])), None),
         (owning("a", 1, ones([])), None),
         (owning("a", 1, ones([0, 5])), fenced(1)),
         (owning("a", 1, [at(9, 0)].into_iter().collect()), fenced(1)),
-        (beat("a", 1), fenced(1)),
+        (plain_heartbeat("a", 1), fenced(1)),
         (join("a", &["one"]), None),
     ];
     for (heartbeat, expected) in cases {
@@ -36,7 +36,7 @@ fn a_member_may_send_its_current_or_previous_epoch() {
 fn an_epoch_before_the_previous_one_is_fenced() {
     let mut fixture = Fixture::with_two_members(prompt());
     fixture.accepted(join("c", &["one"]));
-    let kept = fixture.accepted(beat("a", 2)).assignment.unwrap();
+    let kept = fixture.accepted(plain_heartbeat("a", 2)).assignment.unwrap();
     fixture.accepted(owning("a", 2, kept.clone()));
     assert_eq!(fixture.epoch_of("a"), 3);
     let fenced = Refusal::FencedEpoch { received: MemberEpoch(1), current: MemberEpoch(3) };
@@ -50,8 +50,8 @@ fn an_epoch_before_the_previous_one_is_fenced() {
 fn the_previous_epoch_stays_valid_within_the_current_one() {
     let mut fixture = Fixture::with_two_members(prompt());
     let had = fixture.assigned("a");
-    fixture.accepted(Heartbeat { topics: Some(vec![name("two")]), ..beat("b", 2) });
-    assert_eq!(fixture.accepted(beat("a", 2)).member_epoch, MemberEpoch(3));
+    fixture.accepted(Heartbeat { topics: Some(vec![name("two")]), ..plain_heartbeat("b", 2) });
+    assert_eq!(fixture.accepted(plain_heartbeat("a", 2)).member_epoch, MemberEpoch(3));
     fixture.accepted(owning("b", 2, ones([])));
     for _ in 0..3 {
         let got = fixture.accepted(full("a", 2, &["one"], had.clone()));
@@ -63,7 +63,7 @@ fn the_previous_epoch_stays_valid_within_the_current_one() {
 #[test]
 fn a_member_that_missed_an_answer_gets_its_assignment_again() {
     let mut fixture = Fixture::with_two_members(prompt());
-    assert_eq!(fixture.accepted(beat("a", 2)).assignment, None);
+    assert_eq!(fixture.accepted(plain_heartbeat("a", 2)).assignment, None);
     let again = fixture.accepted(owning("a", 1, ones([])));
     assert_eq!(again.assignment, Some(fixture.assigned("a")));
     let full = fixture.accepted(full("a", 2, &["one"], fixture.assigned("a")));
@@ -113,7 +113,7 @@ fn a_member_may_commit_partitions_that_it_must_revoke() {
     let mut fixture = Fixture::new(prompt());
     fixture.accepted(join("a", &["one"]));
     fixture.accepted(join("b", &["one"]));
-    fixture.accepted(beat("a", 1));
+    fixture.accepted(plain_heartbeat("a", 1));
     assert_eq!(fixture.state_of("a"), MemberState::UnrevokedPartitions);
     let pending = fixture.group.members["a"].current.pending.iter().next().unwrap();
     let commits = |fixture: &Fixture, epoch| {

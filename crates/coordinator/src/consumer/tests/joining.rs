@@ -12,21 +12,21 @@ fn wrong(change: impl FnOnce(&mut Heartbeat)) -> Heartbeat {
 #[test]
 fn invalid_heartbeats_are_refused_with_the_reason() {
     let cases: Vec<(Heartbeat, Invalid)> = vec![
-        (wrong(|beat| beat.member_id = "".into()), Invalid::EmptyMemberId),
-        (wrong(|beat| beat.member_id = " ".into()), Invalid::EmptyMemberId),
-        (beat("", 5), Invalid::EmptyMemberId),
-        (beat("", -1), Invalid::EmptyMemberId),
-        (of_instance("i", beat("", -2)), Invalid::EmptyMemberId),
-        (wrong(|beat| beat.instance_id = Some("".into())), Invalid::EmptyInstanceId),
-        (wrong(|beat| beat.instance_id = Some("\t ".into())), Invalid::EmptyInstanceId),
-        (wrong(|beat| beat.rack = Some("".into())), Invalid::EmptyRack),
-        (wrong(|beat| beat.rebalance_timeout = None), Invalid::NoRebalanceTimeout),
-        (wrong(|beat| beat.owned = None), Invalid::OwnsPartitions),
-        (wrong(|beat| beat.owned = Some(ones([0]))), Invalid::OwnsPartitions),
-        (wrong(|beat| beat.topics = None), Invalid::NoSubscription),
-        (beat("a", -2), Invalid::NoInstanceId),
-        (beat("a", -3), Invalid::UnknownEpoch),
-        (beat("a", i32::MIN), Invalid::UnknownEpoch),
+        (wrong(|plain_heartbeat| plain_heartbeat.member_id = "".into()), Invalid::EmptyMemberId),
+        (wrong(|plain_heartbeat| plain_heartbeat.member_id = " ".into()), Invalid::EmptyMemberId),
+        (plain_heartbeat("", 5), Invalid::EmptyMemberId),
+        (plain_heartbeat("", -1), Invalid::EmptyMemberId),
+        (of_instance("i", plain_heartbeat("", -2)), Invalid::EmptyMemberId),
+        (wrong(|plain_heartbeat| plain_heartbeat.instance_id = Some("".into())), Invalid::EmptyInstanceId),
+        (wrong(|plain_heartbeat| plain_heartbeat.instance_id = Some("\t ".into())), Invalid::EmptyInstanceId),
+        (wrong(|plain_heartbeat| plain_heartbeat.rack = Some("".into())), Invalid::EmptyRack),
+        (wrong(|plain_heartbeat| plain_heartbeat.rebalance_timeout = None), Invalid::NoRebalanceTimeout),
+        (wrong(|plain_heartbeat| plain_heartbeat.owned = None), Invalid::OwnsPartitions),
+        (wrong(|plain_heartbeat| plain_heartbeat.owned = Some(ones([0]))), Invalid::OwnsPartitions),
+        (wrong(|plain_heartbeat| plain_heartbeat.topics = None), Invalid::NoSubscription),
+        (plain_heartbeat("a", -2), Invalid::NoInstanceId),
+        (plain_heartbeat("a", -3), Invalid::UnknownEpoch),
+        (plain_heartbeat("a", i32::MIN), Invalid::UnknownEpoch),
     ];
     for (heartbeat, reason) in cases {
         let mut fixture = Fixture::new(prompt());
@@ -52,14 +52,14 @@ fn a_fresh_member_id_is_used_where_none_was_sent() {
 fn assignors_outside_the_settings_are_refused() {
     let mut fixture = Fixture::new(ConsumerSettings { assignors: vec![Assignor::Uniform], ..prompt() });
     for assignor in ["range", "sticky", ""] {
-        let heartbeat = wrong(|beat| beat.assignor = Some(assignor.into()));
+        let heartbeat = wrong(|plain_heartbeat| plain_heartbeat.assignor = Some(assignor.into()));
         let supported = vec![Assignor::Uniform];
         assert_eq!(
             fixture.refused(heartbeat),
             Refusal::UnsupportedAssignor { assignor: assignor.into(), supported }
         );
     }
-    fixture.accepted(wrong(|beat| beat.assignor = Some("uniform".into())));
+    fixture.accepted(wrong(|plain_heartbeat| plain_heartbeat.assignor = Some("uniform".into())));
 }
 
 #[test]
@@ -67,10 +67,10 @@ fn a_full_group_still_serves_its_members() {
     let mut fixture = Fixture::new(ConsumerSettings { max_size: 1, ..prompt() });
     fixture.accepted(join("a", &["one"]));
     assert_eq!(fixture.refused(join("b", &["one"])), Refusal::GroupFull { max_size: 1 });
-    assert_eq!(fixture.refused(beat("b", 1)), Refusal::GroupFull { max_size: 1 });
-    fixture.accepted(beat("a", 1));
+    assert_eq!(fixture.refused(plain_heartbeat("b", 1)), Refusal::GroupFull { max_size: 1 });
+    fixture.accepted(plain_heartbeat("a", 1));
     fixture.accepted(join("a", &["one"]));
-    fixture.accepted(beat("a", -1));
+    fixture.accepted(plain_heartbeat("a", -1));
     fixture.accepted(join("b", &["one"]));
 }
 
@@ -79,11 +79,11 @@ fn heartbeats_from_unknown_members_are_refused() {
     let mut fixture = Fixture::new(prompt());
     for epoch in [1, -1] {
         let unknown = Refusal::UnknownMember { member_id: "a".into() };
-        assert_eq!(fixture.refused(beat("a", epoch)), unknown);
+        assert_eq!(fixture.refused(plain_heartbeat("a", epoch)), unknown);
     }
     for epoch in [1, -1, -2] {
         let unknown = Refusal::UnknownInstance { instance_id: "i".into() };
-        assert_eq!(fixture.refused(of_instance("i", beat("a", epoch))), unknown);
+        assert_eq!(fixture.refused(of_instance("i", plain_heartbeat("a", epoch))), unknown);
     }
 }
 
@@ -121,15 +121,15 @@ fn a_member_that_joins_again_keeps_its_partitions() {
 fn a_deleted_group_refuses_all_requests() {
     let mut fixture = Fixture::with_two_members(prompt());
     assert!(fixture.group.delete().is_err());
-    fixture.accepted(beat("a", -1));
-    fixture.accepted(beat("b", -1));
+    fixture.accepted(plain_heartbeat("a", -1));
+    fixture.accepted(plain_heartbeat("b", -1));
     let effects = fixture.step(|group, _| group.delete().unwrap());
     assert_eq!(effects.changes, [Change::GroupRemoved]);
     assert_eq!(fixture.group.delete().unwrap(), Effects::default());
     assert_eq!(fixture.stored, Stored::default());
     assert_eq!(fixture.group.state(), GroupState::Dead);
     assert_eq!(fixture.refused(join("a", &["one"])), Refusal::Dead);
-    assert_eq!(fixture.refused(beat("a", -1)), Refusal::Dead);
+    assert_eq!(fixture.refused(plain_heartbeat("a", -1)), Refusal::Dead);
 }
 
 #[test]
@@ -143,15 +143,15 @@ fn the_assignor_that_most_members_request_is_used() {
     fixture.accepted(asking("b", "uniform"));
     assert_eq!(fixture.group.assignor(), Assignor::Uniform, "the first in the settings");
     let epoch = fixture.group.epoch();
-    fixture.accepted(Heartbeat { assignor: Some("range".into()), ..beat("b", 2) });
+    fixture.accepted(Heartbeat { assignor: Some("range".into()), ..plain_heartbeat("b", 2) });
     assert_eq!(fixture.group.assignor(), Assignor::Range);
     assert_eq!(fixture.group.epoch(), GroupEpoch(epoch.0 + 1), "a new assignor leads to a new target");
     assert_eq!(
         fixture.target("a"),
         [0, 1, 2].map(|n| at(1, n)).into_iter().chain([0, 1].map(|n| at(2, n))).collect()
     );
-    fixture.accepted(beat("a", -1));
-    fixture.accepted(beat("b", -1));
+    fixture.accepted(plain_heartbeat("a", -1));
+    fixture.accepted(plain_heartbeat("b", -1));
     assert_eq!(fixture.group.assignor(), Assignor::Uniform);
 }
 

@@ -7,9 +7,9 @@ fn with_static_members() -> Fixture {
     let mut fixture = Fixture::new(prompt());
     fixture.accepted(of_instance("i", join("a", &["one"])));
     fixture.accepted(of_instance("j", join("b", &["one"])));
-    let kept = fixture.accepted(of_instance("i", beat("a", 1))).assignment.unwrap();
+    let kept = fixture.accepted(of_instance("i", plain_heartbeat("a", 1))).assignment.unwrap();
     fixture.accepted(of_instance("i", owning("a", 1, kept)));
-    fixture.accepted(of_instance("j", beat("b", 2)));
+    fixture.accepted(of_instance("j", plain_heartbeat("b", 2)));
     assert_eq!(fixture.group.state(), GroupState::Stable);
     fixture
 }
@@ -18,7 +18,7 @@ fn with_static_members() -> Fixture {
 fn a_session_times_out_without_heartbeats() {
     let mut fixture = Fixture::with_two_members(prompt());
     fixture.pass(s(44));
-    fixture.accepted(beat("a", 2));
+    fixture.accepted(plain_heartbeat("a", 2));
     assert_eq!(fixture.pass(s(1)).first(), Some(&Change::MemberRemoved("b".into())));
     assert_eq!(fixture.group.epoch(), GroupEpoch(3));
     assert_eq!(fixture.target("a").len(), 6, "at once, without a heartbeat");
@@ -34,7 +34,7 @@ fn a_session_times_out_without_heartbeats() {
 fn a_refused_heartbeat_does_not_renew_the_session() {
     let mut fixture = Fixture::with_two_members(prompt());
     fixture.pass(s(44));
-    fixture.refused(beat("a", 7));
+    fixture.refused(plain_heartbeat("a", 7));
     fixture.pass(s(1));
     assert_eq!(fixture.group.state(), GroupState::Empty);
 }
@@ -42,7 +42,7 @@ fn a_refused_heartbeat_does_not_renew_the_session() {
 #[test]
 fn a_leaving_member_gets_a_confirmation() {
     let mut fixture = Fixture::with_two_members(prompt());
-    let left = fixture.accepted(beat("a", -1));
+    let left = fixture.accepted(plain_heartbeat("a", -1));
     let expected = Accepted {
         member_id: "a".into(),
         member_epoch: MemberEpoch(-1),
@@ -57,12 +57,12 @@ fn a_leaving_member_gets_a_confirmation() {
 fn a_static_member_that_leaves_temporarily_keeps_its_partitions() {
     let mut fixture = with_static_members();
     let had = fixture.assigned("a");
-    let left = fixture.accepted(of_instance("i", beat("a", -2)));
+    let left = fixture.accepted(of_instance("i", plain_heartbeat("a", -2)));
     assert_eq!(left.member_epoch, MemberEpoch(-2));
     assert_eq!(fixture.group.epoch(), GroupEpoch(2), "no new assignment");
-    assert_eq!(fixture.changes(of_instance("i", beat("a", -2))), [], "it is away already");
+    assert_eq!(fixture.changes(of_instance("i", plain_heartbeat("a", -2))), [], "it is away already");
     assert_eq!(
-        fixture.refused(of_instance("i", beat("a", 2))),
+        fixture.refused(of_instance("i", plain_heartbeat("a", 2))),
         Refusal::FencedEpoch { received: MemberEpoch(2), current: MemberEpoch(-2) }
     );
 
@@ -76,11 +76,11 @@ fn a_static_member_that_leaves_temporarily_keeps_its_partitions() {
 #[test]
 fn a_static_member_may_return_with_the_same_id_and_new_topics() {
     let mut fixture = with_static_members();
-    fixture.accepted(of_instance("i", beat("a", -2)));
+    fixture.accepted(of_instance("i", plain_heartbeat("a", -2)));
     let back = fixture.accepted(of_instance("i", join("a", &["two"])));
     assert_eq!(back.member_epoch, MemberEpoch(3));
     assert_eq!(back.assignment, Some((0..4).map(|n| at(2, n)).collect()));
-    let took = fixture.accepted(of_instance("j", beat("b", 2)));
+    let took = fixture.accepted(of_instance("j", plain_heartbeat("b", 2)));
     assert_eq!(took.assignment, Some(ones([0, 1, 2, 3, 4, 5])));
 }
 
@@ -88,8 +88,8 @@ fn a_static_member_may_return_with_the_same_id_and_new_topics() {
 fn a_static_member_that_does_not_return_is_removed() {
     let mut fixture = with_static_members();
     fixture.pass(s(10));
-    fixture.accepted(of_instance("i", beat("a", -2)));
-    fixture.accepted(of_instance("j", beat("b", 2)));
+    fixture.accepted(of_instance("i", plain_heartbeat("a", -2)));
+    fixture.accepted(of_instance("j", plain_heartbeat("b", 2)));
     fixture.pass(s(34));
     assert!(fixture.is_member("a"));
     fixture.pass(s(1));
@@ -107,20 +107,20 @@ fn an_instance_belongs_to_one_member() {
     assert_eq!(fixture.refused(of_instance("i", join("x", &["one"]))), unreleased("a"));
     assert_eq!(fixture.refused(of_instance("i", join("a", &["one"]))), unreleased("a"));
     for epoch in [2, -1, -2] {
-        assert_eq!(fixture.refused(of_instance("i", beat("x", epoch))), fenced);
+        assert_eq!(fixture.refused(of_instance("i", plain_heartbeat("x", epoch))), fenced);
     }
-    fixture.accepted(of_instance("i", beat("a", -2)));
+    fixture.accepted(of_instance("i", plain_heartbeat("a", -2)));
     fixture.accepted(of_instance("i", join("a2", &["one"])));
     assert_eq!(fixture.refused(of_instance("i", join("a", &["one"]))), unreleased("a2"));
     let fenced = Refusal::FencedInstance { instance_id: instance, owner: "a2".into() };
-    assert_eq!(fixture.refused(of_instance("i", beat("a", 2))), fenced);
+    assert_eq!(fixture.refused(of_instance("i", plain_heartbeat("a", 2))), fenced);
 }
 
 #[test]
 fn a_member_cannot_change_its_instance_id() {
     let mut fixture = with_static_members();
     fixture.accepted(join("c", &["one"]));
-    fixture.accepted(of_instance("i", beat("a", -2)));
+    fixture.accepted(of_instance("i", plain_heartbeat("a", -2)));
     let other = Refusal::Invalid(Invalid::OtherInstanceId);
     for (instance, id) in [("k", "c"), ("i", "c"), ("i", "b"), ("k", "b")] {
         assert_eq!(fixture.refused(of_instance(instance, join(id, &["one"]))), other, "{instance} {id}");
@@ -132,7 +132,7 @@ fn a_member_cannot_change_its_instance_id() {
 
 #[test]
 fn a_static_member_can_leave_permanently() {
-    for heartbeat in [of_instance("i", beat("a", -1)), beat("a", -1)] {
+    for heartbeat in [of_instance("i", plain_heartbeat("a", -1)), plain_heartbeat("a", -1)] {
         let mut fixture = with_static_members();
         fixture.accepted(heartbeat);
         assert!(!fixture.is_member("a"));
@@ -145,10 +145,10 @@ fn a_static_member_can_leave_permanently() {
 fn a_static_member_that_leaves_frees_the_partitions_it_had_to_revoke() {
     let mut fixture = with_static_members();
     fixture.accepted(join("c", &["one"]));
-    fixture.accepted(of_instance("i", beat("a", 2)));
+    fixture.accepted(of_instance("i", plain_heartbeat("a", 2)));
     assert_eq!(fixture.state_of("a"), MemberState::UnrevokedPartitions);
-    fixture.accepted(of_instance("i", beat("a", -2)));
-    assert_eq!(fixture.accepted(beat("c", 3)).assignment.unwrap().len(), 1);
+    fixture.accepted(of_instance("i", plain_heartbeat("a", -2)));
+    assert_eq!(fixture.accepted(plain_heartbeat("c", 3)).assignment.unwrap().len(), 1);
     fixture.pass(s(31));
     assert!(fixture.is_member("a"), "it has nothing left to revoke");
     let back = fixture.accepted(of_instance("i", join("a2", &["one"])));

@@ -97,7 +97,7 @@ impl Fixture {
     /// Converts a classic group.
     fn converted(classic: &classic::Stored) -> Self {
         let mut fixture = Self::new(prompt());
-        let group = ConsumerGroup::from_classic(classic, &TEXT, &fixture.world, prompt(), fixture.now);
+        let group = ConsumerGroup::from_classic(classic, &TEXT, &fixture.catalog, prompt(), fixture.now);
         fixture.group = group.unwrap();
         let (group, assigned) = fixture.group.stored_group();
         fixture.stored = Stored { group, assigned, ..Stored::default() };
@@ -112,10 +112,10 @@ impl Fixture {
 
     fn classic_step(
         &mut self,
-        step: impl FnOnce(&mut ConsumerGroup, &World, Duration) -> Effects<Change, classic::Answer>,
+        step: impl FnOnce(&mut ConsumerGroup, &TestTopics, Duration) -> Effects<Change, classic::Answer>,
     ) -> classic::Answer {
         let now = self.now;
-        let effects = self.step(|group, world| step(group, world, now));
+        let effects = self.step(|group, catalog| step(group, catalog, now));
         let [(_, answer)] = <[_; 1]>::try_from(effects.answers).unwrap();
         answer
     }
@@ -123,7 +123,7 @@ impl Fixture {
     fn joins(&mut self, joining: Joining) -> Result<Joined, classic::Refusal> {
         let settings = ClassicSettings::default();
         match self
-            .classic_step(|group, world, now| group.join(Token(1), joining, &settings, &TEXT, world, now))
+            .classic_step(|group, catalog, now| group.join(Token(1), joining, &settings, &TEXT, catalog, now))
         {
             classic::Answer::Joined(joined) => Ok(joined),
             classic::Answer::Refused(refusal) => Err(refusal),
@@ -141,12 +141,12 @@ impl Fixture {
         let claim = claim(id, generation);
         let syncing =
             Syncing { claim, protocol_type: Some("consumer"), protocol: Some("range"), assignments: &[] };
-        let synced = self.group.sync(&syncing, &TEXT, &self.world, self.now)?;
+        let synced = self.group.sync(&syncing, &TEXT, &self.catalog, self.now)?;
         let partitions = read_assignment(&synced.assignment).unwrap();
         Ok(partitions.iter().flat_map(|(_, indexes)| indexes.iter().map(|index| at(1, index.0))).collect())
     }
 
-    fn beats(&mut self, id: &str) -> Result<(), classic::Refusal> {
+    fn classic_heartbeat(&mut self, id: &str) -> Result<(), classic::Refusal> {
         self.group.classic_heartbeat(&claim(id, self.epoch_of(id)), self.now)
     }
 }
@@ -154,13 +154,13 @@ impl Fixture {
 #[test]
 fn eager_and_cooperative_members_revoke_partitions_for_a_kip_848_member() {
     let mut fixture = Fixture::upgraded();
-    assert_eq!((fixture.beats("a"), fixture.beats("b")), (Ok(()), Ok(())));
+    assert_eq!((fixture.classic_heartbeat("a"), fixture.classic_heartbeat("b")), (Ok(()), Ok(())));
     let joined = fixture.accepted(join("new", &["one"]));
     assert_eq!(joined.assignment, Some(Assignment::new()), "all partitions belong to other members");
     assert_eq!(fixture.target("new").len(), 2);
 
     // The eager member has revoked all partitions when it joins.
-    assert_eq!(fixture.beats("a"), Err(classic::Refusal::RebalanceInProgress));
+    assert_eq!(fixture.classic_heartbeat("a"), Err(classic::Refusal::RebalanceInProgress));
     let commits = |fixture: &Fixture, id: &str, generation| {
         let may = fixture.group.may_commit(&id.into(), None, MemberEpoch(generation), CommitVia::OldCommit);
         may.map(drop)
@@ -169,20 +169,20 @@ fn eager_and_cooperative_members_revoke_partitions_for_a_kip_848_member() {
     let kept = fixture.rejoins("a", &Assignment::new());
     assert_eq!((kept.len(), &kept), (2, &fixture.target("a")));
     assert!(matches!(commits(&fixture, "a", 7), Err(OffsetRefusal::IllegalGeneration { .. })));
-    assert_eq!(fixture.beats("a"), Ok(()));
+    assert_eq!(fixture.classic_heartbeat("a"), Ok(()));
 
     // The cooperative member keeps its partitions, revokes some of them, and joins again.
-    assert_eq!(fixture.beats("b"), Err(classic::Refusal::RebalanceInProgress));
+    assert_eq!(fixture.classic_heartbeat("b"), Err(classic::Refusal::RebalanceInProgress));
     let kept = fixture.rejoins("b", &ones([3, 4, 5]));
     assert_eq!((kept.len(), fixture.state_of("b")), (2, MemberState::UnrevokedPartitions));
     assert_eq!(commits(&fixture, "b", 7), Ok(()), "it may commit the partitions it revokes");
-    assert_eq!(fixture.accepted(beat("new", joined.member_epoch.0)).assignment.unwrap().len(), 1);
+    assert_eq!(fixture.accepted(plain_heartbeat("new", joined.member_epoch.0)).assignment.unwrap().len(), 1);
     assert_eq!(fixture.rejoins("b", &kept), kept);
-    assert_eq!(fixture.beats("b"), Ok(()));
-    assert_eq!(fixture.accepted(beat("new", joined.member_epoch.0)).assignment.unwrap().len(), 2);
+    assert_eq!(fixture.classic_heartbeat("b"), Ok(()));
+    assert_eq!(fixture.accepted(plain_heartbeat("new", joined.member_epoch.0)).assignment.unwrap().len(), 2);
     assert_eq!(fixture.group.state(), GroupState::Stable);
     fixture.restart();
-    assert_eq!((fixture.beats("a"), fixture.beats("b")), (Ok(()), Ok(())));
+    assert_eq!((fixture.classic_heartbeat("a"), fixture.classic_heartbeat("b")), (Ok(()), Ok(())));
 }
 
 #[test]
@@ -197,9 +197,9 @@ fn a_cooperative_member_owns_partitions_until_it_revokes_them() {
     let epoch = joined.member_epoch.0;
     let kept = fixture.rejoins("a", &had);
     assert_eq!(kept.len(), 2);
-    assert_eq!(fixture.accepted(beat("new", epoch)).assignment, None);
+    assert_eq!(fixture.accepted(plain_heartbeat("new", epoch)).assignment, None);
     fixture.rejoins("a", &kept);
-    assert_eq!(fixture.accepted(beat("new", epoch)).assignment, Some(fixture.target("new")));
+    assert_eq!(fixture.accepted(plain_heartbeat("new", epoch)).assignment, Some(fixture.target("new")));
 }
 
 #[test]
@@ -210,10 +210,10 @@ fn a_classic_member_rejoins_when_its_partitions_are_free() {
     let told = fixture.joins(joining("", &Assignment::new())).unwrap_err();
     assert_eq!(told, classic::Refusal::MemberIdRequired("fresh".into()));
     assert!(fixture.rejoins("fresh", &Assignment::new()).is_empty());
-    assert_eq!(fixture.beats("fresh"), Ok(()), "no partition is free for it yet");
-    let kept = fixture.accepted(beat("new", 1)).assignment.unwrap();
+    assert_eq!(fixture.classic_heartbeat("fresh"), Ok(()), "no partition is free for it yet");
+    let kept = fixture.accepted(plain_heartbeat("new", 1)).assignment.unwrap();
     fixture.accepted(owning("new", 1, kept));
-    assert_eq!(fixture.beats("fresh"), Err(classic::Refusal::RebalanceInProgress));
+    assert_eq!(fixture.classic_heartbeat("fresh"), Err(classic::Refusal::RebalanceInProgress));
     assert_eq!(fixture.rejoins("fresh", &Assignment::new()).len(), 3);
     assert_eq!(fixture.group.state(), GroupState::Stable);
 }
@@ -224,19 +224,19 @@ fn a_classic_member_is_removed_after_its_own_timeouts() {
     fixture.accepted(join("new", &["one"]));
     for _ in 0..5 {
         fixture.pass(s(9));
-        fixture.beats("a").unwrap_err();
-        fixture.accepted(beat("new", fixture.epoch_of("new")));
+        fixture.classic_heartbeat("a").unwrap_err();
+        fixture.accepted(plain_heartbeat("new", fixture.epoch_of("new")));
     }
     assert!(!fixture.is_member("b"), "its session of 10 s has timed out");
     assert!(fixture.is_member("a"));
     for _ in 0..2 {
         fixture.pass(s(9));
-        let _ = fixture.beats("a");
-        fixture.accepted(beat("new", fixture.epoch_of("new")));
+        let _ = fixture.classic_heartbeat("a");
+        fixture.accepted(plain_heartbeat("new", fixture.epoch_of("new")));
     }
     fixture.pass(s(7));
     assert!(!fixture.is_member("a"), "it has not joined again within 60 s");
-    let all = fixture.accepted(beat("new", fixture.epoch_of("new"))).assignment.unwrap();
+    let all = fixture.accepted(plain_heartbeat("new", fixture.epoch_of("new"))).assignment.unwrap();
     assert_eq!(all.len(), 6);
 }
 
@@ -249,7 +249,10 @@ fn a_static_member_can_return_with_either_protocol() {
     let joined = fixture.joins(of_static("i", joining("", &Assignment::new()))).unwrap();
     assert_eq!(joined.member_id, "fresh".into());
     assert!(!fixture.is_member("new"));
-    assert!(matches!(fixture.refused(of_instance("i", beat("new", 1))), Refusal::FencedInstance { .. }));
+    assert!(matches!(
+        fixture.refused(of_instance("i", plain_heartbeat("new", 1))),
+        Refusal::FencedInstance { .. }
+    ));
     assert_eq!(fixture.syncs("fresh", joined.generation.0).unwrap(), fixture.target("fresh"));
     let back = fixture.accepted(of_instance("i", join("again", &["one"])));
     assert_eq!(back.assignment, Some(fixture.target("again")));
@@ -278,11 +281,12 @@ fn invalid_requests_of_the_classic_protocol_are_refused() {
     assert_eq!(fixture.group.classic_heartbeat(&claim("new", 8), now), Err(UnknownMember));
     assert_eq!(fixture.group.classic_heartbeat(&claim("a", 6), now), Err(IllegalGeneration));
     assert_eq!(fixture.syncs("a", 7), Err(RebalanceInProgress));
-    assert!(matches!(fixture.refused(beat("a", 7)), Refusal::UnknownMember { .. }));
-    assert!(matches!(fixture.refused(beat("a", -1)), Refusal::UnknownMember { .. }));
+    assert!(matches!(fixture.refused(plain_heartbeat("a", 7)), Refusal::UnknownMember { .. }));
+    assert!(matches!(fixture.refused(plain_heartbeat("a", -1)), Refusal::UnknownMember { .. }));
     let leaving =
         ["stranger", "a", "a"].map(|member_id| Leaving { member_id, instance_id: None, reason: None });
-    let left = fixture.classic_step(|group, world, now| group.remove_members(Token(1), &leaving, world, now));
+    let left =
+        fixture.classic_step(|group, catalog, now| group.remove_members(Token(1), &leaving, catalog, now));
     assert_eq!(left, classic::Answer::Left(vec![Err(UnknownMember), Ok(()), Err(UnknownMember)]));
 }
 
@@ -310,11 +314,11 @@ fn a_group_with_only_classic_members_is_converted_and_rebalances() {
     assert!(!fixture.group.is_classic());
     fixture.rejoins("a", &Assignment::new());
     fixture.rejoins("b", &Assignment::new());
-    fixture.accepted(beat("new", epoch));
-    fixture.accepted(beat("new", -1));
+    fixture.accepted(plain_heartbeat("new", epoch));
+    fixture.accepted(plain_heartbeat("new", -1));
     assert!(fixture.group.is_classic());
 
-    let stored = fixture.group.to_classic(&TEXT, &fixture.world);
+    let stored = fixture.group.to_classic(&TEXT, &fixture.catalog);
     assert_eq!((stored.generation, stored.members.len()), (Generation(epoch), 2));
     // The rebalance is also due after a restart.
     for _ in 0..2 {
@@ -337,8 +341,8 @@ fn a_sync_after_the_conversion_to_a_classic_group_must_join_again() {
     let sticky = Protocol { name: "sticky".into(), ..joining.protocols[0].clone() };
     joining.protocols.insert(0, sticky);
     let joined = fixture.joins(joining).unwrap();
-    fixture.accepted(beat("new", -1));
-    let stored = fixture.group.to_classic(&TEXT, &fixture.world);
+    fixture.accepted(plain_heartbeat("new", -1));
+    let stored = fixture.group.to_classic(&TEXT, &fixture.catalog);
     let (mut group, _) = ClassicGroup::restore(stored, Default::default(), fixture.now).unwrap();
     let claim = claim("a", joined.generation.0);
     let protocol = joined.protocol.as_deref();

@@ -30,9 +30,9 @@ use crate::{
 
 /// The topics of a broker.
 #[derive(Clone, Debug, Default)]
-struct World(BTreeMap<Arc<str>, TopicInfo>);
+struct TestTopics(BTreeMap<Arc<str>, TopicInfo>);
 
-impl Topics for World {
+impl Topics for TestTopics {
     fn topic(&self, name: &str) -> Option<TopicInfo> {
         self.0.get(name).copied()
     }
@@ -42,7 +42,7 @@ impl Topics for World {
     }
 }
 
-impl World {
+impl TestTopics {
     fn put(&mut self, name: &str, id: u8, partitions: u32) {
         self.0.insert(name.into(), TopicInfo { id: TopicId([id; 16]), partitions });
     }
@@ -52,14 +52,13 @@ impl World {
 struct Fixture {
     group: ConsumerGroup,
     stored: Stored,
-    world: World,
+    catalog: TestTopics,
     now: Duration,
     /// The state changes that occurred.
     group_changes: BTreeSet<GroupChange>,
     member_changes: BTreeSet<MemberChange>,
 }
 
-/// Seconds.
 const fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
@@ -78,7 +77,7 @@ fn ones<const N: usize>(partitions: [i32; N]) -> Assignment {
 }
 
 /// A heartbeat without changes.
-fn beat(id: &str, epoch: i32) -> Heartbeat {
+fn plain_heartbeat(id: &str, epoch: i32) -> Heartbeat {
     Heartbeat {
         member_id: id.into(),
         fresh_member_id: None,
@@ -98,7 +97,7 @@ fn beat(id: &str, epoch: i32) -> Heartbeat {
 
 /// A heartbeat that reports owned partitions.
 fn owning(id: &str, epoch: i32, owned: Assignment) -> Heartbeat {
-    Heartbeat { owned: Some(owned), ..beat(id, epoch) }
+    Heartbeat { owned: Some(owned), ..plain_heartbeat(id, epoch) }
 }
 
 /// A heartbeat with all fields set, as after a join or an error.
@@ -154,13 +153,13 @@ fn store(change: &Change, group: &ConsumerGroup, stored: &mut Stored) {
 impl Fixture {
     /// An empty group. The topic `one` has id 1 and six partitions, and `two` has id 2 and four.
     fn new(settings: ConsumerSettings) -> Self {
-        let mut world = World::default();
-        world.put("one", 1, 6);
-        world.put("two", 2, 4);
+        let mut catalog = TestTopics::default();
+        catalog.put("one", 1, 6);
+        catalog.put("two", 2, 4);
         Self {
             group: ConsumerGroup::new(settings),
             stored: Stored::default(),
-            world,
+            catalog,
             now: s(100),
             group_changes: BTreeSet::new(),
             member_changes: BTreeSet::new(),
@@ -175,35 +174,32 @@ impl Fixture {
         fixture.accepted(join("a", &["one"]));
         fixture.accepted(join("b", &["one"]));
         fixture.pass(interval);
-        let kept = fixture.accepted(beat("a", 1)).assignment.unwrap();
+        let kept = fixture.accepted(plain_heartbeat("a", 1)).assignment.unwrap();
         fixture.accepted(owning("a", 1, kept));
-        fixture.accepted(beat("b", fixture.epoch_of("b")));
+        fixture.accepted(plain_heartbeat("b", fixture.epoch_of("b")));
         fixture.pass(interval);
         assert_eq!(fixture.group.state(), GroupState::Stable);
         assert_eq!((fixture.epoch_of("a"), fixture.epoch_of("b")), (2, 2));
         fixture
     }
 
-    /// Sends a heartbeat.
     fn send(&mut self, heartbeat: &Heartbeat) -> Answer {
         let now = self.now;
-        let refused_before = self.group.describe(&self.world);
-        let effects = self.step(|group, world| group.heartbeat(Token(7), heartbeat, world, now));
+        let refused_before = self.group.describe(&self.catalog);
+        let effects = self.step(|group, catalog| group.heartbeat(Token(7), heartbeat, catalog, now));
         let [(token, answer)] = <[_; 1]>::try_from(effects.answers).unwrap();
         assert_eq!(token, Token(7));
         if answer.is_err() {
             assert_eq!(effects.changes, [], "{answer:?}");
-            assert_eq!(self.group.describe(&self.world), refused_before);
+            assert_eq!(self.group.describe(&self.catalog), refused_before);
         }
         answer
     }
 
-    /// Sends a heartbeat that is accepted.
     fn accepted(&mut self, heartbeat: Heartbeat) -> Accepted {
         self.send(&heartbeat).unwrap()
     }
 
-    /// Sends a heartbeat that is refused.
     fn refused(&mut self, heartbeat: Heartbeat) -> Refusal {
         self.send(&heartbeat).unwrap_err()
     }
@@ -211,14 +207,14 @@ impl Fixture {
     /// The changes that a heartbeat causes.
     fn changes(&mut self, heartbeat: Heartbeat) -> Vec<Change> {
         let now = self.now;
-        self.step(|group, world| group.heartbeat(Token(7), &heartbeat, world, now)).changes
+        self.step(|group, catalog| group.heartbeat(Token(7), &heartbeat, catalog, now)).changes
     }
 
     /// Advances the time and ticks the group.
     fn pass(&mut self, time: Duration) -> Vec<Change> {
         self.now += time;
         let now = self.now;
-        let changes = self.step(|group, world| group.tick(world, now)).changes;
+        let changes = self.step(|group, catalog| group.tick(catalog, now)).changes;
         assert!(self.group.next_deadline().is_none_or(|deadline| deadline > now), "something is still due");
         changes
     }
@@ -226,23 +222,23 @@ impl Fixture {
     /// Tells the group about the current topics.
     fn topics_changed(&mut self) -> Vec<Change> {
         let now = self.now;
-        self.step(|group, world| group.topics_changed(world, now)).changes
+        self.step(|group, catalog| group.topics_changed(catalog, now)).changes
     }
 
     /// Restarts the group from the stored rows.
     fn restart(&mut self) {
-        let before = self.group.describe(&self.world);
+        let before = self.group.describe(&self.catalog);
         self.group = ConsumerGroup::restore(self.stored.clone(), self.group.settings.clone(), self.now);
-        assert_eq!(self.group.describe(&self.world), before);
+        assert_eq!(self.group.describe(&self.catalog), before);
     }
 
     /// Runs a step, stores its changes, and checks the group.
     fn step<A>(
         &mut self,
-        step: impl FnOnce(&mut ConsumerGroup, &World) -> Effects<Change, A>,
+        step: impl FnOnce(&mut ConsumerGroup, &TestTopics) -> Effects<Change, A>,
     ) -> Effects<Change, A> {
         let (state, epoch, members) = (self.group.state(), self.group.epoch(), self.states());
-        let effects = step(&mut self.group, &self.world);
+        let effects = step(&mut self.group, &self.catalog);
         effects.changes.iter().for_each(|change| store(change, &self.group, &mut self.stored));
         assert!(self.group.epoch() >= epoch, "the group epoch fell");
         self.observe(state, &members);
@@ -295,7 +291,7 @@ impl Fixture {
         let settings = self.group.settings.clone();
         let restored = ConsumerGroup::restore(self.stored.clone(), settings, self.now);
         if !self.group.dead {
-            assert_eq!(restored.describe(&self.world), self.group.describe(&self.world));
+            assert_eq!(restored.describe(&self.catalog), self.group.describe(&self.catalog));
             assert!(restored.subscribed_topics().eq(self.group.subscribed_topics()));
             assert!(restored.patterns().eq(self.group.patterns()));
             assert_eq!(restored.held, self.group.held);

@@ -19,7 +19,7 @@ const FIRST_STATIC: usize = 4;
 #[derive(Clone, Copy, Debug)]
 enum Event {
     /// A client sends its next heartbeat.
-    Beat(usize, Delivery),
+    Heartbeat(usize, Delivery),
     /// A client applies its assignment: it revokes some partitions and takes others.
     Adopt(usize),
     /// A client subscribes to the topics of these bits. The fourth bit stands for an expression that matches
@@ -40,7 +40,7 @@ enum Event {
     Restart,
 }
 
-/// What happens to a request.
+/// Whether a request and its answer arrive.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Delivery {
     Whole,
@@ -49,7 +49,7 @@ enum Delivery {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Life {
+enum ClientState {
     Runs,
     /// It has ended and starts again on `Start`.
     Ended,
@@ -60,7 +60,7 @@ struct Client {
     number: usize,
     /// How often it was started.
     started: usize,
-    life: Life,
+    state: ClientState,
     /// Zero if it must join.
     epoch: i32,
     topics: u8,
@@ -78,9 +78,9 @@ struct Client {
     sent: Vec<Heartbeat>,
 }
 
-/// What the broker knows about a member that decides when it may be removed.
+/// The times that decide when the broker may remove a member.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct MemberTimes {
     last: Duration,
     /// Since when it has had to revoke partitions.
     must_revoke: Option<Duration>,
@@ -89,7 +89,7 @@ struct Heard {
 struct Model {
     fixture: Fixture,
     clients: Vec<Client>,
-    heard: BTreeMap<MemberId, Heard>,
+    heard: BTreeMap<MemberId, MemberTimes>,
     next_topic: u8,
 }
 
@@ -98,7 +98,7 @@ impl Client {
         Self {
             number,
             started: 0,
-            life: Life::Ended,
+            state: ClientState::Ended,
             epoch: 0,
             topics: 1,
             has: BTreeSet::new(),
@@ -123,16 +123,16 @@ impl Client {
     fn begin_anew(&mut self) {
         *self = Self {
             started: self.started,
-            life: self.life,
+            state: self.state,
             topics: self.topics,
             sent: std::mem::take(&mut self.sent),
             ..Self::new(self.number)
         };
     }
 
-    fn request(&self, world: &World) -> Heartbeat {
+    fn request(&self, catalog: &TestTopics) -> Heartbeat {
         let all = self.epoch == 0 || self.unsure;
-        let mut heartbeat = beat(self.id().as_str(), self.epoch);
+        let mut heartbeat = plain_heartbeat(self.id().as_str(), self.epoch);
         heartbeat.instance_id =
             self.is_static().then(|| InstanceId::from(format!("i{}", self.number).as_str()));
         if all || self.resubscribes {
@@ -140,7 +140,7 @@ impl Client {
             heartbeat.topics = Some(named.map(|(_, topic)| name(topic)).collect());
             heartbeat.pattern = Some(match self.topics & 8 {
                 0 => Pattern::None,
-                _ => Pattern::Resolved { text: name(".*"), topics: world.0.keys().cloned().collect() },
+                _ => Pattern::Resolved { text: name(".*"), topics: catalog.0.keys().cloned().collect() },
             });
         }
         if all {
@@ -171,7 +171,7 @@ impl Client {
             }
             Err(Refusal::UnreleasedInstance { .. } | Refusal::FencedInstance { .. }) => {
                 self.begin_anew();
-                self.life = Life::Ended;
+                self.state = ClientState::Ended;
             }
             Err(other) => panic!("{other}"),
         }
@@ -187,7 +187,7 @@ impl Model {
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Beat(client, delivery) => self.beat(client, delivery),
+            Event::Heartbeat(client, delivery) => self.send_heartbeat(client, delivery),
             Event::Adopt(client) => self.adopt(client),
             Event::Subscribe(client, topics) => {
                 self.clients[client].topics = topics;
@@ -203,7 +203,7 @@ impl Model {
             Event::Pass(seconds) => self.pass(s(seconds)),
             Event::PutTopic(topic, partitions) => self.put_topic(NAMES[topic], partitions),
             Event::DeleteTopic(topic) => {
-                self.fixture.world.0.remove(NAMES[topic]);
+                self.fixture.catalog.0.remove(NAMES[topic]);
                 self.topics_changed();
             }
             Event::Restart => self.restart(),
@@ -224,22 +224,22 @@ impl Model {
 
     fn start(&mut self, client: usize) {
         let client = &mut self.clients[client];
-        if client.life == Life::Ended {
+        if client.state == ClientState::Ended {
             client.begin_anew();
             client.started += 1;
-            client.life = Life::Runs;
+            client.state = ClientState::Runs;
             client.sent.clear();
         }
     }
 
     fn end(&mut self, client: usize) {
         self.clients[client].begin_anew();
-        self.clients[client].life = Life::Ended;
+        self.clients[client].state = ClientState::Ended;
     }
 
-    fn beat(&mut self, client: usize, delivery: Delivery) {
+    fn send_heartbeat(&mut self, client: usize, delivery: Delivery) {
         self.start(client);
-        let request = self.clients[client].request(&self.fixture.world);
+        let request = self.clients[client].request(&self.fixture.catalog);
         // A joining static member is refused if it has not left, and then stops. So its answer must not get
         // lost.
         let fragile = self.clients[client].is_static() && request.member_epoch == MemberEpoch::JOINS;
@@ -274,7 +274,7 @@ impl Model {
         if self.send(&old).is_ok() {
             let id = old.member_id;
             let sender =
-                self.clients.iter_mut().find(|client| client.life == Life::Runs && client.id() == id);
+                self.clients.iter_mut().find(|client| client.state == ClientState::Runs && client.id() == id);
             if let Some(client) = sender {
                 client.missed += 1;
                 client.unsure = true;
@@ -291,8 +291,8 @@ impl Model {
     }
 
     fn leave(&mut self, client: usize, epoch: MemberEpoch) {
-        if self.clients[client].life == Life::Runs {
-            let request = self.clients[client].request(&self.fixture.world);
+        if self.clients[client].state == ClientState::Runs {
+            let request = self.clients[client].request(&self.fixture.catalog);
             // The client ends, whatever the answer.
             self.send(&Heartbeat { member_epoch: epoch, ..request }).ok();
         }
@@ -302,12 +302,12 @@ impl Model {
     fn send(&mut self, request: &Heartbeat) -> Answer {
         let now = self.fixture.now;
         let epoch = request.member_epoch;
-        let effects = self.fixture.step(|group, world| group.heartbeat(Token(1), request, world, now));
+        let effects = self.fixture.step(|group, catalog| group.heartbeat(Token(1), request, catalog, now));
         self.note(&effects.changes, false);
         let (_, answer) = effects.answers.into_iter().next().unwrap();
         if answer.is_ok() && epoch >= MemberEpoch::JOINS {
             let heard = self.heard.entry(request.member_id.clone());
-            heard.or_insert(Heard { last: now, must_revoke: None }).last = now;
+            heard.or_insert(MemberTimes { last: now, must_revoke: None }).last = now;
         }
         answer
     }
@@ -325,7 +325,7 @@ impl Model {
     }
 
     fn put_topic(&mut self, topic: &str, partitions: u32) {
-        let before = self.fixture.world.topic(topic);
+        let before = self.fixture.catalog.topic(topic);
         let id = match before {
             Some(info) if info.partitions <= partitions => info.id.0[0],
             _ => {
@@ -333,14 +333,14 @@ impl Model {
                 self.next_topic
             }
         };
-        self.fixture.world.put(topic, id, partitions);
+        self.fixture.catalog.put(topic, id, partitions);
         self.topics_changed();
     }
 
     fn topics_changed(&mut self) {
-        let (now, all) = (self.fixture.now, self.fixture.world.0.keys().cloned().collect());
+        let (now, all) = (self.fixture.now, self.fixture.catalog.0.keys().cloned().collect());
         let resolved = [(name(".*"), all)];
-        let effects = self.fixture.step(|group, world| group.patterns_resolved(resolved, world, now));
+        let effects = self.fixture.step(|group, catalog| group.patterns_resolved(resolved, catalog, now));
         self.note(&effects.changes, false);
     }
 
@@ -348,7 +348,7 @@ impl Model {
         self.fixture.restart();
         let now = self.fixture.now;
         for heard in self.heard.values_mut() {
-            *heard = Heard { last: now, must_revoke: heard.must_revoke.map(|_| now) };
+            *heard = MemberTimes { last: now, must_revoke: heard.must_revoke.map(|_| now) };
         }
         // All sessions start again, and there is no earlier deadline.
         let begun = self.fixture.group.members.values().all(|member| member.session_ends == now + SESSION);
@@ -382,7 +382,7 @@ impl Model {
                     let revokes = row.state == MemberState::UnrevokedPartitions
                         && row.epoch != MemberEpoch::LEAVES_FOR_NOW;
                     let heard =
-                        self.heard.entry(id.clone()).or_insert(Heard { last: now, must_revoke: None });
+                        self.heard.entry(id.clone()).or_insert(MemberTimes { last: now, must_revoke: None });
                     heard.must_revoke = revokes.then_some(now);
                 }
                 _ => {}
@@ -394,26 +394,27 @@ impl Model {
     fn calm_down(&mut self) {
         for _ in 0..30 {
             for client in 0..CLIENTS {
-                if self.clients[client].life == Life::Runs {
+                if self.clients[client].state == ClientState::Runs {
                     self.happen(Event::Adopt(client));
-                    self.happen(Event::Beat(client, Delivery::Whole));
+                    self.happen(Event::Heartbeat(client, Delivery::Whole));
                     self.happen(Event::Adopt(client));
-                    self.happen(Event::Beat(client, Delivery::Whole));
+                    self.happen(Event::Heartbeat(client, Delivery::Whole));
                 }
             }
             self.happen(Event::Pass(5));
         }
-        let running: Vec<_> = self.clients.iter().filter(|client| client.life == Life::Runs).collect();
+        let running: Vec<_> =
+            self.clients.iter().filter(|client| client.state == ClientState::Runs).collect();
         let group = &self.fixture.group;
         let state = if running.is_empty() { GroupState::Empty } else { GroupState::Stable };
-        assert_eq!(group.state(), state, "{:?}", group.describe(&self.fixture.world));
+        assert_eq!(group.state(), state, "{:?}", group.describe(&self.fixture.catalog));
         let mut wanted = BTreeSet::new();
         for client in &running {
             let id = client.id();
             assert_eq!(client.epoch, group.assignment_epoch().0);
             assert_eq!(client.has, self.fixture.target(id.as_str()).iter().collect(), "{id}");
             let names = NAMES.iter().enumerate().filter(|(bit, _)| client.topics & (8 | 1 << bit) != 0);
-            for info in names.filter_map(|(_, topic)| self.fixture.world.topic(topic)) {
+            for info in names.filter_map(|(_, topic)| self.fixture.catalog.topic(topic)) {
                 wanted.extend((0..info.partitions).map(|n| at(info.id.0[0], n as i32)));
             }
         }
@@ -430,7 +431,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => Just(Delivery::AnswerLost),
     ];
     prop_oneof![
-        30 => (client.clone(), delivery).prop_map(|(client, delivery)| Event::Beat(client, delivery)),
+        30 => (client.clone(), delivery).prop_map(|(client, delivery)| Event::Heartbeat(client, delivery)),
         20 => client.clone().prop_map(Event::Adopt),
         3 => (client.clone(), 0..16_u8).prop_map(|(client, topics)| Event::Subscribe(client, topics)),
         2 => client.clone().prop_map(Event::Leave),

@@ -7,19 +7,19 @@ use super::*;
 fn large(members: u32) -> Fixture {
     let mut fixture =
         Fixture::new(ConsumerSettings { assignment_interval: s(1), ..ConsumerSettings::default() });
-    fixture.world.put("one", 1, members * 5);
+    fixture.catalog.put("one", 1, members * 5);
     for member in 0..members {
         let heartbeat = join(&format!("m{member:05}"), &["one"]);
-        let effects = fixture.group.heartbeat(Token(1), &heartbeat, &fixture.world, fixture.now);
+        let effects = fixture.group.heartbeat(Token(1), &heartbeat, &fixture.catalog, fixture.now);
         assert!(effects.answers[0].1.is_ok());
     }
     fixture.now += s(1);
-    fixture.group.tick(&fixture.world, fixture.now);
+    fixture.group.tick(&fixture.catalog, fixture.now);
     for _ in 0..2 {
         for member in 0..members {
             let id = format!("m{member:05}");
             let heartbeat = owning(&id, fixture.epoch_of(&id), fixture.target(&id));
-            fixture.group.heartbeat(Token(1), &heartbeat, &fixture.world, fixture.now);
+            fixture.group.heartbeat(Token(1), &heartbeat, &fixture.catalog, fixture.now);
         }
     }
     assert_eq!(fixture.group.state(), GroupState::Stable);
@@ -37,10 +37,11 @@ fn a_group_of_a_thousand_members_settles() {
     }
     // An idle heartbeat has no effects, and the queue of deadlines has one entry for each member.
     let epoch = fixture.epoch_of("m00007");
-    let effects = fixture.group.heartbeat(Token(1), &beat("m00007", epoch), &fixture.world, fixture.now);
+    let effects =
+        fixture.group.heartbeat(Token(1), &plain_heartbeat("m00007", epoch), &fixture.catalog, fixture.now);
     assert_eq!(effects.changes, []);
     fixture.now += s(45);
-    let effects = fixture.group.tick(&fixture.world, fixture.now);
+    let effects = fixture.group.tick(&fixture.catalog, fixture.now);
     let removed = effects.changes.iter().filter(|change| matches!(change, Change::MemberRemoved(_))).count();
     assert_eq!(removed, 1000);
     let epochs = effects.changes.iter().filter(|change| **change == Change::Group).count();

@@ -1,4 +1,4 @@
-//! What is stored, and groups restored from it.
+//! The stored rows, and groups restored from them.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn a_heartbeat_without_changes_stores_nothing() {
     let mut fixture = Fixture::with_two_members(prompt());
     fixture.pass(s(5));
     for heartbeat in [
-        beat("a", 2),
+        plain_heartbeat("a", 2),
         owning("a", 2, fixture.assigned("a")),
         full("a", 2, &["one"], fixture.assigned("a")),
         join("a", &["one"]),
@@ -21,7 +21,7 @@ fn a_heartbeat_stores_only_changed_rows() {
     let mut fixture = Fixture::with_two_members(prompt());
     let id = MemberId::from("a");
     let row = fixture.group.members["a"].row.clone();
-    let moved = Heartbeat { client_host: "elsewhere".into(), ..beat("a", 2) };
+    let moved = Heartbeat { client_host: "elsewhere".into(), ..plain_heartbeat("a", 2) };
     let put = MemberRow { client_host: "elsewhere".into(), ..row };
     assert_eq!(fixture.changes(moved.clone()), [Change::Member(id.clone())]);
     assert_eq!(fixture.stored.members[&id], put);
@@ -36,7 +36,7 @@ fn a_heartbeat_stores_only_changed_rows() {
 #[test]
 fn a_join_stores_the_member_the_epochs_and_changed_targets() {
     let mut fixture = Fixture::with_two_members(prompt());
-    fixture.accepted(Heartbeat { topics: Some(vec![name("two")]), ..beat("b", 2) });
+    fixture.accepted(Heartbeat { topics: Some(vec![name("two")]), ..plain_heartbeat("b", 2) });
     let changes = fixture.changes(join("c", &["two"]));
     let kinds: Vec<_> = changes
         .iter()
@@ -56,7 +56,7 @@ fn a_join_stores_the_member_the_epochs_and_changed_targets() {
 fn the_rows_of_a_static_member_move_to_its_new_id() {
     let mut fixture = Fixture::new(prompt());
     fixture.accepted(of_instance("i", join("a", &["one"])));
-    fixture.accepted(of_instance("i", beat("a", -2)));
+    fixture.accepted(of_instance("i", plain_heartbeat("a", -2)));
     fixture.accepted(of_instance("i", join("b", &["one"])));
     let ids = |ids: Vec<&MemberId>| ids.into_iter().map(MemberId::to_string).collect::<Vec<_>>();
     assert_eq!(ids(fixture.stored.members.keys().collect()), ["b"]);
@@ -68,14 +68,14 @@ fn the_rows_of_a_static_member_move_to_its_new_id() {
 fn members_continue_after_a_restart_with_new_sessions() {
     let mut fixture = Fixture::with_two_members(prompt());
     fixture.pass(s(44));
-    fixture.accepted(beat("a", 2));
+    fixture.accepted(plain_heartbeat("a", 2));
     fixture.pass(Duration::from_millis(999));
     // The clock of a new process.
     fixture.now = s(3);
     fixture.restart();
     assert_eq!(fixture.group.next_deadline(), Some(s(48)));
     for id in ["a", "b"] {
-        assert_eq!(fixture.changes(beat(id, 2)), []);
+        assert_eq!(fixture.changes(plain_heartbeat(id, 2)), []);
     }
     assert_eq!(fixture.topics_changed(), [], "no topic has changed in the meantime");
     assert_eq!(fixture.group.state(), GroupState::Stable);
@@ -85,7 +85,7 @@ fn members_continue_after_a_restart_with_new_sessions() {
 #[test]
 fn topic_changes_during_a_restart_are_detected() {
     let mut fixture = Fixture::with_two_members(prompt());
-    fixture.world.put("one", 1, 8);
+    fixture.catalog.put("one", 1, 8);
     fixture.restart();
     fixture.topics_changed();
     assert_eq!(fixture.group.epoch(), GroupEpoch(3));
@@ -99,7 +99,7 @@ fn a_restart_during_a_revocation_loses_no_partition() {
     fixture.restart();
     fixture.accepted(join("b", &["one"]));
     fixture.restart();
-    fixture.accepted(beat("a", 1));
+    fixture.accepted(plain_heartbeat("a", 1));
     fixture.pass(s(29));
     fixture.restart();
     assert_eq!(
@@ -107,10 +107,10 @@ fn a_restart_during_a_revocation_loses_no_partition() {
         Some(fixture.now + s(30)),
         "its revocation deadline starts again"
     );
-    assert_eq!(fixture.accepted(beat("b", 2)).assignment, None);
+    assert_eq!(fixture.accepted(plain_heartbeat("b", 2)).assignment, None);
     fixture.accepted(owning("a", 1, ones([0, 1, 2])));
     fixture.restart();
-    assert_eq!(fixture.accepted(beat("b", 2)).assignment, Some(ones([3, 4, 5])));
+    assert_eq!(fixture.accepted(plain_heartbeat("b", 2)).assignment, Some(ones([3, 4, 5])));
 }
 
 /// Rows of a version that stores less, or an incomplete set of rows.
@@ -123,7 +123,7 @@ fn a_member_with_missing_rows_starts_without_partitions() {
     assert_eq!(fixture.assigned("a"), ones([]));
     let fenced = Refusal::FencedEpoch { received: MemberEpoch(2), current: MemberEpoch(0) };
     assert_eq!(
-        fixture.group.heartbeat(Token(1), &beat("a", 2), &fixture.world, fixture.now).answers,
+        fixture.group.heartbeat(Token(1), &plain_heartbeat("a", 2), &fixture.catalog, fixture.now).answers,
         [(Token(1), Err(fenced))]
     );
 }
@@ -155,8 +155,8 @@ fn a_group_is_described() {
         Heartbeat { rack: Some("r1".into()), ..with_pattern("t.*", &["two"], join("a", &["one"])) };
     fixture.accepted(of_instance("i", heartbeat));
     fixture.accepted(join("b", &["one"]));
-    fixture.world.0.remove("two");
-    let description = fixture.group.describe(&fixture.world);
+    fixture.catalog.0.remove("two");
+    let description = fixture.group.describe(&fixture.catalog);
     let topic = |partitions: Vec<i32>| describe::DescribedTopic {
         id: TopicId([1; 16]),
         name: name("one"),

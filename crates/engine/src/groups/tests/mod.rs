@@ -51,14 +51,14 @@ const EMBEDDED: EmbeddedProtocol = EmbeddedProtocol {
     },
 };
 
-struct World {
+struct Fixture {
     clock: Arc<ManualClock>,
     broker: Arc<Broker>,
     groups: Groups,
     running: JoinHandle<()>,
 }
 
-impl World {
+impl Fixture {
     async fn new() -> Self {
         Self::with(BrokerSettings::default()).await
     }
@@ -70,9 +70,9 @@ impl World {
         let broker = Broker::start(Arc::new(storage), settings, clock.clone(), random).await.unwrap();
         let broker = Arc::new(broker);
         let (groups, running) = Self::start(&broker).await;
-        let world = Self { clock, broker, groups, running };
-        world.create("orders", 4).await;
-        world
+        let fixture = Self { clock, broker, groups, running };
+        fixture.create("orders", 4).await;
+        fixture
     }
 
     async fn start(broker: &Arc<Broker>) -> (Groups, JoinHandle<()>) {

@@ -8,24 +8,25 @@ use super::*;
 
 #[tokio::test]
 async fn a_heartbeat_runs_at_once_but_overtakes_no_request_to_its_group() {
-    let world = World::new().await;
-    let member = world.alone().await;
-    let mut other_group = pin!(world.groups.describe("other"));
+    let fixture = Fixture::new().await;
+    let member = fixture.alone().await;
+    let mut other_group = pin!(fixture.groups.describe("other"));
     assert!((&mut other_group).now_or_never().is_none());
-    world.groups.heartbeat(GROUP, member.clone()).now_or_never().unwrap().unwrap();
+    fixture.groups.heartbeat(GROUP, member.clone()).now_or_never().unwrap().unwrap();
 
-    let (_, late) = tokio::join!(biased; world.leave(member.clone()), world.groups.heartbeat(GROUP, member));
+    let (_, late) =
+        tokio::join!(biased; fixture.leave(member.clone()), fixture.groups.heartbeat(GROUP, member));
     assert!(matches!(late, Err(GroupError::Classic(Refusal::UnknownMember))), "{late:?}");
 }
 
 #[tokio::test]
 async fn a_long_step_blocks_no_other_thread() {
-    let world = World::new().await;
-    let member = world.alone().await;
+    let fixture = Fixture::new().await;
+    let member = fixture.alone().await;
     let shard = ottla_storage::Shard::of_name;
     let neighbour = (0..).map(|number| format!("g{number}")).find(|id| shard(id) == shard(GROUP)).unwrap();
-    let (groups, id) = (world.groups.clone(), neighbour.clone());
-    let step = world.groups.run(&neighbour, move |_, _| {
+    let (groups, id) = (fixture.groups.clone(), neighbour.clone());
+    let step = fixture.groups.run(&neighbour, move |_, _| {
         let (done, outcome) = mpsc::channel();
         std::thread::spawn(move || {
             let is_served = |id| groups.heartbeat(id, member.clone()).now_or_never().is_some();
@@ -39,11 +40,11 @@ async fn a_long_step_blocks_no_other_thread() {
 
 #[tokio::test]
 async fn no_request_waits_for_an_owner_that_has_ended() {
-    let world = World::new().await;
-    let mut queued = pin!(world.groups.describe(GROUP));
+    let fixture = Fixture::new().await;
+    let mut queued = pin!(fixture.groups.describe(GROUP));
     assert!((&mut queued).now_or_never().is_none());
-    world.running.abort();
+    fixture.running.abort();
     assert!(matches!(queued.await, Err(GroupError::Stopping)));
-    assert!(matches!(world.groups.describe(GROUP).await, Err(GroupError::Stopping)));
-    assert!(!world.groups.ping().await);
+    assert!(matches!(fixture.groups.describe(GROUP).await, Err(GroupError::Stopping)));
+    assert!(!fixture.groups.ping().await);
 }

@@ -13,7 +13,7 @@ use super::{model::cases, *};
 
 /// A well-behaved member.
 #[derive(Debug)]
-struct Dutiful {
+struct WellBehaved {
     name: &'static str,
     instance: Option<&'static str>,
     /// How long it takes to react.
@@ -41,9 +41,9 @@ enum Stage {
     Works,
 }
 
-/// What the other members do in one second.
+/// The action of the other members in one second.
 #[derive(Clone, Debug)]
-enum Mischief {
+enum Disturbance {
     Nothing,
     Join { other: usize, session_secs: u64, rebalance_secs: u64, requires_member_id: bool },
     JoinAgain { other: usize, metadata: u8 },
@@ -55,33 +55,33 @@ enum Mischief {
 
 const OTHERS: usize = 3;
 
-fn mischief() -> impl Strategy<Value = Mischief> {
+fn disturbance() -> impl Strategy<Value = Disturbance> {
     let other = 0..OTHERS;
     prop_oneof![
-        40 => Just(Mischief::Nothing),
+        40 => Just(Disturbance::Nothing),
         3 => (other.clone(), 6u64..60, 0u64..100, any::<bool>()).prop_map(
             |(other, session_secs, rebalance_secs, requires_member_id)|
-                Mischief::Join { other, session_secs, rebalance_secs, requires_member_id }
+                Disturbance::Join { other, session_secs, rebalance_secs, requires_member_id }
         ),
-        3 => (other.clone(), any::<u8>()).prop_map(|(other, metadata)| Mischief::JoinAgain { other, metadata }),
-        3 => other.clone().prop_map(|other| Mischief::Sync { other }),
-        5 => other.clone().prop_map(|other| Mischief::Heartbeat { other }),
-        1 => other.prop_map(|other| Mischief::Leave { other }),
-        1 => Just(Mischief::Restart),
+        3 => (other.clone(), any::<u8>()).prop_map(|(other, metadata)| Disturbance::JoinAgain { other, metadata }),
+        3 => other.clone().prop_map(|other| Disturbance::Sync { other }),
+        5 => other.clone().prop_map(|other| Disturbance::Heartbeat { other }),
+        1 => other.prop_map(|other| Disturbance::Leave { other }),
+        1 => Just(Disturbance::Restart),
     ]
 }
 
-struct World {
-    bench: Bench,
-    dutiful: Vec<Dutiful>,
+struct Simulation {
+    fixture: Fixture,
+    well_behaved: Vec<WellBehaved>,
     others: [Option<String>; OTHERS],
     fresh: u64,
 }
 
-impl World {
+impl Simulation {
     fn new(lags: [u64; 3]) -> Self {
         let names = [("d0", None), ("d1", None), ("d2", Some("instance"))];
-        let dutiful = names.into_iter().zip(lags).map(|((name, instance), lag)| Dutiful {
+        let well_behaved = names.into_iter().zip(lags).map(|((name, instance), lag)| WellBehaved {
             name,
             instance,
             lag: secs(lag),
@@ -91,7 +91,12 @@ impl World {
             is_forgiven: false,
             last_before_restart: Token(0),
         });
-        Self { bench: Bench::new(), dutiful: dutiful.collect(), others: [const { None }; OTHERS], fresh: 0 }
+        Self {
+            fixture: Fixture::new(),
+            well_behaved: well_behaved.collect(),
+            others: [const { None }; OTHERS],
+            fresh: 0,
+        }
     }
 
     fn fresh_id(&mut self, name: &str) -> String {
@@ -100,24 +105,24 @@ impl World {
     }
 
     /// Simulates one second.
-    fn second(&mut self, mischief: &Mischief) {
-        self.mischief(mischief);
-        for number in 0..self.dutiful.len() {
+    fn second(&mut self, disturbance: &Disturbance) {
+        self.disturbance(disturbance);
+        for number in 0..self.well_behaved.len() {
             self.act(number);
         }
-        self.bench.pass(secs(1));
-        self.bench.answers.retain(|token, _| {
-            self.dutiful.iter().any(|own| match own.stage {
+        self.fixture.pass(secs(1));
+        self.fixture.answers.retain(|token, _| {
+            self.well_behaved.iter().any(|own| match own.stage {
                 Stage::Joining(waits) | Stage::Syncing(waits) => waits == *token,
                 _ => false,
             })
         });
     }
 
-    fn mischief(&mut self, mischief: &Mischief) {
-        match *mischief {
-            Mischief::Nothing => {}
-            Mischief::Join { other, session_secs, rebalance_secs, requires_member_id } => {
+    fn disturbance(&mut self, disturbance: &Disturbance) {
+        match *disturbance {
+            Disturbance::Nothing => {}
+            Disturbance::Join { other, session_secs, rebalance_secs, requires_member_id } => {
                 let id = self.fresh_id("other");
                 let joining = Joining {
                     session_timeout: secs(session_secs),
@@ -125,68 +130,68 @@ impl World {
                     requires_member_id,
                     ..new(&id)
                 };
-                self.bench.join(joining);
+                self.fixture.join(joining);
                 self.others[other] = Some(id);
             }
-            Mischief::JoinAgain { other, metadata } => {
+            Disturbance::JoinAgain { other, metadata } => {
                 if let Some(id) = &self.others[other] {
                     let own = protocols(&[("range", &metadata.to_string()), ("sticky", "")]);
-                    self.bench.join(Joining { protocols: own, ..known(id) });
+                    self.fixture.join(Joining { protocols: own, ..known(id) });
                 }
             }
-            Mischief::Sync { other } => {
+            Disturbance::Sync { other } => {
                 if let Some(id) = &self.others[other] {
-                    self.bench.sync(id, &[]);
+                    self.fixture.sync(id, &[]);
                 }
             }
-            Mischief::Heartbeat { other } => {
+            Disturbance::Heartbeat { other } => {
                 if let Some(id) = &self.others[other] {
-                    let _ = self.bench.heartbeat(id);
+                    let _ = self.fixture.heartbeat(id);
                 }
             }
-            Mischief::Leave { other } => {
+            Disturbance::Leave { other } => {
                 if let Some(id) = &self.others[other] {
-                    self.bench.leave(&[id]);
+                    self.fixture.leave(&[id]);
                 }
             }
-            Mischief::Restart => self.restart(),
+            Disturbance::Restart => self.restart(),
         }
     }
 
     fn restart(&mut self) {
-        let effects = self.bench.group.close();
-        self.bench.take(effects);
-        let (settings, now) = (self.bench.group.settings.clone(), self.bench.now);
-        let group = match self.bench.stored.last().cloned() {
+        let effects = self.fixture.group.close();
+        self.fixture.take(effects);
+        let (settings, now) = (self.fixture.group.settings.clone(), self.fixture.now);
+        let group = match self.fixture.stored.last().cloned() {
             None => ClassicGroup::new(settings),
             Some(stored) => ClassicGroup::restore(stored, settings, now).unwrap().0,
         };
-        self.bench.group = group;
-        for own in &mut self.dutiful {
+        self.fixture.group = group;
+        for own in &mut self.well_behaved {
             own.is_forgiven = true;
-            own.last_before_restart = Token(self.bench.requests);
+            own.last_before_restart = Token(self.fixture.requests);
         }
     }
 
     /// Performs the next action of a well-behaved member.
     fn act(&mut self, number: usize) {
-        let now = self.bench.now;
-        match &self.dutiful[number].stage {
+        let now = self.fixture.now;
+        match &self.well_behaved[number].stage {
             Stage::Joins(at) if *at <= now => self.join(number),
             Stage::Syncs(at, roster) if *at <= now => {
                 let roster: Vec<_> = roster.iter().map(|id| (id.as_str(), "work")).collect();
-                let own = &self.dutiful[number];
+                let own = &self.well_behaved[number];
                 let id = own.id.clone().expect("an id");
                 let claim = Claim { member_id: &id, instance_id: own.instance, generation: own.generation };
                 let syncing = Syncing { claim, protocol_type: None, protocol: None, assignments: &[] };
-                let token = self.bench.sync_as(syncing, &roster);
-                self.dutiful[number].stage = Stage::Syncing(token);
+                let token = self.fixture.sync_as(syncing, &roster);
+                self.well_behaved[number].stage = Stage::Syncing(token);
             }
             Stage::Joins(_) => {}
             // In a generation it sends heartbeats, whatever else it waits for.
             Stage::Works | Stage::Syncs(..) => self.heartbeat(number),
             Stage::Joining(token) | Stage::Syncing(token) => {
-                if let Some(answer) = self.bench.answers.remove(token) {
+                if let Some(answer) = self.fixture.answers.remove(token) {
                     self.hear(number, answer);
                 }
             }
@@ -194,8 +199,8 @@ impl World {
     }
 
     fn join(&mut self, number: usize) {
-        let fresh_id = self.fresh_id(self.dutiful[number].name);
-        let own = &self.dutiful[number];
+        let fresh_id = self.fresh_id(self.well_behaved[number].name);
+        let own = &self.well_behaved[number];
         let joining = Joining {
             member_id: own.id.as_deref().map(MemberId::from),
             instance_id: own.instance.map(InstanceId::from),
@@ -203,22 +208,22 @@ impl World {
             protocols: protocols(&[("range", own.name), ("sticky", "")]),
             ..new(&fresh_id)
         };
-        let token = self.bench.join(joining);
-        self.dutiful[number].stage = Stage::Joining(token);
+        let token = self.fixture.join(joining);
+        self.well_behaved[number].stage = Stage::Joining(token);
     }
 
     fn heartbeat(&mut self, number: usize) {
-        let own = &self.dutiful[number];
+        let own = &self.well_behaved[number];
         let id = own.id.clone().expect("an id");
         let claim = Claim { member_id: &id, instance_id: own.instance, generation: own.generation };
-        if let Err(refusal) = self.bench.group.heartbeat(&claim, self.bench.now) {
+        if let Err(refusal) = self.fixture.group.heartbeat(&claim, self.fixture.now) {
             self.hear(number, Answer::Refused(refusal));
         }
     }
 
     fn hear(&mut self, number: usize, answer: Answer) {
-        let own = &mut self.dutiful[number];
-        let later = self.bench.now + own.lag;
+        let own = &mut self.well_behaved[number];
+        let later = self.fixture.now + own.lag;
         own.stage = match answer {
             Answer::Joined(joined) => {
                 let is_since_restart =
@@ -231,7 +236,7 @@ impl World {
             Answer::Synced(_) => Stage::Works,
             Answer::Refused(Refusal::MemberIdRequired(id)) => {
                 own.id = Some(id.to_string());
-                Stage::Joins(self.bench.now)
+                Stage::Joins(self.fixture.now)
             }
             Answer::Refused(Refusal::RebalanceInProgress | Refusal::NotCoordinator) => Stage::Joins(later),
             Answer::Refused(Refusal::IllegalGeneration) if own.is_forgiven => Stage::Joins(later),
@@ -245,13 +250,13 @@ impl World {
 
     /// Checks that the well-behaved members are in one stable generation after all others are gone.
     fn check_settled(&mut self) {
-        assert_eq!(self.bench.group.state(), GroupState::Stable);
-        let mut ids: Vec<_> = self.dutiful.iter().map(|own| own.id.clone().expect("an id")).collect();
+        assert_eq!(self.fixture.group.state(), GroupState::Stable);
+        let mut ids: Vec<_> = self.well_behaved.iter().map(|own| own.id.clone().expect("an id")).collect();
         ids.sort();
-        assert_eq!(self.bench.ids(), ids);
-        for own in &self.dutiful {
+        assert_eq!(self.fixture.ids(), ids);
+        for own in &self.well_behaved {
             assert!(matches!(own.stage, Stage::Works), "{own:?}");
-            assert_eq!(own.generation, self.bench.group.generation());
+            assert_eq!(own.generation, self.fixture.group.generation());
         }
     }
 }
@@ -262,15 +267,15 @@ proptest! {
     #[test]
     fn well_behaved_members_are_never_removed(
         lags in [0u64..6, 0u64..6, 0u64..6],
-        all in prop::collection::vec(mischief(), 0..300),
+        all in prop::collection::vec(disturbance(), 0..300),
     ) {
-        let mut world = World::new(lags);
-        for mischief in &all {
-            world.second(mischief);
+        let mut simulation = Simulation::new(lags);
+        for disturbance in &all {
+            simulation.second(disturbance);
         }
         for _ in 0..600 {
-            world.second(&Mischief::Nothing);
+            simulation.second(&Disturbance::Nothing);
         }
-        world.check_settled();
+        simulation.check_settled();
     }
 }
