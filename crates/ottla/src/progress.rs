@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage_local::SEGMENT_BYTES_DONE;
+use ottla_storage_tools::SEGMENT_BYTES_DONE;
 
 /// The time between two lines, on a terminal and in a log. A command that ends earlier prints none.
 const TERMINAL_INTERVAL: Duration = Duration::from_secs(2);

@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use ottla_storage_local::repair::{Repair, RepairError};
+use ottla_storage_tools::repair::{Repair, RepairError};
 
 /// The result of the command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_storage::{Clock, SystemClock, SystemRandom};
-use ottla_storage_local::{
+use ottla_storage_tools::{
     BackupError, backup,
     inspect::{self, InspectError},
     restore,

@@ -16,7 +16,8 @@ use ottla_cli::{
 use ottla_engine::{SECURITY_TEXT_MAX, USERS_MAX, rules::Mechanism, user_row};
 use ottla_server::credentials;
 use ottla_storage::{SecurityChange, SecurityStore, StateStoreError, SystemRandom, UserRow};
-use ottla_storage_local::{IdleState, IdleStateError, LocalStorageError};
+use ottla_storage_local::LocalStorageError;
+use ottla_storage_tools::{IdleState, IdleStateError};
 use thiserror::Error;
 
 use crate::log;

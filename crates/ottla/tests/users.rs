@@ -12,7 +12,7 @@ use ottla_protocol::{
     ErrorCode, messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest,
 };
 use ottla_storage::{SecurityStore, UserRow};
-use ottla_storage_local::IdleState;
+use ottla_storage_tools::IdleState;
 use ottla_testing_internal::{TestBroker, TestClient};
 
 /// Runs `ottla user` with this standard input. Returns the exit code and everything that it printed.

@@ -23,10 +23,11 @@ use bytes::BytesMut;
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 
 pub use self::error::CheckpointError;
+pub(crate) use self::format::{encode_frame, encode_header};
 use self::{content::LeaderEpochOrZero, format::FILE_HEADER};
-pub(crate) use self::{
+pub use self::{
     content::{Checkpoint, Increment, LogCheckpoint},
-    format::{decode_frames, encode_frame, encode_header, salvage_frames},
+    format::{decode_frames, salvage_frames},
 };
 use crate::{full_disk::is_full, rewrite_range::rewrite_range};
 
@@ -35,7 +36,7 @@ const MIN_INCREMENTS: u64 = 1 << 20;
 
 /// The checkpoint file and its content.
 #[derive(Debug)]
-pub(crate) struct Checkpoints {
+pub struct Checkpoints {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     current: Checkpoint,
@@ -60,7 +61,7 @@ struct Open {
 
 impl Checkpoints {
     /// Reads the newest checkpoint in `dir`; an empty one if there is none.
-    pub(crate) fn load(disk: Arc<dyn Disk>, dir: PathBuf) -> Result<Self, CheckpointError> {
+    pub fn load(disk: Arc<dyn Disk>, dir: PathBuf) -> Result<Self, CheckpointError> {
         let io = |path: &Path| {
             let path = path.to_path_buf();
             move |error| CheckpointError::Io { path, error }
@@ -113,12 +114,12 @@ impl Checkpoints {
     }
 
     /// Whether the data directory had no checkpoint, which means that it is new.
-    pub(crate) fn is_new(&self) -> bool {
+    pub fn is_new(&self) -> bool {
         self.next_number == 1
     }
 
     /// The current content.
-    pub(crate) fn current(&self) -> &Checkpoint {
+    pub fn current(&self) -> &Checkpoint {
         &self.current
     }
 
@@ -154,7 +155,7 @@ impl Checkpoints {
     }
 
     /// Makes an increment durable. An increment that [begins a file](Self::begins_file) must list every log.
-    pub(crate) fn write(&mut self, increment: Increment) -> io::Result<()> {
+    pub fn write(&mut self, increment: Increment) -> io::Result<()> {
         let written = self.try_write(increment);
         if written.is_err() {
             self.file = None;
@@ -219,7 +220,7 @@ impl Checkpoints {
 }
 
 /// Reads a whole file in steps, so that a wrong length reported by the file system reserves no memory.
-pub(crate) fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let file = disk.open(path, Access::Read, FileKind::Cached)?;
     let mut bytes = Vec::new();
     loop {
@@ -237,12 +238,12 @@ pub(crate) fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// The path of the checkpoint with this number.
-pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
+pub fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:010}.checkpoint"))
 }
 
 /// Parses the number of a checkpoint from its file name.
-pub(crate) fn number_of(name: &Path) -> Option<u64> {
+pub fn number_of(name: &Path) -> Option<u64> {
     let number = name.to_str()?.strip_suffix(".checkpoint")?;
     (number.len() == 10).then(|| number.parse().ok())?
 }

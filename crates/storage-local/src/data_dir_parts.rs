@@ -15,12 +15,12 @@ use crate::{checkpoint, segment::files::parse_dir_name, wal::ring};
 
 /// Which parts are missing, and whether there is any data.
 #[derive(Debug)]
-pub(crate) struct DataDirParts {
+pub struct DataDirParts {
     /// Missing parts that every start except the first one needs. `logs/` is not included: recovery itself
     /// notices missing segments.
-    pub(crate) missing: Vec<PathBuf>,
+    pub missing: Vec<PathBuf>,
     /// Whether there is a checkpoint, a log or a WAL file.
-    pub(crate) has_data: bool,
+    pub has_data: bool,
 }
 
 impl DataDirParts {
@@ -28,7 +28,7 @@ impl DataDirParts {
     ///
     /// # Errors
     /// The path that cannot be read, and the cause.
-    pub(crate) fn find(dir: &Path) -> Result<Self, (PathBuf, io::Error)> {
+    pub fn find(dir: &Path) -> Result<Self, (PathBuf, io::Error)> {
         let [checkpoint, wal, logs] = ["checkpoint", "wal", "logs"].map(|part| dir.join(part));
         let newest_checkpoint = newest(&checkpoint, checkpoint::number_of)?;
         let newest_wal_file = newest(&wal, ring::number_of)?;
@@ -58,7 +58,7 @@ fn newest(dir: &Path, number_of: impl Fn(&Path) -> Option<u64>) -> Result<Option
 }
 
 /// Whether a directory is missing, or is as empty as a new mount.
-pub(crate) fn is_unused(dir: &Path) -> bool {
+pub fn is_unused(dir: &Path) -> bool {
     match fs::read_dir(dir) {
         Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
         Err(error) => error.kind() == io::ErrorKind::NotFound,

@@ -4,11 +4,11 @@ use std::fs::{File, TryLockError};
 
 /// Holds the lock until it is dropped.
 #[derive(Debug)]
-pub(crate) struct DirLock(File);
+pub struct DirLock(File);
 
 impl DirLock {
     /// Locks the open lock file of a directory, without waiting.
-    pub(crate) fn take(file: File) -> Result<Self, TryLockError> {
+    pub fn take(file: File) -> Result<Self, TryLockError> {
         file.try_lock().map(|()| Self(file))
     }
 }

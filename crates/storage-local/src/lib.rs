@@ -9,10 +9,12 @@
 //! 4. The keeper writes a checkpoint (`keeper`, `checkpoint`), and the WAL file can be reused.
 //!
 //! After a crash, `recovery` restores the logs from the checkpoint, the segments and the WAL.
+//!
+//! `ottla-storage-tools` inspects, repairs, copies and imports data directories through [`formats`].
 
 mod aligned;
 mod arena;
-mod backup;
+mod backup_marks;
 mod checkpoint;
 mod cleaner;
 #[cfg(test)]
@@ -23,19 +25,16 @@ mod dir_lock;
 mod disk;
 mod faults;
 mod flusher;
+pub mod formats;
 mod full_disk;
 #[cfg(test)]
 mod golden;
-mod idle_state;
-pub mod inspect;
 mod keeper;
 mod local;
 mod log;
-pub mod offline;
 mod options;
-mod progress;
 mod recovery;
-pub mod repair;
+mod repair_swap;
 mod retention;
 mod rewrite_range;
 mod segment;
@@ -48,16 +47,13 @@ mod watched_disk;
 #[cfg(test)]
 mod write_errors;
 
-pub use backup::{BackupError, BackupSummary, backup, restore};
 pub use checkpoint::CheckpointError;
 pub use disk::RealDisk;
 pub use faults::FaultHandler;
-pub use idle_state::{IdleState, IdleStateError};
 pub use keeper::GoneHandler;
 pub use local::{LocalStorage, LocalStorageError, STATE_FILE};
 pub use log::LocalLog;
 pub use options::Options;
-pub use progress::SEGMENT_BYTES_DONE;
 pub use recovery::{KnownLogs, RecoveryError};
 pub use state::{StateDb, StateError, StateProblem};
 pub use store::{LogStore, OpenError, World};

@@ -35,13 +35,13 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use crate::{
-    backup::{CUT, DELETE_INCOMPLETE, cut_file, is_incomplete},
+    backup_marks::{CUT, DELETE_INCOMPLETE, cut_file, is_incomplete},
     data_dir_parts::{DataDirParts, is_unused},
     dir_lock::DirLock,
     faults::{FaultHandler, Faults},
     options::Options,
     recovery::{KnownLogs, RecoveryError},
-    repair,
+    repair_swap,
     space::{RESERVE_FILE, Space},
     state::{StateDb, StateError},
     store::{LogStore, World},
@@ -52,7 +52,7 @@ use crate::{
 /// File name of the state database in a data directory.
 pub const STATE_FILE: &str = "state.db";
 /// Name of the file that the running process holds a lock on.
-pub(crate) const LOCK_FILE: &str = "lock";
+pub const LOCK_FILE: &str = "lock";
 
 /// The storage of a data directory.
 pub struct LocalStorage {
@@ -152,7 +152,7 @@ impl LocalStorage {
     /// See [`LocalStorageError`].
     pub fn open(world: World, dir: &Path, options: &Options) -> Result<Self, LocalStorageError> {
         let lock = lock(dir)?;
-        let repaired = repair::swap::finish(world.disk.as_ref(), dir);
+        let repaired = repair_swap::finish(world.disk.as_ref(), dir);
         if let Some(kept) = repaired.map_err(|(path, error)| RecoveryError::Io { path, error })? {
             tracing::info!(kept = %kept.display(), "finished an interrupted repair and kept the old files");
         }
@@ -321,7 +321,7 @@ fn list(paths: &[PathBuf]) -> String {
 }
 
 /// The path of the state database. Refuses a directory that has lost it.
-pub(crate) fn state_file(dir: &Path) -> Result<PathBuf, LocalStorageError> {
+pub fn state_file(dir: &Path) -> Result<PathBuf, LocalStorageError> {
     if is_incomplete(dir) {
         return Err(LocalStorageError::IncompleteBackup { dir: dir.to_path_buf() });
     }
@@ -338,7 +338,7 @@ pub(crate) fn state_file(dir: &Path) -> Result<PathBuf, LocalStorageError> {
 }
 
 /// Locks the data directory for this process.
-pub(crate) fn lock(dir: &Path) -> Result<DirLock, LocalStorageError> {
+pub fn lock(dir: &Path) -> Result<DirLock, LocalStorageError> {
     let path = dir.join(LOCK_FILE);
     let lock = File::options().create(true).truncate(false).write(true).open(&path);
     let locked = lock.map_err(TryLockError::Error).and_then(DirLock::take);
@@ -349,7 +349,7 @@ pub(crate) fn lock(dir: &Path) -> Result<DirLock, LocalStorageError> {
 }
 
 /// Sorts the logs of these topics by the state of their topic.
-pub(crate) fn known_logs(topics: &[TopicRow], next: LogId) -> KnownLogs {
+pub fn known_logs(topics: &[TopicRow], next: LogId) -> KnownLogs {
     let of = |state| -> HashSet<LogId> {
         topics.iter().filter(|row| row.state == state).flat_map(|row| row.logs.iter().copied()).collect()
     };

@@ -78,7 +78,7 @@ impl Default for Options {
 
 impl Options {
     /// How many idempotent producers are remembered. A producer counts once for each log that it writes to.
-    pub(crate) fn max_producers(&self) -> usize {
+    pub fn max_producers(&self) -> usize {
         self.producer_bytes.min(self.arena_bytes / 2) / PRODUCER_BYTES
     }
 }

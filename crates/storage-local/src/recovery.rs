@@ -17,8 +17,8 @@ use std::{
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::{BLOCK, Disk, Producers, clock_numbers::lowest_epoch};
 
-pub use self::error::RecoveryError;
-pub(crate) use self::log::{RecoveredLog, RecoveringLog};
+pub(crate) use self::log::RecoveredLog;
+pub use self::{error::RecoveryError, log::RecoveringLog};
 use crate::{
     checkpoint::{Checkpoint, Checkpoints},
     options::Options,
@@ -43,12 +43,12 @@ pub struct KnownLogs {
 }
 
 impl KnownLogs {
-    pub(crate) fn contains(&self, id: LogId) -> bool {
+    pub fn contains(&self, id: LogId) -> bool {
         self.live.contains(&id) || self.deleting.contains(&id)
     }
 
     /// Whether a new topic would get this id, now or later.
-    pub(crate) fn is_free(&self, id: LogId) -> bool {
+    pub fn is_free(&self, id: LogId) -> bool {
         self.next.is_some_and(|next| id >= next)
     }
 }
@@ -125,7 +125,7 @@ fn recover_from(
 
 /// Finds the logs that exist on the disk but not in the state database. Fails if a new topic would get the id
 /// of one of them.
-pub(crate) fn unknown_logs(
+pub fn unknown_logs(
     files: &SegmentFiles,
     checkpoint: &Checkpoint,
     known: &KnownLogs,
@@ -210,16 +210,16 @@ fn clear_write_errors(files: &SegmentFiles, logs: &BTreeMap<LogId, RecoveringLog
 }
 
 /// What the checkpoint and the write-ahead log say together, before any repair.
-pub(crate) struct Replay {
-    pub(crate) logs: BTreeMap<LogId, RecoveringLog>,
-    pub(crate) producers: Producers,
+pub struct Replay {
+    pub logs: BTreeMap<LogId, RecoveringLog>,
+    pub producers: Producers,
     pub(crate) wal: Scan,
     /// Number of replayed entries of the write-ahead log.
-    pub(crate) entries: u64,
+    pub entries: u64,
 }
 
 /// Applies the write-ahead log to the checkpoint. Changes nothing on the disk.
-pub(crate) fn replay(
+pub fn replay(
     disk: &Arc<dyn Disk>,
     checkpoints: &Checkpoints,
     wal_dir: &Path,

@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use crate::{full_disk::is_full, system::system, wal::ring::write_zeros};
 
 /// File name of the reserve in a data directory.
-pub(crate) const RESERVE_FILE: &str = "state.db-reserve";
+pub const RESERVE_FILE: &str = "state.db-reserve";
 /// Created and removed to test whether there is room.
 const TRIAL_FILE: &str = "state.db-reserve.trial";
 

@@ -17,10 +17,9 @@ use ottla_records::{
     ProducerInstance, TimestampMs, TopicId,
 };
 use ottla_storage::{Log, LogSettings, OffsetKey, OffsetRow, Storage, SystemClock, SystemRandom, TopicRow};
-use ottla_storage_local::{
-    BackupError, LocalStorage, LocalStorageError, Options, RealDisk, World, backup, inspect,
-};
+use ottla_storage_local::{LocalStorage, LocalStorageError, Options, RealDisk, World};
 use ottla_storage_memory::conformance;
+use ottla_storage_tools::{BackupError, backup, inspect};
 
 use crate::fixture::{self, Writer, transactions};
 

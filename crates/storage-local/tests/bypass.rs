@@ -10,7 +10,8 @@ use std::{
 
 use ottla_records::{LogId, Offset, TopicId};
 use ottla_storage::{AppendError, Disk, Log, NewTopic, Storage};
-use ottla_storage_local::{KnownLogs, Options, inspect, repair::Repair};
+use ottla_storage_local::{KnownLogs, Options};
+use ottla_storage_tools::{inspect, repair::Repair};
 use ottla_testing_internal::{Data, FailingDisk, Failure, Op, SimDisk};
 
 use crate::fixture::{self, FIRST, RECORDS, Writer};

@@ -9,7 +9,8 @@ use std::{
 
 use ottla_records::{BatchHeader, LogId, Offset, TopicId};
 use ottla_storage::{Log, ReadError, Storage};
-use ottla_storage_local::{LocalStorage, inspect};
+use ottla_storage_local::LocalStorage;
+use ottla_storage_tools::inspect;
 use tempfile::TempDir;
 
 use crate::fixture::{self, BATCHES, FIRST, RECORDS, batch, build, copy, files_of, open, read, settings};

@@ -28,7 +28,8 @@ use ottla_storage::{
     GroupChange, GroupKind, GroupRow, LogSettings, MemberRow, NewTopic, OffsetKey, OffsetRow, Storage,
     StoredGroup, TopicState, TransactionChange,
 };
-use ottla_storage_local::{LocalStorage, Options, inspect};
+use ottla_storage_local::{LocalStorage, Options};
+use ottla_storage_tools::inspect;
 
 use crate::fixture::{self, Writer, copy, read, transactions, try_open_with};
 

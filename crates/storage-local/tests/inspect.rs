@@ -7,10 +7,8 @@ use std::{
 };
 
 use ottla_storage::{Random, SeededRandom, Storage};
-use ottla_storage_local::{
-    LocalStorageError,
-    inspect::{Impact, InspectError, Problem, Summary, check, dump},
-};
+use ottla_storage_local::LocalStorageError;
+use ottla_storage_tools::inspect::{Impact, InspectError, Problem, Summary, check, dump};
 
 use crate::fixture::{FIRST, build, contents, copy, files_of, open, try_open};
 

@@ -13,9 +13,9 @@ use ottla_storage::{
 };
 use ottla_storage_local::{
     LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE, StateDb, World,
-    inspect::{self, Impact},
 };
 use ottla_storage_memory::conformance;
+use ottla_storage_tools::inspect::{self, Impact};
 use tokio::time::{sleep, timeout};
 
 const PATIENCE: Duration = Duration::from_secs(60);

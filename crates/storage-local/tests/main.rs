@@ -1,4 +1,4 @@
-//! The tests of the local storage, through its public API.
+//! The tests of the local storage and of `ottla-storage-tools`, through their public APIs.
 
 mod backup;
 mod bypass;

@@ -7,8 +7,9 @@ use ottla_records::{
     BatchBuilder, BatchHeader, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
 use ottla_storage::{LogSettings, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock};
-use ottla_storage_local::{KnownLogs, LocalLog, LocalStorage, Options, RealDisk, World, offline::StoredData};
+use ottla_storage_local::{KnownLogs, LocalLog, LocalStorage, Options, RealDisk, World};
 use ottla_storage_memory::conformance::topic;
+use ottla_storage_tools::offline::StoredData;
 
 use crate::harness::Store;
 

@@ -15,8 +15,8 @@ use ottla_records::{
     BatchBuilder, Batches, LeaderEpoch, LogId, NewRecord, Offset, PartitionIndex, TimestampMs, TopicId,
 };
 use ottla_storage::{Log, NewTopic, OffsetKey, OffsetRow, Random, SeededRandom, Storage};
-use ottla_storage_local::{
-    LocalStorage, Options,
+use ottla_storage_local::{LocalStorage, Options};
+use ottla_storage_tools::{
     inspect::{self, Impact, InspectError, Problem},
     offline::StoredData,
     repair::{Repair, RepairError},

@@ -4,8 +4,9 @@ use std::{collections::HashMap, fs, path::Path, time::Duration};
 
 use ottla_records::{BatchHeader, Outcome, ProducerInstance};
 use ottla_storage::{LogSettings, Storage};
-use ottla_storage_local::{LocalStorage, Options, inspect, repair::Repair};
+use ottla_storage_local::{LocalStorage, Options};
 use ottla_storage_memory::conformance;
+use ottla_storage_tools::{inspect, repair::Repair};
 use tempfile::TempDir;
 
 use crate::fixture::{self, FIRST, SECOND, Writer, files_of, transactions};

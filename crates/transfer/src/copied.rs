@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_records::{LeaderEpoch, Marker, Outcome, ProducerInstance, TopicId};
-use ottla_storage_local::offline::{GroupOffsets, LogWriter, WrittenLog};
+use ottla_storage_tools::offline::{GroupOffsets, LogWriter, WrittenLog};
 
 use crate::{Job, Result, Summary, counted};
 

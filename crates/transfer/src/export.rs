@@ -12,7 +12,7 @@ use std::{
 use ottla_engine::validate;
 use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, Offset, RecordBatch, TopicId};
 use ottla_storage::{SettingsOwner, StoredSettings, TopicRow, settings_to_text};
-use ottla_storage_local::offline::{LogWriter, StoredData, WrittenLog, failed, sync_dir};
+use ottla_storage_tools::offline::{LogWriter, StoredData, WrittenLog, failed, sync_dir};
 
 use crate::{
     Job, Result, Summary,

@@ -17,7 +17,7 @@ use std::{
 
 use ottla_records::TimestampMs;
 use ottla_storage::Random;
-use ottla_storage_local::offline::OfflineError;
+use ottla_storage_tools::offline::OfflineError;
 use thiserror::Error;
 
 pub use self::{export::export, import::import};

@@ -21,7 +21,7 @@ use ottla_storage::{
     TransactionRow, TransactionStore,
 };
 use ottla_storage_cluster::{Identity, Import, ImportedLog};
-use ottla_storage_local::offline::StoredData;
+use ottla_storage_tools::offline::StoredData;
 use tokio::runtime::Handle;
 
 use super::{Config, ServeError};

@@ -15,24 +15,24 @@ pub(crate) const VERSION: u32 = 2;
 
 /// The state of a log at a checkpoint.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct LogCheckpoint {
-    pub(crate) log_start: Offset,
+pub struct LogCheckpoint {
+    pub log_start: Offset,
     /// The offset after the last record in durable segments.
-    pub(crate) flushed_end: Offset,
+    pub flushed_end: Offset,
     /// The state of the active segment; `None` if there was none.
-    pub(crate) active: Option<ActiveSegment>,
-    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+    pub active: Option<ActiveSegment>,
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// The offset after the last record that `producers` accounts for.
-    pub(crate) state_end: Offset,
+    pub state_end: Offset,
     /// The producers that the file lists. Empty in memory between checkpoints: only the WAL thread keeps
     /// producers.
-    pub(crate) producers: Vec<ProducerEntry>,
-    pub(crate) transactions: LogTransactions,
+    pub producers: Vec<ProducerEntry>,
+    pub transactions: LogTransactions,
 }
 
 impl LogCheckpoint {
     /// A log that no checkpoint lists: it has no segments yet.
-    pub(crate) fn empty() -> Self {
+    pub fn empty() -> Self {
         let zero = Offset::ZERO;
         Self {
             log_start: zero,
@@ -47,7 +47,7 @@ impl LogCheckpoint {
 
     /// Adds the batches before `next`, the last of which has bypassed the WAL. Returns whether any was new. The result
     /// says which bytes are valid, but must not be saved: it lacks their timestamps and index entries.
-    pub(crate) fn extend(&mut self, end: SegmentEnd, next: Offset) -> bool {
+    pub fn extend(&mut self, end: SegmentEnd, next: Offset) -> bool {
         let is_new = next > self.flushed_end;
         if is_new {
             (self.active, self.flushed_end) = (Some(end.extend(self.active)), next);
@@ -58,32 +58,32 @@ impl LogCheckpoint {
 
 /// The state of all logs at a checkpoint.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Checkpoint {
+pub struct Checkpoint {
     /// The sequence of the first WAL file to replay. Earlier files are not needed.
-    pub(crate) replay_from: u64,
+    pub replay_from: u64,
     /// The leader epoch of this run of the broker.
-    pub(crate) epoch: LeaderEpochOrZero,
+    pub epoch: LeaderEpochOrZero,
     /// Whether the broker was shut down cleanly.
-    pub(crate) clean: bool,
-    pub(crate) logs: BTreeMap<LogId, LogCheckpoint>,
+    pub clean: bool,
+    pub logs: BTreeMap<LogId, LogCheckpoint>,
 }
 
 /// A leader epoch that starts at 0, so that an empty checkpoint has a valid one.
-pub(crate) type LeaderEpochOrZero = i32;
+pub type LeaderEpochOrZero = i32;
 
 /// The changes since the previous checkpoint.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Increment {
-    pub(crate) replay_from: u64,
-    pub(crate) epoch: LeaderEpochOrZero,
-    pub(crate) clean: bool,
-    pub(crate) changed: Vec<(LogId, LogCheckpoint)>,
-    pub(crate) removed: Vec<LogId>,
+pub struct Increment {
+    pub replay_from: u64,
+    pub epoch: LeaderEpochOrZero,
+    pub clean: bool,
+    pub changed: Vec<(LogId, LogCheckpoint)>,
+    pub removed: Vec<LogId>,
 }
 
 impl Checkpoint {
     /// Applies an increment.
-    pub(crate) fn apply(&mut self, increment: Increment) {
+    pub fn apply(&mut self, increment: Increment) {
         self.replay_from = increment.replay_from;
         self.epoch = increment.epoch;
         self.clean = increment.clean;
@@ -94,7 +94,7 @@ impl Checkpoint {
     }
 
     /// The whole state, as the base of a file.
-    pub(crate) fn to_increment(&self) -> Increment {
+    pub fn to_increment(&self) -> Increment {
         Increment {
             replay_from: self.replay_from,
             epoch: self.epoch,

@@ -48,7 +48,7 @@ fn check_header(bytes: &[u8], path: &Path) -> Result<(), CheckpointError> {
 
 /// Calls `each` with the position and content of every frame. Returns where the last whole frame ends; a torn
 /// frame may follow.
-pub(crate) fn decode_frames(
+pub fn decode_frames(
     bytes: &[u8],
     path: &Path,
     mut each: impl FnMut(usize, Increment),
@@ -77,7 +77,7 @@ pub(crate) fn decode_frames(
 ///
 /// # Errors
 /// If a newer version wrote the file.
-pub(crate) fn salvage_frames(
+pub fn salvage_frames(
     bytes: &[u8],
     path: &Path,
     mut each: impl FnMut(u64, Increment),

@@ -5,13 +5,13 @@ use ottla_storage::EpochEnd;
 
 /// Epochs with the offsets of their first records. Both increase.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Epochs {
+pub struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl Epochs {
     /// Creates a history from stored entries. Skips entries whose epoch does not increase.
-    pub(crate) fn from_entries(entries: impl IntoIterator<Item = (LeaderEpoch, Offset)>) -> Self {
+    pub fn from_entries(entries: impl IntoIterator<Item = (LeaderEpoch, Offset)>) -> Self {
         let mut epochs = Self::default();
         for (epoch, start) in entries {
             epochs.note(epoch, start);
@@ -20,17 +20,17 @@ impl Epochs {
     }
 
     /// The entries, oldest first.
-    pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {
+    pub fn entries(&self) -> &[(LeaderEpoch, Offset)] {
         &self.entries
     }
 
     /// The newest epoch; -1 if the log has never had a record.
-    pub(crate) fn latest(&self) -> LeaderEpoch {
+    pub fn latest(&self) -> LeaderEpoch {
         self.entries.last().map_or(LeaderEpoch::NONE, |entry| entry.0)
     }
 
     /// Records that a batch of this epoch was appended at this offset. Epochs without records are forgotten.
-    pub(crate) fn note(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
+    pub fn note(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
         if epoch > self.latest() {
             while self.entries.last().is_some_and(|last| last.1 >= base_offset) {
                 self.entries.pop();
@@ -40,7 +40,7 @@ impl Epochs {
     }
 
     /// Removes the epochs that ended before `log_start`. The first remaining epoch begins there.
-    pub(crate) fn start_at(&mut self, log_start: Offset) {
+    pub fn start_at(&mut self, log_start: Offset) {
         let keep = self.entries.iter().rposition(|entry| entry.1 <= log_start).unwrap_or(0);
         self.entries.drain(..keep);
         if let Some(first) = self.entries.first_mut() {
@@ -50,7 +50,7 @@ impl Epochs {
 
     /// The end of the largest epoch up to `wanted`, in a log that ends at `end`. An epoch older than all
     /// known ones ended where the first known one began. `None` for an epoch newer than all known ones.
-    pub(crate) fn end_of(&self, wanted: LeaderEpoch, end: Offset) -> Option<EpochEnd> {
+    pub fn end_of(&self, wanted: LeaderEpoch, end: Offset) -> Option<EpochEnd> {
         let after = self.entries.partition_point(|entry| entry.0 <= wanted);
         let epoch = if after == 0 { wanted } else { self.entries[after - 1].0 };
         match self.entries.get(after) {

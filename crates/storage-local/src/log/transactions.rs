@@ -16,14 +16,14 @@ use crate::segment::{
 
 /// The transactions of a log.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct LogTransactions {
+pub struct LogTransactions {
     /// The offset after the last transactional batch that this accounts for.
-    pub(crate) end: Offset,
-    pub(crate) open: OpenTransactions,
+    pub end: Offset,
+    pub open: OpenTransactions,
     /// The indexes of segments, oldest first.
-    pub(crate) indexes: Vec<TxnIndex>,
+    pub indexes: Vec<TxnIndex>,
     /// The aborted transactions that are in no index yet, sorted by marker.
-    pub(crate) unindexed: Vec<Aborted>,
+    pub unindexed: Vec<Aborted>,
 }
 
 impl Default for LogTransactions {
@@ -40,7 +40,7 @@ impl Default for LogTransactions {
 impl LogTransactions {
     /// Follows a durable batch. `outcome` is set for a marker. Returns `false` if the batch belongs to no transaction, or
     /// is already accounted for.
-    pub(crate) fn apply(&mut self, header: &BatchHeader, outcome: Option<Outcome>) -> bool {
+    pub fn apply(&mut self, header: &BatchHeader, outcome: Option<Outcome>) -> bool {
         let is_new = header.is_transactional() && header.base_offset >= self.end;
         if is_new {
             self.end = header.next_offset();

@@ -4,7 +4,7 @@
 //! The WAL thread adds durable batches, the flusher moves them into segments, and the keeper removes old
 //! segments. Each holds the log's lock for a moment only. There is no I/O here.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
@@ -38,13 +38,13 @@ pub(crate) struct TailEntry {
 
 /// The current state of a log.
 #[derive(Debug)]
-pub(crate) struct LogView {
-    pub(crate) log_start: Offset,
+pub struct LogView {
+    pub log_start: Offset,
     pub(crate) high_watermark: Offset,
     /// The offset after the last record in a segment.
-    pub(crate) flushed_end: Offset,
-    pub(crate) epochs: Epochs,
-    pub(crate) transactions: LogTransactions,
+    pub flushed_end: Offset,
+    pub epochs: Epochs,
+    pub transactions: LogTransactions,
     pub(crate) tail: VecDeque<TailEntry>,
     /// Total length of the batches in `tail`.
     pub(crate) tail_bytes: usize,
@@ -52,7 +52,7 @@ pub(crate) struct LogView {
     pub(crate) appended_at: TimestampMs,
     /// Oldest first. If `active` is set, the last segment is still being written.
     pub(crate) segments: Vec<Arc<Segment>>,
-    pub(crate) active: Option<ActiveSegment>,
+    pub active: Option<ActiveSegment>,
     /// The base of the newest segment whose name is known to be durable. All earlier segments are durable in full.
     pub(crate) synced_segment: Option<Offset>,
     /// The base of the active segment in the last durable checkpoint. Only earlier segments may be cleaned.
@@ -90,6 +90,11 @@ impl LogView {
             checkpointed_segment: None,
             is_swapping: false,
         }
+    }
+
+    /// Reads the batches that are in no segment yet from the WAL.
+    pub fn read_tail(&self) -> impl Iterator<Item = io::Result<Bytes>> {
+        self.tail.iter().map(super::read_batch)
     }
 
     /// Its bounds.

@@ -35,14 +35,14 @@ pub(crate) struct RecoveredLog {
 }
 
 /// A log during recovery.
-pub(crate) struct RecoveringLog {
-    pub(crate) view: LogView,
+pub struct RecoveringLog {
+    pub view: LogView,
     /// The offset of the next record.
     next: Offset,
     /// The producers already account for everything before this offset.
     state_end: Offset,
     /// If batches have bypassed the WAL: the position in the active segment up to which its indexes are known.
-    pub(crate) indexed_len: Option<u64>,
+    pub indexed_len: Option<u64>,
 }
 
 impl RecoveringLog {
@@ -55,7 +55,7 @@ impl RecoveringLog {
         }
     }
 
-    pub(crate) fn from_checkpoint(log: &LogCheckpoint) -> Self {
+    pub fn from_checkpoint(log: &LogCheckpoint) -> Self {
         let mut view = LogView::empty(log.flushed_end);
         view.log_start = log.log_start;
         view.active = log.active;

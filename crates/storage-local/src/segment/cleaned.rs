@@ -16,27 +16,27 @@ const LEN: usize = 48;
 
 /// What compaction knows about a segment.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Cleaned {
+pub struct Cleaned {
     /// The base offset of the next segment.
-    pub(crate) end: Offset,
+    pub end: Offset,
     /// The offset after the last batch with records. An empty batch covers the offsets from here to `end`.
-    pub(crate) records_end: Offset,
+    pub records_end: Offset,
     /// Records before this offset have removed the earlier ones with their keys.
-    pub(crate) clean_end: Offset,
+    pub clean_end: Offset,
     /// The time by which retention judges the segment.
-    pub(crate) time: TimestampMs,
+    pub time: TimestampMs,
     /// When the first of its tombstones or markers may go.
-    pub(crate) horizon: Option<TimestampMs>,
+    pub horizon: Option<TimestampMs>,
 }
 
 impl Cleaned {
     /// What is safe to assume if the file is damaged. The next cleaning replaces it.
-    pub(crate) fn unknown(base: Offset, end: Offset) -> Self {
+    pub fn unknown(base: Offset, end: Offset) -> Self {
         Self { end, records_end: end, clean_end: base, time: TimestampMs::NONE, horizon: None }
     }
 
     /// The content of the file.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut bytes = VERSION.to_le_bytes().to_vec();
         for number in [
             self.end.0,
@@ -52,7 +52,7 @@ impl Cleaned {
     }
 
     /// Reads a file. `None` if it is damaged.
-    pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Self>> {
+    pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Self>> {
         let mut bytes = [0; LEN];
         disk.open(path, Access::Read, FileKind::Cached)?.read_at(&mut bytes, 0)?;
         let mut numbers = &bytes[4..];
@@ -71,7 +71,7 @@ impl Cleaned {
 /// Whether a `.log` file has a gap that only compaction explains. This recognises a segment that has lost its `.cleaned`.
 ///
 /// A damaged base offset looks like a gap too. But then the batch overlaps the next one, or passes the segment's `end`.
-pub(crate) fn has_gap(file: &dyn DiskFile, base: Offset, end: Offset) -> io::Result<bool> {
+pub fn has_gap(file: &dyn DiskFile, base: Offset, end: Offset) -> io::Result<bool> {
     let mut walk = Walk::new(file, file.len()?, Some(base)).with_gaps(true);
     let (mut next, mut follows_gap) = (Some(base), false);
     while let Some(found) = walk.next()? {

@@ -17,7 +17,7 @@ use crate::segment::{Segment, swap, writeback::Writeback};
 
 /// One of the files of a segment.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub(crate) enum Part {
+pub enum Part {
     /// Record batches.
     Log,
     /// The offset index.
@@ -32,13 +32,12 @@ pub(crate) enum Part {
 
 impl Part {
     /// All of them.
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::Cleaned];
+    pub const ALL: [Self; 5] = [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::Cleaned];
     /// Those that every segment has.
-    pub(crate) const ALWAYS: [Self; 3] = [Self::Log, Self::Index, Self::TimeIndex];
+    pub const ALWAYS: [Self; 3] = [Self::Log, Self::Index, Self::TimeIndex];
 
     /// The extension of the file name.
-    pub(crate) fn suffix(self) -> &'static str {
+    pub fn suffix(self) -> &'static str {
         match self {
             Self::Log => "log",
             Self::Index => "index",
@@ -54,7 +53,7 @@ impl Part {
 /// All users of a file share one `Arc`. So the thread that removes a file can tell from the `Arc` whether
 /// others still read it.
 #[derive(Debug)]
-pub(crate) struct SegmentFiles {
+pub struct SegmentFiles {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     open: Mutex<OpenFiles>,
@@ -110,7 +109,7 @@ impl OpenFiles {
 
 impl SegmentFiles {
     /// Creates a cache for the files below `root` that keeps at most `max_open` of them open.
-    pub(crate) fn new(disk: Arc<dyn Disk>, root: PathBuf, max_open: NonZeroUsize) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, root: PathBuf, max_open: NonZeroUsize) -> Self {
         let open = OpenFiles {
             kept: LruCache::new(max_open),
             in_use: HashMap::new(),
@@ -127,22 +126,22 @@ impl SegmentFiles {
     }
 
     /// The directory that holds the logs.
-    pub(crate) fn root(&self) -> &Path {
+    pub fn root(&self) -> &Path {
         &self.root
     }
 
     /// The directory of a log.
-    pub(crate) fn dir(&self, log: LogId) -> PathBuf {
+    pub fn dir(&self, log: LogId) -> PathBuf {
         self.root.join(log.0.to_string())
     }
 
     /// The path of a file.
-    pub(crate) fn path(&self, log: LogId, base: Offset, part: Part) -> PathBuf {
+    pub fn path(&self, log: LogId, base: Offset, part: Part) -> PathBuf {
         self.dir(log).join(file_name(base, part))
     }
 
     /// Opens an existing file for reading and writing. May wait for the disk.
-    pub(crate) fn get(&self, log: LogId, base: Offset, part: Part) -> io::Result<Arc<dyn DiskFile>> {
+    pub fn get(&self, log: LogId, base: Offset, part: Part) -> io::Result<Arc<dyn DiskFile>> {
         let key = (log, base, part);
         loop {
             let removals = {
@@ -200,12 +199,7 @@ impl SegmentFiles {
     }
 
     /// Like [`get`](Self::get), but creates the file if it is missing.
-    pub(crate) fn get_or_create(
-        &self,
-        log: LogId,
-        base: Offset,
-        part: Part,
-    ) -> io::Result<Arc<dyn DiskFile>> {
+    pub fn get_or_create(&self, log: LogId, base: Offset, part: Part) -> io::Result<Arc<dyn DiskFile>> {
         match self.get(log, base, part) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.create_part(log, base, part)?;
@@ -217,7 +211,7 @@ impl SegmentFiles {
 
     /// Creates the files of a new segment, and the log's directory if needed. Replaces files of the same
     /// names, which a crash or a failed attempt left.
-    pub(crate) fn create(&self, log: LogId, base: Offset) -> io::Result<()> {
+    pub fn create(&self, log: LogId, base: Offset) -> io::Result<()> {
         match self.create_part(log, base, Part::Log) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.disk.create_dir(&self.dir(log))?;
@@ -346,24 +340,24 @@ impl SegmentFiles {
     }
 
     /// The disk that holds the files.
-    pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
+    pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
 }
 
 /// Parses the name of a log's directory. Other spellings of a number, such as `+7` or `007`, are not log ids.
-pub(crate) fn parse_dir_name(name: &Path) -> Option<LogId> {
+pub fn parse_dir_name(name: &Path) -> Option<LogId> {
     let name = name.to_str()?;
     name.parse().ok().filter(|id: &u64| id.to_string() == name).map(LogId)
 }
 
 /// The name of a file in a log's directory.
-pub(crate) fn file_name(base: Offset, part: Part) -> String {
+pub fn file_name(base: Offset, part: Part) -> String {
     format!("{:020}.{}", base.0, part.suffix())
 }
 
 /// Parses a file name in a log's directory.
-pub(crate) fn parse_name(name: &Path) -> Option<(Offset, Part)> {
+pub fn parse_name(name: &Path) -> Option<(Offset, Part)> {
     let (base, suffix) = name.to_str()?.split_once('.')?;
     let part = Part::ALL.into_iter().find(|part| part.suffix() == suffix)?;
     let digits = base.len() == 20 && base.bytes().all(|byte| byte.is_ascii_digit());

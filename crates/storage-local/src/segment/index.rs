@@ -11,9 +11,9 @@ use std::io;
 use ottla_records::Offset;
 
 /// Bytes of an `.index` entry.
-pub(crate) const OFFSET_ENTRY: usize = 8;
+pub const OFFSET_ENTRY: usize = 8;
 /// Bytes of a `.timeindex` entry.
-pub(crate) const TIME_ENTRY: usize = 12;
+pub const TIME_ENTRY: usize = 12;
 
 /// Encodes an `.index` entry. `None` if the offset or the position does not fit; the segment limits prevent
 /// that.
@@ -36,14 +36,14 @@ pub(crate) fn time_entry(base: Offset, timestamp: i64, offset: Offset) -> Option
 }
 
 /// Decodes an `.index` entry.
-pub(crate) fn read_offset_entry(base: Offset, entry: [u8; OFFSET_ENTRY]) -> (Offset, u64) {
+pub fn read_offset_entry(base: Offset, entry: [u8; OFFSET_ENTRY]) -> (Offset, u64) {
     let [a, b, c, d, e, f, g, h] = entry;
     let relative = u32::from_be_bytes([a, b, c, d]);
     (Offset(base.0.saturating_add(i64::from(relative))), u64::from(u32::from_be_bytes([e, f, g, h])))
 }
 
 /// Decodes a `.timeindex` entry.
-pub(crate) fn read_time_entry(base: Offset, entry: [u8; TIME_ENTRY]) -> (i64, Offset) {
+pub fn read_time_entry(base: Offset, entry: [u8; TIME_ENTRY]) -> (i64, Offset) {
     let [a, b, c, d, e, f, g, h, i, j, k, l] = entry;
     let relative = u32::from_be_bytes([i, j, k, l]);
     (i64::from_be_bytes([a, b, c, d, e, f, g, h]), base.plus(i64::from(relative)))

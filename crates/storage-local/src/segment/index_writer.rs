@@ -14,7 +14,7 @@ use crate::segment::{
 
 /// The properties of a batch that the indexes depend on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct IndexedBatch {
+pub struct IndexedBatch {
     pub(crate) next: Offset,
     pub(crate) max_timestamp: TimestampMs,
     /// Length of the batch in bytes.
@@ -66,7 +66,7 @@ pub(crate) fn append_index(
 
 /// Adds a batch to the state of its segment. Adds index entries if more than `index.interval.bytes` were
 /// appended since the last ones.
-pub(crate) fn add_batch(
+pub fn add_batch(
     active: &mut ActiveSegment,
     settings: &LogSettings,
     batch: &IndexedBatch,
@@ -94,7 +94,7 @@ pub(crate) fn add_batch(
 }
 
 /// Adds the largest timestamp to the time index, unless the last entry already has it.
-pub(crate) fn add_time_entry(active: &mut ActiveSegment, times: &mut Vec<u8>) {
+pub fn add_time_entry(active: &mut ActiveSegment, times: &mut Vec<u8>) {
     if active.max_timestamp <= active.indexed_timestamp {
         return;
     }

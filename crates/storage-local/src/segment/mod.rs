@@ -260,16 +260,16 @@ pub(crate) fn may_follow(expected: Offset, base: Offset, has_gaps: bool) -> bool
 
 /// How far a segment is durable after a batch that has bypassed the WAL.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct SegmentEnd {
+pub struct SegmentEnd {
     /// The base offset of the segment.
-    pub(crate) base: Offset,
+    pub base: Offset,
     /// The position after the batch.
-    pub(crate) len: u64,
+    pub len: u64,
 }
 
 impl SegmentEnd {
     /// The active segment with this length. All else stays as it was `before`, so the indexes lack the new batches.
-    pub(crate) fn extend(self, before: Option<ActiveSegment>) -> ActiveSegment {
+    pub fn extend(self, before: Option<ActiveSegment>) -> ActiveSegment {
         let before = before.filter(|it| it.base == self.base).unwrap_or(ActiveSegment::empty(self.base));
         ActiveSegment { len: self.len, ..before }
     }
@@ -277,21 +277,21 @@ impl SegmentEnd {
 
 /// The state of the segment that is being written.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct ActiveSegment {
+pub struct ActiveSegment {
     /// The offset of the first record.
-    pub(crate) base: Offset,
+    pub base: Offset,
     /// Length of the `.log` file in bytes.
-    pub(crate) len: u64,
+    pub len: u64,
     /// Length of the `.index` file in bytes.
-    pub(crate) index_len: u64,
+    pub index_len: u64,
     /// Length of the `.timeindex` file in bytes.
-    pub(crate) time_index_len: u64,
+    pub time_index_len: u64,
     /// Bytes of batches since the last index entry.
     pub(crate) since_index: u64,
     /// The largest timestamp of the first batch, or the time of its append. It determines the age of the segment.
     pub(crate) first_timestamp: TimestampMs,
     /// The largest timestamp so far.
-    pub(crate) max_timestamp: TimestampMs,
+    pub max_timestamp: TimestampMs,
     /// The last offset of the batch that has `max_timestamp`.
     pub(crate) max_timestamp_offset: Offset,
     /// The timestamp of the last entry in the time index. Timestamps there increase.
@@ -300,7 +300,7 @@ pub(crate) struct ActiveSegment {
 
 impl ActiveSegment {
     /// A segment without records.
-    pub(crate) fn empty(base: Offset) -> Self {
+    pub fn empty(base: Offset) -> Self {
         Self {
             base,
             len: 0,

@@ -15,7 +15,7 @@ use crate::segment::{
 };
 
 /// The content of a segment's indexes.
-pub(crate) struct IndexEntries {
+pub struct IndexEntries {
     offsets: Vec<u8>,
     times: Vec<u8>,
 }
@@ -28,7 +28,7 @@ pub(crate) struct IndexEntries {
 ///
 /// # Errors
 /// If a read or a write fails.
-pub(crate) fn rebuild(
+pub fn rebuild(
     files: &SegmentFiles,
     log: LogId,
     base: Offset,
@@ -85,7 +85,7 @@ pub(crate) fn extend_indexes(
 ///
 /// # Errors
 /// If the file cannot be read.
-pub(crate) fn read_entries(
+pub fn read_entries(
     file: &dyn DiskFile,
     base: Offset,
     len: u64,
@@ -124,7 +124,7 @@ fn entries_of(
 ///
 /// # Errors
 /// If a write fails.
-pub(crate) fn write_entries(
+pub fn write_entries(
     files: &SegmentFiles,
     log: LogId,
     base: Offset,

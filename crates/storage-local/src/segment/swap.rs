@@ -23,7 +23,7 @@ use super::{
 };
 
 /// The files of a log's segments, by base offset.
-pub(crate) type SegmentPaths = BTreeMap<Offset, HashMap<Part, PathBuf>>;
+pub type SegmentPaths = BTreeMap<Offset, HashMap<Part, PathBuf>>;
 
 /// The path of a file before it gets its name.
 pub(crate) fn new_path(files: &SegmentFiles, log: LogId, base: Offset, part: Part) -> PathBuf {
@@ -31,13 +31,13 @@ pub(crate) fn new_path(files: &SegmentFiles, log: LogId, base: Offset, part: Par
 }
 
 /// Whether a file in a log's directory belongs to an unfinished swap.
-pub(crate) fn is_temporary(name: &Path) -> bool {
+pub fn is_temporary(name: &Path) -> bool {
     committed_base(name).is_some()
         || (name.extension().is_some_and(|it| it == "new") && parse_name(&name.with_extension("")).is_some())
 }
 
 /// The base offset in the name of a `.swap` file.
-pub(crate) fn committed_base(name: &Path) -> Option<Offset> {
+pub fn committed_base(name: &Path) -> Option<Offset> {
     name.extension().filter(|it| *it == "swap")?;
     Some(parse_name(&name.with_extension(Part::Cleaned.suffix()))?.0)
 }
@@ -77,7 +77,7 @@ pub(crate) fn discard(files: &SegmentFiles, log: LogId, base: Offset) -> io::Res
 }
 
 /// Finishes or discards an interrupted swap. `names` are the files of the log.
-pub(crate) fn recover(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io::Result<()> {
+pub fn recover(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io::Result<()> {
     // A killed broker may have left its last step unsynced.
     files.disk().sync_dir(&files.dir(log))?;
     for base in names.iter().filter_map(|name| committed_base(name)) {
@@ -96,7 +96,7 @@ pub(crate) fn recover(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io
 }
 
 /// The names in a log's directory; none if it is missing.
-pub(crate) fn names(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn names(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
     match disk.list(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         names => names,
@@ -104,7 +104,7 @@ pub(crate) fn names(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// The segments that [`recover`] would leave, with the present paths of their files. Changes nothing.
-pub(crate) fn paths_after(disk: &dyn Disk, dir: &Path, names: &[PathBuf]) -> io::Result<SegmentPaths> {
+pub fn paths_after(disk: &dyn Disk, dir: &Path, names: &[PathBuf]) -> io::Result<SegmentPaths> {
     let mut paths = SegmentPaths::new();
     for (name, (base, part)) in names.iter().filter_map(|name| Some((name, parse_name(name)?))) {
         paths.entry(base).or_default().insert(part, dir.join(name));

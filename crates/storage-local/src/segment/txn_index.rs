@@ -16,41 +16,42 @@ use ottla_records::{Offset, ProducerId};
 use ottla_storage::{Aborted, AbortedSearch, DiskFile};
 
 /// Bytes of an entry.
-pub(crate) const TXN_ENTRY: usize = 34;
+pub const TXN_ENTRY: usize = 34;
 /// No marker has more bytes than this.
-pub(crate) const MARKER_MAX: usize = 128;
+pub const MARKER_MAX: usize = 128;
 /// How many entries to read at a time.
 const PAGE: u32 = 512;
 
 /// The valid part of a `.txnindex`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct TxnIndex {
+pub struct TxnIndex {
     /// The base offset of the segment.
-    pub(crate) base: Offset,
-    pub(crate) entries: u32,
+    pub base: Offset,
+    pub entries: u32,
     /// The CRC-32C of all entries.
-    pub(crate) crc: u32,
+    pub crc: u32,
     /// The first offset of any of the transactions. It may lie in an earlier segment.
-    pub(crate) first: Offset,
+    pub first: Offset,
     /// The offset of the last marker.
-    pub(crate) last: Offset,
+    pub last: Offset,
     /// Whether the file has matched the CRC since the start.
     pub(crate) is_checked: bool,
 }
 
 impl TxnIndex {
     /// An index without entries.
-    pub(crate) fn empty(base: Offset) -> Self {
+    pub fn empty(base: Offset) -> Self {
         Self { base, entries: 0, crc: 0, first: Offset(i64::MAX), last: base, is_checked: true }
     }
 
     /// Its length in bytes.
-    pub(crate) fn len(&self) -> u64 {
+    #[expect(clippy::len_without_is_empty, reason = "this is the length of a file")]
+    pub fn len(&self) -> u64 {
         position(self.entries)
     }
 
     /// Writes more entries, and returns the longer index.
-    pub(crate) fn append(self, file: &dyn DiskFile, aborted: &[Aborted]) -> io::Result<Self> {
+    pub fn append(self, file: &dyn DiskFile, aborted: &[Aborted]) -> io::Result<Self> {
         let (mut longer, mut bytes) = (self, Vec::with_capacity(aborted.len() * TXN_ENTRY));
         for it in aborted {
             put_entry(it, &mut bytes);
@@ -62,7 +63,7 @@ impl TxnIndex {
     }
 
     /// Fails with `InvalidData` unless the file has the entries that were written.
-    pub(crate) fn check(&self, file: &dyn DiskFile) -> io::Result<()> {
+    pub fn check(&self, file: &dyn DiskFile) -> io::Result<()> {
         let mut crc = 0;
         for at in (0..self.entries).step_by(PAGE as usize) {
             crc = crc32c::crc32c_append(crc, &self.read(file, at, PAGE)?);
@@ -121,7 +122,7 @@ pub(crate) fn put_entry(aborted: &Aborted, out: &mut impl BufMut) {
 }
 
 /// Decodes the whole entries in `bytes`.
-pub(crate) fn entries(bytes: &[u8]) -> impl Iterator<Item = Aborted> {
+pub fn entries(bytes: &[u8]) -> impl Iterator<Item = Aborted> {
     bytes.chunks_exact(TXN_ENTRY).map(|entry| {
         let mut numbers = &entry[2..];
         Aborted {

@@ -22,7 +22,7 @@ const SEARCH_BYTES: u64 = 256 << 20;
 
 /// An item of the file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Found {
+pub enum Found {
     /// A batch. Without a fault it has the expected offsets.
     Batch {
         /// The position of the batch.
@@ -45,7 +45,7 @@ pub(crate) enum Found {
 
 /// A fault of a batch whose header can be read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// The bytes do not match the CRC.
     Crc,
     /// The batch does not begin at the offset after the previous batch.
@@ -56,7 +56,7 @@ pub(crate) enum Fault {
 }
 
 /// A walk over a `.log` file.
-pub(crate) struct Walk<'a> {
+pub struct Walk<'a> {
     file: &'a dyn DiskFile,
     len: u64,
     at: u64,
@@ -72,7 +72,7 @@ pub(crate) struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     /// Walks over the first `len` bytes of a file. `base` is the offset of its first batch, if known.
-    pub(crate) fn new(file: &'a dyn DiskFile, len: u64, base: Option<Offset>) -> Self {
+    pub fn new(file: &'a dyn DiskFile, len: u64, base: Option<Offset>) -> Self {
         Self {
             file,
             len,
@@ -87,7 +87,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Sets whether offsets may be missing between batches.
-    pub(crate) fn with_gaps(self, has_gaps: bool) -> Self {
+    pub fn with_gaps(self, has_gaps: bool) -> Self {
         Self { has_gaps, ..self }
     }
 
@@ -95,7 +95,8 @@ impl<'a> Walk<'a> {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(crate) fn next(&mut self) -> io::Result<Option<Found>> {
+    #[expect(clippy::should_implement_trait, reason = "a read can fail")]
+    pub fn next(&mut self) -> io::Result<Option<Found>> {
         let at = self.at;
         if at >= self.len {
             return Ok(None);

@@ -1,54 +1,73 @@
-//! The changes of an [`Adoption`](crate::offline::Adoption), a repair and a backup in SQL. Each method is one durable transaction.
+//! The changes of an import, a repair and a backup in SQL. Each method is one durable transaction.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
 use ottla_records::{LogId, ProducerInstance, TopicId};
-use ottla_storage::{NewTopic, TopicRow, TopicState, TransactionChange, TransactionRow};
+use ottla_storage::{
+    NewTopic, OffsetRow, SecurityChange, TopicRow, TopicState, TransactionChange, TransactionRow,
+};
 use rusqlite::{Connection, OpenFlags};
 
 use super::{
     error::{RequestError, StateError},
     offsets, schema, security, settings, topics, transactions,
 };
-use crate::offline::AdoptedState;
 
 /// The id of the deleted topic that has the new logs until they are complete.
-pub(crate) const PLACEHOLDER: TopicId = TopicId(*b"unfinishedimport");
+pub const PLACEHOLDER: TopicId = TopicId(*b"unfinishedimport");
+
+/// Committed offsets, by group.
+pub type GroupOffsets = BTreeMap<String, Vec<OffsetRow>>;
+
+/// Everything that an import adds besides logs.
+#[derive(Debug, Default)]
+pub struct AdoptedState {
+    /// The topics, which have all reserved logs.
+    pub topics: Vec<TopicRow>,
+    /// The committed offsets of these topics.
+    pub offsets: GroupOffsets,
+    /// Users and permissions.
+    pub security: Vec<SecurityChange>,
+    /// The cluster id for a directory that has none yet.
+    pub cluster_id: Option<String>,
+    /// New producers get no lower id.
+    pub next_producer_id: i64,
+}
 
 /// The state database of a locked data directory.
 #[derive(Debug)]
-pub(crate) struct AdoptingDb {
+pub struct AdoptingDb {
     path: PathBuf,
     db: Connection,
 }
 
 impl AdoptingDb {
     /// Opens, creates or migrates the database.
-    pub(crate) fn open(path: PathBuf) -> Result<Self, StateError> {
+    pub fn open(path: PathBuf) -> Result<Self, StateError> {
         Ok(Self { db: schema::open(&path)?, path })
     }
 
     /// Opens the database of a backup, which keeps its version and stays a single file.
-    pub(crate) fn of_copy(path: PathBuf) -> Result<Self, StateError> {
+    pub fn of_copy(path: PathBuf) -> Result<Self, StateError> {
         Ok(Self { db: schema::connect(&path, &path, OpenFlags::SQLITE_OPEN_READ_WRITE)?, path })
     }
 
     /// Stores an unlimited retention, unless a start has stored its own. Returns whether it did.
-    pub(crate) fn keep_records_if_unknown(&self) -> Result<bool, StateError> {
+    pub fn keep_records_if_unknown(&self) -> Result<bool, StateError> {
         self.transact(&settings::keep_records_if_unknown)
     }
 
     /// All topics, and the id of the next new log.
-    pub(crate) fn topics(&self) -> Result<(Vec<TopicRow>, LogId), StateError> {
+    pub fn topics(&self) -> Result<(Vec<TopicRow>, LogId), StateError> {
         self.transact(&|db| Ok((topics::load(db)?, LogId(topics::next_log_id(db)?.cast_unsigned()))))
     }
 
-    pub(crate) fn has_security(&self) -> Result<bool, StateError> {
+    pub fn has_security(&self) -> Result<bool, StateError> {
         self.transact(&|db| security::load(db).map(|rows| !rows.users.is_empty() || !rows.acls.is_empty()))
     }
 
     /// Returns the placeholder's logs, whose ids are consecutive.
-    pub(crate) fn add_placeholder(&self, partitions: u32) -> Result<Vec<LogId>, StateError> {
+    pub fn add_placeholder(&self, partitions: u32) -> Result<Vec<LogId>, StateError> {
         // No real topic has a space in its name.
         let name = "unfinished import".into();
         let topic = NewTopic { id: PLACEHOLDER, name, partitions, settings: BTreeMap::new(), replicas: None };
@@ -59,11 +78,11 @@ impl AdoptingDb {
         })
     }
 
-    pub(crate) fn remove_placeholder(&self) -> Result<(), StateError> {
+    pub fn remove_placeholder(&self) -> Result<(), StateError> {
         self.transact(&|db| topics::drop_deleted(db, PLACEHOLDER))
     }
 
-    pub(crate) fn replace_placeholder(&self, state: &AdoptedState) -> Result<(), StateError> {
+    pub fn replace_placeholder(&self, state: &AdoptedState) -> Result<(), StateError> {
         self.transact(&|db| {
             topics::drop_deleted(db, PLACEHOLDER)?;
             let mut deleted = topics::load(db)?;
@@ -84,12 +103,12 @@ impl AdoptingDb {
     }
 
     /// Stores these rows, each with the next epoch of its producer.
-    pub(crate) fn raise_epochs(&self, rows: &[TransactionRow]) -> Result<(), StateError> {
+    pub fn raise_epochs(&self, rows: &[TransactionRow]) -> Result<(), StateError> {
         self.change_producers(rows, 1)
     }
 
     /// Stores these rows, each with a new producer id.
-    pub(crate) fn replace_producers(&self, rows: &[TransactionRow]) -> Result<(), StateError> {
+    pub fn replace_producers(&self, rows: &[TransactionRow]) -> Result<(), StateError> {
         self.change_producers(rows, i16::MAX)
     }
 

@@ -44,8 +44,11 @@ use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-pub(crate) use self::read_only::{GroupPart, ReadOnlyStateDb, TransactionPart};
-pub use self::{check::StateProblem, error::StateError};
+pub use self::{
+    check::StateProblem,
+    error::StateError,
+    read_only::{Contents, GroupPart, ReadOnlyStateDb, TransactionPart},
+};
 
 use self::{
     error::RequestError,

@@ -36,21 +36,21 @@ use super::{
 
 /// The content of a state database, except for groups.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Contents {
+pub struct Contents {
     /// Its format version.
-    pub(crate) version: usize,
+    pub version: usize,
     /// The cluster id; `None` until the first request for it.
-    pub(crate) cluster_id: Option<String>,
+    pub cluster_id: Option<String>,
     /// The id of the next new log.
-    pub(crate) next_log_id: i64,
+    pub next_log_id: i64,
     /// The first producer id that no block contains yet.
-    pub(crate) next_producer_id: i64,
+    pub next_producer_id: i64,
     /// All topics, sorted by name.
-    pub(crate) topics: Vec<TopicRow>,
+    pub topics: Vec<TopicRow>,
 }
 
 /// The parts of the groups, in this order: each group, then its members, then its offsets.
-pub(crate) enum GroupPart<'a> {
+pub enum GroupPart<'a> {
     /// The next group. It has no row if it has only committed offsets.
     Group(&'a str, Option<&'a GroupRow>),
     /// A member of this group.
@@ -60,7 +60,7 @@ pub(crate) enum GroupPart<'a> {
 }
 
 /// The parts of the transactions, in this order: each id, then its partitions, then its pending offsets.
-pub(crate) enum TransactionPart<'a> {
+pub enum TransactionPart<'a> {
     /// The next transactional id.
     Id(&'a TransactionRow),
     /// A partition of its open transaction.
@@ -75,7 +75,7 @@ const LATER_PRODUCERS: i64 = 1 << 32;
 const PAGE: usize = 1000;
 
 /// A state database that is open for reading only.
-pub(crate) struct ReadOnlyStateDb {
+pub struct ReadOnlyStateDb {
     path: PathBuf,
     db: Connection,
     version: usize,
@@ -85,14 +85,14 @@ pub(crate) struct ReadOnlyStateDb {
 impl ReadOnlyStateDb {
     /// Whether a broker could open this database and would find no topics, as after an interrupted first
     /// start. Tests this on a copy.
-    pub(crate) fn is_unused(path: &Path) -> bool {
+    pub fn is_unused(path: &Path) -> bool {
         let Ok(copy) = TemporaryCopy::of(path) else { return false };
         let Ok(db) = schema::open(&copy.file) else { return false };
         topics::load(&db).is_ok_and(|topics| topics.is_empty())
     }
 
     /// Opens the database. A broker may be using it.
-    pub(crate) fn open(path: &Path) -> Result<Self, StateError> {
+    pub fn open(path: &Path) -> Result<Self, StateError> {
         let io = |error| StateError::Io { path: path.to_path_buf(), error };
         let exists = |suffix| beside(path, suffix).and_then(fs::exists).map_err(io);
         // Without a -wal file, no process has the database open, and the main file is complete. If both files
@@ -113,7 +113,7 @@ impl ReadOnlyStateDb {
     }
 
     /// Fixes the present moment for [`copy_to`](Self::copy_to), in place of an earlier one. A broker can go on writing.
-    pub(crate) fn take_snapshot(&self) -> Result<(), StateError> {
+    pub fn take_snapshot(&self) -> Result<(), StateError> {
         let begin = if self.db.is_autocommit() { "BEGIN" } else { "ROLLBACK; BEGIN" };
         // The snapshot begins with the first read.
         let read = |()| self.db.query_row("SELECT count(*) FROM meta", [], |_| Ok(()));
@@ -121,7 +121,7 @@ impl ReadOnlyStateDb {
     }
 
     /// Writes the snapshot into a new file.
-    pub(crate) fn copy_to(self, path: &Path) -> Result<(), StateError> {
+    pub fn copy_to(self, path: &Path) -> Result<(), StateError> {
         let io = |error| StateError::Io { path: path.to_path_buf(), error };
         schema::hide(path).map_err(io)?;
         let mut copy = schema::connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
@@ -140,7 +140,7 @@ impl ReadOnlyStateDb {
     }
 
     /// Reads everything except groups.
-    pub(crate) fn contents(&self) -> Result<Contents, StateError> {
+    pub fn contents(&self) -> Result<Contents, StateError> {
         // A single transaction, so that each change by a running broker is either fully visible or not at
         // all.
         let read = self.db.unchecked_transaction().map_err(RequestError::from);
@@ -159,7 +159,7 @@ impl ReadOnlyStateDb {
     }
 
     /// Reads the settings of brokers, groups and client metrics.
-    pub(crate) fn settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateError> {
+    pub fn settings(&self) -> Result<BTreeMap<SettingsOwner, StoredSettings>, StateError> {
         if self.version < 4 {
             return Ok(BTreeMap::new());
         }
@@ -167,12 +167,12 @@ impl ReadOnlyStateDb {
     }
 
     /// Reads the configured settings that a start has stored.
-    pub(crate) fn configured(&self) -> Result<Option<StoredSettings>, StateError> {
+    pub fn configured(&self) -> Result<Option<StoredSettings>, StateError> {
         settings::load_configured(&self.db).map_err(|failure| self.failed(failure))
     }
 
     /// Reads users, permissions and quotas.
-    pub(crate) fn security(&self) -> Result<SecurityRows, StateError> {
+    pub fn security(&self) -> Result<SecurityRows, StateError> {
         if self.version < 5 {
             return Ok(SecurityRows::default());
         }
@@ -180,14 +180,14 @@ impl ReadOnlyStateDb {
     }
 
     /// Reads the secret from which the broker derives the salts of unknown users, if it has chosen one.
-    pub(crate) fn decoy_secret(&self) -> Result<Option<Vec<u8>>, StateError> {
+    pub fn decoy_secret(&self) -> Result<Option<Vec<u8>>, StateError> {
         let read =
             self.db.query_row("SELECT value FROM meta WHERE key = 'decoy_secret'", [], |row| row.get(0));
         read.optional().map_err(|error| self.failed(error.into()))
     }
 
     /// Calls `show` with all groups and their parts, until it fails.
-    pub(crate) fn groups<E: From<StateError>>(
+    pub fn groups<E: From<StateError>>(
         &self,
         mut show: impl FnMut(GroupPart<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
@@ -207,7 +207,7 @@ impl ReadOnlyStateDb {
     }
 
     /// Calls `show` with all transactional ids and their parts, until it fails.
-    pub(crate) fn transactions<E: From<StateError>>(
+    pub fn transactions<E: From<StateError>>(
         &self,
         mut show: impl FnMut(TransactionPart<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
@@ -234,7 +234,7 @@ impl ReadOnlyStateDb {
     }
 
     /// Counts the groups. This reads all of them.
-    pub(crate) fn count_groups(&self) -> Result<u64, StateError> {
+    pub fn count_groups(&self) -> Result<u64, StateError> {
         let mut count = 0;
         self.groups(|part| -> Result<(), StateError> {
             count += u64::from(matches!(part, GroupPart::Group(..)));
@@ -272,7 +272,7 @@ impl ReadOnlyStateDb {
     }
 
     /// Finds the problems of the database.
-    pub(crate) fn problems(&self) -> Vec<StateProblem> {
+    pub fn problems(&self) -> Vec<StateProblem> {
         let mut problems = check::problems(&self.db, self.version);
         // Reading all groups and transactions finds rows with invalid values.
         if let Err(StateError::Damaged { what, .. }) =

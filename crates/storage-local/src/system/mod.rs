@@ -22,6 +22,11 @@ pub(crate) fn system() -> &'static dyn System {
     &Portable
 }
 
+/// Tells apart two mounts of one device, if this system can.
+pub fn mount_id(path: &Path) -> Option<u64> {
+    system().mount_id(path)
+}
+
 /// Each call only makes storage faster or more precise. The default methods do without it.
 pub(crate) trait System {
     /// The flag of `open` that bypasses the page cache. With `O_DSYNC`, such writes must be durable.

@@ -32,24 +32,24 @@ pub(crate) const MAX_RECORD_LEN: usize = 1 << 30;
 
 /// The header of a WAL file.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct FileHeader {
+pub struct FileHeader {
     /// The format of the file.
-    pub(crate) version: u32,
+    pub version: u32,
     /// Whether records go through the page cache, so that a power cut can leave gaps between them.
-    pub(crate) is_buffered: bool,
+    pub is_buffered: bool,
     /// Increases by one with each use of any file, and so gives the order of the files.
-    pub(crate) sequence: u64,
+    pub sequence: u64,
     /// A new random number for each use.
-    pub(crate) salt: u64,
+    pub salt: u64,
     /// Length of the file in bytes, including the header.
-    pub(crate) file_len: u64,
+    pub file_len: u64,
     /// The log sequence number (LSN) of the first record.
-    pub(crate) first_lsn: u64,
+    pub first_lsn: u64,
 }
 
 /// Why a file header is invalid.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
-pub(crate) enum FileHeaderError {
+pub enum FileHeaderError {
     /// The block is all zero: the file was prepared but never used.
     #[error("the file was never used")]
     Unused,
@@ -63,7 +63,7 @@ pub(crate) enum FileHeaderError {
 
 impl FileHeader {
     /// Writes the header into the first block of a file.
-    pub(crate) fn encode(&self, block: &mut [u8]) {
+    pub fn encode(&self, block: &mut [u8]) {
         block.fill(0);
         block[..8].copy_from_slice(&FILE_MAGIC);
         block[12..16].copy_from_slice(&self.version.to_le_bytes());
@@ -77,7 +77,7 @@ impl FileHeader {
     }
 
     /// Reads the header from the first block of a file. A shorter file is damaged.
-    pub(crate) fn decode(block: &[u8]) -> Result<Self, FileHeaderError> {
+    pub fn decode(block: &[u8]) -> Result<Self, FileHeaderError> {
         let Some(header) = block.get(..FILE_HEADER_LEN).filter(|_| block.len() >= BLOCK) else {
             return Err(FileHeaderError::Damaged);
         };
@@ -104,7 +104,7 @@ impl FileHeader {
 
     /// Finds a header for a file of `file_len` bytes whose own header is damaged, from its first record. The
     /// salt may differ from the original one, but it gives the same CRCs. `None` if no record begins here.
-    pub(crate) fn from_first_record(record: &[u8], file_len: u64) -> Option<Self> {
+    pub fn from_first_record(record: &[u8], file_len: u64) -> Option<Self> {
         let header = RecordHeader::peek(record)?;
         let covered = record.get(12..RECORD_FIXED + header.entries as usize * ENTRY_LEN)?;
         let after_salt = covered.iter().rev().fold(!u32_at(record, 8), |state, byte| unwind(state, *byte));
@@ -134,7 +134,7 @@ fn unwind(mut state: u32, byte: u8) -> u32 {
 
 /// A change of a log, as an entry of a record's directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Entry {
+pub enum Entry {
     /// A batch was appended.
     Append(AppendEntry),
     /// The log start offset moved forward.
@@ -148,7 +148,7 @@ pub(crate) enum Entry {
 
 impl Entry {
     /// The log that has changed.
-    pub(crate) fn log(&self) -> LogId {
+    pub fn log(&self) -> LogId {
         match self {
             Self::Append(append) => append.log,
             Self::LogStart { log, .. } => *log,
@@ -158,37 +158,37 @@ impl Entry {
 
 /// A batch in a record.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct AppendEntry {
+pub struct AppendEntry {
     /// The log.
-    pub(crate) log: LogId,
+    pub log: LogId,
     /// The offset of its first record.
-    pub(crate) base_offset: Offset,
+    pub base_offset: Offset,
     /// Number of offsets in the batch.
-    pub(crate) count: u32,
+    pub count: u32,
     /// The leader epoch of the batch.
-    pub(crate) epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
     /// Position of the batch in the record, in bytes.
-    pub(crate) position: u32,
+    pub position: u32,
     /// Its length in bytes.
-    pub(crate) len: u32,
+    pub len: u32,
     /// The CRC-32C from the batch header.
     pub(crate) crc: u32,
     /// Set if the batch has bypassed the WAL: its segment is durable up to here. The record then holds only the
     /// batch's header, and `len` and `crc` are those of that header.
-    pub(crate) bypassed: Option<SegmentEnd>,
+    pub bypassed: Option<SegmentEnd>,
 }
 
 /// A record header without its directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct RecordHeader {
+pub struct RecordHeader {
     /// The log sequence number. The next record has the next number.
-    pub(crate) lsn: u64,
+    pub lsn: u64,
     /// The sequence of the file that contains the record.
-    pub(crate) file_sequence: u64,
+    pub file_sequence: u64,
     /// Length of the record in bytes, a multiple of [`BLOCK`].
-    pub(crate) len: u32,
+    pub len: u32,
     /// Number of entries in the directory.
-    pub(crate) entries: u32,
+    pub entries: u32,
 }
 
 impl RecordHeader {
@@ -216,7 +216,7 @@ impl RecordHeader {
     }
 
     /// Decodes the first block of a record, without the directory. `None` if no record begins here.
-    pub(crate) fn peek(block: &[u8]) -> Option<Self> {
+    pub fn peek(block: &[u8]) -> Option<Self> {
         let fixed = block.get(..RECORD_FIXED)?;
         if fixed[..8] != RECORD_MAGIC {
             return None;

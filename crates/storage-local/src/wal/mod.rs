@@ -7,6 +7,7 @@ pub(crate) mod doorbell;
 pub(crate) mod format;
 pub(crate) mod inbox;
 pub(crate) mod intake;
+pub(crate) mod new_wal;
 pub(crate) mod replay;
 pub(crate) mod ring;
 pub(crate) mod sequencer;

@@ -190,7 +190,7 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, replay_from: u64) -> Result<
 }
 
 /// Reads the header of a file.
-pub(crate) fn read_header(file: &dyn DiskFile) -> io::Result<Result<FileHeader, FileHeaderError>> {
+pub fn read_header(file: &dyn DiskFile) -> io::Result<Result<FileHeader, FileHeaderError>> {
     Ok(FileHeader::decode(&read_block(file, 0)?))
 }
 
@@ -258,33 +258,39 @@ fn scan_file(
 }
 
 /// The longest possible file in bytes: one that holds a single record of the maximum length.
-pub(crate) const LONGEST_FILE: u64 = (MAX_RECORD_LEN + BLOCK) as u64;
+pub const LONGEST_FILE: u64 = (MAX_RECORD_LEN + BLOCK) as u64;
 
 /// Reads the first `len` bytes of a file, rounded down to whole blocks.
-pub(crate) fn read_blocks(file: &dyn DiskFile, len: u64) -> io::Result<Bytes> {
+pub fn read_blocks(file: &dyn DiskFile, len: u64) -> io::Result<Bytes> {
     let len = usize::try_from(len).unwrap_or(usize::MAX) / BLOCK * BLOCK;
+    let bytes = read_aligned(file, 0, len)?;
+    Ok(bytes.slice(..bytes.len() / BLOCK * BLOCK))
+}
+
+/// Reads at most `len` bytes into memory that suits direct I/O.
+pub fn read_aligned(file: &dyn DiskFile, at: u64, len: usize) -> io::Result<Bytes> {
     let mut piece = Piece::standalone(len);
-    let read = file.read_at(&mut piece.as_mut_slice()[..len], 0)?;
-    Ok(piece.freeze().slice(..read / BLOCK * BLOCK))
+    let read = file.read_at(&mut piece.as_mut_slice()[..len], at)?;
+    Ok(piece.freeze().slice(..read))
 }
 
 /// Searches for a record after the invalid one at `at`, with number `lsn` or higher and a valid header.
 /// Returns its position.
-pub(crate) fn find_later(bytes: &[u8], at: usize, file: &FileHeader, lsn: u64) -> Option<usize> {
+pub fn find_later(bytes: &[u8], at: usize, file: &FileHeader, lsn: u64) -> Option<usize> {
     let mut later = (at + BLOCK..bytes.len()).step_by(BLOCK);
     later.find(|&later| read_any_record(&bytes[later..], file, lsn))
 }
 
 /// A complete record.
-pub(crate) struct Record {
+pub struct Record {
     /// Length in bytes.
-    pub(crate) len: usize,
+    pub len: usize,
     /// The entries. Each append comes with its batch header.
-    pub(crate) entries: Vec<(Entry, Option<BatchHeader>)>,
+    pub entries: Vec<(Entry, Option<BatchHeader>)>,
 }
 
 /// Reads the record with number `lsn`. `None` if it is missing or incomplete.
-pub(crate) fn read_record(bytes: &[u8], file: &FileHeader, lsn: u64) -> Option<Record> {
+pub fn read_record(bytes: &[u8], file: &FileHeader, lsn: u64) -> Option<Record> {
     let header = RecordHeader::peek(bytes)?;
     if header.lsn != lsn {
         return None;
@@ -334,7 +340,7 @@ fn check_batch(record: &[u8], append: &AppendEntry) -> Option<BatchHeader> {
 
 /// Calls `each` with the position and header of every record of a file whose header is intact, and with its
 /// entries, also after damage. An append has no batch header if its batch is damaged.
-pub(crate) fn salvage_records(
+pub fn salvage_records(
     bytes: &[u8],
     file: &FileHeader,
     mut each: impl FnMut(usize, RecordHeader, Vec<(Entry, Option<BatchHeader>)>),

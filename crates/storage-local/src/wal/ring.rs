@@ -453,12 +453,12 @@ pub(crate) struct Pressure {
 }
 
 /// The path of the WAL file with this number.
-pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
+pub fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:010}.wal"))
 }
 
 /// Parses the number of a WAL file from its name.
-pub(crate) fn number_of(name: &Path) -> Option<u64> {
+pub fn number_of(name: &Path) -> Option<u64> {
     let name = name.to_str()?.strip_suffix(".wal")?;
     (name.len() == 10).then(|| name.parse().ok())?
 }

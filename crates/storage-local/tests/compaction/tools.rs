@@ -13,12 +13,13 @@ use ottla_storage::{
     Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
     Storage, TimeQuery,
 };
-use ottla_storage_local::{
-    KnownLogs, Options, RealDisk, backup,
+use ottla_storage_local::{KnownLogs, Options, RealDisk};
+use ottla_storage_memory::conformance;
+use ottla_storage_tools::{
+    backup,
     inspect::{self, Impact},
     repair::Repair,
 };
-use ottla_storage_memory::conformance;
 use ottla_testing_internal::SimDisk;
 use tempfile::TempDir;
 

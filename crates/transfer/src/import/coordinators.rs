@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 
 use ottla_records::{PartitionIndex, ProducerId};
 use ottla_storage::{OffsetKey, OffsetRow};
-use ottla_storage_local::offline::GroupOffsets;
+use ottla_storage_tools::offline::GroupOffsets;
 
 use super::cluster::Cluster;
 use crate::{

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 use ottla_engine::{PARTITIONS_MAX, metric_name};
 use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{SecurityChange, TopicRow, TopicState};
-use ottla_storage_local::offline::{AdoptedState, Adoption, LogWriter};
+use ottla_storage_tools::offline::{AdoptedState, Adoption, LogWriter};
 
 use self::{cluster::Cluster, coordinators::Coordinators};
 use crate::{

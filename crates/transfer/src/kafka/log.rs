@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_records::{LeaderEpoch, Offset, Record, RecordBatch, convert::BatchFilter};
-use ottla_storage_local::offline::failed;
+use ottla_storage_tools::offline::failed;
 
 use super::{
     log_dir::{names, parse_offset},

@@ -9,7 +9,7 @@ use std::{
 
 use ottla_engine::{PARTITIONS_MAX, validate};
 use ottla_records::{Offset, TopicId};
-use ottla_storage_local::offline::failed;
+use ottla_storage_tools::offline::failed;
 use rustix::{
     fs::{FlockOperation, fcntl_lock},
     io::Errno,

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ottla_records::{ControlRecord, LeaderEpoch, Offset};
-use ottla_storage_local::offline::failed;
+use ottla_storage_tools::offline::failed;
 
 use super::{
     log::{Event, KafkaLog, records},

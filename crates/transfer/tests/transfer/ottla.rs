@@ -12,7 +12,8 @@ use ottla_records::{BatchHeader, Batches, RecordBatch};
 use ottla_storage::{
     AbortedSearch, Log, LogSettings, ManualClock, ReadPiece, ReadRequest, SeededRandom, Storage,
 };
-use ottla_storage_local::{LocalStorage, Options, RealDisk, World, inspect, offline::StoredData};
+use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
+use ottla_storage_tools::{inspect, offline::StoredData};
 use ottla_transfer::{Job, Summary, TransferError, import};
 use tempfile::TempDir;
 

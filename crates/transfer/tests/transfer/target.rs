@@ -19,7 +19,7 @@ fn source() -> Kafka {
 async fn topics_join_those_of_any_earlier_format() {
     for name in ["v1", "v2", "v3", "v4", "cleaned"] {
         let (kafka, ottla) = (source(), golden(name));
-        let ids = |it: ottla_storage_local::offline::StoredData| (it.offsets().unwrap(), it.next_producer_id);
+        let ids = |it: ottla_storage_tools::offline::StoredData| (it.offsets().unwrap(), it.next_producer_id);
         let before = ids(ottla.stored());
         let import = |topics| ottla.run(topics, |job| import(job, &[kafka.path()], false));
         says(import(&["a"]).unwrap(), "1 topic with 79 bytes");

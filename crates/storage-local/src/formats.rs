@@ -1,0 +1,89 @@
+//! The readers and writers of the files in a data directory, for `ottla-storage-tools`. `docs/formats/` describes the files.
+//!
+//! The tools use the broker's own code, so both agree on what is intact. Nothing here reaches a running store.
+
+/// The files by which a start recognises an incomplete backup.
+pub mod backup_marks {
+    pub use crate::backup_marks::{
+        CUT, DELETE_INCOMPLETE, LENGTHS_FILE, UNFINISHED_STATE, cut_file, is_incomplete, write_lengths,
+    };
+}
+
+/// The files in `checkpoint/`.
+pub mod checkpoint {
+    pub use crate::checkpoint::{
+        Checkpoint, Checkpoints, Increment, LogCheckpoint, decode_frames, number_of, path, read_file,
+        salvage_frames,
+    };
+}
+
+/// The parts of a data directory, and its lock.
+pub mod directory {
+    pub use crate::{
+        data_dir_parts::{DataDirParts, is_unused},
+        dir_lock::DirLock,
+        local::{LOCK_FILE, lock, state_file},
+        space::RESERVE_FILE,
+        system::mount_id,
+    };
+}
+
+/// The state of the logs as a start would find it. These functions change no file.
+pub mod recovery {
+    pub use crate::{
+        local::known_logs,
+        log::{epochs::Epochs, transactions::LogTransactions, view::LogView},
+        recovery::{RecoveringLog, Replay, replay, unknown_logs},
+    };
+}
+
+/// Replaces files by those of a repair. A start finishes an interrupted swap.
+pub mod repair_swap {
+    pub use crate::repair_swap::{Failure, begin, decide, discard, finish, is_ours, is_unfinished, kept_dir};
+}
+
+/// The files in `logs/`.
+pub mod segment {
+    pub use crate::segment::{
+        ActiveSegment, SegmentEnd,
+        cleaned::{Cleaned, has_gap},
+        files::{Part, SegmentFiles, file_name, parse_dir_name, parse_name},
+        index::{OFFSET_ENTRY, TIME_ENTRY, read_offset_entry, read_time_entry},
+        index_writer::{IndexedBatch, add_batch, add_time_entry},
+        rebuild::{IndexEntries, read_entries, rebuild, write_entries},
+        walk::{Fault, Found, Walk},
+    };
+
+    /// The files of a swap that compaction has not finished.
+    pub mod swap {
+        pub use crate::segment::swap::{
+            SegmentPaths, committed_base, is_temporary, names, paths_after, recover,
+        };
+    }
+}
+
+/// The state database.
+pub mod state {
+    pub use crate::state::{
+        Contents, GroupPart, ReadOnlyStateDb, TransactionPart,
+        adoption::{AdoptedState, AdoptingDb, GroupOffsets, PLACEHOLDER},
+    };
+}
+
+/// The `.txnindex` file of a segment.
+pub mod txn_index {
+    pub use crate::segment::txn_index::{MARKER_MAX, TXN_ENTRY, TxnIndex, entries};
+}
+
+/// The files in `wal/`.
+pub mod wal {
+    pub use crate::wal::{
+        format::{AppendEntry, Entry, FileHeader, FileHeaderError, RecordHeader},
+        new_wal::NewWal,
+        replay::{
+            LONGEST_FILE, Record, find_later, read_aligned, read_blocks, read_header, read_record,
+            salvage_records,
+        },
+        ring::{number_of, path},
+    };
+}

@@ -1,0 +1,117 @@
+//! Writes the write-ahead log of a repaired data directory.
+
+use std::{
+    io::{self, IoSlice},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use ottla_records::{BatchHeader, LogId};
+use ottla_storage::{BLOCK, Disk, Random};
+
+use crate::{
+    arena::Piece,
+    wal::{
+        doorbell::Doorbell,
+        format::{AppendEntry, Entry, RecordHeader},
+        ring::{NoRoom, Ring, RingLengths, WalFile, record_len},
+    },
+};
+
+/// About how many bytes of batches go into one record.
+const RECORD_BYTES: usize = 1 << 20;
+
+/// A write-ahead log that begins anew.
+pub struct NewWal {
+    ring: Ring,
+    /// The file being written, and the position of its next record.
+    file: Option<(Arc<WalFile>, u64)>,
+    sequence: u64,
+    lsn: u64,
+    /// The next record. The positions do not count its header yet.
+    entries: Vec<AppendEntry>,
+    data: Vec<u8>,
+}
+
+impl NewWal {
+    /// Creates files of `file_len` bytes in the existing directory `dir`.
+    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, file_len: u64, random: Arc<dyn Random>) -> Self {
+        let lengths = RingLengths { file_len, max_bytes: u64::MAX };
+        let ring =
+            Ring::new(disk, dir, random, lengths, Arc::<Doorbell>::default(), (Vec::new(), Vec::new()));
+        Self { ring, file: None, sequence: 0, lsn: 1, entries: Vec::new(), data: Vec::new() }
+    }
+
+    /// Adds a batch of a log.
+    pub fn append(&mut self, log: LogId, header: &BatchHeader, batch: &[u8]) -> io::Result<()> {
+        if !self.data.is_empty() && self.data.len() + batch.len() > RECORD_BYTES {
+            self.write_record()?;
+        }
+        self.entries.push(AppendEntry {
+            log,
+            base_offset: header.base_offset,
+            count: (header.last_offset_delta + 1).cast_unsigned(),
+            epoch: header.leader_epoch,
+            position: self.data.len() as u32,
+            len: batch.len() as u32,
+            crc: header.crc,
+            bypassed: None,
+        });
+        self.data.extend_from_slice(batch);
+        Ok(())
+    }
+
+    /// Writes the last record. Returns the sequence of the first file, or 0 if there is none.
+    pub fn finish(mut self) -> io::Result<u64> {
+        self.write_record()?;
+        Ok(self.sequence.min(1))
+    }
+
+    fn write_record(&mut self) -> io::Result<()> {
+        if self.entries.is_empty() {
+            return Ok(());
+        }
+        let head = RecordHeader::padded_len(self.entries.len());
+        let len = record_len(self.entries.len(), self.data.len().next_multiple_of(BLOCK));
+        let (file, at) = self.room_for(len as u64)?;
+        let entries = self
+            .entries
+            .drain(..)
+            .map(|entry| Entry::Append(AppendEntry { position: entry.position + head as u32, ..entry }));
+        let entries: Vec<Entry> = entries.collect();
+        let header = RecordHeader {
+            lsn: self.lsn,
+            file_sequence: file.header.sequence,
+            len: u32::try_from(len).map_err(io::Error::other)?,
+            entries: entries.len() as u32,
+        };
+        let mut record = Piece::standalone(len);
+        let bytes = &mut record.as_mut_slice()[..len];
+        header.encode(file.header.salt, entries.iter(), &mut bytes[..head]);
+        let end = head + self.data.len();
+        bytes[head..end].copy_from_slice(&self.data);
+        bytes[end..].fill(0);
+        file.file.write_all_at(&[IoSlice::new(bytes)], at)?;
+        self.file = Some((file, at + len as u64));
+        self.lsn += 1;
+        self.data.clear();
+        Ok(())
+    }
+
+    /// The file and the position for a record of `len` bytes.
+    fn room_for(&mut self, len: u64) -> io::Result<(Arc<WalFile>, u64)> {
+        if let Some((file, at)) = &self.file
+            && at + len <= file.header.file_len
+        {
+            return Ok((file.clone(), *at));
+        }
+        // Otherwise the ring would wait for the keeper of a running store.
+        self.ring.grow()?;
+        let file = self.ring.activate(len, self.sequence + 1, self.lsn).map_err(|why| match why {
+            NoRoom::Failed(error) => error,
+            NoRoom::DiskFull | NoRoom::Later => io::ErrorKind::StorageFull.into(),
+        })?;
+        self.sequence += 1;
+        Ok((file, BLOCK as u64))
+    }
+}

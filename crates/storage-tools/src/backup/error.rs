@@ -1,0 +1,68 @@
+//! Why a backup failed.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use ottla_storage_local::{CheckpointError, RecoveryError, StateError, formats::backup_marks::CUT};
+use thiserror::Error;
+
+use crate::inspect::InspectError;
+
+/// Why a data directory could not be copied.
+#[derive(Debug, Error)]
+pub enum BackupError {
+    #[error(
+        "{} is not a data directory: it has no {}; name the directory of the broker with --data",
+        dir.display(), ottla_storage_local::STATE_FILE
+    )]
+    NoDataDirectory { dir: PathBuf },
+    #[error("{} lies in the data directory: use a directory outside, best on another disk", target.display())]
+    InsideData {
+        /// The directory for the copy.
+        target: PathBuf,
+    },
+    #[error("{} is not empty: use a new directory", dir.display())]
+    NotEmpty { dir: PathBuf },
+    /// A repair of the directory was interrupted.
+    #[error(transparent)]
+    Inspect(#[from] InspectError),
+    #[error(
+        "the broker writes or compacts faster than its files can be copied: try again when there is less load, or \
+         raise wal.max; delete the incomplete copy first"
+    )]
+    TooBusy,
+    #[error("{} lacks files, or has damaged ones: `ottla storage check` names them; delete the incomplete copy", dir.display())]
+    Incomplete { dir: PathBuf },
+    #[error(
+        "the write-ahead log is damaged: {} at byte {at}, before later records; delete the incomplete copy. A running broker \
+         may still have all records, but would not start again: copy them with `ottla mirror` before you stop it. Otherwise \
+         `ottla storage repair` keeps what is intact",
+        path.display()
+    )]
+    Damaged {
+        path: PathBuf,
+        /// The position of the damaged record.
+        at: u64,
+    },
+    #[error("{} {}", path.display(), CUT)]
+    Cut { path: PathBuf },
+    /// A broker could not start from the copy.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+    #[error("cannot read or write {}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
+    /// The state database cannot be read.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The checkpoint cannot be read.
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+}
+
+/// Returns a function that wraps an I/O error on this path.
+pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
+    let path = path.to_path_buf();
+    move |error| BackupError::Io { path, error }
+}

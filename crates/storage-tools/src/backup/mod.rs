@@ -1,0 +1,276 @@
+//! Copies a data directory while a broker uses it. A broker can start from the copy, which has the state of one
+//! moment.
+//!
+//! The broker does not take part: it only ever adds to files, or reuses, replaces and removes them in known ways.
+//!
+//! 1. Most bytes are in segments. They are copied first, which may take long.
+//! 2. Then the checkpoint is copied, and the write-ahead log up to an end that fits a snapshot of the state database
+//!    (`wal`). This is the moment of the backup. If the broker reused a file of the log meanwhile, or the log names a
+//!    topic that the snapshot does not have, this step begins again. The files of compacted logs are opened before the
+//!    write-ahead log is read (`pinned`), so they were cleaned only against records that the copy has.
+//! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log.
+//! 4. The copy's transactions are ended (`transactions`).
+//! 5. After everything is durable, the state database gets its name. A broker refuses a directory without it,
+//!    so an interrupted backup never passes for a whole one.
+
+mod error;
+mod files;
+mod pinned;
+mod segments;
+mod transactions;
+mod wal;
+
+use std::{
+    collections::HashMap,
+    ffi::OsStr,
+    fmt,
+    fs::{self, File},
+    io::{self, ErrorKind},
+    path::{self, Path, PathBuf},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use ottla_records::{LogId, Offset};
+use ottla_storage::{Disk, TopicState};
+use ottla_storage_local::{
+    KnownLogs, STATE_FILE, StateDb,
+    formats::{
+        backup_marks::{UNFINISHED_STATE, cut_file, write_lengths},
+        checkpoint::{Checkpoint, Checkpoints},
+        directory::is_unused,
+        recovery::known_logs,
+        state::{AdoptingDb, ReadOnlyStateDb},
+    },
+};
+
+pub use self::error::BackupError;
+use self::{
+    error::failed,
+    files::remove_all_files,
+    pinned::{OpenFiles, Version},
+};
+use crate::inspect::{
+    InspectError, ReadOnlyDisk,
+    data_dir::{self, DIRS, check_no_repair},
+};
+
+/// How often the second step may begin again.
+const ATTEMPTS: u32 = 20;
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The size of a backup.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct BackupSummary {
+    pub topics: usize,
+    /// The length of all files in bytes.
+    pub bytes: u64,
+    /// Whether the copy keeps all records, because the original has not stored its retention.
+    pub keeps_all_records: bool,
+}
+
+impl fmt::Display for BackupSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { topics, bytes, .. } = self;
+        write!(f, "{topics} {}, {bytes} bytes", if *topics == 1 { "topic" } else { "topics" })
+    }
+}
+
+/// Copies the data directory `data` to `target`, which must be missing or empty. A broker may be using `data`.
+/// Raises the process's limit of open files.
+///
+/// # Errors
+/// See [`BackupError`]. A broker refuses to start from a copy that is not complete.
+pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> {
+    copy(data, target, false)
+}
+
+/// Makes a new data directory from a backup, a copy or a snapshot, like [`backup`]. If that has no stored retention, a start
+/// without a configured one keeps all records.
+///
+/// # Errors
+/// See [`BackupError`].
+pub fn restore(source: &Path, data: &Path) -> Result<BackupSummary, BackupError> {
+    copy(source, data, true)
+}
+
+fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, BackupError> {
+    match fs::metadata(data.join(STATE_FILE)) {
+        Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Err(failed(data)(error));
+        }
+        found if found.as_ref().is_ok_and(fs::Metadata::is_file) => {}
+        _ => return Err(BackupError::NoDataDirectory { dir: data.to_path_buf() }),
+    }
+    if lies_in(target, data).map_err(failed(target))? {
+        return Err(BackupError::InsideData { target: target.to_path_buf() });
+    }
+    check_no_repair(&ReadOnlyDisk::new(), data)?;
+    if let Some(path) = cut_file(data) {
+        return Err(BackupError::Cut { path });
+    }
+    create_target(target)?;
+    let mut backup = Backup {
+        disk: Arc::new(ReadOnlyDisk::new()),
+        data,
+        target,
+        open_files: OpenFiles::within_limit(),
+        cleaned: HashMap::new(),
+        is_in_use: matches!(data_dir::lock(data), Err(InspectError::InUse { .. })),
+        is_restore,
+    };
+    let checkpoint = backup.copy_checkpoint()?;
+    if let Some(checkpoint) = checkpoint {
+        // Segments that are incomplete or missing after this are copied again below.
+        let known = known(&data.join(STATE_FILE))?;
+        backup.copy_ahead(&checkpoint, &known)?;
+    }
+    for attempt in 0..ATTEMPTS {
+        if attempt > 0 {
+            pause();
+        }
+        if let Some(summary) = backup.copy_moment()? {
+            return Ok(summary);
+        }
+    }
+    Err(if backup.is_in_use { BackupError::TooBusy } else { BackupError::Incomplete { dir: data.into() } })
+}
+
+#[expect(clippy::disallowed_methods, reason = "nothing tells when the broker has less to write")]
+fn pause() {
+    thread::sleep(PAUSE);
+}
+
+struct Backup<'a> {
+    disk: Arc<dyn Disk>,
+    data: &'a Path,
+    target: &'a Path,
+    open_files: OpenFiles,
+    /// The logs that are known to be compacted, and the versions of their cleaned segments in the copy.
+    cleaned: HashMap<LogId, HashMap<Offset, Version>>,
+    /// Whether a broker is running in the original.
+    is_in_use: bool,
+    is_restore: bool,
+}
+
+impl Backup<'_> {
+    /// Copies the state of the present moment. `None` if the broker changed something meanwhile, so that the
+    /// parts do not fit together.
+    fn copy_moment(&mut self) -> Result<Option<BackupSummary>, BackupError> {
+        let Some(checkpoint) = self.copy_checkpoint()? else { return Ok(None) };
+        let mut pinned = self.pin_compacted(&checkpoint)?;
+        let state = self.target.join(UNFINISHED_STATE);
+        let db = ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?;
+        let (from, to) = (self.data.join("wal"), self.target.join("wal"));
+        let Some(wal) = wal::copy(&from, &to, checkpoint, self.is_in_use, || Ok(db.take_snapshot()?))? else {
+            return Ok(None);
+        };
+        self.pin_later(&wal.checkpoint, &mut pinned)?;
+        remove_if_exists(&state)?;
+        db.copy_to(&state)?;
+        let known = known(&state)?;
+        let is_whole = wal.logs.iter().all(|log| known.contains(*log))
+            && !wal.checkpoint.logs.keys().any(|log| known.is_free(*log))
+            && self.copy_segments(&wal.checkpoint, &known, pinned)?;
+        is_whole.then(|| self.finish(&state, &known)).transpose()
+    }
+
+    /// Copies the newest checkpoint. `None` if the broker replaced it meanwhile.
+    fn copy_checkpoint(&self) -> Result<Option<Checkpoint>, BackupError> {
+        let (from, to) = (self.data.join("checkpoint"), self.target.join("checkpoint"));
+        remove_all_files(&to)?;
+        for entry in fs::read_dir(&from).map_err(failed(&from))? {
+            let path = entry.map_err(failed(&from))?.path();
+            if path.extension().is_none_or(|extension| extension != "checkpoint") {
+                continue;
+            }
+            match fs::copy(&path, to.join(path.file_name().unwrap_or_default())) {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+                copied => copied.map_err(failed(&path))?,
+            };
+        }
+        let checkpoints = Checkpoints::load(self.disk.clone(), to)?;
+        Ok(if checkpoints.is_new() { None } else { Some(checkpoints.current().clone()) })
+    }
+
+    /// Makes the copy durable, and gives its state database the final name.
+    fn finish(&self, state: &Path, known: &KnownLogs) -> Result<BackupSummary, BackupError> {
+        self.fence_producers(state, known)?;
+        let keeps_all_records =
+            self.is_restore && AdoptingDb::of_copy(state.into())?.keep_records_if_unknown()?;
+        let topics = StateDb::read_topics(state)?.iter().filter(|row| row.state == TopicState::Live).count();
+        write_lengths(self.target).map_err(failed(self.target))?;
+        let bytes = files::sync_all(self.target)?;
+        let name = self.target.join(STATE_FILE);
+        fs::rename(state, &name).map_err(failed(&name))?;
+        files::sync(self.target)?;
+        Ok(BackupSummary { topics, bytes, keeps_all_records })
+    }
+}
+
+/// The logs that a state database lists.
+fn known(state: &Path) -> Result<KnownLogs, BackupError> {
+    let contents = ReadOnlyStateDb::open(state)?.contents()?;
+    Ok(known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned())))
+}
+
+/// Whether `path`, which may not exist yet, lies in the directory `dir`.
+fn lies_in(path: &Path, dir: &Path) -> io::Result<bool> {
+    let (path, dir) = (path::absolute(path)?, fs::canonicalize(dir)?);
+    let existing = path.ancestors().find_map(|ancestor| fs::canonicalize(ancestor).ok());
+    Ok(existing.is_some_and(|existing| existing.starts_with(dir)))
+}
+
+/// Creates the directories of the copy.
+fn create_target(target: &Path) -> Result<(), BackupError> {
+    match fs::read_dir(target) {
+        Ok(mut entries) => {
+            // The parts may be mounts of their own.
+            let is_spare = |name: &OsStr| {
+                name == "lost+found"
+                    || (DIRS.iter().any(|part| name == *part) && is_unused(&target.join(name)))
+            };
+            if entries.any(|entry| entry.is_ok_and(|entry| !is_spare(&entry.file_name()))) {
+                return Err(BackupError::NotEmpty { dir: target.to_path_buf() });
+            }
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            fs::create_dir_all(target).map_err(failed(target))?;
+        }
+        Err(error) => return Err(failed(target)(error)),
+    }
+    for part in DIRS {
+        let dir = target.join(part);
+        fs::create_dir_all(&dir).map_err(failed(&dir))?;
+    }
+    let unfinished = target.join(UNFINISHED_STATE);
+    File::create(&unfinished).map_err(failed(&unfinished))?;
+    Ok(())
+}
+
+fn remove_if_exists(path: &Path) -> Result<(), BackupError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(path)(error)),
+        _ => Ok(()),
+    }
+}
+
+/// Opens a file for reading; `None` if the broker has removed it.
+fn open_if_exists(path: &Path) -> Result<Option<File>, BackupError> {
+    match File::open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some).map_err(failed(path)),
+    }
+}
+
+/// The names in a directory; none if it is missing.
+fn names(dir: &Path) -> Result<Vec<PathBuf>, BackupError> {
+    match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries
+            .and_then(|entries| entries.map(|entry| Ok(PathBuf::from(entry?.file_name()))).collect())
+            .map_err(failed(dir)),
+    }
+}

@@ -1,0 +1,57 @@
+//! Ends the transactions of a copy, because their producers outlive it.
+//!
+//! The copy lacks the records that a producer has written since. If the producer could go on, it would commit a transaction
+//! without them. So undecided transactions are aborted, and all producers are fenced. The next epoch would not do that,
+//! because the original may have given it out. So each id gets a new producer id, which no client knows.
+
+use std::{collections::HashSet, path::Path};
+
+use ottla_records::{ProducerInstance, TimestampMs};
+use ottla_storage::TransactionRow;
+use ottla_storage_local::{
+    KnownLogs, Options, StateError,
+    formats::{
+        checkpoint::Checkpoints,
+        recovery::replay,
+        state::{AdoptingDb, ReadOnlyStateDb, TransactionPart},
+    },
+};
+
+use super::{Backup, BackupError};
+use crate::repair::aborted_row;
+
+impl Backup<'_> {
+    /// Changes the copy's state database. Its first start writes the markers.
+    pub(super) fn fence_producers(&self, state: &Path, known: &KnownLogs) -> Result<(), BackupError> {
+        let mut rows = Vec::new();
+        ReadOnlyStateDb::open(state)?.transactions::<StateError>(|part| {
+            if let TransactionPart::Id(row) = part {
+                rows.push(row.clone());
+            }
+            Ok(())
+        })?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let checkpoints = Checkpoints::load(self.disk.clone(), self.target.join("checkpoint"))?;
+        let wal = self.target.join("wal");
+        let logs =
+            replay(&self.disk, &checkpoints, &wal, known, &Options::default(), TimestampMs::NONE)?.logs;
+        let open = logs.values().flat_map(|log| log.view.transactions.open.iter());
+        let open = HashSet::<(_, _)>::from_iter(open.map(|it| (it.producer.id, it.producer.epoch)));
+        let is_in_logs = |producer: ProducerInstance| open.contains(&(producer.id, producer.epoch));
+        for row in &mut rows {
+            *row = aborted_row(row, &is_in_logs, row.updated_at).unwrap_or_else(|| without_transaction(row));
+            row.is_previous_fenced = true;
+        }
+        Ok(AdoptingDb::of_copy(state.into())?.replace_producers(&rows)?)
+    }
+}
+
+/// The row of an id that has no undecided transaction. A decision keeps its producer, because markers may be missing.
+fn without_transaction(row: &TransactionRow) -> TransactionRow {
+    TransactionRow {
+        previous: row.previous.filter(|_| row.outcome.is_some()).or(Some(row.producer)),
+        ..row.clone()
+    }
+}

@@ -1,0 +1,68 @@
+//! The state database of a data directory that no broker is using. Programs change users in it before the first
+//! start, or while the broker is stopped.
+
+use std::{io, path::Path, sync::Arc};
+
+use ottla_storage::SecurityStore;
+use ottla_storage_local::{
+    LocalStorageError, RealDisk, RecoveryError, STATE_FILE, StateDb,
+    formats::{
+        directory::{DirLock, lock, state_file},
+        repair_swap,
+    },
+};
+use thiserror::Error;
+
+/// The state database of a data directory without a broker. No broker can start while this exists.
+#[derive(Debug)]
+pub struct IdleState {
+    // Closed before the directory is unlocked.
+    state: StateDb,
+    _lock: DirLock,
+}
+
+/// Why the database cannot be opened.
+#[derive(Debug, Error)]
+pub enum IdleStateError {
+    #[error("{0} is not a data directory: give the directory of the broker with --data")]
+    NoData(String),
+    #[error("cannot use the data directory {0}: {1}; check that it exists and that you may write there")]
+    Io(String, io::Error),
+    /// The contents cannot be used.
+    #[error(transparent)]
+    Open(#[from] LocalStorageError),
+}
+
+impl IdleState {
+    /// Opens the database of the directory `dir`, which must exist.
+    pub fn open(dir: &Path) -> Result<Self, IdleStateError> {
+        let failed = |error| IdleStateError::Io(dir.display().to_string(), error);
+        let is_half_repaired =
+            || repair_swap::is_unfinished(&RealDisk::new(false), dir).map_err(|(_, error)| failed(error));
+        if !dir.is_dir() || (!dir.join(STATE_FILE).exists() && !is_half_repaired()?) {
+            // An interrupted backup, or logs without a database, have a message of their own.
+            state_file(dir)?;
+            return Err(IdleStateError::NoData(dir.display().to_string()));
+        }
+        Self::open_or_create(dir)
+    }
+
+    /// Like [`open`](Self::open), and creates the database if the directory is empty. The first start of a broker
+    /// then completes the directory.
+    pub fn open_or_create(dir: &Path) -> Result<Self, IdleStateError> {
+        let failed = |error| IdleStateError::Io(dir.display().to_string(), error);
+        let lock = lock(dir)?;
+        let disk = RealDisk::probe(dir).map_err(failed)?;
+        let repaired = repair_swap::finish(&disk, dir);
+        repaired.map_err(|(path, error)| LocalStorageError::from(RecoveryError::Io { path, error }))?;
+        let path = state_file(dir)?;
+        // A fault also fails the request that met it.
+        let state = StateDb::open(&path, Arc::new(|_| {})).map_err(LocalStorageError::from)?;
+        Ok(Self { state, _lock: lock })
+    }
+
+    /// The users, permissions and quotas.
+    pub fn security(&self) -> &impl SecurityStore {
+        &self.state
+    }
+}

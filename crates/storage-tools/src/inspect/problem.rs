@@ -1,0 +1,115 @@
+//! The problems that a check finds, and its summary.
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
+
+/// The impact of a problem on a broker.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Impact {
+    /// None: the broker does not use the file or row.
+    Unused,
+    /// Slower reads until the broker has rebuilt the index, which it does by itself.
+    Rebuilt,
+    /// The broker starts, but some records cannot be read.
+    Unreadable,
+    /// The broker does not start.
+    RefusesStart,
+}
+
+impl Impact {
+    fn advice(self) -> &'static str {
+        match self {
+            Self::Unused => "the broker does not use it; remove it if nothing else does",
+            Self::Rebuilt => "the broker works without it and rebuilds it; there is nothing to do",
+            Self::Unreadable => {
+                "the broker starts and answers CORRUPT_MESSAGE there; run `ottla storage repair`, \
+                 restore the file from a backup, or let consumers seek past it"
+            }
+            Self::RefusesStart => "the broker does not start",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Problem {
+    /// The file or directory.
+    pub path: PathBuf,
+    /// The byte in the file at which it begins.
+    pub at: Option<u64>,
+    /// The description of the problem.
+    pub what: String,
+    pub impact: Impact,
+}
+
+impl Problem {
+    pub(super) fn new(path: &Path, at: Option<u64>, what: impl Into<String>, impact: Impact) -> Self {
+        Self { path: path.to_path_buf(), at, what: what.into(), impact }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.path.display())?;
+        if let Some(at) = self.at {
+            write!(f, " at byte {at}")?;
+        }
+        write!(f, ": {}; {}", self.what, self.impact.advice())
+    }
+}
+
+/// The counts and the result of a check.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Summary {
+    /// Topics in the state database.
+    pub topics: u64,
+    /// Groups in the state database, including those that have only committed offsets.
+    pub groups: u64,
+    /// Segments read.
+    pub segments: u64,
+    /// Batches in the segments.
+    pub batches: u64,
+    /// Bytes in the segments.
+    pub bytes: u64,
+    /// Batches and other entries of the write-ahead log that a start replays.
+    pub replayed: u64,
+    /// Files and directories that Ottla did not create, such as `lost+found`. They do no harm.
+    pub unknown_files: u64,
+    pub problems: u64,
+    /// Whether any problem prevents the broker from starting.
+    pub refuses_start: bool,
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            topics,
+            groups,
+            segments,
+            batches,
+            bytes,
+            replayed,
+            unknown_files,
+            problems,
+            refuses_start,
+        } = self;
+        write!(
+            f,
+            "read {topics} topics, {groups} groups, {segments} segments with {batches} batches in {bytes} bytes, and \
+             {replayed} entries of the write-ahead log: "
+        )?;
+        match (problems, refuses_start) {
+            (0, _) => f.write_str("all is well"),
+            (1, false) => f.write_str("1 problem; the broker starts"),
+            (1, true) => f.write_str("1 problem; the broker does not start"),
+            (many, false) => write!(f, "{many} problems; the broker starts"),
+            (many, true) => write!(f, "{many} problems; the broker does not start"),
+        }?;
+        match unknown_files {
+            0 => Ok(()),
+            1 => f.write_str("; ignored 1 file or directory that does not belong to Ottla"),
+            many => write!(f, "; ignored {many} files and directories that do not belong to Ottla"),
+        }
+    }
+}

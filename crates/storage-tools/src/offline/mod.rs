@@ -1,0 +1,68 @@
+//! Adds and reads whole logs in a data directory that no broker is using.
+//!
+//! An [`Adoption`] adds topics, and [`StoredData`] reads them. Both use a [`LogWriter`], whose segments suit Ottla and
+//! Apache Kafka alike. Kafka's other files are the job of `ottla-transfer`.
+
+mod adoption;
+mod log_writer;
+mod stored;
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+pub use ottla_storage_local::formats::state::{AdoptedState, GroupOffsets};
+use ottla_storage_local::{CheckpointError, LocalStorageError, RecoveryError, StateError};
+use thiserror::Error;
+
+pub use self::{
+    adoption::Adoption,
+    log_writer::{LogWriter, WrittenLog},
+    stored::{StoredBatch, StoredData},
+};
+use crate::inspect::InspectError;
+
+/// Why logs cannot be added or read.
+#[derive(Debug, Error)]
+pub enum OfflineError {
+    #[error("cannot use {}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
+    #[error("{} is damaged at offset {offset}: run `ottla storage repair` first", path.display())]
+    Damaged {
+        path: PathBuf,
+        /// The first offset that cannot be read.
+        offset: i64,
+    },
+    /// A broker could not open the directory either.
+    #[error(transparent)]
+    Open(#[from] LocalStorageError),
+    /// The directory cannot be read.
+    #[error(transparent)]
+    Inspect(#[from] InspectError),
+    /// The state database cannot be used.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The checkpoint cannot be read.
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    /// The logs cannot be recovered.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+}
+
+impl From<(PathBuf, io::Error)> for OfflineError {
+    fn from((path, error): (PathBuf, io::Error)) -> Self {
+        Self::Io { path, error }
+    }
+}
+
+/// Returns a function that wraps an I/O error on this path.
+pub fn failed(path: &Path) -> impl Fn(io::Error) -> OfflineError {
+    move |error| OfflineError::Io { path: path.into(), error }
+}
+
+/// Makes the names in a directory durable.
+pub fn sync_dir(dir: &Path) -> Result<(), OfflineError> {
+    std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed(dir))
+}

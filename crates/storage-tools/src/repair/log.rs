@@ -1,0 +1,395 @@
+//! Decides how to repair one log.
+//!
+//! Only cleaned segments have gaps. So an empty batch takes the place of lost records, as after compaction in
+//! Kafka. Clients skip it, and every other record keeps its offset. The end of the log never moves back:
+//! otherwise new records would get offsets that consumers have already passed.
+
+use std::{collections::BTreeMap, ops::Range, slice};
+
+use ottla_records::{LogId, Offset};
+use ottla_storage_local::formats::{
+    checkpoint::LogCheckpoint,
+    recovery::Epochs,
+    segment::{ActiveSegment, Cleaned},
+};
+
+use super::{
+    error::RepairError,
+    segments::{FoundSegment, Run},
+    transactions::TransactionPlan,
+    wal::{LogRecords, WalBatch},
+};
+
+/// The most offsets in one empty batch.
+pub(super) const EMPTY_MAX: i64 = i32::MAX as i64;
+/// The most empty batches in a row. Only a damaged offset can need more.
+const EMPTY_BATCHES: i64 = 1000;
+
+/// The parts of a log that the repair has found.
+pub(super) struct FoundLog {
+    pub(super) id: LogId,
+    /// The topic and partition.
+    pub(super) name: String,
+    /// The topic's `index.interval.bytes`.
+    pub(super) index_interval: u32,
+    /// The log in the checkpoint.
+    pub(super) saved: LogCheckpoint,
+    /// Whether `saved` includes later batches that have bypassed the WAL.
+    pub(super) is_extended: bool,
+    pub(super) segments: Vec<FoundSegment>,
+    pub(super) records: LogRecords,
+    /// The leader epochs of the checkpoint and the segments.
+    pub(super) epochs: Epochs,
+}
+
+/// A piece of a log.
+#[derive(Clone, Debug)]
+pub(super) enum Source {
+    /// A part of the old segment with this base offset.
+    Segment(Offset, Run),
+    /// A batch in the old write-ahead log.
+    Batch(WalBatch),
+    /// An empty batch for lost records.
+    Lost(LostRange),
+}
+
+/// Offsets whose records are lost.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct LostRange {
+    pub(super) from: Offset,
+    /// The offset after the last lost record.
+    pub(super) next: Offset,
+}
+
+/// A segment to write again.
+#[derive(Debug)]
+pub(super) struct NewSegment {
+    pub(super) base: Offset,
+    pub(super) sources: Vec<Source>,
+}
+
+/// The active segment after the repair.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum NewActive {
+    /// There is none.
+    None,
+    /// As the checkpoint records it.
+    Recorded(ActiveSegment),
+    /// This old file, up to this length. It gets new indexes.
+    Old(Offset, u64),
+    /// The last new segment.
+    New,
+}
+
+/// How to repair a log.
+#[derive(Debug)]
+pub(super) struct LogPlan {
+    pub(super) id: LogId,
+    pub(super) name: String,
+    pub(super) index_interval: u32,
+    pub(super) log_start: Offset,
+    /// The first offsets, if their segments are missing. Retention may have deleted them.
+    pub(super) missing_start: Option<LostRange>,
+    pub(super) new_segments: Vec<NewSegment>,
+    /// The segments before this offset are cleaned.
+    pub(super) cleaned_end: Offset,
+    /// The `.cleaned` files to write, by base offset.
+    pub(super) new_cleaned: BTreeMap<Offset, Cleaned>,
+    /// The segments that stay, by base offset.
+    kept: Vec<(Offset, Source)>,
+    /// Segments that stay, but that the checkpoint does not record as durable.
+    pub(super) unsynced: Vec<Offset>,
+    pub(super) active: NewActive,
+    /// The offset after the last record in segments.
+    pub(super) flushed_end: Offset,
+    /// The offset of the next record.
+    pub(super) end: Offset,
+    pub(super) epochs: Epochs,
+    pub(super) transactions: TransactionPlan,
+    /// The lost ranges from the log start on.
+    pub(super) lost: Vec<LostRange>,
+    /// The producers in the checkpoint account for all batches before this offset.
+    state_end: Offset,
+    /// Producers that last wrote before this offset may have written lost batches.
+    pub(super) producers_from: Offset,
+    /// Whether the last batches may be missing without a trace.
+    pub(super) may_lack_end: bool,
+    /// Whether the log continues the state in the checkpoint.
+    is_recorded: bool,
+    /// The offset after the last known record, without regard to the list of producers.
+    known_end: Offset,
+    /// The number of the last WAL record about the log.
+    pub(super) last_lsn: u64,
+    /// The batches in the old write-ahead log.
+    batches: BTreeMap<Offset, WalBatch>,
+}
+
+impl LogPlan {
+    pub(super) fn new(found: FoundLog) -> Result<Self, RepairError> {
+        let FoundLog { id, name, index_interval, saved, is_extended, mut segments, mut records, epochs } =
+            found;
+        let cleaned_end =
+            segments.windows(2).rfind(|pair| pair[0].is_cleaned).map_or(Offset::ZERO, |pair| pair[1].base);
+        // These would bring back aborted records, and values whose tombstones are gone.
+        records.batches = records.batches.split_off(&cleaned_end);
+        let mut log_start = saved.log_start.max(records.log_start);
+        let found_end = segments.iter().map(FoundSegment::next).max().unwrap_or(Offset::ZERO);
+        let is_expired = log_start >= saved.flushed_end;
+        let is_recorded = cleaned_end <= saved.flushed_end
+            && matches_checkpoint(&saved, &segments, &records, found_end, is_expired);
+        let mut known_end = saved.flushed_end.max(records.end).max(log_start);
+        if !is_recorded {
+            known_end = known_end.max(found_end);
+        }
+        let end = known_end.max(saved.state_end).max(saved.transactions.end);
+
+        let (mut active, mut kept_active) = (NewActive::None, None);
+        if is_recorded {
+            let recorded = saved.active.filter(|_| !is_expired);
+            kept_active = recorded.map(|ActiveSegment { base, len, .. }| {
+                let run =
+                    Run { at: 0, end: len, from: base, next: saved.flushed_end, epoch: epochs.latest() };
+                (base, Source::Segment(base, run))
+            });
+            segments.retain(|segment| recorded.is_some_and(|active| segment.base < active.base));
+            active = recorded.map_or(NewActive::None, NewActive::Recorded);
+        }
+        let limit = if let NewActive::Recorded(active) = active { Some(active.base) } else { None };
+        if let (NewActive::Recorded(recorded), true) = (active, is_extended) {
+            active = NewActive::Old(recorded.base, recorded.len);
+        }
+        let mut limits: Vec<Option<Offset>> =
+            segments.iter().skip(1).map(|segment| Some(segment.base)).collect();
+        limits.push(limit);
+        // A start removes the segments before the log start.
+        let is_needed = |limit: &Option<Offset>| limit.is_none_or(|limit| limit > log_start);
+        let segments: Vec<(FoundSegment, Option<Offset>)> =
+            segments.into_iter().zip(limits).filter(|(_, limit)| is_needed(limit)).collect();
+
+        let first = segments.first().map(|(segment, _)| segment.base).or(limit).unwrap_or(log_start);
+        // The write-ahead log may still have the batches of the first segments.
+        let begin = first_before(&records.batches, first, log_start);
+        let missing_start = (begin > log_start).then_some(LostRange { from: log_start, next: begin });
+        log_start = log_start.max(begin);
+        let flushed_end = match (is_recorded, segments.last()) {
+            (true, _) => saved.flushed_end,
+            (false, Some((last, _))) => last.next(),
+            (false, None) => base_of(&records.batches, log_start),
+        };
+        let mut plan = Self {
+            id,
+            name,
+            index_interval,
+            log_start,
+            missing_start,
+            new_segments: Vec::new(),
+            cleaned_end,
+            new_cleaned: BTreeMap::new(),
+            kept: Vec::from_iter(kept_active),
+            unsynced: Vec::new(),
+            active,
+            flushed_end,
+            end,
+            epochs,
+            transactions: TransactionPlan { saved: saved.transactions, ..TransactionPlan::default() },
+            lost: Vec::new(),
+            state_end: saved.state_end,
+            producers_from: Offset::ZERO,
+            may_lack_end: false,
+            is_recorded,
+            known_end,
+            last_lsn: records.last_lsn,
+            batches: records.batches,
+        };
+        if begin < first {
+            plan.new_segments.push(NewSegment { base: begin, sources: plan.fill(begin, first) });
+        }
+        for (segment, limit) in segments {
+            plan.add_segment(segment, limit, is_recorded);
+        }
+        plan.find_lost()?;
+        Ok(plan)
+    }
+
+    /// Adds the last record of the write-ahead log, which is incomplete.
+    pub(super) fn add_torn(&mut self, records: LogRecords) -> Result<(), RepairError> {
+        self.log_start = self.log_start.max(records.log_start);
+        self.known_end = self.known_end.max(records.end);
+        self.end = self.end.max(records.end);
+        self.last_lsn = self.last_lsn.max(records.last_lsn);
+        for (base, batch) in records.batches {
+            self.batches.entry(base).or_insert(batch);
+        }
+        self.find_lost()
+    }
+
+    /// Whether the checkpoint shows that records followed those in the segments and the write-ahead log.
+    pub(super) fn ends_early(&self) -> bool {
+        self.known_end < self.state_end
+    }
+
+    /// Continues the log after the `committed` offsets: consumers have seen the records before them.
+    pub(super) fn continue_after(
+        &mut self,
+        committed: &[Offset],
+        may_lack_end: bool,
+    ) -> Result<(), RepairError> {
+        // A client can commit any offset, so this limits the effect of a wrong one.
+        let possible = committed.iter().filter(|it| it.0 - self.end.0 <= EMPTY_MAX).max();
+        self.end = self.end.max(possible.copied().unwrap_or(self.end));
+        self.may_lack_end = may_lack_end;
+        self.find_lost()
+    }
+
+    /// Keeps an intact segment, and plans a new file for any other. The last segment of a log has no limit.
+    fn add_segment(&mut self, segment: FoundSegment, limit: Option<Offset>, is_recorded: bool) {
+        let base = segment.base;
+        let whole = segment.whole().filter(|whole| limit.is_none_or(|limit| limit == whole.next));
+        if let Some(end) = limit.filter(|_| segment.is_cleaned && (whole.is_none() || !segment.has_state)) {
+            let unknown = Cleaned::unknown(base, end);
+            self.new_cleaned.insert(base, Cleaned { time: segment.state.unwrap_or(unknown).time, ..unknown });
+        }
+        if let Some(whole) = whole {
+            if limit.is_none() {
+                self.active = NewActive::Old(base, whole.end);
+            }
+            self.kept.push((base, Source::Segment(base, *whole)));
+            if !is_recorded {
+                self.unsynced.push(base);
+            }
+            return;
+        }
+        let (mut at, end) = (base, limit.unwrap_or(segment.next()));
+        let mut sources = Vec::new();
+        for run in segment.runs.iter().filter(|run| run.next <= end) {
+            if run.from >= at {
+                sources.extend(self.fill(at, run.from));
+                sources.push(Source::Segment(base, *run));
+                at = run.next;
+            }
+        }
+        sources.extend(self.fill(at, end));
+        self.new_segments.push(NewSegment { base, sources });
+        if limit.is_none() {
+            self.active = NewActive::New;
+        }
+    }
+
+    /// The pieces of all segments after the repair, by base offset.
+    pub(super) fn segments(&self) -> BTreeMap<Offset, &[Source]> {
+        let kept = self.kept.iter().map(|(base, source)| (*base, slice::from_ref(source)));
+        kept.chain(self.new_segments.iter().map(|it| (it.base, it.sources.as_slice()))).collect()
+    }
+
+    /// The lost offsets in a range.
+    pub(super) fn lost_in(&self, Range { start, end }: Range<Offset>) -> impl Iterator<Item = Offset> {
+        let later = &self.lost[self.lost.partition_point(|it| it.next <= start)..];
+        later
+            .iter()
+            .flat_map(move |it| it.from.max(start).0..it.next.0)
+            .map(Offset)
+            .take_while(move |it| *it < end)
+    }
+
+    /// The batches that the new write-ahead log must hold.
+    pub(super) fn tail(&self) -> Vec<Source> {
+        self.fill(self.flushed_end, self.end)
+    }
+
+    /// Whether a start would leave the log as it is.
+    pub(super) fn is_intact(&self) -> bool {
+        self.is_recorded
+            && self.new_segments.is_empty()
+            && self.new_cleaned.is_empty()
+            && self.lost.is_empty()
+            && self.transactions.damaged.is_empty()
+    }
+
+    /// Covers a range with batches of the write-ahead log, and with empty ones where there are none.
+    fn fill(&self, from: Offset, until: Offset) -> Vec<Source> {
+        let (mut at, mut sources) = (from, Vec::new());
+        if from >= until {
+            return sources;
+        }
+        let lost = |from, next| (from < next).then_some(Source::Lost(LostRange { from, next }));
+        for (base, batch) in self.batches.range(from..until) {
+            if *base >= at && batch.next <= until {
+                sources.extend(lost(at, *base));
+                sources.push(Source::Batch(batch.clone()));
+                at = batch.next;
+            }
+        }
+        sources.extend(lost(at, until));
+        sources
+    }
+
+    fn find_lost(&mut self) -> Result<(), RepairError> {
+        let tail = self.tail();
+        let sources = self.new_segments.iter().flat_map(|segment| &segment.sources).chain(&tail);
+        let mut lost: Vec<LostRange> = Vec::new();
+        for range in
+            sources.filter_map(|source| if let Source::Lost(range) = source { Some(range) } else { None })
+        {
+            match lost.last_mut() {
+                Some(last) if last.next == range.from => last.next = range.next,
+                _ => lost.push(*range),
+            }
+        }
+        if let Some(far) = lost.iter().find(|range| range.next.0 - range.from.0 > EMPTY_MAX * EMPTY_BATCHES) {
+            let (name, from, to) = (self.name.clone(), far.from, Offset(far.next.0 - 1));
+            return Err(RepairError::TooFar { name, from, to });
+        }
+        let unknown = lost.iter().rfind(|range| range.next > self.state_end);
+        self.producers_from = match unknown {
+            _ if self.may_lack_end => Offset(i64::MAX),
+            Some(range) => range.next,
+            None => Offset::ZERO,
+        };
+        // Compaction or retention may have removed the last batch of a producer.
+        let complete_from = self.cleaned_end.max(self.log_start);
+        if !self.is_recorded && self.state_end < complete_from {
+            self.producers_from = self.producers_from.max(complete_from);
+        }
+        lost.retain_mut(|range| {
+            range.from = range.from.max(self.log_start);
+            range.from < range.next
+        });
+        self.lost = lost;
+        Ok(())
+    }
+}
+
+/// The start of the consecutive batches that end at `end`. The search stops at `log_start`.
+fn first_before(batches: &BTreeMap<Offset, WalBatch>, end: Offset, log_start: Offset) -> Offset {
+    let mut begin = end;
+    for (base, batch) in batches.range(..end).rev() {
+        if begin <= log_start || batch.next != begin {
+            break;
+        }
+        begin = *base;
+    }
+    begin
+}
+
+/// The base offset of the batch with this offset. If there is none, the offset itself.
+fn base_of(batches: &BTreeMap<Offset, WalBatch>, offset: Offset) -> Offset {
+    let before = batches.range(..offset).next_back();
+    before.filter(|(_, batch)| batch.next > offset).map_or(offset, |(base, _)| *base)
+}
+
+/// Whether the segments and the write-ahead log continue the state in the checkpoint, as a start expects.
+/// Otherwise the checkpoint is damaged or older than the segments, and the segments themselves count.
+fn matches_checkpoint(
+    saved: &LogCheckpoint,
+    segments: &[FoundSegment],
+    records: &LogRecords,
+    found_end: Offset,
+    is_expired: bool,
+) -> bool {
+    let has_active = is_expired || saved.active.is_none() || segments.iter().any(|it| it.matches_record);
+    let mut reached = saved.flushed_end;
+    while let Some(batch) = records.batches.get(&reached) {
+        reached = batch.next;
+    }
+    has_active && (found_end <= saved.flushed_end || reached >= found_end.max(records.end))
+}

@@ -1,0 +1,438 @@
+//! Repairs a data directory that a start refuses because of damage, or that has damaged batches.
+//!
+//! [`Repair::plan`] only reads, and says what will be lost. [`Repair::apply`] writes a new checkpoint, a new
+//! write-ahead log, and new files for damaged segments, and then replaces the old ones (`repair_swap`). It deletes
+//! no old file, except those of an interrupted swap that a start would delete too.
+//!
+//! A log is put together from everything that is intact (`log`): the segments, the batches in the write-ahead
+//! log, and the frames of the checkpoint. The CRCs decide what is intact.
+
+mod checkpoint;
+mod empty_batch;
+mod error;
+mod log;
+mod mounts;
+mod report;
+mod segments;
+mod stage;
+#[cfg(test)]
+mod tests;
+mod transactions;
+mod wal;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt,
+    fs::{self},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
+use ottla_storage::{
+    Clock, Disk, LogSettings, ProducerEntry, Producers, Random, SystemClock, SystemRandom, TopicRow,
+    TransactionRow,
+};
+use ottla_storage_local::{
+    KnownLogs, Options, RealDisk, STATE_FILE, StateError,
+    formats::{
+        backup_marks::is_incomplete,
+        checkpoint::{Checkpoints, LogCheckpoint},
+        directory::{DataDirParts, DirLock, lock as lock_and_create},
+        recovery::{Epochs, known_logs, replay, unknown_logs},
+        repair_swap::{self, Failure},
+        segment::SegmentFiles,
+        state::{AdoptingDb, GroupPart, ReadOnlyStateDb, TransactionPart},
+    },
+};
+
+pub use self::error::RepairError;
+pub(crate) use self::transactions::aborted_row;
+use self::{
+    error::failed,
+    log::{FoundLog, LogPlan},
+    segments::RecordedEnd,
+    transactions::TransactionEpochs,
+    wal::LogRecords,
+};
+use crate::inspect::{
+    InspectError, ReadOnlyDisk,
+    data_dir::{DIRS, lock},
+};
+
+/// A repair of a data directory. No broker can use the directory while this exists.
+///
+/// Its [`Display`](fmt::Display) lists everything that will be lost.
+#[derive(Debug)]
+pub struct Repair {
+    dir: PathBuf,
+    lock: Option<DirLock>,
+    work: Work,
+}
+
+#[derive(Debug)]
+enum Work {
+    /// Nothing prevents a start, and no batch is damaged.
+    Nothing,
+    /// An earlier repair was interrupted after it was decided.
+    Finish,
+    /// The second value is the directory that will keep the old files.
+    Repair(Box<StorePlan>, PathBuf),
+}
+
+impl Repair {
+    /// Reads the whole data directory and finds out how to repair it. Changes nothing.
+    pub fn plan(dir: &Path) -> Result<Self, RepairError> {
+        fs::read_dir(dir).map_err(|error| InspectError::Io { path: dir.to_path_buf(), error })?;
+        if is_incomplete(dir) {
+            return Err(RepairError::IncompleteBackup { dir: dir.to_path_buf() });
+        }
+        let state_path = dir.join(STATE_FILE);
+        if !state_path.is_file() {
+            let has_logs = DIRS.iter().any(|part| dir.join(part).is_dir());
+            return Err(if has_logs {
+                RepairError::StateMissing { path: state_path }
+            } else {
+                InspectError::NoDataDirectory { dir: dir.to_path_buf() }.into()
+            });
+        }
+        let lock = lock(dir)?;
+        let work = find_work(dir, &state_path)?;
+        Ok(Self { dir: dir.to_path_buf(), lock, work })
+    }
+
+    /// Whether there is anything to repair.
+    pub fn is_needed(&self) -> bool {
+        !matches!(self.work, Work::Nothing)
+    }
+
+    /// Repairs the directory. If this is interrupted, the logs are either as before, or the next start or
+    /// repair finishes the work. Returns the directory that keeps the old files.
+    pub fn apply(self) -> Result<Option<PathBuf>, RepairError> {
+        if !self.is_needed() {
+            return Ok(None);
+        }
+        let expected = self.to_string();
+        let Self { dir, lock, mut work } = self;
+        let _lock = match lock {
+            Some(lock) => lock,
+            None => {
+                // A copy can lack the lock file, so a broker may have used the directory since it was read.
+                let lock = lock_and_create(&dir).map_err(RepairError::Lock)?;
+                let now =
+                    Self { work: find_work(&dir, &dir.join(STATE_FILE))?, dir: dir.clone(), lock: None };
+                if now.to_string() != expected {
+                    return Err(RepairError::Changed { dir });
+                }
+                work = now.work;
+                lock
+            }
+        };
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(false));
+        if let Work::Repair(plan, _) = &work {
+            let random = SystemRandom::open().map_err(failed(Path::new("/dev/urandom")))?;
+            if let Err(error) = plan.write(&disk, &dir, Arc::new(random)) {
+                // Free the space. If this fails, the next repair does it.
+                let _ = repair_swap::discard(disk.as_ref(), &dir);
+                return Err(error);
+            }
+        }
+        repair_swap::finish(disk.as_ref(), &dir).map_err(unusable)
+    }
+}
+
+impl fmt::Display for Repair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.work {
+            Work::Nothing => write!(
+                f,
+                "There is nothing to repair in {}: no batch is damaged, and a broker can start.",
+                self.dir.display()
+            ),
+            Work::Finish => {
+                write!(f, "An earlier repair of {} was interrupted. It will be finished.", self.dir.display())
+            }
+            Work::Repair(plan, kept) => report::Changes { plan, kept }.fmt(f),
+        }
+    }
+}
+
+fn unusable((path, error): Failure) -> RepairError {
+    RepairError::Io { path, error }
+}
+
+fn find_work(dir: &Path, state_path: &Path) -> Result<Work, RepairError> {
+    let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::after_swaps(dir)?);
+    if repair_swap::is_unfinished(disk.as_ref(), dir).map_err(unusable)? {
+        return Ok(Work::Finish);
+    }
+    let parts = DataDirParts::find(dir).map_err(unusable)?;
+    // An interrupted first start leaves only a state database and empty directories.
+    if !parts.has_data && ReadOnlyStateDb::is_unused(state_path) {
+        return Ok(Work::Nothing);
+    }
+    let state = ReadOnlyStateDb::open(state_path)?;
+    if let Some(problem) = state.problems().into_iter().find(|problem| !problem.is_unused) {
+        return Err(StateError::Damaged { path: state_path.to_path_buf(), what: problem.what }.into());
+    }
+    let contents = state.contents()?;
+    let topics = Topics {
+        known: known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned())),
+        logs: contents.topics.iter().flat_map(partitions).collect(),
+        committed: committed_offsets(&state, &contents.topics)?,
+        transactions: transaction_rows(&state)?,
+    };
+    let now = SystemClock::new().wall();
+    let Some(plan) = StorePlan::find(&disk, dir, &topics, now)? else { return Ok(Work::Nothing) };
+    let logs = plan.logs.iter().map(|log| dir.join("logs").join(log.id.to_string()));
+    mounts::check(dir, DIRS.iter().map(|part| dir.join(part)).chain(logs))?;
+    let kept = repair_swap::kept_dir(disk.as_ref(), dir).map_err(unusable)?;
+    Ok(Work::Repair(Box::new(plan), kept))
+}
+
+/// The logs according to the state database.
+struct Topics {
+    known: KnownLogs,
+    logs: BTreeMap<LogId, Partition>,
+    /// The committed offsets of each log.
+    committed: HashMap<LogId, Vec<Offset>>,
+    transactions: Vec<TransactionRow>,
+}
+
+/// The partition that a log belongs to.
+struct Partition {
+    name: String,
+    /// The topic's `index.interval.bytes`.
+    index_interval: u32,
+}
+
+fn partitions(topic: &TopicRow) -> impl Iterator<Item = (LogId, Partition)> + '_ {
+    let interval = topic.settings.get("index.interval.bytes").and_then(|bytes| bytes.parse().ok());
+    let index_interval = interval.unwrap_or(LogSettings::default().index_interval_bytes);
+    let partition = move |index| Partition { name: format!("{}-{index}", topic.name), index_interval };
+    topic.logs.iter().enumerate().map(move |(index, log)| (*log, partition(index)))
+}
+
+fn committed_offsets(
+    state: &ReadOnlyStateDb,
+    topics: &[TopicRow],
+) -> Result<HashMap<LogId, Vec<Offset>>, StateError> {
+    let topics: HashMap<TopicId, &TopicRow> = topics.iter().map(|topic| (topic.id, topic)).collect();
+    let mut committed: HashMap<LogId, Vec<Offset>> = HashMap::new();
+    state.groups(|part| -> Result<(), StateError> {
+        if let GroupPart::Offset(row) = part
+            && let Some(topic) = topics.get(&row.key.topic)
+            && let Ok(index) = usize::try_from(row.key.partition.0)
+            && let Some(log) = topic.logs.get(index)
+        {
+            committed.entry(*log).or_default().push(row.offset);
+        }
+        Ok(())
+    })?;
+    Ok(committed)
+}
+
+fn transaction_rows(state: &ReadOnlyStateDb) -> Result<Vec<TransactionRow>, StateError> {
+    let mut rows = Vec::new();
+    state.transactions(|part| -> Result<(), StateError> {
+        if let TransactionPart::Id(row) = part {
+            rows.push(row.clone());
+        }
+        Ok(())
+    })?;
+    Ok(rows)
+}
+
+/// The latest transactions of all ids, if their commit has raised the epoch.
+fn committed_transactions(rows: &[TransactionRow]) -> TransactionEpochs {
+    let committed = rows.iter().filter(|row| row.outcome == Some(Outcome::Commit));
+    committed.filter_map(|row| row.previous).map(|it| (it.id, it.epoch)).collect()
+}
+
+/// How to repair the logs of a data directory.
+#[derive(Debug)]
+struct StorePlan {
+    logs: Vec<LogPlan>,
+    /// Logs that the state database does not list. They stay in the checkpoint.
+    unknown: Vec<(LogId, LogCheckpoint)>,
+    /// Logs in the write-ahead log that belong to no topic, with the number of their batches.
+    without_topic: Vec<(LogId, usize)>,
+    /// The new rows of the ids whose transactions are aborted, still with their old epochs.
+    aborted: Vec<TransactionRow>,
+    producers: Producers,
+    epoch: i32,
+    has_gap: bool,
+    has_whole_checkpoint: bool,
+    /// Length of the new files of the write-ahead log in bytes.
+    wal_file_bytes: u64,
+}
+
+impl StorePlan {
+    /// Reads everything. `None` if nothing prevents a start and no batch is damaged.
+    fn find(
+        disk: &Arc<dyn Disk>,
+        root: &Path,
+        topics: &Topics,
+        now: TimestampMs,
+    ) -> Result<Option<Self>, RepairError> {
+        let Topics { known, .. } = topics;
+        let options = Options::default();
+        let (checkpoint, has_whole_checkpoint) = checkpoint::read(disk.as_ref(), &root.join("checkpoint"))?;
+        let files = SegmentFiles::new(disk.clone(), root.join("logs"), options.max_open_files);
+        let unknown = unknown_logs(&files, &checkpoint, known)?;
+        let mut wal = wal::read(disk.as_ref(), &root.join("wal"), &checkpoint, options.max_producers(), now)?;
+        let mut plan = Self {
+            logs: Vec::with_capacity(known.live.len()),
+            unknown: Vec::new(),
+            without_topic: Vec::new(),
+            aborted: Vec::new(),
+            producers: Producers::new(1),
+            epoch: checkpoint.epoch.max(wal.epoch),
+            has_gap: false,
+            has_whole_checkpoint,
+            wal_file_bytes: options.wal_file_bytes,
+        };
+        let epoch_max = (!checkpoint.logs.is_empty()).then_some(plan.epoch);
+        for (id, partition) in topics.logs.iter().filter(|(id, _)| known.live.contains(id)) {
+            let mut saved = checkpoint.logs.get(id).cloned().unwrap_or_else(LogCheckpoint::empty);
+            let records = wal.logs.remove(id).unwrap_or_else(LogRecords::none);
+            let is_extended = records.bypassed.is_some_and(|(end, next)| saved.extend(end, next));
+            let mut recent = RecentFiles::new(disk.as_ref(), now, options.producer_expiration);
+            let state_end = saved.state_end;
+            let mut epochs = Epochs::from_entries(saved.epochs.iter().copied());
+            let mut has_transactions = false;
+            let each = |path: &Path, header: &BatchHeader| {
+                has_transactions |= header.is_transactional();
+                // The CRC does not cover the epoch.
+                if epoch_max.is_none_or(|max| header.leader_epoch.0 <= max) {
+                    epochs.note(header.leader_epoch, header.base_offset);
+                }
+                if header.base_offset >= state_end
+                    && header.has_producer_id()
+                    && let Some(written) = recent.time_of(path)
+                {
+                    let append_time = (header.timestamp_type() == TimestampType::AppendTime)
+                        .then_some(header.max_timestamp);
+                    wal.producers.replay(*id, header, header.base_offset, append_time, written);
+                }
+            };
+            let segments = segments::read(&files, *id, recorded_end(&saved), each)?;
+            plan.epoch = plan.epoch.max(epochs.latest().0);
+            let mut log = LogPlan::new(FoundLog {
+                id: *id,
+                name: partition.name.clone(),
+                index_interval: partition.index_interval,
+                saved,
+                segments,
+                records,
+                is_extended,
+                epochs,
+            })?;
+            log.transactions.is_in_segments = has_transactions;
+            transactions::check_indexes(&files, &mut log)?;
+            plan.logs.push(log);
+        }
+        if plan.logs.iter().all(LogPlan::is_intact) && can_start(disk, root, known, &options, now) {
+            return Ok(None);
+        }
+        for log in &mut plan.logs {
+            if let Some(records) = wal.torn.remove(&log.id) {
+                log.add_torn(records)?;
+            }
+        }
+        let is_before = |log: &LogPlan, gap: Option<u64>| gap.is_some_and(|gap| log.last_lsn < gap);
+        let has_no_end = plan.logs.iter().any(|log| log.ends_early() && !is_before(log, wal.gap));
+        let gap = if has_no_end { Some(u64::MAX) } else { wal.gap };
+        for log in &mut plan.logs {
+            let committed = topics.committed.get(&log.id).map_or(&[][..], Vec::as_slice);
+            let may_lack_end = is_before(log, gap);
+            log.continue_after(committed, may_lack_end)?;
+        }
+        transactions::restore_markers(&files, &mut plan.logs, committed_transactions(&topics.transactions))?;
+        plan.has_gap = gap.is_some();
+        if plan.has_gap || plan.logs.iter().any(|log| !log.lost.is_empty() || log.missing_start.is_some()) {
+            plan.aborted = transactions::abort_undecided(&files, &plan.logs, &topics.transactions, now)?;
+        }
+        plan.producers = wal.producers;
+        let is_unknown = |id: &LogId| unknown.contains(id);
+        plan.unknown = checkpoint.logs.into_iter().filter(|(id, _)| is_unknown(id)).collect();
+        wal.logs.retain(|id, records| !known.deleting.contains(id) && records.needed > 0);
+        plan.without_topic = wal.logs.iter().map(|(id, records)| (*id, records.needed)).collect();
+        Ok(Some(plan))
+    }
+
+    /// Writes the new files and decides the repair. [`repair_swap::finish`] must follow.
+    fn write(&self, disk: &Arc<dyn Disk>, root: &Path, random: Arc<dyn Random>) -> Result<(), RepairError> {
+        let new = repair_swap::begin(disk.as_ref(), root).map_err(unusable)?;
+        stage::write(disk, root, &new, self, random)?;
+        // This comes before the decision: an abort does no harm if the repair is then interrupted.
+        if !self.aborted.is_empty() {
+            AdoptingDb::open(root.join(STATE_FILE))?.raise_epochs(&self.aborted)?;
+        }
+        repair_swap::decide(disk.as_ref(), root).map_err(unusable)
+    }
+
+    /// The producers of a log that are still known after the repair.
+    fn producers_of(&self, log: &LogPlan) -> Vec<ProducerEntry> {
+        let mut entries = self.producers.entries(log.id, None, usize::MAX);
+        entries.retain(|entry| is_up_to_date(entry, log));
+        entries
+    }
+
+    fn forgotten_producers(&self, log: &LogPlan) -> usize {
+        let entries = self.producers.entries(log.id, None, usize::MAX);
+        entries.iter().filter(|entry| !is_up_to_date(entry, log)).count()
+    }
+}
+
+/// Whether the producer has written nothing that is lost. Otherwise its next batch would seem to leave a gap, and
+/// the broker would refuse it.
+fn is_up_to_date(entry: &ProducerEntry, log: &LogPlan) -> bool {
+    entry.batches.last().map_or(Offset::ZERO, |last| last.base_offset) >= log.producers_from
+}
+
+fn recorded_end(saved: &LogCheckpoint) -> Option<RecordedEnd> {
+    let active = saved.active?;
+    Some(RecordedEnd { base: active.base, len: active.len, next: saved.flushed_end })
+}
+
+/// Whether a start accepts the checkpoint and the write-ahead log.
+fn can_start(
+    disk: &Arc<dyn Disk>,
+    root: &Path,
+    known: &KnownLogs,
+    options: &Options,
+    now: TimestampMs,
+) -> bool {
+    let checkpoints = Checkpoints::load(disk.clone(), root.join("checkpoint"));
+    checkpoints.is_ok_and(|checkpoints| {
+        !checkpoints.is_new() && replay(disk, &checkpoints, &root.join("wal"), known, options, now).is_ok()
+    })
+}
+
+/// When segments were last written. Producers are remembered for a limited time.
+struct RecentFiles<'a> {
+    disk: &'a dyn Disk,
+    oldest: TimestampMs,
+    now: TimestampMs,
+    last: Option<(PathBuf, Option<TimestampMs>)>,
+}
+
+impl<'a> RecentFiles<'a> {
+    fn new(disk: &'a dyn Disk, now: TimestampMs, age: Duration) -> Self {
+        let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+        Self { disk, oldest: TimestampMs(now.0.saturating_sub(age)), now, last: None }
+    }
+
+    /// When the file was last written. `None` if that is too long ago.
+    fn time_of(&mut self, path: &Path) -> Option<TimestampMs> {
+        if let Some((_, time)) = self.last.as_ref().filter(|(last, _)| last == path) {
+            return *time;
+        }
+        let time = self.disk.modified(path).ok().filter(|time| *time >= self.oldest);
+        let time = time.map(|time| time.min(self.now));
+        self.last = Some((path.to_path_buf(), time));
+        time
+    }
+}

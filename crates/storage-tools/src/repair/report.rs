@@ -1,0 +1,123 @@
+//! Prints the changes of a repair.
+
+use std::{fmt, path::Path};
+
+use ottla_storage_local::formats::segment::{Part, file_name};
+
+use super::{
+    StorePlan,
+    log::{LogPlan, LostRange},
+    transactions::{Guess, UnknownOutcome},
+};
+
+/// The changes of a repair, one in each line.
+pub(super) struct Changes<'a> {
+    pub(super) plan: &'a StorePlan,
+    /// The directory that will keep the old files.
+    pub(super) kept: &'a Path,
+}
+
+impl fmt::Display for Changes<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { plan, kept } = self;
+        let mut has_lost = false;
+        for log in &plan.logs {
+            let name = &log.name;
+            if let Some(range) = log.missing_start {
+                has_lost = true;
+                writeln!(
+                    f,
+                    "{name}: {} are not there any more: retention deleted them, or their files are lost",
+                    Offsets(range)
+                )?;
+            }
+            for range in &log.lost {
+                has_lost = true;
+                let verb = if range.next.0 - range.from.0 == 1 { "is" } else { "are" };
+                writeln!(f, "{name}: {} {verb} lost ({})", Offsets(*range), range.next.0 - range.from.0)?;
+            }
+            for base in log.new_cleaned.keys() {
+                writeln!(f, "{name}: {} will be written again", file_name(*base, Part::Cleaned))?;
+            }
+            transactions(f, log)?;
+            match plan.forgotten_producers(log) {
+                0 => {}
+                1 => writeln!(
+                    f,
+                    "{name}: 1 idempotent producer is forgotten; if it repeats a batch, the batch is written twice"
+                )?,
+                many => writeln!(
+                    f,
+                    "{name}: {many} idempotent producers are forgotten; if one repeats a batch, the batch is written \
+                     twice"
+                )?,
+            }
+        }
+        for (log, batches) in &plan.without_topic {
+            has_lost = true;
+            writeln!(f, "log {log}: it belongs to no topic; {batches} of its batches are lost")?;
+        }
+        if !has_lost {
+            writeln!(f, "No lost record was found.")?;
+        }
+        if plan.has_gap {
+            writeln!(
+                f,
+                "A part of the write-ahead log is missing. If the last records of a partition were only there, they \
+                 are lost too, and this list does not name them."
+            )?;
+        }
+        for row in &plan.aborted {
+            let id = row.id.escape_debug();
+            writeln!(f, "The open transaction of {id} will be aborted, because it may have lost records.")?;
+        }
+        if !plan.has_whole_checkpoint {
+            writeln!(
+                f,
+                "The checkpoint is damaged. Records that clients deleted may be readable again, and the producers \
+                 that it listed may be forgotten."
+            )?;
+        }
+        write!(f, "The old files will be kept in {}.", kept.display())
+    }
+}
+
+/// Lists what happens to the transactions of a log.
+fn transactions(f: &mut fmt::Formatter<'_>, log: &LogPlan) -> fmt::Result {
+    let LogPlan { name, transactions, .. } = log;
+    for base in &transactions.damaged {
+        writeln!(
+            f,
+            "{name}: {} is missing or damaged, and will be rebuilt",
+            file_name(*base, Part::TxnIndex)
+        )?;
+    }
+    if !transactions.markers.is_empty() {
+        writeln!(
+            f,
+            "{name}: lost markers of transactions will be written again ({})",
+            transactions.markers.len()
+        )?;
+    }
+    for UnknownOutcome { producer, last, guess } in &transactions.unknown_outcomes {
+        write!(f, "{name}: the transaction of producer {} with offset {last} ", producer.id)?;
+        f.write_str(match guess {
+            Guess::Aborted => "has lost its marker; it will count as aborted, but may have been committed\n",
+            Guess::Continued => "may have lost its marker; the producer's next one counts, and may differ\n",
+        })?;
+    }
+    Ok(())
+}
+
+/// Names the offsets of a range.
+struct Offsets(LostRange);
+
+impl fmt::Display for Offsets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LostRange { from, next } = self.0;
+        match next.0 - 1 {
+            last if last == from.0 => write!(f, "offset {from}"),
+            last => write!(f, "offsets {from} to {last}"),
+        }
+    }
+}

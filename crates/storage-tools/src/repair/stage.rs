@@ -1,0 +1,269 @@
+//! Writes the new files of a repair into a directory of their own. A start ignores that directory.
+
+use std::{
+    io::{self, ErrorKind, IoSlice},
+    num::NonZeroUsize,
+    path::Path,
+    sync::Arc,
+};
+
+use ottla_records::{BatchHeader, LeaderEpoch, LogId};
+use ottla_storage::{Disk, LogSettings, Random};
+use ottla_storage_local::formats::{
+    checkpoint::{Checkpoints, Increment, LogCheckpoint},
+    recovery::LogTransactions,
+    segment::{ActiveSegment, Part, SegmentFiles, read_entries, rebuild, swap, write_entries},
+    txn_index::TxnIndex,
+    wal::NewWal,
+};
+
+use super::{
+    StorePlan,
+    empty_batch::empty_batches,
+    error::{RepairError, failed},
+    log::{LogPlan, LostRange, NewActive, NewSegment, Source},
+    segments::{cleaned_runs, runs},
+    transactions,
+};
+
+/// Bytes to copy at a time.
+const STEP: usize = 1 << 20;
+const OPEN_FILES: NonZeroUsize = NonZeroUsize::new(64).unwrap();
+
+/// Writes the new files of the data directory `root` into the existing directory `new`, and makes them durable.
+pub(super) fn write(
+    disk: &Arc<dyn Disk>,
+    root: &Path,
+    new: &Path,
+    plan: &StorePlan,
+    random: Arc<dyn Random>,
+) -> Result<(), RepairError> {
+    let [logs, wal_dir, checkpoint_dir] = ["logs", "wal", "checkpoint"].map(|part| new.join(part));
+    for dir in [&logs, &wal_dir, &checkpoint_dir] {
+        disk.create_dir(dir).map_err(failed(dir))?;
+    }
+    let old = SegmentFiles::new(disk.clone(), root.join("logs"), OPEN_FILES);
+    let files = SegmentFiles::new(disk.clone(), logs.clone(), OPEN_FILES);
+    let mut wal = NewWal::new(disk.clone(), wal_dir.clone(), plan.wal_file_bytes, random);
+    let mut changed = Vec::with_capacity(plan.logs.len() + plan.unknown.len());
+    for log in &plan.logs {
+        recover_swap(&old, log.id).map_err(failed(&old.dir(log.id)))?;
+        let stage = LogStage { old: &old, new: &files, log };
+        // The indexes are built with gaps only beside a `.cleaned` file.
+        stage.write_cleaned()?;
+        let active = stage.write_segments()?;
+        stage.copy(&log.tail(), |batch| {
+            let header = BatchHeader::parse(batch).map_err(io::Error::other)?;
+            wal.append(log.id, &header, batch)
+        })?;
+        let saved = LogCheckpoint {
+            log_start: log.log_start,
+            flushed_end: log.flushed_end,
+            active,
+            epochs: log.epochs.entries().to_vec(),
+            state_end: log.end,
+            producers: plan.producers_of(log),
+            transactions: stage.write_txn_indexes()?,
+        };
+        changed.push((log.id, saved));
+    }
+    changed.extend(plan.unknown.iter().cloned());
+    let replay_from = wal.finish().map_err(failed(&wal_dir))?;
+    let increment = Increment { replay_from, epoch: plan.epoch, clean: false, changed, removed: Vec::new() };
+    let mut checkpoints = Checkpoints::load(disk.clone(), checkpoint_dir.clone())?;
+    checkpoints.write(increment).map_err(failed(&checkpoint_dir))?;
+    for dir in [logs.as_path(), &wal_dir, &checkpoint_dir, new] {
+        disk.sync_dir(dir).map_err(failed(dir))?;
+    }
+    Ok(())
+}
+
+/// Finishes or discards an interrupted swap of compaction, as a start does. The plan has assumed that.
+fn recover_swap(files: &SegmentFiles, log: LogId) -> io::Result<()> {
+    let names = swap::names(files.disk().as_ref(), &files.dir(log))?;
+    if names.iter().any(|name| swap::is_temporary(name)) { swap::recover(files, log, &names) } else { Ok(()) }
+}
+
+/// Writes the new segments of a log.
+struct LogStage<'a> {
+    old: &'a SegmentFiles,
+    new: &'a SegmentFiles,
+    log: &'a LogPlan,
+}
+
+impl LogStage<'_> {
+    fn write_cleaned(&self) -> Result<(), RepairError> {
+        let (id, disk, dir) = (self.log.id, self.new.disk(), self.new.dir(self.log.id));
+        for (base, cleaned) in &self.log.new_cleaned {
+            disk.create_dir(&dir).map_err(failed(&dir))?;
+            let path = self.new.path(id, *base, Part::Cleaned);
+            let file = self.new.get_or_create(id, *base, Part::Cleaned).map_err(failed(&path))?;
+            file.write_all_at(&[IoSlice::new(&cleaned.encode())], 0).map_err(failed(&path))?;
+            file.sync().map_err(failed(&path))?;
+            disk.sync_dir(&dir).map_err(failed(&dir))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the active segment for the checkpoint.
+    fn write_segments(&self) -> Result<Option<ActiveSegment>, RepairError> {
+        let (id, disk) = (self.log.id, self.new.disk());
+        let settings =
+            LogSettings { index_interval_bytes: self.log.index_interval, ..LogSettings::default() };
+        let mut newest = None;
+        for (index, segment) in self.log.new_segments.iter().enumerate() {
+            let is_active =
+                matches!(self.log.active, NewActive::New) && index + 1 == self.log.new_segments.len();
+            let len = self.write_segment(segment)?;
+            let path = self.new.path(id, segment.base, Part::Index);
+            let reached = rebuild(self.new, id, segment.base, len, &settings, !is_active);
+            newest = Some(reached.map_err(failed(&path))?);
+        }
+        // The new checkpoint counts on these files. The old one may have listed less of them.
+        for base in &self.log.unsynced {
+            let path = self.old.path(id, *base, Part::Log);
+            let synced = self.old.get(id, *base, Part::Log).and_then(|file| Ok(file.sync()?));
+            synced.map_err(failed(&path))?;
+        }
+        if !self.log.unsynced.is_empty() {
+            for dir in [self.old.dir(id).as_path(), self.old.root()] {
+                disk.sync_dir(dir).map_err(failed(dir))?;
+            }
+        }
+        match self.log.active {
+            NewActive::None => Ok(None),
+            NewActive::Recorded(active) => Ok(Some(active)),
+            NewActive::New => Ok(newest),
+            NewActive::Old(base, len) => {
+                let path = self.old.path(id, base, Part::Log);
+                let file = self.old.get(id, base, Part::Log).map_err(failed(&path))?;
+                let (active, entries) =
+                    read_entries(file.as_ref(), base, len, &settings, false).map_err(failed(&path))?;
+                let dir = self.new.dir(id);
+                disk.create_dir(&dir).map_err(failed(&dir))?;
+                write_entries(self.new, id, base, &entries).map_err(failed(&dir))?;
+                Ok(Some(active))
+            }
+        }
+    }
+
+    /// Writes every `.txnindex` again. Returns the transactions for the checkpoint.
+    fn write_txn_indexes(&self) -> Result<LogTransactions, RepairError> {
+        let mut rebuilt = transactions::rebuild(self.old, self.log)?;
+        let (id, disk, segments) = (self.log.id, self.new.disk(), self.log.segments());
+        let (dir, mut rest) = (self.new.dir(id), rebuilt.unindexed.as_slice());
+        for (base, end) in segments.keys().zip(segments.keys().skip(1).chain([&self.log.flushed_end])) {
+            let aborted;
+            (aborted, rest) = rest.split_at(rest.partition_point(|it| it.last < *end));
+            if aborted.is_empty() {
+                continue;
+            }
+            disk.create_dir(&dir).map_err(failed(&dir))?;
+            let path = self.new.path(id, *base, Part::TxnIndex);
+            let file = self.new.get_or_create(id, *base, Part::TxnIndex).map_err(failed(&path))?;
+            rebuilt
+                .indexes
+                .push(TxnIndex::empty(*base).append(file.as_ref(), aborted).map_err(failed(&path))?);
+            file.sync().map_err(failed(&path))?;
+        }
+        if !rebuilt.indexes.is_empty() {
+            disk.sync_dir(&dir).map_err(failed(&dir))?;
+        }
+        Ok(LogTransactions { unindexed: rest.to_vec(), ..rebuilt })
+    }
+
+    /// Writes a `.log` file and reads it again. Returns its length in bytes.
+    fn write_segment(&self, segment: &NewSegment) -> Result<u64, RepairError> {
+        let (id, base) = (self.log.id, segment.base);
+        let path = self.new.path(id, base, Part::Log);
+        self.new.create(id, base).map_err(failed(&path))?;
+        let file = self.new.get(id, base, Part::Log).map_err(failed(&path))?;
+        let mut len = 0;
+        self.copy(&segment.sources, |bytes| {
+            file.write_all_at(&[IoSlice::new(bytes)], len)?;
+            len += bytes.len() as u64;
+            Ok(())
+        })?;
+        file.sync().map_err(failed(&path))?;
+        let found = match self.log.new_cleaned.get(&base) {
+            Some(cleaned) => {
+                cleaned_runs(file.as_ref(), len, base..cleaned.end, |_| {}).map_err(failed(&path))?
+            }
+            None => runs(file.as_ref(), len, base, None, |_| {}).map_err(failed(&path))?.0,
+        };
+        let is_intact = match &found[..] {
+            [] => len == 0,
+            [run] => run.at == 0 && run.from == base && run.end == len,
+            _ => false,
+        };
+        if !is_intact {
+            let error =
+                io::Error::new(ErrorKind::InvalidData, "the disk returns other bytes than were written");
+            return Err(failed(&path)(error));
+        }
+        Ok(len)
+    }
+
+    /// Passes the bytes of these sources to `write`. Batches that do not come from a segment arrive one by one.
+    fn copy(
+        &self,
+        sources: &[Source],
+        mut write: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<(), RepairError> {
+        let dir = self.new.root();
+        for (index, source) in sources.iter().enumerate() {
+            match source {
+                Source::Segment(base, run) => {
+                    let path = self.old.path(self.log.id, *base, Part::Log);
+                    let file = self.old.get(self.log.id, *base, Part::Log).map_err(failed(&path))?;
+                    let (mut at, mut buffer) = (run.at, vec![0; STEP]);
+                    while at < run.end {
+                        let wanted = usize::try_from(run.end - at).unwrap_or(STEP).min(STEP);
+                        let read = file.read_at(&mut buffer[..wanted], at).map_err(failed(&path))?;
+                        if read == 0 {
+                            return Err(failed(&path)(io::Error::from(ErrorKind::UnexpectedEof)));
+                        }
+                        write(&buffer[..read]).map_err(failed(dir))?;
+                        at += read as u64;
+                    }
+                }
+                Source::Batch(batch) => {
+                    let bytes = batch.read().map_err(failed(&dir.with_file_name("wal")))?;
+                    write(&bytes).map_err(failed(dir))?;
+                }
+                Source::Lost(range) => {
+                    self.fill(*range, self.epoch_at(sources, index), &mut write).map_err(failed(dir))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Covers lost offsets with the restored markers, and with empty batches between them.
+    fn fill(
+        &self,
+        LostRange { mut from, next }: LostRange,
+        epoch: LeaderEpoch,
+        mut write: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        for (&at, marker) in self.log.transactions.markers.range(from..next) {
+            empty_batches(LostRange { from, next: at }, epoch).try_for_each(|batch| write(&batch))?;
+            write(&marker.to_batch(at, epoch))?;
+            from = at.plus(1);
+        }
+        empty_batches(LostRange { from, next }, epoch).try_for_each(|batch| write(&batch))
+    }
+
+    /// The leader epoch for an empty batch: that of the batch before it, or of the next one. Epochs never
+    /// decrease within a log.
+    fn epoch_at(&self, sources: &[Source], index: usize) -> LeaderEpoch {
+        let epoch = |source: &Source| match source {
+            Source::Segment(_, run) => Some(run.epoch),
+            Source::Batch(batch) => Some(batch.epoch),
+            Source::Lost(_) => None,
+        };
+        let before = sources[..index].iter().rev().find_map(epoch);
+        let near = before.or_else(|| sources[index..].iter().find_map(epoch));
+        near.unwrap_or(self.log.epochs.latest()).max(LeaderEpoch(0))
+    }
+}

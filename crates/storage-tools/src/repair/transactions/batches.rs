@@ -1,0 +1,60 @@
+//! Reads the transactional batches that a log has after its repair.
+
+use std::{collections::BTreeMap, io};
+
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome};
+use ottla_storage_local::formats::{
+    segment::{Part, SegmentFiles},
+    txn_index::MARKER_MAX,
+};
+
+use super::RestoredMarker;
+use crate::repair::{
+    error::{RepairError, failed},
+    log::{LogPlan, Source},
+};
+
+/// Calls `each` with the transactional batches from the log start on, including `markers`. A marker has an outcome.
+///
+/// Cleaned segments are left out. All their records are committed, even if a marker is lost.
+pub(super) fn for_each(
+    files: &SegmentFiles,
+    log: &LogPlan,
+    markers: &BTreeMap<Offset, RestoredMarker>,
+    mut each: impl FnMut(&BatchHeader, Option<Outcome>),
+) -> Result<(), RepairError> {
+    // Takes the first bytes of a batch, and returns its length.
+    let mut visit = |bytes: &[u8]| -> io::Result<u64> {
+        let header = BatchHeader::parse(bytes).map_err(io::Error::other)?;
+        if header.is_transactional() && header.record_count > 0 && header.next_offset() > log.log_start {
+            each(&header, Outcome::of(&header, bytes));
+        }
+        Ok(header.length as u64)
+    };
+    for source in log.segments().split_off(&log.cleaned_end).into_values().flatten().chain(&log.tail()) {
+        match source {
+            Source::Segment(base, run) if log.transactions.is_in_segments => {
+                let path = files.path(log.id, *base, Part::Log);
+                let file = files.get(log.id, *base, Part::Log).map_err(failed(&path))?;
+                let (mut at, mut bytes) = (run.at, [0; MARKER_MAX]);
+                while at < run.end {
+                    let read = file.read_at(&mut bytes, at);
+                    at += read.and_then(|read| visit(&bytes[..read])).map_err(failed(&path))?;
+                }
+            }
+            Source::Batch(batch) if batch.is_transactional => {
+                batch
+                    .read()
+                    .and_then(|bytes| visit(&bytes))
+                    .map_err(failed(&files.root().with_file_name("wal")))?;
+            }
+            Source::Lost(range) => {
+                for (offset, marker) in markers.range(range.from..range.next) {
+                    visit(&marker.to_batch(*offset, LeaderEpoch(0))).map_err(failed(files.root()))?;
+                }
+            }
+            Source::Segment(..) | Source::Batch(_) => {}
+        }
+    }
+    Ok(())
+}
