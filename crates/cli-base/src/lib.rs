@@ -1,11 +1,10 @@
-//! The parts that all commands of `ottla-cli` share, and the two commands that work on every record: `produce` and
+//! The parts that `ottla-cli` and `ottla-mirror` share, and the two commands that work on every record: `produce` and
 //! `consume`.
 //!
 //! They are a crate of their own because a release optimises this crate, and not `ottla-cli`. An `async fn` is compiled in
 //! the crate that polls it. So a loop over records must be an ordinary function, or return a boxed future.
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
-#![allow(missing_docs, reason = "only `ottla-cli` uses this crate")]
 
 pub mod consume;
 pub mod context;

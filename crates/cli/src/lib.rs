@@ -13,7 +13,6 @@ mod config;
 pub mod doctor;
 mod group;
 pub mod habits;
-mod mirror;
 mod mqtt;
 mod operator;
 pub mod password;
@@ -60,7 +59,7 @@ pub enum Command {
     /// Show the sessions and retained messages of MQTT, or disconnect a device
     Mqtt(Family<mqtt::Command>),
     /// Copy topics, groups and permissions to another cluster, and switch over to it
-    Mirror(mirror::Flags),
+    Mirror(ottla_mirror::Flags),
     /// Find out what is wrong with the connection or the cluster, and how to mend it
     Doctor(Single<doctor::Flags>),
 }
@@ -99,7 +98,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Acl(it) => execute(&it.options, it.command, acl::run),
         Command::Quota(it) => execute(&it.options, it.command, quota::run),
         Command::Mqtt(it) => execute(&it.options, it.command, mqtt::run),
-        Command::Mirror(it) => execute(&it.source(), it, mirror::run),
+        Command::Mirror(it) => execute(&it.source(), it, ottla_mirror::run),
         Command::Doctor(it) => execute(&it.options, it.flags, doctor::run),
     }
 }

@@ -5,6 +5,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ottla_cli_base::{
+    failure::{Exit, Failure, Result},
+    interrupt::Interrupt,
+    table::Format,
+    terminal,
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time::sleep,
@@ -22,12 +28,6 @@ use super::{
     report::{Reporter, Summary},
     settings, switch,
     topics::{self, Topic, Topics},
-};
-use crate::{
-    failure::{Exit, Failure, Result},
-    interrupt::Interrupt,
-    table::Format,
-    terminal,
 };
 
 /// The pause between rounds is this many times as long as a round, so that large clusters are asked less often.

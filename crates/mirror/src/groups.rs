@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
-use ottla_client::{Error, ErrorKind, admin::Commit};
-
-use super::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target, progress::Progresses, read};
-use crate::{
+use ottla_cli_base::{
     failure::{Failure, Result},
     lookup::Partition,
     terminal::quoted,
 };
+use ottla_client::{Error, ErrorKind, admin::Commit};
+
+use super::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target, progress::Progresses, read};
 
 const GROUPS_AT_ONCE: usize = 16;
 

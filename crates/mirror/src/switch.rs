@@ -5,6 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ottla_cli_base::{
+    context::Context,
+    failure::{Exit, Failure, Result},
+    lookup::Partition,
+    position,
+    table::{Table, row},
+    terminal,
+};
 use tokio::time::sleep;
 
 use super::{
@@ -15,14 +23,6 @@ use super::{
     read::{self, Edge},
     settings,
     topics::{self, Topics},
-};
-use crate::{
-    context::Context,
-    failure::{Exit, Failure, Result},
-    lookup::Partition,
-    position,
-    table::{Table, row},
-    terminal,
 };
 
 /// The message if nothing is selected.

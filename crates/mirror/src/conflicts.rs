@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
+use ottla_cli_base::failure::Result;
+
 use super::{
     Mirror,
     progress::{self, Progresses},
     topics::{Topic, Topics},
 };
-use crate::failure::Result;
 
 /// The topics with a conflict, each with its message. It lasts until one side is created again, because retention can
 /// remove the records that show it.

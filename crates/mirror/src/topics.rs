@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
+use ottla_cli_base::{
+    failure::{Failure, Result},
+    lookup::Partition,
+};
 use ottla_client::{
     ErrorKind,
     admin::{NewPartitions, NewTopic, TopicDescription},
@@ -10,10 +14,6 @@ use ottla_client::{
 use super::{
     Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
     settings::{self, Settings},
-};
-use crate::{
-    failure::{Failure, Result},
-    lookup::Partition,
 };
 
 /// The selected topics by their names in the source.

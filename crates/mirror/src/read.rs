@@ -2,16 +2,15 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
+use ottla_cli_base::{
+    failure::{Exit, Failure, Result},
+    lookup::Partition,
+};
 use ottla_client::{
     Kafka,
     admin::OffsetSpec,
     config::{IsolationLevel, OffsetReset},
     consumer::{Event, Record, StartAt},
-};
-
-use crate::{
-    failure::{Exit, Failure, Result},
-    lookup::Partition,
 };
 
 /// A place in a partition.

@@ -10,6 +10,8 @@
 //!
 //! The mirror stores nothing on its own machine, changes nothing in the source, and deletes no record.
 
+#![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
+
 mod compare;
 mod conflicts;
 mod copier;
@@ -29,16 +31,17 @@ mod topics;
 
 use std::{path::PathBuf, time::Duration};
 
-use ottla_client::{Admin, Kafka};
-
-use self::{notes::Notes, selection::Selection};
-use crate::{
+use futures_util::future::LocalBoxFuture;
+use ottla_cli_base::{
     context::{Context, Options},
     failure::{Exit, Failure, Result},
     position,
     table::Format,
     terminal,
 };
+use ottla_client::{Admin, Kafka};
+
+use self::{notes::Notes, selection::Selection};
 
 /// The most objects in one request. The settings of a topic, or an offset with its metadata, take up to 4 KiB.
 const OBJECTS_PER_REQUEST: usize = 200;
@@ -106,7 +109,7 @@ struct Clusters {
     output: Format,
 }
 
-/// What all parts of a mirror share.
+/// The clients and settings that all parts of a mirror share.
 struct Mirror {
     source: Kafka,
     target: Kafka,
@@ -135,7 +138,13 @@ impl Flags {
 }
 
 /// Runs the command. `context` is that of the source.
-pub async fn run(Flags { command, clusters: it, selection }: Flags, context: &Context) -> Result {
+///
+/// The future is boxed, so that this crate compiles it and not the caller.
+pub fn run(flags: Flags, context: &Context) -> LocalBoxFuture<'_, Result> {
+    Box::pin(connect_and_run(flags, context))
+}
+
+async fn connect_and_run(Flags { command, clusters: it, selection }: Flags, context: &Context) -> Result {
     let of_target =
         Context::new(&Options::one_of_two(it.to, it.to_profile, it.to_properties, it.timeout, it.output))?;
     for (side, flag) in [(context, "--from"), (&of_target, "--to")] {
@@ -182,7 +191,7 @@ async fn connect(side: &Context) -> Result<Kafka> {
     })
 }
 
-/// Neither ids nor addresses tell alone: many clusters have the id of a tutorial, and one cluster can have several listeners.
+/// Neither ids nor addresses are enough: many clusters have the id of a tutorial, and one cluster can have several listeners.
 async fn are_one_cluster(source: &Admin, target: &Admin) -> Result<bool> {
     let from = source.describe_cluster().await.map_err(in_source)?;
     let to = target.describe_cluster().await.map_err(in_target)?;

@@ -5,13 +5,13 @@ use std::{
     sync::Arc,
 };
 
+use ottla_cli_base::{failure::Result, terminal::quoted};
 use ottla_client::{
     Error, ErrorKind,
     admin::{Acl, AclFilter, AclPattern, AclPermission, AclResourceType},
 };
 
 use super::{Mirror, in_source, in_target, topics::Topics};
-use crate::{failure::Result, terminal::quoted};
 
 const UNCHECKED: &str = "the source has ACLs, but the target checks no permissions";
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
+use ottla_cli_base::{
     failure::{Exit, Result},
     terminal,
 };

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
+use ottla_cli_base::{failure::Result, lookup::Partition};
 use ottla_client::admin::Commit;
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
     read::{self, Edge},
     topics::{Topic, Topics},
 };
-use crate::{failure::Result, lookup::Partition};
 
 /// The group in which the mirror commits.
 pub const OWN_GROUP: &str = "ottla-mirror";

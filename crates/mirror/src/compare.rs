@@ -6,6 +6,7 @@ use std::{
     ops::Range,
 };
 
+use ottla_cli_base::{failure::Result, lookup::Partition};
 use ottla_client::consumer::Record;
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
     progress::{Progress, Progresses},
     read::{self, Edge},
 };
-use crate::{failure::Result, lookup::Partition};
 
 /// How many offsets are compared. The last one alone may be a marker on both sides.
 const OFFSETS: i64 = 16;

@@ -11,6 +11,10 @@ use std::{
 };
 
 use futures_util::FutureExt;
+use ottla_cli_base::{
+    failure::{Failure, Result},
+    lookup::Partition,
+};
 use ottla_client::{
     Consumer, Error, ErrorKind,
     admin::RecordsToDelete,
@@ -28,10 +32,6 @@ use super::{
     progress::{OWN_GROUP, Progresses},
     read,
     topics::Topics,
-};
-use crate::{
-    failure::{Failure, Result},
-    lookup::Partition,
 };
 
 /// After a crash, a target that does not keep offsets gets the records of this time again.

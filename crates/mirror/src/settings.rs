@@ -5,6 +5,7 @@ use std::{
     rc::Rc,
 };
 
+use ottla_cli_base::failure::Result;
 use ottla_client::{
     Error,
     admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource},
@@ -14,7 +15,6 @@ use super::{
     Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
     topics::{Topic, Topics},
 };
-use crate::failure::Result;
 
 /// These decide which records a topic takes and keeps. So they are copied even if the topic inherits them from its broker.
 const ESSENTIAL: [&str; 9] = [
