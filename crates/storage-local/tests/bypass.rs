@@ -12,7 +12,7 @@ use ottla_records::{LogId, Offset, TopicId};
 use ottla_storage::{AppendError, Disk, Log, NewTopic, Storage};
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_storage_tools::{inspect, repair::Repair};
-use ottla_testing_internal::{Data, FailingDisk, Failure, Op, SimDisk};
+use ottla_testing_internal::{Data, FailingDisk, Failure, Op, PATIENCE, SimDisk, within};
 
 use crate::fixture::{self, FIRST, RECORDS, Writer};
 use crate::harness::{Store, batch};
@@ -39,7 +39,7 @@ async fn large_batches_are_written_once_and_hold_up_only_their_own_log() {
     // The large batches queue up behind a commit, and then wait for their segment.
     disk.hold_writes(&active_wal(&disk));
     let mut tickets = vec![store.start(&busy, batch("second", 1))];
-    store.wait_until(|| disk.holds_a_write()).await;
+    assert!(within(PATIENCE, async || disk.holds_a_write()).await);
     let large = "x".repeat(600_000);
     tickets.extend((0..4).map(|_| store.start(&busy, batch(&large, 1))));
     disk.hold_writes(Path::new("/data/logs/1"));

@@ -4,13 +4,13 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
 use ottla_records::{BatchHeader, LogId, Offset, TopicId};
 use ottla_storage::{Log, ReadError, Storage};
 use ottla_storage_local::LocalStorage;
 use ottla_storage_tools::inspect;
+use ottla_testing_internal::{PATIENCE, within};
 use tempfile::TempDir;
 
 use crate::fixture::{self, BATCHES, FIRST, RECORDS, batch, build, copy, files_of, open, read, settings};
@@ -181,16 +181,6 @@ fn index_damages() -> Vec<(&'static str, IndexDamage)> {
     ]
 }
 
-async fn wait_until(what: &str, condition: impl Fn() -> bool) {
-    for _ in 0..6000 {
-        if condition() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("{what}: it did not happen within a minute");
-}
-
 #[tokio::test]
 async fn an_index_is_a_hint_and_comes_back() {
     let whole = Whole::new().await;
@@ -208,7 +198,10 @@ async fn an_index_is_a_hint_and_comes_back() {
             for offset in 0..BATCHES * RECORDS {
                 assert_readable(&log, offset, name).await;
             }
-            wait_until(name, || fs::read(&path).is_ok_and(|bytes| bytes == before)).await;
+            assert!(
+                within(PATIENCE, async || fs::read(&path).is_ok_and(|bytes| bytes == before)).await,
+                "{name}"
+            );
             for offset in 0..BATCHES * RECORDS {
                 assert_readable(&log, offset, name).await;
             }
@@ -267,7 +260,7 @@ async fn a_stranger_does_not_stop_a_deletion() {
         let names = fs::read_dir(dir.path().join("logs/1.deleted")).into_iter().flatten();
         names.map(|entry| PathBuf::from(entry.unwrap().file_name())).collect()
     };
-    wait_until("deletion", || left() == [PathBuf::from("notes.txt")]).await;
+    assert!(within(PATIENCE, async || left() == [PathBuf::from("notes.txt")]).await, "deletion");
     let mut writer = fixture::Writer::new(&store);
     writer.write(&second, fixture::plain(1)).await;
     store.close().await.unwrap();

@@ -10,7 +10,7 @@ use std::{
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, Options};
-use ottla_testing_internal::SimDisk;
+use ottla_testing_internal::{PATIENCE, SimDisk, within};
 
 use crate::harness::{Store, batch};
 
@@ -40,7 +40,7 @@ async fn a_log_that_is_deleted_while_it_is_flushed_leaves_nothing() {
     for _ in 0..60 {
         store.append(&log, batch(&value, 1)).await.unwrap();
     }
-    store.wait_until(|| disk.holds_a_write()).await;
+    assert!(within(PATIENCE, async || disk.holds_a_write()).await);
     store.delete(&log).await;
     // The remover must wait for the write. Only the absence of a removal can show this.
     for _ in 0..30 {
@@ -48,7 +48,7 @@ async fn a_log_that_is_deleted_while_it_is_flushed_leaves_nothing() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     disk.release_writes();
-    store.wait_until(|| disk.list(&logs).unwrap().is_empty()).await;
+    assert!(within(PATIENCE, async || disk.list(&logs).unwrap().is_empty()).await);
     store.close();
     assert!(disk.list(&logs).unwrap().is_empty());
 }
@@ -76,12 +76,12 @@ async fn appends_go_round_the_ring_while_a_slow_disk_deletes_logs() {
         }
     }
     let dir = Path::new(ROOT).join("logs");
-    store.wait_until(|| disk.list(&dir).unwrap().len() > 10).await;
+    assert!(within(PATIENCE, async || disk.list(&dir).unwrap().len() > 10).await);
     disk.hold_removals();
     for log in &logs[1..] {
         store.delete(log).await;
     }
-    store.wait_until(|| disk.holds_a_write()).await;
+    assert!(within(PATIENCE, async || disk.holds_a_write()).await);
     let appends = async {
         // Four times the limit of the write-ahead log.
         for _ in 0..700 {
@@ -91,7 +91,7 @@ async fn appends_go_round_the_ring_while_a_slow_disk_deletes_logs() {
     let in_time = tokio::time::timeout(Duration::from_secs(60), appends).await;
     disk.release_removals();
     assert!(in_time.is_ok(), "producers waited for the deletion");
-    store.wait_until(|| disk.list(&dir).unwrap() == [Path::new("1")]).await;
+    assert!(within(PATIENCE, async || disk.list(&dir).unwrap() == [Path::new("1")]).await);
     store.close();
 }
 
@@ -133,11 +133,11 @@ async fn names_log_start(is_deleted: bool) -> bool {
         store.append(&log, batch(&value, 1)).await.unwrap();
     }
     let dir = at.join("logs/1");
-    store.wait_until(|| disk.list(&dir).is_ok_and(|names| names.len() > 9)).await;
+    assert!(within(PATIENCE, async || disk.list(&dir).is_ok_and(|names| names.len() > 9)).await);
 
     disk.hold_writes(&at.join("wal"));
     let under_way = store.start(&other, batch("under way", 1));
-    store.wait_until(|| disk.holds_a_write()).await;
+    assert!(within(PATIENCE, async || disk.holds_a_write()).await);
     clock.advance(retention);
     // The keeper requests the log start in one of its next rounds. Nothing shows this from outside.
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -146,7 +146,7 @@ async fn names_log_start(is_deleted: bool) -> bool {
     store.finish(under_way).await.unwrap();
     match deleted {
         Some(deleted) => deleted.await.unwrap(),
-        None => store.wait_until(|| log.bounds().log_start > Offset(0)).await,
+        None => assert!(within(PATIENCE, async || log.bounds().log_start > Offset(0)).await),
     }
     store.close();
     wal_blocks(&disk).iter().any(|block| has_log_start(block, 1))
@@ -185,13 +185,14 @@ async fn the_row_of_a_deleted_log_goes_without_further_appends() {
     store.append(&log, batch("kept", 1)).await.unwrap();
     store.delete(&store.log(2)).await;
     let found = Mutex::new(Vec::new());
-    store
-        .wait_until(|| {
+    assert!(
+        within(PATIENCE, async || {
             clock.advance(Duration::from_secs(1));
             found.lock().unwrap().extend(is_gone.try_iter());
             !found.lock().unwrap().is_empty()
         })
-        .await;
+        .await
+    );
     assert_eq!(*found.lock().unwrap(), [LogId(2)]);
     store.close();
 

@@ -9,7 +9,7 @@ use ottla_records::{
 };
 use ottla_storage::{AppendError, Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
-use ottla_testing_internal::{FailingDisk, Failure, Image, SimDisk};
+use ottla_testing_internal::{FailingDisk, Failure, Image, PATIENCE, SimDisk, within};
 
 use crate::harness::{Store, batch};
 
@@ -348,13 +348,13 @@ fn reads_and_deletions_go_on_under_a_full_disk_and_writes_resume() {
             store.append(&doomed, batch(&big, 1)).await.unwrap();
         }
         let dir = Path::new(ROOT).join("logs/4");
-        store.wait_until(|| disk.list(&dir).is_ok()).await;
+        assert!(within(PATIENCE, async || disk.list(&dir).is_ok()).await);
 
         failing.fail_from_now();
         assert_eq!(store.append(&log, batch(&big, 1)).await, Err(AppendError::DiskFull));
         assert_eq!(store.read_all(&log).await.len(), 30);
         store.delete(&doomed).await;
-        store.wait_until(|| disk.list(&dir).is_err()).await;
+        assert!(within(PATIENCE, async || disk.list(&dir).is_err()).await);
         assert_eq!(store.append(&log, batch(&big, 1)).await, Err(AppendError::DiskFull));
 
         failing.mend();
@@ -402,17 +402,20 @@ fn what_waits_for_time_waits_for_the_injected_clock() {
             store.append(&doomed, batch(&big, 1)).await.unwrap();
         }
         let dir = Path::new(ROOT).join("logs");
-        store.wait_until(|| disk.list(&dir.join("3")).is_ok() && disk.list(&dir.join("4")).is_ok()).await;
+        assert!(
+            within(PATIENCE, async || disk.list(&dir.join("3")).is_ok() && disk.list(&dir.join("4")).is_ok())
+                .await
+        );
         // A deletion shows that the keeper has run a round. It must not have done the periodic tasks, because
         // their time has not come.
         store.delete(&doomed).await;
-        store.wait_until(|| disk.list(&dir.join("4")).is_err()).await;
+        assert!(within(PATIENCE, async || disk.list(&dir.join("4")).is_err()).await);
         assert_eq!(retained.bounds().log_start, Offset(0));
         let gap = store.append(&idempotent, from_producer(7)).await;
         assert!(matches!(gap, Err(AppendError::OutOfOrderSequence { .. })), "{gap:?}");
 
         clock.advance(Duration::from_secs(301));
-        store.wait_until(|| retained.bounds().log_start > Offset(0)).await;
+        assert!(within(PATIENCE, async || retained.bounds().log_start > Offset(0)).await);
 
         clock.advance(Duration::from_secs(3600));
         let mut tries = 0;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_records::Offset;
 use ottla_storage::{Log, LogSettings};
 use ottla_storage_local::LocalLog;
+use ottla_testing_internal::{PATIENCE, within};
 
 use crate::harness::{Store, batch};
 
@@ -39,7 +40,7 @@ async fn bytes_are_the_same_in_tail_and_segments_and_after_a_restart() {
         all[at..at + 8].copy_from_slice(&offset.0.to_be_bytes());
     }
     let segments = || std::fs::read_dir(dir.path().join("logs/1")).map_or(0, |files| files.count() / 3);
-    store.wait_until(|| segments() >= 3).await;
+    assert!(within(PATIENCE, async || segments() >= 3).await);
 
     for life in 0..2 {
         let epoch = &reread(&log, 0, 0, all.len(), usize::MAX).await[12..16];

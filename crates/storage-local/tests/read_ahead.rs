@@ -9,6 +9,7 @@ use std::{
 use ottla_records::Offset;
 use ottla_storage::{Log, LogSettings, ReadError, ReadPiece, ReadRequest};
 use ottla_storage_local::LocalLog;
+use ottla_testing_internal::{PATIENCE, within};
 
 use crate::harness::{Store, batch};
 
@@ -67,7 +68,7 @@ async fn what_follows_a_read_is_there_before_it_is_asked_for() {
         assert!(log.clone().read(from(0, two)).await.unwrap().bytes() > size);
         // From here on, only read-ahead checks batches.
         for offset in (2..26).step_by(2) {
-            store.wait_until(|| is_there(&log, from(offset, two))).await;
+            assert!(within(PATIENCE, async || is_there(&log, from(offset, two))).await);
         }
         store.close();
     }
@@ -81,7 +82,7 @@ async fn damage_ahead_is_told_to_who_reads_it() {
     bytes[350_000] ^= 1;
     fs::write(first_segment(dir.path()), bytes).unwrap();
     log.clone().read(from(0, 100_000)).await.unwrap();
-    store.wait_until(|| is_there(&log, from(1, 150_000))).await;
+    assert!(within(PATIENCE, async || is_there(&log, from(1, 150_000))).await);
     let damaged = log.clone().read(from(3, 100_000)).await;
     assert!(matches!(damaged, Err(ReadError::Damaged { offset: Offset(3), .. })), "{damaged:?}");
     assert!(log.clone().read(from(4, 100_000)).await.unwrap().bytes() > 90_000);

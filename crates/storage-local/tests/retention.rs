@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_records::{BatchBuilder, BatchMut, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{CleanerPace, Compaction, Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
-use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
+use ottla_testing_internal::{FailingDisk, Failure, PATIENCE, SimDisk, within};
 
 use crate::harness::Store;
 
@@ -67,7 +67,7 @@ impl World {
         for _ in 0..10 {
             self.store.append(log, batch(time)).await.unwrap();
         }
-        self.store.wait_until(|| self.log_bytes(log) >= before + 50_000).await;
+        assert!(within(PATIENCE, async || self.log_bytes(log) >= before + 50_000).await);
     }
 
     /// The length of a log's segments in bytes.
@@ -98,7 +98,9 @@ async fn a_quiet_log_loses_all_its_records_when_they_are_old() {
     world.store.append(&kept, batch(0)).await.unwrap();
     assert_eq!(old.bounds().log_start, Offset(0));
     world.clock.advance(HOUR / 2);
-    world.store.wait_until(|| old.bounds().log_start == Offset(10) && world.log_bytes(&old) == 0).await;
+    assert!(
+        within(PATIENCE, async || old.bounds().log_start == Offset(10) && world.log_bytes(&old) == 0).await
+    );
     assert_eq!(kept.bounds().log_start, Offset(0));
     assert_eq!(world.store.append(&old, batch(NOW)).await.unwrap().base_offset, Offset(10));
     world.store.close();
@@ -117,7 +119,7 @@ async fn records_without_timestamps_count_by_the_time_of_their_file() {
     assert_eq!(log.bounds().log_start, Offset(0));
     world.clock.advance(Duration::from_secs(120));
     // The last record is newer than its file.
-    world.store.wait_until(|| log.bounds().log_start > Offset(0)).await;
+    assert!(within(PATIENCE, async || log.bounds().log_start > Offset(0)).await);
     world.store.close();
 }
 
@@ -131,7 +133,7 @@ async fn the_oldest_segments_of_all_logs_go_when_the_disk_is_too_full() {
     let (_, size) = world.disk.space(Path::new(ROOT)).unwrap();
     world.disk.report_free(size / 5 - 25_000);
     world.clock.advance(Duration::from_secs(6));
-    world.store.wait_until(|| first.bounds().log_start > Offset(0)).await;
+    assert!(within(PATIENCE, async || first.bounds().log_start > Offset(0)).await);
     // Each segment has one batch of 5,072 bytes.
     assert_eq!(first.bounds().log_start, Offset(5));
     assert_eq!(second.bounds().log_start, Offset(0), "its policy does not allow deletion");
@@ -154,11 +156,11 @@ async fn the_copy_that_the_cleaner_is_writing_costs_no_other_records() {
         Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: HOUR };
     compacted.set_settings(LogSettings { compaction: Some(compaction), ..settings });
     world.store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
-    world.store.wait_until(|| world.disk.holds_a_write()).await;
+    assert!(within(PATIENCE, async || world.disk.holds_a_write()).await);
     let (_, size) = world.disk.space(Path::new(ROOT)).unwrap();
     world.disk.report_free(size / 5 - (256 << 10) - 25_000);
     world.clock.advance(Duration::from_secs(6));
-    world.store.wait_until(|| other.bounds().log_start > Offset(0)).await;
+    assert!(within(PATIENCE, async || other.bounds().log_start > Offset(0)).await);
     let log_start = other.bounds().log_start;
     world.disk.release_writes();
     assert_eq!(log_start, Offset(5));
@@ -175,11 +177,11 @@ async fn deleted_records_free_their_space() {
     for end in [5, 7] {
         let before = world.log_bytes(&log);
         assert_eq!(world.store.store.delete_records(&log, Offset(end)).await.unwrap(), Offset(end));
-        world.store.wait_until(|| world.log_bytes(&log) < before).await;
+        assert!(within(PATIENCE, async || world.log_bytes(&log) < before).await);
     }
     assert_eq!(world.store.read_all(&log).await.len(), 3);
     world.clock.advance(Duration::from_secs(61));
-    world.store.wait_until(|| log.bounds().log_start == Offset(10)).await;
+    assert!(within(PATIENCE, async || log.bounds().log_start == Offset(10)).await);
     world.store.close();
 }
 
@@ -190,7 +192,9 @@ async fn a_log_that_keeps_no_bytes_loses_all_its_records() {
     world.fill(&log, NOW).await;
     log.set_settings(LogSettings { retention_bytes: Some(0), ..LogSettings::default() });
     world.clock.advance(Duration::from_secs(61));
-    world.store.wait_until(|| log.bounds().log_start == Offset(10) && world.log_bytes(&log) == 0).await;
+    assert!(
+        within(PATIENCE, async || log.bounds().log_start == Offset(10) && world.log_bytes(&log) == 0).await
+    );
     world.store.close();
 }
 
@@ -203,7 +207,9 @@ async fn old_records_are_deleted_from_a_full_disk() {
     world.segments.fail_from_now();
     world.store.append(&log, batch(NOW - HOUR_MS / 2)).await.unwrap();
     world.clock.advance(HOUR);
-    world.store.wait_until(|| log.bounds().log_start == Offset(11) && world.log_bytes(&log) == 0).await;
+    assert!(
+        within(PATIENCE, async || log.bounds().log_start == Offset(11) && world.log_bytes(&log) == 0).await
+    );
     world.segments.mend();
     world.fill(&log, NOW + HOUR_MS).await;
     assert_eq!(world.store.read_all(&log).await.len(), 10);
@@ -227,14 +233,14 @@ async fn a_trickle_of_records_expires_with_or_without_timestamps() {
                 .unwrap();
             world.clock.advance(HOUR * 3 / 4);
             if hour > 0 || !has_timestamps {
-                world.store.wait_until(|| world.log_bytes(&log) > 5000 * (hour as u64 + 1)).await;
+                assert!(within(PATIENCE, async || world.log_bytes(&log) > 5000 * (hour as u64 + 1)).await);
             }
         }
         let bases = Vec::from_iter(log.clone().segments().await.unwrap().into_iter().map(|(base, _)| base.0));
         assert_eq!(bases, [0, 1], "timestamps: {has_timestamps}");
         world.store.append(&log, batch(NOW + 2 * HOUR_MS)).await.unwrap();
         world.clock.advance(HOUR);
-        world.store.wait_until(|| log.bounds().log_start >= Offset(1)).await;
+        assert!(within(PATIENCE, async || log.bounds().log_start >= Offset(1)).await);
         assert!(log.bounds().log_start <= Offset(2));
         world.store.close();
     }
@@ -254,13 +260,13 @@ async fn a_young_batch_without_a_greatest_timestamp_keeps_its_old_segment() {
         for batch in [batch(0), batch(0), batch(0), young, batch(0)] {
             world.store.append(&log, batch).await.unwrap();
         }
-        world.store.wait_until(|| world.log_bytes(&log) > 25_000).await;
+        assert!(within(PATIENCE, async || world.log_bytes(&log) > 25_000).await);
         log.set_settings(LogSettings { retention_age: Some(HOUR), ..settings });
         world.clock.advance(HOUR / 2);
-        world.store.wait_until(|| log.bounds().log_start > Offset(0)).await;
+        assert!(within(PATIENCE, async || log.bounds().log_start > Offset(0)).await);
         assert_eq!(log.bounds().log_start, Offset(2));
         world.clock.advance(HOUR);
-        world.store.wait_until(|| log.bounds().log_start == Offset(5)).await;
+        assert!(within(PATIENCE, async || log.bounds().log_start == Offset(5)).await);
         world.store.close();
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{AppendError, Log, LogSettings, ReadError, ReadRequest};
 use ottla_storage_local::{KnownLogs, Options};
-use ottla_testing_internal::SimDisk;
+use ottla_testing_internal::{PATIENCE, SimDisk, within};
 
 use crate::harness::{self, Store, batch};
 
@@ -164,12 +164,14 @@ async fn a_deleted_log_takes_nothing_and_its_files_go() {
     for _ in 0..10 {
         store.append(&log, batch(&big, 1)).await.unwrap();
     }
-    store.wait_until(|| dir.path().join("logs/1").exists()).await;
+    assert!(within(PATIENCE, async || dir.path().join("logs/1").exists()).await);
     store.delete(&log).await;
     assert_eq!(store.append(&log, batch("a", 1)).await, Err(AppendError::Deleted));
     assert!(matches!(log.read_now(all(0)), Err(ReadError::Deleted)));
     // The directory is first renamed and then emptied.
-    store.wait_until(|| std::fs::read_dir(dir.path().join("logs")).unwrap().count() == 0).await;
+    assert!(
+        within(PATIENCE, async || std::fs::read_dir(dir.path().join("logs")).unwrap().count() == 0).await
+    );
     store.close();
 }
 
@@ -185,7 +187,7 @@ async fn old_segments_go_and_the_log_start_moves() {
     for _ in 0..200 {
         store.append(&log, batch(&big, 1)).await.unwrap();
     }
-    store.wait_until(|| log.bounds().log_start >= Offset(100)).await;
+    assert!(within(PATIENCE, async || log.bounds().log_start >= Offset(100)).await);
     let log_start = log.bounds().log_start;
     assert!(matches!(log.read_now(all(0)), Err(ReadError::OutOfRange { .. })));
     store.close();
@@ -209,7 +211,7 @@ async fn a_segment_ends_with_a_whole_batch_once_nothing_follows() {
     let whole = batch(&big, 1).len() as u64;
     let file = dir.path().join("logs/1/00000000000000000000.log");
     let len = || std::fs::metadata(&file).map_or(0, |file| file.len());
-    store.wait_until(|| len() > 0 && len().is_multiple_of(whole)).await;
+    assert!(within(PATIENCE, async || len() > 0 && len().is_multiple_of(whole)).await);
     assert_eq!(store.read_all(&log).await.len(), 50);
     store.close();
 }
@@ -236,15 +238,17 @@ async fn the_space_of_removed_files_is_given_back() {
             store.append(&deleted, batch(&big, 1)).await.unwrap();
         }
         // The segments of logs that are read are written through the page cache.
-        store.wait_until(|| dir.path().join("logs/2").exists()).await;
+        assert!(within(PATIENCE, async || dir.path().join("logs/2").exists()).await);
         store.read_all(&retained).await;
         store.read_all(&deleted).await;
     }
     store.delete(&deleted).await;
     retained.set_settings(LogSettings { retention_bytes: Some(1), ..settings });
-    store.wait_until(|| retained.bounds().log_start > Offset(0)).await;
-    store.wait_until(|| !dir.path().join("logs/1/00000000000000000000.log").exists()).await;
-    store.wait_until(|| std::fs::read_dir(dir.path().join("logs")).unwrap().count() == 1).await;
+    assert!(within(PATIENCE, async || retained.bounds().log_start > Offset(0)).await);
+    assert!(within(PATIENCE, async || !dir.path().join("logs/1/00000000000000000000.log").exists()).await);
+    assert!(
+        within(PATIENCE, async || std::fs::read_dir(dir.path().join("logs")).unwrap().count() == 1).await
+    );
     for _ in 0..3000 {
         if open_without_name(dir.path()).is_empty() {
             return store.close();

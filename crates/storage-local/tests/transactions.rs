@@ -14,6 +14,7 @@ use ottla_storage::{
 };
 use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
 use ottla_storage_memory::conformance;
+use ottla_testing_internal::{PATIENCE, within};
 
 use crate::harness::Store;
 
@@ -174,11 +175,11 @@ async fn retention_may_delete_the_start_of_an_open_or_aborted_transaction() {
     end(&store, &log, 1, Outcome::Commit).await;
     write(&mut store, &log, 0, 2, NOW).await;
     end(&store, &log, 0, Outcome::Commit).await;
-    let is_deleted = || {
+    let is_deleted = async || {
         clock.advance(Duration::from_millis(200));
         log.bounds().log_start == Offset(4) && !dir.path().join(format!("logs/1/{:020}.log", 3)).exists()
     };
-    store.wait_until(is_deleted).await;
+    assert!(within(PATIENCE, is_deleted).await);
     assert_eq!(log.bounds().last_stable, Offset(4));
     end(&store, &log, 2, Outcome::Abort).await;
     store.close();

@@ -9,6 +9,7 @@
 //! - [`SimMachine`] does the same for a whole broker, including its state database.
 //! - [`FailingDisk`] fails at a chosen operation.
 //! - [`servers`] starts Postgres and an S3 server.
+//! - [`eventually`] and [`within`] wait for a condition.
 //! - [`time_limit`] checks a promise of speed only on an idle machine.
 
 mod broker;
@@ -29,5 +30,5 @@ pub use power_cut::{Forgets, NOTHING, PowerCut, Recording};
 pub use security::Security;
 pub use sim_disk::{Data, Image, Op, SimDisk};
 pub use sim_machine::{MachineImage, MachineRecording, SimMachine};
-pub use times::{checks_times, eventually, time_limit};
+pub use times::{PATIENCE, checks_times, eventually, time_limit, within};
 pub use tls::{Authority, TlsClient};

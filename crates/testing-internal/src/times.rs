@@ -1,4 +1,4 @@
-//! Limits on the real time that a test takes.
+//! Waiting for a condition, and limits on the time that a test takes.
 //!
 //! Tests must pass on a busy machine, where a time says nothing about the code. So a test checks a promise of
 //! speed only if `OTTLA_CHECK_TIMES=1` says that the machine is idle.
@@ -9,7 +9,7 @@ use std::{
 };
 
 /// Only something that hangs takes this long.
-const HANG: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Whether this run checks promises of speed.
 ///
@@ -24,19 +24,37 @@ pub fn checks_times() -> bool {
 /// The limit for something that must take less than `promised` on an idle machine. Unless this run
 /// [checks times](checks_times), the limit only detects a hang.
 pub fn time_limit(promised: Duration) -> Duration {
-    if checks_times() { promised } else { promised.max(HANG) }
+    if checks_times() { promised } else { promised.max(PATIENCE) }
 }
 
-/// Waits up to a minute for a condition, and returns whether it became true.
+/// Waits up to [`PATIENCE`] for a condition, and returns whether it became true.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "the condition depends on other threads or processes")]
 pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
     while !holds() {
-        if begun.elapsed() > HANG {
-            return false;
-        }
-        thread::sleep(Duration::from_millis(5));
+        let Some(pause) = next_pause(begun.elapsed(), PATIENCE) else { return false };
+        thread::sleep(pause);
     }
     true
+}
+
+/// Waits up to `limit` for a condition, and returns whether it became true. It uses Tokio's clock, so it also
+/// works in simulated time. A condition that hangs counts as false.
+#[must_use]
+pub async fn within(limit: Duration, mut holds: impl AsyncFnMut() -> bool) -> bool {
+    let begun = tokio::time::Instant::now();
+    loop {
+        match tokio::time::timeout(PATIENCE, holds()).await {
+            Ok(false) => {}
+            ended => return ended.is_ok(),
+        }
+        let Some(pause) = next_pause(begun.elapsed(), limit) else { return false };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Pauses grow with the wait, so a long wait costs few polls and still ends at most 2 % late.
+fn next_pause(waited: Duration, limit: Duration) -> Option<Duration> {
+    (waited < limit).then(|| (waited / 50).max(Duration::from_millis(5)))
 }

@@ -4,11 +4,12 @@ mod support;
 
 use std::{sync::Arc, thread, time::Duration};
 
+use ottla_testing_internal::eventually;
 use ottla_tracing::Fallback;
 use tracing::{Instrument, dispatcher, info, info_span};
 use tracing_subscriber::{Registry, filter::LevelFilter, prelude::*};
 
-use support::{LONG, TOPIC, cluster, lines, sink, until};
+use support::{LONG, TOPIC, cluster, lines, sink};
 
 #[test]
 fn events_before_inside_and_after_runtimes_arrive() {
@@ -78,12 +79,15 @@ fn logging_everything_does_not_log_about_logging() {
         info!(number, "tea");
     }
     // The test cluster also logs, on its own threads. Events about the client are not sent.
-    until("the sink is idle", || {
-        sink.flush(LONG).unwrap();
-        let before = sink.counters().accepted.total();
-        support::pause(Duration::from_millis(300));
-        sink.counters().accepted.total() == before
-    });
+    assert!(
+        eventually(|| {
+            sink.flush(LONG).unwrap();
+            let before = sink.counters().accepted.total();
+            support::pause(Duration::from_millis(300));
+            sink.counters().accepted.total() == before
+        }),
+        "the sink is idle"
+    );
     let lines = lines(&cluster.records(TOPIC, 0));
     let own = |line: &&String| line.contains("ottla_client") || line.contains("ottla_tracing");
     assert_eq!(lines.iter().find(own), None);

@@ -3,12 +3,12 @@
 use std::{future::ready, io::Write, sync::Arc};
 
 use ottla_client::{Kafka, admin::NewTopic, block_on};
-use ottla_testing_internal::{Authority, Security};
+use ottla_testing_internal::{Authority, Security, eventually};
 use ottla_tracing::{Fallback, PasswordMechanism, Sasl, Sink, Tls};
 use parking_lot::Mutex;
 use tracing::Level;
 
-use crate::support::{LONG, TOPIC, text, until};
+use crate::support::{LONG, TOPIC, text};
 
 #[test]
 fn events_wait_until_a_wrong_password_is_corrected() {
@@ -29,7 +29,7 @@ fn events_wait_until_a_wrong_password_is_corrected() {
     let builder = Sink::builder(seeds, TOPIC).sasl(sasl).tls(tls).fallback(Fallback::file(file.path()));
     let (sink, guard) = builder.build().unwrap();
     writeln!(sink.writer(Level::INFO), "one\ntwo").unwrap();
-    until("the refusal is reported", || text(file.path()).contains("refused the credentials"));
+    assert!(eventually(|| text(file.path()).contains("refused the credentials")), "the refusal is reported");
     *password.lock() = "tea";
     sink.flush(LONG).unwrap();
     assert_eq!(guard.close(LONG).delivered, 2);

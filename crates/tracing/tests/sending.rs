@@ -8,7 +8,7 @@ use ottla_tracing::{Counters, Fallback, FlushError, Guard, Key, Overflow, Sink};
 use tracing::Level;
 use tracing_subscriber::prelude::*;
 
-use crate::support::{self, LONG, TOPIC, cluster, lines, sink, until};
+use crate::support::{self, LONG, TOPIC, cluster, lines, sink};
 
 #[test]
 fn lines_arrive_in_order_with_their_level() {
@@ -95,7 +95,7 @@ fn a_broker_that_starts_after_many_attempts_gets_all_events_once() {
     }
     let late = sink.flush(Duration::from_millis(1200)).unwrap_err();
     assert!(matches!(late, FlushError::Timeout { waiting: 2000, .. }), "{late}");
-    until("the outage is reported", || support::text(&path).ends_with('\n'));
+    assert!(eventually(|| support::text(&path).ends_with('\n')), "the outage is reported");
     let said = support::text(&path);
     assert!(said.contains("log events are waiting: sending them to the topic logs failed"), "{said}");
     cluster.revive(1);
@@ -126,7 +126,7 @@ fn events_that_cannot_be_delivered_in_time_go_to_the_fallback() {
         writeln!(writer, "{number}").unwrap();
     }
     // These events have an outcome, but are not in Kafka.
-    until("they are in the fallback", || sink.counters().fallback.info == 500);
+    assert!(eventually(|| sink.counters().fallback.info == 500), "they are in the fallback");
     // These events wait until Kafka is back.
     for number in 500..600 {
         writeln!(writer, "{number}").unwrap();
@@ -169,7 +169,7 @@ fn a_missing_topic_is_reported_once_and_used_when_it_appears() {
     for number in 0..500 {
         writeln!(writer, "{number}").unwrap();
     }
-    until("the missing topic is reported", || support::text(&path).contains("does not exist"));
+    assert!(eventually(|| support::text(&path).contains("does not exist")), "the missing topic is reported");
     // Further attempts cause no more messages.
     assert!(sink.flush(Duration::from_millis(1500)).is_err());
     let said = support::text(&path);
@@ -195,9 +195,10 @@ fn missing_permission_is_reported_and_sending_resumes_once_granted() {
     for number in 0..500 {
         writeln!(writer, "{number}").unwrap();
     }
-    until("the missing permission is reported", || {
-        support::text(&path).contains("may not write to the topic logs")
-    });
+    assert!(
+        eventually(|| { support::text(&path).contains("may not write to the topic logs") }),
+        "the missing permission is reported"
+    );
     refuses.remove();
     sink.flush(LONG).unwrap();
     assert_eq!(cluster.records(TOPIC, 0).len(), 500);
@@ -358,7 +359,10 @@ fn missing_events_are_reported_once_kafka_works_again() {
     let missing = |records: &[ottla_testing::Record]| -> Vec<String> {
         lines(records).into_iter().filter(|line| line.contains("log events are missing")).collect()
     };
-    until("the missing events are reported", || !missing(&cluster.records(TOPIC, 0)).is_empty());
+    assert!(
+        eventually(|| !missing(&cluster.records(TOPIC, 0)).is_empty()),
+        "the missing events are reported"
+    );
     let counters = guard.close(LONG);
     let told = missing(&cluster.records(TOPIC, 0));
     assert_eq!(told.len(), 1);

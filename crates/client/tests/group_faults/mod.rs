@@ -20,6 +20,7 @@ use ottla_client::{
     consumer::{ConsumerBuilder, Event, Rebalance, Record},
 };
 use ottla_testing::{ApiKey, Builder, Cluster, NewRecord};
+use ottla_testing_internal::eventually;
 
 const GROUP: &str = "billing";
 const TOPIC: &str = "orders";
@@ -138,16 +139,4 @@ fn rebalance(member: &mut GroupConsumer) -> Rebalance {
         Ok(Ok(Event::Rebalance(rebalance))) => rebalance,
         other => panic!("no rebalance: {other:?}"),
     }
-}
-
-/// Whether a condition becomes true in time.
-fn eventually(mut holds: impl FnMut() -> bool) -> bool {
-    let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
-        if holds() {
-            return true;
-        }
-        sleep(ms(5));
-    }
-    false
 }

@@ -7,8 +7,9 @@ use ottla_client::{
     config::OffsetReset,
     consumer::{Ack, Event, StartAt},
 };
+use ottla_testing_internal::eventually;
 
-use super::{World, in_each_mode, next, settle, wait_until};
+use super::{World, in_each_mode, next, settle};
 
 #[test]
 fn only_acknowledged_records_are_committed() {
@@ -32,7 +33,7 @@ fn only_acknowledged_records_are_committed() {
         assert_eq!(next(&mut member).offset(), 6);
         next(&mut member).ack();
         drop(member);
-        wait_until(|| world.committed(0) == 8);
+        assert!(eventually(|| world.committed(0) == 8));
     });
 }
 
@@ -44,12 +45,12 @@ fn a_group_that_starts_at_the_end_commits_where_it_started() {
         world.builder().offset_reset(OffsetReset::Latest).commit_interval(Duration::from_millis(10));
     let mut member = builder.clone().subscribe([&world.name]).unwrap();
     settle(&mut [&mut member], 1);
-    wait_until(|| world.committed(0) == 3);
+    assert!(eventually(|| world.committed(0) == 3));
     block_on(member.close()).unwrap();
     world.produce(0, 1);
     let mut member = builder.auto_ack(true).subscribe([&world.name]).unwrap();
     assert_eq!(next(&mut member).offset(), 3);
-    wait_until(|| world.committed(0) == 4);
+    assert!(eventually(|| world.committed(0) == 4));
 }
 
 #[test]

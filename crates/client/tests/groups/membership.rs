@@ -12,6 +12,7 @@ use ottla_client::{
     config::Assignor,
     consumer::{Ack, Event, Rebalance},
 };
+use ottla_testing_internal::eventually;
 
 use super::{Mode, World, in_each_mode, next, settle};
 
@@ -120,7 +121,7 @@ fn a_member_leaves_while_its_program_does_not_receive() {
         // Waiting counts as receiving.
         assert!(block_on(slow.recv_timeout(Duration::from_millis(1500))).unwrap().is_none());
         assert_eq!(first.ack(), Ack::Accepted);
-        super::wait_until(|| world.committed(0) == 1);
+        assert!(eventually(|| world.committed(0) == 1));
         let mut other = world.member();
         assert_eq!((next(&mut other).offset(), second.ack()), (1, Ack::Revoked));
         block_on(other.close()).unwrap();

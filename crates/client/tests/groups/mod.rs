@@ -1,15 +1,12 @@
 //! Consumer groups against our broker, or against the one that `OTTLA_BROKER` names.
 
-#![expect(clippy::disallowed_methods, reason = "members follow the time of the machine")]
-
 mod acks;
 mod membership;
 mod run;
 
 use std::{
     env,
-    thread::sleep,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use ottla_client::{
@@ -19,10 +16,7 @@ use ottla_client::{
     config::{Assignor, GroupProtocol},
     consumer::{self, ConsumerBuilder},
 };
-use ottla_testing_internal::TestBroker;
-
-/// Only a hang takes this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+use ottla_testing_internal::{PATIENCE, TestBroker, eventually};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Mode {
@@ -112,20 +106,11 @@ fn next(member: &mut GroupConsumer) -> consumer::Record {
     block_on(member.recv_timeout(PATIENCE)).unwrap().expect("a record arrives")
 }
 
-#[track_caller]
-fn wait_until(mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "it does not happen");
-        sleep(Duration::from_millis(5));
-    }
-}
-
 /// Receives until each member has this many partitions. No record may arrive.
 #[track_caller]
 fn settle(members: &mut [&mut GroupConsumer], each: usize) {
-    wait_until(|| {
+    assert!(eventually(|| {
         members.iter_mut().for_each(|member| assert!(member.try_recv().unwrap().is_none()));
         members.iter().all(|member| member.assignment().len() == each)
-    });
+    }));
 }

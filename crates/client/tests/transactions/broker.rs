@@ -10,9 +10,9 @@ use ottla_client::{
     producer::CommitError,
 };
 use ottla_testing::Cluster;
-use ottla_testing_internal::TestBroker;
+use ottla_testing_internal::{PATIENCE, TestBroker, within};
 
-use super::{World, exactly_once, until};
+use super::{World, exactly_once};
 
 async fn on_real(test: impl AsyncFn(&str)) {
     match env::var("OTTLA_BROKER") {
@@ -236,7 +236,9 @@ async fn an_administrator_finds_and_aborts_a_transaction() {
         assert_eq!(end(IsolationLevel::ReadCommitted).await, Some(0));
 
         match admin.abort_hanging_transaction(name, 0, &writer).await {
-            Ok(()) => until(async || end(IsolationLevel::ReadCommitted).await == Some(2)).await,
+            Ok(()) => {
+                assert!(within(PATIENCE, async || end(IsolationLevel::ReadCommitted).await == Some(2)).await)
+            }
             // In an Ottla cluster, a leader does not abort what another broker coordinates.
             Err(error) => {
                 assert!(admin.describe_cluster().await.unwrap().brokers.len() > 1, "{error}");
@@ -245,7 +247,7 @@ async fn an_administrator_finds_and_aborts_a_transaction() {
             }
         }
         admin.abort_transaction(name).await.unwrap();
-        until(async || end(IsolationLevel::ReadCommitted).await >= Some(2)).await;
+        assert!(within(PATIENCE, async || end(IsolationLevel::ReadCommitted).await >= Some(2)).await);
         assert!(matches!(transaction.commit().await, Err(CommitError::Fenced(_))));
         assert!(world.values(0).await.is_empty());
     })

@@ -2,8 +2,9 @@
 
 use ottla_client::{ErrorKind, consumer::GroupMetadata, producer::CommitError};
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion};
+use ottla_testing_internal::{PATIENCE, within};
 
-use super::{World, until};
+use super::World;
 
 async fn start() -> (World, Cluster) {
     let cluster = Cluster::builder().nodes(3).replication_factor(3).start();
@@ -99,7 +100,10 @@ async fn cancelled_calls_are_not_taken_for_success_or_failure() {
     let transaction = producer.begin().await.unwrap();
     tokio::select! {
         _ = transaction.send_offsets(&group, [(&*world.name, 0, 1)]) => panic!("the response is held"),
-        () = until(async || held.hits() == 1) => held.release(),
+        is_held = within(PATIENCE, async || held.hits() == 1) => {
+            assert!(is_held);
+            held.release();
+        }
     }
     assert!(matches!(transaction.commit().await, Err(CommitError::Aborted(_))));
     assert_eq!(world.offset().await, None);
@@ -107,7 +111,10 @@ async fn cancelled_calls_are_not_taken_for_success_or_failure() {
     let held = cluster.on_request(once(ApiKey::END_TXN), Action::Hold);
     tokio::select! {
         () = world.commit(&mut producer, "one") => panic!("the response is held"),
-        () = until(async || held.hits() == 1) => held.release(),
+        is_held = within(PATIENCE, async || held.hits() == 1) => {
+            assert!(is_held);
+            held.release();
+        }
     }
     assert_eq!(producer.begin().await.unwrap_err().kind(), ErrorKind::Closed);
     assert_eq!(world.values(0).await, ["one"]);
@@ -157,7 +164,7 @@ async fn a_member_that_has_joined_again_cannot_commit_its_earlier_records() {
     member.recv().await.unwrap();
     let first = cluster.group_members(name).remove(0).id;
     cluster.expel(name, &first);
-    until(async || cluster.group_members(name).iter().any(|it| it.id != first)).await;
+    assert!(within(PATIENCE, async || cluster.group_members(name).iter().any(|it| it.id != first)).await);
 
     let transaction = producer.begin().await.unwrap();
     let sent = transaction.send_offsets(&member.group_metadata().unwrap(), [(name, 0, 1)]).await;

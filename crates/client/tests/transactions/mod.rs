@@ -20,9 +20,7 @@ use ottla_client::{
     consumer::{ConsumerBuilder, StartAt},
     producer::ProducerBuilder,
 };
-
-/// Only a hang takes this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+use ottla_testing_internal::{PATIENCE, within};
 
 /// A client, and a new topic of two partitions. The group and the transactional id have the topic's name.
 struct World {
@@ -96,7 +94,7 @@ impl World {
             for number in 0..6 {
                 disturb(number);
                 plain.send(self.record(&format!("r{number}"))).await.unwrap();
-                until(async || self.offset().await == Some(number + 1)).await;
+                assert!(within(PATIENCE, async || self.offset().await == Some(number + 1)).await);
             }
         };
         exactly_once::transform(&to.kafka, &to.name, &self.name, &self.name, &to.name, feed).await.unwrap();
@@ -104,13 +102,4 @@ impl World {
         results.sort();
         assert_eq!(results, ["R0", "R1", "R2", "R3", "R4", "R5"]);
     }
-}
-
-async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap();
 }

@@ -6,11 +6,11 @@ use ottla_mqtt::{MqttConfig, Route, Routes};
 use ottla_storage::AppendError;
 use ottla_storage_local::Options;
 use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
-use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker};
+use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker, eventually};
 
 use crate::{
     client::{Client, Hello, Message, property},
-    support::{block_on, config, connect, publish, records, settle, setup, start, subscriber, until},
+    support::{block_on, config, connect, publish, records, settle, setup, start, subscriber},
 };
 
 fn with_will(id: &str) -> Hello {
@@ -46,17 +46,17 @@ fn a_will_that_finds_the_disk_full_is_published_later() {
     let mut client = Client::dial(broker.mqtt_address(), &with_will("c"));
     // The first checkpoint, and the session.
     for _ in 0..2 {
-        until(|| storage.waiting() > 0);
+        assert!(eventually(|| storage.waiting() > 0));
         storage.commit();
     }
     assert_eq!(client.code(), 0);
     drop(client);
-    until(|| storage.waiting() > 0);
+    assert!(eventually(|| storage.waiting() > 0));
     storage.fail(&AppendError::DiskFull);
-    until(|| {
+    assert!(eventually(|| {
         storage.commit();
         !records(&broker, "mqtt").is_empty()
-    });
+    }));
     assert_eq!(records(&broker, "mqtt")[0].value.as_deref(), Some("c"));
 }
 
@@ -106,10 +106,10 @@ fn a_topic_that_was_deleted_at_the_last_checkpoint_is_repeated_after_a_power_cut
     publish(machine.broker(), "other", "causes a checkpoint");
     let journal = || journal_end(machine.broker());
     let before = journal();
-    until(|| {
+    assert!(eventually(|| {
         publish(machine.broker(), "other", "causes another");
         journal() > before
-    });
+    }));
     machine.disk().mark(1);
     connect(machine.broker(), "p").publish(&Message::retained(TOPIC, "on", 1));
     let recording = machine.stop();

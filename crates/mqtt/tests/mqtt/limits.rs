@@ -12,11 +12,11 @@ use std::{
 };
 
 use ottla_engine::settings::SettingChanges;
-use ottla_testing_internal::TestBroker;
+use ottla_testing_internal::{TestBroker, eventually};
 
 use crate::{
     client::{Client, Got, Hello, Message, PUBACK, property, string},
-    support::{block_on, connect, publish, records, settle, setup, start, subscriber, until},
+    support::{block_on, connect, publish, records, settle, setup, start, subscriber},
 };
 
 #[test]
@@ -238,7 +238,9 @@ fn slow_uploads_stop_nobody_else_and_arrive_whole() {
         }
         // The memory has room for seven of them.
         let connections = || broker.broker().metrics().connections.all().into_iter();
-        until(|| connections().filter(|it| it.usage.bytes_in.get() > 70_000).count() == UPLOADS);
+        assert!(
+            eventually(|| connections().filter(|it| it.usage.bytes_in.get() > 70_000).count() == UPLOADS)
+        );
         connect(&broker, "fast").publish(&message);
         let stored = records(&broker, "mqtt").len();
         is_fast.store(true, Ordering::Relaxed);
@@ -274,7 +276,7 @@ fn more_slow_handshakes_than_fit_into_memory_wait_for_their_turn() {
     let mut sockets = Vec::from_iter((0..300).map(|_| TcpStream::connect(broker.mqtt_address()).unwrap()));
     connect(&broker, "passes the silent ones").ping();
     sockets.iter_mut().for_each(|socket| socket.write_all(&[0x10, 12]).unwrap());
-    until(|| broker.broker().metrics().connections.all().len() > 30);
+    assert!(eventually(|| broker.broker().metrics().connections.all().len() > 30));
     sockets.iter_mut().for_each(|socket| socket.write_all(b"\0\x04MQTT\x04\x02\0\0\0\0").unwrap());
     for socket in &mut sockets {
         let mut connack = [0; 4];

@@ -1,12 +1,12 @@
 //! The calls of an operator, and the records of connects and disconnects.
 
 use ottla_engine::operator::{OperatorCall, OperatorError, Paging, SessionName, SessionQuery};
-use ottla_testing_internal::TestBroker;
+use ottla_testing_internal::{TestBroker, eventually};
 use serde_json::{Value, json};
 
 use crate::{
     client::{Client, Got, Hello, Message},
-    support::{block_on, connect, publish, records, setup, start, subscriber, until},
+    support::{block_on, connect, publish, records, setup, start, subscriber},
 };
 
 fn name(client_id: &str) -> SessionName {
@@ -57,7 +57,10 @@ fn the_list_has_connected_and_parked_sessions_with_their_backlogs() {
         ["d", false, 3, 2],
         ["e", true, 3, 0]
     ]);
-    until(|| sessions(lasting.clone(), &["client_id", "connected", "subscriptions", "backlog"]) == expected);
+    assert!(eventually(|| sessions(
+        lasting.clone(),
+        &["client_id", "connected", "subscriptions", "backlog"]
+    ) == expected));
     assert_eq!(
         sessions(SessionQuery { connected: Some(true), ..lasting.clone() }, &["client_id"]),
         json!([["b"], ["e"]])
@@ -127,7 +130,9 @@ fn connects_and_disconnects_become_records_in_their_order() {
     block_on(broker.broker().delete(broker.broker().topics().named("events").unwrap().id)).unwrap();
     let (_replaced, second) = (connect(&broker, "c"), connect(&broker, "c"));
     second.disconnect();
-    until(|| broker.broker().topics().named("events").is_some() && records(&broker, "events").len() == 4);
+    assert!(eventually(
+        || broker.broker().topics().named("events").is_some() && records(&broker, "events").len() == 4
+    ));
     let events = records(&broker, "events").into_iter().map(|record| {
         let event: Value = record.value.unwrap().parse().unwrap();
         json!([record.key, event["event"], event["reason"]])

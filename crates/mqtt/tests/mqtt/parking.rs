@@ -6,13 +6,11 @@ use ottla_mqtt::MqttConfig;
 use ottla_mqtt_protocol::names;
 use ottla_storage::{Random, SeededRandom};
 use ottla_storage_local::Options;
-use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker};
+use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker, eventually};
 
 use crate::{
     client::{Client, Got, Hello, Message, PUBCOMP, PUBREC, PUBREL},
-    support::{
-        add_partitions, config, connect, journal_bytes, journal_keys, publish, settle, setup, start, until,
-    },
+    support::{add_partitions, config, connect, journal_bytes, journal_keys, publish, settle, setup, start},
 };
 
 const FILTERS: [&str; 6] = ["all", "d/0/set", "d/1/set", "d/+/set", "d/1/#", "+/0/state"];
@@ -146,10 +144,10 @@ fn abandoned_sessions_take_no_memory_and_lock_nobody_out() {
     }
     for payload in ["before", "after"] {
         let metrics = &broker.broker().metrics().mqtt;
-        until(|| {
+        assert!(eventually(|| {
             (metrics.sessions.get(), metrics.subscriptions.get()) == (120, 12_000)
                 && metrics.memory_bytes.get() < 1 << 20
-        });
+        }));
         publish(&broker, "devices/7/99/a/b/c", payload);
         broker =
             (drop(broker), TestBroker::in_directory_with(dir.path(), &setup(&["memory.budget=32MiB"]))).1;
@@ -179,7 +177,7 @@ fn an_ended_session_leaves_nothing_for_the_next_one_with_its_id() {
             .map(|kind| keys.iter().filter(|key| key.starts_with(kind)).count())
     };
     connect(&broker, "s").disconnect();
-    until(|| kinds() == [0; 3]);
+    assert!(eventually(|| kinds() == [0; 3]));
 }
 
 #[test]

@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_storage::ManualClock;
-use ottla_testing_internal::{Setup, TestBroker};
+use ottla_testing_internal::{Setup, TestBroker, eventually};
 
 use crate::{
     client::{Client, Hello, Message, property},
-    support::{connect, publish, records, settle, setup, start, start_with_clock, subscriber, until},
+    support::{connect, publish, records, settle, setup, start, start_with_clock, subscriber},
 };
 
 #[test]
@@ -133,7 +133,7 @@ fn retained_messages_that_exceed_the_memory_are_all_kept_and_can_change() {
     fleet.publish(&Message::retained("plugs/7", "OFF", 1));
     let check = |broker: TestBroker| {
         let metrics = &broker.broker().metrics().mqtt;
-        until(|| metrics.retained.get() == 9024 && metrics.memory_bytes.get() < 1 << 20);
+        assert!(eventually(|| metrics.retained.get() == 9024 && metrics.memory_bytes.get() < 1 << 20));
         subscriber(&broker, "", "+/7", 1).expect(&["OFF"]);
         let mut viewer = subscriber(&broker, "", "cameras/#", 1);
         (0..24).for_each(|number| assert!(viewer.take().payload == picture(number).payload));
@@ -157,7 +157,7 @@ fn removed_and_expired_messages_stay_away_after_a_restart() {
     let broker = (settle(&broker), drop(broker), start()).2;
     connect(&broker, "p").publish(&Message::retained("b", "", 1));
     clock.advance(Duration::from_secs(60));
-    until(|| broker.broker().metrics().mqtt.retained.get() == 1);
+    assert!(eventually(|| broker.broker().metrics().mqtt.retained.get() == 1));
     drop(broker);
     clock.set_wall_by(-60_000);
     subscriber(&start(), "s", "+", 1).expect(&["stays"]);

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use ottla_testing_internal::eventually;
+
 use crate::{
     client::{Client, Got, Hello, Message, PUBACK, PUBCOMP, PUBREC, PUBREL, property, string},
-    support::{connect, publish, records, settle, setup, start, start_with_clock, subscriber, until},
+    support::{connect, publish, records, settle, setup, start, start_with_clock, subscriber},
 };
 
 #[test]
@@ -59,9 +61,9 @@ fn a_session_ends_after_its_expiry_or_the_brokers_limit() {
     }
     // The last one ends although nobody asks for it.
     let sessions = &broker.broker().metrics().mqtt.sessions;
-    until(|| sessions.get() == 1);
+    assert!(eventually(|| sessions.get() == 1));
     clock.advance(Duration::from_secs(7200));
-    until(|| sessions.get() == 0);
+    assert!(eventually(|| sessions.get() == 0));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Brokers with MQTT, and their records.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use ottla_mqtt::{MqttConfig, Route, Routes};
 use ottla_protocol::{
@@ -73,15 +73,6 @@ pub fn settle(broker: &TestBroker) {
     let mut observer = subscriber(broker, "", "$settled", 0);
     publish(broker, "$settled", "");
     observer.take();
-}
-
-#[expect(clippy::disallowed_methods, reason = "the broker updates its gauges in the background")]
-#[track_caller]
-pub fn until(mut is_done: impl FnMut() -> bool) {
-    assert!((0..6000).any(|_| is_done() || {
-        std::thread::sleep(Duration::from_millis(10));
-        false
-    }));
 }
 
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {

@@ -10,10 +10,10 @@ use ottla_protocol::{
         offset_fetch::OffsetFetchRequest,
     },
 };
-use ottla_testing_internal::TestClient;
+use ottla_testing_internal::{TestClient, eventually};
 use rustix::process::Signal;
 
-use super::world::{World, ottla, wait_until};
+use super::world::{World, ottla};
 
 fn produce(world: &World, arguments: &[&str], lines: &str) {
     let mut command = ottla(&["produce", "-b", &world.brokers[1].address.to_string()]);
@@ -33,10 +33,13 @@ fn await_setting(world: &World, name: &str, value: &str) {
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     for address in world.addresses() {
         let mut client = TestClient::connect(address);
-        wait_until(&format!("{name} is {value}"), || {
-            let configs = client.call(4, &request).results.remove(0).configs;
-            configs.iter().any(|it| &*it.name == name && it.value.as_deref() == Some(value))
-        });
+        assert!(
+            eventually(|| {
+                let configs = client.call(4, &request).results.remove(0).configs;
+                configs.iter().any(|it| &*it.name == name && it.value.as_deref() == Some(value))
+            }),
+            "{name} is {value}"
+        );
     }
 }
 
@@ -45,9 +48,10 @@ fn await_setting(world: &World, name: &str, value: &str) {
 fn three_brokers_act_as_one_cluster() {
     let mut world = World::start(3);
     world.ask(0, "topic create orders --partitions 6 --replicas 2");
-    wait_until("a broker knows the topic", || {
-        world.brokers[2].metadata().topics.iter().any(|it| !it.is_internal)
-    });
+    assert!(
+        eventually(|| { world.brokers[2].metadata().topics.iter().any(|it| !it.is_internal) }),
+        "a broker knows the topic"
+    );
     let metadata = world.brokers[2].metadata();
     let brokers =
         metadata.brokers.iter().map(|it| (it.node_id, it.port as u16, it.rack.as_deref().map(str::to_owned)));
@@ -80,12 +84,13 @@ fn three_brokers_act_as_one_cluster() {
     await_setting(&world, "max.message.bytes", "5000");
     world.ask(1, "quota set --user shop producer_byte_rate=1000000");
     for broker in 0..3 {
-        wait_until("a broker knows the quota", || world.ask(broker, "quota list").contains("shop"));
+        assert!(eventually(|| world.ask(broker, "quota list").contains("shop")), "a broker knows the quota");
     }
     world.ask(1, "topic add-partitions orders 2");
-    wait_until("a broker knows the new partitions", || {
-        world.brokers[2].metadata().topics.iter().any(|it| it.partitions.len() == 8)
-    });
+    assert!(
+        eventually(|| { world.brokers[2].metadata().topics.iter().any(|it| it.partitions.len() == 8) }),
+        "a broker knows the new partitions"
+    );
 
     // The brokers have no state of their own.
     world.brokers.iter_mut().for_each(|broker| _ = broker.end(Signal::KILL));

@@ -18,9 +18,9 @@ use ottla_protocol::{
 };
 use ottla_records::{BatchBuilder, NewRecord};
 use ottla_testing::Direction;
-use ottla_testing_internal::TestClient;
+use ottla_testing_internal::{TestClient, eventually};
 
-use super::world::{World, ottla, wait_until};
+use super::world::{World, ottla};
 
 /// Each has one partition.
 const CONNECTIONS: i32 = 8;
@@ -106,7 +106,10 @@ fn a_broker_keeps_its_budget_and_writes_few_rows() {
     let (seconds, until_acknowledged) = (began.elapsed().as_secs_f64(), cpu_ms(broker.pid()) - before);
     // A segment has 33 of these batches.
     let segments = (megabytes / CONNECTIONS as usize - 1) / 33 * CONNECTIONS as usize;
-    wait_until("the segments are cut", || number("SELECT count(*) FROM ottla.segment") >= segments as f64);
+    assert!(
+        eventually(|| number("SELECT count(*) FROM ottla.segment") >= segments as f64),
+        "the segments are cut"
+    );
     let (cluster, peak) = (cpu_ms(broker.pid()) - before, peak_mib(broker.pid()));
     let (commits, rows) =
         (number("SELECT sum(commits) FROM ottla.life"), number("SELECT count(*) FROM ottla.segment"));

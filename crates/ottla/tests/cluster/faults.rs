@@ -18,12 +18,12 @@ use ottla_protocol::{
 };
 use ottla_records::{BatchBuilder, NewRecord};
 use ottla_testing::Direction;
-use ottla_testing_internal::{TestClient, time_limit};
+use ottla_testing_internal::{TestClient, eventually, time_limit};
 use rustix::process::Signal;
 
 use super::{
     load::{Load, Stall},
-    world::{World, wait_until},
+    world::World,
 };
 
 /// The limit for a single stall on a machine that may be busy with other tests.
@@ -71,15 +71,18 @@ impl Member {
 
     /// Checks that the member is still in its first generation.
     fn check(&self, world: &World) {
-        wait_until("a group has a coordinator", || {
-            let answer =
-                coordinator(world, &self.0.group_id).map(|mut client| client.call(2, &self.0).error_code);
-            assert!(
-                matches!(answer, None | Some(ErrorCode::NONE | ErrorCode::NOT_COORDINATOR)),
-                "{answer:?}"
-            );
-            answer == Some(ErrorCode::NONE)
-        });
+        assert!(
+            eventually(|| {
+                let answer =
+                    coordinator(world, &self.0.group_id).map(|mut client| client.call(2, &self.0).error_code);
+                assert!(
+                    matches!(answer, None | Some(ErrorCode::NONE | ErrorCode::NOT_COORDINATOR)),
+                    "{answer:?}"
+                );
+                answer == Some(ErrorCode::NONE)
+            }),
+            "a group has a coordinator"
+        );
     }
 }
 
@@ -233,9 +236,13 @@ fn the_others_take_over_a_thousand_partitions() {
             let mut client = TestClient::connect(address);
             let count =
                 |offsets: &mut dyn Iterator<Item = ErrorCode>| offsets.filter(|code| code.is_none()).count();
-            wait_until("a broker leads its partitions", || {
-                count(&mut client.call(7, &list).topics[0].partitions.iter().map(|it| it.error_code)) == 1000
-            });
+            assert!(
+                eventually(|| {
+                    count(&mut client.call(7, &list).topics[0].partitions.iter().map(|it| it.error_code))
+                        == 1000
+                }),
+                "a broker leads its partitions"
+            );
             assert_eq!(
                 count(
                     &mut client.call(9, &produce).responses[0]
@@ -250,15 +257,18 @@ fn the_others_take_over_a_thousand_partitions() {
             Vec::from_iter([1, 2].map(|step| TestClient::connect(world.brokers[(round + step) % 3].address)));
         let killed = Instant::now();
         world.brokers[round % 3].end(Signal::KILL);
-        wait_until("the survivors lead all partitions", || {
-            let ends =
-                survivors.iter_mut().flat_map(|client| client.call(7, &list).topics.remove(0).partitions);
-            let led = ends
-                .filter(|end| end.error_code.is_none())
-                .inspect(|end| assert_eq!(end.offset, round as i64));
-            led.map(|end| end.partition_index).collect::<std::collections::BTreeSet<_>>().len()
-                == PARTITIONS as usize
-        });
+        assert!(
+            eventually(|| {
+                let ends =
+                    survivors.iter_mut().flat_map(|client| client.call(7, &list).topics.remove(0).partitions);
+                let led = ends
+                    .filter(|end| end.error_code.is_none())
+                    .inspect(|end| assert_eq!(end.offset, round as i64));
+                led.map(|end| end.partition_index).collect::<std::collections::BTreeSet<_>>().len()
+                    == PARTITIONS as usize
+            }),
+            "the survivors lead all partitions"
+        );
         times.push(killed.elapsed());
         world.start_missing();
     }

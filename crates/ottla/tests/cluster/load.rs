@@ -12,9 +12,10 @@ use std::{
 
 use futures_util::future::join_all;
 use ottla_client::{Kafka, Record, consumer::StartAt};
+use ottla_testing_internal::{PATIENCE, eventually};
 use tokio::{runtime::Builder, time::sleep};
 
-use super::world::{PATIENCE, World, wait_until};
+use super::world::World;
 
 /// Each topic with the size of its values, and the pause between two of them. Large ones go to the bucket.
 const TOPICS: [(&str, usize, Duration); 2] =
@@ -83,10 +84,15 @@ impl Load {
     pub fn await_progress(&self) -> Stall {
         for lane in self.lanes.iter() {
             let goal = lane.acknowledged.load(SeqCst) + 2;
-            wait_until(&format!("{}-{} carries records", lane.topic, lane.partition), || {
-                assert!(!self.clients.is_finished(), "a client has failed");
-                lane.read.load(SeqCst) >= goal
-            });
+            assert!(
+                eventually(|| {
+                    assert!(!self.clients.is_finished(), "a client has failed");
+                    lane.read.load(SeqCst) >= goal
+                }),
+                "{}-{} carries records",
+                lane.topic,
+                lane.partition
+            );
         }
         let stalls =
             Vec::from_iter(self.lanes.iter().map(|lane| Duration::from_millis(lane.stall.swap(0, SeqCst))));

@@ -8,30 +8,16 @@ use std::{
     process::{Child, Command, Output, Stdio},
     sync::{Mutex, MutexGuard, PoisonError},
     thread,
-    time::{Duration, Instant},
 };
 
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_testing::Proxy;
 use ottla_testing_internal::{
-    TestClient,
+    TestClient, eventually,
     servers::{PostgresServer, S3Server},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-
-/// Only something that hangs takes this long.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Waits for a condition, and returns how long that took.
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) -> Duration {
-    let began = Instant::now();
-    while !condition() {
-        assert!(began.elapsed() < PATIENCE, "waited in vain until {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
-    began.elapsed()
-}
 
 pub struct Broker {
     pub id: i32,
@@ -107,13 +93,21 @@ impl World {
                 Some(command.stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap());
         }
         for broker in &mut self.brokers {
-            wait_until("a broker listens", || {
-                assert_eq!(broker.process.as_mut().unwrap().try_wait().unwrap(), None, "a broker has ended");
-                let output = broker.output();
-                let address =
-                    output.lines().find_map(|line| line.trim().strip_prefix("listening on ")?.parse().ok());
-                address.map(|address| broker.address = address).is_some()
-            });
+            assert!(
+                eventually(|| {
+                    assert_eq!(
+                        broker.process.as_mut().unwrap().try_wait().unwrap(),
+                        None,
+                        "a broker has ended"
+                    );
+                    let output = broker.output();
+                    let address = output
+                        .lines()
+                        .find_map(|line| line.trim().strip_prefix("listening on ")?.parse().ok());
+                    address.map(|address| broker.address = address).is_some()
+                }),
+                "a broker listens"
+            );
         }
         self.await_balance();
     }
@@ -124,7 +118,10 @@ impl World {
         let query = format!(
             "SELECT count(*) FROM (SELECT FROM ottla.shard GROUP BY owner HAVING count(owner) >= {share}) even"
         );
-        wait_until("the shards are even", || self.sql(&query).trim() == self.brokers.len().to_string());
+        assert!(
+            eventually(|| self.sql(&query).trim() == self.brokers.len().to_string()),
+            "the shards are even"
+        );
     }
 
     pub fn sql(&self, sql: &str) -> String {

@@ -3,9 +3,10 @@
 use std::thread;
 
 use ottla_client::{Record, admin::NewTopic, block_on};
+use ottla_testing_internal::eventually;
 use serde_json::{Value, json};
 
-use super::site::{Site, connect, metric, until};
+use super::site::{Site, connect, metric};
 
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
@@ -23,7 +24,7 @@ fn figures_add_up_over_the_brokers_and_errors_name_the_right_one() {
         assert!(committed.iter().all(|it| it.2.is_ok()));
     });
     let sum = |series| brokers.iter().filter_map(|web| metric(web, series)).sum::<i64>();
-    until(|| sum(r#"ottla_group_lag_records{group="g",topic="a"}"#) == 3);
+    assert!(eventually(|| sum(r#"ottla_group_lag_records{group="g",topic="a"}"#) == 3));
     assert_eq!(["ottla_topics", "ottla_partitions", "ottla_cluster_brokers"].map(sum), [1, 2, 4]);
     assert_eq!(sum(r#"ottla_topic_size_bytes{topic="a"}"#), 6 * 69);
 
@@ -82,12 +83,12 @@ fn figures_add_up_over_the_brokers_and_errors_name_the_right_one() {
     assert_eq!(groups, 1);
 
     site.postgres.stop();
-    until(|| brokers[0].status("/readyz") == 503);
+    assert!(eventually(|| brokers[0].status("/readyz") == 503));
     assert_eq!(brokers[0].status("/healthz"), 200);
     assert_eq!(metric(&brokers[0], "ottla_cluster_out_of_touch"), Some(1));
     assert_eq!(brokers[0].get("/api/v1/findings")["items"][0]["severity"], "error");
     site.postgres.start_again();
-    until(|| brokers[0].status("/readyz") == 200);
+    assert!(eventually(|| brokers[0].status("/readyz") == 200));
 }
 
 #[test]

@@ -20,8 +20,9 @@ use ottla_client::{
     consumer::{Event, StartAt},
 };
 use ottla_records::crc::crc32c;
+use ottla_testing_internal::eventually;
 
-use super::site::{AUTHORIZER, Site, connect, until};
+use super::site::{AUTHORIZER, Site, connect};
 use crate::serve::process::{Ottla, dir};
 
 const TOPICS: [(&str, i32); 6] =
@@ -36,7 +37,7 @@ fn clients_find_everything_again_and_continue() {
     let broker = Ottla::start(dir.path(), &[AUTHORIZER, &["--set", "log.cleaner.backoff.ms=20"]].concat());
     let kafka = connect(&broker);
     block_on(fill(&kafka));
-    until(|| block_on(read(&kafka, "states", 1, ReadCommitted)).len() < 100);
+    assert!(eventually(|| block_on(read(&kafka, "states", 1, ReadCommitted)).len() < 100));
     drop(kafka);
     // The next start has a new leader epoch, and compacts no more.
     broker.kill();
@@ -46,7 +47,7 @@ fn clients_find_everything_again_and_continue() {
     );
     let kafka = connect(&broker);
     block_on(transact(&kafka));
-    until(|| block_on(read(&kafka, "payments", 2, ReadCommitted)).len() == 9);
+    assert!(eventually(|| block_on(read(&kafka, "payments", 2, ReadCommitted)).len() == 9));
     let before = block_on(observe(&kafka));
     let after_gap =
         block_on(read(&kafka, "states", 1, ReadCommitted)).into_iter().find(|it| it.1 >= 50).unwrap().1;
@@ -131,7 +132,7 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     site.await_no_connections();
     let mut stuck = site.aim(command.args(import)).stdout(OwnedFd::from(full)).spawn().unwrap();
-    until(|| site.sql("SELECT name FROM topic") == "compacted");
+    assert!(eventually(|| site.sql("SELECT name FROM topic") == "compacted"));
     let output = site.run(&import, 4);
     stuck.kill().and_then(|()| stuck.wait()).unwrap();
     assert!(output.contains("another import into this cluster is running"), "{output}");
@@ -205,7 +206,7 @@ fn a_cluster_goes_on_compacting_an_imported_log() {
         .setting("min.cleanable.dirty.ratio", "0.01");
     block_on(kafka.admin().create_topics([topic])).unwrap().remove(0).1.unwrap();
     block_on(write(&kafka, &["a", "a", "b", "c", "c", "d"]));
-    until(|| offsets(&kafka, ReadCommitted) == [1, 2, 4, 5]);
+    assert!(eventually(|| offsets(&kafka, ReadCommitted) == [1, 2, 4, 5]));
     drop(kafka);
     broker.kill();
 
@@ -232,11 +233,11 @@ fn a_cluster_goes_on_compacting_an_imported_log() {
     assert!(!output.contains("does not compact"), "{output}");
     let [web] = site.start_with(&[EAGER, &["--set", "log.cleaner.min.compaction.lag.ms=0"]].concat());
     let kafka = connect(&web.broker);
-    until(|| offsets(&kafka, ReadUncommitted) == [4, 5, 6, 7]);
+    assert!(eventually(|| offsets(&kafka, ReadUncommitted) == [4, 5, 6, 7]));
     assert_eq!(offsets(&kafka, ReadCommitted), [4, 5, 6, 7]);
     // A new value replaces an imported one.
     block_on(write(&kafka, &["c"]));
-    until(|| offsets(&kafka, ReadCommitted) == [5, 6, 7, 13]);
+    assert!(eventually(|| offsets(&kafka, ReadCommitted) == [5, 6, 7, 13]));
     assert_eq!(site.sql("SELECT count(*) FROM segment WHERE has_aborted OR clean_end IS NULL"), "0");
     assert!(site.run(&["cluster", "check", "--records"], 0).contains("All records are intact."));
 }

@@ -2,9 +2,10 @@
 
 use ottla_client::{Record, admin::NewTopic, block_on};
 use ottla_protocol::messages::metadata::MetadataRequest;
+use ottla_testing_internal::eventually;
 use serde_json::Value;
 
-use super::site::{Site, connect, metric, until};
+use super::site::{Site, connect, metric};
 use crate::serve::produce;
 
 #[test]
@@ -12,7 +13,7 @@ use crate::serve::produce;
 fn brokers_take_free_ids_and_show_their_bucket_and_their_slow_producers() {
     let site = Site::new();
     let brokers = [(); 2].map(|()| site.start_one(&["--set", "default.replication.factor=1"]));
-    until(|| brokers.iter().all(|web| metric(web, "ottla_cluster_shards") == Some(512)));
+    assert!(eventually(|| brokers.iter().all(|web| metric(web, "ottla_cluster_shards") == Some(512))));
     let kafka = connect(&brokers[0].broker);
     block_on(async {
         kafka.admin().create_topics([NewTopic::new("a")]).await.unwrap().remove(0).1.unwrap();
@@ -29,11 +30,11 @@ fn brokers_take_free_ids_and_show_their_bucket_and_their_slow_producers() {
     assert_eq!(metric(leader, "ottla_bucket_failing"), Some(0));
 
     let (mut client, request) = (leader.broker.client(), produce("a", &[&"x".repeat(16_000)]));
-    until(|| {
+    assert!(eventually(|| {
         let sent = [(); 5].map(|()| client.send(9, &request));
         sent.into_iter().for_each(|id| drop(client.receive(id)));
         leader.get("/api/v1/findings").to_string().contains("batch.size=1048576 and linger.ms=100")
-    });
+    }));
 
     // The servers of the tests run without fsync.
     let report = site.run(&["doctor", "-o", "json", "-b", &leader.broker.addresses[0].to_string()], 6);

@@ -3,12 +3,13 @@
 use std::{
     process::{Command, Output},
     sync::LazyLock,
-    time::Duration,
 };
 
 use ottla_client::Kafka;
-use ottla_storage::{Clock, SystemClock};
-use ottla_testing_internal::servers::{PostgresServer, S3Server};
+use ottla_testing_internal::{
+    eventually,
+    servers::{PostgresServer, S3Server},
+};
 use ureq::Agent;
 
 use crate::http::web::Web;
@@ -60,7 +61,9 @@ impl Site {
         let brokers = std::array::from_fn(|index| {
             self.start_one(&[more, &["--node-id", &(index + 1).to_string()]].concat())
         });
-        until(|| brokers.iter().all(|web| metric(web, "ottla_cluster_shards") == Some(1024 / N as i64)));
+        assert!(eventually(|| brokers
+            .iter()
+            .all(|web| metric(web, "ottla_cluster_shards") == Some(1024 / N as i64))));
         brokers
     }
 
@@ -75,7 +78,7 @@ impl Site {
 
     /// Waits until Postgres has noticed the end of all brokers and imports.
     pub fn await_no_connections(&self) {
-        until(|| self.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == "0");
+        assert!(eventually(|| self.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == "0"));
     }
 
     /// Adds the database and the bucket to a command.
@@ -93,13 +96,4 @@ pub fn connect(broker: &Ottla) -> Kafka {
 pub fn metric(web: &Web, series: &str) -> Option<i64> {
     let text = web.request("GET", "/metrics", &[], &[]).body_mut().read_to_string().unwrap();
     text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
-}
-
-#[track_caller]
-pub fn until(mut is_done: impl FnMut() -> bool) {
-    let clock = SystemClock::new();
-    while !is_done() {
-        assert!(clock.monotonic() < Duration::from_secs(60), "it does not happen");
-        std::thread::park_timeout(Duration::from_millis(50));
-    }
 }

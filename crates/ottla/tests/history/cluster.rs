@@ -32,7 +32,7 @@ fn brokers_fail() {
                     _ => _ = broker.end(Signal::KILL),
                 }
                 let goal = history.len() + 100;
-                crate::cluster::world::wait_until("the clients go on", || history.len() >= goal);
+                assert!(ottla_testing_internal::eventually(|| history.len() >= goal), "the clients go on");
                 world.start_missing();
             });
             history.record(Event::Crashed { may_lose: false });

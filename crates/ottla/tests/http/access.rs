@@ -131,7 +131,9 @@ fn a_failed_login_delays_only_its_own_address() {
     use base64::{Engine, engine::general_purpose::STANDARD};
     use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 
-    use super::traffic::{scrape, until};
+    use ottla_testing_internal::eventually;
+
+    use super::traffic::scrape;
 
     let args = "--listen SASL_PLAINTEXT://127.0.0.1:0 --set admin.password=secret \
                 --set connection.failed.authentication.delay.ms=60000";
@@ -149,7 +151,7 @@ fn a_failed_login_delays_only_its_own_address() {
     };
     let wrong = guess("wrong");
     web.log_in("admin", "secret");
-    until(|| scrape(&web)["ottla_failed_logins_total"] > 0.0);
+    assert!(eventually(|| scrape(&web)["ottla_failed_logins_total"] > 0.0));
     let right = guess("secret");
     // The broker does not remember this spelling.
     web.headers[0].1 = web.headers[0].1.replace("Basic", "basic");

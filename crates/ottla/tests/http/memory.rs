@@ -6,10 +6,11 @@ use std::process::Command;
 
 use ottla_protocol::messages::{api_versions::ApiVersionsRequest, heartbeat::HeartbeatRequest};
 use ottla_records::BatchBuilder;
+use ottla_testing_internal::eventually;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{
-    traffic::{create, produce, scrape, until},
+    traffic::{create, produce, scrape},
     web::Web,
 };
 
@@ -47,7 +48,7 @@ fn an_idle_connection_takes_at_most_8_kib() {
     assert!(each <= 8 << 10);
     check_accounted(&web);
     drop(clients);
-    until(|| web.get("/api/v1/connections")["total"] == 0);
+    assert!(eventually(|| web.get("/api/v1/connections")["total"] == 0));
     check_accounted(&web);
 }
 
@@ -64,7 +65,7 @@ fn the_report_accounts_for_partitions_records_and_requests() {
     }
     // Most of a Metadata request. Its arrays may take 8 MiB more.
     slow.write(&[&(40_i32 << 20).to_be_bytes()[..], &[0, 3], &vec![0; 39 << 20]].concat());
-    until(|| scrape(&web)[r#"ottla_memory_bytes{use="requests"}"#] >= f64::from(40 << 20));
+    assert!(eventually(|| scrape(&web)[r#"ottla_memory_bytes{use="requests"}"#] >= f64::from(40 << 20)));
     check_accounted(&web);
 
     let address = web.url.replace("http://", "http.listen=");

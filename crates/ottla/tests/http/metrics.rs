@@ -12,11 +12,11 @@ use ottla_protocol::messages::{
     sasl_handshake::SaslHandshakeRequest,
 };
 use ottla_records::{BatchBuilder, ProducerEpoch, ProducerId, Sequence};
-use ottla_testing_internal::TestClient;
+use ottla_testing_internal::{TestClient, eventually};
 use serde_json::{Value, json};
 
 use super::{
-    traffic::{commit, create, produce, scrape, scrape_text, until},
+    traffic::{commit, create, produce, scrape, scrape_text},
     web::Web,
 };
 use crate::serve::process::dir;
@@ -32,7 +32,7 @@ fn check(web: &Web, expected: &[(&str, f64)]) {
 fn finding(web: &Web, title: &str) -> Value {
     let find =
         || web.get("/api/v1/findings")["items"].as_array()?.iter().find(|it| it["title"] == title).cloned();
-    until(|| find().is_some());
+    assert!(eventually(|| find().is_some()));
     find().unwrap()
 }
 
@@ -52,7 +52,7 @@ fn run(web: &Web, command: &str) {
 fn traffic_errors_and_lag_are_counted() {
     let web = Web::start(&["--mqtt", "127.0.0.1:0"]);
     // MQTT begins with a checkpoint.
-    until(|| scrape(&web)["ottla_wal_commit_seconds_count"] == 1.0);
+    assert!(eventually(|| scrape(&web)["ottla_wal_commit_seconds_count"] == 1.0));
     let mut client = web.broker.client();
     create(&mut client, "a", 2);
     let (request, length) = produce("a", BatchBuilder::new(), 10_005, b"");
@@ -85,15 +85,15 @@ fn traffic_errors_and_lag_are_counted() {
             ("disk_full", 0.0),
         ],
     );
-    until(|| {
+    assert!(eventually(|| {
         let history = web.get("/api/v1/history");
         let rates = history["series"]["records_in"].as_array().unwrap().iter().filter_map(Value::as_f64);
         // The checkpoint may come before the first sample.
         [10_005.0, 10_006.0].contains(&rates.sum::<f64>().round())
-    });
+    }));
     web.call("POST", "/api/v1/topics/a/records", &json!({ "records": [{ "value": "v" }] }));
     check(&web, &[(r#"topic_records_total{topic="a"}"#, 10_006.0)]);
-    until(|| web.get("/api/v1/topics/a")["bytes_in_rate"].as_f64() > Some(0.0));
+    assert!(eventually(|| web.get("/api/v1/topics/a")["bytes_in_rate"].as_f64() > Some(0.0)));
     check_documents(&scrape_text(&web));
 
     run(&web, &format!("{} --yes", late["command"].as_str().unwrap()));
@@ -101,7 +101,7 @@ fn traffic_errors_and_lag_are_counted() {
         4,
         &DeleteTopicsRequest { topic_names: vec!["a".into()], timeout_ms: 60_000, ..Default::default() },
     );
-    until(|| !scrape_text(&web).contains(r#"topic="a""#));
+    assert!(eventually(|| !scrape_text(&web).contains(r#"topic="a""#)));
 }
 
 /// Checks that the page lists the metrics of a scrape, and that the alarms and the dashboard use no others.
@@ -160,7 +160,7 @@ fn an_open_transaction_shows_but_duplicates_and_markers_do_not() {
     for _ in 0..2 {
         assert_eq!(client.call(12, &request).responses[0].partition_responses[0].base_offset, 0);
     }
-    until(|| scrape(&web)["ottla_transaction_oldest_seconds"] > 0.0);
+    assert!(eventually(|| scrape(&web)["ottla_transaction_oldest_seconds"] > 0.0));
     check(&web, &[("transactions_open", 1.0), ("unstable_records", 3.0)]);
     client.call(
         5,
@@ -172,7 +172,7 @@ fn an_open_transaction_shows_but_duplicates_and_markers_do_not() {
             ..Default::default()
         },
     );
-    until(|| scrape(&web)["ottla_transactions_open"] == 0.0);
+    assert!(eventually(|| scrape(&web)["ottla_transactions_open"] == 0.0));
     check(
         &web,
         &[
@@ -212,9 +212,9 @@ fn connections_are_listed_refused_and_closed() {
     let close = || web.call("DELETE", &format!("/api/v1/connections/{}", ant["id"]), &Value::Null).0;
     assert_eq!(close(), 200);
     clients[1].expect_close();
-    until(|| close() == 404);
+    assert!(eventually(|| close() == 404));
     drop(more);
-    until(|| web.get("/api/v1/connections")["total"] == 1);
+    assert!(eventually(|| web.get("/api/v1/connections")["total"] == 1));
     run(&web, &refused["command"].as_str().unwrap().replace("NUMBER", "20"));
     clients[0].call(0, &ApiVersionsRequest::default());
 }
@@ -259,13 +259,13 @@ fn compaction_counts_its_bytes_and_its_failures() {
     }
     // The segments before a damaged one are still compacted.
     let segment = web.dir.path().join("ottla-data/logs/1/00000000000000000003.log");
-    until(|| segment.with_file_name("00000000000000000004.log").exists());
+    assert!(eventually(|| segment.with_file_name("00000000000000000004.log").exists()));
     fs::File::options().write(true).open(segment).unwrap().write_all_at(b"damage", 1000).unwrap();
     run(&web, "ottla config set --topic=a cleanup.policy=compact");
     finding(&web, "Compaction fails");
     check(&web, &[("compaction_failing_partitions", 1.0), ("compaction_removed_bytes_total", 2.0 * length)]);
     run(&web, "ottla topic delete a --yes");
-    until(|| scrape(&web)["ottla_compaction_failing_partitions"] == 0.0);
+    assert!(eventually(|| scrape(&web)["ottla_compaction_failing_partitions"] == 0.0));
 }
 
 #[test]
@@ -275,10 +275,10 @@ fn a_long_wait_for_memory_is_counted_and_names_who_holds_it() {
     let start = [0, 0x7a, 0x12, 0, 0, 3];
     let mut clients = [(); 2].map(|()| web.broker.client());
     clients.iter_mut().for_each(|client| client.write(&start));
-    until(|| {
+    assert!(eventually(|| {
         clients.iter_mut().for_each(|client| client.write(&[0; 500]));
         scrape(&web)["ottla_memory_long_waits_total"] > 0.0
-    });
+    }));
     assert_eq!(finding(&web, "Clients wait for memory")["command"], "ottla serve --memory 64MiB");
     let log = fs::read_to_string(web.dir.path().join("log")).unwrap();
     let line = log.lines().find(|line| line.contains("has waited 5s for memory for requests")).expect(&log);

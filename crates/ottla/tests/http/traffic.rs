@@ -1,6 +1,6 @@
 //! Kafka requests for the tests of the reports, and a reader of the metrics.
 
-use std::{collections::HashMap, thread, time::Duration};
+use std::collections::HashMap;
 
 use ottla_protocol::{
     ErrorCode,
@@ -56,17 +56,4 @@ pub fn scrape(web: &Web) -> HashMap<String, f64> {
     let samples =
         text.lines().filter(|line| !line.starts_with('#')).map(|line| line.rsplit_once(' ').unwrap());
     samples.map(|(name, value)| (name.into(), value.parse().unwrap())).collect()
-}
-
-/// Waits for something that the broker does in the background.
-#[track_caller]
-#[expect(clippy::disallowed_methods, reason = "the broker is another process")]
-pub fn until(mut is_so: impl FnMut() -> bool) {
-    for _ in 0..600 {
-        if is_so() {
-            return;
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
-    panic!("it did not happen in time");
 }

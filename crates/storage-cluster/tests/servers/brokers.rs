@@ -6,9 +6,9 @@ use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{Log, LogSettings, Shard, Storage};
 use ottla_storage_cluster::{ClusterStorage, JoinError, Postgres, check, objects::Objects};
 use ottla_storage_memory::conformance::topic;
-use ottla_testing_internal::servers::PostgresServer;
+use ottla_testing_internal::{PATIENCE, servers::PostgresServer, within};
 
-use super::site::{Site, append, options, served, tiny, until, values};
+use super::site::{Site, append, options, served, tiny, values};
 
 async fn new_log(store: &ClusterStorage, number: u8) -> Arc<dyn Log> {
     store.open_log(store.topics().create(topic(number, 1)).await.unwrap().logs[0], LogSettings::default())
@@ -19,7 +19,10 @@ async fn survive(store: &ClusterStorage, log: &Arc<dyn Log>, fault: impl AsyncFn
     let current = || store.cluster().unwrap().epoch(Shard::of_log(log.id()));
     let before = current().expect("the broker serves the log");
     fault().await;
-    until("a new epoch", async || current().is_some_and(|current| current > before)).await;
+    assert!(
+        within(PATIENCE, async || current().is_some_and(|current| current > before)).await,
+        "a new epoch"
+    );
 }
 
 #[tokio::test]
@@ -31,7 +34,10 @@ async fn three_first_starts_at_once_share_the_shards() {
         site.open(options(2)),
         site.open(options(3))
     ));
-    until("equal shares", async || stores.each_ref().map(served) == [342, 341, 341]).await;
+    assert!(
+        within(PATIENCE, async || stores.each_ref().map(served) == [342, 341, 341]).await,
+        "equal shares"
+    );
     assert!(matches!(site.try_open(options(2)).await, Err(JoinError::NodeId(2))));
 }
 
@@ -44,7 +50,7 @@ async fn records_survive_a_handover_and_a_takeover() {
     append(&first, &log, "in a row").await.unwrap();
     let second = site.open(tiny(2)).await;
     first.close().await.unwrap();
-    until("the handover", async || served(&second) == 1024).await;
+    assert!(within(PATIENCE, async || served(&second) == 1024).await, "the handover");
     let log = second.open_log(log.id(), LogSettings::default());
     assert_eq!(append(&second, &log, "in the bucket").await, Ok(1));
 
@@ -54,7 +60,7 @@ async fn records_survive_a_handover_and_a_takeover() {
     assert_eq!(dead.meta.claim(super::site::all(), LeaderEpoch(0)).await.unwrap().len(), 1024);
     dead.meta.close();
     let third = site.open(options(4)).await;
-    until("the takeover", async || served(&third) == 1024).await;
+    assert!(within(PATIENCE, async || served(&third) == 1024).await, "the takeover");
     let log = third.open_log(log.id(), LogSettings::default());
     assert_eq!(values(&log).await, ["in a row", "in the bucket"]);
 
@@ -116,11 +122,11 @@ async fn merged_expired_deleted_and_orphaned_objects_leave_the_bucket() {
     let ended = site.join(2).await;
     s3.put(&ended.id(1).key(), vec!["an orphan".into()]).await.unwrap();
     ended.meta.fence(ended.life, 0).await.unwrap();
-    until("all shards", async || served(&store) == 1024).await;
+    assert!(within(PATIENCE, async || served(&store) == 1024).await, "all shards");
     store.topics().mark_deleting(topic(2, 1).id).await.unwrap();
     store.delete_log(&doomed).await.unwrap();
     kept.set_settings(LogSettings { retention_bytes: Some(0), ..LogSettings::default() });
-    until("an empty bucket", async || s3.list("o", None).await.unwrap().is_empty()).await;
+    assert!(within(PATIENCE, async || s3.list("o", None).await.unwrap().is_empty()).await, "an empty bucket");
     assert_eq!(kept.bounds().log_start, Offset(12));
     observer
         .until(

@@ -6,8 +6,9 @@ use ottla_records::{Batches, NewRecord, Offset};
 use ottla_storage::{CleanerPace, Compaction, LogSettings, ReadRequest, Storage};
 use ottla_storage_cluster::{Options, Postgres, check, objects::Objects};
 use ottla_storage_memory::conformance::{bytes, read, topic};
+use ottla_testing_internal::{PATIENCE, within};
 
-use super::site::{Site, append_record, tiny, until};
+use super::site::{Site, append_record, tiny};
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
@@ -43,11 +44,14 @@ async fn the_next_owner_continues_the_compaction_of_a_log() {
     observer.until("SELECT count(*) FROM segment WHERE horizon > 1", "1").await;
     assert_eq!(observer.sql("SELECT base || '-' || end_offset FROM segment ORDER BY base").await, "0-5 5-6");
     let size = observer.sql("SELECT segment_bytes FROM log UNION SELECT sum(size) FROM segment").await;
-    until("the size", async || size == log.size().to_string()).await;
+    assert!(within(PATIENCE, async || size == log.size().to_string()).await, "the size");
     let batches =
         Batches::new(bytes(&read(log.clone(), ReadRequest::new(Offset(1), 1 << 20)).await.unwrap()));
     assert_eq!(Vec::from_iter(batches.map(|batch| batch.unwrap().header().base_offset.0)), [3, 4]);
     let report = check(&Postgres::read_only(&site.url, None).unwrap(), &s3, true).await.unwrap();
     assert!(report.problems.is_empty(), "{report:?}");
-    until("only the segments", async || s3.list("o", None).await.unwrap().len() == 2).await;
+    assert!(
+        within(PATIENCE, async || s3.list("o", None).await.unwrap().len() == 2).await,
+        "only the segments"
+    );
 }

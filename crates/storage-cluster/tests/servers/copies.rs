@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use ottla_storage::{LogSettings, Storage};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_memory::conformance::topic;
-use ottla_testing_internal::servers::PostgresServer;
+use ottla_testing_internal::{PATIENCE, servers::PostgresServer, within};
 
-use super::site::{Site, append, served, tiny, until, values};
+use super::site::{Site, append, served, tiny, values};
 
 fn with_url(site: &Site, url: String) -> Site {
     Site { database: site.database.clone(), url, bucket: site.bucket.clone() }
@@ -50,13 +50,16 @@ async fn a_former_primary_that_returns_gets_no_broker() {
     let first = site.open(tiny(1)).await;
     former.kill();
     standby.promote();
-    until("the broker has left", async || served(&first) == 0).await;
-    until("the broker has failed over", async || served(&first) == 1024).await;
+    assert!(within(PATIENCE, async || served(&first) == 0).await, "the broker has left");
+    assert!(within(PATIENCE, async || served(&first) == 1024).await, "the broker has failed over");
     former.start_again();
     former.set("synchronous_standby_names", "");
 
     let second = site.open(tiny(2)).await;
-    until("both share the shards", async || (served(&first), served(&second)) == (512, 512)).await;
+    assert!(
+        within(PATIENCE, async || (served(&first), served(&second)) == (512, 512)).await,
+        "both share the shards"
+    );
     assert_eq!(
         [&former, &standby]
             .map(|server| server.sql(&site.database, "SELECT count(*) FROM broker WHERE node = 2")),

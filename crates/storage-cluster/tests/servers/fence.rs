@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use ottla_records::{LeaderEpoch, ProducerId};
 use ottla_storage::{StateStoreError, TopicStore};
 use ottla_storage_cluster::meta::{Condition, Lost};
-use ottla_testing_internal::{servers::PostgresServer, time_limit};
+use ottla_testing_internal::{PATIENCE, servers::PostgresServer, time_limit, within};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy},
@@ -14,7 +14,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::site::{Member, POSTGRES, Site, all, in_time, until};
+use super::site::{Member, POSTGRES, Site, all, in_time};
 
 /// The sum of all that [`write`] has added.
 const WRITTEN: &str = "SELECT (SELECT count(*) FROM object) + value FROM counter WHERE name = 'producer_ids'";
@@ -48,7 +48,7 @@ async fn the_fence_waits_for_a_write_and_no_later_one_succeeds() {
             // A life that fences itself ends no backends, so only the lock of the row is at work.
             assert!(!member.meta.fence(life, 0).await.unwrap(), "{way:?}");
             blocker.sql("ROLLBACK").await;
-            until("the fence", async || member.meta.fence(life, 0).await.unwrap()).await;
+            assert!(within(PATIENCE, async || member.meta.fence(life, 0).await.unwrap()).await, "the fence");
             assert_eq!(observer.sql(WRITTEN).await, number.to_string());
         };
         tokio::join!(write(&member, way, 1), fence).0.unwrap();
@@ -98,7 +98,10 @@ async fn a_frozen_connection_does_not_hold_up_the_fence() {
         let fence = async {
             observer.until("SELECT node FROM broker FOR UPDATE SKIP LOCKED", "0").await;
             let began = Instant::now();
-            until("the fence", async || judge.meta.fence(member.life, 0).await.unwrap()).await;
+            assert!(
+                within(PATIENCE, async || judge.meta.fence(member.life, 0).await.unwrap()).await,
+                "the fence"
+            );
             assert!(began.elapsed() < time_limit(Duration::from_secs(2)), "{case:?}: {:?}", began.elapsed());
             freezer.thaw.notify_one();
         };

@@ -11,8 +11,9 @@ use ottla_storage_cluster::{
     objects::{LifeId, ObjectId},
 };
 use ottla_storage_memory::conformance::topic;
+use ottla_testing_internal::{PATIENCE, within};
 
-use super::site::{Member, Site, all, in_time, shards, until};
+use super::site::{Member, Site, all, in_time, shards};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -105,7 +106,10 @@ async fn the_roster_shows_brokers_shards_and_versions() {
     assert_eq!(second.bucket_token("b").await.unwrap(), ("a".into(), true));
 
     second.close();
-    until("it is gone", async || !first.meta.roster().await.unwrap().brokers[1].is_connected).await;
+    assert!(
+        within(PATIENCE, async || !first.meta.roster().await.unwrap().brokers[1].is_connected).await,
+        "it is gone"
+    );
     assert_eq!(first.meta.unswept_life(Duration::ZERO).await.unwrap(), None);
     assert!(first.meta.fence(LifeId(2), 1).await.unwrap());
     assert_eq!(first.meta.unswept_life(HOUR).await.unwrap(), None);

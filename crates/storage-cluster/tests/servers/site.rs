@@ -17,17 +17,16 @@ use ottla_storage_cluster::{
 };
 use ottla_storage_memory::conformance::{bytes, read};
 use ottla_testing_internal::{
-    Authority,
+    Authority, PATIENCE,
     servers::{PostgresServer, S3Server},
+    within,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 pub static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::new);
 pub static POSTGRES: LazyLock<PostgresServer> = LazyLock::new(|| PostgresServer::start_with_tls(&AUTHORITY));
 pub static MINIO: LazyLock<S3Server> = LazyLock::new(S3Server::start);
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Site {
     pub database: String,
@@ -78,7 +77,10 @@ impl Site {
     pub async fn open(&self, options: Options) -> ClusterStorage {
         let store = self.try_open(options).await.unwrap();
         let nodes = || store.cluster().unwrap().view().nodes.len().max(1);
-        until("the broker has its shards", async || served(&store) >= 1024 / nodes()).await;
+        assert!(
+            within(PATIENCE, async || served(&store) >= 1024 / nodes()).await,
+            "the broker has its shards"
+        );
         store
     }
 
@@ -136,7 +138,7 @@ impl Observer {
     }
 
     pub async fn until(&self, sql: &str, expected: &str) {
-        until(sql, async || self.sql(sql).await == expected).await;
+        assert!(within(PATIENCE, async || self.sql(sql).await == expected).await, "{sql}");
     }
 
     /// Waits until this many statements wait for a lock.
@@ -178,15 +180,6 @@ pub fn served(store: &ClusterStorage) -> usize {
 
 pub async fn in_time<T>(future: impl Future<Output = T>) -> T {
     timeout(PATIENCE, future).await.expect("the test hangs")
-}
-
-pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let polls = async {
-        while !condition().await {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(PATIENCE, polls).await.unwrap_or_else(|_| panic!("waited in vain: {what}"));
 }
 
 /// Appends a batch with one record, and returns its offset.

@@ -14,7 +14,6 @@ use ottla_storage::{
 use ottla_storage_cluster::{ClusterStorage, JoinError, Options};
 use ottla_storage_memory::conformance::{bytes, read, topic};
 use ottla_storage_sim::{SimCluster, SimHost};
-use tokio::time::{Instant, sleep};
 
 /// The time at which a simulated cluster begins, and of all records.
 pub const CREATED: TimestampMs = TimestampMs(1_700_000_000_000);
@@ -175,19 +174,6 @@ pub async fn coordinate(cluster: &SimCluster, topic: &TopicRow, producer: Produc
         updated_at: CREATED,
     };
     cluster.stores().change_transaction(TransactionChange { row, partitions, offsets: None }).await.unwrap();
-}
-
-/// Whether a condition becomes true within this time.
-pub async fn within(time: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let (deadline, mut pause) = (Instant::now() + time, millis(5));
-    while !condition() {
-        if Instant::now() >= deadline {
-            return false;
-        }
-        sleep(pause).await;
-        pause = (pause * 2).min(time / 50);
-    }
-    true
 }
 
 pub const fn millis(count: u64) -> Duration {

@@ -4,11 +4,10 @@ use ottla_records::{Offset, Outcome, ProducerInstance};
 use ottla_storage::{SHARDS, Storage, TopicRow, TransactionStore};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_sim::SimCluster;
+use ottla_testing_internal::within;
 use tokio::time::sleep;
 
-use super::broker::{
-    Broker, LARGE, Step, batch, build, builder, cluster, coordinate, options, seconds, within,
-};
+use super::broker::{Broker, LARGE, Step, batch, build, builder, cluster, coordinate, options, seconds};
 
 /// A broker on a URL that names this other server first.
 async fn start_with_other(
@@ -53,7 +52,8 @@ async fn an_original_that_was_only_paused_stops_and_has_lost_nothing() {
     sleep(seconds(60)).await;
     original.host.set_frozen(false);
     assert!(
-        within(seconds(20), || original.host.stop_reason() == Some(JoinError::OtherCopy.to_string())).await
+        within(seconds(20), async || original.host.stop_reason() == Some(JoinError::OtherCopy.to_string()))
+            .await
     );
     assert_eq!(drill.host.stop_reason(), None);
 
@@ -78,9 +78,9 @@ async fn a_restore_aborts_open_transactions_and_fences_their_producers() {
         Broker::start(&cluster, &topic, options(1)),
         Broker::start(&cluster, &topic, options(2))
     );
-    assert!(within(seconds(5), || first.shards() == SHARDS / 2 && second.shards() == SHARDS / 2).await);
+    assert!(within(seconds(5), async || first.shards() == SHARDS / 2 && second.shards() == SHARDS / 2).await);
     let leader = if first.epoch(log).is_some() { &first } else { &second };
-    assert!(within(seconds(5), || leader.logs[&log].bounds().last_stable == Offset(2)).await);
+    assert!(within(seconds(5), async || leader.logs[&log].bounds().last_stable == Offset(2)).await);
     assert!(leader.write(log, transactional(1)).await.is_err());
     let row = cluster.stores().load_transactions("", 1).await.unwrap().remove(0);
     assert!(
@@ -99,7 +99,7 @@ async fn brokers_avoid_a_former_primary() {
     first.write(log, batch(1, 10)).await.unwrap();
     first.host.set_other_server(Some(former.clone()));
     let second = start_with_other(&cluster, &former, &topic, 2).await.unwrap();
-    let share = || first.shards() == SHARDS / 2 && second.shards() == SHARDS / 2;
+    let share = async || first.shards() == SHARDS / 2 && second.shards() == SHARDS / 2;
     assert!(within(seconds(5), share).await);
 
     // Neither a running nor a new broker takes it for a restore while the true primary is away.
@@ -124,7 +124,7 @@ async fn nothing_is_deleted_while_the_mark_cannot_be_read() {
     broker.write(log, batch(1, LARGE)).await.unwrap();
     broker.host.set_stalled_keys(Some("mark"));
     broker.storage.delete_records(&broker.logs[&log], Offset(1)).await.unwrap();
-    assert!(!within(seconds(60), || cluster.keys().is_empty()).await);
+    assert!(!within(seconds(60), async || cluster.keys().is_empty()).await);
     broker.host.set_stalled_keys(None);
-    assert!(within(seconds(10), || cluster.keys().is_empty()).await);
+    assert!(within(seconds(10), async || cluster.keys().is_empty()).await);
 }

@@ -6,9 +6,10 @@ use futures_util::future::join_all;
 use ottla_records::{BatchBuilder, LogId};
 use ottla_storage::{BucketCall, BucketMetrics, Storage};
 use ottla_storage_cluster::Options;
+use ottla_testing_internal::within;
 use tokio::time::{Instant, sleep};
 
-use super::broker::{Broker, LARGE, batch, build, cluster, millis, options, seconds, within};
+use super::broker::{Broker, LARGE, batch, build, cluster, millis, options, seconds};
 
 fn metrics(broker: &Broker) -> BucketMetrics {
     *broker.storage.metrics().bucket.unwrap()
@@ -93,7 +94,7 @@ async fn a_producer_with_a_small_window_does_not_wait_for_the_bucket() {
         let time = timed(produce_like_java(&broker, &topic.logs, 500)).await;
         let rate = f64::from(500 * partitions * 16_000) / time.as_secs_f64();
         assert!(rate >= required, "{partitions} partitions: {rate} bytes a second");
-        assert!(within(seconds(5), || metrics(&broker).inline_backlog < 8 << 20).await);
+        assert!(within(seconds(5), async || metrics(&broker).inline_backlog < 8 << 20).await);
     }
 }
 
@@ -124,7 +125,7 @@ async fn small_batches_outlast_a_long_outage_of_the_bucket() {
     broker.host.kill();
     let broker = Broker::start(&cluster, &topic, small).await;
     assert_eq!(broker.numbers(topic.logs[9]).await, Vec::from_iter(0..rounds));
-    assert!(within(seconds(700), || metrics(&broker).inline_backlog == 0).await);
+    assert!(within(seconds(700), async || metrics(&broker).inline_backlog == 0).await);
     assert_eq!(broker.numbers(topic.logs[0]).await, Vec::from_iter(0..rounds));
 }
 
@@ -140,7 +141,7 @@ async fn a_broker_that_stops_without_the_bucket_holds_up_no_small_batches() {
     let stuck = old.append(log, batch(0, LARGE));
     sleep(seconds(8)).await;
     assert!(timed(old.storage.close()).await < seconds(1) && stuck.await.is_err());
-    assert!(within(seconds(1), || new.epoch(log).is_some()).await);
+    assert!(within(seconds(1), async || new.epoch(log).is_some()).await);
     new.write(log, batch(1, 10)).await.unwrap();
 }
 

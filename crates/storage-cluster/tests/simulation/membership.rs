@@ -8,9 +8,10 @@ use ottla_storage_cluster::{
     objects::LifeId,
 };
 use ottla_storage_sim::SimCluster;
+use ottla_testing_internal::within;
 use tokio::time::sleep;
 
-use super::broker::{Broker, LARGE, batch, build, builder, cluster, millis, options, seconds, within};
+use super::broker::{Broker, LARGE, batch, build, builder, cluster, millis, options, seconds};
 
 #[tokio::test(start_paused = true)]
 async fn a_fenced_broker_cannot_write_and_its_successor_has_all_that_was_acknowledged() {
@@ -28,7 +29,7 @@ async fn a_fenced_broker_cannot_write_and_its_successor_has_all_that_was_acknowl
     assert_eq!(new.write(log, batch(8, 10)).await, Err(AppendError::Moved));
 
     old.host.set_frozen(true);
-    assert!(within(seconds(5), || new.shards() == SHARDS).await);
+    assert!(within(seconds(5), async || new.shards() == SHARDS).await);
     assert!(new.epoch(log) > epoch);
     let again = new.write(log, idempotent(1)).await.unwrap();
     assert_eq!((again.base_offset, again.duplicate), (Offset(2), true));
@@ -40,7 +41,7 @@ async fn a_fenced_broker_cannot_write_and_its_successor_has_all_that_was_acknowl
     let (refused, beyond, ()) = tokio::join!(refused, beyond, async { old.host.set_frozen(false) });
     assert_eq!(refused, Err(AppendError::Moved));
     assert!(matches!(beyond, Err(ReadError::Moved)), "{beyond:?}");
-    assert!(within(seconds(1), || old.epoch(log).is_some()).await);
+    assert!(within(seconds(1), async || old.epoch(log).is_some()).await);
     assert_eq!(old.numbers(log).await, [0, 7, 1, 2]);
 }
 
@@ -51,14 +52,14 @@ async fn shards_spread_and_are_handed_over_with_their_pending_batches() {
     for id in 1..=3 {
         brokers.push(Broker::start(&cluster, &topic, options(id)).await);
     }
-    assert!(within(seconds(1), || brokers.iter().map(Broker::shards).eq([342, 341, 341])).await);
+    assert!(within(seconds(1), async || brokers.iter().map(Broker::shards).eq([342, 341, 341])).await);
     let leaving = brokers.remove(0);
     let log = leaving.own_log();
     let pending = leaving.append(log, batch(5, LARGE));
     leaving.storage.close().await.unwrap();
     pending.await.unwrap();
-    assert!(within(millis(200), || brokers.iter().map(Broker::shards).eq([512, 512])).await);
-    assert!(within(millis(200), || brokers[0].cluster().view().nodes.len() == 2).await);
+    assert!(within(millis(200), async || brokers.iter().map(Broker::shards).eq([512, 512])).await);
+    assert!(within(millis(200), async || brokers[0].cluster().view().nodes.len() == 2).await);
     assert_eq!(brokers.iter().find(|it| it.epoch(log).is_some()).unwrap().numbers(log).await, [5]);
 }
 
@@ -75,7 +76,7 @@ async fn a_tenure_delays_the_handover() {
         sleep(seconds(5)).await;
         assert!(tenure.is_over() && new.epoch(log).is_none());
         drop(tenure);
-        assert!(within(millis(200), || new.epoch(log).is_some()).await);
+        assert!(within(millis(200), async || new.epoch(log).is_some()).await);
     });
 }
 
@@ -137,9 +138,11 @@ async fn a_broker_without_the_database_sends_clients_away_and_returns() {
     let broker = Broker::start(&cluster, &topic, options(1)).await;
     broker.host.set_reaches_database(false);
     assert_eq!(broker.write(topic.logs[0], batch(1, 10)).await, Err(AppendError::Moved));
-    assert!(within(seconds(1), || broker.cluster().view().is_outdated).await);
+    assert!(within(seconds(1), async || broker.cluster().view().is_outdated).await);
     broker.host.set_reaches_database(true);
-    assert!(within(seconds(3), || broker.shards() == SHARDS && !broker.cluster().view().is_outdated).await);
+    assert!(
+        within(seconds(3), async || broker.shards() == SHARDS && !broker.cluster().view().is_outdated).await
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -152,12 +155,12 @@ async fn a_broker_that_alone_lacks_the_bucket_gives_up_its_shards() {
     let log = old.own_log();
     old.host.set_reaches_bucket(false);
     let stuck = old.append(log, batch(1, LARGE));
-    assert!(within(seconds(6), || new.shards() == SHARDS).await);
+    assert!(within(seconds(6), async || new.shards() == SHARDS).await);
     assert_eq!(stuck.await, Err(AppendError::Moved));
     new.write(log, batch(2, LARGE)).await.unwrap();
-    assert!(!within(seconds(5), || old.shards() > 0).await);
+    assert!(!within(seconds(5), async || old.shards() > 0).await);
     old.host.set_reaches_bucket(true);
-    assert!(within(seconds(2), || old.shards() == SHARDS / 2).await);
+    assert!(within(seconds(2), async || old.shards() == SHARDS / 2).await);
     assert_eq!(old.numbers(log).await, [2]);
 }
 

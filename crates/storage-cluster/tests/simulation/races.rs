@@ -3,12 +3,13 @@
 use ottla_records::{BatchHeader, Marker, Offset, Outcome, ProducerInstance, Sequence};
 use ottla_storage::{AppendError, Produced, ReadError, ReadRequest, SHARDS, Stamp, Storage, TopicStore};
 use ottla_storage_cluster::Options;
+use ottla_testing_internal::within;
 use tokio::time::sleep;
 
 use super::{
     broker::{
         Broker, CREATED, LARGE, Step, batch, build, builder, cluster, coordinate, millis, options, seconds,
-        tiny, within,
+        tiny,
     },
     upkeep::{assert_becomes_empty, fill},
 };
@@ -39,7 +40,7 @@ async fn a_second_batch_does_not_overtake_a_first_one_that_was_lost_with_its_lif
     let first = broker.append(log, idempotent(0));
     cluster.fail_over();
     assert_eq!(first.await, Err(AppendError::Moved));
-    assert!(within(seconds(1), || broker.epoch(log).is_some()).await);
+    assert!(within(seconds(1), async || broker.epoch(log).is_some()).await);
     assert_eq!(broker.write(log, idempotent(1)).await, Err(AppendError::Moved));
     broker.write(log, idempotent(0)).await.unwrap();
     broker.write(log, idempotent(1)).await.unwrap();
@@ -61,7 +62,7 @@ async fn a_later_batch_does_not_overtake_one_that_was_refused_before_its_shard_c
     // The handler of Produce can refuse a batch before it reaches its log.
     new.cluster().note_refused(log, &idempotent(3, 7).header);
     old.storage.close().await.unwrap();
-    assert!(within(seconds(1), || new.epoch(log).is_some()).await);
+    assert!(within(seconds(1), async || new.epoch(log).is_some()).await);
 
     for id in [1, 3] {
         let early = new.write(log, idempotent(id, 8)).await;
@@ -126,7 +127,7 @@ async fn a_refused_marker_does_not_refuse_the_first_batch_of_its_producer() {
     let marker = Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep };
     assert_eq!(new.storage.append_marker(new.logs[&log].clone(), marker).await, Err(AppendError::Moved));
     old.storage.close().await.unwrap();
-    assert!(within(seconds(1), || new.epoch(log).is_some()).await);
+    assert!(within(seconds(1), async || new.epoch(log).is_some()).await);
     coordinate(&cluster, &topic, producer, Step::Add(log)).await;
     new.write(log, build(builder(producer, 0).transactional(), 0, 10, 1)).await.unwrap();
 }
@@ -216,18 +217,18 @@ async fn a_segment_has_no_gap_if_its_shard_leaves_and_returns_during_a_merge() {
 
     // Another owner joins the first two runs of its logs, and leaves the third in its place.
     let other = Broker::start(&cluster, &topic, Options { merge_objects: 2, ..options(2) }).await;
-    assert!(within(seconds(5), || cluster.rows().merged > 0).await);
+    assert!(within(seconds(5), async || cluster.rows().merged > 0).await);
     other.storage.close().await.unwrap();
-    assert!(within(seconds(1), || broker.shards() == SHARDS).await);
+    assert!(within(seconds(1), async || broker.shards() == SHARDS).await);
     broker.host.set_stalled_keys(None);
 
-    assert!(within(seconds(5), || cluster.rows().segments == topic.logs.len()).await);
+    assert!(within(seconds(5), async || cluster.rows().segments == topic.logs.len()).await);
     assert_eq!(cluster.check().await.unwrap().problems, [].into());
     for log in &topic.logs {
         assert_eq!(broker.numbers(*log).await, [0, 1, 2]);
     }
     // The segments that were uploaded for shards that had left are deleted.
-    assert!(within(seconds(30), || cluster.keys().len() == topic.logs.len()).await);
+    assert!(within(seconds(30), async || cluster.keys().len() == topic.logs.len()).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -253,5 +254,5 @@ async fn a_dropped_download_leaves_no_block_in_the_cache() {
     let (log, second) = (&broker.logs[&log], ReadRequest::new(Offset(1), 1));
     assert!(log.read_now(second).unwrap().is_none());
     log.prepare_read(second);
-    assert!(within(seconds(1), || log.read_now(second).unwrap().is_some()).await);
+    assert!(within(seconds(1), async || log.read_now(second).unwrap().is_some()).await);
 }

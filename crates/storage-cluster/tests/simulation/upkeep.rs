@@ -7,9 +7,10 @@ use ottla_records::{BatchBuilder, BatchHeader, BatchMut, LogId, NewRecord, Offse
 use ottla_storage::{AppendError, LogSettings, Produced, ReadError, ReadRequest, Stamp, Storage};
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
+use ottla_testing_internal::within;
 use tokio::time::sleep;
 
-use super::broker::{Broker, CREATED, LARGE, batch, cluster, millis, options, seconds, tiny, within};
+use super::broker::{Broker, CREATED, LARGE, batch, cluster, millis, options, seconds, tiny};
 
 /// Writes 40 batches of about 500 bytes, and waits until most are in segments.
 pub async fn fill(broker: &Broker, log: LogId) {
@@ -20,7 +21,7 @@ pub async fn fill(broker: &Broker, log: LogId) {
 }
 
 pub async fn assert_becomes_empty(cluster: &SimCluster) {
-    let is_empty = || cluster.keys().is_empty() && cluster.rows() == RowCounts::default();
+    let is_empty = async || cluster.keys().is_empty() && cluster.rows() == RowCounts::default();
     assert!(within(seconds(40), is_empty).await, "{:?}, {:?}", cluster.rows(), cluster.keys());
 }
 
@@ -70,7 +71,7 @@ async fn orphans_and_replaced_objects_leave_the_bucket_after_the_delay() {
     broker.host.set_reaches_database(false);
     let before = cluster.keys().len();
     drop(broker.append(log, batch(40, LARGE)));
-    assert!(within(seconds(1), || cluster.keys().len() > before).await);
+    assert!(within(seconds(1), async || cluster.keys().len() > before).await);
     broker.host.kill();
 
     let broker = Broker::start(&cluster, &topic, tiny(1)).await;
@@ -98,7 +99,7 @@ async fn runs_beside_a_lost_row_are_merged_only_once() {
     // Calls must take time, or endless merging would stop the simulated clock.
     cluster.set_faults(Faults { latency: millis(10), ..Faults::default() });
     let _broker = Broker::start(&cluster, &topic, uploading()).await;
-    assert!(within(seconds(10), || cluster.rows().merged > 0).await, "{:?}", cluster.rows());
+    assert!(within(seconds(10), async || cluster.rows().merged > 0).await, "{:?}", cluster.rows());
     sleep(seconds(3)).await;
     assert_eq!(cluster.rows(), RowCounts { merged: 1, dead: 2, ..RowCounts::default() });
     assert!(cluster.check().await.unwrap().problems[&log].contains("no row has the offsets from 1"));

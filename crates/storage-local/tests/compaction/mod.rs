@@ -11,7 +11,7 @@ use model::{EAGER, HOUR, Model, ROOT, Running, last, values};
 use ottla_records::Offset;
 use ottla_storage::{Compaction, Disk, Log, LogSettings, ManualClock, ReadRequest, TimeQuery};
 use ottla_storage_memory::conformance;
-use ottla_testing_internal::{FailingDisk, Failure, NOTHING, PowerCut, SimDisk};
+use ottla_testing_internal::{FailingDisk, Failure, NOTHING, PATIENCE, PowerCut, SimDisk, within};
 use tokio::time::sleep;
 
 fn seeds(default: u64) -> Range<u64> {
@@ -118,7 +118,7 @@ async fn a_disk_that_fails_at_any_step_loses_no_value() {
         let during = Running::open(failing.clone(), &it.clock);
         failing.fail_after(at);
         during.compact(EAGER);
-        during.store.wait_until(|| failing.has_failed()).await;
+        assert!(within(PATIENCE, async || failing.has_failed()).await);
         let _ = during.store.try_close();
         let after = Running::open(disk, &it.clock);
         model.check(&after.read().await.0);
@@ -134,12 +134,12 @@ async fn a_full_disk_at_the_commit_of_a_swap_only_delays_the_round() {
         .only_below(Path::new("/data/logs"));
     let it = Running::open(full.clone(), &it.clock);
     it.compact(EAGER);
-    it.store.wait_until(|| full.has_failed() && files(&disk, "new") == 0).await;
-    let is_retried = || {
+    assert!(within(PATIENCE, async || full.has_failed() && files(&disk, "new") == 0).await);
+    let is_retried = async || {
         it.clock.advance(Duration::from_secs(1));
         files(&disk, "cleaned") > 0
     };
-    it.store.wait_until(is_retried).await;
+    assert!(within(PATIENCE, is_retried).await);
     it.reach(&model, &last(&model.committed)).await;
     it.store.close();
 }
@@ -147,7 +147,7 @@ async fn a_full_disk_at_the_commit_of_a_swap_only_delays_the_round() {
 #[tokio::test]
 async fn a_slow_reader_finishes_on_the_old_segment() {
     let (disk, it, model) = written(2, 60).await;
-    it.store.wait_until(|| files(&disk, "log") > 2).await;
+    assert!(within(PATIENCE, async || files(&disk, "log") > 2).await);
     let read = conformance::read(it.log.clone(), ReadRequest::new(Offset(0), 1000)).await.unwrap();
     it.compact(EAGER);
     it.reach(&model, &last(&model.committed)).await;
@@ -191,7 +191,7 @@ async fn an_open_transaction_replaces_nothing() {
         model.append(&mut it, 0).await;
     }
     it.compact(EAGER);
-    it.store.wait_until(|| files(&disk, "cleaned") > 0).await;
+    assert!(within(PATIENCE, async || files(&disk, "cleaned") > 0).await);
     linger().await;
     model.check(&it.read().await.0);
     it.store.close();
@@ -215,7 +215,7 @@ async fn markers_go_after_their_records_and_a_cleaned_log_is_found_by_time_and_e
     }
     it.log.set_settings(LogSettings { retention_age: Some(HOUR), ..model::settings(Some(EAGER)) });
     it.clock.advance(HOUR);
-    it.store.wait_until(|| it.log.bounds().log_start == it.log.bounds().high_watermark).await;
+    assert!(within(PATIENCE, async || it.log.bounds().log_start == it.log.bounds().high_watermark).await);
     it.store.close();
 }
 
@@ -229,7 +229,7 @@ async fn a_segment_that_could_not_be_begun_hides_no_records() {
         let mut during = Running::open(full.clone(), &it.clock);
         full.fail_after(at);
         during.compact(EAGER);
-        during.store.wait_until(|| full.has_failed()).await;
+        assert!(within(PATIENCE, async || full.has_failed()).await);
         during.log.set_settings(model::settings(None));
         model.write(&mut during, 30).await;
         during.store.close();
@@ -242,14 +242,14 @@ async fn a_segment_that_could_not_be_begun_hides_no_records() {
 #[tokio::test]
 async fn segments_are_merged_under_retention_too() {
     let (disk, it, model) = written(8, 60).await;
-    it.store.wait_until(|| files(&disk, "log") > 6).await;
+    assert!(within(PATIENCE, async || files(&disk, "log") > 6).await);
     it.log.set_settings(LogSettings {
         retention_age: Some(HOUR),
         segment_bytes: 1 << 20,
         ..model::settings(Some(EAGER))
     });
     it.reach(&model, &last(&model.committed)).await;
-    it.store.wait_until(|| files(&disk, "log") == 2).await;
+    assert!(within(PATIENCE, async || files(&disk, "log") == 2).await);
     it.store.close();
 }
 
@@ -261,7 +261,7 @@ async fn the_end_of_the_log_stays_without_keeping_the_cleaner_busy() {
         expire(&it, &mut model).await;
         linger().await;
     }
-    it.store.wait_until(|| files(&disk, "swap") == 0).await;
+    assert!(within(PATIENCE, async || files(&disk, "swap") == 0).await);
     let renames = || {
         disk.record()
             .ops()

@@ -20,7 +20,7 @@ use ottla_storage_tools::{
     inspect::{self, Impact},
     repair::Repair,
 };
-use ottla_testing_internal::SimDisk;
+use ottla_testing_internal::{PATIENCE, SimDisk, within};
 use tempfile::TempDir;
 
 use super::{
@@ -118,11 +118,12 @@ async fn a_checkpoint_from_before_a_cleaning_is_refused_and_repaired() {
         it.log.set_settings(LogSettings { segment_bytes: first_bytes, ..settings(None) });
         model.write(&mut it, 20).await;
         let count = |extension| files_of(dir.path(), FIRST, extension).len();
-        it.store
-            .wait_until(|| {
+        assert!(
+            within(PATIENCE, async || {
                 dir.path().join("logs/1").exists() && count("log") > usize::from(first_bytes == 1000)
             })
-            .await;
+            .await
+        );
         it.store.close();
         fixture::copy(&checkpoint, older.path());
 
@@ -171,7 +172,9 @@ async fn producers_and_the_cleaner_continue_when_only_cleaned_segments_are_left(
         let (disk, it, mut model) = written(seed, 40).await;
         it.compact(EAGER);
         it.reach(&model, &last(&model.committed)).await;
-        it.store.wait_until(|| super::files(&disk, "cleaned") + 1 == super::files(&disk, "log")).await;
+        assert!(
+            within(PATIENCE, async || super::files(&disk, "cleaned") + 1 == super::files(&disk, "log")).await
+        );
         it.store.close();
         let dir = export(&disk);
         for part in ["checkpoint", "wal"] {
@@ -243,7 +246,7 @@ async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
     let mut it = open_with(dir.path(), options);
     model.write(&mut it, 40).await;
     it.compact(Compaction { delete_retention: Duration::ZERO, ..EAGER });
-    it.store.wait_until(|| dir.path().join(format!("logs/1/{:020}.cleaned", 0)).exists()).await;
+    assert!(within(PATIENCE, async || dir.path().join(format!("logs/1/{:020}.cleaned", 0)).exists()).await);
     for _ in seeds(5) {
         model.write(&mut it, 5).await;
         let (copy, before) = (tempfile::tempdir().unwrap(), it.log.bounds().high_watermark);

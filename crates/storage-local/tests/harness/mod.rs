@@ -162,16 +162,6 @@ impl Store {
         self.store.delete_log(log).await.unwrap();
     }
 
-    pub async fn wait_until(&self, condition: impl Fn() -> bool) {
-        for _ in 0..6000 {
-            if condition() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("it did not happen within a minute");
-    }
-
     pub fn close(self) {
         self.try_close().unwrap();
     }

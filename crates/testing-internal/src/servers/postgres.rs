@@ -14,8 +14,9 @@ use std::{
 
 use rustix::process::{Signal, geteuid};
 
-use super::process::{Process, on_path, wait_until};
+use super::process::{Process, on_path};
 use crate::Authority;
+use crate::eventually;
 
 /// Without `fsync`, the data still survives a kill, because the machine keeps running.
 const SETTINGS: &str = "
@@ -134,7 +135,7 @@ impl PostgresServer {
         standby.start_again();
         self.set("synchronous_standby_names", "*");
         let is_synchronous = || self.sql("postgres", "SELECT sync_state FROM pg_stat_replication") == "sync";
-        assert!(wait_until(is_synchronous), "the standby does not follow:\n{}", standby.log());
+        assert!(eventually(is_synchronous), "the standby does not follow:\n{}", standby.log());
         standby
     }
 

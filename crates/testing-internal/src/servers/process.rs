@@ -7,11 +7,12 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU32, Ordering},
-    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+
+use crate::eventually;
 
 /// Ends a server and deletes its directory when the standard input closes, which is when the test's process ends.
 const WATCHDOG: &str = r#"read -r _; kill -"$1" "$2"; sleep 1; rm -rf "$3""#;
@@ -61,7 +62,7 @@ impl Process {
             .expect("a shell");
         let (server, _) = self.running.insert((server, watchdog));
         let mut has_ended = false;
-        let is_in_time = wait_until(|| {
+        let is_in_time = eventually(|| {
             has_ended = !matches!(server.try_wait(), Ok(None));
             has_ended || is_ready(id)
         });
@@ -83,17 +84,6 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.end(self.fatal);
     }
-}
-
-/// Polls a condition for about a minute. Returns whether it came true.
-#[expect(clippy::disallowed_methods, reason = "another process gives no signal")]
-pub(super) fn wait_until(mut condition: impl FnMut() -> bool) -> bool {
-    (0..3000).any(|_| {
-        condition() || {
-            std::thread::sleep(Duration::from_millis(20));
-            false
-        }
-    })
 }
 
 /// The program of this name on `PATH`.

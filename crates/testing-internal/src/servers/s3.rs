@@ -12,7 +12,8 @@ use std::{
 
 use rustix::process::Signal;
 
-use super::process::{Process, free_address, on_path, wait_until};
+use super::process::{Process, free_address, on_path};
+use crate::eventually;
 
 /// An S3 server with one bucket. The program is `$OTTLA_SEAWEEDFS` if that is set, or else `$OTTLA_MINIO`, or `minio` on `PATH`.
 #[derive(Debug)]
@@ -136,7 +137,7 @@ impl S3Server {
         ]);
         let is_ready =
             || is_answered(filer, &create).unwrap_or(false) && upload.status().expect("curl").success();
-        assert!(wait_until(is_ready), "SeaweedFS stores nothing:\n{}", self.log());
+        assert!(eventually(is_ready), "SeaweedFS stores nothing:\n{}", self.log());
     }
 
     fn start_minio(&mut self) {

@@ -37,17 +37,6 @@ pub fn text(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Waits until a condition is true.
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    for _ in 0..3000 {
-        if is_so() {
-            return;
-        }
-        pause(Duration::from_millis(10));
-    }
-    panic!("not in 30 s: {what}");
-}
-
 #[expect(clippy::disallowed_methods, reason = "a test on sockets and threads")]
 pub fn pause(time: Duration) {
     thread::sleep(time);

@@ -20,7 +20,7 @@ use ottla_protocol::{
 use ottla_records::{BatchHeader, Batches, ProducerEpoch, ProducerId, Sequence};
 use ottla_storage::{AppendError, ManualClock, Produced, Stamp, StateStoreError};
 use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
-use ottla_testing_internal::{Setup, TestBroker, TestClient};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use self::producer::{Producer, added};
 use crate::{
@@ -41,14 +41,6 @@ fn start(options: MemoryOptions, settings: &[&str]) -> (TestBroker, TestClient, 
 
 fn usual() -> (TestBroker, TestClient, Topic, Arc<ManualClock>) {
     start(MemoryOptions::default(), members::AT_ONCE)
-}
-
-#[expect(clippy::disallowed_methods, reason = "the broker works in the background")]
-fn until(mut is_done: impl FnMut() -> bool) {
-    assert!((0..6000).any(|_| is_done() || {
-        thread::sleep(Duration::from_millis(10));
-        false
-    }));
 }
 
 fn fetching(version: i16, topic: &Topic, partition: i32) -> FetchRequest {
@@ -232,12 +224,12 @@ fn transactions_time_out_and_ids_expire() {
     let it = Producer::start(client, "a");
     it.send(client, 12, topic, 0, 0).unwrap();
     clock.advance(Duration::from_secs(61));
-    until(|| read(client, topic, 0) == (2, vec![0]));
+    assert!(eventually(|| read(client, topic, 0) == (2, vec![0])));
     assert_eq!(it.end(client, 5, true), Err(Code::PRODUCER_FENCED));
     let it = it.end(client, 5, false).unwrap();
     assert_eq!(it.epoch, 1);
     clock.advance(Duration::from_secs(8 * 24 * 3600));
-    until(|| describe(client, "a").error_code == Code::TRANSACTIONAL_ID_NOT_FOUND);
+    assert!(eventually(|| describe(client, "a").error_code == Code::TRANSACTIONAL_ID_NOT_FOUND));
     assert_eq!(it.send(client, 12, topic, 0, 0), Err(Code::INVALID_PRODUCER_ID_MAPPING));
     assert_ne!(it.init(client, 5, 1000).unwrap().id, it.id);
 }
@@ -266,7 +258,7 @@ fn a_client_that_does_not_read_holds_no_lock() {
     });
     thread::park_timeout(Duration::from_millis(500));
     clock.advance(Duration::from_secs(61));
-    until(|| read(client, topic, 0) == (2, vec![0]));
+    assert!(eventually(|| read(client, topic, 0) == (2, vec![0])));
     assert_eq!(Producer::start(client, "a").epoch, 2);
     assert_eq!(client.call(0, &ListTransactionsRequest::default()).transaction_states.len(), 1);
 }
@@ -363,10 +355,10 @@ fn a_full_disk_delays_a_decision_or_its_markers() {
     assert_eq!((storage.waiting(), &*describe(client, "a").transaction_state), (0, "Ongoing"));
     storage.groups().fail_changes(None);
     let refuse_markers = |client: &TestClient| {
-        until(|| {
+        assert!(eventually(|| {
             storage.fail(&AppendError::DiskFull);
             client.has_answer()
-        })
+        }))
     };
     let sent = client.send(3, &it.ending(true));
     refuse_markers(client);
@@ -374,10 +366,10 @@ fn a_full_disk_delays_a_decision_or_its_markers() {
     let sent = client.send(3, &it.adding(3, "t", &[1]));
     refuse_markers(client);
     assert_eq!(added(client.receive(sent)), [Code::CONCURRENT_TRANSACTIONS]);
-    until(|| {
+    assert!(eventually(|| {
         storage.commit();
         read(client, topic, 0).0 == 1
-    });
+    }));
     assert_eq!(&*describe(client, "a").transaction_state, "CompleteCommit");
 }
 
@@ -388,13 +380,13 @@ fn a_decision_waits_for_batches_that_have_no_answer_yet() {
     let it = Producer::start(client, "a");
     let _ = client.send(12, &ProduceRequest { acks: 0, ..it.sending(12, topic, 0, 0) });
     let ending = client.send(5, &it.ending(true));
-    until(|| broker.memory_storage().waiting() > 0);
+    assert!(eventually(|| broker.memory_storage().waiting() > 0));
     let mut other = broker.client();
     assert!((0..50).all(|_| read(&mut other, topic, 0).0 == 0 && broker.memory_storage().waiting() == 1));
-    until(|| {
+    assert!(eventually(|| {
         broker.memory_storage().commit();
         client.has_answer()
-    });
+    }));
     assert_eq!((client.receive(ending).error_code, read(client, topic, 0)), (Code::NONE, (2, vec![])));
 }
 

@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, thread, time::Duration};
 
 use ottla_storage::AppendError;
 use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
-use ottla_testing_internal::TestBroker;
+use ottla_testing_internal::{TestBroker, eventually};
 
 use super::{VERSIONS, narrow, persistent, transient};
 use crate::{
     client::{Client, Got, Hello, Message, PUBACK, PUBCOMP, PUBREC, PUBREL, property},
-    support::{connect, publish, settle, setup, start, start_with_clock, subscriber, until},
+    support::{connect, publish, settle, setup, start, start_with_clock, subscriber},
 };
 
 #[test]
@@ -179,16 +179,16 @@ fn a_failed_write_ends_the_connection_without_an_acknowledgement() {
     let storage = MemoryStorage::new(MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() });
     let broker = TestBroker::over(storage, &setup(&[]));
     // The server takes clients after its first checkpoint.
-    until(|| broker.memory_storage().waiting() > 0);
+    assert!(eventually(|| broker.memory_storage().waiting() > 0));
     broker.memory_storage().commit();
     for (version, farewell) in [(4, Got::Closed), (5, Got::Disconnect(0x89))] {
         let mut client = transient(&broker, version, "p");
         client.send_message(&Message::new("a", "", 1));
         let answer = thread::spawn(move || client.receive());
-        until(|| {
+        assert!(eventually(|| {
             broker.memory_storage().fail(&AppendError::DiskFull);
             answer.is_finished()
-        });
+        }));
         assert_eq!(answer.join().unwrap(), farewell);
     }
 }

@@ -5,6 +5,7 @@ use ottla_protocol::messages::{
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
+use ottla_testing_internal::eventually;
 
 use super::*;
 
@@ -33,7 +34,9 @@ fn resets_show_in_the_lag_at_once() {
         offsets[0],
         json!({"topic": "t", "partition": 1, "offset": 5, "end": 5, "lag": 0, "lag_ms": 0})
     );
-    eventually(|| web.get(path)["items"][0]["lag_ms"].as_i64().is_some_and(|ms| (1..600_000).contains(&ms)));
+    assert!(eventually(|| web.get(path)["items"][0]["lag_ms"]
+        .as_i64()
+        .is_some_and(|ms| (1..600_000).contains(&ms))));
     assert_eq!(web.call("DELETE", "/api/v1/groups/a%2Fb", &Value::Null).0, 200);
     assert_eq!((web.status(path), &web.get("/api/v1/groups")["total"]), (404, &json!(0)));
 }
@@ -87,5 +90,5 @@ fn members_of_both_protocols_show_and_prevent_changes() {
         );
         assert_eq!(web.call("DELETE", path, &Value::Null).0, 409);
     }
-    eventually(|| column(&web.get("/api/v1/groups")["items"], "/members") == json!([1, 1]));
+    assert!(eventually(|| column(&web.get("/api/v1/groups")["items"], "/members") == json!([1, 1])));
 }

@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use ottla_testing_internal::eventually;
+
 use super::*;
 use crate::http::traffic::{commit, scrape};
 
@@ -84,7 +86,7 @@ fn slow_uploads_leave_a_quarter_of_the_memory_for_responses() {
     };
     // Each counts 1.2 MiB, and the share has 8 MiB.
     let _held = [(); 4].map(|()| upload());
-    eventually(|| used() >= 4 * (3 * 512_000 - (256 << 10)));
+    assert!(eventually(|| used() >= 4 * (3 * 512_000 - (256 << 10))));
     let mut status = [0; 12];
     upload().read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 503");
@@ -103,7 +105,7 @@ fn the_list_of_groups_ends_at_its_share_of_memory() {
     for number in 0..70 {
         commit(&mut client, &format!("{number:02}{}", "g".repeat(32_000)), "t", 0);
     }
-    eventually(|| web.get("/api/v1/findings").to_string().contains("only the first 65 groups"));
+    assert!(eventually(|| web.get("/api/v1/findings").to_string().contains("only the first 65 groups")));
     let last = web.get("/api/v1/groups?order=desc&limit=1");
     assert!(last["total"] == 65 && last["items"][0]["id"].as_str().unwrap().starts_with("64"));
 }

@@ -11,7 +11,6 @@ mod topics;
 use std::{
     io::{BufRead, BufReader},
     thread,
-    time::Duration,
 };
 
 use serde_json::{Value, json};
@@ -51,12 +50,4 @@ fn read(web: &Web, topic: &str, query: &str) -> (Value, Value) {
 /// One field of each element.
 fn column(list: &Value, pointer: &str) -> Value {
     list.as_array().unwrap().iter().map(|it| it.pointer(pointer).cloned()).collect()
-}
-
-#[track_caller]
-fn eventually(mut is_done: impl FnMut() -> bool) {
-    assert!((0..1500).any(|_| {
-        thread::park_timeout(Duration::from_millis(20));
-        is_done()
-    }));
 }

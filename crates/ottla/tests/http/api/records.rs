@@ -9,6 +9,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use ottla_testing_internal::eventually;
 
 use super::*;
 
@@ -150,10 +151,10 @@ fn gaps_of_compaction_are_crossed() {
             (0..500).map(|at| json!({"key": if at == 7 { first } else { "same" }, "value": "old"})).collect(),
         );
     }
-    eventually(|| {
+    assert!(eventually(|| {
         send(&web, "t", json!([{"key": "same", "value": "new".repeat(30_000)}]));
         read(&web, "t", "value=old&limit=3").0[2].is_null()
-    });
+    }));
     check(&web, "value=old", "offset", [7, 1507]);
 }
 
@@ -171,7 +172,7 @@ fn followers_get_new_records_and_free_their_place() {
     let others = Vec::from_iter((0..15).map(|_| lines(&web, "t", "follow=true")));
     assert_eq!(web.status("/api/v1/topics/t/records"), 429);
     drop(others);
-    eventually(|| web.status("/api/v1/topics/t/records") == 200);
+    assert!(eventually(|| web.status("/api/v1/topics/t/records") == 200));
     web.call("DELETE", "/api/v1/topics/t", &Value::Null);
     assert_eq!(tail.next().unwrap()["reason"], "error");
 }

@@ -2,6 +2,8 @@
 
 use std::{io::Write, net::TcpListener};
 
+use ottla_testing_internal::eventually;
+
 use super::*;
 
 #[test]
@@ -18,7 +20,7 @@ fn records_are_decoded_and_a_silent_registry_stalls_no_page() {
             BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
             write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
         });
-        eventually(|| read(&web, "t", "").0[0]["value"]["decoded"] == "42");
+        assert!(eventually(|| read(&web, "t", "").0[0]["value"]["decoded"] == "42"));
     });
     send(&web, "t", json!([{"value": "\0\0\0\0\x02\x54"}]));
     let error = read(&web, "t", "").0[0]["value"]["decode_error"].to_string();

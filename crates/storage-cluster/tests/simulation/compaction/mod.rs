@@ -16,11 +16,10 @@ use ottla_storage::{
 };
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{RowCounts, SimCluster};
+use ottla_testing_internal::within;
 use tokio::time::sleep;
 
-use super::broker::{
-    Broker, CREATED, Step, builder, cluster, coordinate, millis, options, seconds, tiny, within,
-};
+use super::broker::{Broker, CREATED, Step, builder, cluster, coordinate, millis, options, seconds, tiny};
 
 const PACE: CleanerPace = CleanerPace { backoff: millis(200), bytes_per_second: f64::MAX };
 const EAGER: Compaction =
@@ -108,7 +107,7 @@ async fn offsets(broker: &Broker, log: LogId) -> Vec<i64> {
 /// The rows name every offset, and the bucket soon has nothing else.
 async fn assert_tidy(cluster: &SimCluster) {
     assert_eq!(cluster.check().await.unwrap().problems, [].into());
-    let is_tidy = || {
+    let is_tidy = async || {
         let RowCounts { uploaded, merged, segments, dead, .. } = cluster.rows();
         (cluster.keys().len(), dead) == (uploaded + merged + segments, 0)
     };
@@ -224,7 +223,7 @@ async fn many_keys_take_several_rounds_within_the_memory_and_the_pace() {
     for first in (0..2000).step_by(100) {
         write(&broker, log, first..first + 100).await;
     }
-    assert!(within(seconds(2), || cluster.rows().segments > segments).await);
+    assert!(within(seconds(2), async || cluster.rows().segments > segments).await);
     broker.storage.set_cleaner_pace(PACE);
     sleep(seconds(5)).await;
     assert_eq!(offsets(&broker, log).await, Vec::from_iter(4000..6000));

@@ -7,10 +7,11 @@ use ottla_storage::{Compaction, Random, SeededRandom, Storage, TopicRow, TopicSt
 use ottla_storage_cluster::Options;
 use ottla_storage_memory::conformance::topic;
 use ottla_storage_sim::{Faults, SimCluster};
+use ottla_testing_internal::within;
 use tokio::time::sleep;
 
 use super::{EAGER, Entry, assert_tidy, build, compact, consume};
-use crate::simulation::broker::{Broker, Step, builder, coordinate, millis, seconds, tiny, within};
+use crate::simulation::broker::{Broker, Step, builder, coordinate, millis, seconds, tiny};
 
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
@@ -97,14 +98,14 @@ impl Run {
         if !records.is_empty() {
             coordinate(&self.cluster, &self.topic, ProducerInstance::new(at as i64, 0), Step::End(outcome))
                 .await;
-            assert!(within(seconds(2), || self.cluster.rows().markers == 0).await);
+            assert!(within(seconds(2), async || self.cluster.rows().markers == 0).await);
             self.committed.extend(records.into_iter().filter(|_| outcome == Outcome::Commit));
         }
     }
 
     /// Mostly in the middle of a round. The next owner has other sizes, so it joins or splits the segments.
     async fn replace_owner(&mut self, step: u32) {
-        within(seconds(1), || self.broker.storage.metrics().memory.compaction > 0).await;
+        _ = within(seconds(1), async || self.broker.storage.metrics().memory.compaction > 0).await;
         sleep(millis(self.below(400) as u64)).await;
         if self.below(3) == 0 {
             self.broker.storage.close().await.unwrap();
@@ -112,7 +113,7 @@ impl Run {
         self.broker.host.kill();
         let options = Options { segment_bytes: [400, 1000, 4000][self.below(3)], ..tiny(step as i32 + 2) };
         self.broker = Broker::start(&self.cluster, &self.topic, options).await;
-        assert!(within(seconds(5), || self.broker.shards() == 1024).await);
+        assert!(within(seconds(5), async || self.broker.shards() == 1024).await);
         compact(&self.broker, Compaction { dirty_ratio: [0.0, 0.01][self.below(2)], ..EAGER });
     }
 

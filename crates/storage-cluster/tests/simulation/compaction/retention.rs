@@ -3,11 +3,12 @@
 use ottla_records::{BatchBuilder, Compression, Offset, TimestampMs};
 use ottla_storage::{CleanerPace, LogSettings, Storage};
 use ottla_storage_cluster::Options;
+use ottla_testing_internal::within;
 use tokio::time::sleep;
 
 use super::{EAGER, PACE, assert_tidy, build_at, offsets, write};
 use crate::simulation::{
-    broker::{Broker, CREATED, cluster, options, seconds, tiny, within},
+    broker::{Broker, CREATED, cluster, options, seconds, tiny},
     upkeep::assert_becomes_empty,
 };
 
@@ -70,7 +71,7 @@ async fn a_long_round_passes_the_segments_that_retention_has_deleted_meanwhile()
     let size = broker.logs[&log].size();
     broker.logs[&log].set_settings(compacted());
     broker.storage.set_cleaner_pace(CleanerPace { bytes_per_second: size as f64 / 200.0, ..PACE });
-    assert!(within(seconds(1), || broker.storage.metrics().memory.compaction > 0).await);
+    assert!(within(seconds(1), async || broker.storage.metrics().memory.compaction > 0).await);
     sleep(seconds(21)).await;
     broker.logs[&log].set_settings(LogSettings { retention_bytes: Some(size / 10 * 3), ..compacted() });
 

@@ -25,6 +25,7 @@ use ottla_storage::{Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
 use ottla_storage_memory::conformance::topic;
 use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
+use ottla_testing_internal::within;
 use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,
@@ -32,7 +33,7 @@ use tokio::{
 };
 
 use self::history::{Anomaly, History};
-use super::broker::{Broker, millis, seconds, tiny, within};
+use super::broker::{Broker, millis, seconds, tiny};
 
 /// `.ci/long` tries forty times as many.
 const DEFAULT_SEEDS: u64 = 50;
@@ -135,12 +136,12 @@ async fn play(run: &Arc<Run>, faults: Faults) {
     run.is_ending.store(true, Ordering::Relaxed);
     run.cluster.set_faults(Faults::default());
     tasks.join_all().await;
-    within(RECOVERY_MAX, || run.cluster.rows().markers == 0).await;
+    _ = within(RECOVERY_MAX, async || run.cluster.rows().markers == 0).await;
 
     // A new process reads everything, so that only the rows and the bucket count.
     (0..BROKERS).for_each(|place| faults::kill(run, place));
     let broker = faults::start(run, 0).await;
-    within(RECOVERY_MAX, || broker.shards() == ottla_storage::SHARDS).await;
+    _ = within(RECOVERY_MAX, async || broker.shards() == ottla_storage::SHARDS).await;
     for log in &run.topic.logs {
         clients::read_to_the_end(run, &broker, *log).await;
     }
@@ -150,7 +151,7 @@ async fn play(run: &Arc<Run>, faults: Faults) {
     for log in broker.logs.values() {
         let _ = broker.storage.delete_records(log, log.bounds().high_watermark).await;
     }
-    let is_empty = || run.cluster.keys().is_empty() && run.cluster.rows() == RowCounts::default();
+    let is_empty = async || run.cluster.keys().is_empty() && run.cluster.rows() == RowCounts::default();
     if !within(RECOVERY_MAX / 2, is_empty).await {
         run.report(Anomaly::Leftover, format!("{:?}, {:?}", run.cluster.rows(), run.cluster.keys()));
     }
