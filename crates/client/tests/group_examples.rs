@@ -6,7 +6,6 @@
 use std::{
     env,
     future::pending,
-    io::{BufRead, BufReader},
     process::{Command, Stdio},
     sync::{
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -17,7 +16,7 @@ use std::{
 };
 
 use ottla_client::{ErrorKind, Kafka, Record, admin::NewTopic, block_on, consumer::StartAt};
-use ottla_testing_internal::TestBroker;
+use ottla_testing_internal::{Process, Signal, TestBroker};
 use tokio::sync::oneshot;
 
 #[allow(dead_code, reason = "its main is for the command line")]
@@ -151,21 +150,14 @@ fn the_service_finishes_commits_and_leaves_on_sigterm() {
     }
     let (_broker, address, kafka) = start(1);
     produce(&kafka, 0, "tea", 1000);
-    let mut service = Command::new(env::current_exe().unwrap())
-        .arg("on_sigterm")
-        .env(BROKER, address)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let (mut started, mut finished) = (0, 0);
-    for line in BufReader::new(service.stdout.take().unwrap()).lines().map(Result::unwrap) {
-        started += i64::from(line.contains("started partition"));
-        finished += i64::from(line.contains("finished partition"));
-        if line == "started partition 0 at 2" {
-            let kill = format!("kill -TERM {}", service.id());
-            assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
-        }
-    }
+    let mut command = Command::new(env::current_exe().unwrap());
+    let mut service =
+        Process::spawn(command.arg("on_sigterm").env(BROKER, address).stdout(Stdio::piped())).unwrap();
+    let mut output = service.read_until(&|line| line == "started partition 0 at 2").unwrap();
+    service.signal(Signal::TERM).unwrap();
+    output += &service.read_to_end().unwrap();
+    let [started, finished] =
+        ["started partition", "finished partition"].map(|it| output.matches(it).count() as i64);
     assert!(service.wait().unwrap().success());
     assert!((3..1000).contains(&started), "{started}");
     assert_eq!((finished, committed(&kafka, 0)), (started, started));

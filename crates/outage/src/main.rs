@@ -6,14 +6,13 @@
 //! |---|---|
 //! | `options` | the command line |
 //! | `run` | the steps of a run, and its limits |
-//! | `brokers`, `child_process`, `roles` | brokers and proxies as separate processes, and their faults |
+//! | `brokers`, `roles` | brokers and proxies as separate processes, and their faults |
 //! | `load`, `ledger` | offering records, and storing their reported outcomes |
 //! | `meter`, `log` | measuring the process every second |
 //! | `judge`, `reader` | comparing the logs with the reported outcomes |
 //! | `verdict` | the final output |
 
 mod brokers;
-mod child_process;
 mod error;
 mod judge;
 mod ledger;

@@ -2,7 +2,6 @@
 //! memory is not measured.
 
 use std::{
-    fmt::Display,
     io::{self, BufRead, Write},
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -13,10 +12,12 @@ use ottla_testing::{Cluster, Direction, Proxy};
 use ottla_testing_internal::{Setup, TestBroker};
 
 use crate::{
-    child_process::{DONE, LISTENING},
     error::{Doing, Result},
     load::{PARTITIONS, TOPIC},
 };
+
+/// The reply of a process after it has executed a command.
+pub const DONE: &str = "done";
 
 /// The role of a child process.
 #[derive(Clone, Debug, Subcommand)]
@@ -111,13 +112,12 @@ fn proxies(count: usize, bytes_per_second: u64) -> Result<()> {
     })
 }
 
-/// Prints the addresses, and then executes one command per line until standard input ends.
-fn obey<A: Display>(
-    addresses: impl IntoIterator<Item = A>,
+/// Prints the addresses as `ottla serve` does, and then executes one command per line until standard input ends.
+fn obey(
+    addresses: impl IntoIterator<Item = SocketAddr>,
     mut act: impl FnMut(&str, &str) -> bool,
 ) -> Result<()> {
-    let addresses: Vec<String> = addresses.into_iter().map(|address| address.to_string()).collect();
-    say(&format!("{LISTENING}{}", addresses.join(",")))?;
+    addresses.into_iter().try_for_each(|address| say(&format!("listening on {address}")))?;
     for line in io::stdin().lock().lines() {
         let line = line.doing("standard input")?;
         let (command, rest) = line.split_once(' ').unwrap_or((&line, ""));

@@ -7,14 +7,14 @@ use std::{
     io::{BufRead, BufReader},
     net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use ottla_testing_internal::{PATIENCE, Process, Signal, within};
 use tempfile::TempDir;
 
-use crate::{Options, disk::Disk, load::wait_until};
+use crate::{Options, disk::Disk};
 
 /// The broker's `--memory`, in bytes.
 pub const BUDGET: u64 = 64 << 20;
@@ -50,7 +50,7 @@ pub struct Broker<'a> {
     options: &'a Options,
     /// The files that must stay writable while the disk is full.
     files: TempDir,
-    child: RefCell<Option<Child>>,
+    child: RefCell<Option<Process>>,
 }
 
 impl<'a> Broker<'a> {
@@ -89,26 +89,26 @@ impl<'a> Broker<'a> {
         command.args(self.http.map(|address| format!("--set=http.listen={address}")));
         command.stdin(Stdio::null()).stdout(File::create(self.file("output"))?);
         command.stderr(File::options().create(true).append(true).open(self.log())?);
-        self.child.replace(Some(command.spawn().context("cannot run prlimit")?));
-        let listens = || fs::read_to_string(self.file("output")).is_ok_and(|it| it.contains("listening on"));
-        wait_until(listens).await.context("the broker did not start")
+        self.child.replace(Some(Process::spawn(&mut command)?));
+        let listens =
+            async || fs::read_to_string(self.file("output")).is_ok_and(|it| it.contains("listening on"));
+        ensure!(within(PATIENCE, listens).await, "the broker did not start");
+        Ok(())
     }
 
     /// Ends the process with SIGKILL.
     pub fn kill(&self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.child.take();
     }
 
     /// Ends the process with SIGTERM. Fails unless it exits with code 0.
     pub async fn stop(&self) -> Result<()> {
         let mut child = self.child.take().context("the broker is not running")?;
-        kill_process(Pid::from_child(&child), Signal::TERM)?;
-        if wait_until(|| !matches!(child.try_wait(), Ok(None))).await.is_err() {
-            child.kill()?;
-        }
+        child.signal(Signal::TERM)?;
+        ensure!(
+            within(PATIENCE, async || child.status().is_some()).await,
+            "the broker did not stop after SIGTERM"
+        );
         let status = child.wait()?;
         ensure!(status.success(), "the broker did not stop cleanly after SIGTERM: {status}");
         Ok(())
@@ -117,7 +117,7 @@ impl<'a> Broker<'a> {
     /// The id of the process, unless the test has stopped it. Fails if the process has ended by itself.
     pub fn pid(&self) -> Result<Option<u32>> {
         let Some(child) = &mut *self.child.borrow_mut() else { return Ok(None) };
-        match child.try_wait()? {
+        match child.status() {
             Some(status) => bail!("the broker ended by itself: {status}"),
             None => Ok(Some(child.id())),
         }

@@ -9,16 +9,14 @@ use ottla_client::{
     admin::{NewTopic, OffsetSpec},
     consumer::StartAt,
 };
+use ottla_testing_internal::PATIENCE;
 use tokio::{
     io::AsyncWriteExt,
     net::TcpStream,
     time::{sleep, timeout},
 };
 
-use crate::{
-    http,
-    load::{Load, PATIENCE},
-};
+use crate::{http, load::Load};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// An ApiVersions request of version 0, with its length.

@@ -3,13 +3,12 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
+use ottla_testing_internal::PATIENCE;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::timeout,
 };
-
-use crate::load::PATIENCE;
 
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 

@@ -2,12 +2,13 @@
 
 use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 use fastrand::Rng;
 use ottla_client::Kafka;
+use ottla_testing_internal::{PATIENCE, within};
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 use crate::{
@@ -17,19 +18,6 @@ use crate::{
     report::Report,
     writers,
 };
-
-/// The time after which a broker without a fault counts as hanging.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Polls a condition. Fails after [`PATIENCE`].
-pub async fn wait_until(mut condition: impl FnMut() -> bool) -> Result<()> {
-    let wait = async {
-        while !condition() {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(PATIENCE, wait).await.ok().with_context(|| format!("waited for {PATIENCE:?}"))
-}
 
 /// The clients of a run.
 pub struct Load {
@@ -117,7 +105,7 @@ impl Load {
     pub async fn await_progress(&self) -> Result<()> {
         let sent: Vec<u64> = self.lanes.iter().map(|lane| lane.sent.get()).collect();
         for (lane, sent) in self.lanes.iter().zip(sent) {
-            wait_until(|| lane.read.get() > sent).await.with_context(|| stuck(lane))?;
+            ensure!(within(PATIENCE, async || lane.read.get() > sent).await, stuck(lane));
         }
         Ok(())
     }
@@ -126,10 +114,11 @@ impl Load {
     pub async fn drain(&self) -> Result<()> {
         self.is_paused.set(true);
         for lane in &self.lanes {
-            let is_drained = || lane.sent == lane.acknowledged && lane.read == lane.acknowledged;
-            wait_until(is_drained).await.with_context(|| stuck(lane))?;
+            let is_drained = async || lane.sent == lane.acknowledged && lane.read == lane.acknowledged;
+            ensure!(within(PATIENCE, is_drained).await, stuck(lane));
         }
-        wait_until(|| !self.has_extra_topic.get()).await.context("a topic was not deleted")
+        ensure!(within(PATIENCE, async || !self.has_extra_topic.get()).await, "a topic was not deleted");
+        Ok(())
     }
 }
 

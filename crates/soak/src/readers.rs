@@ -8,11 +8,12 @@ use ottla_client::{
     config::{GroupProtocol, IsolationLevel, OffsetReset},
     consumer::StartAt,
 };
+use ottla_testing_internal::PATIENCE;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
     lane::{Kind, Lane},
-    load::{Load, PATIENCE},
+    load::Load,
     sequence::{Sequence, number},
 };
 

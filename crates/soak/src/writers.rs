@@ -5,11 +5,12 @@ use std::{ops::Range, rc::Rc};
 use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
 use ottla_client::{ErrorKind, TransactionalProducer, producer::CommitError};
+use ottla_testing_internal::PATIENCE;
 use tokio::time::sleep;
 
 use crate::{
     lane::{Kind, Lane},
-    load::{Load, PATIENCE},
+    load::Load,
 };
 
 /// Writes to a lane with an idempotent producer. It retries for longer than any fault, so no record may fail.

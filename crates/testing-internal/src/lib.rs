@@ -1,4 +1,4 @@
-//! Test support for the workspace.
+//! The test kit of the workspace.
 //!
 //! - [`TestBroker`] is a complete broker in the test's own process.
 //! - [`Security`] starts one with TLS or SASL.
@@ -8,27 +8,41 @@
 //! - [`PowerCut`] uses such a record to compute what a disk may contain after a power failure.
 //! - [`SimMachine`] does the same for a whole broker, including its state database.
 //! - [`FailingDisk`] fails at a chosen operation.
+//! - [`Process`] is a child process that ends with its test.
 //! - [`servers`] starts Postgres and an S3 server.
 //! - [`eventually`] and [`within`] wait for a condition.
 //! - [`time_limit`] checks a promise of speed only on an idle machine.
 
+#[cfg(feature = "broker")]
 mod broker;
 mod client;
+#[cfg(feature = "broker")]
 mod failing_disk;
+#[cfg(feature = "broker")]
 mod power_cut;
+mod process;
+#[cfg(feature = "broker")]
 mod security;
 pub mod servers;
+#[cfg(feature = "broker")]
 mod sim_disk;
+#[cfg(feature = "broker")]
 mod sim_machine;
 mod times;
+#[cfg(feature = "broker")]
 mod tls;
 
-pub use broker::{Setup, TestBroker};
 pub use client::{Sent, TestClient, request_frame};
-pub use failing_disk::{FailingDisk, Failure};
-pub use power_cut::{Forgets, NOTHING, PowerCut, Recording};
-pub use security::Security;
-pub use sim_disk::{Data, Image, Op, SimDisk};
-pub use sim_machine::{MachineImage, MachineRecording, SimMachine};
+pub use process::{Process, Signal, listening_addresses};
 pub use times::{PATIENCE, checks_times, eventually, time_limit, within};
-pub use tls::{Authority, TlsClient};
+
+#[cfg(feature = "broker")]
+pub use self::{
+    broker::{Setup, TestBroker},
+    failing_disk::{FailingDisk, Failure},
+    power_cut::{Forgets, NOTHING, PowerCut, Recording},
+    security::Security,
+    sim_disk::{Data, Image, Op, SimDisk},
+    sim_machine::{MachineImage, MachineRecording, SimMachine},
+    tls::{Authority, TlsClient},
+};

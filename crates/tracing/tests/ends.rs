@@ -9,15 +9,16 @@ mod service;
 
 use std::{
     env,
-    io::{BufRead, BufReader, Read, Write},
+    io::{Read, Write},
     net::TcpStream,
     os::unix::process::ExitStatusExt,
-    process::{Child, ChildStdout, Command, ExitStatus, Stdio},
+    process::{Command, Stdio},
     thread,
     time::Duration,
 };
 
 use ottla_testing::Cluster;
+use ottla_testing_internal::{Process, Signal};
 use ottla_tracing::{Fallback, Sink};
 use tracing::{Level, error, info, info_span};
 use tracing_subscriber::prelude::*;
@@ -26,8 +27,6 @@ use crate::support::{self, LONG, TOPIC, cluster, lines, pause};
 
 /// The environment variable that selects the program to run instead of a test.
 const PROGRAM: &str = "OTTLA_TEST_PROGRAM";
-const SIGTERM: i32 = 15;
-const SIGKILL: i32 = 9;
 
 /// The programs. When run as a test, this does nothing.
 #[test]
@@ -105,63 +104,33 @@ fn ready() {
     pause(LONG);
 }
 
-/// A running program.
-struct Running {
-    child: Child,
-    said: BufReader<ChildStdout>,
+fn start(program: &str, cluster: &Cluster) -> Process {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", "ends::program", "--nocapture"]).env(PROGRAM, program);
+    command.env("BROKERS", cluster.bootstrap_servers()).env("LISTEN", "127.0.0.1:0").env("NO_COLOR", "1");
+    Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null())).unwrap()
 }
 
-impl Running {
-    fn start(program: &str, cluster: &Cluster) -> Self {
-        let mut command = Command::new(env::current_exe().unwrap());
-        command.args(["--exact", "ends::program", "--nocapture"]).env(PROGRAM, program);
-        command.env("BROKERS", cluster.bootstrap_servers()).env("LISTEN", "127.0.0.1:0").env("NO_COLOR", "1");
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let said = BufReader::new(child.stdout.take().unwrap());
-        Self { child, said }
-    }
-
-    /// Waits for a line of output that contains `what`, and returns it.
-    fn wait_for(&mut self, what: &str) -> String {
-        loop {
-            let mut line = String::new();
-            assert_ne!(self.said.read_line(&mut line).unwrap(), 0, "it ended before it said {what}");
-            if line.contains(what) {
-                return line;
-            }
-        }
-    }
-
-    fn end_by(mut self, signal: i32) -> ExitStatus {
-        let sent =
-            Command::new("kill").args([format!("-{signal}"), self.child.id().to_string()]).status().unwrap();
-        assert!(sent.success());
-        self.child.wait().unwrap()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Waits for a line of output that contains `what`, and returns it.
+fn wait_for(program: &mut Process, what: &str) -> String {
+    program.read_until(&|line| line.contains(what)).expect(what).lines().last().unwrap().into()
 }
 
 #[test]
 fn flushed_events_survive_a_kill() {
     let cluster = cluster();
-    let mut program = Running::start("flushes", &cluster);
-    program.wait_for("ready");
-    assert_eq!(Running::end_by(program, SIGKILL).signal(), Some(SIGKILL));
+    let mut program = start("flushes", &cluster);
+    wait_for(&mut program, "ready");
+    assert_eq!(program.end(Signal::KILL).unwrap().signal(), Some(Signal::KILL.as_raw()));
     assert_eq!(cluster.records(TOPIC, 0).len(), 1000);
 }
 
 #[test]
 fn sigterm_loses_nothing_and_ends_the_program() {
     let cluster = cluster();
-    let mut program = Running::start("waits", &cluster);
-    program.wait_for("ready");
-    assert_eq!(Running::end_by(program, SIGTERM).signal(), Some(SIGTERM));
+    let mut program = start("waits", &cluster);
+    wait_for(&mut program, "ready");
+    assert_eq!(program.end(Signal::TERM).unwrap().signal(), Some(Signal::TERM.as_raw()));
     // The event of `before` is logged too.
     assert_eq!(cluster.records(TOPIC, 0).len(), 1001);
 }
@@ -169,8 +138,8 @@ fn sigterm_loses_nothing_and_ends_the_program() {
 #[test]
 fn a_panic_is_logged_before_the_program_goes_on() {
     let cluster = cluster();
-    let mut program = Running::start("panics", &cluster);
-    assert_eq!(program.child.wait().unwrap().code(), Some(7));
+    let mut program = start("panics", &cluster);
+    assert_eq!(program.wait().unwrap().code(), Some(7));
     let lines = lines(&cluster.records(TOPIC, 0));
     assert_eq!(lines.len(), 2);
     assert!(lines[0].contains("before"), "{}", lines[0]);
@@ -186,8 +155,8 @@ fn a_panic_is_logged_before_the_program_goes_on() {
 #[test]
 fn closing_before_an_exit_loses_nothing() {
     let cluster = cluster();
-    let mut program = Running::start("exits", &cluster);
-    assert_eq!(program.child.wait().unwrap().code(), Some(7));
+    let mut program = start("exits", &cluster);
+    assert_eq!(program.wait().unwrap().code(), Some(7));
     assert_eq!(cluster.records(TOPIC, 0).len(), 1000);
 }
 
@@ -195,33 +164,31 @@ fn closing_before_an_exit_loses_nothing() {
 fn a_blocked_fallback_does_not_delay_the_end_of_the_program() {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["--exact", "ends::program", "--nocapture"]).env(PROGRAM, "is stuck");
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let said = BufReader::new(child.stdout.take().unwrap());
-    let mut program = Running { child, said };
-    program.wait_for("closed");
-    assert_eq!(program.child.wait().unwrap().code(), Some(7));
+    let mut program = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped())).unwrap();
+    wait_for(&mut program, "closed");
+    assert_eq!(program.wait().unwrap().code(), Some(7));
 }
 
 #[test]
 fn a_panic_that_unwinds_drops_the_guard() {
     let cluster = cluster();
-    let mut program = Running::start("unwinds", &cluster);
-    assert!(!program.child.wait().unwrap().success());
+    let mut program = start("unwinds", &cluster);
+    assert!(!program.wait().unwrap().success());
     assert_eq!(cluster.records(TOPIC, 0).len(), 1);
 }
 
 #[test]
 fn the_example_serves_and_its_logs_are_in_kafka() {
     let cluster = cluster();
-    let mut service = Running::start("serves", &cluster);
-    let line = service.wait_for("the tea is ready");
+    let mut service = start("serves", &cluster);
+    let line = wait_for(&mut service, "the tea is ready");
     let address = line.split("address=").nth(1).unwrap().trim().to_owned();
     assert!(get(&address, "/tea/8").ends_with("tea for 8\n"));
     assert!(get(&address, "/tea/20").contains("503"));
     get(&address, "/drop");
     // The program returns from `main` while the sink is also ending it.
-    let status = Running::end_by(service, SIGTERM);
-    assert!(status.success() || status.signal() == Some(SIGTERM), "{status}");
+    let status = service.end(Signal::TERM).unwrap();
+    assert!(status.success() || status.signal() == Some(Signal::TERM.as_raw()), "{status}");
     let records = cluster.records(TOPIC, 0);
     let events: Vec<serde_json::Value> =
         lines(&records).iter().filter_map(|line| serde_json::from_str(line).ok()).collect();

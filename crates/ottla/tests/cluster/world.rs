@@ -5,7 +5,7 @@ use std::{
     fs::{self, File},
     net::SocketAddr,
     path::PathBuf,
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output, Stdio},
     sync::{Mutex, MutexGuard, PoisonError},
     thread,
 };
@@ -13,10 +13,9 @@ use std::{
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_testing::Proxy;
 use ottla_testing_internal::{
-    TestClient, eventually,
+    Process, Signal, TestClient, eventually, listening_addresses,
     servers::{PostgresServer, S3Server},
 };
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 pub struct Broker {
@@ -25,7 +24,7 @@ pub struct Broker {
     pub address: SocketAddr,
     pub to_postgres: Proxy,
     pub to_s3: Proxy,
-    process: Option<Child>,
+    process: Option<Process>,
     output: PathBuf,
 }
 
@@ -90,21 +89,16 @@ impl World {
             ]);
             command.envs(S3Server::variables_at(broker.to_s3.address()));
             broker.process =
-                Some(command.stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap());
+                Some(Process::spawn(command.stdout(output.try_clone().unwrap()).stderr(output)).unwrap());
         }
         for broker in &mut self.brokers {
             assert!(
                 eventually(|| {
-                    assert_eq!(
-                        broker.process.as_mut().unwrap().try_wait().unwrap(),
-                        None,
-                        "a broker has ended"
-                    );
-                    let output = broker.output();
-                    let address = output
-                        .lines()
-                        .find_map(|line| line.trim().strip_prefix("listening on ")?.parse().ok());
-                    address.map(|address| broker.address = address).is_some()
+                    assert_eq!(broker.process.as_mut().unwrap().status(), None, "a broker has ended");
+                    listening_addresses(&broker.output())
+                        .first()
+                        .map(|address| broker.address = *address)
+                        .is_some()
                 }),
                 "a broker listens"
             );
@@ -166,13 +160,12 @@ impl Broker {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.process.as_ref().unwrap()), signal).unwrap();
+        self.process.as_ref().unwrap().signal(signal).unwrap();
     }
 
     /// Sends a signal that ends the broker, and returns its exit code.
     pub fn end(&mut self, signal: Signal) -> Option<i32> {
-        self.signal(signal);
-        self.process.take().unwrap().wait().unwrap().code()
+        self.process.take().unwrap().end(signal).unwrap().code()
     }
 
     pub fn output(&self) -> String {
@@ -186,9 +179,7 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        if self.process.is_some() {
-            self.end(Signal::KILL);
-        }
+        self.process = None;
         if thread::panicking() {
             eprintln!("broker {}:\n{}", self.id, self.output());
         }

@@ -6,7 +6,6 @@ use std::{
     fs,
     io::{ErrorKind, Read, Write},
     net::TcpStream,
-    process::Command,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -95,10 +94,7 @@ fn hostile_connections_cost_little_memory_and_few_log_lines() {
 #[test]
 fn idle_connections_leave_files_for_storage() {
     let dir = dir();
-    let mut command = Command::new("sh");
-    let script = r#"ulimit -n 256 && exec "$0" serve --listen 127.0.0.1:0 --set num.network.threads=1 2>log"#;
-    command.args(["-c", script, env!("CARGO_BIN_EXE_ottla")]).current_dir(&dir);
-    let broker = Ottla::spawn(dir.path(), &mut command);
+    let broker = Ottla::start_limited(dir.path(), "ulimit -n 256", &["--set", "num.network.threads=1"]);
     let mut idle: Vec<_> = (0..300).map(|_| broker.client()).collect();
     idle[299].expect_close();
     assert!(fs::read_dir(broker.proc("fd")).unwrap().count() <= 128);

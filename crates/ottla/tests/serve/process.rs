@@ -2,23 +2,18 @@
 
 use std::{
     fs::{self, File},
-    io::{BufRead, BufReader, Read},
     net::SocketAddr,
     path::Path,
-    process::{Child, ChildStdout, Command, ExitStatus, Stdio},
-    sync::mpsc,
-    thread,
+    process::{Command, Stdio},
     time::Duration,
 };
 
-use ottla_testing_internal::{TestClient, time_limit};
-use rustix::process::{Pid, Signal, kill_process};
+use ottla_storage::{Clock, SystemClock};
+use ottla_testing_internal::{Process, Signal, TestClient, listening_addresses, time_limit};
 use tempfile::TempDir;
 
 /// The maximum duration of a clean shutdown.
 const STOP_MAX: Duration = Duration::from_secs(5);
-/// The timeout for everything else. Only a hang reaches it.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn command(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -37,11 +32,10 @@ pub fn limited(dir: &Path, limits: &str) -> Command {
 
 /// A running broker with its own directory. Dropping it kills the broker.
 pub struct Ottla {
-    child: Child,
+    process: Process,
     /// The text it printed at startup.
     pub block: String,
     pub addresses: Vec<SocketAddr>,
-    stdout: BufReader<ChildStdout>,
 }
 
 impl Ottla {
@@ -64,25 +58,17 @@ impl Ottla {
     }
 
     pub fn spawn(dir: &Path, command: &mut Command) -> Self {
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut stdout = BufReader::new(child.stdout.take().unwrap());
-        let mut block = String::new();
+        let mut process = Process::spawn(command.stdout(Stdio::piped())).unwrap();
         // The number of topics is the last line that every start prints.
-        while !block.lines().last().is_some_and(|line| line.trim_start().starts_with("topics ")) {
-            if stdout.read_line(&mut block).unwrap() == 0 {
-                let log = fs::read_to_string(dir.join("log")).unwrap_or_default();
-                panic!("no broker: {:?}\n{block}{log}", child.wait());
-            }
-        }
-        let address =
-            |line: &str| line.trim().strip_prefix("listening on ")?.split_whitespace().next()?.parse().ok();
-        let addresses = block.lines().filter_map(address).collect();
-        Self { child, block, addresses, stdout }
+        let block = process.read_until(&|line| line.starts_with("topics ")).unwrap_or_else(|error| {
+            panic!("no broker: {error}{}", fs::read_to_string(dir.join("log")).unwrap_or_default())
+        });
+        Self { process, addresses: listening_addresses(&block), block }
     }
 
-    /// The contents of `/proc/PID/NAME` for this process.
+    /// The path `/proc/PID/NAME` for this process.
     pub fn proc(&self, name: &str) -> String {
-        format!("/proc/{}/{name}", self.child.id())
+        format!("/proc/{}/{name}", self.process.id())
     }
 
     /// The anonymous memory of the process, in bytes.
@@ -102,48 +88,27 @@ impl Ottla {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
-    }
-
-    /// Waits for the process to end, but not longer than `most`.
-    pub fn ended_within(mut self, most: Duration) -> Option<ExitStatus> {
-        let (tell, told) = mpsc::channel();
-        let pid = Pid::from_child(&self.child);
-        let waiter = thread::spawn(move || tell.send(self.child.wait().unwrap()));
-        let ended = told.recv_timeout(most).ok();
-        if ended.is_none() {
-            kill_process(pid, Signal::KILL).unwrap();
-        }
-        let _ = waiter.join().unwrap();
-        ended
+        self.process.signal(signal).unwrap();
     }
 
     /// Stops the broker and returns the text it printed after the number of topics.
     pub fn stop_and_read(mut self) -> String {
         self.signal(Signal::TERM);
-        let mut rest = String::new();
-        self.stdout.read_to_string(&mut rest).unwrap();
+        let rest = self.process.read_to_end().unwrap();
         self.stop(Signal::TERM);
         rest
     }
 
+    /// Sends a signal, and checks that the broker shuts down cleanly and in time.
     pub fn stop(self, signal: Signal) {
-        self.signal(signal);
-        let ended = self.ended_within(time_limit(STOP_MAX));
-        assert_eq!(ended.expect("it stops in time").code(), Some(0));
+        let clock = SystemClock::new();
+        assert_eq!(self.process.end(signal).unwrap().code(), Some(0));
+        assert!(clock.monotonic() < time_limit(STOP_MAX), "it stops in time");
     }
 
     pub fn kill(self) {
-        self.signal(Signal::KILL);
-        self.ended_within(PATIENCE).expect("a killed process ends");
-    }
-}
-
-impl Drop for Ottla {
-    fn drop(&mut self) {
-        // The process may already have ended.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        // Dropping kills the process, and waits for its end.
+        drop(self.process);
     }
 }
 

@@ -5,8 +5,8 @@
 //! `static`. Tests share a server through separate databases and prefixes. All calls block, and panic if they fail.
 
 mod postgres;
-mod process;
 mod s3;
+mod server;
 
 pub use self::{
     postgres::{Pooler, PostgresServer},

@@ -14,7 +14,7 @@ use std::{
 
 use rustix::process::{Signal, geteuid};
 
-use super::process::{Process, on_path};
+use super::server::{ServerProcess, on_path};
 use crate::Authority;
 use crate::eventually;
 
@@ -36,7 +36,7 @@ host all all 127.0.0.1/32 scram-sha-256
 /// A Postgres server with the user `ottla`, who has no special rights.
 #[derive(Debug)]
 pub struct PostgresServer {
-    process: Process,
+    process: ServerProcess,
     programs: PathBuf,
     /// The user and group `postgres`, if we are root. Postgres refuses to run as root.
     account: Option<(u32, u32)>,
@@ -208,7 +208,7 @@ impl PostgresServer {
     fn without_data(fatal: Signal) -> Self {
         let id = |which| run(Command::new("id").args([which, "postgres"])).parse().expect("a number");
         let account = geteuid().is_root().then(|| (id("-u"), id("-g")));
-        let server = Self { process: Process::new("postgres", fatal), programs: programs(), account };
+        let server = Self { process: ServerProcess::new("postgres", fatal), programs: programs(), account };
         server.give_away(server.process.path());
         server
     }

@@ -12,13 +12,13 @@ use std::{
 
 use rustix::process::Signal;
 
-use super::process::{Process, free_address, on_path};
+use super::server::{ServerProcess, free_address, on_path};
 use crate::eventually;
 
 /// An S3 server with one bucket. The program is `$OTTLA_SEAWEEDFS` if that is set, or else `$OTTLA_MINIO`, or `minio` on `PATH`.
 #[derive(Debug)]
 pub struct S3Server {
-    process: Process,
+    process: ServerProcess,
     /// The other ports of SeaweedFS. Its data remembers them.
     ports: [u16; 7],
 }
@@ -34,7 +34,7 @@ impl S3Server {
     /// Starts a server with an empty bucket.
     pub fn start() -> Self {
         let mut server = Self {
-            process: Process::new("s3", Signal::KILL),
+            process: ServerProcess::new("s3", Signal::KILL),
             ports: [(); _].map(|()| free_address().port()),
         };
         fs::create_dir_all(server.process.path().join("data").join(Self::BUCKET)).expect("a directory");

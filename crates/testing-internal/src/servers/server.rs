@@ -5,30 +5,29 @@ use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::atomic::{AtomicU32, Ordering},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::eventually;
+use crate::{Process, Signal, eventually};
 
 /// Ends a server and deletes its directory when the standard input closes, which is when the test's process ends.
 const WATCHDOG: &str = r#"read -r _; kill -"$1" "$2"; sleep 1; rm -rf "$3""#;
 
 /// The place of a server, and its process while it runs.
 #[derive(Debug)]
-pub(super) struct Process {
+pub(super) struct ServerProcess {
     directory: TempDir,
     pub(super) address: SocketAddr,
     /// Ends the server and its children at once.
     fatal: Signal,
     /// The server and its watchdog.
-    running: Option<(Child, Child)>,
+    running: Option<(Process, Process)>,
 }
 
-impl Process {
+impl ServerProcess {
     pub(super) fn new(name: &str, fatal: Signal) -> Self {
         let directory = TempDir::with_prefix(format!("ottla-{name}-")).expect("a temporary directory");
         Self { directory, address: free_address(), fatal, running: None }
@@ -47,23 +46,23 @@ impl Process {
     pub(super) fn start(&mut self, command: &mut Command, is_ready: impl Fn(u32) -> bool) {
         assert!(self.running.is_none(), "the server runs already");
         let log = || File::options().create(true).append(true).open(self.path().join("log")).expect("a log");
-        let server = command.stdin(Stdio::null()).stdout(log()).stderr(log()).spawn();
-        let server = server.unwrap_or_else(|error| panic!("{:?}: {error}", command.get_program()));
+        let server = Process::spawn(command.stdin(Stdio::null()).stdout(log()).stderr(log()));
+        let server = server.unwrap_or_else(|error| panic!("{error}"));
         let id = server.id();
-        let watchdog = Command::new("sh")
+        let mut watchdog = Command::new("sh");
+        watchdog
             .args(["-c", WATCHDOG, "watchdog", &self.fatal.as_raw().to_string(), &id.to_string()])
             .arg(self.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             // Ctrl-C must not end it before it has cleaned up.
-            .process_group(0)
-            .spawn()
-            .expect("a shell");
+            .process_group(0);
+        let watchdog = Process::spawn(&mut watchdog).expect("a shell");
         let (server, _) = self.running.insert((server, watchdog));
         let mut has_ended = false;
         let is_in_time = eventually(|| {
-            has_ended = !matches!(server.try_wait(), Ok(None));
+            has_ended = server.status().is_some();
             has_ended || is_ready(id)
         });
         assert!(is_in_time && !has_ended, "{:?} did not start:\n{}", command.get_program(), self.log());
@@ -71,16 +70,13 @@ impl Process {
 
     /// Sends a signal, and waits until the server has ended. Does nothing if it does not run.
     pub(super) fn end(&mut self, signal: Signal) {
-        let Some((mut server, mut watchdog)) = self.running.take() else { return };
-        let _ = watchdog.kill().and_then(|()| watchdog.wait());
-        if matches!(server.try_wait(), Ok(None)) {
-            let _ = kill_process(Pid::from_child(&server), signal);
-            let _ = server.wait();
-        }
+        let Some((server, watchdog)) = self.running.take() else { return };
+        drop(watchdog);
+        let _ = server.end(signal);
     }
 }
 
-impl Drop for Process {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         self.end(self.fatal);
     }
