@@ -20,7 +20,7 @@ use ottla_engine::rules::NameRules;
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_network::Tls;
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
-use ottla_testing_internal::{Authority, Setup, TestBroker, TlsClient};
+use ottla_testing_internal::{Authority, Setup, TestBroker};
 
 /// A listener without authentication.
 pub const OPEN: u8 = 0;
@@ -72,7 +72,7 @@ pub fn check_connection(data: &[u8]) -> usize {
     let (authority, brokers) = &*BROKERS;
     let address = brokers[usize::from(listener.min(SASL_IN_TLS))].address();
     let received = if listener == SASL_IN_TLS {
-        let stream = TlsClient::connect(address, authority, None).into_stream();
+        let stream = authority.stream(address, None);
         exchange(&stream.sock.try_clone().unwrap(), stream, sent, piece)
     } else {
         let socket = TcpStream::connect(address).unwrap();

@@ -1,27 +1,31 @@
 //! A blocking Kafka client for tests. It has one connection and sends only what the test asks for.
 
 use std::{
-    io::{ErrorKind, Read, Write},
+    fmt::Debug,
+    io::{self, ErrorKind, Read, Write},
     marker::PhantomData,
     net::{SocketAddr, TcpStream},
-    time::Duration,
 };
 
 use bytes::Bytes;
 use ottla_protocol::{Encoder, Piece, Request, Str, decode_correlation_id, decode_response, encode_request};
 
-/// How long to wait for an answer. No normal answer takes nearly as long, so only a hang reaches this
-/// timeout.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::PATIENCE;
 
 /// A connection to a broker.
 ///
-/// It is only for tests, so its functions panic if anything fails.
+/// Its functions panic if anything fails. Those whose names start with `try_` return the errors of the connection.
 #[derive(Debug)]
 pub struct TestClient {
-    stream: TcpStream,
+    socket: TcpStream,
+    /// TLS over a second descriptor of the socket.
+    pub(crate) tls: Option<Box<dyn Stream>>,
     next_correlation_id: i32,
 }
+
+pub(crate) trait Stream: Read + Write + Debug + Send + Sync {}
+
+impl<T: Read + Write + Debug + Send + Sync> Stream for T {}
 
 /// A sent request whose answer has not been received yet.
 #[derive(Debug)]
@@ -33,23 +37,26 @@ pub struct Sent<R> {
 }
 
 impl TestClient {
-    /// Connects to a broker.
     pub fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
-        stream.set_nodelay(true).expect("a socket takes nodelay");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
-        Self { stream, next_correlation_id: 1 }
+        Self::try_connect(address).unwrap_or_else(|error| panic!("{address}: {error}"))
     }
 
-    /// The connection itself, for things that a normal Kafka client does not do.
+    pub fn try_connect(address: SocketAddr) -> io::Result<Self> {
+        let socket = TcpStream::connect(address)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(PATIENCE))?;
+        Ok(Self { socket, tls: None, next_correlation_id: 1 })
+    }
+
+    /// The socket, for things that a normal Kafka client does not do.
     pub fn stream(&self) -> &TcpStream {
-        &self.stream
+        &self.socket
     }
 
     /// The client's own address, which the broker logs as the peer.
     pub fn local_address(&self) -> SocketAddr {
-        self.stream.local_addr().expect("a connected socket has an address")
+        self.socket.local_addr().expect("a connected socket has an address")
     }
 
     /// Sends a request and receives its answer.
@@ -58,22 +65,40 @@ impl TestClient {
         self.receive(sent)
     }
 
+    pub fn try_call<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
+        let sent = self.try_send(version, request)?;
+        self.try_receive(sent)
+    }
+
     /// Sends a request without waiting for the answer, so that several can be pending.
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> Sent<R> {
+        match self.try_send(version, request) {
+            Ok(sent) => sent,
+            Err(error) => fail(R::NAME, &error),
+        }
+    }
+
+    pub fn try_send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<Sent<R>> {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id += 1;
-        self.write(&request_frame(correlation_id, version, request));
-        Sent { correlation_id, version, request: PhantomData }
+        self.transport().write_all(&request_frame(correlation_id, version, request))?;
+        Ok(Sent { correlation_id, version, request: PhantomData })
     }
 
     /// Receives the answer to a request. Answers come in the order of the requests.
     pub fn receive<R: Request>(&mut self, sent: Sent<R>) -> R::Response {
-        let frame = self.receive_frame().unwrap_or_else(|| panic!("closed instead of a {}", R::NAME));
-        let correlation_id = decode_correlation_id(&frame).expect("an answer has a correlation id");
-        assert_eq!(correlation_id, sent.correlation_id, "the answer to another request");
-        let (_, response) = decode_response::<R::Response>(&frame, sent.version)
-            .unwrap_or_else(|error| panic!("{} version {}: {error}", R::NAME, sent.version));
-        response
+        match self.try_receive(sent) {
+            Ok(response) => response,
+            Err(error) => fail(R::NAME, &error),
+        }
+    }
+
+    pub fn try_receive<R: Request>(&mut self, sent: Sent<R>) -> io::Result<R::Response> {
+        let frame = self.receive_answer(sent.correlation_id)?;
+        match decode_response::<R::Response>(&frame, sent.version) {
+            Ok((_, response)) => Ok(response),
+            Err(error) => panic!("{} version {}: {error}", R::NAME, sent.version),
+        }
     }
 
     /// Sends a frame, preceded by its length.
@@ -84,27 +109,19 @@ impl TestClient {
 
     /// Sends raw bytes.
     pub fn write(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).expect("the broker reads");
+        self.transport().write_all(bytes).expect("the broker reads");
     }
 
     /// Receives a frame, without its length. `None` if the broker has closed the connection.
     pub fn receive_frame(&mut self) -> Option<Bytes> {
-        let mut len = [0; 4];
-        if !self.read(&mut len) {
-            return None;
-        }
-        let len = usize::try_from(i32::from_be_bytes(len)).expect("a frame has a length");
-        let mut frame = Vec::new();
-        let read = (&self.stream).take(len as u64).read_to_end(&mut frame).expect("the broker answers");
-        assert_eq!(read, len, "a frame was cut off");
-        Some(frame.into())
+        self.try_receive_frame().expect("the broker answers or closes the connection")
     }
 
     /// Whether data has arrived that has not been received yet.
     pub fn has_answer(&self) -> bool {
-        self.stream.set_nonblocking(true).expect("a socket need not block");
-        let peeked = self.stream.peek(&mut [0]);
-        self.stream.set_nonblocking(false).expect("a socket may block");
+        self.socket.set_nonblocking(true).expect("a socket need not block");
+        let peeked = self.socket.peek(&mut [0]);
+        self.socket.set_nonblocking(false).expect("a socket may block");
         peeked.is_ok_and(|bytes| bytes > 0)
     }
 
@@ -115,17 +132,39 @@ impl TestClient {
         }
     }
 
-    /// Reads the length of a frame. Returns false if the connection is closed.
-    fn read(&mut self, into: &mut [u8; 4]) -> bool {
-        match self.stream.read_exact(into) {
-            Ok(()) => true,
-            // If a broker closes a connection with unread bytes, the connection is reset.
-            Err(error) => match error.kind() {
-                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => false,
-                _ => panic!("the broker neither answers nor closes the connection: {error}"),
-            },
+    fn receive_answer(&mut self, correlation_id: i32) -> io::Result<Bytes> {
+        let frame = self.try_receive_frame()?;
+        let frame =
+            frame.ok_or_else(|| io::Error::new(ErrorKind::UnexpectedEof, "closed instead of an answer"))?;
+        let answered = decode_correlation_id(&frame).expect("an answer has a correlation id");
+        assert_eq!(answered, correlation_id, "the answer to another request");
+        Ok(frame)
+    }
+
+    fn try_receive_frame(&mut self) -> io::Result<Option<Bytes>> {
+        let mut len = [0; 4];
+        if let Err(error) = self.transport().read_exact(&mut len) {
+            return match error.kind() {
+                // If a broker closes a connection with unread bytes, the connection is reset.
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => Ok(None),
+                _ => Err(error),
+            };
+        }
+        let mut frame = vec![0; usize::try_from(i32::from_be_bytes(len)).expect("a frame has a length")];
+        self.transport().read_exact(&mut frame)?;
+        Ok(Some(frame.into()))
+    }
+
+    fn transport(&mut self) -> &mut dyn Stream {
+        match &mut self.tls {
+            Some(tls) => tls,
+            None => &mut self.socket,
         }
     }
+}
+
+fn fail(request: &str, error: &io::Error) -> ! {
+    panic!("{request}: {error}")
 }
 
 /// The frame of a request, preceded by its length.
@@ -133,6 +172,10 @@ pub fn request_frame<R: Request>(correlation_id: i32, version: i16, request: &R)
     let mut out = Encoder::new();
     encode_request(&mut out, correlation_id, Some(&Str::from("test")), version, request)
         .unwrap_or_else(|error| panic!("{} version {version}: {error}", R::NAME));
+    flatten(out)
+}
+
+fn flatten(mut out: Encoder) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(out.len());
     for piece in out.finish() {
         match piece {

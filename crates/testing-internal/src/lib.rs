@@ -3,7 +3,8 @@
 //! - [`TestBroker`] is a complete broker in the test's own process.
 //! - [`Security`] starts one with TLS or SASL.
 //! - [`TestClient`] connects to this or any other broker.
-//! - [`TlsClient`] is one with TLS, and an [`Authority`] signs the certificates.
+//! - An [`Authority`] signs certificates, and connects with TLS.
+//! - [`mqtt`] has a client and a device for MQTT.
 //! - [`SimDisk`] is a disk in memory that records all operations.
 //! - [`PowerCut`] uses such a record to compute what a disk may contain after a power failure.
 //! - [`SimMachine`] does the same for a whole broker, including its state database.
@@ -18,6 +19,7 @@ mod broker;
 mod client;
 #[cfg(feature = "broker")]
 mod failing_disk;
+pub mod mqtt;
 #[cfg(feature = "broker")]
 mod power_cut;
 mod process;
@@ -44,5 +46,5 @@ pub use self::{
     security::Security,
     sim_disk::{Data, Image, Op, SimDisk},
     sim_machine::{MachineImage, MachineRecording, SimMachine},
-    tls::{Authority, TlsClient},
+    tls::Authority,
 };

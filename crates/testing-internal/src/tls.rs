@@ -1,13 +1,10 @@
-//! An authority for certificates, and a client with TLS.
+//! An authority for certificates, and connections with TLS.
 
 use std::{
-    io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
     sync::Arc,
 };
 
-use bytes::Bytes;
-use ottla_protocol::{Encoder, Piece, Request, decode_response, encode_request};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, ServerConfig, StreamOwned,
@@ -15,6 +12,8 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
 };
+
+use crate::TestClient;
 
 /// An authority that signs certificates.
 #[derive(Debug)]
@@ -63,6 +62,40 @@ impl Authority {
         self.pem.clone()
     }
 
+    /// A Kafka client that trusts this authority. `identity` is a result of [`sign`](Self::sign).
+    pub fn client(&self, address: SocketAddr, identity: Option<&str>) -> TestClient {
+        let mut client = TestClient::connect(address);
+        let socket = client.stream().try_clone().expect("a free descriptor");
+        client.tls = Some(Box::new(StreamOwned::new(self.connection(identity), socket)));
+        client
+    }
+
+    /// Like [`client`](Self::client), for other protocols and for raw bytes.
+    pub fn stream(
+        &self,
+        address: SocketAddr,
+        identity: Option<&str>,
+    ) -> StreamOwned<ClientConnection, TcpStream> {
+        StreamOwned::new(self.connection(identity), TcpStream::connect(address).expect("a listener"))
+    }
+
+    fn connection(&self, identity: Option<&str>) -> ClientConnection {
+        let config = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has them");
+        let config = config.with_root_certificates(self.roots());
+        let config = match identity {
+            Some(identity) => {
+                let (chain, key) = read(identity);
+                config.with_client_auth_cert(chain, key).expect("a valid certificate")
+            }
+            None => config.with_no_client_auth(),
+        };
+
+        ClientConnection::new(Arc::new(config), "localhost".try_into().expect("a valid certificate"))
+            .expect("a valid certificate")
+    }
+
     fn roots(&self) -> Arc<RootCertStore> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone()).expect("a valid certificate");
@@ -100,53 +133,4 @@ fn read(pem: &str) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
-}
-
-/// A connection with TLS. It sends one request at a time.
-#[derive(Debug)]
-pub struct TlsClient(StreamOwned<ClientConnection, TcpStream>);
-
-impl TlsClient {
-    /// Connects to `localhost`. `identity` is what [`Authority::sign`] returned for the client.
-    pub fn connect(address: SocketAddr, authority: &Authority, identity: Option<&str>) -> Self {
-        let config = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .expect("the provider has them");
-        let config = config.with_root_certificates(authority.roots());
-        let config = match identity {
-            Some(identity) => {
-                let (chain, key) = read(identity);
-                config.with_client_auth_cert(chain, key).expect("a valid certificate")
-            }
-            None => config.with_no_client_auth(),
-        };
-        let connection =
-            ClientConnection::new(Arc::new(config), "localhost".try_into().expect("a valid certificate"))
-                .expect("a valid certificate");
-        Self(StreamOwned::new(connection, TcpStream::connect(address).expect("a valid certificate")))
-    }
-
-    /// The connection itself, for things that a normal Kafka client does not do.
-    pub fn into_stream(self) -> StreamOwned<ClientConnection, TcpStream> {
-        self.0
-    }
-
-    /// Sends a request and receives its answer.
-    ///
-    /// # Errors
-    /// Those of TLS and of the connection.
-    pub fn call<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
-        let mut out = Encoder::new();
-        encode_request(&mut out, 1, None, version, request).expect("a valid certificate");
-        let pieces = out.finish().map(|piece| match piece {
-            Piece::Bytes(bytes) => bytes.to_vec(),
-            Piece::External { .. } => unreachable!("there are no records"),
-        });
-        self.0.write_all(&pieces.collect::<Vec<_>>().concat())?;
-        let mut len = [0; 4];
-        self.0.read_exact(&mut len)?;
-        let mut frame = vec![0; i32::from_be_bytes(len) as usize];
-        self.0.read_exact(&mut frame)?;
-        Ok(decode_response::<R::Response>(&Bytes::from(frame), version).expect("a valid certificate").1)
-    }
 }

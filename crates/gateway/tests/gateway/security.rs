@@ -6,7 +6,7 @@ use ottla_protocol::{
     ErrorCode,
     messages::{api_versions::*, metadata::*, sasl_authenticate::*, sasl_handshake::*},
 };
-use ottla_testing_internal::{Authority, Security, TlsClient};
+use ottla_testing_internal::{Authority, Security};
 
 use crate::{
     requests::*,
@@ -78,11 +78,11 @@ fn the_gateway_logs_in_and_renews_its_session_with_tls_on_both_sides() {
             ("sasl.password", "a"),
         ]);
     });
-    let mut client = TlsClient::connect(gateway.addresses[0], &outer, None);
+    let mut client = outer.client(gateway.addresses[0], None);
     let value = "a".repeat(200_000);
-    client.call(0, &create_topic()).unwrap();
-    assert_eq!(outcomes(client.call(0, &produce(1, &[message(&value)])).unwrap()), [Ok(0)]);
+    client.call(0, &create_topic());
+    assert_eq!(outcomes(client.call(0, &produce(1, &[message(&value)]))), [Ok(0)]);
     sleep(session);
-    assert!(read(fetched(client.call(0, &fetch(&[0], 100)).unwrap())) == [format!("0 {value}")]);
-    assert!(client.call(1, &new!(SaslHandshakeRequest { mechanism: "PLAIN".into() })).is_err());
+    assert!(read(fetched(client.call(0, &fetch(&[0], 100)))) == [format!("0 {value}")]);
+    assert!(client.try_call(1, &new!(SaslHandshakeRequest { mechanism: "PLAIN".into() })).is_err());
 }

@@ -9,7 +9,7 @@ use std::net::TcpListener;
 
 use checks::{OPEN, RAW_TLS, SASL, SASL_IN_TLS, check_connection};
 use files::{check_seed, replay};
-use ottla_testing_internal::{Authority, TlsClient};
+use ottla_testing_internal::Authority;
 
 fn sized(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
@@ -68,7 +68,7 @@ fn seeds_of_connections_can_stop_anywhere() {
 #[test]
 fn a_tls_handshake_can_stop_anywhere() {
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut client = TlsClient::connect(nobody.local_addr().unwrap(), &Authority::new(), None).into_stream();
+    let mut client = Authority::new().stream(nobody.local_addr().unwrap(), None);
     let mut input = vec![RAW_TLS, 0];
     assert!(client.conn.write_tls(&mut input).unwrap() > 100);
     for end in (0..=input.len()).rev().step_by(5) {

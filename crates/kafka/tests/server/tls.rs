@@ -12,7 +12,7 @@ use ottla_protocol::{
         metadata::MetadataRequest,
     },
 };
-use ottla_testing_internal::{Authority, Setup, TestBroker, TlsClient};
+use ottla_testing_internal::{Authority, Setup, TestBroker};
 
 use crate::support::{batch, create, produce};
 
@@ -34,13 +34,13 @@ fn requests_and_records_go_through_tls() {
     let tls = Arc::new(Tls::new(authority.server(), NameRules::default()));
     let setup = Setup { tls: Some(tls.clone()), ..Setup::default() };
     let broker = TestBroker::in_directory_with(dir.path(), &setup);
-    let mut client = TlsClient::connect(broker.address(), &authority, None);
-    assert_eq!(client.call(9, &MetadataRequest::default()).unwrap().brokers.len(), 1);
+    let mut client = authority.client(broker.address(), None);
+    assert_eq!(client.call(9, &MetadataRequest::default()).brokers.len(), 1);
     let partition = FetchPartition { partition_max_bytes: i32::MAX, ..FetchPartition::default() };
     let wanted = FetchTopic { topic_id: topic.id, partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { max_bytes: i32::MAX, topics: vec![wanted], ..FetchRequest::default() };
     for _ in 0..3 {
-        let answer = client.call(13, &request).unwrap();
+        let answer = client.call(13, &request);
         let records = &answer.responses[0].partitions[0].records;
         assert!(records.len() > 1_000_000, "{}", records.len());
     }
@@ -48,11 +48,9 @@ fn requests_and_records_go_through_tls() {
     // New connections get the new certificate, which another authority has signed.
     let other = Authority::new();
     tls.replace(other.server());
-    assert!(
-        TlsClient::connect(broker.address(), &authority, None).call(9, &MetadataRequest::default()).is_err()
-    );
-    assert!(TlsClient::connect(broker.address(), &other, None).call(9, &MetadataRequest::default()).is_ok());
-    assert!(client.call(9, &MetadataRequest::default()).is_ok(), "old connections continue");
+    assert!(authority.client(broker.address(), None).try_call(9, &MetadataRequest::default()).is_err());
+    assert!(other.client(broker.address(), None).try_call(9, &MetadataRequest::default()).is_ok());
+    assert!(client.try_call(9, &MetadataRequest::default()).is_ok(), "old connections continue");
 }
 
 #[test]
@@ -79,10 +77,7 @@ fn certificates_name_users() {
             ..DescribeAclsRequest::default()
         };
         let outcome = |identity: Option<String>| {
-            TlsClient::connect(broker.address(), &authority, identity.as_deref())
-                .call(3, &all)
-                .unwrap()
-                .error_code
+            authority.client(broker.address(), identity.as_deref()).call(3, &all).error_code
         };
         assert_eq!(outcome(Some(authority.sign("alice"))), ErrorCode::NONE, "{rules}");
         assert_eq!(outcome(Some(authority.sign("bob"))), ErrorCode::CLUSTER_AUTHORIZATION_FAILED);

@@ -1,9 +1,7 @@
 //! The MQTT server in a broker of this process, with clients on loopback.
 
 mod bridge;
-mod client;
 mod conformance;
-mod device;
 mod faults;
 mod from_kafka;
 mod journal;
@@ -22,3 +20,5 @@ mod support;
 mod v5;
 mod websocket;
 mod wills;
+
+use ottla_testing_internal::mqtt::{client, device};

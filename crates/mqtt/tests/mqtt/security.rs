@@ -8,7 +8,7 @@ use ottla_engine::{
 };
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_network::Tls;
-use ottla_testing_internal::{Authority, Setup, TestBroker, TlsClient};
+use ottla_testing_internal::{Authority, Setup, TestBroker};
 
 use crate::{
     client::{Client, Got, Hello, Message},
@@ -147,7 +147,7 @@ fn tls_carries_large_messages_and_a_certificate_names_the_user() {
     let broker = start(&Setup { tls, ..setup(SETTINGS) });
     add(&broker, Permission::Allow, "CN=lamp,O=Ottla\\, Inc", Operation::All, "mqtt");
     let connect = |identity: Option<&str>| {
-        let stream = TlsClient::connect(broker.mqtt_address(), &authority, identity).into_stream();
+        let stream = authority.stream(broker.mqtt_address(), identity);
         let mut client = Client::greet(stream, &Hello::new(""));
         assert_eq!(client.code(), 0);
         client

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_network::Tls;
-use ottla_testing_internal::{Authority, Setup, TestBroker, TlsClient};
+use ottla_testing_internal::{Authority, Setup, TestBroker};
 
 use crate::{
     client::{Client, Got, Hello, Message, Stream},
@@ -125,11 +125,7 @@ fn packets_cross_frames_in_both_directions() {
     let authority = Authority::new();
     let broker =
         start(&Setup { tls: Some(Arc::new(Tls::new(authority.server(), Default::default()))), ..setup(&[]) });
-    echo(
-        TlsClient::connect(broker.mqtt_address(), &authority, None).into_stream(),
-        usize::MAX,
-        &[100, 300_000],
-    );
+    echo(authority.stream(broker.mqtt_address(), None), usize::MAX, &[100, 300_000]);
 }
 
 #[test]

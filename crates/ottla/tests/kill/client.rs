@@ -1,34 +1,29 @@
-//! A minimal Kafka client: one blocking connection, with only the calls that these tests need.
+//! The requests of these tests. They return an error if the broker ends meanwhile.
 
-use std::{
-    io::{self, Read, Write},
-    net::{SocketAddr, TcpStream},
-    time::Duration,
-};
+use std::{collections::VecDeque, io, net::SocketAddr};
 
 use bytes::Bytes;
 use ottla_protocol::{
-    Encoder, ErrorCode, Piece, Records, Request, Response, Str, decode_response, encode_request,
+    ErrorCode, Records, Str,
     messages::{
         create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
         delete_topics::{DeleteTopicState, DeleteTopicsRequest},
         fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
         init_producer_id::InitProducerIdRequest,
         metadata::MetadataRequest,
-        produce::{PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData},
+        produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
     },
 };
 use ottla_records::{Batches, ProducerEpoch, ProducerId, RecordBatch};
+use ottla_testing_internal::{Sent, TestClient};
 
-/// The test fails if the broker does not answer for this long.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The last versions that identify topics by name.
 const PRODUCE: i16 = 12;
 const FETCH: i16 = 12;
 
 pub struct Client {
-    stream: TcpStream,
-    sent: i32,
+    connection: TestClient,
+    pending: VecDeque<Sent<ProduceRequest>>,
 }
 
 /// A partition: the name of its topic, and its index.
@@ -36,37 +31,7 @@ pub type Partition = (&'static str, i32);
 
 impl Client {
     pub fn connect(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        Ok(Self { stream, sent: 0 })
-    }
-
-    fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
-        let mut out = Encoder::new();
-        encode_request(&mut out, self.sent, Some(&"kill".into()), version, request).unwrap();
-        self.sent += 1;
-        let mut frame = Vec::new();
-        for piece in out.finish() {
-            match piece {
-                Piece::Bytes(bytes) => frame.extend_from_slice(&bytes),
-                Piece::External { .. } => unreachable!("requests hold their records"),
-            }
-        }
-        self.stream.write_all(&frame)
-    }
-
-    fn receive<R: Response>(&mut self, version: i16) -> io::Result<R> {
-        let mut len = [0; 4];
-        self.stream.read_exact(&mut len)?;
-        let mut frame = vec![0; usize::try_from(i32::from_be_bytes(len)).unwrap()];
-        self.stream.read_exact(&mut frame)?;
-        Ok(decode_response(&frame.into(), version).expect("a well-formed response").1)
-    }
-
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
-        self.send(version, request)?;
-        self.receive(version)
+        Ok(Self { connection: TestClient::try_connect(address)?, pending: VecDeque::new() })
     }
 
     pub fn create_topic(
@@ -87,24 +52,27 @@ impl Client {
             configs: settings.iter().map(setting).collect(),
             ..Default::default()
         };
-        let response = self.call(7, &CreateTopicsRequest { topics: vec![topic], ..Default::default() })?;
+        let response = self
+            .connection
+            .try_call(7, &CreateTopicsRequest { topics: vec![topic], ..Default::default() })?;
         Ok(response.topics[0].error_code)
     }
 
     pub fn delete_topic(&mut self, name: &str) -> io::Result<ErrorCode> {
         let topic = DeleteTopicState { name: Some(name.into()), ..Default::default() };
         let request = DeleteTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        Ok(self.call(6, &request)?.responses[0].error_code)
+        Ok(self.connection.try_call(6, &request)?.responses[0].error_code)
     }
 
     /// The names of all topics.
     pub fn topics(&mut self) -> io::Result<Vec<String>> {
-        let response = self.call(12, &MetadataRequest { topics: None, ..Default::default() })?;
+        let response =
+            self.connection.try_call(12, &MetadataRequest { topics: None, ..Default::default() })?;
         Ok(response.topics.into_iter().filter_map(|topic| Some(topic.name?.as_str().to_owned())).collect())
     }
 
     pub fn init_producer(&mut self) -> io::Result<(ProducerId, ProducerEpoch)> {
-        let response = self.call(4, &InitProducerIdRequest::default())?;
+        let response = self.connection.try_call(4, &InitProducerIdRequest::default())?;
         assert_eq!(response.error_code, ErrorCode::NONE);
         Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
     }
@@ -122,12 +90,13 @@ impl Client {
         };
         let topic_data = batches.iter().map(topic).collect();
         let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
-        self.send(PRODUCE, &request)
+        self.pending.push_back(self.connection.try_send(PRODUCE, &request)?);
+        Ok(())
     }
 
     /// Receives the answer to the oldest pending produce request: the outcome of each batch, in order.
     pub fn receive_produced(&mut self) -> io::Result<Vec<Result<i64, ErrorCode>>> {
-        let response: ProduceResponse = self.receive(PRODUCE)?;
+        let response = self.connection.try_receive(self.pending.pop_front().unwrap())?;
         let partitions = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
         Ok(partitions
             .map(|partition| match partition.error_code {
@@ -166,7 +135,7 @@ impl Client {
         };
         let topic = FetchTopic { topic: Str::from(topic), partitions: vec![partition], ..Default::default() };
         let request = FetchRequest { max_wait_ms: 100, topics: vec![topic], ..Default::default() };
-        let mut response = self.call(FETCH, &request)?;
+        let mut response = self.connection.try_call(FETCH, &request)?;
         assert_eq!(response.error_code, ErrorCode::NONE);
         Ok(response.responses.remove(0).partitions.remove(0))
     }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_protocol::{ErrorCode, messages::metadata::MetadataRequest};
-use ottla_testing_internal::{Authority, TlsClient};
+use ottla_testing_internal::Authority;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 use super::{
@@ -50,7 +50,7 @@ fn hostile_connections_cost_little_memory_and_few_log_lines() {
     fs::write(dir.path().join("broker.pem"), authority.sign("broker")).unwrap();
     fs::write(dir.path().join("server.properties"), SETTINGS).unwrap();
     let broker = Ottla::start_on(dir.path(), &["--config", "server.properties"]);
-    let connect = || TlsClient::connect(broker.addresses[0], &authority, None);
+    let connect = || authority.client(broker.addresses[0], None);
     let mut old = connect();
     assert_eq!(log_in(&mut old, "admin", "secret"), ErrorCode::NONE);
 
@@ -64,7 +64,7 @@ fn hostile_connections_cost_little_memory_and_few_log_lines() {
         let bytes = hostile_bytes(number, if listener == 2 { 1000 } else { 60_000 });
         // The broker may close the connection before everything is written.
         hostile.push(if listener == 0 && number % 8 == 7 {
-            let mut stream = connect().into_stream();
+            let mut stream = authority.stream(broker.addresses[0], None);
             let _ = stream.write_all(&bytes);
             stream.sock
         } else {
@@ -74,7 +74,7 @@ fn hostile_connections_cost_little_memory_and_few_log_lines() {
         });
         if number % 100 == 99 {
             assert_eq!(log_in(&mut connect(), "admin", "secret"), ErrorCode::NONE);
-            assert_eq!(old.call(9, &MetadataRequest::default()).unwrap().brokers.len(), 1);
+            assert_eq!(old.call(9, &MetadataRequest::default()).brokers.len(), 1);
             most = most.max(broker.anonymous_bytes());
         }
     }

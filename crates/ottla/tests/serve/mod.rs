@@ -1,13 +1,8 @@
 //! Runs `ottla serve` as a process and checks its output, its service, its exit and its data.
 
 mod backup;
-#[allow(dead_code, reason = "the tests of `ottla-mqtt` use the rest")]
-#[path = "../../../mqtt/tests/mqtt/client.rs"]
-mod client;
 mod configuration;
 pub(crate) mod data_of_3d8350f;
-#[path = "../../../mqtt/tests/mqtt/device.rs"]
-mod device;
 mod health;
 mod hostile_groups;
 mod hostile_peers;
@@ -45,7 +40,10 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{BatchBuilder, NewRecord};
-use ottla_testing_internal::TestClient;
+use ottla_testing_internal::{
+    TestClient,
+    mqtt::{client, device},
+};
 use rustix::process::Signal;
 
 use self::process::{Ottla, command, dir};

@@ -16,7 +16,7 @@ use ottla_protocol::{
         sasl_handshake::SaslHandshakeRequest,
     },
 };
-use ottla_testing_internal::{Authority, TlsClient};
+use ottla_testing_internal::{Authority, TestClient};
 use rustix::process::Signal;
 
 use super::{
@@ -44,12 +44,12 @@ fn add_user(data: &std::path::Path, name: &str, password: &str) {
     assert!(process.wait().unwrap().success());
 }
 
-pub fn log_in(client: &mut TlsClient, user: &str, password: &str) -> ErrorCode {
+pub fn log_in(client: &mut TestClient, user: &str, password: &str) -> ErrorCode {
     let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into(), ..SaslHandshakeRequest::default() };
-    assert_eq!(client.call(1, &handshake).unwrap().error_code, ErrorCode::NONE);
+    assert_eq!(client.call(1, &handshake).error_code, ErrorCode::NONE);
     let auth_bytes = format!("\0{user}\0{password}").into_bytes().into();
     let request = SaslAuthenticateRequest { auth_bytes, ..SaslAuthenticateRequest::default() };
-    client.call(2, &request).unwrap().error_code
+    client.call(2, &request).error_code
 }
 
 #[test]
@@ -65,8 +65,8 @@ fn users_log_in_through_tls() {
     let args = ["--config", "server.properties", "--data", "data"];
     let broker = Ottla::start_on(dir.path(), &[LISTEN, &args].concat());
 
-    let connect = || TlsClient::connect(broker.addresses[0], &authority, None);
-    assert!(connect().call(9, &MetadataRequest::default()).is_err(), "only after the login");
+    let connect = || authority.client(broker.addresses[0], None);
+    assert!(connect().try_call(9, &MetadataRequest::default()).is_err(), "only after the login");
     assert_eq!(log_in(&mut connect(), "alice", "hidden"), ErrorCode::SASL_AUTHENTICATION_FAILED);
     let topics = vec![MetadataRequestTopic { name: Some("new".into()), ..MetadataRequestTopic::default() }];
     let request = MetadataRequest {
@@ -79,7 +79,7 @@ fn users_log_in_through_tls() {
     {
         let mut client = connect();
         assert_eq!(log_in(&mut client, user, password), ErrorCode::NONE);
-        assert_eq!(client.call(9, &request).unwrap().topics[0].error_code, error, "{user}");
+        assert_eq!(client.call(9, &request).topics[0].error_code, error, "{user}");
     }
 
     // The broker notices a new file by itself.
@@ -87,7 +87,7 @@ fn users_log_in_through_tls() {
     fs::write(dir.path().join("broker.pem"), other.sign("broker")).unwrap();
     let begin = Instant::now();
     let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into(), ..SaslHandshakeRequest::default() };
-    while TlsClient::connect(broker.addresses[0], &other, None).call(1, &handshake).is_err() {
+    while other.client(broker.addresses[0], None).try_call(1, &handshake).is_err() {
         assert!(begin.elapsed() < Duration::from_secs(60), "the old certificate is still used");
         sleep(Duration::from_millis(100));
     }
@@ -135,13 +135,13 @@ fn the_first_user_comes_from_the_environment_and_no_output_has_a_password() {
         ("OTTLA_LOG", "trace,ottla_audit=info"),
     ]);
     let broker = Ottla::spawn(dir.path(), &mut command);
-    let connect = || TlsClient::connect(broker.addresses[0], &authority, None);
+    let connect = || authority.client(broker.addresses[0], None);
     assert_eq!(log_in(&mut connect(), "swordfish", "swordfish"), ErrorCode::SASL_AUTHENTICATION_FAILED);
     let mut client = connect();
     assert_eq!(log_in(&mut client, "admin", "swordfish"), ErrorCode::NONE);
     let request =
         MetadataRequest { include_cluster_authorized_operations: true, ..MetadataRequest::default() };
-    assert!(client.call(9, &request).unwrap().cluster_authorized_operations > 0, "admin is a super user");
+    assert!(client.call(9, &request).cluster_authorized_operations > 0, "admin is a super user");
 
     let mut output = broker.block.clone() + &broker.stop_and_read();
     output += &fs::read_to_string(dir.path().join("log")).unwrap();

@@ -3,8 +3,9 @@
 use std::{
     io::{BufReader, ErrorKind, Read, Write},
     net::{SocketAddr, TcpStream},
-    time::Duration,
 };
+
+use crate::PATIENCE;
 
 pub const PUBACK: u8 = 0x40;
 pub const PUBREC: u8 = 0x50;
@@ -109,7 +110,7 @@ impl Client {
     pub fn dial(address: SocketAddr, hello: &Hello) -> Self {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         Self::greet(stream, hello)
     }
 

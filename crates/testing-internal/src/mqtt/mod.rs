@@ -1,0 +1,4 @@
+//! Clients for tests of MQTT.
+
+pub mod client;
+pub mod device;
