@@ -24,12 +24,12 @@ use ottla_testing_internal::TestBroker;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// A broker and its client.
-struct World {
+struct ConnectedBroker {
     kafka: Kafka,
     _broker: Option<TestBroker>,
 }
 
-impl World {
+impl ConnectedBroker {
     fn new() -> Self {
         let (broker, address) = match env::var("OTTLA_BROKER") {
             Ok(address) => (None, address),
@@ -70,11 +70,11 @@ impl World {
 
 #[test]
 fn records_are_produced_and_consumed_with_every_compression() {
-    let world = World::new();
+    let connected = ConnectedBroker::new();
     use Compression::*;
     for compression in [None, Gzip, Snappy, Lz4, Zstd] {
-        let topic = world.topic(3);
-        let producer = world.kafka.producer().compression(compression).build().unwrap();
+        let topic = connected.topic(3);
+        let producer = connected.kafka.producer().compression(compression).build().unwrap();
         let send = |number: i32| {
             let record = Record::new(topic.clone()).partition(number % 3).value(format!("value {number}"));
             (number, block_on(producer.enqueue(record)).unwrap())
@@ -88,15 +88,15 @@ fn records_are_produced_and_consumed_with_every_compression() {
             })
             .collect();
         told.sort();
-        assert_eq!(world.read(&topic, 5000), told, "{compression:?}");
+        assert_eq!(connected.read(&topic, 5000), told, "{compression:?}");
     }
 }
 
 #[test]
 fn every_part_of_a_record_arrives() {
-    let world = World::new();
-    let topic = world.topic(1);
-    let producer = world.kafka.producer().build().unwrap();
+    let connected = ConnectedBroker::new();
+    let topic = connected.topic(1);
+    let producer = connected.kafka.producer().build().unwrap();
     let whole =
         Record::new(topic.clone()).key("k").value("v").header("h", "1").header("h", "2").header("", "");
     let whole = Record { timestamp: Some(1_700_000_000_000), ..whole };
@@ -106,7 +106,7 @@ fn every_part_of_a_record_arrives() {
     for record in [whole, null_header, tombstone] {
         block_on(producer.send(record)).unwrap();
     }
-    let mut consumer = world.kafka.consumer().build().unwrap();
+    let mut consumer = connected.kafka.consumer().build().unwrap();
     consumer.assign([(topic, 0, StartAt::Earliest)]);
     let records: Vec<_> = (0..3).map(|_| block_on(consumer.recv()).unwrap().into_owned()).collect();
     let headers = |at: usize| {
@@ -124,33 +124,33 @@ fn every_part_of_a_record_arrives() {
 
 #[test]
 fn lower_acks_are_allowed_without_idempotence() {
-    let world = World::new();
+    let connected = ConnectedBroker::new();
     for acks in [Acks::All, Acks::Leader, Acks::None] {
-        let topic = world.topic(2);
+        let topic = connected.topic(2);
         // Without a response, the producer would not learn that a new partition is not ready yet.
         block_on(
-            world
+            connected
                 .kafka
                 .admin()
                 .list_offsets([0, 1].map(|it| (&*topic, it, ottla_client::admin::OffsetSpec::Latest))),
         )
         .unwrap();
-        let producer = world.kafka.producer().acks(acks).idempotence(false);
+        let producer = connected.kafka.producer().acks(acks).idempotence(false);
         let producer = producer.partitioner(Partitioning::RoundRobin).build().unwrap();
         for number in 0..500 {
             drop(block_on(producer.enqueue(Record::new(topic.clone()).value(number.to_string()))).unwrap());
         }
         let report = block_on(producer.close(MINUTE));
         assert_eq!((report.failed, report.unsent), (0, 0), "{acks:?}");
-        assert_eq!(world.read(&topic, 500).len(), 500);
+        assert_eq!(connected.read(&topic, 500).len(), 500);
     }
 }
 
 #[test]
 fn many_threads_share_a_producer() {
-    let world = World::new();
-    let topic = world.topic(4);
-    let producer = world.kafka.producer().build().unwrap();
+    let connected = ConnectedBroker::new();
+    let topic = connected.topic(4);
+    let producer = connected.kafka.producer().build().unwrap();
     let send = |thread: i32| {
         let (producer, topic) = (producer.clone(), topic.clone());
         thread::spawn(move || {
@@ -164,7 +164,7 @@ fn many_threads_share_a_producer() {
     let threads: Vec<_> = (0..8).map(send).collect();
     threads.into_iter().for_each(|thread| thread.join().unwrap());
     block_on(producer.flush(MINUTE)).unwrap();
-    let mut consumer = world.kafka.consumer().build().unwrap();
+    let mut consumer = connected.kafka.consumer().build().unwrap();
     block_on(consumer.assign_topic(topic, StartAt::Earliest)).unwrap();
     let mut last = std::collections::BTreeMap::new();
     for _ in 0..8 * 500 {
@@ -177,13 +177,13 @@ fn many_threads_share_a_producer() {
 
 #[test]
 fn a_record_that_is_too_large_fails_alone() {
-    let world = World::new();
-    let topic = world.topic(1);
+    let connected = ConnectedBroker::new();
+    let topic = connected.topic(1);
     let small = NewTopic::new(format!("{topic}-small")).partitions(1).replication_factor(1);
     let small = small.setting("max.message.bytes", "2000");
-    block_on(world.kafka.admin().create_topics([small])).unwrap()[0].1.as_ref().unwrap();
+    block_on(connected.kafka.admin().create_topics([small])).unwrap()[0].1.as_ref().unwrap();
     let small: Arc<str> = format!("{topic}-small").into();
-    let producer = world.kafka.producer().linger(Duration::from_millis(50)).build().unwrap();
+    let producer = connected.kafka.producer().linger(Duration::from_millis(50)).build().unwrap();
     let send = |bytes: usize| {
         let record = Record::new(small.clone()).value("x".repeat(bytes));
         block_on(producer.enqueue(record)).unwrap()
@@ -202,19 +202,19 @@ fn a_record_that_is_too_large_fails_alone() {
             }
         }
     }
-    assert_eq!(world.read(&small, 5).len(), 5);
+    assert_eq!(connected.read(&small, 5).len(), 5);
 }
 
 #[test]
 fn a_consumer_starts_at_the_given_position_and_reports_invalid_ones() {
-    let world = World::new();
-    let topic = world.topic(1);
-    let producer = world.kafka.producer().build().unwrap();
+    let connected = ConnectedBroker::new();
+    let topic = connected.topic(1);
+    let producer = connected.kafka.producer().build().unwrap();
     for number in 0..10_i64 {
         let record = Record::new(topic.clone()).value(number.to_string());
         block_on(producer.send(Record { timestamp: Some(1_700_000_000_000 + number), ..record })).unwrap();
     }
-    let mut consumer = world.kafka.consumer().build().unwrap();
+    let mut consumer = connected.kafka.consumer().build().unwrap();
     let places =
         [(StartAt::Earliest, 0), (StartAt::Offset(7), 7), (StartAt::Timestamp(1_700_000_000_004), 4)];
     for (start, offset) in places {
@@ -224,16 +224,16 @@ fn a_consumer_starts_at_the_given_position_and_reports_invalid_ones() {
         assert_eq!(consumer.position(&topic, 0), Some(offset + 1));
     }
     assert_eq!(consumer.watermarks(&topic, 0).unwrap().high, 10);
-    let told = world.kafka.metrics();
+    let told = connected.kafka.metrics();
     assert_eq!((told.producer.records_delivered, told.producer.records_queued), (10, 0));
     assert!(told.consumer.records_read > 0 && told.consumer.bytes_fetched > 0 && told.consumer.lag < 10);
     consumer.seek(&topic, 0, StartAt::Offset(11)).unwrap();
     let error = block_on(consumer.recv()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::OffsetOutOfRange);
     assert!(error.to_string().contains("11"), "{error}");
-    let mut lenient = world.kafka.consumer().offset_reset(OffsetReset::Earliest).build().unwrap();
+    let mut lenient = connected.kafka.consumer().offset_reset(OffsetReset::Earliest).build().unwrap();
     lenient.assign([(topic.clone(), 0, StartAt::Offset(4711))]);
     assert_eq!(block_on(lenient.recv()).unwrap().offset(), 0);
-    let listed = block_on(world.kafka.admin().list_offsets([(topic, 0, OffsetSpec::Latest)])).unwrap();
+    let listed = block_on(connected.kafka.admin().list_offsets([(topic, 0, OffsetSpec::Latest)])).unwrap();
     assert_eq!(listed[0].2.as_ref().unwrap().offset, Some(10));
 }

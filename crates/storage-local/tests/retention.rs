@@ -16,7 +16,7 @@ const NOW: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 const HOUR: Duration = Duration::from_secs(3600);
 
-struct World {
+struct TimedStore {
     disk: SimDisk,
     /// Makes the disk full for segments.
     segments: FailingDisk,
@@ -24,7 +24,7 @@ struct World {
     store: Store,
 }
 
-impl World {
+impl TimedStore {
     /// Opens a store with two logs.
     fn new(disk_percent: Option<u8>) -> Self {
         Self::with_runs(disk_percent, 1)
@@ -90,159 +90,159 @@ fn batch(time: i64) -> Bytes {
 /// for ever.
 #[tokio::test]
 async fn a_quiet_log_loses_all_its_records_when_they_are_old() {
-    let mut world = World::new(None);
-    let (old, kept) = (world.log(1, Some(HOUR), true), world.log(2, None, true));
-    world.fill(&old, NOW - HOUR_MS / 2).await;
-    world.fill(&kept, 0).await;
-    world.clock.advance(HOUR / 4);
-    world.store.append(&kept, batch(0)).await.unwrap();
+    let mut timed = TimedStore::new(None);
+    let (old, kept) = (timed.log(1, Some(HOUR), true), timed.log(2, None, true));
+    timed.fill(&old, NOW - HOUR_MS / 2).await;
+    timed.fill(&kept, 0).await;
+    timed.clock.advance(HOUR / 4);
+    timed.store.append(&kept, batch(0)).await.unwrap();
     assert_eq!(old.bounds().log_start, Offset(0));
-    world.clock.advance(HOUR / 2);
+    timed.clock.advance(HOUR / 2);
     assert!(
-        within(PATIENCE, async || old.bounds().log_start == Offset(10) && world.log_bytes(&old) == 0).await
+        within(PATIENCE, async || old.bounds().log_start == Offset(10) && timed.log_bytes(&old) == 0).await
     );
     assert_eq!(kept.bounds().log_start, Offset(0));
-    assert_eq!(world.store.append(&old, batch(NOW)).await.unwrap().base_offset, Offset(10));
-    world.store.close();
+    assert_eq!(timed.store.append(&old, batch(NOW)).await.unwrap().base_offset, Offset(10));
+    timed.store.close();
 }
 
 #[tokio::test]
 async fn records_without_timestamps_count_by_the_time_of_their_file() {
-    let mut world = World::new(None);
-    let log = world.log(1, Some(HOUR), true);
-    world.disk.report_modified(TimestampMs(NOW));
-    world.fill(&log, -1).await;
+    let mut timed = TimedStore::new(None);
+    let log = timed.log(1, Some(HOUR), true);
+    timed.disk.report_modified(TimestampMs(NOW));
+    timed.fill(&log, -1).await;
     let segments = log.clone().segments().await.unwrap();
     assert!(segments.iter().all(|(_, time)| *time == TimestampMs(NOW)), "{segments:?}");
-    world.clock.advance(HOUR - Duration::from_secs(1));
-    world.store.append(&log, batch(-1)).await.unwrap();
+    timed.clock.advance(HOUR - Duration::from_secs(1));
+    timed.store.append(&log, batch(-1)).await.unwrap();
     assert_eq!(log.bounds().log_start, Offset(0));
-    world.clock.advance(Duration::from_secs(120));
+    timed.clock.advance(Duration::from_secs(120));
     // The last record is newer than its file.
     assert!(within(PATIENCE, async || log.bounds().log_start > Offset(0)).await);
-    world.store.close();
+    timed.store.close();
 }
 
 #[tokio::test]
 async fn the_oldest_segments_of_all_logs_go_when_the_disk_is_too_full() {
-    let mut world = World::new(Some(80));
-    let (first, second) = (world.log(1, None, true), world.log(2, None, false));
-    world.fill(&first, NOW - 2 * HOUR_MS).await;
-    world.fill(&second, NOW - 3 * HOUR_MS).await;
-    world.fill(&first, NOW - HOUR_MS).await;
-    let (_, size) = world.disk.space(Path::new(ROOT)).unwrap();
-    world.disk.report_free(size / 5 - 25_000);
-    world.clock.advance(Duration::from_secs(6));
+    let mut timed = TimedStore::new(Some(80));
+    let (first, second) = (timed.log(1, None, true), timed.log(2, None, false));
+    timed.fill(&first, NOW - 2 * HOUR_MS).await;
+    timed.fill(&second, NOW - 3 * HOUR_MS).await;
+    timed.fill(&first, NOW - HOUR_MS).await;
+    let (_, size) = timed.disk.space(Path::new(ROOT)).unwrap();
+    timed.disk.report_free(size / 5 - 25_000);
+    timed.clock.advance(Duration::from_secs(6));
     assert!(within(PATIENCE, async || first.bounds().log_start > Offset(0)).await);
     // Each segment has one batch of 5,072 bytes.
     assert_eq!(first.bounds().log_start, Offset(5));
     assert_eq!(second.bounds().log_start, Offset(0), "its policy does not allow deletion");
-    world.store.close();
+    timed.store.close();
 }
 
 #[tokio::test]
 async fn the_copy_that_the_cleaner_is_writing_costs_no_other_records() {
-    let mut world = World::new(Some(80));
+    let mut timed = TimedStore::new(Some(80));
     let settings = LogSettings { segment_bytes: 280_000, is_expendable: false, ..LogSettings::default() };
     let (other, compacted) =
-        (world.log(1, None, true), world.store.store.open_log(LogId(2), settings.clone()));
-    world.fill(&other, NOW).await;
+        (timed.log(1, None, true), timed.store.store.open_log(LogId(2), settings.clone()));
+    timed.fill(&other, NOW).await;
     for _ in 0..7 {
-        world.fill(&compacted, NOW).await;
+        timed.fill(&compacted, NOW).await;
     }
     // The cleaner stops in its first write, of 256 KiB.
-    world.disk.hold_writes(&Path::new(ROOT).join("logs/2"));
+    timed.disk.hold_writes(&Path::new(ROOT).join("logs/2"));
     let compaction =
         Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: HOUR };
     compacted.set_settings(LogSettings { compaction: Some(compaction), ..settings });
-    world.store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
-    assert!(within(PATIENCE, async || world.disk.holds_a_write()).await);
-    let (_, size) = world.disk.space(Path::new(ROOT)).unwrap();
-    world.disk.report_free(size / 5 - (256 << 10) - 25_000);
-    world.clock.advance(Duration::from_secs(6));
+    timed.store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
+    assert!(within(PATIENCE, async || timed.disk.holds_a_write()).await);
+    let (_, size) = timed.disk.space(Path::new(ROOT)).unwrap();
+    timed.disk.report_free(size / 5 - (256 << 10) - 25_000);
+    timed.clock.advance(Duration::from_secs(6));
     assert!(within(PATIENCE, async || other.bounds().log_start > Offset(0)).await);
     let log_start = other.bounds().log_start;
-    world.disk.release_writes();
+    timed.disk.release_writes();
     assert_eq!(log_start, Offset(5));
-    world.store.close();
+    timed.store.close();
 }
 
 /// DeleteRecords frees space at once, and deletes nothing else. The other records are old, but their time comes
 /// with the next check.
 #[tokio::test]
 async fn deleted_records_free_their_space() {
-    let mut world = World::new(None);
-    let log = world.log(1, Some(HOUR), true);
-    world.fill(&log, NOW - 2 * HOUR_MS).await;
+    let mut timed = TimedStore::new(None);
+    let log = timed.log(1, Some(HOUR), true);
+    timed.fill(&log, NOW - 2 * HOUR_MS).await;
     for end in [5, 7] {
-        let before = world.log_bytes(&log);
-        assert_eq!(world.store.store.delete_records(&log, Offset(end)).await.unwrap(), Offset(end));
-        assert!(within(PATIENCE, async || world.log_bytes(&log) < before).await);
+        let before = timed.log_bytes(&log);
+        assert_eq!(timed.store.store.delete_records(&log, Offset(end)).await.unwrap(), Offset(end));
+        assert!(within(PATIENCE, async || timed.log_bytes(&log) < before).await);
     }
-    assert_eq!(world.store.read_all(&log).await.len(), 3);
-    world.clock.advance(Duration::from_secs(61));
+    assert_eq!(timed.store.read_all(&log).await.len(), 3);
+    timed.clock.advance(Duration::from_secs(61));
     assert!(within(PATIENCE, async || log.bounds().log_start == Offset(10)).await);
-    world.store.close();
+    timed.store.close();
 }
 
 #[tokio::test]
 async fn a_log_that_keeps_no_bytes_loses_all_its_records() {
-    let mut world = World::new(None);
-    let log = world.log(1, None, true);
-    world.fill(&log, NOW).await;
+    let mut timed = TimedStore::new(None);
+    let log = timed.log(1, None, true);
+    timed.fill(&log, NOW).await;
     log.set_settings(LogSettings { retention_bytes: Some(0), ..LogSettings::default() });
-    world.clock.advance(Duration::from_secs(61));
+    timed.clock.advance(Duration::from_secs(61));
     assert!(
-        within(PATIENCE, async || log.bounds().log_start == Offset(10) && world.log_bytes(&log) == 0).await
+        within(PATIENCE, async || log.bounds().log_start == Offset(10) && timed.log_bytes(&log) == 0).await
     );
-    world.store.close();
+    timed.store.close();
 }
 
 /// Retention must not need room to make room. The last record is in no segment yet.
 #[tokio::test]
 async fn old_records_are_deleted_from_a_full_disk() {
-    let mut world = World::new(None);
-    let log = world.log(1, Some(HOUR), true);
-    world.fill(&log, NOW - HOUR_MS / 2).await;
-    world.segments.fail_from_now();
-    world.store.append(&log, batch(NOW - HOUR_MS / 2)).await.unwrap();
-    world.clock.advance(HOUR);
+    let mut timed = TimedStore::new(None);
+    let log = timed.log(1, Some(HOUR), true);
+    timed.fill(&log, NOW - HOUR_MS / 2).await;
+    timed.segments.fail_from_now();
+    timed.store.append(&log, batch(NOW - HOUR_MS / 2)).await.unwrap();
+    timed.clock.advance(HOUR);
     assert!(
-        within(PATIENCE, async || log.bounds().log_start == Offset(11) && world.log_bytes(&log) == 0).await
+        within(PATIENCE, async || log.bounds().log_start == Offset(11) && timed.log_bytes(&log) == 0).await
     );
-    world.segments.mend();
-    world.fill(&log, NOW + HOUR_MS).await;
-    assert_eq!(world.store.read_all(&log).await.len(), 10);
-    world.store.close();
+    timed.segments.mend();
+    timed.fill(&log, NOW + HOUR_MS).await;
+    assert_eq!(timed.store.read_all(&log).await.len(), 10);
+    timed.store.close();
 }
 
 /// The batches are too few for the flusher.
 #[tokio::test]
 async fn a_trickle_of_records_expires_with_or_without_timestamps() {
     for has_timestamps in [true, false] {
-        let mut world = World::with_runs(None, 1 << 20);
+        let mut timed = TimedStore::with_runs(None, 1 << 20);
         let settings =
             LogSettings { segment_age: HOUR / 2, retention_age: Some(2 * HOUR), ..LogSettings::default() };
-        let log = world.store.store.open_log(LogId(1), settings);
-        world.disk.report_modified(TimestampMs(NOW));
+        let log = timed.store.store.open_log(LogId(1), settings);
+        timed.disk.report_modified(TimestampMs(NOW));
         for hour in 0..2 {
-            world
+            timed
                 .store
                 .append(&log, batch(if has_timestamps { NOW + hour * HOUR_MS } else { -1 }))
                 .await
                 .unwrap();
-            world.clock.advance(HOUR * 3 / 4);
+            timed.clock.advance(HOUR * 3 / 4);
             if hour > 0 || !has_timestamps {
-                assert!(within(PATIENCE, async || world.log_bytes(&log) > 5000 * (hour as u64 + 1)).await);
+                assert!(within(PATIENCE, async || timed.log_bytes(&log) > 5000 * (hour as u64 + 1)).await);
             }
         }
         let bases = Vec::from_iter(log.clone().segments().await.unwrap().into_iter().map(|(base, _)| base.0));
         assert_eq!(bases, [0, 1], "timestamps: {has_timestamps}");
-        world.store.append(&log, batch(NOW + 2 * HOUR_MS)).await.unwrap();
-        world.clock.advance(HOUR);
+        timed.store.append(&log, batch(NOW + 2 * HOUR_MS)).await.unwrap();
+        timed.clock.advance(HOUR);
         assert!(within(PATIENCE, async || log.bounds().log_start >= Offset(1)).await);
         assert!(log.bounds().log_start <= Offset(2));
-        world.store.close();
+        timed.store.close();
     }
 }
 
@@ -252,21 +252,21 @@ async fn a_young_batch_without_a_greatest_timestamp_keeps_its_old_segment() {
     let mut lacking = batch(NOW).to_vec();
     BatchMut::parse(&mut lacking).unwrap().set_max_timestamp(TimestampMs::NONE);
     for young in [lacking.into(), batch(-1)] {
-        let mut world = World::new(None);
+        let mut timed = TimedStore::new(None);
         let settings =
             LogSettings { segment_bytes: 11_000, segment_age: Duration::MAX, ..LogSettings::default() };
-        let log = world.store.store.open_log(LogId(1), settings.clone());
-        world.disk.report_modified(TimestampMs(NOW));
+        let log = timed.store.store.open_log(LogId(1), settings.clone());
+        timed.disk.report_modified(TimestampMs(NOW));
         for batch in [batch(0), batch(0), batch(0), young, batch(0)] {
-            world.store.append(&log, batch).await.unwrap();
+            timed.store.append(&log, batch).await.unwrap();
         }
-        assert!(within(PATIENCE, async || world.log_bytes(&log) > 25_000).await);
+        assert!(within(PATIENCE, async || timed.log_bytes(&log) > 25_000).await);
         log.set_settings(LogSettings { retention_age: Some(HOUR), ..settings });
-        world.clock.advance(HOUR / 2);
+        timed.clock.advance(HOUR / 2);
         assert!(within(PATIENCE, async || log.bounds().log_start > Offset(0)).await);
         assert_eq!(log.bounds().log_start, Offset(2));
-        world.clock.advance(HOUR);
+        timed.clock.advance(HOUR);
         assert!(within(PATIENCE, async || log.bounds().log_start == Offset(5)).await);
-        world.store.close();
+        timed.store.close();
     }
 }

@@ -434,14 +434,14 @@ mod tests {
         delivery_timeout: Duration::from_secs(60),
     };
 
-    struct World {
+    struct TestPartition {
         partition: Partition,
         failures: Arc<Mutex<Vec<(Record, Error)>>>,
         /// The size of the partition as counted against the budget.
         bytes: usize,
     }
 
-    impl World {
+    impl TestPartition {
         fn new() -> Self {
             let failures = Arc::new(Mutex::new(Vec::new()));
             let noted = failures.clone();
@@ -504,13 +504,13 @@ mod tests {
     /// Otherwise callers that retry all retriable records would do so forever.
     #[test]
     fn a_batch_fails_as_a_whole_if_the_broker_names_no_record() {
-        let mut world = World::new();
-        let mut delivery = world.append("x", Duration::ZERO);
-        let batch = world.send(LIMITS.linger).unwrap().batch;
+        let mut tested = TestPartition::new();
+        let mut delivery = tested.append("x", Duration::ZERO);
+        let batch = tested.send(LIMITS.linger).unwrap().batch;
         let invalid = BTreeMap::from([(1, Error::new(ErrorKind::InvalidRecord, "no key"))]);
         let others = Error::new(ErrorKind::Retriable, "another record is invalid");
-        let settled = world.partition.refused_because_of(batch, invalid, &others);
-        world.tell(settled);
+        let settled = tested.partition.refused_because_of(batch, invalid, &others);
+        tested.tell(settled);
         let error = delivery.try_get().unwrap().unwrap_err();
         assert_eq!((error.kind(), error.error().written()), (ErrorKind::InvalidRecord, Some(Written::No)));
     }
@@ -522,54 +522,54 @@ mod tests {
 
     #[test]
     fn a_batch_is_sent_after_its_linger_or_when_it_is_full() {
-        let mut world = World::new();
-        let mut first = world.append("1", at(0));
-        let mut second = world.append("2", at(3));
-        assert_eq!(world.partition.next_deadline(at(3), &LIMITS), Some(at(5)));
-        assert!(world.send(at(4)).is_none());
-        let sending = world.send(at(5)).unwrap();
+        let mut tested = TestPartition::new();
+        let mut first = tested.append("1", at(0));
+        let mut second = tested.append("2", at(3));
+        assert_eq!(tested.partition.next_deadline(at(3), &LIMITS), Some(at(5)));
+        assert!(tested.send(at(4)).is_none());
+        let sending = tested.send(at(5)).unwrap();
         assert_eq!((sending.header.record_count, sending.header.base_sequence), (2, Sequence(0)));
         assert_eq!((sending.header.producer_id, sending.header.producer_epoch), (ME.id, ME.epoch));
         assert_eq!(values(&sending), [b"1", b"2"]);
         let whole = [&sending.header.to_bytes()[..], &sending.records].concat();
         RecordBatch::parse(whole.into()).unwrap().check_crc().unwrap();
-        assert_eq!(world.written(sending.batch, Some(40)), world.bytes);
+        assert_eq!(tested.written(sending.batch, Some(40)), tested.bytes);
         assert_eq!(first.try_get().unwrap().unwrap().offset, Some(40));
         assert_eq!(second.try_get().unwrap().unwrap().offset, Some(41));
-        assert_eq!(world.partition.oldest(), None);
+        assert_eq!(tested.partition.oldest(), None);
 
-        let before = world.bytes;
-        let _deliveries: Vec<_> = (0..3).map(|_| world.append(&"x".repeat(100), at(9))).collect();
-        let full = world.send(at(9)).unwrap();
+        let before = tested.bytes;
+        let _deliveries: Vec<_> = (0..3).map(|_| tested.append(&"x".repeat(100), at(9))).collect();
+        let full = tested.send(at(9)).unwrap();
         assert_eq!((full.header.record_count, full.header.base_sequence), (1, Sequence(2)));
-        let others = [world.send(at(9)).unwrap(), world.send(at(14)).unwrap()];
-        assert!(world.send(at(14)).is_none());
+        let others = [tested.send(at(9)).unwrap(), tested.send(at(14)).unwrap()];
+        assert!(tested.send(at(14)).is_none());
         let sent = [&full, &others[0], &others[1]];
-        let sizes = sent.map(|sending| world.written(sending.batch, None));
-        assert_eq!(sizes.iter().sum::<usize>(), world.bytes - before);
+        let sizes = sent.map(|sending| tested.written(sending.batch, None));
+        assert_eq!(sizes.iter().sum::<usize>(), tested.bytes - before);
     }
 
     #[test]
     fn a_batch_keeps_growing_while_nothing_can_be_sent() {
-        let mut world = World::new();
-        let _out = world.append("0", at(0));
-        let out = world.send(at(5)).unwrap();
-        let deliveries: Vec<_> = (0..10_u64).map(|second| world.append("x", at(second * 1000))).collect();
-        assert!(world.send(at(20_000)).is_none(), "the first batch is sent alone");
-        world.written(out.batch, None);
-        assert_eq!(world.send(at(20_000)).unwrap().header.record_count, 10);
+        let mut tested = TestPartition::new();
+        let _out = tested.append("0", at(0));
+        let out = tested.send(at(5)).unwrap();
+        let deliveries: Vec<_> = (0..10_u64).map(|second| tested.append("x", at(second * 1000))).collect();
+        assert!(tested.send(at(20_000)).is_none(), "the first batch is sent alone");
+        tested.written(out.batch, None);
+        assert_eq!(tested.send(at(20_000)).unwrap().header.record_count, 10);
         drop(deliveries);
     }
 
     #[test]
     fn the_deadline_of_a_batch_is_that_of_its_first_record() {
-        let mut world = World::new();
-        let mut sent = world.append(&"x".repeat(150), at(0));
-        let mut waits = world.append("later", at(1000));
-        assert!(world.send(at(1000)).is_some() && world.send(at(1000)).is_none());
-        assert_eq!(world.partition.next_deadline(at(2000), &LIMITS), Some(at(60_000)));
-        assert_eq!(world.expire(at(59_999)), 0);
-        let freed = world.expire(at(60_000));
+        let mut tested = TestPartition::new();
+        let mut sent = tested.append(&"x".repeat(150), at(0));
+        let mut waits = tested.append("later", at(1000));
+        assert!(tested.send(at(1000)).is_some() && tested.send(at(1000)).is_none());
+        assert_eq!(tested.partition.next_deadline(at(2000), &LIMITS), Some(at(60_000)));
+        assert_eq!(tested.expire(at(59_999)), 0);
+        let freed = tested.expire(at(60_000));
         let error = sent.try_get().unwrap().unwrap_err();
         assert_eq!((error.kind(), error.error().written()), (ErrorKind::Timeout, Some(Written::Maybe)));
         assert!(
@@ -577,21 +577,21 @@ mod tests {
             "{error}"
         );
         assert!(waits.try_get().is_none());
-        assert_eq!(freed + world.expire(at(61_000)), world.bytes);
+        assert_eq!(freed + tested.expire(at(61_000)), tested.bytes);
         assert_eq!(waits.try_get().unwrap().unwrap_err().error().written(), Some(Written::No));
-        assert_eq!(world.partition.oldest(), None);
+        assert_eq!(tested.partition.oldest(), None);
     }
 
     #[test]
     fn a_refused_batch_is_retried_until_a_permanent_error() {
-        let mut world = World::new();
-        let mut delivery = world.append("1", at(0));
+        let mut tested = TestPartition::new();
+        let mut delivery = tested.append("1", at(0));
         let refused = Error::new(ErrorKind::Retriable, "another broker leads it");
-        let number = world.send(at(5)).unwrap().batch;
-        assert_eq!(world.failed(number, Attempt::Refused, &refused), 0);
-        assert_eq!(world.send(at(5)).unwrap().batch, number);
+        let number = tested.send(at(5)).unwrap().batch;
+        assert_eq!(tested.failed(number, Attempt::Refused, &refused), 0);
+        assert_eq!(tested.send(at(5)).unwrap().batch, number);
         let invalid = Error::new(ErrorKind::InvalidRecord, "INVALID_RECORD");
-        assert_eq!(world.failed(number, Attempt::Failed, &invalid), world.bytes);
+        assert_eq!(tested.failed(number, Attempt::Failed, &invalid), tested.bytes);
         let error = delivery.try_get().unwrap().unwrap_err();
         assert_eq!((error.kind(), error.error().written()), (ErrorKind::InvalidRecord, Some(Written::No)));
         assert_eq!(error.into_record().value.unwrap(), "1");
@@ -599,11 +599,11 @@ mod tests {
 
     #[test]
     fn a_timeout_names_the_last_failure_as_its_cause() {
-        let mut world = World::new();
-        let mut delivery = world.append("1", at(0));
-        let number = world.send(at(5)).unwrap().batch;
-        world.failed(number, Attempt::Refused, &Error::new(ErrorKind::Retriable, "broker 7 is on fire"));
-        world.expire(at(60_000));
+        let mut tested = TestPartition::new();
+        let mut delivery = tested.append("1", at(0));
+        let number = tested.send(at(5)).unwrap().batch;
+        tested.failed(number, Attempt::Refused, &Error::new(ErrorKind::Retriable, "broker 7 is on fire"));
+        tested.expire(at(60_000));
         let error = delivery.try_get().unwrap().unwrap_err();
         assert_eq!((error.kind(), error.error().written()), (ErrorKind::Timeout, Some(Written::No)));
         assert!(error.to_string().contains("last error: broker 7 is on fire"), "{error}");
@@ -611,58 +611,58 @@ mod tests {
 
     #[test]
     fn a_batch_that_is_too_large_is_split_and_keeps_its_sequence_numbers() {
-        let mut world = World::new();
-        let mut deliveries: Vec<_> = (0..5).map(|value| world.append(&value.to_string(), at(0))).collect();
-        let whole = world.send(at(5)).unwrap();
+        let mut tested = TestPartition::new();
+        let mut deliveries: Vec<_> = (0..5).map(|value| tested.append(&value.to_string(), at(0))).collect();
+        let whole = tested.send(at(5)).unwrap();
         drop(deliveries.remove(4));
-        let (grown, news) = world.partition.split(whole.batch).unwrap();
+        let (grown, news) = tested.partition.split(whole.batch).unwrap();
         news.tell();
-        world.bytes += grown;
-        let first = world.send(at(5)).unwrap();
-        assert!(world.send(at(5)).is_none(), "one at a time, until all outcomes are known");
+        tested.bytes += grown;
+        let first = tested.send(at(5)).unwrap();
+        assert!(tested.send(at(5)).is_none(), "one at a time, until all outcomes are known");
         assert_eq!(
             (values(&first), first.header.base_sequence),
             (vec![b"0".to_vec(), b"1".to_vec()], Sequence(0))
         );
-        let mut freed = world.written(first.batch, Some(10));
-        let second = world.send(at(5)).unwrap();
+        let mut freed = tested.written(first.batch, Some(10));
+        let second = tested.send(at(5)).unwrap();
         assert_eq!((second.header.record_count, second.header.base_sequence), (3, Sequence(2)));
         let refused = Error::new(ErrorKind::InvalidRecord, "INVALID_RECORD");
-        freed += world.failed(second.batch, Attempt::Failed, &refused);
-        assert_eq!(freed, world.bytes);
+        freed += tested.failed(second.batch, Attempt::Failed, &refused);
+        assert_eq!(freed, tested.bytes);
         let told: Vec<_> = deliveries.iter_mut().map(|delivery| delivery.try_get().unwrap()).collect();
         assert_eq!(told[0].as_ref().unwrap().offset, Some(10));
         assert_eq!(told[1].as_ref().unwrap().offset, Some(11));
         for (told, value) in told[2..].iter().zip(["2", "3"]) {
             assert_eq!(told.as_ref().unwrap_err().record().value.as_ref().unwrap(), value);
         }
-        assert_eq!(world.failures.lock()[0].0.value.as_ref().unwrap(), "4", "no code awaits it");
+        assert_eq!(tested.failures.lock()[0].0.value.as_ref().unwrap(), "4", "no code awaits it");
     }
 
     #[test]
     fn a_batch_with_one_record_cannot_be_split() {
-        let mut world = World::new();
-        let _delivery = world.append("1", at(0));
-        let number = world.send(at(5)).unwrap().batch;
-        assert!(world.partition.split(number).is_none());
+        let mut tested = TestPartition::new();
+        let _delivery = tested.append("1", at(0));
+        let number = tested.send(at(5)).unwrap().batch;
+        assert!(tested.partition.split(number).is_none());
     }
 
     #[test]
     fn pending_deliveries_fail_when_the_producer_ends() {
-        let mut world = World::new();
-        let mut sent = world.append("1", at(0));
-        world.send(at(5)).unwrap();
-        let mut waits = world.append("2", at(6));
-        drop(world.append("3", at(6)));
+        let mut tested = TestPartition::new();
+        let mut sent = tested.append("1", at(0));
+        tested.send(at(5)).unwrap();
+        let mut waits = tested.append("2", at(6));
+        drop(tested.append("3", at(6)));
         let closed = Error::new(ErrorKind::Closed, "the producer was closed");
         let mut settled = Vec::new();
-        world.partition.end(&closed, &mut settled);
-        assert_eq!(world.tell(settled), world.bytes);
+        tested.partition.end(&closed, &mut settled);
+        assert_eq!(tested.tell(settled), tested.bytes);
         for (delivery, written) in [(&mut sent, Written::Maybe), (&mut waits, Written::No)] {
             let error = delivery.try_get().unwrap().unwrap_err();
             assert_eq!((error.kind(), error.error().written()), (ErrorKind::Closed, Some(written)));
         }
-        let failures = world.failures.lock();
+        let failures = tested.failures.lock();
         assert_eq!(failures.len(), 1);
         assert_eq!(failures[0].0.value.as_deref(), Some(&b"3"[..]));
     }

@@ -9,7 +9,7 @@ use super::*;
 
 #[test]
 fn acls_are_created_selected_and_deleted() {
-    let World { admin, name, own, .. } = &World::new();
+    let AdminSession { admin, name, own, .. } = &AdminSession::new();
     let (user, secret) = (format!("User:{name}"), format!("{name}-secret"));
     let allow = Acl::allow(&user, AclOperation::Read, AclResourceType::Topic, name).prefixed();
     let deny = Acl::deny(&user, AclOperation::Write, AclResourceType::Topic, &secret).host("127.0.0.1");
@@ -33,7 +33,7 @@ fn acls_are_created_selected_and_deleted() {
 
 #[test]
 fn quotas_are_set_and_deleted() {
-    let World { admin, name, .. } = &World::new();
+    let AdminSession { admin, name, .. } = &AdminSession::new();
     let user = QuotaEntity::new().user(name);
     let clients = user.clone().client_id(QuotaName::Default);
     let of_clients = || QuotaChanges::of(clients.clone());
@@ -55,7 +55,7 @@ fn quotas_are_set_and_deleted() {
 
 #[test]
 fn a_missing_user_is_neither_listed_nor_deleted() {
-    let World { admin, name, .. } = &World::new();
+    let AdminSession { admin, name, .. } = &AdminSession::new();
     assert!(run(admin.list_users()).iter().all(|user| user.name != *name));
     let deleted = one(admin.alter_users([UserChange::delete_password(name, ScramMechanism::Sha256)]));
     refused(&deleted, ErrorKind::Broker, "RESOURCE_NOT_FOUND");
@@ -63,7 +63,7 @@ fn a_missing_user_is_neither_listed_nor_deleted() {
 
 #[test]
 fn a_user_has_a_password_for_each_mechanism() {
-    let World { admin, name, .. } = &World::new();
+    let AdminSession { admin, name, .. } = &AdminSession::new();
     let both = [(ScramMechanism::Sha256, 4097), (ScramMechanism::Sha512, 4096)];
     let changes = both.map(|(it, iterations)| UserChange::set_password(name, it, "tea", iterations).unwrap());
     assert!(!format!("{changes:?}").contains("salt"));

@@ -9,7 +9,7 @@ use super::*;
 
 #[test]
 fn replicas_are_reassigned_and_leaders_elected() {
-    let World { admin, name, brokers, .. } = &World::new();
+    let AdminSession { admin, name, brokers, .. } = &AdminSession::new();
     let name = name.as_str();
     let partition = || one(admin.describe_topics([name])).unwrap().partitions.remove(0);
     let (mut target, leader) = (brokers.clone(), partition().leader);
@@ -32,7 +32,7 @@ fn replicas_are_reassigned_and_leaders_elected() {
 
 #[test]
 fn records_show_in_producers_and_log_directories() {
-    let World { kafka, admin, name, .. } = &World::new();
+    let AdminSession { kafka, admin, name, .. } = &AdminSession::new();
     let (name, producer) = (name.as_str(), kafka.producer().build().unwrap());
     for _ in 0..3 {
         block_on(producer.send(Record::new(name).partition(1).value("tea"))).unwrap();
@@ -61,7 +61,7 @@ fn records_show_in_producers_and_log_directories() {
 
 #[test]
 fn features_versions_and_the_quorum_are_described() {
-    let World { admin, brokers, .. } = &World::new();
+    let AdminSession { admin, brokers, .. } = &AdminSession::new();
     let feature =
         run(admin.describe_features()).into_iter().find(|it| it.name == "metadata.version").unwrap();
     assert!(feature.level > 0 && feature.supported.contains(&feature.level), "{feature:?}");

@@ -9,7 +9,7 @@ use super::*;
 
 #[test]
 fn members_of_both_protocols_are_described_and_removed() {
-    let World { kafka, admin, name, .. } = &World::new();
+    let AdminSession { kafka, admin, name, .. } = &AdminSession::new();
     let protocols =
         [(GroupProtocol::Classic, "classic", "range"), (GroupProtocol::Consumer, "consumer", "uniform")];
     for (protocol, kind, assignor) in protocols.into_iter().take(1 + usize::from(has_kip848())) {
@@ -45,7 +45,7 @@ fn members_of_both_protocols_are_described_and_removed() {
 
 #[test]
 fn offsets_are_changed_and_deleted() {
-    let World { admin, name, .. } = &World::new();
+    let AdminSession { admin, name, .. } = &AdminSession::new();
     let name = name.as_str();
     let changed = run(admin.alter_group_offsets(name, [(name, 1, 7), ("missing", 0, 1), (name, 0, 5)]));
     refused(&changed[1].2, ErrorKind::UnknownTopic, "missing");
@@ -60,7 +60,7 @@ fn offsets_are_changed_and_deleted() {
 /// With several brokers, these groups have different coordinators.
 #[test]
 fn each_of_many_groups_has_its_own_result() {
-    let World { admin, name, .. } = &World::new();
+    let AdminSession { admin, name, .. } = &AdminSession::new();
     let ids: Vec<_> = (0..240).map(|n| format!("{name}-{n}")).collect();
     for (n, id) in ids.iter().enumerate().step_by(20) {
         at(admin.alter_group_offsets(id, [(&**name, 0, n as i64)])).unwrap();
@@ -90,7 +90,7 @@ fn a_kip848_group_has_settings() {
     if !has_kip848() {
         return;
     }
-    let World { admin, name, .. } = &World::new();
+    let AdminSession { admin, name, .. } = &AdminSession::new();
     let (group, setting) = (ConfigResource::group(name), "consumer.session.timeout.ms");
     one(admin.alter_configs([ConfigChanges::of(group.clone()).set(setting, "50000")])).unwrap();
     becomes((Some("50000".into()), ConfigSource::DynamicGroupConfig), || {

@@ -26,7 +26,7 @@ use ottla_testing_internal::TestBroker;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A cluster with a new topic of two partitions.
-struct World {
+struct AdminSession {
     kafka: Kafka,
     admin: Admin,
     name: String,
@@ -34,7 +34,7 @@ struct World {
     own: Option<TestBroker>,
 }
 
-impl World {
+impl AdminSession {
     fn new() -> Self {
         let settings = [
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",

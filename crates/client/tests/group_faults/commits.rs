@@ -12,20 +12,20 @@ use super::*;
 #[test]
 fn the_lag_ends_at_zero_after_markers_and_gaps() {
     in_each_mode(|mode| {
-        let world = World::new(mode, NEVER);
-        let mut member = world.member();
-        world.cluster.append_compacted(TOPIC, 0, &records(2), 3);
-        world.cluster.append_commit_marker(TOPIC, 0);
+        let fake = GroupCluster::new(mode, NEVER);
+        let mut member = fake.member();
+        fake.cluster.append_compacted(TOPIC, 0, &records(2), 3);
+        fake.cluster.append_commit_marker(TOPIC, 0);
         let (first, last) = (next(&mut member), next(&mut member));
         assert_eq!((first.offset(), last.offset()), (3, 4));
         assert!(eventually(|| member.try_recv().unwrap().is_none() && member.position(TOPIC, 0) == Some(9)));
         for (record, committed) in [(first, 4), (last, 9)] {
             record.ack();
             block_on(member.commit()).unwrap();
-            assert_eq!(world.committed(), Some(committed));
+            assert_eq!(fake.committed(), Some(committed));
         }
-        world.cluster.append_commit_marker(TOPIC, 0);
-        assert!(eventually(|| member.try_recv().unwrap().is_none() && world.committed() == Some(10)));
+        fake.cluster.append_commit_marker(TOPIC, 0);
+        assert!(eventually(|| member.try_recv().unwrap().is_none() && fake.committed() == Some(10)));
         assert_eq!(member.lag(TOPIC, 0), Some(0));
     });
 }
@@ -33,66 +33,65 @@ fn the_lag_ends_at_zero_after_markers_and_gaps() {
 #[test]
 fn the_last_commit_survives_lost_answers_and_a_new_coordinator() {
     in_each_mode(|mode| {
-        let world = World::new(mode, NEVER);
-        let mut member = world.member_with(|it| it.commit_interval(NEVER));
-        world.append(2);
+        let fake = GroupCluster::new(mode, NEVER);
+        let mut member = fake.member_with(|it| it.commit_interval(NEVER));
+        fake.append(2);
         next(&mut member).ack();
         let faults =
             [Action::LoseRequest, Action::LoseAnswer, Action::Fail(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)];
-        let hooks =
-            faults.map(|it| world.cluster.on_request(Filter::api(ApiKey::OFFSET_COMMIT).times(1), it));
-        world.cluster.move_coordinator(GROUP, 2);
+        let hooks = faults.map(|it| fake.cluster.on_request(Filter::api(ApiKey::OFFSET_COMMIT).times(1), it));
+        fake.cluster.move_coordinator(GROUP, 2);
         block_on(member.close()).unwrap();
-        assert_eq!((world.committed(), hooks.map(|it| it.hits())), (Some(1), [1; 3]));
-        assert_eq!(world.cluster.group_members(GROUP), []);
+        assert_eq!((fake.committed(), hooks.map(|it| it.hits())), (Some(1), [1; 3]));
+        assert_eq!(fake.cluster.group_members(GROUP), []);
     });
 }
 
 #[test]
 fn a_seek_back_is_committed_after_a_commit_with_an_unknown_outcome() {
-    let world = World::new(Mode::Eager, NEVER);
-    let mut member = world.member();
-    world.append(2);
+    let fake = GroupCluster::new(Mode::Eager, NEVER);
+    let mut member = fake.member();
+    fake.append(2);
     next(&mut member).ack();
     block_on(member.commit()).unwrap();
-    let lost = world.cluster.on_request(Filter::api(ApiKey::OFFSET_COMMIT), Action::LoseAnswer);
+    let lost = fake.cluster.on_request(Filter::api(ApiKey::OFFSET_COMMIT), Action::LoseAnswer);
     next(&mut member).ack();
-    world.cluster.wait_for_committed(GROUP, TOPIC, 0, 2);
+    fake.cluster.wait_for_committed(GROUP, TOPIC, 0, 2);
     member.seek(TOPIC, 0, StartAt::Offset(1)).unwrap();
     assert_eq!(next(&mut member).offset(), 1);
     // A retry that is under way must fail too.
     sleep(ms(300));
     lost.remove();
     block_on(member.close()).unwrap();
-    assert_eq!(world.committed(), Some(1));
+    assert_eq!(fake.committed(), Some(1));
 }
 
 #[test]
 fn an_expelled_member_commits_nothing_and_reads_again() {
     in_each_mode(|mode| {
-        let world = World::new(mode, NEVER);
-        let mut member = world.member_with(|it| it.auto_commit(false));
-        world.append(2);
+        let fake = GroupCluster::new(mode, NEVER);
+        let mut member = fake.member_with(|it| it.auto_commit(false));
+        fake.append(2);
         next(&mut member).ack();
         block_on(member.commit()).unwrap();
         let second = next(&mut member);
         second.ack();
-        assert!(world.cluster.expel(GROUP, &world.cluster.group_members(GROUP)[0].id));
+        assert!(fake.cluster.expel(GROUP, &fake.cluster.group_members(GROUP)[0].id));
         assert_eq!(block_on(member.commit()).unwrap_err().kind(), ErrorKind::Fenced);
         assert!(matches!(rebalance(&mut member), Rebalance::Lost(_)));
-        assert_eq!((second.ack(), world.committed(), next(&mut member).offset()), (Ack::Revoked, Some(1), 1));
+        assert_eq!((second.ack(), fake.committed(), next(&mut member).offset()), (Ack::Revoked, Some(1), 1));
     });
 }
 
 #[test]
 fn close_reports_acknowledgements_that_were_lost_with_the_membership() {
     in_each_mode(|mode| {
-        let world = World::new(mode, NEVER);
-        let mut member = world.member_with(|it| it.commit_interval(NEVER));
-        world.append(1);
+        let fake = GroupCluster::new(mode, NEVER);
+        let mut member = fake.member_with(|it| it.commit_interval(NEVER));
+        fake.append(1);
         let record = next(&mut member);
         record.ack();
-        world.cluster.expel(GROUP, &world.cluster.group_members(GROUP)[0].id);
+        fake.cluster.expel(GROUP, &fake.cluster.group_members(GROUP)[0].id);
         assert!(eventually(|| record.ack() == Ack::Revoked));
         assert_eq!(block_on(member.close()).unwrap_err().kind(), ErrorKind::Fenced);
     });
@@ -101,11 +100,11 @@ fn close_reports_acknowledgements_that_were_lost_with_the_membership() {
 #[test]
 fn dropped_futures_lose_no_record() {
     in_each_mode(|mode| {
-        let world = World::new(mode, NEVER);
-        let mut member = world.consumer(world.client()).subscribe([TOPIC]).unwrap();
+        let fake = GroupCluster::new(mode, NEVER);
+        let mut member = fake.consumer(fake.client()).subscribe([TOPIC]).unwrap();
         let mut offsets = Vec::new();
         assert!(eventually(|| {
-            world.append(1);
+            fake.append(1);
             while let Some(record) = member.recv().now_or_never() {
                 offsets.push(record.unwrap().offset());
             }
@@ -118,10 +117,10 @@ fn dropped_futures_lose_no_record() {
 #[test]
 fn every_kafka_version_stores_offsets() {
     for version in KafkaVersion::ALL {
-        let world = World::on(Cluster::builder().version(version).topic(TOPIC, 1), Mode::Eager, NEVER);
-        world.append(2);
+        let fake = GroupCluster::on(Cluster::builder().version(version).topic(TOPIC, 1), Mode::Eager, NEVER);
+        fake.append(2);
         for offset in 0..2 {
-            let mut member = world.member();
+            let mut member = fake.member();
             let record = next(&mut member);
             assert_eq!((record.offset(), record.ack()), (offset, Ack::Accepted), "{version:?}");
             block_on(member.close()).unwrap();

@@ -38,7 +38,7 @@ enum Mode {
 }
 
 /// A cluster with one topic. Node 1 is the first coordinator.
-struct World {
+struct GroupCluster {
     cluster: Arc<Cluster>,
     mode: Mode,
     session: Duration,
@@ -54,7 +54,7 @@ fn in_each_mode(test: impl Fn(Mode) + Sync) {
     });
 }
 
-impl World {
+impl GroupCluster {
     fn new(mode: Mode, session: Duration) -> Self {
         Self::on(Cluster::builder().topic(TOPIC, 1), mode, session)
     }
@@ -106,7 +106,7 @@ impl World {
 
 /// A dropped member tries to commit and leave for 10 s. Until then the cluster keeps its ports, because the member would
 /// otherwise reach the next test's cluster and use up its faults.
-impl Drop for World {
+impl Drop for GroupCluster {
     fn drop(&mut self) {
         let cluster = self.cluster.clone();
         thread::spawn(move || {

@@ -51,53 +51,51 @@ fn outages_cost_little_and_a_dropped_member_leaves_nothing() {
 #[test]
 fn a_member_that_is_dropped_while_it_joins_leaves_nothing() {
     for api in [ApiKey::FIND_COORDINATOR, ApiKey::JOIN_GROUP, ApiKey::SYNC_GROUP, ApiKey::OFFSET_FETCH] {
-        let (world, runtime) = (World::new(Mode::Eager, NEVER), runtime());
+        let (fake, runtime) = (GroupCluster::new(Mode::Eager, NEVER), runtime());
         let _inside = runtime.enter();
-        let held = world.cluster.on_request(Filter::api(api), Action::Hold);
-        let member = world.consumer(world.client().on_current_runtime()).subscribe([TOPIC]).unwrap();
+        let held = fake.cluster.on_request(Filter::api(api), Action::Hold);
+        let member = fake.consumer(fake.client().on_current_runtime()).subscribe([TOPIC]).unwrap();
         assert!(run_until(&runtime, || held.hits() > 0));
         drop(member);
-        assert!(run_until(&runtime, || is_idle(&world, &runtime)), "{api}");
+        assert!(run_until(&runtime, || is_idle(&fake, &runtime)), "{api}");
     }
 }
 
 fn check(mode: Mode, filter: &Filter, action: &Action) {
-    let (world, runtime) = (World::new(mode, ms(900)), runtime());
+    let (fake, runtime) = (GroupCluster::new(mode, ms(900)), runtime());
     let _inside = runtime.enter();
-    world.cluster.move_leader(TOPIC, 0, 2);
-    let client = world.client().on_current_runtime().retry_backoff(ms(50), ms(1000));
-    let mut member = world.consumer(client).heartbeat_interval(ms(100)).subscribe([TOPIC]).unwrap();
-    world.append(1);
+    fake.cluster.move_leader(TOPIC, 0, 2);
+    let client = fake.client().on_current_runtime().retry_backoff(ms(50), ms(1000));
+    let mut member = fake.consumer(client).heartbeat_interval(ms(100)).subscribe([TOPIC]).unwrap();
+    fake.append(1);
     let record = runtime.block_on(member.recv_timeout(PATIENCE)).unwrap().unwrap();
 
-    let (before, begun) = (world.cluster.counts(), Instant::now());
-    let outage = world.cluster.on_request(filter.clone(), action.clone());
+    let (before, begun) = (fake.cluster.counts(), Instant::now());
+    let outage = fake.cluster.on_request(filter.clone(), action.clone());
     record.ack();
     assert!(run_until(&runtime, || {
         // A member that loses its partition gets the record again.
         member.try_recv().unwrap().as_ref().map(Record::ack);
         begun.elapsed() > ms(2000)
     }));
-    let after = world.cluster.counts();
+    let after = fake.cluster.counts();
     let requests = after.requests.values().sum::<u64>() - before.requests.values().sum::<u64>();
     let opened = after.connections_opened - before.connections_opened;
     let cost = (requests, opened, after.connections_open, LINES.get());
     assert!(matches!(cost, (..200, ..100, ..12, ..16)), "{action:?}: {cost:?}, {after:?}");
 
     outage.remove();
-    world.append(1);
+    fake.append(1);
     assert!(run_until(&runtime, || {
         member.try_recv().unwrap().as_ref().map(Record::ack);
-        world.committed() == Some(2)
+        fake.committed() == Some(2)
     }));
     drop(member);
-    assert!(
-        run_until(&runtime, || is_idle(&world, &runtime) && world.cluster.group_members(GROUP).is_empty())
-    );
+    assert!(run_until(&runtime, || is_idle(&fake, &runtime) && fake.cluster.group_members(GROUP).is_empty()));
 }
 
-fn is_idle(world: &World, runtime: &Runtime) -> bool {
-    runtime.metrics().num_alive_tasks() == 0 && world.cluster.counts().connections_open == 0
+fn is_idle(fake: &GroupCluster, runtime: &Runtime) -> bool {
+    runtime.metrics().num_alive_tasks() == 0 && fake.cluster.counts().connections_open == 0
 }
 
 fn run_until(runtime: &Runtime, mut holds: impl FnMut() -> bool) -> bool {

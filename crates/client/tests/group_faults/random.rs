@@ -33,7 +33,7 @@ fn random_faults_break_no_invariant() {
 
 /// The state that the members share.
 struct Trial {
-    world: World,
+    fake: GroupCluster,
     ledger: Mutex<Ledger>,
     seed: u64,
     /// Whether faults may cost a membership.
@@ -56,12 +56,12 @@ impl Dice {
 
 fn check(mode: Mode, seed: u64) {
     let is_harsh = seed % 2 == 1;
-    let world = World::on(
+    let fake = GroupCluster::on(
         Cluster::builder().topic(TOPIC, PARTITIONS),
         mode,
         if is_harsh { ms(600) } else { ms(10_000) },
     );
-    let trial = Arc::new(Trial { world, ledger: Mutex::default(), seed, is_harsh });
+    let trial = Arc::new(Trial { fake, ledger: Mutex::default(), seed, is_harsh });
     let name = format!("{mode:?} with seed {seed}");
     println!("{name}");
     thread::Builder::new().name(name).spawn(move || trial.run()).unwrap().join().unwrap();
@@ -69,7 +69,7 @@ fn check(mode: Mode, seed: u64) {
 
 impl Trial {
     fn run(self: &Arc<Self>) {
-        let (cluster, mut dice) = (&self.world.cluster, Dice(self.seed));
+        let (cluster, mut dice) = (&self.fake.cluster, Dice(self.seed));
         thread::scope(|scope| {
             // Dropping a sender stops its member.
             let (mut members, mut hooks) = (Vec::new(), Vec::new());
@@ -102,7 +102,7 @@ impl Trial {
     }
 
     fn append(&self, dice: &mut Dice) {
-        let (cluster, mut ledger) = (&self.world.cluster, self.ledger.lock());
+        let (cluster, mut ledger) = (&self.fake.cluster, self.ledger.lock());
         let (partition, count) = (dice.below(PARTITIONS as usize) as i32, 1 + dice.below(8));
         let first = cluster.append_compacted(TOPIC, partition, &records(count), dice.pick(&[0, 0, 3]));
         ledger.unfinished.extend((first..).take(count).map(|offset| (partition, offset)));
@@ -113,8 +113,8 @@ impl Trial {
     }
 
     fn disturb(&self, dice: &mut Dice) -> Option<Hook> {
-        let (cluster, heartbeat) = (&self.world.cluster, self.world.heartbeat_api());
-        let (join, sync, stale) = match self.world.mode {
+        let (cluster, heartbeat) = (&self.fake.cluster, self.fake.heartbeat_api());
+        let (join, sync, stale) = match self.fake.mode {
             Mode::Kip848 => (heartbeat, heartbeat, ErrorCode::FENCED_MEMBER_EPOCH),
             _ => (ApiKey::JOIN_GROUP, ApiKey::SYNC_GROUP, ErrorCode::ILLEGAL_GENERATION),
         };
@@ -155,15 +155,14 @@ impl Trial {
     /// The program of a member. It uses `recv`, an ordered `run` or an unordered one.
     async fn serve(self: &Arc<Self>, number: usize, mut stopped: oneshot::Receiver<Infallible>) {
         let name = format!("client-{number}");
-        let mut member =
-            self.world.consumer(self.world.client().client_id(&name)).subscribe([TOPIC]).unwrap();
+        let mut member = self.fake.consumer(self.fake.client().client_id(&name)).subscribe([TOPIC]).unwrap();
         let (trial, owner) = (self.clone(), name.clone());
-        member.on_rebalance(move |it| trial.ledger.lock().rebalance(&trial.world.cluster, &owner, it));
+        member.on_rebalance(move |it| trial.ledger.lock().rebalance(&trial.fake.cluster, &owner, it));
         let handle = |record: Record| {
             self.ledger.lock().start(&name, &record);
             async move {
                 time::sleep(ms(Dice(record.offset() as u64).pick(&[0, 0, 0, 2, 30]))).await;
-                self.ledger.lock().finish(&self.world.cluster, &record);
+                self.ledger.lock().finish(&self.fake.cluster, &record);
                 Ok::<_, Infallible>(())
             }
         };

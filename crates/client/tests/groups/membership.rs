@@ -14,7 +14,7 @@ use ottla_client::{
 };
 use ottla_testing_internal::eventually;
 
-use super::{Mode, World, in_each_mode, next, settle};
+use super::{Mode, TestGroup, in_each_mode, next, settle};
 
 /// The kind and the size of each rebalance.
 fn rebalances(member: &mut GroupConsumer) -> Receiver<(&'static str, usize)> {
@@ -32,12 +32,12 @@ fn rebalances(member: &mut GroupConsumer) -> Receiver<(&'static str, usize)> {
 
 #[test]
 fn a_handover_repeats_no_acknowledged_record() {
-    in_each_mode(4, |world| {
-        (0..4).for_each(|partition| world.produce(partition, 1));
-        let mut first = world.member();
+    in_each_mode(4, |group| {
+        (0..4).for_each(|partition| group.produce(partition, 1));
+        let mut first = group.member();
         let told = rebalances(&mut first);
         let records: Vec<_> = (0..4).map(|_| next(&mut first)).collect();
-        let mut second = world.member();
+        let mut second = group.member();
         assert!(matches!(block_on(first.next_event()), Ok(Event::Rebalance(Rebalance::Revoking(_)))));
         assert!(records.iter().all(|record| record.ack() == Ack::Accepted));
         settle(&mut [&mut first, &mut second], 2);
@@ -47,7 +47,7 @@ fn a_handover_repeats_no_acknowledged_record() {
                 (Some(1), None)
             );
         }
-        let expected: &[_] = match world.mode {
+        let expected: &[_] = match group.mode {
             Mode::Eager => &[("assigned", 4), ("revoking", 4), ("assigned", 2)],
             _ => &[("assigned", 4), ("revoking", 2)],
         };
@@ -60,16 +60,16 @@ fn a_handover_repeats_no_acknowledged_record() {
 
 #[test]
 fn new_partitions_and_matching_topics_are_found() {
-    in_each_mode(1, |world| {
-        let name = &world.name;
-        let mut member = world.builder().subscribe_pattern(&format!("{name}-[ab]")).unwrap();
-        world.create(&format!("{name}-a"), 1);
+    in_each_mode(1, |group| {
+        let name = &group.name;
+        let mut member = group.builder().subscribe_pattern(&format!("{name}-[ab]")).unwrap();
+        group.create(&format!("{name}-a"), 1);
         settle(&mut [&mut member], 1);
-        block_on(world.kafka.admin().create_partitions([NewPartitions::increase_to(format!("{name}-a"), 2)]))
+        block_on(group.kafka.admin().create_partitions([NewPartitions::increase_to(format!("{name}-a"), 2)]))
             .unwrap();
         settle(&mut [&mut member], 2);
-        world.create(&format!("{name}-ab"), 7);
-        world.create(&format!("{name}-b"), 3);
+        group.create(&format!("{name}-ab"), 7);
+        group.create(&format!("{name}-b"), 3);
         settle(&mut [&mut member], 5);
         member.subscribe([name]).unwrap();
         settle(&mut [&mut member], 1);
@@ -79,23 +79,23 @@ fn new_partitions_and_matching_topics_are_found() {
 
 #[test]
 fn a_missing_topic_is_reported_and_awaited() {
-    in_each_mode(1, |world| {
-        let later = format!("{}-later", world.name);
-        let mut member = world.builder().subscribe([&later]).unwrap();
+    in_each_mode(1, |group| {
+        let later = format!("{}-later", group.name);
+        let mut member = group.builder().subscribe([&later]).unwrap();
         let event = block_on(member.next_event()).unwrap();
         assert!(
             matches!(&event, Event::Retrying(error) if error.kind() == ErrorKind::UnknownTopic),
             "{event:?}"
         );
-        world.create(&later, 2);
+        group.create(&later, 2);
         settle(&mut [&mut member], 2);
     });
 }
 
 #[test]
 fn a_static_member_returns_without_a_rebalance() {
-    in_each_mode(4, |world| {
-        let member = |name| world.builder().group_instance_id(name).subscribe([&world.name]).unwrap();
+    in_each_mode(4, |group| {
+        let member = |name| group.builder().group_instance_id(name).subscribe([&group.name]).unwrap();
         let (mut one, mut other) = (member("one"), member("other"));
         settle(&mut [&mut one, &mut other], 2);
         let (before, told) = (one.assignment(), rebalances(&mut other));
@@ -103,7 +103,7 @@ fn a_static_member_returns_without_a_rebalance() {
         let mut one = member("one");
         settle(&mut [&mut one, &mut other], 2);
         assert_eq!((one.assignment(), told.try_recv().ok()), (before, None));
-        if world.mode != Mode::Kip848 {
+        if group.mode != Mode::Kip848 {
             let _twin = member("one");
             assert_eq!(block_on(one.recv()).unwrap_err().kind(), ErrorKind::Fenced);
         }
@@ -112,17 +112,17 @@ fn a_static_member_returns_without_a_rebalance() {
 
 #[test]
 fn a_member_leaves_while_its_program_does_not_receive() {
-    in_each_mode(1, |world| {
-        world.produce(0, 2);
+    in_each_mode(1, |group| {
+        group.produce(0, 2);
         let mut slow =
-            world.builder().max_poll_interval(Duration::from_secs(1)).subscribe([&world.name]).unwrap();
+            group.builder().max_poll_interval(Duration::from_secs(1)).subscribe([&group.name]).unwrap();
         let (first, second) = (next(&mut slow), next(&mut slow));
         let told = rebalances(&mut slow);
         // Waiting counts as receiving.
         assert!(block_on(slow.recv_timeout(Duration::from_millis(1500))).unwrap().is_none());
         assert_eq!(first.ack(), Ack::Accepted);
-        assert!(eventually(|| world.committed(0) == 1));
-        let mut other = world.member();
+        assert!(eventually(|| group.committed(0) == 1));
+        let mut other = group.member();
         assert_eq!((next(&mut other).offset(), second.ack()), (1, Ack::Revoked));
         block_on(other.close()).unwrap();
         assert_eq!(next(&mut slow).offset(), 1);
@@ -132,16 +132,16 @@ fn a_member_leaves_while_its_program_does_not_receive() {
 
 #[test]
 fn wrong_settings_are_named() {
-    let world = World::new(1);
-    let mut member = world.member();
+    let group = TestGroup::new(1);
+    let mut member = group.member();
     settle(&mut [&mut member], 1);
     for (built, advice) in [
-        (world.kafka.consumer().subscribe(["a"]), "group.id"),
-        (world.builder().subscribe(["^a.*"]), "subscribe_pattern"),
-        (world.builder().subscribe_pattern("a)(b"), "is invalid"),
-        (world.builder().assignors([]).subscribe(["a"]), "partition.assignment.strategy"),
-        (world.builder().assignors([Assignor::RoundRobin]).subscribe(["a"]), "none of these assignors"),
-        (world.builder().session_timeout(Duration::from_secs(7200)).subscribe(["a"]), "session_timeout"),
+        (group.kafka.consumer().subscribe(["a"]), "group.id"),
+        (group.builder().subscribe(["^a.*"]), "subscribe_pattern"),
+        (group.builder().subscribe_pattern("a)(b"), "is invalid"),
+        (group.builder().assignors([]).subscribe(["a"]), "partition.assignment.strategy"),
+        (group.builder().assignors([Assignor::RoundRobin]).subscribe(["a"]), "none of these assignors"),
+        (group.builder().session_timeout(Duration::from_secs(7200)).subscribe(["a"]), "session_timeout"),
     ] {
         let error = built.and_then(|mut member| block_on(member.recv())).unwrap_err();
         assert!(error.kind() == ErrorKind::Config && error.to_string().contains(advice), "{error}");
@@ -150,13 +150,13 @@ fn wrong_settings_are_named() {
 
 #[test]
 fn a_static_member_returns_with_other_topics() {
-    let world = World::new(1);
-    let other = format!("{}-other", world.name);
-    world.create(&other, 2);
-    for (topic, partitions) in [(&world.name, 1), (&other, 2)] {
-        let mut member = world.builder().group_instance_id("one").subscribe([topic]).unwrap();
+    let group = TestGroup::new(1);
+    let other = format!("{}-other", group.name);
+    group.create(&other, 2);
+    for (topic, partitions) in [(&group.name, 1), (&other, 2)] {
+        let mut member = group.builder().group_instance_id("one").subscribe([topic]).unwrap();
         settle(&mut [&mut member], partitions);
         block_on(member.close()).unwrap();
-        world.produce(0, 1);
+        group.produce(0, 1);
     }
 }

@@ -26,7 +26,7 @@ enum Mode {
 }
 
 /// A topic, and a group of the same name.
-struct World {
+struct TestGroup {
     kafka: Kafka,
     name: String,
     mode: Mode,
@@ -34,16 +34,16 @@ struct World {
 }
 
 /// Runs a test in each mode. `OTTLA_NO_KIP848` is for older brokers.
-fn in_each_mode(partitions: i32, test: impl Fn(World)) {
+fn in_each_mode(partitions: i32, test: impl Fn(TestGroup)) {
     for mode in [Mode::Eager, Mode::Cooperative, Mode::Kip848] {
         if mode != Mode::Kip848 || env::var_os("OTTLA_NO_KIP848").is_none() {
             println!("{mode:?}");
-            test(World { mode, ..World::new(partitions) });
+            test(TestGroup { mode, ..TestGroup::new(partitions) });
         }
     }
 }
 
-impl World {
+impl TestGroup {
     fn new(partitions: i32) -> Self {
         let settings =
             ["group.consumer.heartbeat.interval.ms=100", "group.consumer.assignment.interval.ms=0"];
@@ -52,9 +52,9 @@ impl World {
             broker.as_ref().map_or_else(|| env::var("OTTLA_BROKER").unwrap(), |it| it.address().to_string());
         let kafka = Kafka::builder([address]).metadata_max_age(Duration::from_millis(300)).build().unwrap();
         let name = format!("groups-{}", SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos());
-        let world = Self { kafka, name, mode: Mode::Eager, _broker: broker };
-        world.create(&world.name, partitions);
-        world
+        let group = Self { kafka, name, mode: Mode::Eager, _broker: broker };
+        group.create(&group.name, partitions);
+        group
     }
 
     fn create(&self, topic: &str, partitions: i32) {

@@ -12,7 +12,7 @@ use ottla_client::{
 use ottla_testing::Cluster;
 use ottla_testing_internal::{PATIENCE, TestBroker, within};
 
-use super::{World, exactly_once};
+use super::{TestTopic, exactly_once};
 
 async fn on_real(test: impl AsyncFn(&str)) {
     match env::var("OTTLA_BROKER") {
@@ -34,14 +34,15 @@ async fn on_both(test: impl AsyncFn(&str)) {
 #[tokio::test]
 async fn only_committed_transactions_are_read() {
     on_both(async |address| {
-        let world = World::at(address).await;
-        let mut producer = world.builder().compression(Compression::Lz4).build_transactional().await.unwrap();
+        let subject = TestTopic::at(address).await;
+        let mut producer =
+            subject.builder().compression(Compression::Lz4).build_transactional().await.unwrap();
         for value in ["first", "second", "aborted", "dropped", "forgotten", "third"] {
             producer.begin().await.unwrap().commit().await.unwrap();
             producer.begin().await.unwrap().abort().await.unwrap();
             let transaction = producer.begin().await.unwrap();
-            transaction.send(world.record(value)).await.unwrap();
-            let pending = transaction.try_send(world.record(value).partition(1)).unwrap();
+            transaction.send(subject.record(value)).await.unwrap();
+            let pending = transaction.try_send(subject.record(value).partition(1)).unwrap();
             match value {
                 "aborted" => transaction.abort().await.unwrap(),
                 "dropped" => drop(transaction),
@@ -50,10 +51,10 @@ async fn only_committed_transactions_are_read() {
             }
             assert!(pending.await.err().is_none_or(|error| error.kind() == ErrorKind::Abortable));
         }
-        producer.begin().await.unwrap().send(world.record("dropped with its producer")).await.unwrap();
+        producer.begin().await.unwrap().send(subject.record("dropped with its producer")).await.unwrap();
         drop(producer);
         for partition in 0..2 {
-            assert_eq!(world.values(partition).await, ["first", "second", "third"]);
+            assert_eq!(subject.values(partition).await, ["first", "second", "third"]);
         }
     })
     .await;
@@ -62,17 +63,17 @@ async fn only_committed_transactions_are_read() {
 #[tokio::test]
 async fn a_transaction_can_exceed_the_memory_budget() {
     on_both(async |address| {
-        let world = World::at(address).await;
+        let subject = TestTopic::at(address).await;
         let small = Kafka::builder(address.split(',')).memory_budget(1 << 20).build().unwrap();
         let mut producer =
-            small.producer().transactional_id(&world.name).build_transactional().await.unwrap();
+            small.producer().transactional_id(&subject.name).build_transactional().await.unwrap();
         let values: Vec<_> = (0..400).map(|number| format!("{number:10000}")).collect();
         let transaction = producer.begin().await.unwrap();
         for value in &values {
-            drop(transaction.enqueue(world.record(value)).await.unwrap());
+            drop(transaction.enqueue(subject.record(value)).await.unwrap());
         }
         transaction.commit().await.unwrap();
-        assert!(world.values(0).await == values);
+        assert!(subject.values(0).await == values);
     })
     .await;
 }
@@ -80,20 +81,20 @@ async fn a_transaction_can_exceed_the_memory_budget() {
 #[tokio::test]
 async fn a_record_that_the_client_or_the_broker_refuses_prevents_the_commit() {
     on_both(async |address| {
-        let world = World::at(address).await;
-        let mut producer = world.builder().max_request_size(3 << 20).build_transactional().await.unwrap();
+        let subject = TestTopic::at(address).await;
+        let mut producer = subject.builder().max_request_size(3 << 20).build_transactional().await.unwrap();
         for bytes in [2 << 20, 4 << 20] {
             let transaction = producer.begin().await.unwrap();
-            transaction.send(world.record("part")).await.unwrap();
-            drop(transaction.try_send(world.record(&"x".repeat(bytes))));
+            transaction.send(subject.record("part")).await.unwrap();
+            drop(transaction.try_send(subject.record(&"x".repeat(bytes))));
             let failed = transaction.commit().await.unwrap_err();
             assert!(
                 matches!(&failed, CommitError::Aborted(it) if it.kind() == ErrorKind::InvalidRecord),
                 "{failed:?}"
             );
-            world.commit(&mut producer, "whole").await;
+            subject.commit(&mut producer, "whole").await;
         }
-        assert_eq!(world.values(0).await, ["whole", "whole"]);
+        assert_eq!(subject.values(0).await, ["whole", "whole"]);
     })
     .await;
 }
@@ -101,20 +102,20 @@ async fn a_record_that_the_client_or_the_broker_refuses_prevents_the_commit() {
 #[tokio::test]
 async fn a_fenced_producer_stays_fenced() {
     on_both(async |address| {
-        let world = World::at(address).await;
+        let subject = TestTopic::at(address).await;
         for step in ["commit", "same partition", "new partition", "offsets"] {
-            let mut old = world.producer().await;
+            let mut old = subject.producer().await;
             let transaction = old.begin().await.unwrap();
-            transaction.send(world.record("old")).await.unwrap();
-            let mut new = world.producer().await;
-            let group = GroupMetadata::without_member(&world.name);
+            transaction.send(subject.record("old")).await.unwrap();
+            let mut new = subject.producer().await;
+            let group = GroupMetadata::without_member(&subject.name);
             let kind = match step {
-                "same partition" => transaction.send(world.record("old")).await.unwrap_err().kind(),
+                "same partition" => transaction.send(subject.record("old")).await.unwrap_err().kind(),
                 "new partition" => {
-                    transaction.send(world.record("old").partition(1)).await.unwrap_err().kind()
+                    transaction.send(subject.record("old").partition(1)).await.unwrap_err().kind()
                 }
                 "offsets" => {
-                    transaction.send_offsets(&group, [(&*world.name, 0, 1)]).await.unwrap_err().kind()
+                    transaction.send_offsets(&group, [(&*subject.name, 0, 1)]).await.unwrap_err().kind()
                 }
                 _ => ErrorKind::Fenced,
             };
@@ -122,10 +123,10 @@ async fn a_fenced_producer_stays_fenced() {
             let failed = transaction.commit().await;
             assert!(matches!(failed, Err(CommitError::Fenced(_))), "{step}: {failed:?}");
             assert_eq!(old.begin().await.unwrap_err().kind(), ErrorKind::Fenced, "{step}");
-            world.commit(&mut new, "new").await;
+            subject.commit(&mut new, "new").await;
         }
-        assert_eq!(world.values(0).await, ["new"; 4]);
-        assert_eq!((world.values(1).await.len(), world.offset().await), (0, None));
+        assert_eq!(subject.values(0).await, ["new"; 4]);
+        assert_eq!((subject.values(1).await.len(), subject.offset().await), (0, None));
     })
     .await;
 }
@@ -135,17 +136,17 @@ async fn offsets_take_effect_with_the_commit_and_consumers_wait_for_it() {
     on_both(async |address| {
         let protocols = [GroupProtocol::Classic, GroupProtocol::Consumer];
         for protocol in &protocols[..if env::var_os("OTTLA_NO_KIP848").is_some() { 1 } else { 2 }] {
-            let world = World::at(address).await;
-            let (mut producer, topic) = (world.producer().await, &*world.name);
-            world.commit(&mut producer, "one").await;
-            world.commit(&mut producer, "two").await;
-            let mut member = world.consumer().group_protocol(*protocol).subscribe([topic]).unwrap();
+            let subject = TestTopic::at(address).await;
+            let (mut producer, topic) = (subject.producer().await, &*subject.name);
+            subject.commit(&mut producer, "one").await;
+            subject.commit(&mut producer, "two").await;
+            let mut member = subject.consumer().group_protocol(*protocol).subscribe([topic]).unwrap();
             for (commits, next) in [(false, "one"), (true, "two")] {
                 assert_eq!(member.recv().await.unwrap().offset(), 0);
                 let transaction = producer.begin().await.unwrap();
                 transaction.send_offsets(&member.group_metadata().unwrap(), [(topic, 0, 1)]).await.unwrap();
-                assert_eq!(world.offset().await, None);
-                let mut successor = world.consumer().build().unwrap();
+                assert_eq!(subject.offset().await, None);
+                let mut successor = subject.consumer().build().unwrap();
                 let end = async {
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     if commits {
@@ -160,7 +161,7 @@ async fn offsets_take_effect_with_the_commit_and_consumers_wait_for_it() {
             }
             assert_eq!(member.recv().await.unwrap().value(), Some(&b"two"[..]));
             member.close().await.unwrap();
-            assert_eq!(world.offset().await, Some(1));
+            assert_eq!(subject.offset().await, Some(1));
         }
     })
     .await;
@@ -169,9 +170,9 @@ async fn offsets_take_effect_with_the_commit_and_consumers_wait_for_it() {
 #[tokio::test]
 async fn the_example_of_the_guide_copies_each_record_once() {
     on_both(async |address| {
-        let (from, to) = (World::at(address).await, World::at(address).await);
+        let (from, to) = (TestTopic::at(address).await, TestTopic::at(address).await);
         from.check_example(&to, |_| ()).await;
-        let World { kafka, name } = from;
+        let TestTopic { kafka, name } = from;
         let spawned =
             async move { exactly_once::transform(&kafka, &name, &name, &name, &to.name, async {}).await };
         tokio::spawn(spawned).await.unwrap().unwrap();
@@ -182,15 +183,16 @@ async fn the_example_of_the_guide_copies_each_record_once() {
 #[tokio::test]
 async fn a_timeout_aborts_and_fences() {
     on_real(async |address| {
-        let world = World::at(address).await;
-        let with =
-            |seconds| world.builder().transaction_timeout(Duration::from_secs(seconds)).build_transactional();
+        let subject = TestTopic::at(address).await;
+        let with = |seconds| {
+            subject.builder().transaction_timeout(Duration::from_secs(seconds)).build_transactional()
+        };
         assert_eq!(with(86_400).await.unwrap_err().kind(), ErrorKind::Config);
         let mut producer = with(1).await.unwrap();
         let transaction = producer.begin().await.unwrap();
         // On a busy machine, the time can be over already.
-        drop(transaction.send(world.record("late")).await);
-        assert!(world.values(0).await.is_empty());
+        drop(transaction.send(subject.record("late")).await);
+        assert!(subject.values(0).await.is_empty());
         let failed = transaction.commit().await;
         assert!(matches!(failed, Err(CommitError::Fenced(_))), "{failed:?}");
     })
@@ -200,13 +202,13 @@ async fn a_timeout_aborts_and_fences() {
 #[tokio::test]
 async fn an_administrator_finds_and_aborts_a_transaction() {
     on_real(async |address| {
-        let world = World::at(address).await;
-        let (admin, name) = (world.kafka.admin(), &*world.name);
+        let subject = TestTopic::at(address).await;
+        let (admin, name) = (subject.kafka.admin(), &*subject.name);
         let unknown = admin.abort_transaction(name).await.unwrap_err();
         assert_eq!(unknown.code_name(), Some("TRANSACTIONAL_ID_NOT_FOUND"));
-        let mut producer = world.producer().await;
+        let mut producer = subject.producer().await;
         let transaction = producer.begin().await.unwrap();
-        transaction.send(world.record("open")).await.unwrap();
+        transaction.send(subject.record("open")).await.unwrap();
 
         let described = admin.describe_transactions([name]).await.unwrap().remove(0).1.unwrap();
         assert_eq!((&*described.state, described.timeout.as_secs()), ("Ongoing", 60));
@@ -249,7 +251,7 @@ async fn an_administrator_finds_and_aborts_a_transaction() {
         admin.abort_transaction(name).await.unwrap();
         assert!(within(PATIENCE, async || end(IsolationLevel::ReadCommitted).await >= Some(2)).await);
         assert!(matches!(transaction.commit().await, Err(CommitError::Fenced(_))));
-        assert!(world.values(0).await.is_empty());
+        assert!(subject.values(0).await.is_empty());
     })
     .await;
 }

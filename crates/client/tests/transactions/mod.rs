@@ -23,12 +23,12 @@ use ottla_client::{
 use ottla_testing_internal::{PATIENCE, within};
 
 /// A client, and a new topic of two partitions. The group and the transactional id have the topic's name.
-struct World {
+struct TestTopic {
     kafka: Kafka,
     name: String,
 }
 
-impl World {
+impl TestTopic {
     async fn new(client: KafkaBuilder) -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let kafka =

@@ -6,7 +6,7 @@ use ottla_client::{ErrorKind, Kafka, block_on, consumer::GroupMetadata, producer
 use ottla_testing::{Direction, Proxy};
 use ottla_testing_internal::{Setup, TestBroker};
 
-use super::{PATIENCE, World};
+use super::{PATIENCE, TestTopic};
 
 #[test]
 fn an_open_transaction_and_an_unanswered_commit_survive_a_restart() {
@@ -21,25 +21,27 @@ fn an_open_transaction_and_an_unanswered_commit_survive_a_restart() {
     };
     let broker = start();
     let client = Kafka::builder([proxy.address().to_string()]).call_timeout(Duration::from_secs(4));
-    let world = block_on(World::new(client));
-    let mut producer = block_on(world.producer());
+    let subject = block_on(TestTopic::new(client));
+    let mut producer = block_on(subject.producer());
     let transaction = block_on(producer.begin()).unwrap();
-    block_on(transaction.send(world.record("before"))).unwrap();
+    block_on(transaction.send(subject.record("before"))).unwrap();
 
     drop(broker);
     let broker = start();
-    block_on(transaction.send(world.record("after"))).unwrap();
-    block_on(transaction.send_offsets(&GroupMetadata::without_member(&world.name), [(&*world.name, 0, 7)]))
-        .unwrap();
+    block_on(transaction.send(subject.record("after"))).unwrap();
+    block_on(
+        transaction.send_offsets(&GroupMetadata::without_member(&subject.name), [(&*subject.name, 0, 7)]),
+    )
+    .unwrap();
     proxy.delay(Direction::ToClient, PATIENCE);
     let Err(CommitError::Unknown(unknown)) = block_on(transaction.commit()) else { panic!("it is known") };
     assert_eq!(unknown.error().kind(), ErrorKind::Timeout);
 
     drop(broker);
     let _broker = start();
-    assert_eq!(block_on(world.values(0)), ["before", "after"], "only the response was lost");
+    assert_eq!(block_on(subject.values(0)), ["before", "after"], "only the response was lost");
     block_on(unknown.commit()).unwrap();
-    block_on(world.commit(&mut producer, "next"));
-    assert_eq!(block_on(world.values(0)), ["before", "after", "next"]);
-    assert_eq!(block_on(world.offset()), Some(7));
+    block_on(subject.commit(&mut producer, "next"));
+    assert_eq!(block_on(subject.values(0)), ["before", "after", "next"]);
+    assert_eq!(block_on(subject.offset()), Some(7));
 }

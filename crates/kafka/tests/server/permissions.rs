@@ -45,13 +45,13 @@ const NO_GROUP: &str = "nobody";
 type Need = (Operation, ResourceKind, &'static str);
 
 /// A broker that checks permissions, its administrator, and a client without permissions.
-struct World {
+struct UserSessions {
     _broker: TestBroker,
     admin: TestClient,
     alice: TestClient,
 }
 
-impl World {
+impl UserSessions {
     fn new() -> Self {
         let security =
             ListenerSecurity { mechanisms: SaslMechanism::ALL.into(), ..ListenerSecurity::default() };
@@ -208,14 +208,14 @@ fn every_api_has_an_entry() {
 
 #[test]
 fn each_permission_counts_in_every_version() {
-    let mut world = World::new();
+    let mut sessions = UserSessions::new();
     for entry in ENTRIES {
         let all: Vec<Need> = entry.needs.iter().map(|(need, _)| *need).collect();
         for version in versions(entry) {
             let mut ask = |needs: &[Need]| {
-                let topic = world.restore();
-                world.grant(needs);
-                let client = &mut world.alice;
+                let topic = sessions.restore();
+                sessions.grant(needs);
+                let client = &mut sessions.alice;
                 let response = String::new();
                 (entry.ask)(&mut Asking { client, version, topic, group: GROUP, by_id: false, response })
             };
@@ -232,13 +232,13 @@ fn each_permission_counts_in_every_version() {
 
 #[test]
 fn a_client_without_permissions_cannot_find_out_what_exists() {
-    let mut world = World::new();
-    let topic = world.restore();
+    let mut sessions = UserSessions::new();
+    let topic = sessions.restore();
     let absent = Topic { name: NO_TOPIC, id: Uuid::default() };
     for entry in ENTRIES {
         for version in versions(entry) {
             let mut ask = |topic: &Topic, group: &'static str| {
-                let client = &mut world.alice;
+                let client = &mut sessions.alice;
                 let (topic, response) = (topic.clone(), String::new());
                 let mut asking = Asking { client, version, topic, group, by_id: false, response };
                 (entry.ask)(&mut asking);
@@ -258,21 +258,22 @@ fn a_client_without_permissions_cannot_find_out_what_exists() {
 #[test]
 fn a_prohibition_is_stronger_than_a_permission() {
     use Operation::{All, Write};
-    let mut world = World::new();
-    let topic = world.restore();
-    let outcome = |world: &mut World| produce(&mut world.alice, 9, &topic, 0, &batch(&["a"])).error_code;
-    world.grant(&[(All, ResourceKind::Topic, "*")]);
-    assert_eq!(outcome(&mut world), ErrorCode::NONE);
-    world.add(&[(Write, ResourceKind::Topic, TOPIC)], Permission::Deny);
-    assert_eq!(outcome(&mut world), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let mut sessions = UserSessions::new();
+    let topic = sessions.restore();
+    let outcome =
+        |sessions: &mut UserSessions| produce(&mut sessions.alice, 9, &topic, 0, &batch(&["a"])).error_code;
+    sessions.grant(&[(All, ResourceKind::Topic, "*")]);
+    assert_eq!(outcome(&mut sessions), ErrorCode::NONE);
+    sessions.add(&[(Write, ResourceKind::Topic, TOPIC)], Permission::Deny);
+    assert_eq!(outcome(&mut sessions), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
 }
 
 #[test]
 fn a_denied_request_without_an_answer_closes_the_connection() {
-    let mut world = World::new();
-    let topic = world.restore();
+    let mut sessions = UserSessions::new();
+    let topic = sessions.restore();
     for version in [2, 9, 13] {
-        let mut alice = client(&world._broker, "alice");
+        let mut alice = client(&sessions._broker, "alice");
         let mut request = produce_request(version, &topic, &[(0, batch(&["a"]))]);
         request.acks = 0;
         drop(alice.send(version, &request));
@@ -283,28 +284,28 @@ fn a_denied_request_without_an_answer_closes_the_connection() {
 #[test]
 fn the_authorized_operations_are_those_of_the_client() {
     use Operation::{Alter, AlterConfigs, Describe, Read};
-    let mut world = World::new();
-    world.restore();
-    let operations = |world: &mut World| {
+    let mut sessions = UserSessions::new();
+    sessions.restore();
+    let operations = |sessions: &mut UserSessions| {
         let request = MetadataRequest {
             topics: None,
             include_cluster_authorized_operations: true,
             include_topic_authorized_operations: true,
             ..MetadataRequest::default()
         };
-        let response = world.alice.call(10, &request);
+        let response = sessions.alice.call(10, &request);
         let topic = response.topics.first().map(|topic| topic.topic_authorized_operations);
         let request = DescribeGroupsRequest {
             groups: vec![GROUP.into()],
             include_authorized_operations: true,
             ..DescribeGroupsRequest::default()
         };
-        let group = world.alice.call(5, &request).groups[0].authorized_operations;
+        let group = sessions.alice.call(5, &request).groups[0].authorized_operations;
         (response.cluster_authorized_operations, topic, group)
     };
     let bits = |all: &[Operation]| all.iter().map(|operation| 1 << operation.code()).sum::<i32>();
-    assert_eq!(operations(&mut world), (0, None, i32::MIN));
-    world.grant(&[
+    assert_eq!(operations(&mut sessions), (0, None, i32::MIN));
+    sessions.grant(&[
         (Alter, ResourceKind::Cluster, CLUSTER),
         (Read, ResourceKind::Topic, TOPIC),
         (AlterConfigs, ResourceKind::Topic, TOPIC),
@@ -312,21 +313,21 @@ fn the_authorized_operations_are_those_of_the_client() {
     ]);
     let topic = bits(&[Read, Describe, AlterConfigs, Operation::DescribeConfigs]);
     let expected = (bits(&[Alter, Describe]), Some(topic), bits(&[Describe]));
-    assert_eq!(operations(&mut world), expected);
+    assert_eq!(operations(&mut sessions), expected);
     // A super user may do everything.
-    std::mem::swap(&mut world.admin, &mut world.alice);
-    assert_eq!(operations(&mut world), (0b1_1111_1010_0000, Some(0b1101_1111_1000), 0b1101_0100_1000));
+    std::mem::swap(&mut sessions.admin, &mut sessions.alice);
+    assert_eq!(operations(&mut sessions), (0b1_1111_1010_0000, Some(0b1101_1111_1000), 0b1101_0100_1000));
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the broker resolves expressions in the background")]
 fn a_member_does_not_learn_of_topics_that_it_may_not_see() {
     use Operation::{Describe, Read};
-    let mut world = World::new();
-    let visible = create(&mut world.admin, "a-visible", 1);
-    create(&mut world.admin, "a-hidden", 1);
+    let mut sessions = UserSessions::new();
+    let visible = create(&mut sessions.admin, "a-visible", 1);
+    create(&mut sessions.admin, "a-hidden", 1);
     let (group, topic) = ((Read, ResourceKind::Group, "regex"), (Describe, ResourceKind::Topic, "a-visible"));
-    world.grant(&[group, topic]);
+    sessions.grant(&[group, topic]);
     let request = ConsumerGroupHeartbeatRequest {
         group_id: "regex".into(),
         member_id: "member".into(),
@@ -335,46 +336,46 @@ fn a_member_does_not_learn_of_topics_that_it_may_not_see() {
         topic_partitions: Some(Vec::new()),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let response = world.alice.call(1, &request);
+    let response = sessions.alice.call(1, &request);
     let assigned = response.assignment.unwrap().topic_partitions;
     assert_eq!(assigned.iter().map(|topic| topic.topic_id).collect::<Vec<_>>(), [visible.id]);
     let describe = ConsumerGroupDescribeRequest { group_ids: vec!["regex".into()], ..Default::default() };
-    assert_eq!(world.alice.call(1, &describe).groups[0].members.len(), 1);
-    let await_topics = |world: &mut World, count| {
+    assert_eq!(sessions.alice.call(1, &describe).groups[0].members.len(), 1);
+    let await_topics = |sessions: &mut UserSessions, count| {
         let is_reached = (0..6000).any(|_| {
             sleep(Duration::from_millis(10));
-            let group = world.admin.call(1, &describe).groups.remove(0);
+            let group = sessions.admin.call(1, &describe).groups.remove(0);
             group.members[0].target_assignment.topic_partitions.len() == count
         });
         assert!(is_reached, "the member does not get {count} topics");
     };
     let hidden = [(Describe, ResourceKind::Topic, "a-hidden")];
-    world.add(&hidden, Permission::Allow);
-    await_topics(&mut world, 2);
-    world.add(&hidden, Permission::Deny);
-    await_topics(&mut world, 1);
+    sessions.add(&hidden, Permission::Allow);
+    await_topics(&mut sessions, 2);
+    sessions.add(&hidden, Permission::Deny);
+    await_topics(&mut sessions, 1);
 
     // The permissions of the latest subscriber count, but only while it is a member.
     let other = ConsumerGroupHeartbeatRequest { member_id: "other".into(), ..request };
-    assert_eq!(world.admin.call(1, &other).error_code, ErrorCode::NONE);
-    world.admin.call(1, &beating("regex", "other", -1));
-    await_topics(&mut world, 2);
+    assert_eq!(sessions.admin.call(1, &other).error_code, ErrorCode::NONE);
+    sessions.admin.call(1, &beating("regex", "other", -1));
+    await_topics(&mut sessions, 2);
     // A client can only describe the group if it may see all its topics.
-    let described = &world.alice.call(1, &describe).groups[0];
+    let described = &sessions.alice.call(1, &describe).groups[0];
     assert_eq!((described.error_code, described.members.len()), (ErrorCode::TOPIC_AUTHORIZATION_FAILED, 0));
-    world.alice.call(1, &beating("regex", "member", response.member_epoch));
-    await_topics(&mut world, 1);
+    sessions.alice.call(1, &beating("regex", "member", response.member_epoch));
+    await_topics(&mut sessions, 1);
 }
 
 /// Otherwise, the two would be one topic that is named twice.
 #[test]
 fn a_name_and_an_id_are_not_connected_for_those_who_may_not_see_the_topic() {
-    let mut world = World::new();
-    let topic = world.restore();
+    let mut sessions = UserSessions::new();
+    let topic = sessions.restore();
     let by_name = DeleteTopicState { name: Some(TOPIC.into()), ..DeleteTopicState::default() };
     let by_id = DeleteTopicState { topic_id: topic.id, ..DeleteTopicState::default() };
     let request = DeleteTopicsRequest { topics: vec![by_name, by_id], ..DeleteTopicsRequest::default() };
-    let response = world.alice.call(6, &request).responses;
+    let response = sessions.alice.call(6, &request).responses;
     let seen: Vec<_> = response.iter().map(|it| (it.name.as_deref(), it.topic_id, it.error_code)).collect();
     let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     assert_eq!(seen, [(Some(TOPIC), Uuid::default(), denied), (None, topic.id, denied)]);
@@ -382,11 +383,11 @@ fn a_name_and_an_id_are_not_connected_for_those_who_may_not_see_the_topic() {
 
 #[test]
 fn the_audit_log_has_denials_and_changes() {
-    let mut world = World::new();
+    let mut sessions = UserSessions::new();
     let log = Log::from_now_on();
     let topic = Topic { name: "forged\n\"line\"", id: Uuid::default() };
-    produce(&mut world.alice, 9, &topic, 0, &batch(&["a"]));
-    let alice = world.alice.local_address().to_string();
+    produce(&mut sessions.alice, 9, &topic, 0, &batch(&["a"]));
+    let alice = sessions.alice.local_address().to_string();
     let lines = log.lines(&["ottla_audit", "denied", &alice]);
     let [line] = &lines[..] else { panic!("{lines:?}") };
     for part in
@@ -406,9 +407,9 @@ fn the_audit_log_has_denials_and_changes() {
         upsertions: vec![upsertion],
         ..AlterUserScramCredentialsRequest::default()
     };
-    assert_eq!(world.admin.call(0, &request).results[0].error_code, ErrorCode::NONE);
-    create(&mut world.admin, "audited", 1);
-    let admin = world.admin.local_address().to_string();
+    assert_eq!(sessions.admin.call(0, &request).results[0].error_code, ErrorCode::NONE);
+    create(&mut sessions.admin, "audited", 1);
+    let admin = sessions.admin.local_address().to_string();
     let lines = log.lines(&["ottla_audit", &admin, "created a topic", r#"name="audited""#]);
     assert_eq!(lines.len(), 1);
     let all = log.lines(&["ottla_audit", &admin]);
@@ -425,16 +426,16 @@ fn debug_output_has_no_secrets() {
 
 #[test]
 fn any_operation_can_be_granted_on_any_resource() {
-    World::new().grant(&[(Operation::Write, ResourceKind::Group, GROUP)]);
+    UserSessions::new().grant(&[(Operation::Write, ResourceKind::Group, GROUP)]);
 }
 
 #[test]
 fn a_collision_names_no_hidden_topic() {
-    let mut world = World::new();
-    create(&mut world.admin, "a.b", 1);
-    world.grant(&[(Operation::Create, ResourceKind::Topic, "a_b")]);
+    let mut sessions = UserSessions::new();
+    create(&mut sessions.admin, "a.b", 1);
+    sessions.grant(&[(Operation::Create, ResourceKind::Topic, "a_b")]);
     let request = CreateTopicsRequest { topics: vec![new_topic("a_b")], ..CreateTopicsRequest::default() };
-    for (client, is_named) in [(&mut world.alice, false), (&mut world.admin, true)] {
+    for (client, is_named) in [(&mut sessions.alice, false), (&mut sessions.admin, true)] {
         let result = client.call(7, &request).topics.remove(0);
         assert_eq!(result.error_code, ErrorCode::INVALID_TOPIC_EXCEPTION);
         assert_eq!(result.error_message.unwrap().contains("a.b"), is_named);

@@ -13,17 +13,17 @@ use ottla_protocol::{
 use ottla_testing_internal::{TestClient, eventually};
 use rustix::process::Signal;
 
-use super::world::{World, ottla};
+use super::deployment::{Deployment, ottla};
 
-fn produce(world: &World, arguments: &[&str], lines: &str) {
-    let mut command = ottla(&["produce", "-b", &world.brokers[1].address.to_string()]);
+fn produce(deployment: &Deployment, arguments: &[&str], lines: &str) {
+    let mut command = ottla(&["produce", "-b", &deployment.brokers[1].address.to_string()]);
     let mut child = command.args(arguments).stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
     assert!(child.wait().unwrap().success());
 }
 
 /// Waits until each broker shows this value of a setting of the topic `orders`.
-fn await_setting(world: &World, name: &str, value: &str) {
+fn await_setting(deployment: &Deployment, name: &str, value: &str) {
     let resource = DescribeConfigsResource {
         resource_type: 2,
         resource_name: "orders".into(),
@@ -31,7 +31,7 @@ fn await_setting(world: &World, name: &str, value: &str) {
         ..Default::default()
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    for address in world.addresses() {
+    for address in deployment.addresses() {
         let mut client = TestClient::connect(address);
         assert!(
             eventually(|| {
@@ -46,28 +46,29 @@ fn await_setting(world: &World, name: &str, value: &str) {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn three_brokers_act_as_one_cluster() {
-    let mut world = World::start(3);
-    world.ask(0, "topic create orders --partitions 6 --replicas 2");
+    let mut deployment = Deployment::start(3);
+    deployment.ask(0, "topic create orders --partitions 6 --replicas 2");
     assert!(
-        eventually(|| { world.brokers[2].metadata().topics.iter().any(|it| !it.is_internal) }),
+        eventually(|| { deployment.brokers[2].metadata().topics.iter().any(|it| !it.is_internal) }),
         "a broker knows the topic"
     );
-    let metadata = world.brokers[2].metadata();
+    let metadata = deployment.brokers[2].metadata();
     let brokers =
         metadata.brokers.iter().map(|it| (it.node_id, it.port as u16, it.rack.as_deref().map(str::to_owned)));
-    let expected = world.brokers.iter().map(|it| (it.id, it.address.port(), Some(format!("zone-{}", it.id))));
+    let expected =
+        deployment.brokers.iter().map(|it| (it.id, it.address.port(), Some(format!("zone-{}", it.id))));
     assert_eq!(Vec::from_iter(brokers), Vec::from_iter(expected));
     let partitions = &metadata.topics[0].partitions;
     assert_eq!([1, 2, 3].map(|node| partitions.iter().filter(|it| it.leader_id == node).count()), [2, 2, 2]);
     assert!(partitions.iter().all(|it| it.isr_nodes.len() == 2 && it.replica_nodes[0] == it.leader_id));
 
     // Records, a transaction and a group cross the brokers.
-    produce(&world, &["orders"], "a\nb\n");
-    produce(&world, &["orders", "--transactional-id", "shop"], "c\nd\n");
-    let read = world.ask(2, "consume orders --group billing --read-committed -n 4");
+    produce(&deployment, &["orders"], "a\nb\n");
+    produce(&deployment, &["orders", "--transactional-id", "shop"], "c\nd\n");
+    let read = deployment.ask(2, "consume orders --group billing --read-committed -n 4");
     assert_eq!(BTreeSet::from_iter(read.lines()), ["a", "b", "c", "d"].into());
     let fetch = OffsetFetchRequest { group_id: "billing".into(), topics: None, ..Default::default() };
-    let mut answers = Vec::from_iter(world.addresses().into_iter().map(|address| {
+    let mut answers = Vec::from_iter(deployment.addresses().into_iter().map(|address| {
         let mut client = TestClient::connect(address);
         (client.call(4, &ListGroupsRequest::default()).groups.len(), client.call(7, &fetch).error_code)
     }));
@@ -78,30 +79,33 @@ fn three_brokers_act_as_one_cluster() {
     );
 
     // Changes reach all brokers.
-    world.ask(1, "config set --topic orders retention.ms=123456789");
-    await_setting(&world, "retention.ms", "123456789");
-    world.ask(1, "config set --all-brokers message.max.bytes=5000");
-    await_setting(&world, "max.message.bytes", "5000");
-    world.ask(1, "quota set --user shop producer_byte_rate=1000000");
+    deployment.ask(1, "config set --topic orders retention.ms=123456789");
+    await_setting(&deployment, "retention.ms", "123456789");
+    deployment.ask(1, "config set --all-brokers message.max.bytes=5000");
+    await_setting(&deployment, "max.message.bytes", "5000");
+    deployment.ask(1, "quota set --user shop producer_byte_rate=1000000");
     for broker in 0..3 {
-        assert!(eventually(|| world.ask(broker, "quota list").contains("shop")), "a broker knows the quota");
+        assert!(
+            eventually(|| deployment.ask(broker, "quota list").contains("shop")),
+            "a broker knows the quota"
+        );
     }
-    world.ask(1, "topic add-partitions orders 2");
+    deployment.ask(1, "topic add-partitions orders 2");
     assert!(
-        eventually(|| { world.brokers[2].metadata().topics.iter().any(|it| it.partitions.len() == 8) }),
+        eventually(|| { deployment.brokers[2].metadata().topics.iter().any(|it| it.partitions.len() == 8) }),
         "a broker knows the new partitions"
     );
 
     // The brokers have no state of their own.
-    world.brokers.iter_mut().for_each(|broker| _ = broker.end(Signal::KILL));
-    world.start_missing();
-    produce(&world, &["orders"], "e\n");
-    assert_eq!(world.ask(0, "consume orders --group billing -n 1"), "e\n");
-    world.check_storage();
+    deployment.brokers.iter_mut().for_each(|broker| _ = broker.end(Signal::KILL));
+    deployment.start_missing();
+    produce(&deployment, &["orders"], "e\n");
+    assert_eq!(deployment.ask(0, "consume orders --group billing -n 1"), "e\n");
+    deployment.check_storage();
 
     // A topic with the name of a deleted one is empty everywhere.
-    world.ask(0, "topic delete orders --yes");
-    world.ask(1, "topic create orders --partitions 3");
-    produce(&world, &["orders"], "f\n");
-    assert_eq!(world.ask(2, "consume orders --group billing -n 1"), "f\n");
+    deployment.ask(0, "topic delete orders --yes");
+    deployment.ask(1, "topic create orders --partitions 3");
+    produce(&deployment, &["orders"], "f\n");
+    assert_eq!(deployment.ask(2, "consume orders --group billing -n 1"), "f\n");
 }

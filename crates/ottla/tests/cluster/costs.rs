@@ -20,7 +20,7 @@ use ottla_records::{BatchBuilder, NewRecord};
 use ottla_testing::Direction;
 use ottla_testing_internal::{TestClient, eventually};
 
-use super::world::{World, ottla};
+use super::deployment::{Deployment, ottla};
 
 /// Each has one partition.
 const CONNECTIONS: i32 = 8;
@@ -97,9 +97,10 @@ fn single_cpu_ms(megabytes: usize) -> f64 {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_broker_keeps_its_budget_and_writes_few_rows() {
     let megabytes: usize = env::var("OTTLA_CLUSTER_MEGABYTES").map_or(320, |it| it.parse().unwrap());
-    let world = World::start_with(1, "256MiB");
-    let (broker, number) = (&world.brokers[0], |sql: &str| world.sql(sql).trim().parse::<f64>().unwrap());
-    world.ask(0, &format!("topic create load --partitions {CONNECTIONS}"));
+    let deployment = Deployment::start_with(1, "256MiB");
+    let (broker, number) =
+        (&deployment.brokers[0], |sql: &str| deployment.sql(sql).trim().parse::<f64>().unwrap());
+    deployment.ask(0, &format!("topic create load --partitions {CONNECTIONS}"));
     broker.to_s3.delay(Direction::ToClient, Duration::from_millis(100));
     let (began, before) = (Instant::now(), cpu_ms(broker.pid()));
     produce(broker.address, megabytes);

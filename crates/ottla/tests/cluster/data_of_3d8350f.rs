@@ -5,21 +5,24 @@ use std::{fs, path::Path};
 use ottla_storage_cluster::{S3, S3Options, objects::Objects};
 use rustix::process::Signal;
 
-use super::world::World;
+use super::deployment::Deployment;
 use crate::serve::data_of_3d8350f::{SETTINGS, check_whole, restart_producer, unpack};
 
 /// Fills new servers from the archive, and starts a broker.
-fn restore() -> World {
-    let (dir, mut world) = (unpack("3d8350f-cluster.tar.gz"), World::prepare(1, "64MiB"));
+fn restore() -> Deployment {
+    let (dir, mut deployment) = (unpack("3d8350f-cluster.tar.gz"), Deployment::prepare(1, "64MiB"));
     let dump = fs::read_to_string(dir.path().join("database.sql")).unwrap();
-    world.sql(&format!("SET ROLE ottla; {dump}"));
-    let options =
-        S3Options { url: world.bucket.clone(), variables: world.s3.variables(), ..S3Options::default() };
+    deployment.sql(&format!("SET ROLE ottla; {dump}"));
+    let options = S3Options {
+        url: deployment.bucket.clone(),
+        variables: deployment.s3.variables(),
+        ..S3Options::default()
+    };
     upload(&S3::new(&options).unwrap(), &dir.path().join("bucket"));
-    world.arguments = SETTINGS;
-    world.check_storage();
-    world.start_missing();
-    world
+    deployment.arguments = SETTINGS;
+    deployment.check_storage();
+    deployment.start_missing();
+    deployment
 }
 
 /// Stores each file below `root` as an object.
@@ -39,13 +42,13 @@ fn upload(bucket: &S3, root: &Path) {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_database_with_its_bucket_opens_completely() {
-    let mut world = restore();
-    restart_producer(world.brokers[0].address);
-    check_whole(world.brokers[0].address);
+    let mut deployment = restore();
+    restart_producer(deployment.brokers[0].address);
+    check_whole(deployment.brokers[0].address);
 
     // The first broker may have converted the tables, and has merged old runs.
-    assert_eq!(world.brokers[0].end(Signal::TERM), Some(0));
-    world.check_storage();
-    world.start_missing();
-    check_whole(world.brokers[0].address);
+    assert_eq!(deployment.brokers[0].end(Signal::TERM), Some(0));
+    deployment.check_storage();
+    deployment.start_missing();
+    check_whole(deployment.brokers[0].address);
 }

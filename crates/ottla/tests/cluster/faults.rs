@@ -22,8 +22,8 @@ use ottla_testing_internal::{TestClient, eventually, time_limit};
 use rustix::process::Signal;
 
 use super::{
+    deployment::Deployment,
     load::{Load, Stall},
-    world::World,
 };
 
 /// The limit for a single stall on a machine that may be busy with other tests.
@@ -47,8 +47,8 @@ fn report(what: &str, mut times: Vec<Duration>, limit: Duration) {
 struct Member(HeartbeatRequest);
 
 impl Member {
-    fn join(world: &World, group_id: Str) -> Self {
-        let mut client = coordinator(world, &group_id).unwrap();
+    fn join(deployment: &Deployment, group_id: Str) -> Self {
+        let mut client = coordinator(deployment, &group_id).unwrap();
         let join = JoinGroupRequest {
             group_id: group_id.clone(),
             session_timeout_ms: 600_000,
@@ -70,11 +70,11 @@ impl Member {
     }
 
     /// Checks that the member is still in its first generation.
-    fn check(&self, world: &World) {
+    fn check(&self, deployment: &Deployment) {
         assert!(
             eventually(|| {
-                let answer =
-                    coordinator(world, &self.0.group_id).map(|mut client| client.call(2, &self.0).error_code);
+                let answer = coordinator(deployment, &self.0.group_id)
+                    .map(|mut client| client.call(2, &self.0).error_code);
                 assert!(
                     matches!(answer, None | Some(ErrorCode::NONE | ErrorCode::NOT_COORDINATOR)),
                     "{answer:?}"
@@ -86,36 +86,41 @@ impl Member {
     }
 }
 
-fn coordinator(world: &World, group: &Str) -> Option<TestClient> {
+fn coordinator(deployment: &Deployment, group: &Str) -> Option<TestClient> {
     let request = FindCoordinatorRequest { key: group.clone(), ..Default::default() };
-    let found = TestClient::connect(world.brokers[0].address).call(2, &request).node_id;
-    world.brokers.iter().find(|broker| broker.id == found).map(|broker| TestClient::connect(broker.address))
+    let found = TestClient::connect(deployment.brokers[0].address).call(2, &request).node_id;
+    deployment
+        .brokers
+        .iter()
+        .find(|broker| broker.id == found)
+        .map(|broker| TestClient::connect(broker.address))
 }
 
 /// A cluster under load, with groups on all brokers.
 struct Trial {
     load: Load,
     members: Vec<Member>,
-    world: World,
+    deployment: Deployment,
 }
 
 impl Trial {
     fn start() -> Self {
-        let world = World::start(3);
-        let load = Load::start(&world);
-        let members = (0..9).map(|number| Member::join(&world, format!("group-{number}").into())).collect();
-        Self { load, members, world }
+        let deployment = Deployment::start(3);
+        let load = Load::start(&deployment);
+        let members =
+            (0..9).map(|number| Member::join(&deployment, format!("group-{number}").into())).collect();
+        Self { load, members, deployment }
     }
 
     /// Causes a fault, waits until all partitions work in spite of it, and mends it. Returns the stall of the fault.
-    fn survive(&mut self, cause: impl FnOnce(&mut World), mend: impl FnOnce(&mut World)) -> Stall {
+    fn survive(&mut self, cause: impl FnOnce(&mut Deployment), mend: impl FnOnce(&mut Deployment)) -> Stall {
         self.load.await_progress();
-        cause(&mut self.world);
+        cause(&mut self.deployment);
         let stall = self.load.await_progress();
-        mend(&mut self.world);
-        self.world.start_missing();
+        mend(&mut self.deployment);
+        self.deployment.start_missing();
         self.load.await_progress();
-        self.members.iter().for_each(|member| member.check(&self.world));
+        self.members.iter().for_each(|member| member.check(&self.deployment));
         stall
     }
 
@@ -124,16 +129,19 @@ impl Trial {
         &mut self,
         what: &str,
         rounds: usize,
-        cause: fn(&mut World, usize),
-        mend: fn(&mut World, usize),
+        cause: fn(&mut Deployment, usize),
+        mend: fn(&mut Deployment, usize),
     ) {
-        let stall = |round| self.survive(|world| cause(world, round % 3), |world| mend(world, round % 3)).all;
+        let stall = |round| {
+            self.survive(|deployment| cause(deployment, round % 3), |deployment| mend(deployment, round % 3))
+                .all
+        };
         report(what, (1..=rounds).map(stall).collect(), Duration::from_secs(5));
     }
 
     fn finish(self) {
         println!("{} records were acknowledged and read", self.load.finish());
-        self.world.check_storage();
+        self.deployment.check_storage();
     }
 }
 
@@ -168,14 +176,14 @@ fn brokers_fail() {
 fn servers_fail() {
     let mut trial = Trial::start();
     let delay = |ms| {
-        move |it: &mut World| {
+        move |it: &mut Deployment| {
             it.brokers.iter().for_each(|it| it.to_s3.delay(Direction::ToClient, Duration::from_millis(ms)))
         }
     };
     report("S3 answers 1.2 s late", vec![trial.survive(delay(1200), delay(0)).all], STALL_MAX);
 
     let outage = Duration::from_secs(5);
-    let without_s3 = |it: &mut World| {
+    let without_s3 = |it: &mut Deployment| {
         it.s3.kill();
         thread::sleep(outage);
         it.s3.start_again();
@@ -187,14 +195,14 @@ fn servers_fail() {
         "{stall:?}"
     );
 
-    let restart = |it: &mut World| {
+    let restart = |it: &mut Deployment| {
         it.postgres.kill();
         it.postgres.start_again();
     };
     report("Postgres crashes and restarts", vec![trial.survive(restart, |_| {}).all], STALL_MAX);
 
-    let standby = trial.world.postgres.start_standby();
-    let fail_over = |it: &mut World| {
+    let standby = trial.deployment.postgres.start_standby();
+    let fail_over = |it: &mut Deployment| {
         it.postgres.kill();
         standby.promote();
         it.brokers.iter().for_each(|broker| broker.to_postgres.set_server(standby.address()));
@@ -208,8 +216,8 @@ fn servers_fail() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn the_others_take_over_a_thousand_partitions() {
     const PARTITIONS: i32 = 3000;
-    let mut world = World::start(3);
-    world.ask(0, &format!("topic create many --partitions {PARTITIONS}"));
+    let mut deployment = Deployment::start(3);
+    deployment.ask(0, &format!("topic create many --partitions {PARTITIONS}"));
     let mut batch = BatchBuilder::new();
     batch.push(&NewRecord { value: Some(&[b'v'; 500]), ..NewRecord::default() }).unwrap();
     let records = batch.build().unwrap();
@@ -232,7 +240,7 @@ fn the_others_take_over_a_thousand_partitions() {
     let mut times = Vec::new();
     for round in 1..=rounds() {
         // Each broker takes the batches of its own partitions.
-        for address in world.addresses() {
+        for address in deployment.addresses() {
             let mut client = TestClient::connect(address);
             let count =
                 |offsets: &mut dyn Iterator<Item = ErrorCode>| offsets.filter(|code| code.is_none()).count();
@@ -253,10 +261,11 @@ fn the_others_take_over_a_thousand_partitions() {
                 1000
             );
         }
-        let mut survivors =
-            Vec::from_iter([1, 2].map(|step| TestClient::connect(world.brokers[(round + step) % 3].address)));
+        let mut survivors = Vec::from_iter(
+            [1, 2].map(|step| TestClient::connect(deployment.brokers[(round + step) % 3].address)),
+        );
         let killed = Instant::now();
-        world.brokers[round % 3].end(Signal::KILL);
+        deployment.brokers[round % 3].end(Signal::KILL);
         assert!(
             eventually(|| {
                 let ends =
@@ -270,7 +279,7 @@ fn the_others_take_over_a_thousand_partitions() {
             "the survivors lead all partitions"
         );
         times.push(killed.elapsed());
-        world.start_missing();
+        deployment.start_missing();
     }
     report("the takeover of 1,000 partitions", times, Duration::from_secs(2));
 }

@@ -15,7 +15,7 @@ use ottla_client::{Kafka, Record, consumer::StartAt};
 use ottla_testing_internal::{PATIENCE, eventually};
 use tokio::{runtime::Builder, time::sleep};
 
-use super::world::World;
+use super::deployment::Deployment;
 
 /// Each topic with the size of its values, and the pause between two of them. Large ones go to the bucket.
 const TOPICS: [(&str, usize, Duration); 2] =
@@ -50,10 +50,10 @@ pub struct Stall {
 }
 
 impl Load {
-    pub fn start(world: &World) -> Self {
+    pub fn start(deployment: &Deployment) -> Self {
         let mut lanes = Vec::new();
         for (topic, size, pause) in TOPICS {
-            world.ask(0, &format!("topic create {topic} --partitions {PARTITIONS}"));
+            deployment.ask(0, &format!("topic create {topic} --partitions {PARTITIONS}"));
             let zero = || AtomicU64::new(0);
             let lane = |partition| Lane {
                 topic,
@@ -67,7 +67,7 @@ impl Load {
             lanes.extend((0..PARTITIONS).map(lane));
         }
         let (lanes, is_over, addresses) =
-            (Arc::new(lanes), Arc::new(AtomicBool::new(false)), world.addresses());
+            (Arc::new(lanes), Arc::new(AtomicBool::new(false)), deployment.addresses());
         let clients = thread::spawn({
             let (lanes, is_over) = (lanes.clone(), is_over.clone());
             move || {

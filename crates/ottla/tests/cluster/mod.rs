@@ -8,7 +8,7 @@
 mod clients;
 mod costs;
 mod data_of_3d8350f;
+pub(crate) mod deployment;
 mod faults;
 mod load;
 mod start;
-pub(crate) mod world;

@@ -4,7 +4,7 @@ use std::process::Output;
 
 use ottla_testing_internal::servers::{PostgresServer, S3Server};
 
-use super::world::{World, ottla};
+use super::deployment::{Deployment, ottla};
 
 #[track_caller]
 fn check_refused(output: &Output, code: i32, advice: &str) {
@@ -35,31 +35,40 @@ fn an_incomplete_configuration_is_refused_before_any_connection() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_broker_refuses_to_join_the_wrong_cluster() {
-    let world = World::start(1);
+    let deployment = Deployment::start(1);
     let serve = |database: &str, bucket: &str, node: &str| {
         let mut command =
             ottla(&["serve", "--listen=127.0.0.1:0", "--set=http.listen=off", "--node-id", node]);
-        command.args(["--cluster", database, "--bucket", bucket]).envs(world.s3.variables()).output().unwrap()
+        command
+            .args(["--cluster", database, "--bucket", bucket])
+            .envs(deployment.s3.variables())
+            .output()
+            .unwrap()
     };
-    let (database, other) = (world.postgres.url(&world.database), world.postgres.create_database());
-    check_refused(&serve(&database, &world.bucket, "1"), 4, "a running broker has the node id 1");
-    check_refused(&serve(&database, &world.s3.new_url(), "2"), 4, "belongs to another bucket");
-    check_refused(&serve(&world.postgres.url(&other), &world.bucket, "2"), 4, "belong to another database");
+    let (database, other) =
+        (deployment.postgres.url(&deployment.database), deployment.postgres.create_database());
+    check_refused(&serve(&database, &deployment.bucket, "1"), 4, "a running broker has the node id 1");
+    check_refused(&serve(&database, &deployment.s3.new_url(), "2"), 4, "belongs to another bucket");
+    check_refused(
+        &serve(&deployment.postgres.url(&other), &deployment.bucket, "2"),
+        4,
+        "belong to another database",
+    );
     let closed = PostgresServer::url_at(&[([127, 0, 0, 1], 1).into()], "db");
-    check_refused(&serve(&closed, &world.bucket, "2"), 4, "cannot use the cluster's database");
+    check_refused(&serve(&closed, &deployment.bucket, "2"), 4, "cannot use the cluster's database");
     // A variable for other programs names a file that is missing.
     let mut command =
-        ottla(&["serve", "--listen=127.0.0.1:0", "--set=http.listen=off", "--bucket", &world.bucket]);
+        ottla(&["serve", "--listen=127.0.0.1:0", "--set=http.listen=off", "--bucket", &deployment.bucket]);
     command.arg("--cluster=postgres://me@127.0.0.1:1/db").env("PGPASSFILE", "/no/such/file");
-    let output = command.envs(world.s3.variables()).output().unwrap();
+    let output = command.envs(deployment.s3.variables()).output().unwrap();
     check_refused(&output, 4, "cannot use the cluster's database");
     assert!(!String::from_utf8_lossy(&output.stderr).contains("/no/such/file"), "{output:?}");
-    assert_eq!(world.brokers[0].metadata().brokers.len(), 1);
+    assert_eq!(deployment.brokers[0].metadata().brokers.len(), 1);
 
-    world.ask(0, "topic create orders");
-    world.check_storage();
-    world.sql("UPDATE ottla.log SET state_end = 5");
-    let output = world.run_on_storage(&["cluster", "check"]);
+    deployment.ask(0, "topic create orders");
+    deployment.check_storage();
+    deployment.sql("UPDATE ottla.log SET state_end = 5");
+    let output = deployment.run_on_storage(&["cluster", "check"]);
     assert!(
         String::from_utf8_lossy(&output.stdout).starts_with("orders-0: no row has the offsets from 0 to 4\n"),
         "{output:?}"

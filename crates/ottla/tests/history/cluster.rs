@@ -9,7 +9,7 @@ use super::{
     run::Run,
     workload::{conclude, load, prepare_with},
 };
-use crate::cluster::world::World;
+use crate::cluster::deployment::Deployment;
 
 /// The faults in one history.
 const FAULTS: usize = 4;
@@ -18,7 +18,7 @@ const FAULTS: usize = 4;
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn brokers_fail() {
     Run::each_seed(|run, dice| {
-        let (mut world, history) = (World::start(3), History::default());
+        let (mut world, history) = (Deployment::start(3), History::default());
         let addresses = world.addresses();
         let target = Target { cluster: &addresses, ..Target::new(addresses[0]) };
         // A cluster has only the older protocol of transactions.

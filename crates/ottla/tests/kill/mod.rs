@@ -20,24 +20,24 @@ use turnover::Turnover;
 use writer::{End, TOPICS, Writer, verify};
 
 /// Everything that outlives the broker process.
-struct World {
+struct Workload {
     data: tempfile::TempDir,
     writers: Vec<Writer>,
     turnover: Turnover,
 }
 
-impl World {
+impl Workload {
     fn new() -> Self {
         let writers = (0..4).map(|number| Writer::new(number, number % 2 == 0)).collect();
-        let world = Self { data: tempfile::tempdir().unwrap(), writers, turnover: Turnover::default() };
-        let broker = Broker::start(world.data.path());
+        let workload = Self { data: tempfile::tempdir().unwrap(), writers, turnover: Turnover::default() };
+        let broker = Broker::start(workload.data.path());
         let mut client = Client::connect(broker.address).unwrap();
         for (name, segment_bytes) in TOPICS {
             let settings = [("segment.bytes", segment_bytes)];
             assert_eq!(client.create_topic(name, 2, &settings).unwrap(), ErrorCode::NONE);
         }
         broker.kill();
-        world
+        workload
     }
 
     /// Starts the broker, checks its data, runs the load until `acknowledgements` requests are answered, and
@@ -75,33 +75,33 @@ impl World {
 fn a_killed_broker_keeps_all_acknowledged_records() {
     let kills = std::env::var("OTTLA_KILLS").map_or(10, |count| count.parse().unwrap());
     let random = SeededRandom::new(3);
-    let mut world = World::new();
+    let mut workload = Workload::new();
     for kill in 0..kills {
         // Usually soon, but sometimes only after the write-ahead log has reused its files.
         let limit = if kill % 4 == 3 { 3000 } else { 200 };
-        let ends = world.run_until(1 + random.next_u64() % limit, Broker::kill);
+        let ends = workload.run_until(1 + random.next_u64() % limit, Broker::kill);
         for end in ends {
             if let End::Refused(error) = end {
                 panic!("a healthy broker refused a batch with {error:?}");
             }
         }
         if kill % 2 == 0 {
-            Broker::start_and_kill(world.data.path(), Duration::from_millis(random.next_u64() % 60));
+            Broker::start_and_kill(workload.data.path(), Duration::from_millis(random.next_u64() % 60));
         }
     }
-    let broker = Broker::start(world.data.path());
-    world.verify(&broker);
+    let broker = Broker::start(workload.data.path());
+    workload.verify(&broker);
 }
 
 #[test]
 fn a_broker_shuts_down_cleanly_under_load() {
-    let mut world = World::new();
+    let mut workload = Workload::new();
     let mut epochs = Vec::new();
     for _ in 0..3 {
-        world.run_until(150, Broker::terminate);
+        workload.run_until(150, Broker::terminate);
     }
-    let broker = Broker::start(world.data.path());
-    world.verify(&broker);
+    let broker = Broker::start(workload.data.path());
+    workload.verify(&broker);
     let mut client = Client::connect(broker.address).unwrap();
     for partition in [("plain", 0), ("small-segments", 1)] {
         let batches = client.read_all(partition).unwrap();

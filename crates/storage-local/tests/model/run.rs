@@ -58,7 +58,7 @@ pub fn settings(log: usize) -> LogSettings {
     }
 }
 
-struct World {
+struct ModelledStore {
     disk: SimDisk,
     clock: Arc<ManualClock>,
     store: Store,
@@ -79,7 +79,7 @@ pub async fn run(history: &[Event]) {
     let disk = SimDisk::recording(Path::new(ROOT));
     let clock = Arc::new(ManualClock::at(BEGIN));
     let (store, logs) = open(&disk, &clock);
-    let mut world = World {
+    let mut run = ModelledStore {
         disk,
         clock,
         store,
@@ -92,12 +92,12 @@ pub async fn run(history: &[Event]) {
         opened: [0; LOGS],
     };
     for event in history {
-        world = world.apply(event).await;
-        world.check_bounds();
+        run = run.apply(event).await;
+        run.check_bounds();
     }
-    world = world.restart(Ended::InOrder).await;
-    world.check_everything().await;
-    world.store.close();
+    run = run.restart(Ended::InOrder).await;
+    run.check_everything().await;
+    run.store.close();
 }
 
 fn open(disk: &SimDisk, clock: &Arc<ManualClock>) -> (Store, Vec<Arc<LocalLog>>) {
@@ -117,7 +117,7 @@ enum Ended {
     Crash(u64),
 }
 
-impl World {
+impl ModelledStore {
     async fn apply(mut self, event: &Event) -> Self {
         match event {
             Event::Append(append) => self.append_all(std::slice::from_ref(append)).await,
@@ -288,7 +288,7 @@ impl World {
                 let opened = model.each_ref().map(Log::end);
                 let (store, logs) = open(&disk, &clock);
                 let right_time = clock.wall().0;
-                let world = Self {
+                let run = Self {
                     disk,
                     clock,
                     store,
@@ -300,8 +300,8 @@ impl World {
                     right_time_before,
                     opened,
                 };
-                world.assert_epoch();
-                world
+                run.assert_epoch();
+                run
             }
         }
     }
@@ -319,10 +319,10 @@ impl World {
         let opened = [0, 1, 2].map(|number: usize| logs[number].bounds().high_watermark.0);
         let right_time = clock.wall().0;
         let epoch = epoch + 1;
-        let world =
+        let run =
             Self { disk, clock, store, logs, model, epoch, time, right_time, right_time_before, opened };
-        world.assert_epoch();
-        world
+        run.assert_epoch();
+        run
     }
 
     fn assert_epoch(&self) {

@@ -22,14 +22,14 @@ const SHARE: usize = 64 << 20;
 const NEWEST: i16 = 18;
 
 /// A consumer of a topic in which broker n leads partition n.
-struct World {
+struct TestConsumer {
     state: ConsumerState,
     consuming: Arc<Consuming>,
     now: Instant,
     epoch: i32,
 }
 
-impl World {
+impl TestConsumer {
     fn new(partitions: i32) -> Self {
         Self::with(partitions, |_, _| {})
     }
@@ -38,12 +38,12 @@ impl World {
         let (mut config, mut client) = (ConsumerConfig::default(), ClientConfig::default());
         change(&mut config, &mut client);
         let state = ConsumerState::new(Arc::new(config), Arc::new(client), Jitter::seeded(1));
-        let mut world = Self { state, consuming: consuming(SHARE), now: Instant::now(), epoch: 5 };
+        let mut consumer = Self { state, consuming: consuming(SHARE), now: Instant::now(), epoch: 5 };
         for partition in 0..partitions {
-            world.state.start(&key(partition), StartAt::Offset(10), world.now);
+            consumer.state.start(&key(partition), StartAt::Offset(10), consumer.now);
         }
-        world.led_by(|partition| partition);
-        world
+        consumer.led_by(|partition| partition);
+        consumer
     }
 
     /// Applies metadata with new leaders and a new epoch.
@@ -116,108 +116,110 @@ fn named(asked: &Asked) -> Vec<(i32, i64)> {
 
 #[test]
 fn every_leader_gets_fetches_that_only_name_changes() {
-    let mut world = World::new(2);
-    assert_eq!(World::fetches(&world.plan()), [0, 1]);
-    assert!(World::fetches(&world.plan()).is_empty(), "one at a time");
-    let asked = world.round(0, vec![told(0, batch(10, 5, 6))]);
+    let mut consumer = TestConsumer::new(2);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0, 1]);
+    assert!(TestConsumer::fetches(&consumer.plan()).is_empty(), "one at a time");
+    let asked = consumer.round(0, vec![told(0, batch(10, 5, 6))]);
     assert_eq!((named(&asked), asked.request.topics[0].topic_id), (vec![(0, 10)], [1; 16].into()));
     assert_eq!(asked.request.topics[0].partitions[0].current_leader_epoch, 6);
-    assert_eq!(World::fetches(&world.plan()), [0]);
-    let asked = world.ask(0);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0]);
+    let asked = consumer.ask(0);
     assert_eq!(
         (named(&asked), asked.request.session_id, asked.request.session_epoch),
         (vec![(0, 15)], 77, 1)
     );
-    world.answered(0, &asked, 77, vec![]);
-    assert_eq!(named(&world.ask(0)), []);
+    consumer.answered(0, &asked, 77, vec![]);
+    assert_eq!(named(&consumer.ask(0)), []);
 }
 
 #[test]
 fn responses_to_outdated_requests_are_ignored() {
-    let mut world = World::new(1);
-    let asked = world.ask(0);
-    world.state.start(&key(0), StartAt::Offset(3), world.now);
-    world.answered(0, &asked, 77, vec![told(0, batch(10, 5, 6))]);
-    assert!(world.state.take().is_none());
-    assert_eq!(world.offset(0), 3);
-    let asked = world.ask(0);
-    world.state.remove(&key(0));
-    world.answered(0, &asked, 77, vec![told(0, batch(3, 5, 6))]);
-    assert!(world.state.take().is_none());
+    let mut consumer = TestConsumer::new(1);
+    let asked = consumer.ask(0);
+    consumer.state.start(&key(0), StartAt::Offset(3), consumer.now);
+    consumer.answered(0, &asked, 77, vec![told(0, batch(10, 5, 6))]);
+    assert!(consumer.state.take().is_none());
+    assert_eq!(consumer.offset(0), 3);
+    let asked = consumer.ask(0);
+    consumer.state.remove(&key(0));
+    consumer.answered(0, &asked, 77, vec![told(0, batch(3, 5, 6))]);
+    assert!(consumer.state.take().is_none());
     // The response contains a partition that was not requested.
-    let mut world = World::new(1);
-    world.round(0, vec![told(9, batch(10, 5, 6))]);
-    assert!(world.state.take().is_none());
+    let mut consumer = TestConsumer::new(1);
+    consumer.round(0, vec![told(9, batch(10, 5, 6))]);
+    assert!(consumer.state.take().is_none());
 }
 
 #[test]
 fn a_nearby_replica_is_used_until_it_fails_or_its_time_is_over() {
-    let mut world = World::with(1, |_, client| client.client_rack = Some("b".into()));
+    let mut consumer = TestConsumer::with(1, |_, client| client.client_rack = Some("b".into()));
     let prefer = |replica| PartitionData { preferred_read_replica: replica, ..told(0, Bytes::new()) };
-    assert_eq!(&*world.round(0, vec![prefer(4)]).request.rack_id, "b");
-    assert_eq!(World::fetches(&world.plan()), [4]);
-    world.round(4, vec![told(0, batch(10, 5, 6))]);
-    assert_eq!(World::fetches(&world.plan()), [4]);
+    assert_eq!(&*consumer.round(0, vec![prefer(4)]).request.rack_id, "b");
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [4]);
+    consumer.round(4, vec![told(0, batch(10, 5, 6))]);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [4]);
     // The replica is behind, so the leader is asked. The request omits the rack, or the leader would name the
     // replica again.
-    world.round(4, vec![failed(0, ErrorCode::OFFSET_OUT_OF_RANGE)]);
-    assert!(World::fetches(&world.plan()).is_empty());
-    world.later(Duration::from_secs(1));
-    assert_eq!(World::fetches(&world.plan()), [0]);
-    let asked = world.round(0, vec![prefer(4)]);
+    consumer.round(4, vec![failed(0, ErrorCode::OFFSET_OUT_OF_RANGE)]);
+    assert!(TestConsumer::fetches(&consumer.plan()).is_empty());
+    consumer.later(Duration::from_secs(1));
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0]);
+    let asked = consumer.round(0, vec![prefer(4)]);
     assert_eq!((&*asked.request.rack_id, named(&asked)), ("", vec![(0, 15)]));
-    assert_eq!(World::fetches(&world.plan()), [0]);
-    world.state.fetch_is_over(0);
-    world.later(Duration::from_secs(60));
-    assert_eq!(World::fetches(&world.plan()), [0]);
-    assert_eq!(&*world.round(0, vec![prefer(4)]).request.rack_id, "b");
-    assert_eq!(World::fetches(&world.plan()), [4]);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0]);
+    consumer.state.fetch_is_over(0);
+    consumer.later(Duration::from_secs(60));
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0]);
+    assert_eq!(&*consumer.round(0, vec![prefer(4)]).request.rack_id, "b");
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [4]);
     // The replica cannot be connected to.
-    world.state.fetch_is_over(4);
+    consumer.state.fetch_is_over(4);
     let error = Error::new(ErrorKind::Retriable, "refused");
-    world.state.fetch_failed(4, &error, None, world.now);
-    assert_eq!(World::fetches(&world.plan()), [0]);
-    world.later(Duration::from_secs(60));
-    world.plan();
-    world.round(0, vec![prefer(4)]);
-    assert_eq!(World::fetches(&world.plan()), [4]);
-    world.round(4, vec![]);
-    world.later(Duration::from_secs(300));
-    assert_eq!(World::fetches(&world.plan()), [0], "the leader may know a better one now");
+    consumer.state.fetch_failed(4, &error, None, consumer.now);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0]);
+    consumer.later(Duration::from_secs(60));
+    consumer.plan();
+    consumer.round(0, vec![prefer(4)]);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [4]);
+    consumer.round(4, vec![]);
+    consumer.later(Duration::from_secs(300));
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0], "the leader may know a better one now");
     // This replica is not in the metadata.
-    world.round(0, vec![prefer(1000)]);
-    assert_eq!(World::fetches(&world.plan()), [0]);
+    consumer.round(0, vec![prefer(1000)]);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0]);
 }
 
 #[test]
 fn full_partitions_are_not_fetched_and_do_not_delay_others() {
-    let mut world = World::with(2, |config, _| config.max_partition_fetch_bytes = 100);
-    world.led_by(|_| 0);
-    world.plan();
-    assert_eq!(world.round(0, vec![told(0, batch(10, 20, 6))]).request.max_wait_ms, 500);
-    assert_eq!(World::fetches(&world.plan()), [0]);
-    let asked = world.ask(0);
+    let mut consumer = TestConsumer::with(2, |config, _| config.max_partition_fetch_bytes = 100);
+    consumer.led_by(|_| 0);
+    consumer.plan();
+    assert_eq!(consumer.round(0, vec![told(0, batch(10, 20, 6))]).request.max_wait_ms, 500);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0]);
+    let asked = consumer.ask(0);
     let forgotten: Vec<i32> =
         asked.request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.clone()).collect();
     assert_eq!((asked.request.max_wait_ms, named(&asked), forgotten), (0, vec![], vec![0]));
-    world.answered(0, &asked, 77, vec![]);
+    consumer.answered(0, &asked, 77, vec![]);
     // There was nothing new. The consumer pauses this broker until the reader has taken data, or for a
     // moment.
-    let plan = world.plan();
-    assert!(World::fetches(&plan).is_empty());
-    assert_eq!(plan.wake_at, Some(world.now + Duration::from_millis(50)));
-    let Some((_, Item::Chunk(_), true)) = world.state.take() else { panic!("the driver has to look again") };
-    assert_eq!(World::fetches(&world.plan()), [0]);
-    assert_eq!((world.ask(0).request.max_wait_ms, world.offset(0)), (500, 30));
+    let plan = consumer.plan();
+    assert!(TestConsumer::fetches(&plan).is_empty());
+    assert_eq!(plan.wake_at, Some(consumer.now + Duration::from_millis(50)));
+    let Some((_, Item::Chunk(_), true)) = consumer.state.take() else {
+        panic!("the driver has to look again")
+    };
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [0]);
+    assert_eq!((consumer.ask(0).request.max_wait_ms, consumer.offset(0)), (500, 30));
 }
 
 #[test]
 fn brokers_take_turns_when_memory_is_short() {
-    let mut world = World::with(4, |config, _| config.max_partition_fetch_bytes = 100);
+    let mut consumer = TestConsumer::with(4, |config, _| config.max_partition_fetch_bytes = 100);
     let mut turns = Vec::new();
     for _ in 0..4 {
-        let fetches = World::fetches(&world.plan_with(450));
-        fetches.iter().for_each(|source| world.state.fetch_is_over(*source));
+        let fetches = TestConsumer::fetches(&consumer.plan_with(450));
+        fetches.iter().for_each(|source| consumer.state.fetch_is_over(*source));
         turns.extend(fetches);
     }
     assert_eq!(turns, [0, 1, 2, 3, 0, 1, 2, 3]);
@@ -225,63 +227,65 @@ fn brokers_take_turns_when_memory_is_short() {
 
 #[test]
 fn fetching_stops_when_unread_data_reaches_the_limit() {
-    let mut world = World::with(1, |config, _| config.max_partition_fetch_bytes = 1 << 20);
+    let mut consumer = TestConsumer::with(1, |config, _| config.max_partition_fetch_bytes = 1 << 20);
     let size = batch(10, 20, 6).len();
-    world.plan_with(2 * size);
-    world.round(0, vec![told(0, batch(10, 20, 6))]);
-    assert!(World::fetches(&world.plan_with(2 * size)).is_empty());
-    let Some((_, Item::Chunk(_), true)) = world.state.take() else { panic!("the driver has to look again") };
-    assert_eq!(World::fetches(&world.plan_with(2 * size)), [0]);
-    assert_eq!(world.state.untaken, 0);
+    consumer.plan_with(2 * size);
+    consumer.round(0, vec![told(0, batch(10, 20, 6))]);
+    assert!(TestConsumer::fetches(&consumer.plan_with(2 * size)).is_empty());
+    let Some((_, Item::Chunk(_), true)) = consumer.state.take() else {
+        panic!("the driver has to look again")
+    };
+    assert_eq!(TestConsumer::fetches(&consumer.plan_with(2 * size)), [0]);
+    assert_eq!(consumer.state.untaken, 0);
 }
 
 #[test]
 fn an_incomplete_batch_is_fetched_again_alone() {
-    let mut world = World::with(3, |config, _| config.max_partition_fetch_bytes = 200);
-    world.led_by(|_| 0);
+    let mut consumer = TestConsumer::with(3, |config, _| config.max_partition_fetch_bytes = 200);
+    consumer.led_by(|_| 0);
     let large = batch(10, 50, 6);
-    world.round(0, vec![told(0, batch(10, 1, 6)), told(1, large.slice(..200))]);
-    world.later(Duration::from_secs(1));
-    assert_eq!(world.state.bytes_alone(0), Some(large.len()));
-    let asked = world.ask(0);
+    consumer.round(0, vec![told(0, batch(10, 1, 6)), told(1, large.slice(..200))]);
+    consumer.later(Duration::from_secs(1));
+    assert_eq!(consumer.state.bytes_alone(0), Some(large.len()));
+    let asked = consumer.ask(0);
     assert_eq!(
         (named(&asked), asked.request.session_epoch, asked.request.max_wait_ms),
         (vec![(1, 10)], -1, 0)
     );
     assert!(asked.answer_max(large.len()) > large.len());
-    world.answered(0, &asked, 0, vec![told(1, large)]);
-    assert_eq!((world.offset(1), world.state.bytes_alone(0)), (60, None));
+    consumer.answered(0, &asked, 0, vec![told(1, large)]);
+    assert_eq!((consumer.offset(1), consumer.state.bytes_alone(0)), (60, None));
     // The session continues unchanged.
-    let asked = world.ask(0);
+    let asked = consumer.ask(0);
     assert_eq!((asked.request.session_id, asked.request.session_epoch), (77, 1));
 }
 
 #[test]
 fn after_too_long_a_response_partitions_are_fetched_one_by_one() {
-    let mut world = World::new(2);
-    world.led_by(|_| 0);
-    let asked = world.ask(0);
+    let mut consumer = TestConsumer::new(2);
+    consumer.led_by(|_| 0);
+    let asked = consumer.ask(0);
     let most = 5000;
-    world.state.fetch_is_over(0);
-    world.state.too_long(0, &asked, TooLong { length: 9000, max: 1000 }, most);
+    consumer.state.fetch_is_over(0);
+    consumer.state.too_long(0, &asked, TooLong { length: 9000, max: 1000 }, most);
     for partition in [0, 1] {
-        assert_eq!(world.state.bytes_alone(0), Some(most));
-        let asked = world.ask(0);
+        assert_eq!(consumer.state.bytes_alone(0), Some(most));
+        let asked = consumer.ask(0);
         assert_eq!(named(&asked), [(partition, 10)]);
         if partition == 0 {
-            world.answered(0, &asked, 0, vec![told(0, batch(10, 1, 6))]);
+            consumer.answered(0, &asked, 0, vec![told(0, batch(10, 1, 6))]);
         } else {
-            world.state.too_long(0, &asked, TooLong { length: 9000, max: 1000 }, most);
+            consumer.state.too_long(0, &asked, TooLong { length: 9000, max: 1000 }, most);
         }
     }
-    world.state.take();
-    let error = world.error();
+    consumer.state.take();
+    let error = consumer.error();
     assert_eq!(error.kind(), ErrorKind::Config);
     assert!(
         error.to_string().contains("partition 1 of topic orders at offset 10 needs a response of 9000 bytes"),
         "{error}"
     );
-    assert_eq!(named(&world.ask(0)), [(0, 11)], "it stays there");
+    assert_eq!(named(&consumer.ask(0)), [(0, 11)], "it stays there");
 }
 
 #[test]
@@ -299,57 +303,57 @@ fn an_invalid_response_stops_the_partition() {
              unknown, use v2",
         ),
     ] {
-        let mut world = World::new(1);
-        world.round(0, vec![told(0, records)]);
-        let error = world.error();
+        let mut consumer = TestConsumer::new(1);
+        consumer.round(0, vec![told(0, records)]);
+        let error = consumer.error();
         assert_eq!((error.kind(), &*error.to_string()), (ErrorKind::DataCorruption, expected));
-        assert_eq!(world.state.partitions[&key(0)].phase, Phase::Stopped);
-        assert!(World::fetches(&world.plan()).is_empty());
+        assert_eq!(consumer.state.partitions[&key(0)].phase, Phase::Stopped);
+        assert!(TestConsumer::fetches(&consumer.plan()).is_empty());
     }
 }
 
 #[test]
 fn the_position_is_checked_with_a_new_leader_before_fetching() {
-    let mut world = World::new(1);
-    world.led_by(|_| 3);
-    assert_eq!(World::fetches(&world.plan()), [3], "nothing was read yet");
-    world.round(3, vec![told(0, batch(10, 5, 7))]);
-    world.led_by(|_| 4);
-    let plan = world.plan();
+    let mut consumer = TestConsumer::new(1);
+    consumer.led_by(|_| 3);
+    assert_eq!(TestConsumer::fetches(&consumer.plan()), [3], "nothing was read yet");
+    consumer.round(3, vec![told(0, batch(10, 5, 7))]);
+    consumer.led_by(|_| 4);
+    let plan = consumer.plan();
     assert!(matches!(&plan.steps[..], [Step::Check(4, checks)] if checks.len() == 1), "{plan:?}");
-    assert!(world.plan().steps.is_empty(), "it is under way");
+    assert!(consumer.plan().steps.is_empty(), "it is under way");
 }
 
 #[test]
 fn data_dropped_to_free_memory_is_fetched_again() {
-    let mut world = World::new(1);
-    world.round(0, vec![told(0, batch(10, 5, 6))]);
-    world.round(0, vec![told(0, batch(15, 5, 7))]);
-    let Some((_, Item::Chunk(first), _)) = world.state.take() else { panic!("a chunk came") };
+    let mut consumer = TestConsumer::new(1);
+    consumer.round(0, vec![told(0, batch(10, 5, 6))]);
+    consumer.round(0, vec![told(0, batch(15, 5, 7))]);
+    let Some((_, Item::Chunk(first), _)) = consumer.state.take() else { panic!("a chunk came") };
     assert_eq!(first.position().offset, 10);
-    world.state.drop_ahead(|_| true);
-    assert!(world.state.take().is_none());
-    assert_eq!(world.offset(0), 15);
+    consumer.state.drop_ahead(|_| true);
+    assert!(consumer.state.take().is_none());
+    assert_eq!(consumer.offset(0), 15);
     // If a response arrives while the reader reserves memory, its records are dropped.
-    let asked = world.ask(0);
-    world.state.is_claiming = true;
-    world.answered(0, &asked, 77, vec![told(0, batch(15, 5, 7))]);
-    assert!(world.state.take().is_none() && world.plan().steps.is_empty());
-    assert_eq!((world.offset(0), world.state.untaken), (15, 0));
+    let asked = consumer.ask(0);
+    consumer.state.is_claiming = true;
+    consumer.answered(0, &asked, 77, vec![told(0, batch(15, 5, 7))]);
+    assert!(consumer.state.take().is_none() && consumer.plan().steps.is_empty());
+    assert_eq!((consumer.offset(0), consumer.state.untaken), (15, 0));
 }
 
 #[test]
 fn a_persistent_error_is_reported_once() {
-    let mut world = World::new(1);
+    let mut consumer = TestConsumer::new(1);
     for _ in 0..3 {
-        world.round(0, vec![failed(0, ErrorCode::TOPIC_AUTHORIZATION_FAILED)]);
-        world.later(Duration::from_secs(2));
+        consumer.round(0, vec![failed(0, ErrorCode::TOPIC_AUTHORIZATION_FAILED)]);
+        consumer.later(Duration::from_secs(2));
     }
-    assert_eq!(world.error().kind(), ErrorKind::Auth);
-    assert!(world.state.take().is_none());
-    world.round(0, vec![told(0, Bytes::new())]);
-    world.round(0, vec![failed(0, ErrorCode::TOPIC_AUTHORIZATION_FAILED)]);
-    assert_eq!(world.error().kind(), ErrorKind::Auth);
+    assert_eq!(consumer.error().kind(), ErrorKind::Auth);
+    assert!(consumer.state.take().is_none());
+    consumer.round(0, vec![told(0, Bytes::new())]);
+    consumer.round(0, vec![failed(0, ErrorCode::TOPIC_AUTHORIZATION_FAILED)]);
+    assert_eq!(consumer.error().kind(), ErrorKind::Auth);
 }
 
 #[test]
@@ -359,14 +363,14 @@ fn after_a_truncation_the_reset_policy_decides_whether_to_continue() {
         (OffsetReset::Latest, 7, Phase::Fetching),
         (OffsetReset::None, -1, Phase::Stopped),
     ] {
-        let mut world = World::new(1);
-        world.state.config = Arc::new(ConsumerConfig { offset_reset: rule, ..ConsumerConfig::default() });
-        world.state.truncated(&key(0), end);
-        assert_eq!(world.state.partitions[&key(0)].phase, phase);
+        let mut consumer = TestConsumer::new(1);
+        consumer.state.config = Arc::new(ConsumerConfig { offset_reset: rule, ..ConsumerConfig::default() });
+        consumer.state.truncated(&key(0), end);
+        assert_eq!(consumer.state.partitions[&key(0)].phase, phase);
         if rule == OffsetReset::None {
-            assert_eq!(world.error().kind(), ErrorKind::OffsetOutOfRange);
+            assert_eq!(consumer.error().kind(), ErrorKind::OffsetOutOfRange);
         } else {
-            assert_eq!(world.offset(0), 7);
+            assert_eq!(consumer.offset(0), 7);
         }
     }
 }
@@ -374,34 +378,34 @@ fn after_a_truncation_the_reset_policy_decides_whether_to_continue() {
 #[test]
 fn a_position_inside_a_log_that_was_truncated_is_checked() {
     for (epoch, phase) in [(Some(0), Phase::Validating), (None, Phase::Fetching)] {
-        let mut world = World::new(1);
-        let partition = world.state.partitions.get_mut(&key(0)).unwrap();
+        let mut consumer = TestConsumer::new(1);
+        let partition = consumer.state.partitions.get_mut(&key(0)).unwrap();
         partition.position = Position { offset: 10, epoch };
         partition.phase = Phase::Ranging { start: Some(0) };
-        world.state.out_of_range(&key(0), 0, 20);
-        assert_eq!(world.state.partitions[&key(0)].phase, phase);
+        consumer.state.out_of_range(&key(0), 0, 20);
+        assert_eq!(consumer.state.partitions[&key(0)].phase, phase);
     }
 }
 
 #[test]
 fn a_missing_topic_does_not_delay_metadata_for_a_new_one() {
-    let mut world = World::new(1);
-    let refreshes = |world: &mut World| {
-        let plan = world.plan();
+    let mut consumer = TestConsumer::new(1);
+    let refreshes = |consumer: &mut TestConsumer| {
+        let plan = consumer.plan();
         plan.steps.into_iter().any(|step| matches!(step, Step::Refresh(_)))
     };
     let of = |topic: &str| Key { topic: topic.into(), partition: 0 };
-    world.state.start(&of("missing"), StartAt::Earliest, world.now);
+    consumer.state.start(&of("missing"), StartAt::Earliest, consumer.now);
     for _ in 0..6 {
-        assert!(refreshes(&mut world));
-        world.led_by(|partition| partition);
-        assert!(!refreshes(&mut world), "there is a backoff");
-        world.later(Duration::from_millis(1000));
+        assert!(refreshes(&mut consumer));
+        consumer.led_by(|partition| partition);
+        assert!(!refreshes(&mut consumer), "there is a backoff");
+        consumer.later(Duration::from_millis(1000));
     }
-    world.later(Duration::from_millis(100));
-    assert!(refreshes(&mut world));
-    world.led_by(|partition| partition);
-    assert!(!refreshes(&mut world));
-    world.state.start(&of("new"), StartAt::Earliest, world.now);
-    assert!(refreshes(&mut world));
+    consumer.later(Duration::from_millis(100));
+    assert!(refreshes(&mut consumer));
+    consumer.led_by(|partition| partition);
+    assert!(!refreshes(&mut consumer));
+    consumer.state.start(&of("new"), StartAt::Earliest, consumer.now);
+    assert!(refreshes(&mut consumer));
 }

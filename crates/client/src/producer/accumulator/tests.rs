@@ -13,12 +13,12 @@ const WALL: TimestampMs = TimestampMs(1_000);
 const LINGER: u64 = 5;
 const BUDGET: usize = 1 << 20;
 
-struct World {
+struct TestProducer {
     accumulator: Accumulator,
     failures: Arc<Mutex<Vec<(Record, Error)>>>,
 }
 
-impl World {
+impl TestProducer {
     /// A producer that has an identity, but no metadata yet.
     fn new(partitioning: Partitioning) -> Self {
         let failures = Arc::new(Mutex::new(Vec::new()));
@@ -130,10 +130,10 @@ fn partitions(requests: &[(i32, Vec<Shipment>)]) -> Vec<(i32, Vec<i32>)> {
 
 #[test]
 fn a_request_has_one_batch_per_partition_up_to_its_size_limit() {
-    let mut world = World::new(Partitioning::ByHand);
-    world.learn(&[1, 1, 1, 1, 1, 2], 0);
-    let deliveries: Vec<_> = (0..12).map(|number| world.send(number % 6, 900, 0)).collect();
-    let requests = world.ship(1);
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    producer.learn(&[1, 1, 1, 1, 1, 2], 0);
+    let deliveries: Vec<_> = (0..12).map(|number| producer.send(number % 6, 900, 0)).collect();
+    let requests = producer.ship(1);
     // The first batch of each partition is full. The first batch under a new identity is sent alone.
     assert_eq!(partitions(&requests), [(1, vec![0, 1, 2, 3]), (1, vec![4]), (2, vec![5])]);
     assert!(
@@ -142,101 +142,101 @@ fn a_request_has_one_batch_per_partition_up_to_its_size_limit() {
             .flat_map(|(_, shipments)| shipments)
             .all(|shipment| shipment.header.record_count == 1)
     );
-    requests.into_iter().for_each(|request| world.written(request, 2));
-    assert_eq!(partitions(&world.ship(2)), [], "the others may take more records");
-    let requests = world.ship(LINGER);
+    requests.into_iter().for_each(|request| producer.written(request, 2));
+    assert_eq!(partitions(&producer.ship(2)), [], "the others may take more records");
+    let requests = producer.ship(LINGER);
     assert_eq!(partitions(&requests), [(1, vec![0, 1, 2, 3]), (1, vec![4]), (2, vec![5])]);
-    requests.into_iter().for_each(|request| world.written(request, 6));
-    assert_eq!((world.held(), world.accumulator.unsettled()), (0, 0));
-    assert_eq!(world.accumulator.looks_at(at(6)), None);
+    requests.into_iter().for_each(|request| producer.written(request, 6));
+    assert_eq!((producer.held(), producer.accumulator.unsettled()), (0, 0));
+    assert_eq!(producer.accumulator.looks_at(at(6)), None);
     drop(deliveries);
-    assert!(world.failures.lock().is_empty());
+    assert!(producer.failures.lock().is_empty());
 }
 
 #[test]
 fn a_failed_batch_is_retried_after_a_backoff_or_at_once_with_a_new_leader() {
-    let mut world = World::new(Partitioning::ByHand);
-    world.learn(&[1], 0);
-    let _delivery = world.send(0, 10, 0);
-    let request = world.ship(LINGER).remove(0);
-    world.refused(request, 10);
-    assert!(world.accumulator.metadata_wanted(at(10)).is_some());
-    assert_eq!(partitions(&world.ship(10)), []);
-    let again = world.accumulator.looks_at(at(10)).unwrap();
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    producer.learn(&[1], 0);
+    let _delivery = producer.send(0, 10, 0);
+    let request = producer.ship(LINGER).remove(0);
+    producer.refused(request, 10);
+    assert!(producer.accumulator.metadata_wanted(at(10)).is_some());
+    assert_eq!(partitions(&producer.ship(10)), []);
+    let again = producer.accumulator.looks_at(at(10)).unwrap();
     assert!(again >= at(90) && again <= at(130), "{again:?}");
-    let request = world.ship(130).remove(0);
-    world.refused(request, 130);
-    world.learn(&[1], 131);
-    assert_eq!(partitions(&world.ship(131)), [], "nothing has changed");
-    let held = world.held();
-    world.learn(&[2], 132);
-    assert_eq!(world.held(), held);
-    let requests = world.ship(132);
+    let request = producer.ship(130).remove(0);
+    producer.refused(request, 130);
+    producer.learn(&[1], 131);
+    assert_eq!(partitions(&producer.ship(131)), [], "nothing has changed");
+    let held = producer.held();
+    producer.learn(&[2], 132);
+    assert_eq!(producer.held(), held);
+    let requests = producer.ship(132);
     assert_eq!(partitions(&requests), [(2, vec![0])]);
-    requests.into_iter().for_each(|request| world.written(request, 133));
-    assert_eq!(world.held(), 0);
+    requests.into_iter().for_each(|request| producer.written(request, 133));
+    assert_eq!(producer.held(), 0);
 }
 
 #[test]
 fn a_broker_gets_at_most_five_requests_and_none_while_throttled() {
-    let mut world = World::new(Partitioning::ByHand);
-    world.learn(&[1; 20], 0);
-    let _deliveries: Vec<_> = (0..20).map(|partition| world.send(partition, 2000, 0)).collect();
-    let mut requests = world.ship(LINGER);
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    producer.learn(&[1; 20], 0);
+    let _deliveries: Vec<_> = (0..20).map(|partition| producer.send(partition, 2000, 0)).collect();
+    let mut requests = producer.ship(LINGER);
     assert_eq!(requests.len(), 5);
     let (broker, shipments) = requests.remove(0);
-    world.accumulator.answered(broker, at(50), at(10));
+    producer.accumulator.answered(broker, at(50), at(10));
     for shipment in shipments {
-        world.accumulator.ended(shipment.slot, shipment.batch, Ended::Written(None), at(10));
+        producer.accumulator.ended(shipment.slot, shipment.batch, Ended::Written(None), at(10));
     }
-    assert!(world.ship(10).is_empty() && world.ship(59).is_empty());
-    assert_eq!(world.accumulator.looks_at(at(59)), Some(at(60)));
-    assert_eq!(world.ship(60).len(), 1);
+    assert!(producer.ship(10).is_empty() && producer.ship(59).is_empty());
+    assert_eq!(producer.accumulator.looks_at(at(59)), Some(at(60)));
+    assert_eq!(producer.ship(60).len(), 1);
 }
 
 #[test]
 fn records_without_a_partition_avoid_silent_brokers() {
-    let mut world = World::new(Partitioning::Random);
-    world.learn(&[1, 2, 3, 0], 0);
-    let chosen = |world: &mut World, now| {
+    let mut producer = TestProducer::new(Partitioning::Random);
+    producer.learn(&[1, 2, 3, 0], 0);
+    let chosen = |producer: &mut TestProducer, now| {
         let mut chosen = BTreeSet::new();
         for _ in 0..50 {
             let record = Record::new("orders").value("x");
-            let slot = world.accumulator.topic(&record.topic);
-            chosen.insert(world.accumulator.choose(slot, &record).unwrap());
+            let slot = producer.accumulator.topic(&record.topic);
+            chosen.insert(producer.accumulator.choose(slot, &record).unwrap());
             let _ = now;
         }
-        chosen.into_iter().map(|slot| world.accumulator.slots[slot].index).collect::<Vec<_>>()
+        chosen.into_iter().map(|slot| producer.accumulator.slots[slot].index).collect::<Vec<_>>()
     };
-    let mut all = chosen(&mut world, 0);
+    let mut all = chosen(&mut producer, 0);
     all.sort_unstable();
     assert_eq!(all, [0, 1, 2]);
-    let _delivery = world.send(0, 10, 0);
-    let request = world.ship(LINGER).remove(0);
-    world.accumulator.tick(at(1004));
-    let mut all = chosen(&mut world, 1004);
+    let _delivery = producer.send(0, 10, 0);
+    let request = producer.ship(LINGER).remove(0);
+    producer.accumulator.tick(at(1004));
+    let mut all = chosen(&mut producer, 1004);
     all.sort_unstable();
     assert_eq!(all, [0, 1, 2]);
-    assert_eq!(world.accumulator.looks_at(at(1004)), Some(at(1005)));
-    world.accumulator.tick(at(1005));
-    let mut all = chosen(&mut world, 1005);
+    assert_eq!(producer.accumulator.looks_at(at(1004)), Some(at(1005)));
+    producer.accumulator.tick(at(1005));
+    let mut all = chosen(&mut producer, 1005);
     all.sort_unstable();
     assert_eq!(all, [1, 2], "broker 1 is silent");
-    world.written(request, 1100);
-    world.accumulator.queues.entry(2).or_default();
-    world.accumulator.set_down(2, true);
-    let mut all = chosen(&mut world, 1100);
+    producer.written(request, 1100);
+    producer.accumulator.queues.entry(2).or_default();
+    producer.accumulator.set_down(2, true);
+    let mut all = chosen(&mut producer, 1100);
     all.sort_unstable();
     assert_eq!(all, [0, 2], "broker 2 cannot be reached");
 }
 
 #[test]
 fn records_without_a_key_fill_one_batch_after_the_other() {
-    let mut world = World::new(Partitioning::java());
-    world.learn(&[1, 1, 1, 1], 0);
+    let mut producer = TestProducer::new(Partitioning::java());
+    producer.learn(&[1, 1, 1, 1], 0);
     let record = Record::new("orders").value(vec![b'x'; 100]);
-    let _deliveries: Vec<_> = (0..40).map(|_| world.take(&record, 0).unwrap().delivery).collect();
-    let counts: Vec<i32> = world
+    let _deliveries: Vec<_> = (0..40).map(|_| producer.take(&record, 0).unwrap().delivery).collect();
+    let counts: Vec<i32> = producer
         .ship(LINGER)
         .into_iter()
         .flat_map(|(_, shipments)| shipments)
@@ -247,153 +247,153 @@ fn records_without_a_key_fill_one_batch_after_the_other() {
 
 #[test]
 fn records_for_an_unknown_topic_wait_in_order_until_their_deadline() {
-    let mut world = World::new(Partitioning::ByHand);
-    let mut first = world.send(0, 10, 0);
-    let mut second = world.send(0, 20, 5000);
-    assert_eq!(world.accumulator.metadata_wanted(at(5000)).unwrap(), ["orders".into()]);
-    assert!(world.held() > 0 && world.ship(9_999).is_empty());
-    assert_eq!(world.accumulator.looks_at(at(9_999)), Some(at(10_000)));
-    world.accumulator.tick(at(10_000));
-    world.tell();
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    let mut first = producer.send(0, 10, 0);
+    let mut second = producer.send(0, 20, 5000);
+    assert_eq!(producer.accumulator.metadata_wanted(at(5000)).unwrap(), ["orders".into()]);
+    assert!(producer.held() > 0 && producer.ship(9_999).is_empty());
+    assert_eq!(producer.accumulator.looks_at(at(9_999)), Some(at(10_000)));
+    producer.accumulator.tick(at(10_000));
+    producer.tell();
     let error = first.try_get().unwrap().unwrap_err();
     assert_eq!((error.kind(), error.error().written()), (ErrorKind::Timeout, Some(Written::No)));
     assert_eq!(error.record().timestamp, Some(WALL.0));
-    world.learn(&[1], 10_001);
-    let number = world.accumulator.flush(at(10_001));
-    assert!(!world.accumulator.is_flushed(number));
-    let requests = world.ship(10_001);
-    requests.into_iter().for_each(|request| world.written(request, 10_002));
-    assert!(world.accumulator.is_flushed(number) && world.held() == 0);
+    producer.learn(&[1], 10_001);
+    let number = producer.accumulator.flush(at(10_001));
+    assert!(!producer.accumulator.is_flushed(number));
+    let requests = producer.ship(10_001);
+    requests.into_iter().for_each(|request| producer.written(request, 10_002));
+    assert!(producer.accumulator.is_flushed(number) && producer.held() == 0);
     assert_eq!(second.try_get().unwrap().unwrap().offset, Some(0));
 }
 
 #[test]
 fn missing_topics_leave_no_state_behind() {
-    let mut world = World::new(Partitioning::ByHand);
+    let mut producer = TestProducer::new(Partitioning::ByHand);
     for topic in 0..1000 {
-        let taken = world.take(&Record::new(format!("topic-{topic}")).partition(0).value("x"), topic);
+        let taken = producer.take(&Record::new(format!("topic-{topic}")).partition(0).value("x"), topic);
         drop(taken.unwrap().delivery);
-        world.accumulator.tick(at(topic + 10_000));
-        world.tell();
+        producer.accumulator.tick(at(topic + 10_000));
+        producer.tell();
     }
-    assert!(world.accumulator.topics.len() <= 1 && world.accumulator.by_name.is_empty());
-    assert_eq!((world.failures.lock().len(), world.held()), (1000, 0));
+    assert!(producer.accumulator.topics.len() <= 1 && producer.accumulator.by_name.is_empty());
+    assert_eq!((producer.failures.lock().len(), producer.held()), (1000, 0));
 }
 
 #[test]
 fn metadata_for_a_missing_topic_is_requested_only_while_records_wait() {
-    let mut world = World::new(Partitioning::ByHand);
-    world.learn(&[1], 0);
-    drop(world.take(&Record::new("nothing").partition(0).value("x"), 0).unwrap().delivery);
-    assert!(world.accumulator.metadata_wanted(at(0)).is_some());
-    world.learn(&[1], 1);
-    assert!(world.accumulator.metadata_wanted(at(1)).is_none(), "it was asked for a moment ago");
-    assert!(world.accumulator.metadata_wanted(at(130)).is_some(), "a record waits");
-    world.accumulator.tick(at(10_000));
-    world.tell();
-    world.learn(&[1], 10_001);
-    assert!(world.accumulator.metadata_wanted(at(20_000)).is_none());
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    producer.learn(&[1], 0);
+    drop(producer.take(&Record::new("nothing").partition(0).value("x"), 0).unwrap().delivery);
+    assert!(producer.accumulator.metadata_wanted(at(0)).is_some());
+    producer.learn(&[1], 1);
+    assert!(producer.accumulator.metadata_wanted(at(1)).is_none(), "it was asked for a moment ago");
+    assert!(producer.accumulator.metadata_wanted(at(130)).is_some(), "a record waits");
+    producer.accumulator.tick(at(10_000));
+    producer.tell();
+    producer.learn(&[1], 10_001);
+    assert!(producer.accumulator.metadata_wanted(at(20_000)).is_none());
 }
 
 #[test]
 fn metadata_for_a_new_topic_is_requested_without_backoff() {
-    let mut world = World::new(Partitioning::ByHand);
-    let asks_at = |world: &mut World, topic: &str, now| {
-        drop(world.take(&Record::new(topic).partition(0).value("x"), now).unwrap().delivery);
-        world.accumulator.asks_at().unwrap()
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    let asks_at = |producer: &mut TestProducer, topic: &str, now| {
+        drop(producer.take(&Record::new(topic).partition(0).value("x"), now).unwrap().delivery);
+        producer.accumulator.asks_at().unwrap()
     };
     // The metadata contains only `orders`, so the other topics stay missing.
     for now in 0..30 {
-        assert!(asks_at(&mut world, &format!("topic-{now}"), now) <= at(now), "{now}");
-        assert!(world.accumulator.metadata_wanted(at(now)).is_some());
-        world.learn(&[1], now);
+        assert!(asks_at(&mut producer, &format!("topic-{now}"), now) <= at(now), "{now}");
+        assert!(producer.accumulator.metadata_wanted(at(now)).is_some());
+        producer.learn(&[1], now);
     }
     // The same is true while questions about leaders are being backed off.
-    let _delivery = world.send(0, 10, 100);
-    assert_eq!(world.ship(100 + LINGER).len(), 1);
+    let _delivery = producer.send(0, 10, 100);
+    assert_eq!(producer.ship(100 + LINGER).len(), 1);
     let mut now = 2000;
     for _ in 0..5 {
-        world.accumulator.set_down(1, true);
-        now = now.max(world.accumulator.asks_at().unwrap().as_millis() as u64 + 1);
-        assert!(world.accumulator.metadata_wanted(at(now)).is_some());
-        world.learn(&[1], now);
+        producer.accumulator.set_down(1, true);
+        now = now.max(producer.accumulator.asks_at().unwrap().as_millis() as u64 + 1);
+        assert!(producer.accumulator.metadata_wanted(at(now)).is_some());
+        producer.learn(&[1], now);
     }
-    world.accumulator.set_down(1, true);
-    assert!(world.accumulator.asks_at().unwrap() > at(now + 500));
-    assert!(asks_at(&mut world, "new", now) <= at(now));
+    producer.accumulator.set_down(1, true);
+    assert!(producer.accumulator.asks_at().unwrap() > at(now + 500));
+    assert!(asks_at(&mut producer, "new", now) <= at(now));
 }
 
 #[test]
 fn sending_to_a_missing_topic_in_a_loop_does_not_flood_brokers() {
-    let mut world = World::new(Partitioning::ByHand);
+    let mut producer = TestProducer::new(Partitioning::ByHand);
     let mut asked = 0;
     for now in 0..10_000 {
         let record = Record::new("nothing").partition(0).value("x");
-        drop(world.take(&record, now).unwrap().delivery);
-        if world.accumulator.metadata_wanted(at(now)).is_some() {
+        drop(producer.take(&record, now).unwrap().delivery);
+        if producer.accumulator.metadata_wanted(at(now)).is_some() {
             asked += 1;
-            world.learn(&[1], now);
+            producer.learn(&[1], now);
         }
         // Each record is returned before the next one arrives.
-        let topic = world.accumulator.by_name[&record.topic];
-        world.accumulator.give_back_all(topic, &Error::new(ErrorKind::Auth, "not allowed"));
-        world.accumulator.forget_unknown(at(now));
-        world.tell();
+        let topic = producer.accumulator.by_name[&record.topic];
+        producer.accumulator.give_back_all(topic, &Error::new(ErrorKind::Auth, "not allowed"));
+        producer.accumulator.forget_unknown(at(now));
+        producer.tell();
     }
     assert!((5..=20).contains(&asked), "{asked}");
 }
 
 #[test]
 fn a_new_producer_epoch_starts_after_all_outcomes_are_known() {
-    let mut world = World::new(Partitioning::ByHand);
-    world.learn(&[1], 0);
-    let _first = world.send(0, 900, 0);
-    let request = world.ship(LINGER).remove(0);
-    world.written(request, 6);
-    let _lost = world.send(0, 900, 6);
-    let lost = world.ship(11).remove(0);
-    let mut later = world.send(0, 900, 59_000);
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    producer.learn(&[1], 0);
+    let _first = producer.send(0, 900, 0);
+    let request = producer.ship(LINGER).remove(0);
+    producer.written(request, 6);
+    let _lost = producer.send(0, 900, 6);
+    let lost = producer.ship(11).remove(0);
+    let mut later = producer.send(0, 900, 59_000);
     // The deadline passes while the outcome is unknown.
-    assert_eq!(partitions(&world.ship(60_006)), []);
-    let wanted = world.accumulator.identity_wanted().unwrap().unwrap();
+    assert_eq!(partitions(&producer.ship(60_006)), []);
+    let wanted = producer.accumulator.identity_wanted().unwrap().unwrap();
     assert_eq!(wanted.epoch, ProducerEpoch(0));
-    assert!(world.ship(60_007).is_empty() && world.accumulator.identity_wanted().is_none());
-    world.accumulator.set_identity(Identity { epoch: ProducerEpoch(1), ..wanted }, at(60_008));
-    let requests = world.ship(60_008);
+    assert!(producer.ship(60_007).is_empty() && producer.accumulator.identity_wanted().is_none());
+    producer.accumulator.set_identity(Identity { epoch: ProducerEpoch(1), ..wanted }, at(60_008));
+    let requests = producer.ship(60_008);
     let header = requests[0].1[0].header;
     assert_eq!((header.producer_epoch.0, header.base_sequence.0), (1, 0));
-    requests.into_iter().for_each(|request| world.written(request, 60_009));
+    requests.into_iter().for_each(|request| producer.written(request, 60_009));
     assert!(later.try_get().unwrap().is_ok());
-    world.written(lost, 60_010);
-    assert_eq!((world.held(), world.accumulator.unsettled()), (0, 0));
+    producer.written(lost, 60_010);
+    assert_eq!((producer.held(), producer.accumulator.unsettled()), (0, 0));
 }
 
 #[test]
 fn a_full_lane_leaves_memory_for_others() {
-    let mut world = World::new(Partitioning::ByHand);
-    world.learn(&[1, 2], 0);
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    producer.learn(&[1, 2], 0);
     let record = Record::new("orders").partition(0).value(vec![b'x'; 900]);
     let mut deliveries = Vec::new();
     loop {
-        match world.take(&record, 0) {
+        match producer.take(&record, 0) {
             Ok(taken) => deliveries.push(taken.delivery),
             Err(Refusal::NoRoom { lane, .. }) => break assert_eq!(lane, Lane::Broker(1)),
             Err(refusal) => panic!("{refusal:?}"),
         }
     }
-    let half = world.held();
+    let half = producer.held();
     assert!(half.abs_diff(BUDGET / 2) < 4000, "{half}");
-    let _other = world.send(1, 900, 0);
-    world.learn(&[2, 2], 1);
-    assert!(matches!(world.take(&record, 1), Err(Refusal::NoRoom { lane: Lane::Broker(2), .. })));
-    world.learn(&[2, 1], 2);
-    let _other = world.send(1, 900, 2);
+    let _other = producer.send(1, 900, 0);
+    producer.learn(&[2, 2], 1);
+    assert!(matches!(producer.take(&record, 1), Err(Refusal::NoRoom { lane: Lane::Broker(2), .. })));
+    producer.learn(&[2, 1], 2);
+    let _other = producer.send(1, 900, 2);
 }
 
 #[test]
 fn a_topic_that_stays_missing_is_reported() {
-    let mut world = World::new(Partitioning::ByHand);
-    drop(world.take(&Record::new("orders").partition(0).value("x"), 0).unwrap().delivery);
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    drop(producer.take(&Record::new("orders").partition(0).value("x"), 0).unwrap().delivery);
     let missing = MetadataResponseTopic {
         name: Some("orders".into()),
         error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -402,12 +402,12 @@ fn a_topic_that_stays_missing_is_reported() {
     let broker = MetadataResponseBroker { host: "a".into(), port: 9092, ..MetadataResponseBroker::default() };
     let response =
         MetadataResponse { brokers: vec![broker], topics: vec![missing], ..MetadataResponse::default() };
-    world.accumulator.learn(&Arc::new(Cluster::told(&response, None).unwrap()), WALL, at(10));
-    assert!(world.accumulator.missing_topic(at(999)).is_none(), "it may just have been created");
-    let (topic, error) = world.accumulator.missing_topic(at(1000)).unwrap();
+    producer.accumulator.learn(&Arc::new(Cluster::told(&response, None).unwrap()), WALL, at(10));
+    assert!(producer.accumulator.missing_topic(at(999)).is_none(), "it may just have been created");
+    let (topic, error) = producer.accumulator.missing_topic(at(1000)).unwrap();
     assert_eq!((&*topic, error.kind()), ("orders", ErrorKind::UnknownTopic));
-    world.learn(&[1], 1001);
-    assert!(world.accumulator.missing_topic(at(5000)).is_none());
+    producer.learn(&[1], 1001);
+    assert!(producer.accumulator.missing_topic(at(5000)).is_none());
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-struct World {
+struct Simulation {
     sequencer: Sequencer,
     identity: Identity,
     log: Log,
@@ -107,7 +107,7 @@ struct World {
     outcomes: BTreeMap<BatchNumber, AfterAttempt>,
 }
 
-impl World {
+impl Simulation {
     fn new() -> Self {
         Self {
             sequencer: Sequencer::default(),
@@ -234,12 +234,12 @@ proptest! {
 
     #[test]
     fn the_log_matches_the_outcomes(actions in prop::collection::vec(action(), 1..120)) {
-        let mut world = World::new();
-        actions.iter().for_each(|action| world.act(action));
-        world.calm_down();
-        while !world.late.is_empty() {
-            world.act(&Action::ComesLate(0));
+        let mut simulation = Simulation::new();
+        actions.iter().for_each(|action| simulation.act(action));
+        simulation.calm_down();
+        while !simulation.late.is_empty() {
+            simulation.act(&Action::ComesLate(0));
         }
-        world.check();
+        simulation.check();
     }
 }

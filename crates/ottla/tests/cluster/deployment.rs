@@ -28,7 +28,7 @@ pub struct Broker {
     output: PathBuf,
 }
 
-pub struct World {
+pub struct Deployment {
     pub brokers: Vec<Broker>,
     pub postgres: PostgresServer,
     pub s3: S3Server,
@@ -42,16 +42,16 @@ pub struct World {
     _alone: MutexGuard<'static, ()>,
 }
 
-impl World {
+impl Deployment {
     /// Starts the servers, and this many brokers at the same time. Their little memory makes segments small.
     pub fn start(brokers: i32) -> Self {
         Self::start_with(brokers, "64MiB")
     }
 
     pub fn start_with(brokers: i32, memory: &'static str) -> Self {
-        let mut world = Self::prepare(brokers, memory);
-        world.start_missing();
-        world
+        let mut deployment = Self::prepare(brokers, memory);
+        deployment.start_missing();
+        deployment
     }
 
     /// Starts only the servers. [`start_missing`](Self::start_missing) starts the brokers.
