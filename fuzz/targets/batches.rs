@@ -2,9 +2,9 @@
 
 #![no_main]
 
-#[path = "../checks/allocations.rs"]
-mod allocations;
-#[path = "../checks/batches.rs"]
-mod checks;
+use ottla_fuzz_checks::{allocations, batches};
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::check_batches(data));
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| batches::check_batches(data));

@@ -2,9 +2,9 @@
 
 #![no_main]
 
-#[path = "../checks/allocations.rs"]
-mod allocations;
-#[path = "../checks/compression.rs"]
-mod checks;
+use ottla_fuzz_checks::{allocations, compression};
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::check_compression(data));
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| compression::check_compression(data));

@@ -2,11 +2,10 @@
 
 #![no_main]
 
-#[path = "../checks/connections.rs"]
-mod checks;
+use ottla_fuzz_checks::connections;
 
 libfuzzer_sys::fuzz_target!(init: ignore_broken_pipes(), |data: &[u8]| {
-    checks::check_connection(data);
+    connections::check_connection(data);
 });
 
 /// Rust's `main` does this too, but the fuzzer has its own.

@@ -2,9 +2,9 @@
 
 #![no_main]
 
-#[path = "../checks/allocations.rs"]
-mod allocations;
-#[path = "../checks/conversions.rs"]
-mod checks;
+use ottla_fuzz_checks::{allocations, conversions};
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::check_conversions(data));
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| conversions::check_conversions(data));

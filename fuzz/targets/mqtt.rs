@@ -2,9 +2,9 @@
 
 #![no_main]
 
-#[path = "../checks/allocations.rs"]
-mod allocations;
-#[path = "../checks/mqtt.rs"]
-mod checks;
+use ottla_fuzz_checks::{allocations, mqtt};
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::check_mqtt(data));
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| mqtt::check_mqtt(data));

@@ -2,9 +2,9 @@
 
 #![no_main]
 
-#[path = "../checks/allocations.rs"]
-mod allocations;
-#[path = "../checks/messages.rs"]
-mod checks;
+use ottla_fuzz_checks::{allocations, messages};
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::check_request(data));
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| messages::check_request(data));

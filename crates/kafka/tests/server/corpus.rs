@@ -1,14 +1,9 @@
 //! Replays the fuzzer's corpus of whole connections, and stops each seed after every byte.
 
-#[path = "../../../../fuzz/checks/connections.rs"]
-mod checks;
-#[path = "../../../../fuzz/checks/corpus.rs"]
-mod files;
-
 use std::net::TcpListener;
 
-use checks::{OPEN, RAW_TLS, SASL, SASL_IN_TLS, check_connection};
-use files::{check_seed, replay};
+use ottla_fuzz_checks::connections::{OPEN, RAW_TLS, SASL, SASL_IN_TLS, check_connection};
+use ottla_fuzz_checks::corpus::{check_seed, replay};
 use ottla_testing_internal::Authority;
 
 fn sized(bytes: &[u8]) -> Vec<u8> {

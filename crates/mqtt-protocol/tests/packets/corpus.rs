@@ -1,8 +1,5 @@
 //! Replays the fuzzer's corpus, and checks the seeds in it.
 
-#[path = "../../../../fuzz/checks/corpus.rs"]
-mod files;
-
 use ottla_mqtt_protocol::Version;
 
 use crate::{
@@ -10,7 +7,7 @@ use crate::{
     from_clients::packets,
     values::Values,
 };
-use files::{check_seed, replay};
+use ottla_fuzz_checks::corpus::{check_seed, replay};
 
 #[test]
 fn packets_of_the_corpus_are_handled() {

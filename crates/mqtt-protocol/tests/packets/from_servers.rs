@@ -146,7 +146,7 @@ fn disconnect() {
         let ours = list(&[reason_string.as_deref().map(Property::ReasonString)], &user_properties);
         encode::disconnect(&mut out, version, Reason(reason_code as u8), &ours);
         if version != Version::V5 {
-            return assert_eq!(out, []);
+            return assert_eq!(out, b"");
         }
         let properties = v5::DisconnectProperties { reason_string, user_properties, ..Default::default() };
         check(&out, version, v3::Packet::Disconnect, v5::Disconnect { reason_code, properties });

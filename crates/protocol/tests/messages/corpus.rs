@@ -1,9 +1,6 @@
 //! Replays the fuzzer's corpus, and checks the seeds in it.
 
-#[path = "../../../../fuzz/checks/corpus.rs"]
-mod files;
-
-use files::{check_seed, replay};
+use ottla_fuzz_checks::corpus::{check_seed, replay};
 
 use crate::{
     checks::{check_consumer_protocol, check_request, check_response},

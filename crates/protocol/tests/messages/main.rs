@@ -11,10 +11,6 @@
 //! * [`consumer_protocol`]: messages that come after their own version.
 //! * [`corpus`]: the fuzzer's corpus.
 
-#[path = "../../../../fuzz/checks/allocations.rs"]
-mod allocations;
-#[path = "../../../../fuzz/checks/messages.rs"]
-mod checks;
 mod consumer_protocol;
 mod corpus;
 mod differential;
@@ -25,3 +21,8 @@ mod memory;
 mod registry;
 mod schema;
 mod value;
+
+use ottla_fuzz_checks::{allocations, messages as checks};
+
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;

@@ -1,8 +1,5 @@
 //! Replays the fuzzer's corpus, and checks the seeds in it.
 
-#[path = "../../../../fuzz/checks/corpus.rs"]
-mod files;
-
 use ottla_records::batch::{APPEND_TIME_FLAG, DELETE_HORIZON_FLAG, HEADER_SIZE, MAGIC_AT};
 
 use ottla_records::Compression;
@@ -15,7 +12,7 @@ use crate::conversion_checks::{check_conversions, mend};
 use crate::forge::{fix_crc, valid, with, with_payload};
 use crate::golden;
 use crate::old_formats::NewMessage;
-use files::{check_seed, replay};
+use ottla_fuzz_checks::corpus::{check_seed, replay};
 
 #[test]
 fn batches_of_the_corpus_are_handled() {

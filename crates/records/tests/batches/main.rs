@@ -1,16 +1,8 @@
 //! Tests of the public API: batches are compared with golden bytes and with an independent implementation,
 //! and malformed bytes are rejected.
 
-#[path = "../../../../fuzz/checks/allocations.rs"]
-mod allocations;
-#[path = "../../../../fuzz/checks/batches.rs"]
-mod checks;
 mod compressed;
 mod compressed_hostile;
-#[path = "../../../../fuzz/checks/compression.rs"]
-mod compression_checks;
-#[path = "../../../../fuzz/checks/conversions.rs"]
-mod conversion_checks;
 mod copies;
 mod corpus;
 mod differential;
@@ -24,3 +16,10 @@ mod old_formats;
 mod produced;
 mod recompressed;
 mod round_trip;
+
+use ottla_fuzz_checks::{
+    allocations, batches as checks, compression as compression_checks, conversions as conversion_checks,
+};
+
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;

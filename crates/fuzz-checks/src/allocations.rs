@@ -1,15 +1,12 @@
-//! Counts what code allocates, so that a check can say how much that may be at most.
+//! Counts allocations, so that a check can limit them. Each thread counts its own, because tests run side by side.
 //!
-//! Counted per thread, because tests run side by side. A program that has this module has its allocator, which
-//! is that of the system with the counting before it.
+//! Counting slows a program down, so only those that call [`peak_bytes`] make [`Counting`] their global allocator.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
     cell::Cell,
+    hint::black_box,
 };
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
 
 thread_local! {
     /// How many bytes are allocated now; below zero where older ones were given back.
@@ -17,15 +14,24 @@ thread_local! {
     static PEAK: Cell<isize> = const { Cell::new(0) };
 }
 
-/// What `run` gives back, and the most bytes that its allocations took at any moment.
+/// Returns the result of `run`, and the most bytes that its allocations took at any moment.
 pub fn peak_bytes<T>(run: impl FnOnce() -> T) -> (T, usize) {
-    NOW.set(0);
-    PEAK.set(0);
+    reset();
     let result = run();
     (result, PEAK.get().unsigned_abs())
 }
 
-struct Counting;
+/// Fails without the allocator, because every limit would then seem to be kept.
+fn reset() {
+    NOW.set(0);
+    let probe = black_box(Box::new(0_u8));
+    assert_eq!(NOW.get(), 1, "`Counting` is not the global allocator");
+    drop(probe);
+    PEAK.set(0);
+}
+
+/// The system's allocator, with counters.
+pub struct Counting;
 
 // SAFETY: every call goes to the system's allocator as it came. The counters are numbers without a destructor,
 // so that using them allocates nothing and works at any time in the life of a thread.

@@ -22,6 +22,7 @@ pub const FIXED_BYTES: usize = 1024;
 ///
 /// This is the one list of messages that the tests and the fuzz targets have; it lacks only the two that
 /// [`check_consumer_protocol`] reads.
+#[macro_export]
 macro_rules! with_messages {
     ($callback:ident) => {
         $callback! {
@@ -103,11 +104,9 @@ macro_rules! with_messages {
         }
     };
 }
-#[allow(unused_imports, reason = "a fuzz target uses one function only")]
-pub(crate) use with_messages;
+pub use with_messages;
 
 /// Reads `data` as the frame of a request, without its length.
-#[allow(dead_code, reason = "a fuzz target uses one function only")]
 pub fn check_request(data: &[u8]) {
     let frame = Bytes::copy_from_slice(data);
     let Ok(RequestFrame { header, body, .. }) = RequestFrame::decode(&frame) else { return };
@@ -129,7 +128,6 @@ pub fn check_request(data: &[u8]) {
 }
 
 /// Reads `data` as a key, a version, and the frame of a response, without its length.
-#[allow(dead_code, reason = "a fuzz target uses one function only")]
 pub fn check_response(data: &[u8]) {
     let [k1, k2, v1, v2, frame @ ..] = data else { return };
     let (key, version) = (ApiKey(i16::from_be_bytes([*k1, *k2])), i16::from_be_bytes([*v1, *v2]));
@@ -154,7 +152,6 @@ pub fn check_response(data: &[u8]) {
 }
 
 /// Reads `data` as what a member of a consumer group says, and as what it is told.
-#[allow(dead_code, reason = "a fuzz target uses one function only")]
 pub fn check_consumer_protocol(data: &[u8]) {
     let bytes = Bytes::copy_from_slice(data);
     check_versioned::<ConsumerProtocolSubscription>(&bytes);

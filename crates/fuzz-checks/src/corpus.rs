@@ -1,5 +1,5 @@
-//! The files of the corpus: what the fuzzer found worth keeping, seeds that tests made for it, and what once
-//! broke something.
+//! The files of the corpus: inputs that the fuzzer has kept, seeds from the tests, and inputs that once broke
+//! something.
 
 use std::{fs, path::PathBuf};
 
@@ -8,12 +8,12 @@ pub fn directory(target: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "../../fuzz/corpus", target].iter().collect()
 }
 
-/// Does with each file of a target's corpus what the target does. Gives back how many there were.
+/// Runs a check on each file of a target's corpus. Returns the number of files.
 pub fn replay(target: &str, check: impl Fn(&[u8])) -> usize {
     let mut count = 0;
     for entry in fs::read_dir(directory(target)).expect("the corpus is in the repository") {
         let path = entry.expect("the corpus can be listed").path();
-        // Where the check panics, the last line tells which file it was.
+        // If the check panics, the last line names the file.
         println!("{}", path.display());
         check(&fs::read(path).expect("the corpus can be read"));
         count += 1;
