@@ -15,15 +15,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ottla_bench_harness::failure::{Doing, Failure, Result};
 use rustix::{
     event::{Timespec, epoll},
     fd::OwnedFd,
 };
 
-use crate::{
-    failure::{Doing, Failure, Result},
-    frames,
-};
+use crate::frames;
 
 /// The maximum length of a response in bytes. A longer one is a fault of the broker.
 const ANSWER_MAX: usize = 64 << 20;

@@ -9,7 +9,7 @@ use std::{
     process,
 };
 
-use crate::{
+use ottla_bench_harness::{
     disk::Device,
     failure::{Doing, Result},
 };

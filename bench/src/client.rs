@@ -7,9 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
+use ottla_bench_harness::{
     broker::Broker,
     failure::{Doing, Result},
+};
+
+use crate::{
     frames::{
         self, groups,
         transactions::{self, Identity},

@@ -19,6 +19,7 @@ use std::{
 };
 
 use hdrhistogram::Histogram;
+use ottla_bench_harness::failure::{Doing, Failure, Result};
 use rustix::{
     event::{Timespec, epoll},
     fd::OwnedFd,
@@ -26,7 +27,6 @@ use rustix::{
 use rustls::ClientConfig;
 
 use crate::{
-    failure::{Doing, Failure, Result},
     frames::Template,
     tls::{self, Session},
 };

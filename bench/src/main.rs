@@ -1,24 +1,17 @@
 //! Compares Ottla with Apache Kafka under the same load, and prints a table.
 //!
 //! This file decides which row runs on which broker in which order, and where the results go. `rows/` has the
-//! rows, `generator.rs` the load, `broker.rs` the processes of the brokers, and `report.rs` the table.
+//! rows, `generator.rs` the load, `harness/` the processes of the brokers, and `report.rs` the table.
 //!
 //! Invariants: only one broker runs at a time. However the benchmark ends, it leaves no broker and no data
 //! behind.
 
-mod broker;
 mod calls;
 mod cgroup;
 mod client;
-mod disk;
-mod failure;
 mod frames;
 mod generator;
-mod kafka;
-mod machine;
 mod options;
-mod ottla;
-mod process;
 mod report;
 mod rows;
 mod tls;
@@ -33,17 +26,19 @@ use std::{
     time::Duration,
 };
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-
-use crate::{
+use ottla_bench_harness::{
     broker::{Installed, Kind},
-    cgroup::WriteLimit,
-    disk::{Device, DiskSpeed},
+    disk::{self, Device, DiskSpeed},
     failure::{Doing, Failure, Result},
     kafka::Kafka,
     machine::Machine,
-    options::{Command, Options},
     ottla::Ottla,
+};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+use crate::{
+    cgroup::WriteLimit,
+    options::{Command, Options},
     report::Results,
     rows::Context,
 };
@@ -89,11 +84,14 @@ fn run(options: Options, home: &Path) -> Result<bool> {
         kinds.contains(&Kind::Kafka) && ids.any(|id| (id == rows::OLD_CLIENTS) == old)
     };
     let installed = Installed {
-        kafka: kafka_in(false).then(|| Kafka::install(&options, home)).transpose()?,
-        ottla: kinds.contains(&Kind::Ottla).then(|| Ottla::install(&options, home)).transpose()?,
+        kafka: kafka_in(false).then(|| Kafka::install(&options.kafka_settings, home)).transpose()?,
+        ottla: kinds
+            .contains(&Kind::Ottla)
+            .then(|| Ottla::install(options.ottla.as_deref(), &options.memory, &options.ottla_settings, home))
+            .transpose()?,
     };
     let older_kafka = kafka_in(true)
-        .then(|| Kafka::install_version(rows::old_clients::KAFKA, &options, home))
+        .then(|| Kafka::install_version(rows::old_clients::KAFKA, &options.kafka_settings, home))
         .transpose()?;
     let scratch = Scratch::create(&options.dir)?;
     let options = Options { dir: scratch.dir.clone(), ..options };

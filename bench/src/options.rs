@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::{broker::Kind, rows};
+use ottla_bench_harness::broker::Kind;
+
+use crate::rows;
 
 /// The output of `--help`.
 pub const HELP: &str = "\

@@ -4,14 +4,10 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
+use ottla_bench_harness::{broker::Kind, disk::DiskSpeed, machine::Machine};
 use serde_json::json;
 
-use crate::{
-    broker::Kind,
-    disk::DiskSpeed,
-    machine::Machine,
-    rows::{self, Figures},
-};
+use crate::rows::{self, Figures};
 
 /// The figures of one run of a row, or the reason why there are none.
 pub type Run = Result<Figures, String>;

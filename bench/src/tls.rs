@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_bench_harness::failure::{Doing, Result};
 use rustls::{
     ClientConfig, RootCertStore,
     client::UnbufferedClientConnection,
@@ -19,8 +20,6 @@ use rustls::{
     pki_types::{CertificateDer, pem::PemObject},
     unbuffered::{ConnectionState, UnbufferedStatus},
 };
-
-use crate::failure::{Doing, Result};
 
 /// The maximum number of bytes that one read takes from the socket.
 pub const READ_MAX: usize = 256 << 10;

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, die_with_parent},
     failure::{Doing, Result},
 };

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{
+use ottla_bench_harness::{
     broker::die_with_parent,
     failure::{Doing, Failure, Result},
 };

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ottla_bench_harness::failure::{Doing, Result};
 use ottla_client::{Kafka, Record};
 use serde_json::{Value, json};
 use tokio::{
@@ -16,7 +17,6 @@ use tokio::{
 use crate::{
     cases::Figure,
     clients::Member,
-    failure::{Doing, Result},
     load::{self, PARTITIONS},
     programs::{self, Job, Program},
     report::median,

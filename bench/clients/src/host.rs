@@ -2,13 +2,12 @@
 
 use std::{net::SocketAddr, path::Path, time::Duration};
 
-use crate::{
+use ottla_bench_harness::{
     broker::{self, Broker, Installed, Prepared},
-    child::Role,
     failure::{Doing, Result},
-    load::Readable,
-    wire::Connection,
 };
+
+use crate::{child::Role, load::Readable, wire::Connection};
 
 const SINK_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -3,9 +3,8 @@
 //! Every client gets the same records, and must return each of them exactly once.
 
 use bytes::Bytes;
+use ottla_bench_harness::failure::{Doing, Result};
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
-
-use crate::failure::{Doing, Result};
 
 /// The number of partitions of every topic.
 pub const PARTITIONS: i32 = 12;

@@ -7,31 +7,14 @@
 //!
 //! Invariants: only one client runs at a time. However the benchmark ends, it leaves no process behind.
 
-#[allow(dead_code)]
-#[path = "../../src/broker.rs"]
-mod broker;
 mod cases;
 mod child;
 mod clients;
-#[allow(dead_code)]
-#[path = "../../src/disk.rs"]
-mod disk;
-#[path = "../../src/failure.rs"]
-mod failure;
 mod groups;
 mod host;
-#[path = "../../src/kafka.rs"]
-mod kafka;
 mod load;
-#[path = "../../src/machine.rs"]
-mod machine;
 mod options;
-#[path = "../../src/ottla.rs"]
-mod ottla;
 mod outage;
-#[allow(dead_code)]
-#[path = "../../src/process.rs"]
-mod process;
 mod programs;
 mod report;
 mod runner;
@@ -46,13 +29,16 @@ use std::{
     time::Duration,
 };
 
+use ottla_bench_harness::{
+    disk,
+    failure::{Doing, Failure, Result},
+    machine::Machine,
+};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::{
     clients::Client,
-    failure::{Doing, Failure, Result},
-    machine::Machine,
     options::{Command, Options},
     programs::{Job, Program},
 };

@@ -10,13 +10,13 @@ use std::{
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
+use ottla_bench_harness::failure::{Doing, Result};
 use serde_json::{Value, json};
 
 #[cfg(feature = "krafka")]
 use crate::clients::krafka;
 use crate::{
     clients::{Client, Consumer, Producer, Target, ottla, rdkafka},
-    failure::{Doing, Result},
     groups,
     load::{self, Offsets, Readable, Seen, WINDOW},
 };

@@ -9,18 +9,20 @@ use std::{
     time::Duration,
 };
 
+use ottla_bench_harness::{
+    broker::Installed,
+    failure::{Doing, Failure, Result},
+    kafka::Kafka,
+    ottla::Ottla,
+};
 use serde_json::json;
 
 use crate::{
-    broker::Installed,
     cases::{self, Case},
     child::Role,
     clients::Client,
-    failure::{Doing, Failure, Result},
     host::{Host, Kind},
-    kafka::Kafka,
     options::Options,
-    ottla::Ottla,
     programs::Program,
     report::Results,
 };
@@ -35,10 +37,13 @@ pub type Figures = BTreeMap<String, f64>;
 pub fn run(options: &Options, home: &Path, interrupted: &AtomicBool) -> Result<Results> {
     let bench = home.parent().ok_or("the bench's folder has no parent")?;
     let wants = |kind| options.brokers.contains(&kind);
-    // The modules that start brokers belong to the broker benchmark, and read these options.
     let installed = Installed {
-        kafka: wants(Kind::Kafka).then(|| Kafka::install(options, bench)).transpose()?,
-        ottla: wants(Kind::Ottla).then(|| Ottla::install(options, bench)).transpose()?,
+        kafka: wants(Kind::Kafka).then(|| Kafka::install(&options.kafka_settings, bench)).transpose()?,
+        ottla: wants(Kind::Ottla)
+            .then(|| {
+                Ottla::install(options.ottla.as_deref(), &options.memory, &options.ottla_settings, bench)
+            })
+            .transpose()?,
     };
     if let Some(parent) = options.json.parent() {
         fs::create_dir_all(parent).doing(format_args!("create {}", parent.display()))?;

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_bench_harness::failure::{Doing, Result};
 use ottla_protocol::{
     Encoder, ErrorCode, Piece, Request, Str, decode_response, encode_request,
     messages::{
@@ -20,10 +21,7 @@ use ottla_protocol::{
     },
 };
 
-use crate::{
-    failure::{Doing, Result},
-    load::{PARTITIONS, Readable},
-};
+use crate::load::{PARTITIONS, Readable};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a broker may take to start. A JVM needs a while.

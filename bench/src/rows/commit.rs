@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Kind},
-    client::{Client, Topic, await_groups, create_topic},
     failure::{Doing, Result},
+};
+
+use crate::{
+    client::{Client, Topic, await_groups, create_topic},
     frames::{
         self, Template,
         groups::{self, Who},

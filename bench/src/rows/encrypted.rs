@@ -1,10 +1,8 @@
 //! Row p: the loads of rows a and f over TLS. Topics are created and filled in plaintext.
 
-use crate::{
-    broker::Kind,
-    failure::Result,
-    rows::{Context, Figures, fetch, produce},
-};
+use ottla_bench_harness::{broker::Kind, failure::Result};
+
+use crate::rows::{Context, Figures, fetch, produce};
 
 /// Row p.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {

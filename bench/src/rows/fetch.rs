@@ -2,11 +2,14 @@
 
 use std::{fs, time::Duration};
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Kind},
-    client::Topic,
     disk,
     failure::{Doing, Result},
+};
+
+use crate::{
+    client::Topic,
     frames::{self, Batch, Template},
     generator::{Outcome, Until, Work},
     rows::{Context, Figures, Used, blame, load, produce},

@@ -4,12 +4,14 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_bench_harness::{
+    broker::{Broker, Kind},
+    failure::{Doing, Result},
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{
-    broker::{Broker, Kind},
     client::{Client, Topic, create_topic},
-    failure::{Doing, Result},
     frames::{self, Batch, groups::expect_none},
     rows::{
         Context, Figures, groups, mib,

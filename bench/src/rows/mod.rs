@@ -29,15 +29,19 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Installed, Kind, Prepared},
-    client::{Topic, create_topic},
     disk::{self, Counters, Device},
     failure::{Doing, Failure, Result},
-    generator::{Generator, Outcome, Until, Work},
     kafka::Kafka,
+    process,
+};
+
+use crate::{
+    client::{Topic, create_topic},
+    generator::{Generator, Outcome, Until, Work},
     options::Options,
-    process, tls,
+    tls,
 };
 
 /// A row of the table.

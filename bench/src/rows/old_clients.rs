@@ -1,9 +1,12 @@
 //! Row o: clients from before Kafka 0.11. The broker converts their messages to record batches and back.
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Kind},
-    client::{Topic, create_topic},
     failure::Result,
+};
+
+use crate::{
+    client::{Topic, create_topic},
     frames::{
         self, Batch, Template,
         messages::{self, MESSAGE_LEN, MessageSet, VALUE_LEN},

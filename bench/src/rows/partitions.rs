@@ -8,12 +8,14 @@ use std::{
 };
 
 use hdrhistogram::Histogram;
+use ottla_bench_harness::{
+    broker::{Broker, Kind},
+    failure::{Doing, Result},
+};
 
 use crate::{
-    broker::{Broker, Kind},
     calls::Calls,
     client::{Topic, create_topic, latest_offsets},
-    failure::{Doing, Result},
     frames::{self, Batch, groups::expect_none},
     generator::latencies,
     rows::{

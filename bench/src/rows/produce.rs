@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Kind, Prepared},
-    client::{Topic, create_topic},
     failure::Result,
+};
+
+use crate::{
+    client::{Topic, create_topic},
     frames::{self, Batch, Template},
     generator::{Generator, Outcome, Until, Work},
     rows::{Context, Figures, Used, blame, load},

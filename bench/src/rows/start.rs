@@ -7,11 +7,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Kind},
-    client::{Client, Topic, create_topic, latest_offsets},
     disk,
     failure::{Doing, Result},
+};
+
+use crate::{
+    client::{Client, Topic, create_topic, latest_offsets},
     frames::{self, Batch},
     generator::{Generator, Until},
     rows::{

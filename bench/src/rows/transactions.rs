@@ -7,11 +7,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Kind},
+    failure::{Doing, Result},
+};
+
+use crate::{
     calls::Calls,
     client::{Client, Topic, create_topic, init_producer},
-    failure::{Doing, Result},
     frames::{
         self, Batch,
         groups::{expect_none, read_error},

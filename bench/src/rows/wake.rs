@@ -6,12 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ottla_bench_harness::{
+    broker::{Broker, Kind},
+    failure::{Doing, Result},
+};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::{
-    broker::{Broker, Kind},
     client::{Topic, create_topic},
-    failure::{Doing, Result},
     frames::{self, Batch, Template},
     generator::latencies,
     rows::{Context, Figures, Reading, blame},

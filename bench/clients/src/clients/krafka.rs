@@ -8,10 +8,10 @@ use krafka::{
     consumer::{AutoOffsetReset, Consumer as KrafkaConsumer},
     producer::{Acks, DeliveryHandle, Producer as KrafkaProducer, RecordMetadata},
 };
+use ottla_bench_harness::failure::{Doing, Result};
 
 use super::{Consumer, Producer, Target};
 use crate::{
-    failure::{Doing, Result},
     load::{BATCH_BYTES, PARTITIONS, Seen},
     outage::{self, Fate},
 };

@@ -10,7 +10,9 @@ pub mod rdkafka;
 
 use std::{future::Future, time::Duration};
 
-use crate::{failure::Result, load::Seen};
+use ottla_bench_harness::failure::Result;
+
+use crate::load::Seen;
 
 /// A client, with one of its interfaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_bench_harness::failure::{Doing, Result};
 use ottla_client::{
     GroupConsumer, Kafka, Written,
     config::Assignor,
@@ -12,7 +13,6 @@ use ottla_client::{
 
 use super::{Consumer, Member, Producer, Target};
 use crate::{
-    failure::{Doing, Result},
     groups::{COMMIT_INTERVAL, HEARTBEAT_INTERVAL},
     load::{BATCH_BYTES, PARTITIONS, Seen},
     outage::{self, Fate},

@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_bench_harness::failure::{Doing, Result};
 use rdkafka::{
     ClientConfig, ClientContext, Message, Offset, TopicPartitionList,
     config::{FromClientConfig, FromClientConfigAndContext},
@@ -19,7 +20,6 @@ use rdkafka::{
 
 use super::{Consumer, Member, Producer, Target};
 use crate::{
-    failure::{Doing, Result},
     groups::{COMMIT_INTERVAL, HEARTBEAT_INTERVAL},
     load::{BATCH_BYTES, Offsets, PARTITIONS, Seen, WINDOW},
     outage::{self, Fate},

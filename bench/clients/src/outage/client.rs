@@ -18,13 +18,13 @@ use std::{
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ottla_bench_harness::failure::{Doing, Result};
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{DELIVERY_TIMEOUT, VALUE_BYTES, judge::Fate};
 use crate::{
     clients::{self, Client},
-    failure::{Doing, Result},
     load::PARTITIONS,
 };
 

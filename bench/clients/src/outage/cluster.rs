@@ -6,14 +6,12 @@
 
 use std::{io::BufRead, path::Path};
 
+use ottla_bench_harness::failure::{Doing, Result};
 use ottla_testing::{Cluster, Direction, Proxy};
 use serde_json::{Value, json};
 
 use super::{NODES, TOPIC, judge};
-use crate::{
-    failure::{Doing, Result},
-    load::PARTITIONS,
-};
+use crate::load::PARTITIONS;
 
 /// Serves until the standard input ends.
 pub fn run(node_bytes_per_s: u64) -> Result<()> {

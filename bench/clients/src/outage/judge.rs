@@ -11,14 +11,12 @@ use std::{
     path::Path,
 };
 
+use ottla_bench_harness::failure::{Doing, Result};
 use ottla_testing::Cluster;
 use serde_json::{Value, json};
 
 use super::TOPIC;
-use crate::{
-    failure::{Doing, Result},
-    load::PARTITIONS,
-};
+use crate::load::PARTITIONS;
 
 /// How many wrong outcomes are described in detail.
 const TOLD_MAX: usize = 10;

@@ -19,15 +19,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ottla_bench_harness::failure::{Doing, Failure, Result};
 use serde_json::Value;
 
 pub use self::judge::Fate;
 use self::runs::{Run, Sample, TABLE_HEAD};
-use crate::{
-    child::Role,
-    clients::Client,
-    failure::{Doing, Failure, Result},
-};
+use crate::{child::Role, clients::Client};
 
 /// The size of each value in bytes.
 pub const VALUE_BYTES: usize = 10 << 10;

@@ -2,14 +2,14 @@
 
 use std::{fs, io, path::Path};
 
-use serde_json::{Value, json};
-
-use super::{Options, Way, outage};
-use crate::{
-    clients::Client,
+use ottla_bench_harness::{
     failure::{Doing, Result},
     process,
 };
+use serde_json::{Value, json};
+
+use super::{Options, Way, outage};
+use crate::clients::Client;
 
 /// A run: the measurements of the client's process, and the outcomes of its records.
 pub struct Run {

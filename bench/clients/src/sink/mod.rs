@@ -20,14 +20,12 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
+use ottla_bench_harness::failure::{Doing, Result};
 use ottla_protocol::{ApiKey, Encoder, ErrorCode, Piece, RequestFrame, Response, encode_response};
 use serde_json::json;
 
 use self::topics::Topics;
-use crate::{
-    failure::{Doing, Result},
-    load::Readable,
-};
+use crate::load::Readable;
 
 /// The maximum size of a request, the same as Kafka's `socket.request.max.bytes`.
 const FRAME_BYTES_MAX: usize = 100 << 20;

@@ -1,6 +1,6 @@
 //! Reads the size and duration of a round of cleaning from a broker's log.
 
-use crate::broker::Kind;
+use ottla_bench_harness::broker::Kind;
 
 /// A round of cleaning, as the broker reports it.
 #[derive(Debug, PartialEq)]

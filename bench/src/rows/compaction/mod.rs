@@ -10,10 +10,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Kind, Prepared},
-    client::{Client, Topic, create_topic},
     failure::{Doing, Result},
+};
+
+use crate::{
+    client::{Client, Topic, create_topic},
     frames::{
         self, Template,
         compaction::{self, Keyed},

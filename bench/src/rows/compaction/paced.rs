@@ -7,9 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ottla_bench_harness::failure::{Doing, Result};
+
 use crate::{
     client::{Client, Topic},
-    failure::{Doing, Result},
     frames::{self, Batch, Template, groups::expect_none},
     rows::Context,
 };

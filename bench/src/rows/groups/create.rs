@@ -11,10 +11,11 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_bench_harness::failure::{Doing, Result};
+
 use super::{LANES, connection};
 use crate::{
     calls::Calls,
-    failure::{Doing, Result},
     frames::{
         self,
         groups::{self, Who},

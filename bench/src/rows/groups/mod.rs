@@ -8,13 +8,15 @@ use std::{
 };
 
 use hdrhistogram::Histogram;
+use ottla_bench_harness::{
+    broker::{Broker, Kind},
+    failure::{Doing, Result},
+};
 
 use self::create::Created;
 use crate::{
-    broker::{Broker, Kind},
     calls::Calls,
     client::{Client, Topic, await_groups, create_topic},
-    failure::{Doing, Result},
     frames::{self, groups},
     generator::latencies,
     rows::{Context, Figures, Reading, blame, start},

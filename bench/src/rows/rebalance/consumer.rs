@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
+use ottla_bench_harness::failure::{Doing, Result};
+
 use super::{Clients, Next, PARTITIONS, owners};
 use crate::{
     client::Topic,
-    failure::{Doing, Result},
     frames::groups::{self, TopicId, Who},
 };
 

@@ -10,11 +10,14 @@ mod consumer;
 
 use std::time::{Duration, Instant};
 
-use crate::{
+use ottla_bench_harness::{
     broker::{Broker, Kind},
+    failure::{Doing, Result},
+};
+
+use crate::{
     calls::Calls,
     client::{Client, Topic, await_groups, create_topic},
-    failure::{Doing, Result},
     frames::groups,
     rows::{Context, Figures, Reading, blame},
 };

@@ -14,7 +14,6 @@ use std::{
 use crate::{
     broker::KEYSTORE,
     failure::{Doing, Result},
-    options::Options,
 };
 
 /// The default version to measure.
@@ -40,18 +39,18 @@ pub struct Kafka {
 
 impl Kafka {
     /// Uses the jars in `home`/.cache/kafka. If they are missing, downloads them with Maven.
-    pub fn install(options: &Options, home: &Path) -> Result<Kafka> {
-        Kafka::install_version(VERSION, options, home)
+    pub fn install(settings: &[String], home: &Path) -> Result<Kafka> {
+        Kafka::install_version(VERSION, settings, home)
     }
 
     /// The same for a given version. Each version has its own directory.
-    pub fn install_version(version: &str, options: &Options, home: &Path) -> Result<Kafka> {
+    pub fn install_version(version: &str, settings: &[String], home: &Path) -> Result<Kafka> {
         let jars = home.join(".cache/kafka").join(version);
         if !jars.is_dir() {
             fetch(version, home, &jars)?;
         }
         let log4j = home.join("kafka/log4j2.properties");
-        Ok(Kafka { jars, log4j, settings: options.kafka_settings.clone() })
+        Ok(Kafka { jars, log4j, settings: settings.to_vec() })
     }
 
     /// Writes the settings and formats the data directory. Returns the command that starts the broker at

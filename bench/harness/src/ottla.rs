@@ -9,7 +9,6 @@ use std::{
 use crate::{
     broker::KEYSTORE,
     failure::{Doing, Result},
-    options::Options,
 };
 
 /// An Ottla binary, with its memory budget and additional settings.
@@ -22,8 +21,13 @@ pub struct Ottla {
 impl Ottla {
     /// Uses the binary that the user has named, or builds the checkout that contains `home`, the directory of
     /// the benchmark.
-    pub fn install(options: &Options, home: &Path) -> Result<Ottla> {
-        let binary = match &options.ottla {
+    pub fn install(
+        binary: Option<&Path>,
+        memory: &str,
+        more_settings: &[String],
+        home: &Path,
+    ) -> Result<Ottla> {
+        let binary = match binary {
             Some(path) => path.canonicalize().doing(format_args!("--ottla {}", path.display()))?,
             None => build(home)?,
         };
@@ -32,8 +36,8 @@ impl Ottla {
             "log.retention.check.interval.ms=1000".to_owned(),
             "log.segment.delete.delay.ms=1000".to_owned(),
         ];
-        settings.extend(options.ottla_settings.iter().cloned());
-        Ok(Ottla { binary, memory: options.memory.clone(), settings })
+        settings.extend(more_settings.iter().cloned());
+        Ok(Ottla { binary, memory: memory.to_owned(), settings })
     }
 
     /// The command that starts the broker at `addr`, and with TLS at `tls`. Its data is in `dir`/data.

@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn direct_reads_return_all_bytes_before_and_after_eviction() {
         let dir =
-            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!(".cache/test-{}", std::process::id()));
+            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("../.cache/test-{}", std::process::id()));
         fs::create_dir_all(dir.join("inner")).unwrap();
         fs::write(dir.join("inner/a"), vec![7; 3 * MIB + 100]).unwrap();
         fs::write(dir.join("b"), vec![8; 5]).unwrap();
