@@ -4,9 +4,7 @@
 //! killed.
 
 use std::{
-    fs::File,
     io::{BufRead, BufReader, Write},
-    os::fd::OwnedFd,
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
     sync::mpsc,
     thread,
@@ -39,24 +37,15 @@ pub struct Usage {
 }
 
 impl Role {
-    /// Starts this program with other arguments. Its standard error goes to `stderr`, or to that of this
-    /// process.
-    pub fn start(name: &str, args: &[String], stderr: Option<File>) -> Result<Role> {
+    /// Starts this program with other arguments.
+    pub fn start(name: &str, args: &[String]) -> Result<Role> {
         let program = std::env::current_exe().doing("find this program")?;
         let mut command = Command::new(program);
         command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped());
-        if let Some(file) = stderr {
-            command.stderr(OwnedFd::from(file));
-        }
         let mut child = die_with_parent(&mut command).spawn().doing(format_args!("start {name}"))?;
         let stdin = child.stdin.take().expect("it is piped");
         let lines = read_lines(child.stdout.take().expect("it is piped"));
         Ok(Role { name: name.to_owned(), child, stdin, lines, ended: false })
-    }
-
-    /// The process id.
-    pub fn pid(&self) -> u32 {
-        self.child.id()
     }
 
     /// Sends a line to the process.
@@ -76,11 +65,6 @@ impl Role {
         })
     }
 
-    /// All lines that have arrived so far.
-    pub fn lines_so_far(&self) -> Vec<String> {
-        self.lines.try_iter().collect()
-    }
-
     /// Sends a line, and receives the response, which is JSON.
     pub fn ask(&mut self, line: &str, timeout: Duration) -> Result<serde_json::Value> {
         self.say(line)?;
@@ -89,18 +73,6 @@ impl Role {
         match answer.get("error") {
             None => Ok(answer),
             Some(error) => Err(format!("{}: {error}", self.name).into()),
-        }
-    }
-
-    /// Sends a signal to the process.
-    pub fn signal(&self, signal: i32) -> Result<()> {
-        // SAFETY: kill has no preconditions. The process was not waited for yet, so its id cannot belong to
-        // another process.
-        let done = unsafe { libc::kill(self.child.id() as i32, signal) };
-        if done == 0 {
-            Ok(())
-        } else {
-            Err(std::io::Error::last_os_error()).doing(format_args!("signal {}", self.name))
         }
     }
 

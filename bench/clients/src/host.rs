@@ -81,7 +81,7 @@ impl Host {
     pub fn start(kind: Kind, installed: &Installed, dir: &Path) -> Result<Host> {
         let real = match kind {
             Kind::Sink => {
-                let role = Role::start("the sink", &["sink".to_owned()], None)?;
+                let role = Role::start("the sink", &["sink".to_owned()])?;
                 let addr = role.line(SINK_TIMEOUT)?.parse().doing("read the sink's address")?;
                 return Ok(Host::Sink { role, addr });
             }

@@ -1,9 +1,8 @@
-//! Compares Rust clients for Kafka: CPU time per record, latency, and their behaviour in an outage.
+//! Compares Rust clients for Kafka: CPU time per record, and latency.
 //!
 //! This file selects the role of the process: the runner that a user starts, or one of its child processes.
 //! The cases are in `cases.rs`, their order in `runner.rs`, the work of a client's process in `programs.rs`
-//! and `groups.rs`, the clients in `clients/`, the broker that only acknowledges in `sink/`, and the outage
-//! program in `outage/`.
+//! and `groups.rs`, the clients in `clients/`, and the broker that only acknowledges in `sink/`.
 //!
 //! Invariants: only one client runs at a time. However the benchmark ends, it leaves no process behind.
 
@@ -14,7 +13,6 @@ mod groups;
 mod host;
 mod load;
 mod options;
-mod outage;
 mod programs;
 mod report;
 mod runner;
@@ -62,9 +60,6 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Command::Bench(options) => bench(&options, &home),
-        Command::Outage(options) => {
-            watch_signals().and_then(|interrupted| outage::run(&options, &interrupted))
-        }
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -84,12 +79,6 @@ fn role(args: &[String]) -> Option<ExitCode> {
         ["client", client, program, bootstrap, topic, records, value_bytes] => {
             // Exit without closing the client.
             std::process::exit(client_process(client, program, bootstrap, topic, records, value_bytes));
-        }
-        ["outage-cluster", bytes_per_s] => {
-            bytes_per_s.parse().doing("outage-cluster").and_then(outage::cluster::run)
-        }
-        ["outage-client", client, bootstrap, seconds, rate, fates] => {
-            outage_client(client, bootstrap, seconds, rate, fates)
         }
         _ => return None,
     };
@@ -130,14 +119,6 @@ fn client_process(
             1
         }
     }
-}
-
-fn outage_client(client: &str, bootstrap: &str, seconds: &str, rate: &str, fates: &str) -> Result<()> {
-    let client = Client::parse(client).ok_or("no such client")?;
-    let (seconds, rate) = (seconds.parse().doing("seconds")?, rate.parse().doing("rate")?);
-    outage::client::run(client, bootstrap, seconds, rate, Path::new(fates))?;
-    // Exit without closing the client, which is not part of the measurement.
-    std::process::exit(0)
 }
 
 /// Runs all cases. Returns `true` if no run failed.

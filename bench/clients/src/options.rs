@@ -2,12 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::{
-    cases,
-    clients::Client,
-    host::Kind,
-    outage::{self, Way},
-};
+use crate::{cases, clients::Client, host::Kind};
 
 /// The output of `--help`.
 pub const HELP: &str = "\
@@ -26,19 +21,6 @@ ottla-client-bench: compares Rust clients for Kafka, with one process per client
   --dir PATH            where brokers keep their data (default: ../.cache/run)
   --json PATH           where raw figures go, one JSON object per line (default: .cache/figures.jsonl)
   --write-results       also write the tables to RESULTS.md
-
-ottla-client-bench outage: measures clients while all brokers are unavailable
-
-  --clients a,b,…       ottla, rdkafka-future, krafka (default: all)
-  --ways kill,stop,swallow
-                        how the brokers become unavailable (default: kill)
-  --seconds N           length of a run (default 400). The outage begins after 10 s and ends 60 s before the end; in
-                        short runs, after an eighth and a quarter before the end
-  --rate N              records of 10 KiB offered per second (default 2000)
-  --json PATH           where results go (default: .cache/outage.json). The file keeps earlier runs of the same length
-                        and rate, and the plot includes them
-  --plot                only draw the plot from this file
-  --svg PATH            where the plot goes (default: .cache/outage.svg)
 ";
 
 /// The options of a run.
@@ -75,19 +57,13 @@ pub struct Options {
 pub enum Command {
     /// Run the benchmark.
     Bench(Box<Options>),
-    /// Run the outage program.
-    Outage(outage::Options),
     /// Print [`HELP`].
     Help,
 }
 
 /// Parses the arguments after the program's name. `home` is the directory of the benchmark.
 pub fn parse(args: impl IntoIterator<Item = String>, home: &Path) -> Result<Command, String> {
-    let mut args = args.into_iter().peekable();
-    if args.next_if(|arg| arg == "outage").is_some() { outage(args, home) } else { bench(args, home) }
-}
-
-fn bench(mut args: impl Iterator<Item = String>, home: &Path) -> Result<Command, String> {
+    let mut args = args.into_iter();
     let mut options = Options {
         cases: cases::ALL.iter().map(|case| case.id.to_owned()).collect(),
         brokers: vec![Kind::Sink, Kind::Ottla, Kind::Kafka],
@@ -130,36 +106,6 @@ fn bench(mut args: impl Iterator<Item = String>, home: &Path) -> Result<Command,
     Ok(Command::Bench(Box::new(options)))
 }
 
-fn outage(mut args: impl Iterator<Item = String>, home: &Path) -> Result<Command, String> {
-    let mut options = outage::Options {
-        clients: outage::clients(),
-        ways: vec![Way::Kill],
-        seconds: 400,
-        rate: 2000,
-        json: home.join(".cache/outage.json"),
-        svg: home.join(".cache/outage.svg"),
-    };
-    while let Some(arg) = args.next() {
-        let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
-        match arg.as_str() {
-            "--help" | "-h" => return Ok(Command::Help),
-            "--clients" => {
-                let known =
-                    |name: &str| Client::parse(name).filter(|client| outage::clients().contains(client));
-                options.clients = list(&arg, &value()?, known)?;
-            }
-            "--ways" => options.ways = list(&arg, &value()?, Way::parse)?,
-            "--seconds" => options.seconds = number(&arg, &value()?, 8, 86_400)?,
-            "--rate" => options.rate = number(&arg, &value()?, 12, 100_000)?,
-            "--json" => options.json = value()?.into(),
-            "--plot" => options.clients.clear(),
-            "--svg" => options.svg = value()?.into(),
-            _ => return Err(format!("unknown option {arg}; see --help")),
-        }
-    }
-    Ok(Command::Outage(options))
-}
-
 fn list<T>(arg: &str, text: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, String> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     let parsed: Result<Vec<T>, String> = names
@@ -200,9 +146,6 @@ mod tests {
             ("--passes 0", "must be a number in the valid range"),
             ("--passes", "needs a value"),
             ("--kafka-set x", "name=value"),
-            ("outage --seconds 1", "must be a number in the valid range"),
-            ("outage --ways sleep", "there is no sleep"),
-            ("outage --clients rdkafka-base", "there is no rdkafka-base"),
         ] {
             let error = check(line).unwrap_err();
             assert!(error.contains(says), "{line}: {error}");

@@ -135,7 +135,7 @@ fn run_client(host: &mut Host, case: &Case, client: Client, topic: &str, records
         &records.to_string(),
         &case.value_bytes.to_string(),
     ];
-    let mut role = Role::start(client.name(), &args.map(str::to_owned), None)?;
+    let mut role = Role::start(client.name(), &args.map(str::to_owned))?;
     let line = role.line(RUN_TIMEOUT)?;
     let usage = role.wait()?;
     let answer: serde_json::Value =

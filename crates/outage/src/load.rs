@@ -2,8 +2,8 @@
 //!
 //! The program itself uses little memory for records. For each partition, at most one record waits for space.
 //! For an accepted record, it only keeps the number and the [`Delivery`] until the outcome is known. That is
-//! 40 bytes for every 10 KiB of the client's budget. Outcomes are stored in a file. One delivery out of
-//! sixteen is dropped, so that its failure goes to `on_failure`.
+//! about 100 bytes for every 10 KiB of the client's budget. Outcomes are stored in a file. With `ottla-client`, one
+//! delivery out of sixteen is dropped, so that its failure goes to `on_failure`.
 
 use std::{
     sync::{
@@ -14,18 +14,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_client::{
-    Kafka,
-    producer::{Delivery, Producer, Record},
-};
 use tokio::{
     runtime::Runtime,
     sync::{mpsc, watch},
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval},
+    time::{Instant, MissedTickBehavior, interval, timeout},
 };
 
 use crate::{
+    client::{Client, Delivery, OttlaProducer, Producer},
     error::{Doing, Result},
     ledger::{Ledger, Outcome, RecordId},
     options::{Fault, Options},
@@ -45,10 +42,10 @@ const CLOSE_GRACE: Duration = Duration::from_secs(30);
 
 /// A running load.
 pub struct Load {
-    producer: Producer,
+    /// `None` for other clients, which are not closed.
+    ottla: Option<ottla_client::producer::Producer>,
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
-    reports: Arc<Reports>,
 }
 
 /// The reports about records so far.
@@ -60,6 +57,8 @@ pub struct Reports {
     pub accepted: AtomicU64,
     /// Awaited deliveries that succeeded, by partition.
     pub delivered: [AtomicU64; PARTITIONS as usize],
+    /// Awaited deliveries that failed.
+    pub failed: AtomicU64,
     /// Since when the brokers are available again.
     back: OnceLock<Instant>,
     /// The first delivery after that, by partition.
@@ -84,12 +83,13 @@ pub fn id_of(bytes: &[u8]) -> Option<RecordId> {
 }
 
 impl Reports {
-    fn new() -> Result<Arc<Self>> {
+    pub fn new() -> Result<Arc<Self>> {
         Ok(Arc::new(Self {
             ledger: Ledger::new().doing("a file for outcomes")?,
             offered: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
             delivered: [const { AtomicU64::new(0) }; PARTITIONS as usize],
+            failed: AtomicU64::new(0),
             back: OnceLock::new(),
             first: [const { OnceLock::new() }; PARTITIONS as usize],
         }))
@@ -125,24 +125,39 @@ impl Load {
     ///
     /// # Errors
     /// The client refuses its settings.
-    pub fn start(options: &Options, kafka: &Kafka, runtime: &Runtime) -> Result<Self> {
-        let reports = Reports::new()?;
-        let noting = reports.clone();
-        let producer = kafka
-            .producer()
-            .delivery_timeout(options.delivery_timeout)
-            .max_wait(options.delivery_timeout)
-            .on_failure(move |record, error| match record.value.as_deref().and_then(id_of) {
-                Some(id) => noting.ledger.note(id, Outcome::of(&error)),
-                None => tracing::error!(?record, "an unknown record was returned"),
-            })
-            .build()?;
+    pub fn start(
+        options: &Options,
+        client: &Client,
+        reports: &Arc<Reports>,
+        runtime: &Runtime,
+    ) -> Result<Self> {
+        let (ottla, producer): (_, Arc<dyn Producer>) = match client {
+            Client::Ottla(kafka) => {
+                let noting = reports.clone();
+                let producer = kafka
+                    .producer()
+                    .delivery_timeout(options.delivery_timeout)
+                    .max_wait(options.delivery_timeout)
+                    .on_failure(move |record, error| match record.value.as_deref().and_then(id_of) {
+                        Some(id) => noting.ledger.note(id, Outcome::of(&error)),
+                        None => tracing::error!(?record, "an unknown record was returned"),
+                    })
+                    .build()?;
+                (
+                    Some(producer.clone()),
+                    Arc::new(OttlaProducer { producer, waits_for_space: !options.no_wait }),
+                )
+            }
+            Client::Other(producer) => (None, producer.clone()),
+        };
         let (stop, stopped) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let (leaves, missed) = match options.how {
             // Count the deliveries to the live brokers exactly: await all of them, and keep the rate fixed.
             Fault::KillOne => (None, MissedTickBehavior::Burst),
-            Fault::Kill | Fault::Stop | Fault::Swallow => (Some(LEAVES_ONE_OF), MissedTickBehavior::Skip),
+            Fault::Kill | Fault::Stop | Fault::Swallow => {
+                (ottla.is_some().then_some(LEAVES_ONE_OF), MissedTickBehavior::Skip)
+            }
         };
         for partition in 0..PARTITIONS {
             let (deliveries, delivering) = mpsc::unbounded_channel();
@@ -151,6 +166,7 @@ impl Load {
                 pause: Duration::from_secs(PARTITIONS as u64) / options.offered(),
                 leaves,
                 missed,
+                cancels: ottla.is_some(),
                 producer: producer.clone(),
                 reports: reports.clone(),
                 deliveries,
@@ -158,25 +174,24 @@ impl Load {
             tasks.spawn_on(offering.run(stopped.clone()), runtime.handle());
             tasks.spawn_on(settle(partition, reports.clone(), delivering), runtime.handle());
         }
-        Ok(Self { producer, stop, tasks, reports })
+        Ok(Self { ottla, stop, tasks })
     }
 
-    /// The reports so far.
-    pub fn reports(&self) -> &Arc<Reports> {
-        &self.reports
-    }
-
-    /// Stops offering records, closes the producer, and waits for all outcomes.
+    /// Stops offering records, closes the producer, and waits for the outcomes. The judge finds those that do
+    /// not arrive in time.
     ///
     /// # Errors
     /// A task has panicked.
-    pub async fn stop(mut self, options: &Options) -> Result<Arc<Reports>> {
+    pub async fn stop(mut self, options: &Options) -> Result<()> {
         self.stop.send_replace(true);
-        self.producer.close(options.delivery_timeout + options.request_timeout + CLOSE_GRACE).await;
-        while let Some(ended) = self.tasks.join_next().await {
+        let limit = options.delivery_timeout + options.request_timeout + CLOSE_GRACE;
+        if let Some(producer) = &self.ottla {
+            producer.close(limit).await;
+        }
+        while let Ok(Some(ended)) = timeout(limit, self.tasks.join_next()).await {
             ended.doing("offering records")?;
         }
-        Ok(self.reports)
+        Ok(())
     }
 }
 
@@ -188,7 +203,9 @@ struct Offering {
     leaves: Option<u64>,
     /// What to do about records that were due while an earlier one waited for space.
     missed: MissedTickBehavior,
-    producer: Producer,
+    /// Whether the end of the load cancels an offer that waits for space.
+    cancels: bool,
+    producer: Arc<dyn Producer>,
     reports: Arc<Reports>,
     deliveries: mpsc::UnboundedSender<(RecordId, Delivery)>,
 }
@@ -208,15 +225,14 @@ impl Offering {
                 biased;
                 () = self.offer(id) => {}
                 // The current call is cancelled, so its record must not be in any log.
-                _ = stopped.wait_for(|stopped| *stopped) => return self.reports.ledger.note(id, Outcome::Rejected),
+                _ = stopped.wait_for(|stopped| *stopped), if self.cancels => return self.reports.ledger.note(id, Outcome::Rejected),
             }
         }
     }
 
     async fn offer(&self, id: RecordId) {
         self.reports.offered.fetch_add(1, Relaxed);
-        let record = Record::new(TOPIC).partition(id.partition).value(value(id));
-        let Ok(delivery) = self.producer.enqueue(record).await else {
+        let Some(delivery) = self.producer.offer(id.partition, value(id)).await else {
             self.reports.ledger.note(id, Outcome::Rejected);
             return;
         };
@@ -238,13 +254,11 @@ async fn settle(
     mut delivering: mpsc::UnboundedReceiver<(RecordId, Delivery)>,
 ) {
     while let Some((id, delivery)) = delivering.recv().await {
-        let outcome = match delivery.await {
-            Ok(told) => {
-                reports.delivered(partition);
-                Outcome::Delivered(told.offset)
-            }
-            Err(error) => Outcome::of(error.error()),
-        };
+        let outcome = delivery.await;
+        match outcome {
+            Outcome::Delivered(_) => reports.delivered(partition),
+            _ => _ = reports.failed.fetch_add(1, Relaxed),
+        }
         reports.ledger.note(id, outcome);
     }
 }

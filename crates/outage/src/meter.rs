@@ -5,11 +5,10 @@ use std::{
     fs::File,
     io::{BufWriter, Write},
     path::Path,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use ottla_client::Kafka;
 use parking_lot::Mutex;
 use tokio::{
     runtime::{Handle, Runtime},
@@ -18,7 +17,9 @@ use tokio::{
 };
 
 use crate::{
+    client::Client,
     error::{Doing, Result},
+    load::Reports,
     log,
 };
 
@@ -42,9 +43,10 @@ pub struct Sample {
 #[derive(Clone)]
 pub struct Meter {
     began: Instant,
-    kafka: Kafka,
+    client: Client,
+    reports: Arc<Reports>,
     /// The runtime with the client's tasks.
-    client: Handle,
+    runtime: Handle,
 }
 
 /// The measurements taken every second.
@@ -59,25 +61,38 @@ struct Seen {
 }
 
 impl Meter {
-    pub fn new(kafka: Kafka, client: Handle) -> Self {
-        Self { began: Instant::now(), kafka, client }
+    pub fn new(client: Client, reports: Arc<Reports>, runtime: Handle) -> Self {
+        Self { began: Instant::now(), client, reports, runtime }
     }
 
     /// Measures the process now.
     pub fn sample(&self) -> Sample {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let records = self.kafka.metrics().producer;
+        let (accepted, delivered, failed) = match &self.client {
+            Client::Ottla(kafka) => {
+                let records = kafka.metrics().producer;
+                (records.records_accepted, records.records_delivered, records.records_failed)
+            }
+            Client::Other(_) => {
+                let Reports { accepted, delivered, failed, .. } = &*self.reports;
+                (
+                    accepted.load(Relaxed),
+                    delivered.iter().map(|it| it.load(Relaxed)).sum(),
+                    failed.load(Relaxed),
+                )
+            }
+        };
         Sample {
             at: self.began.elapsed(),
             rss_kib: figure(&status, "VmRSS:"),
             threads: figure(&status, "Threads:"),
             // Do not count the descriptor that reads this directory.
             fds: fs::read_dir("/proc/self/fd").map_or(0, Iterator::count).saturating_sub(1) as u64,
-            tasks: self.client.metrics().num_alive_tasks() as u64,
+            tasks: self.runtime.metrics().num_alive_tasks() as u64,
             log_lines: log::lines(),
-            accepted: records.records_accepted,
-            delivered: records.records_delivered,
-            failed: records.records_failed,
+            accepted,
+            delivered,
+            failed,
         }
     }
 

@@ -6,6 +6,9 @@ use clap::{Parser, ValueEnum};
 
 use crate::{error::Result, roles::Role};
 
+/// The name of `ottla-client` for `--client`.
+pub const OTTLA: &str = "ottla";
+
 /// Tests ottla-client during an outage: sends records to twelve partitions, makes the brokers unavailable for
 /// a while, and compares the logs with the outcomes that the client reported. The exit code is 1 if a limit
 /// is exceeded.
@@ -22,6 +25,12 @@ pub struct Args {
 /// The settings of a run.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
+    /// The client to test. The program in bench/outage has others; they require `--brokers cluster`
+    #[arg(long, default_value = OTTLA, value_name = "NAME")]
+    pub client: String,
+    /// Give up a record for which ottla-client has no space, instead of waiting
+    #[arg(long)]
+    pub no_wait: bool,
     /// How the brokers fail
     #[arg(long, value_enum, default_value = "kill")]
     pub how: Fault,
@@ -116,6 +125,9 @@ impl Options {
                 "--how kill-one needs --brokers cluster, because there is only one Ottla broker".into()
             );
         }
+        if self.client != OTTLA && self.brokers != BrokerKind::Cluster {
+            return Err(format!("--client {} needs --brokers cluster", self.client).into());
+        }
         if self.how == Fault::Stop && self.dead <= self.request_timeout {
             return Err("--how stop needs --dead to be longer than --request-timeout".into());
         }
@@ -156,7 +168,13 @@ mod tests {
 
     #[test]
     fn contradictory_options_are_refused() {
-        for line in ["--how kill-one", "--how stop --dead 29", "--dead 1.5", "--dead 10 --seconds 12"] {
+        for line in [
+            "--client other",
+            "--how kill-one",
+            "--how stop --dead 29",
+            "--dead 1.5",
+            "--dead 10 --seconds 12",
+        ] {
             parse(&format!("outage {line}")).check().unwrap_err();
         }
         let options = parse("outage --how kill-one --brokers cluster --rate 100");

@@ -9,7 +9,6 @@ use std::{
 
 use clap::Subcommand;
 use ottla_testing::{Cluster, Direction, Proxy};
-use ottla_testing_internal::{Setup, TestBroker};
 
 use crate::{
     error::{Doing, Result},
@@ -55,7 +54,15 @@ impl Role {
     }
 }
 
+#[cfg(not(feature = "broker"))]
+fn serve(_: &Path, _: SocketAddr, _: SocketAddr) -> Result<()> {
+    Err("this build has no broker: use --ottla PATH or --brokers cluster".into())
+}
+
+#[cfg(feature = "broker")]
 fn serve(data: &Path, advertise: SocketAddr, listen: SocketAddr) -> Result<()> {
+    use ottla_testing_internal::{Setup, TestBroker};
+
     if listen.port() != 0 {
         return Err("the built-in broker chooses a free port: use --listen 127.0.0.1:0".into());
     }

@@ -13,12 +13,13 @@ use tokio::{
 
 use crate::{
     brokers::{Brokers, KILLED_NODE},
+    client::{Client, OtherClient},
     error::{Doing, Result},
     judge::{Judgement, judge},
     load::{Load, PARTITIONS, Reports, TOPIC},
     log,
     meter::{Meter, Sample},
-    options::{BrokerKind, Fault, Options},
+    options::{BrokerKind, Fault, OTTLA, Options},
     reader::{self, Leader},
     verdict::Verdict,
 };
@@ -53,19 +54,19 @@ struct Measurements {
 ///
 /// # Errors
 /// The run could not be completed: the system refused something, or one of its processes has ended.
-pub fn run(options: &Options) -> Result<Verdict> {
+pub fn run(options: &Options, others: &[OtherClient]) -> Result<Verdict> {
     options.check()?;
     log::start()?;
     let mut brokers = Brokers::start(options)?;
     // As by default, the client has its own thread. This way, its tasks can be counted.
-    let (client, main) = (runtime("client")?, runtime("load")?);
-    let kafka = connect(options, &brokers, &client)?;
-    if options.brokers == BrokerKind::Ottla {
+    let (own, main) = (runtime("client")?, runtime("load")?);
+    let client = connect(options, others, &brokers, &own)?;
+    if let (BrokerKind::Ottla, Client::Ottla(kafka)) = (options.brokers, &client) {
         let topic = NewTopic::new(TOPIC).partitions(PARTITIONS);
         main.block_on(kafka.admin().create_topics([topic]))?.remove(0).1?;
     }
     let leaders = reader::leaders(&brokers.addresses()[0])?;
-    let (measured, reports) = watch(options, kafka, &mut brokers, (&client, &main))?;
+    let (measured, reports) = watch(options, client, &mut brokers, (&own, &main))?;
     let judgement = judge(&reports.ledger.entries().doing("the file of outcomes")?, &leaders)?;
     Ok(find(options, &measured, &reports, &judgement, &leaders))
 }
@@ -74,28 +75,43 @@ fn runtime(name: &str) -> Result<Runtime> {
     Builder::new_multi_thread().worker_threads(1).thread_name(name).enable_all().build().doing(name)
 }
 
-fn connect(options: &Options, brokers: &Brokers, client: &Runtime) -> Result<Kafka> {
-    let _on = client.enter();
+fn connect(
+    options: &Options,
+    others: &[OtherClient],
+    brokers: &Brokers,
+    runtime: &Runtime,
+) -> Result<Client> {
+    if options.client != OTTLA {
+        let Some(other) = others.iter().find(|other| other.name == options.client) else {
+            let names = Vec::from_iter([OTTLA].into_iter().chain(others.iter().map(|other| other.name)));
+            return Err(
+                format!("--client {}: this build has only {}", options.client, names.join(", ")).into()
+            );
+        };
+        let connecting = (other.connect)(brokers.addresses().join(","), options.delivery_timeout);
+        return runtime.block_on(connecting).map(Client::Other);
+    }
+    let _on = runtime.enter();
     let kafka = Kafka::builder(brokers.addresses())
         .memory_budget((options.budget as usize) << 20)
         .request_timeout(options.request_timeout)
         .connect_timeout(options.request_timeout.min(Duration::from_secs(10)))
         .on_current_runtime();
-    Ok(kafka.build()?)
+    Ok(Client::Ottla(kafka.build()?))
 }
 
 /// Offers records before, during and after the outage.
 fn watch(
     options: &Options,
-    kafka: Kafka,
+    client: Client,
     brokers: &mut Brokers,
-    (client, main): (&Runtime, &Runtime),
+    (own, main): (&Runtime, &Runtime),
 ) -> Result<(Measurements, Arc<Reports>)> {
     let wait = |time| main.block_on(async move { sleep(time).await });
-    let meter = Meter::new(kafka.clone(), client.handle().clone());
+    let reports = Reports::new()?;
+    let meter = Meter::new(client.clone(), reports.clone(), own.handle().clone());
     let watching = meter.watch(options.samples.as_deref(), main)?;
-    let load = Load::start(options, &kafka, main)?;
-    let reports = load.reports().clone();
+    let load = Load::start(options, &client, &reports, main)?;
     wait(options.warm_up());
     let before = meter.sample();
     brokers.die()?;

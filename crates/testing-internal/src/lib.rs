@@ -1,4 +1,4 @@
-//! The test kit of the workspace.
+//! The test kit of the workspace. Brokers, certificates and disks need the default feature `broker`.
 //!
 //! - [`TestBroker`] is a complete broker in the test's own process.
 //! - [`Security`] starts one with TLS or SASL.

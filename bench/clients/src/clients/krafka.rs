@@ -1,20 +1,17 @@
 //! krafka 0.28.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use krafka::{
-    Kafka, KrafkaError, Record,
+    Kafka, Record,
     consumer::{AutoOffsetReset, Consumer as KrafkaConsumer},
     producer::{Acks, DeliveryHandle, Producer as KrafkaProducer, RecordMetadata},
 };
 use ottla_bench_harness::failure::{Doing, Result};
 
 use super::{Consumer, Producer, Target};
-use crate::{
-    load::{BATCH_BYTES, PARTITIONS, Seen},
-    outage::{self, Fate},
-};
+use crate::load::{BATCH_BYTES, PARTITIONS, Seen};
 
 const POLL: Duration = Duration::from_secs(60);
 
@@ -97,45 +94,5 @@ impl Consumer for Consuming {
             seen.add(record.partition, record.offset, record.key.as_deref(), record.value.as_deref())?;
         }
         Ok(())
-    }
-}
-
-/// The producer for the outage program.
-#[derive(Clone)]
-pub struct Outage(Arc<KrafkaProducer>);
-
-impl Outage {
-    /// Creates a producer, and connects it.
-    pub async fn new(bootstrap: &str) -> Result<Outage> {
-        let kafka = Kafka::builder(bootstrap).connect().await.doing("connect")?;
-        let producer = kafka
-            .producer()
-            .acks(Acks::All)
-            .idempotent(true)
-            .batch_size(BATCH_BYTES)
-            .linger(outage::client::LINGER)
-            .delivery_timeout(outage::DELIVERY_TIMEOUT)
-            // This client has no call that never waits. So limit how long it waits for space.
-            .max_block(outage::client::ROOM_WAIT_MAX)
-            .build()
-            .await
-            .doing("make a producer")?;
-        Ok(Outage(Arc::new(producer)))
-    }
-}
-
-impl outage::client::Sender for Outage {
-    type Delivery = DeliveryHandle;
-
-    async fn offer(&self, partition: i32, value: Bytes) -> Option<DeliveryHandle> {
-        self.0.enqueue(Record::new(outage::TOPIC, value).partition(partition)).await.ok()
-    }
-
-    async fn fate(delivery: &mut DeliveryHandle) -> Fate {
-        match delivery.await {
-            Ok(metadata) => Fate::Delivered(metadata.is_success().then_some(metadata.offset)),
-            Err(KrafkaError::DeliveryTimeout { possibly_written: false, .. }) => Fate::No,
-            Err(_) => Fate::Maybe,
-        }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_bench_harness::failure::{Doing, Result};
 use ottla_client::{
-    GroupConsumer, Kafka, Written,
+    GroupConsumer, Kafka,
     config::Assignor,
     consumer::{Consumer as OttlaConsumer, StartAt},
     producer::{Delivery, Producer as OttlaProducer, Record},
@@ -15,7 +15,6 @@ use super::{Consumer, Member, Producer, Target};
 use crate::{
     groups::{COMMIT_INTERVAL, HEARTBEAT_INTERVAL},
     load::{BATCH_BYTES, PARTITIONS, Seen},
-    outage::{self, Fate},
 };
 
 /// The producer.
@@ -116,40 +115,5 @@ impl Consumer for GroupConsumer {
         seen.add(record.partition(), record.offset(), record.key(), record.value())?;
         self.ack(&record);
         Ok(())
-    }
-}
-
-/// The producer for the outage program.
-#[derive(Clone)]
-pub struct Outage(OttlaProducer);
-
-impl Outage {
-    /// Creates a producer, without connecting.
-    pub fn new(bootstrap: &str) -> Result<Outage> {
-        let kafka = Kafka::builder(bootstrap.split(',')).build().doing("build a client")?;
-        let producer = kafka
-            .producer()
-            .linger(outage::client::LINGER)
-            .batch_size(BATCH_BYTES)
-            .delivery_timeout(outage::DELIVERY_TIMEOUT)
-            .build()
-            .doing("make a producer")?;
-        Ok(Outage(producer))
-    }
-}
-
-impl outage::client::Sender for Outage {
-    type Delivery = Delivery;
-
-    async fn offer(&self, partition: i32, value: Bytes) -> Option<Delivery> {
-        self.0.try_send(Record::new(outage::TOPIC).partition(partition).value(value)).ok()
-    }
-
-    async fn fate(delivery: &mut Delivery) -> Fate {
-        match delivery.await {
-            Ok(metadata) => Fate::Delivered(metadata.offset),
-            Err(failed) if failed.error().written() == Some(Written::No) => Fate::No,
-            Err(_) => Fate::Maybe,
-        }
     }
 }

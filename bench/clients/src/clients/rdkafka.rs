@@ -22,7 +22,6 @@ use super::{Consumer, Member, Producer, Target};
 use crate::{
     groups::{COMMIT_INTERVAL, HEARTBEAT_INTERVAL},
     load::{BATCH_BYTES, Offsets, PARTITIONS, Seen, WINDOW},
-    outage::{self, Fate},
 };
 
 /// How long the BaseProducer's loop polls when the queue is full. The wrapper's `poll` spins in its last
@@ -225,38 +224,5 @@ impl Consumer for Poll {
     async fn next(&mut self, seen: &mut Seen) -> Result<()> {
         let message = self.0.poll(SILENCE_MAX).ok_or("poll returned no record")?.doing("poll")?;
         seen.add(message.partition(), message.offset(), message.key(), message.payload())
-    }
-}
-
-/// The FutureProducer in an outage.
-#[derive(Clone)]
-pub struct Outage(FutureProducer);
-
-impl Outage {
-    /// Creates a producer, without connecting.
-    pub fn new(bootstrap: &str) -> Result<Outage> {
-        let target =
-            Target { bootstrap: bootstrap.to_owned(), topic: String::new(), linger: outage::client::LINGER };
-        let mut config = producer_config(&target);
-        config.set("message.timeout.ms", outage::DELIVERY_TIMEOUT.as_millis().to_string());
-        Ok(Outage(FutureProducer::from_config(&config).doing("make a FutureProducer")?))
-    }
-}
-
-impl outage::client::Sender for Outage {
-    type Delivery = DeliveryFuture;
-
-    async fn offer(&self, partition: i32, value: Bytes) -> Option<DeliveryFuture> {
-        let record = FutureRecord::<(), [u8]>::to(outage::TOPIC).partition(partition).payload(&value[..]);
-        self.0.send_result(record).ok()
-    }
-
-    async fn fate(delivery: &mut DeliveryFuture) -> Fate {
-        match delivery.await {
-            Ok(Ok(delivered)) => Fate::Delivered((delivered.offset >= 0).then_some(delivered.offset)),
-            // The wrapper does not report whether the record may have been written, although librdkafka knows
-            // it.
-            Ok(Err(_)) | Err(_) => Fate::Maybe,
-        }
     }
 }

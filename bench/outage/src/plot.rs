@@ -4,8 +4,13 @@
 
 use std::fmt::Write;
 
-use super::{Way, runs::Run};
-use crate::clients::Client;
+/// The values of `--how`, and the titles of their panels.
+const FAULTS: [(&str, &str); 4] = [
+    ("kill", "brokers killed"),
+    ("stop", "brokers stopped (SIGSTOP)"),
+    ("swallow", "every byte swallowed"),
+    ("kill-one", "one of three brokers killed"),
+];
 
 const WIDTH: f64 = 720.0;
 const PANEL_HEIGHT: f64 = 250.0;
@@ -28,26 +33,43 @@ text.ottla{fill:#1a7f37;stroke:none}text.rdkafka{fill:#cf222e;stroke:none}text.k
 .ottla{stroke:#3fb950}.rdkafka{stroke:#ff7b72}.krafka{stroke:#58a6ff}\
 text.ottla{fill:#3fb950}text.rdkafka{fill:#ff7b72}text.krafka{fill:#58a6ff}}";
 
+/// The memory of one client during one kind of outage.
+pub struct Run {
+    pub client: String,
+    pub how: String,
+    pub samples: Vec<Sample>,
+}
+
+pub struct Sample {
+    pub seconds: f64,
+    pub resident_bytes: u64,
+}
+
 /// Draws all runs. `outage` is the start and the end of the outage in seconds.
-pub fn plot(runs: &[Run], outage: (u64, u64), seconds: u64) -> String {
-    let mut ways = Way::ALL.to_vec();
-    ways.retain(|way| runs.iter().any(|run| run.way == *way));
+pub fn plot(runs: &[Run], outage: (u64, u64)) -> String {
+    let mut ways = FAULTS.to_vec();
+    ways.retain(|(how, _)| runs.iter().any(|run| run.how == *how));
     let end = runs
         .iter()
         .flat_map(|run| run.samples.last())
         .map(|sample| sample.seconds)
-        .fold(seconds as f64, f64::max);
-    let peak = runs.iter().map(|run| run.peak(|sample| sample.resident_bytes)).max().unwrap_or_default();
+        .fold(outage.1 as f64, f64::max);
+    let peak = runs
+        .iter()
+        .flat_map(|run| &run.samples)
+        .map(|sample| sample.resident_bytes)
+        .max()
+        .unwrap_or_default();
     let top_mib = round_up(peak as f64 / f64::from(1 << 20));
     let height = PANEL_HEIGHT * ways.len().max(1) as f64;
     let mut text = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" \
          aria-label=\"Resident memory of three clients while no broker answers\">\n<style>{STYLE}</style>\n"
     );
-    for (index, way) in ways.iter().enumerate() {
+    for (index, (how, title)) in ways.iter().enumerate() {
         let panel = Panel { y: PANEL_HEIGHT * index as f64, end, top_mib };
-        panel.frame(&mut text, *way, outage);
-        panel.lines(&mut text, runs.iter().filter(|run| run.way == *way));
+        panel.frame(&mut text, title, outage);
+        panel.lines(&mut text, runs.iter().filter(|run| run.how == *how));
     }
     text.push_str("</svg>\n");
     text
@@ -68,12 +90,7 @@ impl Panel {
         self.y + PANEL_HEIGHT - BOTTOM - (PANEL_HEIGHT - TOP - BOTTOM) * mib / self.top_mib
     }
 
-    fn frame(&self, text: &mut String, way: Way, (gone_at, back_at): (u64, u64)) {
-        let title = match way {
-            Way::Kill => "brokers killed",
-            Way::Stop => "brokers stopped (SIGSTOP)",
-            Way::Swallow => "every byte swallowed",
-        };
+    fn frame(&self, text: &mut String, title: &str, (gone_at, back_at): (u64, u64)) {
         let (left, right, zero, top) = (LEFT, WIDTH - RIGHT, self.y_of(0.0), self.y_of(self.top_mib));
         let (gone, back) = (self.x_of(gone_at as f64), self.x_of(back_at as f64));
         let _ = writeln!(
@@ -111,7 +128,7 @@ impl Panel {
     fn lines<'a>(&self, text: &mut String, runs: impl Iterator<Item = &'a Run>) {
         let mut names = Vec::new();
         for run in runs {
-            let (class, name) = label(run.client);
+            let (class, name) = label(&run.client);
             let every = run.samples.len().div_ceil(POINTS_MAX).max(1);
             // Each point is the maximum of several measurements, so that no peak is lost.
             let points: Vec<String> = run
@@ -142,10 +159,10 @@ impl Panel {
     }
 }
 
-fn label(client: Client) -> (&'static str, &'static str) {
+fn label(client: &str) -> (&'static str, &'static str) {
     match client {
-        Client::Krafka | Client::KrafkaBatch => ("krafka", "krafka 0.28"),
-        Client::Ottla | Client::OttlaBatch => ("ottla", "ottla-client"),
+        "krafka" => ("krafka", "krafka 0.28"),
+        "ottla" => ("ottla", "ottla-client"),
         _ => ("rdkafka", "rdkafka 0.39"),
     }
 }
@@ -162,31 +179,22 @@ fn round_up(mib: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
-    use crate::outage::runs::Sample;
 
-    fn run(client: Client, way: Way, mib: &[u64]) -> Run {
-        let samples = mib.iter().enumerate().map(|(at, mib)| Sample {
-            seconds: at as f64,
-            resident_bytes: mib << 20,
-            threads: 4,
-            descriptors: 9,
-            log_lines: 0,
-            told: Value::Null,
-        });
-        Run { client, way, samples: samples.collect(), judgement: Value::Null }
+    fn run(client: &str, how: &str, mib: &[u64]) -> Run {
+        let samples =
+            mib.iter().enumerate().map(|(at, mib)| Sample { seconds: at as f64, resident_bytes: mib << 20 });
+        Run { client: client.into(), how: how.into(), samples: samples.collect() }
     }
 
     #[test]
     fn the_plot_has_a_panel_per_outage_and_a_line_per_run() {
         let runs = [
-            run(Client::RdkafkaFuture, Way::Kill, &[10, 700, 20]),
-            run(Client::Krafka, Way::Kill, &[10, 48, 48]),
-            run(Client::Krafka, Way::Stop, &[10, 48, 48]),
+            run("rdkafka", "kill", &[10, 700, 20]),
+            run("krafka", "kill", &[10, 48, 48]),
+            run("krafka", "stop", &[10, 48, 48]),
         ];
-        let text = plot(&runs, (1, 2), 3);
+        let text = plot(&runs, (1, 2));
         assert_eq!(text.matches("<polyline").count(), 3);
         assert_eq!(text.matches("class=\"gone\"").count(), 2);
         assert!(text.contains("brokers killed") && text.contains("SIGSTOP") && text.ends_with("</svg>\n"));
@@ -196,8 +204,8 @@ mod tests {
     fn a_peak_between_points_is_drawn() {
         let mut mib = vec![10; 2000];
         mib[1001] = 790;
-        let high = run(Client::Krafka, Way::Kill, &mib);
-        let text = plot(&[high], (1, 2), 2000);
+        let high = run("krafka", "kill", &mib);
+        let text = plot(&[high], (1, 2000));
         let panel = Panel { y: 0.0, end: 2000.0, top_mib: 800.0 };
         assert!(text.contains(&format!(",{:.1} ", panel.y_of(790.0))), "{text}");
     }
