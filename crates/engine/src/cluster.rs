@@ -153,7 +153,7 @@ impl Broker {
 
     /// Whether the broker has read all topics since it last joined. Until then, it could deny offsets that a group has.
     fn is_in_step(&self, cluster: &dyn Cluster) -> bool {
-        self.followed.lock().life == cluster.view().versions.life
+        self.followed.lock().incarnation == cluster.view().versions.incarnation
     }
 
     /// Whether `lacks` misses a topic or a partition that another broker may have just created.
@@ -203,11 +203,11 @@ impl Broker {
     pub(crate) async fn follow(&self) -> Result<(), StateStoreError> {
         let Some(cluster) = self.cluster() else { return Ok(()) };
         let (current, seen) = (cluster.versions().await?, *self.followed.lock());
-        let is_new_life = current.life != seen.life;
-        if is_new_life || current.settings != seen.settings {
+        let is_new_incarnation = current.incarnation != seen.incarnation;
+        if is_new_incarnation || current.settings != seen.settings {
             self.reload_settings().await?;
         }
-        if is_new_life || current.security != seen.security {
+        if is_new_incarnation || current.security != seen.security {
             // A broker that cannot read the rows would go on with permissions that were taken away.
             let rows = self.storage().security().load_security().await?;
             let removed =
@@ -215,13 +215,13 @@ impl Broker {
             self.disconnect_users(&removed);
             self.announce_topic_change();
         }
-        if is_new_life {
+        if is_new_incarnation {
             self.adopt_topics(self.storage().topics().load().await?, true);
         } else if current.topics != seen.topics {
             self.adopt_topics(self.storage().topics().changed_since(seen.topics).await?, false);
         }
         *self.followed.lock() = current;
-        if is_new_life {
+        if is_new_incarnation {
             // Groups and transactions have waited for this.
             self.announce_topic_change();
         }

@@ -5,7 +5,8 @@ use std::{env, net::SocketAddr, sync::Arc, time::Duration};
 use ottla_network::runtime::spawn;
 use ottla_storage::{Clock, Endpoint, Node, Random};
 use ottla_storage_cluster::{
-    ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World, meta::Database, objects::LifeId,
+    ClusterStorage, Environment, JoinError, Options, Postgres, S3, S3Options, meta::Database,
+    objects::IncarnationId,
 };
 use tokio::runtime::Handle;
 
@@ -122,15 +123,16 @@ pub(crate) async fn open(
         ..Options::new(node)
     };
     let spawn = Arc::new(move |task| drop(spawn(&thread, task)));
-    let world = World { database: Arc::new(reader.clone()), objects, clock, random, spawn, faults };
+    let environment =
+        Environment { database: Arc::new(reader.clone()), objects, clock, random, spawn, faults };
     let needs_id = settings.given(NODE_ID).is_none();
     loop {
         if needs_id {
             options.node.id = free_node_id(&reader, options.node.id).await;
         }
         let database = database(config, Some(options.node.id))?;
-        let world = World { database: Arc::new(database.clone()), ..world.clone() };
-        match ClusterStorage::open(world, Box::new(database), options.clone()).await {
+        let environment = Environment { database: Arc::new(database.clone()), ..environment.clone() };
+        match ClusterStorage::open(environment, Box::new(database), options.clone()).await {
             // Another broker has taken it meanwhile.
             Err(JoinError::NodeId(taken)) if needs_id => options.node.id = taken + 1,
             opened => {
@@ -146,7 +148,7 @@ pub(crate) async fn open(
 
 /// The lowest id from this one on that no connected broker has. Joining reports any error of the database.
 async fn free_node_id(database: &Postgres, lowest: i32) -> i32 {
-    let roster = async { database.connect(LifeId(0)).await?.roster().await };
+    let roster = async { database.connect(IncarnationId(0)).await?.roster().await };
     let brokers = roster.await.map(|roster| roster.brokers).unwrap_or_default();
     (lowest..i32::MAX)
         .find(|id| !brokers.iter().any(|row| row.node.id == *id && row.is_connected))

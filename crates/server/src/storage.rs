@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, num::NonZeroUsize, sync::Arc};
 use ottla_engine::settings::Durability;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Node, Random, Storage};
-use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
+use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 
 use crate::{Error, Secured, cluster, config::Config};
 
@@ -84,7 +84,7 @@ impl Wanted {
                     .map_err(unusable)?;
                 let (is_direct, options) = (disk.is_direct(), options(config, files));
                 let storage = LocalStorage::open(
-                    World { disk: Arc::new(disk), clock, random, faults },
+                    Environment { disk: Arc::new(disk), clock, random, faults },
                     &config.data,
                     &options,
                 )?;

@@ -14,7 +14,7 @@ use crate::{
     log::fetch::decode_directory,
     membership::JoinError,
     meta::{Database, LogRow, Meta, SegmentQuery, ShardSet},
-    objects::{LifeId, ObjectError, ObjectId, Objects},
+    objects::{IncarnationId, ObjectError, ObjectId, Objects},
 };
 
 /// How many segments one query returns.
@@ -58,7 +58,7 @@ pub async fn check(
     objects: &dyn Objects,
     reads_records: bool,
 ) -> Result<CheckReport, JoinError> {
-    let meta = database.connect(LifeId(0)).await?;
+    let meta = database.connect(IncarnationId(0)).await?;
     let pass = async |shards| {
         let mut checker = Checker { meta: &*meta, objects, reads_records, report: CheckReport::default() };
         checker.check(shards).await.map(|()| checker.report)

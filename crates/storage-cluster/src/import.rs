@@ -1,7 +1,7 @@
 //! Fills an empty cluster with logs that exist already. Their batches go straight into segments.
 //!
-//! An import is a life without shards. From its first change to its last one, the database refuses brokers. The next import
-//! deletes the rows of an interrupted one, and brokers later sweep its objects like those of any life that has ended.
+//! An import is an incarnation without shards. From its first change to its last one, the database refuses brokers. The next import
+//! deletes the rows of an interrupted one, and brokers later sweep its objects like those of any incarnation that has ended.
 //!
 //! Readers expect that runs and segments follow each other without gaps. So a run also covers the offsets that compaction
 //! has removed before its batches.
@@ -22,7 +22,7 @@ use crate::{
     format::{Directory, LogState, Run},
     membership::{JoinError, check_bucket},
     meta::{Change, Database, LogRow, Lost, Meta, SegmentRow},
-    objects::{LifeId, ObjectId, Objects},
+    objects::{IncarnationId, ObjectId, Objects},
     postgres::Postgres,
 };
 
@@ -114,12 +114,12 @@ impl Import {
         random: &dyn Random,
         now: TimestampMs,
     ) -> Result<Self, ImportError> {
-        let life = LifeId((random.next_u64() >> 1).cast_signed());
+        let incarnation = IncarnationId((random.next_u64() >> 1).cast_signed());
         let bucket = Arc::new(Bucket::new(objects, SEGMENT_BYTES));
         // With the wrong bucket, the cluster must stay open.
-        check_bucket(&bucket, random, &*database.connect(LifeId(0)).await?).await?;
-        let meta = database.begin_import(life).await?;
-        let (next_object, epoch) = (ObjectId { life, seq: 0 }, LeaderEpoch::NONE);
+        check_bucket(&bucket, random, &*database.connect(IncarnationId(0)).await?).await?;
+        let meta = database.begin_import(incarnation).await?;
+        let (next_object, epoch) = (ObjectId { incarnation, seq: 0 }, LeaderEpoch::NONE);
         Ok(Self { database, meta, bucket, next_object, now, epoch, pending: VecDeque::new() })
     }
 
@@ -215,7 +215,7 @@ impl Import {
             self.await_oldest().await?;
         }
         let identity = Identity { epoch: identity.epoch.max(self.epoch), ..identity };
-        Ok(self.database.finish_import(self.next_object.life, identity).await?)
+        Ok(self.database.finish_import(self.next_object.incarnation, identity).await?)
     }
 
     async fn write_segment(&mut self, log: &mut ImportedLog) -> Result<(), ImportError> {

@@ -7,7 +7,7 @@
 //! | [`meta`], [`objects`] | the two traits that carry all I/O of logs and membership |
 //! | `postgres`, `s3` | their implementations, and the stores of topics, groups and users |
 //! | `shared`, `content` | the state in memory: shards, logs and their runs |
-//! | `membership` | lives, beats, fencing, and the movement of shards |
+//! | `membership` | incarnations, heartbeats, fencing, and the movement of shards |
 //! | `write` | from an append to its acknowledgement; the markers of transactions |
 //! | `log` | reads and searches |
 //! | `upkeep` | merging, compaction, retention, and the deletion of objects |
@@ -19,7 +19,7 @@
 //! Invariants:
 //! - A batch is acknowledged only when its bytes are durable and a row names them.
 //! - A broker writes only while its row in the table `broker` exists. No clock takes part in that.
-//! - A call to Postgres whose outcome is unknown ends the broker's life. The next life fences it and reads everything again.
+//! - A call to Postgres whose outcome is unknown ends the broker's incarnation. The next incarnation fences it and reads everything again.
 
 mod bucket;
 mod cache;
@@ -46,7 +46,7 @@ pub use examine::{BucketFacts, examine_bucket};
 pub use import::{Identity, Import, ImportError, ImportedLog};
 pub use log::ClusterLog;
 pub use membership::JoinError;
-pub use options::{Options, World};
+pub use options::{Environment, Options};
 pub use postgres::{Postgres, PostgresUrlError, ServerFacts};
 pub use s3::{S3, S3Error, S3Options};
 pub use storage::{ClusterAppender, ClusterStorage, StateStores};

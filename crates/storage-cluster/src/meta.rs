@@ -8,9 +8,9 @@ use ottla_records::{LeaderEpoch, LogId, Marker, Offset, ProducerInstance, Timest
 use ottla_storage::{Admission, ClusterCall, Node, PendingOffsets, SHARDS, Shard, StateStoreError, Versions};
 use thiserror::Error;
 
-use crate::objects::{LifeId, ObjectId};
+use crate::objects::{IncarnationId, ObjectId};
 
-/// A call to the database has failed. A change may have taken effect, so the life must end.
+/// A call to the database has failed. A change may have taken effect, so the incarnation must end.
 #[derive(Clone, Debug, Error)]
 #[error("{0}")]
 pub struct Lost(pub Arc<str>);
@@ -123,15 +123,15 @@ impl Condition {
 /// A living broker.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct BrokerRow {
-    /// Its life.
-    pub life: LifeId,
+    /// Its incarnation.
+    pub incarnation: IncarnationId,
     /// Its id and addresses.
     pub node: Node,
-    /// Rises with each of its beats.
-    pub beat: i64,
+    /// Rises with each of its heartbeats.
+    pub heartbeat: i64,
     /// Its condition.
     pub condition: Condition,
-    /// Whether it has a connection to the database. If it has none, its life is over.
+    /// Whether it has a connection to the database. If it has none, its incarnation is over.
     pub is_connected: bool,
 }
 
@@ -141,7 +141,7 @@ pub struct Roster {
     /// The brokers, sorted by node id.
     pub brokers: Vec<BrokerRow>,
     /// The owner and the epoch of each shard.
-    pub shards: Vec<(Option<LifeId>, LeaderEpoch)>,
+    pub shards: Vec<(Option<IncarnationId>, LeaderEpoch)>,
     /// The versions of the shared state.
     pub versions: Versions,
 }
@@ -262,12 +262,16 @@ pub trait Database: fmt::Debug + Send + Sync + 'static {
     /// How many servers may be the primary.
     fn servers(&self) -> usize;
 
-    /// Opens the connections of a new life, which is no member yet. `None` if this server is a standby.
-    async fn connect_to(&self, server: usize, life: LifeId) -> Result<Option<Arc<dyn Meta>>, Lost>;
+    /// Opens the connections of a new incarnation, which is no member yet. `None` if this server is a standby.
+    async fn connect_to(
+        &self,
+        server: usize,
+        incarnation: IncarnationId,
+    ) -> Result<Option<Arc<dyn Meta>>, Lost>;
 
     /// The same with the first server that takes writes.
-    async fn connect(&self, life: LifeId) -> Result<Arc<dyn Meta>, Lost> {
-        first_primary(self.servers(), |server| self.connect_to(server, life)).await
+    async fn connect(&self, incarnation: IncarnationId) -> Result<Arc<dyn Meta>, Lost> {
+        first_primary(self.servers(), |server| self.connect_to(server, incarnation)).await
     }
 }
 
@@ -287,14 +291,14 @@ pub(crate) async fn first_primary<T, F: Future<Output = Result<Option<T>, Lost>>
     Err(failure)
 }
 
-/// The calls of one life. After [`join`](Self::join), a change succeeds only while the life has its row.
+/// The calls of one incarnation. After [`join`](Self::join), a change succeeds only while the incarnation has its row.
 #[async_trait]
 pub trait Meta: fmt::Debug + Send + Sync + 'static {
-    /// Adds the broker's row, unless another life has this node id. Returns whether it was added.
+    /// Adds the broker's row, unless another incarnation has this node id. Returns whether it was added.
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost>;
 
-    /// Raises the broker's beat.
-    async fn beat(&self, condition: Condition) -> Result<(), Lost>;
+    /// Raises the broker's heartbeat.
+    async fn heartbeat(&self, condition: Condition) -> Result<(), Lost>;
 
     /// Reads all brokers and shards.
     async fn roster(&self) -> Result<Roster, Lost>;
@@ -302,16 +306,16 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Waits for a hint that the roster has changed. Fails when a connection is lost.
     async fn hint(&self) -> Result<(), Lost>;
 
-    /// Deletes the row of a life if its beat is still this one, and frees its shards. This waits for its changes under
+    /// Deletes the row of an incarnation if its heartbeat is still this one, and frees its shards. This waits for its changes under
     /// way, and no later one succeeds. Returns whether the row was deleted.
-    async fn fence(&self, life: LifeId, beat: i64) -> Result<bool, Lost>;
+    async fn fence(&self, incarnation: IncarnationId, heartbeat: i64) -> Result<bool, Lost>;
 
-    /// How often a life has called [`commit`](Self::commit) with success.
-    async fn commits(&self, life: LifeId) -> Result<i64, Lost>;
+    /// How often an incarnation has called [`commit`](Self::commit) with success.
+    async fn commits(&self, incarnation: IncarnationId) -> Result<i64, Lost>;
 
-    /// Deletes the rows of all other lives, and keeps their objects from being listed. The database is older than the bucket,
+    /// Deletes the rows of all other incarnations, and keeps their objects from being listed. The database is older than the bucket,
     /// so another database may name objects of theirs.
-    async fn forget_other_lives(&self) -> Result<(), Lost>;
+    async fn forget_other_incarnations(&self) -> Result<(), Lost>;
 
     /// Closes the connections. Calls fail from now on.
     fn close(&self);
@@ -353,7 +357,7 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     async fn drop_objects(&self, objects: Vec<ObjectId>, shards: ShardSet) -> Result<(), Lost>;
 
     /// Marks those of these objects as dead that no row names.
-    async fn bury(&self, objects: Vec<ObjectId>) -> Result<(), Lost>;
+    async fn mark_dead(&self, objects: Vec<ObjectId>) -> Result<(), Lost>;
 
     /// Some objects that have been dead for this long.
     async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost>;
@@ -361,11 +365,11 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Forgets dead objects that were deleted.
     async fn forget_objects(&self, objects: Vec<ObjectId>) -> Result<(), Lost>;
 
-    /// A life that has been over for this long, and whose objects were not listed yet.
-    async fn unswept_life(&self, age: Duration) -> Result<Option<LifeId>, Lost>;
+    /// An incarnation that has been over for this long, and whose objects were not listed yet.
+    async fn unswept_incarnation(&self, age: Duration) -> Result<Option<IncarnationId>, Lost>;
 
-    /// Notes that the objects of a life were listed.
-    async fn mark_swept(&self, life: LifeId) -> Result<(), Lost>;
+    /// Notes that the objects of an incarnation were listed.
+    async fn mark_swept(&self, incarnation: IncarnationId) -> Result<(), Lost>;
 
     /// Deletes some rows that deleted topics have left. Returns whether more may remain.
     async fn purge(&self) -> Result<bool, Lost>;

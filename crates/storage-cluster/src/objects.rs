@@ -9,9 +9,9 @@ use thiserror::Error;
 /// One membership of a broker in the cluster, from joining to being fenced. The number is random, so it is not
 /// used again even if the database is restored to an earlier time.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct LifeId(pub i64);
+pub struct IncarnationId(pub i64);
 
-impl LifeId {
+impl IncarnationId {
     /// The common beginning of the keys of its objects.
     pub fn prefix(self) -> String {
         format!("o/{:016x}", self.0)
@@ -21,9 +21,9 @@ impl LifeId {
 /// An object with records. It is in the bucket, or in its row if it is small.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ObjectId {
-    /// The life that wrote it.
-    pub life: LifeId,
-    /// Its number within that life.
+    /// The incarnation that wrote it.
+    pub incarnation: IncarnationId,
+    /// Its number within that incarnation.
     pub seq: i64,
 }
 
@@ -33,16 +33,16 @@ impl ObjectId {
         self.to_string()
     }
 
-    /// The object of this life that has this key.
-    pub fn of_key(life: LifeId, key: &str) -> Option<Self> {
-        let id = Self { life, seq: i64::from_str_radix(key.rsplit_once('/')?.1, 16).ok()? };
+    /// The object of this incarnation that has this key.
+    pub fn of_key(incarnation: IncarnationId, key: &str) -> Option<Self> {
+        let id = Self { incarnation, seq: i64::from_str_radix(key.rsplit_once('/')?.1, 16).ok()? };
         (id.key() == key).then_some(id)
     }
 }
 
 impl fmt::Display for ObjectId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{:012x}", self.life.prefix(), self.seq)
+        write!(f, "{}/{:012x}", self.incarnation.prefix(), self.seq)
     }
 }
 

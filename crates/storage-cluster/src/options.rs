@@ -11,14 +11,14 @@ const MIB: usize = 1 << 20;
 
 /// The storage's outside dependencies. A simulation replaces all of them.
 #[derive(Clone)]
-pub struct World {
+pub struct Environment {
     /// The database of the cluster.
     pub database: Arc<dyn Database>,
     /// The bucket of the cluster.
     pub objects: Arc<dyn Objects>,
     /// The wall clock. Waits use tokio's clock.
     pub clock: Arc<dyn Clock>,
-    /// Chooses the numbers of lives, and the keys of hashes.
+    /// Chooses the numbers of incarnations, and the keys of hashes.
     pub random: Arc<dyn Random>,
     /// Starts a task. All I/O runs in such tasks.
     pub spawn: Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>,
@@ -26,9 +26,9 @@ pub struct World {
     pub faults: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
-impl fmt::Debug for World {
+impl fmt::Debug for Environment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("World").finish_non_exhaustive()
+        f.debug_struct("Environment").finish_non_exhaustive()
     }
 }
 

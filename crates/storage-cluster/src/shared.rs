@@ -25,8 +25,8 @@ use crate::{
     cache::Cache,
     content::{Content, Placed},
     meta::{Lost, Meta, ObjectRow, Roster, ShardSet},
-    objects::{LifeId, ObjectId},
-    options::{Limits, Options, World},
+    objects::{IncarnationId, ObjectId},
+    options::{Environment, Limits, Options},
     storage::StateStores,
     upkeep::Cleaning,
     write::{Intake, Outbox},
@@ -34,7 +34,7 @@ use crate::{
 
 /// One broker's storage.
 pub(crate) struct Shared {
-    pub(crate) world: World,
+    pub(crate) environment: Environment,
     pub(crate) stores: Box<dyn StateStores>,
     pub(crate) options: Options,
     pub(crate) limits: Limits,
@@ -46,7 +46,7 @@ pub(crate) struct Shared {
     pub(crate) cleaning: Cleaning,
     pub(crate) state: Mutex<StorageState>,
     pub(crate) view: watch::Sender<Arc<ClusterView>>,
-    /// Signals that pending batches have ended, that runs were merged, or that a beat has succeeded.
+    /// Signals that pending batches have ended, that runs were merged, or that a heartbeat has succeeded.
     pub(crate) progress: Notify,
     /// Wakes the task that uploads.
     pub(crate) to_upload: Notify,
@@ -54,14 +54,14 @@ pub(crate) struct Shared {
     pub(crate) to_commit: Notify,
     /// Wakes the task that verifies transactions and writes markers.
     pub(crate) to_verify: Notify,
-    /// Asks for the next beat at once.
-    pub(crate) to_beat: Notify,
-    pub(crate) course: watch::Sender<Course>,
+    /// Asks for the next heartbeat at once.
+    pub(crate) heartbeat_now: Notify,
+    pub(crate) stop_phase: watch::Sender<StopPhase>,
 }
 
-/// How far the broker is on its way out.
+/// The progress of the broker's stop.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Course {
+pub(crate) enum StopPhase {
     Serving,
     /// It hands over its shards.
     Leaving,
@@ -70,16 +70,16 @@ pub(crate) enum Course {
     Closed,
 }
 
-/// One membership in the cluster.
-pub(crate) struct Life {
-    pub(crate) id: LifeId,
+/// One membership in the cluster. A broker that joins again gets a new incarnation. The tables call it `life`.
+pub(crate) struct Incarnation {
+    pub(crate) id: IncarnationId,
     pub(crate) meta: Arc<dyn Meta>,
     pub(crate) roster: watch::Sender<Arc<Roster>>,
     /// Changes to logs hold it for reading. A handover holds it for writing, so that no change follows the release.
     pub(crate) moving: RwLock<()>,
-    /// How many beats have begun, and how many have succeeded. [`Shared::progress`] signals a success.
-    pub(crate) beats_begun: AtomicU64,
-    pub(crate) beats_done: AtomicU64,
+    /// How many heartbeats have begun, and how many have succeeded. [`Shared::progress`] signals a success.
+    pub(crate) heartbeats_begun: AtomicU64,
+    pub(crate) heartbeats_done: AtomicU64,
     /// How many commits have succeeded. Each one holds the lock.
     commits: tokio::sync::Mutex<i64>,
     /// The number of the last commit with batches.
@@ -87,15 +87,15 @@ pub(crate) struct Life {
     next_seq: AtomicI64,
 }
 
-impl Life {
-    pub(crate) fn new(id: LifeId, meta: Arc<dyn Meta>) -> Self {
+impl Incarnation {
+    pub(crate) fn new(id: IncarnationId, meta: Arc<dyn Meta>) -> Self {
         Self {
             id,
             meta,
             roster: watch::Sender::default(),
             moving: RwLock::default(),
-            beats_begun: AtomicU64::new(0),
-            beats_done: AtomicU64::new(0),
+            heartbeats_begun: AtomicU64::new(0),
+            heartbeats_done: AtomicU64::new(0),
             commits: 0.into(),
             acknowledged_commits: AtomicI64::new(0),
             next_seq: AtomicI64::new(1),
@@ -114,7 +114,7 @@ impl Life {
     }
 
     pub(crate) fn new_object(&self) -> ObjectId {
-        ObjectId { life: self.id, seq: self.next_seq.fetch_add(1, Ordering::Relaxed) }
+        ObjectId { incarnation: self.id, seq: self.next_seq.fetch_add(1, Ordering::Relaxed) }
     }
 }
 
@@ -149,7 +149,7 @@ pub(crate) struct Stored {
 
 /// The shards, logs and objects of this broker.
 pub(crate) struct StorageState {
-    pub(crate) life: Option<Arc<Life>>,
+    pub(crate) incarnation: Option<Arc<Incarnation>>,
     pub(crate) shards: Vec<Option<Hold>>,
     /// The shards with a tenure that has not ended.
     pub(crate) served: ShardSet,
@@ -174,10 +174,10 @@ pub(crate) struct StorageState {
 }
 
 impl Shared {
-    pub(crate) fn new(world: World, stores: Box<dyn StateStores>, options: Options) -> Self {
+    pub(crate) fn new(environment: Environment, stores: Box<dyn StateStores>, options: Options) -> Self {
         let limits = options.limits();
         let state = StorageState {
-            life: None,
+            incarnation: None,
             shards: vec![None; SHARDS],
             served: ShardSet::EMPTY,
             opened: HashMap::new(),
@@ -195,8 +195,8 @@ impl Shared {
             metrics: BucketMetrics::default(),
         };
         Self {
-            retention_clock: WallClock::new(world.clock.clone(), "retention by time").into(),
-            bucket: Bucket::new(world.objects.clone(), limits.loading),
+            retention_clock: WallClock::new(environment.clock.clone(), "retention by time").into(),
+            bucket: Bucket::new(environment.objects.clone(), limits.loading),
             cache: Cache::new(limits.cache),
             merging: Budget::new(limits.merging),
             cleaning: Cleaning::default(),
@@ -206,9 +206,9 @@ impl Shared {
             to_upload: Notify::new(),
             to_commit: Notify::new(),
             to_verify: Notify::new(),
-            to_beat: Notify::new(),
-            course: watch::Sender::new(Course::Serving),
-            world,
+            heartbeat_now: Notify::new(),
+            stop_phase: watch::Sender::new(StopPhase::Serving),
+            environment,
             stores,
             options,
             limits,
@@ -221,7 +221,7 @@ impl Shared {
         work: W,
     ) -> impl Future<Output = Option<T>> + Send + use<T, W> {
         let (sender, result) = oneshot::channel();
-        (self.world.spawn)(Box::pin(async move { drop(sender.send(work.await)) }));
+        (self.environment.spawn)(Box::pin(async move { drop(sender.send(work.await)) }));
         async { result.await.ok() }
     }
 

@@ -25,8 +25,8 @@ use crate::{
     log::ClusterLog,
     membership::{self, JoinError},
     meta::{Condition, Lost},
-    options::{Options, World},
-    shared::{Course, Life, Opened, Shared},
+    options::{Environment, Options},
+    shared::{Incarnation, Opened, Shared, StopPhase},
     upkeep,
 };
 
@@ -52,17 +52,21 @@ impl ClusterStorage {
     /// # Errors
     /// See [`JoinError`].
     pub fn open(
-        world: World,
+        environment: Environment,
         stores: Box<dyn StateStores>,
         options: Options,
     ) -> BoxFuture<Result<Self, JoinError>> {
-        Box::pin(Self::join(world, stores, options))
+        Box::pin(Self::join(environment, stores, options))
     }
 
-    async fn join(world: World, stores: Box<dyn StateStores>, options: Options) -> Result<Self, JoinError> {
-        let shared = Arc::new(Shared::new(world, stores, options));
+    async fn join(
+        environment: Environment,
+        stores: Box<dyn StateStores>,
+        options: Options,
+    ) -> Result<Self, JoinError> {
+        let shared = Arc::new(Shared::new(environment, stores, options));
         let (started, outcome) = oneshot::channel();
-        (shared.world.spawn)(Box::pin(membership::live(shared.clone(), started)));
+        (shared.environment.spawn)(Box::pin(membership::live(shared.clone(), started)));
         outcome.await.unwrap_or_else(|_| Err(Lost("the storage's task has ended".into()).into()))?;
         let _ = timeout(SETTLE_MAX, shared.poll_until(Shared::has_its_shards)).await;
         Ok(Self { shared })
@@ -86,19 +90,19 @@ impl Shared {
 
     /// Whether every shard has an owner, or no broker wants any.
     fn has_successors(&self) -> bool {
-        let Some(life) = self.state.lock().life.clone() else { return true };
-        let roster = life.roster.borrow();
-        roster.shards.iter().all(|(owner, _)| owner.is_some_and(|owner| owner != life.id))
+        let Some(incarnation) = self.state.lock().incarnation.clone() else { return true };
+        let roster = incarnation.roster.borrow();
+        roster.shards.iter().all(|(owner, _)| owner.is_some_and(|owner| owner != incarnation.id))
             || roster.brokers.iter().all(|row| row.condition == Condition::Stopping)
     }
 
-    fn call<T: Send + 'static, C>(&self, call: impl FnOnce(Arc<Life>) -> C) -> ClusterCall<T>
+    fn call<T: Send + 'static, C>(&self, call: impl FnOnce(Arc<Incarnation>) -> C) -> ClusterCall<T>
     where
         C: Future<Output = Result<T, StateStoreError>> + Send + 'static,
     {
-        let life = self.state.lock().life.clone();
-        match life {
-            Some(life) => Box::pin(call(life)),
+        let incarnation = self.state.lock().incarnation.clone();
+        match incarnation {
+            Some(incarnation) => Box::pin(call(incarnation)),
             None => {
                 Box::pin(async { Err(StateStoreError::Failed("the broker has no connection to it".into())) })
             }
@@ -130,8 +134,11 @@ impl Cluster for Shared {
     }
 
     fn versions(&self) -> ClusterCall<Versions> {
-        self.call(async |life| {
-            Ok(Versions { life: life.id.0.cast_unsigned(), ..life.meta.versions().await? })
+        self.call(async |incarnation| {
+            Ok(Versions {
+                incarnation: incarnation.id.0.cast_unsigned(),
+                ..incarnation.meta.versions().await?
+            })
         })
     }
 
@@ -139,11 +146,11 @@ impl Cluster for Shared {
         let transaction = transaction.to_owned();
         // Some of them may be for this broker's logs.
         self.to_verify.notify_one();
-        self.call(async move |life| Ok(life.meta.has_pending_markers(&transaction).await?))
+        self.call(async move |incarnation| Ok(incarnation.meta.has_pending_markers(&transaction).await?))
     }
 
     fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission> {
-        self.call(|life| life.meta.add_pending_offsets(offsets))
+        self.call(|incarnation| incarnation.meta.add_pending_offsets(offsets))
     }
 
     fn note_refused(&self, log: LogId, header: &BatchHeader) {
@@ -151,15 +158,16 @@ impl Cluster for Shared {
     }
 
     fn fail(&self, reason: &str) {
-        (self.world.faults)(reason);
+        (self.environment.faults)(reason);
     }
 
     fn leave(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {
-            if self.course.send_if_modified(|course| advance(course, Course::Leaving)) {
-                self.to_beat.notify_one();
-                let released =
-                    self.wait_for(|state| state.life.is_none() || state.shards.iter().all(Option::is_none));
+            if self.stop_phase.send_if_modified(|stop_phase| advance(stop_phase, StopPhase::Leaving)) {
+                self.heartbeat_now.notify_one();
+                let released = self.wait_for(|state| {
+                    state.incarnation.is_none() || state.shards.iter().all(Option::is_none)
+                });
                 let _ = timeout(HANDOVER_MAX, released).await;
                 let _ = timeout(SUCCESSORS_MAX, self.poll_until(Self::has_successors)).await;
             }
@@ -168,8 +176,8 @@ impl Cluster for Shared {
 }
 
 /// Moves the course forward. Returns whether it has changed.
-fn advance(course: &mut Course, to: Course) -> bool {
-    std::mem::replace(course, to.max(*course)) < to
+fn advance(stop_phase: &mut StopPhase, to: StopPhase) -> bool {
+    std::mem::replace(stop_phase, to.max(*stop_phase)) < to
 }
 
 #[async_trait]
@@ -302,15 +310,16 @@ impl Storage for ClusterStorage {
 
     async fn close(&self) -> Result<(), StorageError> {
         self.shared.leave().await;
-        self.shared.course.send_if_modified(|course| advance(course, Course::Closing));
-        let _ = self.shared.course.subscribe().wait_for(|course| *course == Course::Closed).await;
+        self.shared.stop_phase.send_if_modified(|stop_phase| advance(stop_phase, StopPhase::Closing));
+        let _ =
+            self.shared.stop_phase.subscribe().wait_for(|stop_phase| *stop_phase == StopPhase::Closed).await;
         Ok(())
     }
 }
 
 impl Drop for ClusterStorage {
     fn drop(&mut self) {
-        self.shared.course.send_if_modified(|course| advance(course, Course::Closing));
+        self.shared.stop_phase.send_if_modified(|stop_phase| advance(stop_phase, StopPhase::Closing));
     }
 }
 

@@ -128,7 +128,7 @@ impl Checkpoints {
     ///
     /// This writes a new file. With many logs and producers that may need more room than a full disk has.
     /// Then an increment is appended to the file of the previous run instead.
-    pub(crate) fn begin_life(&mut self, epoch: LeaderEpochOrZero) -> io::Result<()> {
+    pub(crate) fn begin_incarnation(&mut self, epoch: LeaderEpochOrZero) -> io::Result<()> {
         let whole = self.current.to_increment();
         match self.write(Increment { epoch, clean: false, ..whole }) {
             Err(error) if is_full(&error) => self.append_to_found(error),
@@ -290,7 +290,7 @@ mod tests {
             let mut checkpoints = Checkpoints::load(Arc::new(failing.clone()), dir.into()).unwrap();
             let found = checkpoints.current().clone();
             assert_eq!(found.logs[&LogId(1)].producers.len(), 1);
-            checkpoints.begin_life(7).unwrap();
+            checkpoints.begin_incarnation(7).unwrap();
             let is_met = failing.has_failed();
             went_on += usize::from(is_met);
             failing.mend();

@@ -56,6 +56,6 @@ pub use log::LocalLog;
 pub use options::Options;
 pub use recovery::{KnownLogs, RecoveryError};
 pub use state::{StateDb, StateError, StateProblem};
-pub use store::{LogStore, OpenError, World};
+pub use store::{Environment, LogStore, OpenError};
 pub use system::mapped_pages::handle_bus_errors;
 pub use wal::{intake::LocalAppender, replay::WalError};

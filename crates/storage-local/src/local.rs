@@ -44,7 +44,7 @@ use crate::{
     repair_swap,
     space::{RESERVE_FILE, Space},
     state::{StateDb, StateError},
-    store::{LogStore, World},
+    store::{Environment, LogStore},
     system::mapped_pages::{AwaitRoom, guard_mapped_pages},
     watched_disk::WatchedDisk,
 };
@@ -141,22 +141,22 @@ pub enum LocalStorageError {
 
 impl LocalStorage {
     /// Opens the existing data directory `dir` and recovers what the previous run left there. The state
-    /// database does not use `world.disk`, because SQLite accesses the real disk by itself.
+    /// database does not use `environment.disk`, because SQLite accesses the real disk by itself.
     ///
-    /// The fault handler of `world` is called at most once.
+    /// The fault handler of `environment` is called at most once.
     ///
     /// No producer expires before [`Storage::set_producer_expiration`] is called, whatever `options` say. The
     /// database may hold a longer time, which the caller can only read after this call.
     ///
     /// # Errors
     /// See [`LocalStorageError`].
-    pub fn open(world: World, dir: &Path, options: &Options) -> Result<Self, LocalStorageError> {
+    pub fn open(environment: Environment, dir: &Path, options: &Options) -> Result<Self, LocalStorageError> {
         let lock = lock(dir)?;
-        let repaired = repair_swap::finish(world.disk.as_ref(), dir);
+        let repaired = repair_swap::finish(environment.disk.as_ref(), dir);
         if let Some(kept) = repaired.map_err(|(path, error)| RecoveryError::Io { path, error })? {
             tracing::info!(kept = %kept.display(), "finished an interrupted repair and kept the old files");
         }
-        let faults = Faults::new(world.faults);
+        let faults = Faults::new(environment.faults);
         let handler: FaultHandler = {
             let faults = faults.clone();
             Arc::new(move |fault: &str| faults.report(fault))
@@ -177,7 +177,8 @@ impl LocalStorage {
             refuse_if(StateDb::read_topics(&path).is_ok_and(|topics| !topics.is_empty()))?;
         }
         let no_reserve = |error| LocalStorageError::Reserve { path: dir.join(RESERVE_FILE), error };
-        let space = Space::open(world.disk.clone(), dir, world.clock.clone()).map_err(no_reserve)?;
+        let space =
+            Space::open(environment.disk.clone(), dir, environment.clock.clone()).map_err(no_reserve)?;
         let space = Arc::new(space);
         let make_room = {
             let space = space.clone();
@@ -200,10 +201,10 @@ impl LocalStorage {
             let state = state.clone();
             Box::new(move |log| state.log_is_gone(log))
         };
-        let disk = WatchedDisk::new(world.disk, space.clone(), dir, options.wal_file_bytes);
-        let world = World { disk: Arc::new(disk.clone()), faults: handler, ..world };
+        let disk = WatchedDisk::new(environment.disk, space.clone(), dir, options.wal_file_bytes);
+        let environment = Environment { disk: Arc::new(disk.clone()), faults: handler, ..environment };
         let options = Options { producer_expiration: Duration::MAX, ..options.clone() };
-        let logs = Arc::new(LogStore::open(world, dir, &known, &options, gone)?);
+        let logs = Arc::new(LogStore::open(environment, dir, &known, &options, gone)?);
         disk.started();
         space.started().map_err(no_reserve)?;
         Ok(Self { logs, state, faults, space, lock: Arc::new(Mutex::new(Some(lock))) })

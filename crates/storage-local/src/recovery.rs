@@ -108,9 +108,10 @@ fn recover_from(
     if !checkpoints.is_new() && !checkpoint.clean {
         clear_write_errors(files, &logs);
     }
-    let first_life = checkpoints.is_new() && wal.live.is_empty();
+    let first_incarnation = checkpoints.is_new() && wal.live.is_empty();
     // Even a directory that was shut down cleanly may be a copy, whose original has gone on.
-    let epoch = if first_life { checkpoint.epoch } else { lowest_epoch(now).max(checkpoint.epoch + 1) };
+    let epoch =
+        if first_incarnation { checkpoint.epoch } else { lowest_epoch(now).max(checkpoint.epoch + 1) };
     let mut recovered = HashMap::with_capacity(logs.len());
     for id in &known.live {
         let recovering = logs.remove(id).unwrap_or_else(RecoveringLog::empty);

@@ -59,7 +59,7 @@ const RUN_WRITERS: usize = 2;
 
 /// The environment of a store, which tests can replace.
 #[derive(Clone)]
-pub struct World {
+pub struct Environment {
     /// The disk.
     pub disk: Arc<dyn Disk>,
     /// The clock.
@@ -120,13 +120,13 @@ impl LogStore {
     /// # Errors
     /// See [`RecoveryError`]. The data that a later start needs is unchanged.
     pub fn open(
-        world: World,
+        environment: Environment,
         root: &Path,
         known: &KnownLogs,
         options: &Options,
         gone: GoneHandler,
     ) -> Result<Self, OpenError> {
-        let World { disk, clock, random, faults } = world;
+        let Environment { disk, clock, random, faults } = environment;
         let dirs = [root.join("logs"), root.join("wal"), root.join("checkpoint")];
         let io = |path: &Path| {
             let path = path.to_path_buf();
@@ -173,7 +173,7 @@ impl LogStore {
         let behind: HashSet<LogId> =
             logs.iter().filter(|(id, log)| is_behind(id, &log.view)).map(|(id, _)| *id).collect();
         checkpoints
-            .begin_life(epoch)
+            .begin_incarnation(epoch)
             .map_err(|error| RecoveryError::Io { path: root.join("checkpoint"), error })?;
 
         for log in &known.deleting {

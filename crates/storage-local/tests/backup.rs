@@ -17,7 +17,7 @@ use ottla_records::{
     ProducerInstance, TimestampMs, TopicId,
 };
 use ottla_storage::{Log, LogSettings, OffsetKey, OffsetRow, Storage, SystemClock, SystemRandom, TopicRow};
-use ottla_storage_local::{LocalStorage, LocalStorageError, Options, RealDisk, World};
+use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RealDisk};
 use ottla_storage_memory::conformance;
 use ottla_storage_tools::{BackupError, backup, inspect};
 
@@ -42,13 +42,13 @@ fn options() -> Options {
 }
 
 fn try_open(dir: &Path) -> Result<LocalStorage, LocalStorageError> {
-    let world = World {
+    let environment = Environment {
         disk: Arc::new(RealDisk::probe(dir).unwrap()),
         clock: Arc::new(SystemClock::new()),
         random: Arc::new(SystemRandom::open().unwrap()),
         faults: Arc::new(|fault: &str| panic!("{fault}")),
     };
-    LocalStorage::open(world, dir, &options())
+    LocalStorage::open(environment, dir, &options())
 }
 
 fn settings(partition: usize) -> LogSettings {

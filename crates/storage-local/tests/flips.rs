@@ -71,17 +71,18 @@ async fn rest(in_order: bool) -> Rest {
     let disk = SimDisk::recording(Path::new(ROOT));
     let mut bases = vec![Vec::new(); LOGS as usize];
     let mut rest = None;
-    for life in 0..2_u64 {
+    for incarnation in 0..2_u64 {
         let mut store = Store::on(Arc::new(disk.clone()), Path::new(ROOT), &known(), &options()).unwrap();
         let logs: Vec<_> = (1..=LOGS).map(|id| open_log(&store, id)).collect();
         let mut last = 0;
         for number in 0..90_u64 {
-            let random = SeededRandom::new(life << 32 | number);
+            let random = SeededRandom::new(incarnation << 32 | number);
             let value = "v".repeat(random.next_u64() as usize % 2000);
             last = random.next_u64() % LOGS;
             let records = 1 + random.next_u64() as usize % 3;
-            let appended =
-                store.append(&logs[last as usize], batch(&format!("{life}-{number}:{value}"), records)).await;
+            let appended = store
+                .append(&logs[last as usize], batch(&format!("{incarnation}-{number}:{value}"), records))
+                .await;
             bases[last as usize].push(appended.unwrap().base_offset.0);
         }
         let mut there = Vec::new();

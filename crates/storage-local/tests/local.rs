@@ -12,7 +12,7 @@ use ottla_storage::{
     Stamp, Storage, SystemClock, TopicRow, TopicState,
 };
 use ottla_storage_local::{
-    LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE, StateDb, World,
+    Environment, LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE, StateDb,
 };
 use ottla_storage_memory::conformance;
 use ottla_storage_tools::inspect::{self, Impact};
@@ -35,13 +35,13 @@ fn try_open(dir: &Path) -> Result<LocalStorage, LocalStorageError> {
 }
 
 fn try_open_with(dir: &Path, options: &Options) -> Result<LocalStorage, LocalStorageError> {
-    let world = World {
+    let environment = Environment {
         disk: Arc::new(RealDisk::probe(dir).unwrap()),
         clock: Arc::new(SystemClock::new()),
         random: Arc::new(SeededRandom::new(1)),
         faults: Arc::new(|fault: &str| panic!("{fault}")),
     };
-    LocalStorage::open(world, dir, options)
+    LocalStorage::open(environment, dir, options)
 }
 
 fn open(dir: &Path) -> LocalStorage {
@@ -187,7 +187,7 @@ async fn the_row_of_a_deleted_topic_goes_after_its_last_log() {
 }
 
 #[tokio::test]
-async fn a_deletion_that_a_stop_broke_off_is_finished_by_the_next_life() {
+async fn a_deletion_that_a_stop_broke_off_is_finished_by_the_next_incarnation() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let (doomed, other) = (create(&store, 1, 2).await, create(&store, 2, 1).await);
@@ -360,13 +360,13 @@ async fn a_name_is_free_at_once() {
 async fn no_producer_expires_before_the_broker_sets_the_time() {
     let dir = tempfile::tempdir().unwrap();
     let clock = Arc::new(ManualClock::at(1_700_000_000_000));
-    let world = World {
+    let environment = Environment {
         disk: Arc::new(RealDisk::probe(dir.path()).unwrap()),
         clock: clock.clone(),
         random: Arc::new(SeededRandom::new(1)),
         faults: Arc::new(|fault: &str| panic!("{fault}")),
     };
-    let store = LocalStorage::open(world, dir.path(), &options()).unwrap();
+    let store = LocalStorage::open(environment, dir.path(), &options()).unwrap();
     let log = store.open_log(create(&store, 1, 1).await.logs[0], LogSettings::default());
     let mut builder = BatchBuilder::new().producer(ProducerId(1), ProducerEpoch(0), Sequence(0));
     builder.push(&NewRecord::default()).unwrap();

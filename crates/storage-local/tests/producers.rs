@@ -7,7 +7,7 @@ use ottla_records::{
     BatchBuilder, BatchHeader, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
 use ottla_storage::{LogSettings, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock};
-use ottla_storage_local::{KnownLogs, LocalLog, LocalStorage, Options, RealDisk, World};
+use ottla_storage_local::{Environment, KnownLogs, LocalLog, LocalStorage, Options, RealDisk};
 use ottla_storage_memory::conformance::topic;
 use ottla_storage_tools::offline::StoredData;
 
@@ -65,14 +65,14 @@ async fn retries_of_thousands_are_recognised_over_checkpoints_and_restarts() {
     for sequence in 0..50 {
         store.append(&second, batch(1, sequence, &value)).await.unwrap();
     }
-    for life in 0..3 {
-        assert_eq!(write(&mut store, &first, 0..PRODUCERS).await, again, "life {life}");
+    for incarnation in 0..3 {
+        assert_eq!(write(&mut store, &first, 0..PRODUCERS).await, again, "life {incarnation}");
         drop((store.log(1), store.log(2)));
         store.close();
         store = open(dir.path(), 10_000);
         let (first, second) = (store.log(1), store.log(2));
-        assert_eq!(write(&mut store, &first, 0..PRODUCERS).await, again, "after life {life}");
-        store.append(&second, batch(1, 50 + life, &value)).await.unwrap();
+        assert_eq!(write(&mut store, &first, 0..PRODUCERS).await, again, "after life {incarnation}");
+        store.append(&second, batch(1, 50 + incarnation, &value)).await.unwrap();
     }
     store.close();
 }
@@ -101,13 +101,13 @@ async fn an_offline_reader_finds_more_producers_than_the_default_memory_holds() 
     let (dir, default) = (tempfile::tempdir().unwrap(), Options::default());
     let count = default.producer_bytes / PRODUCER_BYTES + 1;
     let options = Options { producer_bytes: count * PRODUCER_BYTES, wal_file_bytes: 1 << 20, ..default };
-    let world = World {
+    let environment = Environment {
         disk: Arc::new(RealDisk::new(false)),
         clock: Arc::new(SystemClock::new()),
         random: Arc::new(SeededRandom::new(1)),
         faults: Arc::new(|fault: &str| panic!("{fault}")),
     };
-    let storage = LocalStorage::open(world, dir.path(), &options).unwrap();
+    let storage = LocalStorage::open(environment, dir.path(), &options).unwrap();
     let id = storage.topics().create(topic(1, 1)).await.unwrap().logs[0];
     let (log, (appender, mut deliveries)) =
         (storage.open_log(id, LogSettings::default()), storage.appender());

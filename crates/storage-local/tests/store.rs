@@ -29,19 +29,19 @@ async fn what_is_appended_is_read_again() {
 async fn a_restart_keeps_everything() {
     let dir = tempfile::tempdir().unwrap();
     let mut written = Vec::new();
-    for life in 0..4 {
+    for incarnation in 0..4 {
         let mut store = Store::open(dir.path(), &[1, 2]);
         for id in [1, 2] {
             let log = store.log(id);
-            assert_eq!(log.bounds().high_watermark, Offset(life * 20));
-            assert_eq!(store.read_all(&log).await, written, "log {id} in life {life}");
+            assert_eq!(log.bounds().high_watermark, Offset(incarnation * 20));
+            assert_eq!(store.read_all(&log).await, written, "log {id} in life {incarnation}");
         }
         for i in 0..10 {
             for id in [1, 2] {
                 let log = store.log(id);
-                store.append(&log, batch(&format!("{life}-{i}"), 2)).await.unwrap();
+                store.append(&log, batch(&format!("{incarnation}-{i}"), 2)).await.unwrap();
             }
-            written.push((life * 20 + i * 2, format!("{life}-{i}"), 2));
+            written.push((incarnation * 20 + i * 2, format!("{incarnation}-{i}"), 2));
         }
         store.close();
     }
@@ -99,7 +99,7 @@ async fn much_data_goes_round_the_ring() {
     let dir = tempfile::tempdir().unwrap();
     let big = "x".repeat(200_000);
     let mut written = 0;
-    for life in 0..2 {
+    for incarnation in 0..2 {
         let mut store = Store::open(dir.path(), &[1, 2, 3]);
         let settings = LogSettings { segment_bytes: 4 << 20, ..LogSettings::default() };
         for i in 0..300_i64 {
@@ -112,7 +112,7 @@ async fn much_data_goes_round_the_ring() {
             let log = store.log(id);
             assert_eq!(log.bounds().high_watermark, Offset(written / 3));
             let read = store.read_all(&log).await;
-            assert_eq!(read.len(), usize::try_from(written / 3).unwrap(), "life {life}");
+            assert_eq!(read.len(), usize::try_from(written / 3).unwrap(), "life {incarnation}");
         }
         store.close();
     }

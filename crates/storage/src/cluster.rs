@@ -80,7 +80,7 @@ pub struct Leader {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Versions {
     /// Changes when the broker joins the cluster again. It may have missed changes then.
-    pub life: u64,
+    pub incarnation: u64,
     pub topics: u64,
     /// Of the other settings.
     pub settings: u64,

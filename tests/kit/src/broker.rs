@@ -23,7 +23,7 @@ use ottla_server::{
     config::{self, Advertised, Config, HostPort},
 };
 use ottla_storage::{Clock, SeededRandom, Storage, SystemClock};
-use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
+use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
 
 use crate::TestClient;
@@ -139,14 +139,14 @@ impl TestBroker {
     /// Starts a broker with its data in `dir`.
     pub fn in_directory_with(dir: &Path, setup: &Setup<'_>) -> Self {
         let disk = RealDisk::probe(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-        let world = World {
+        let environment = Environment {
             disk: Arc::new(disk),
             clock: setup.clock.clone(),
             random: fresh_random(),
             faults: Arc::new(|fault: &str| eprintln!("storage failed: {fault}")),
         };
         let options = Options { arena_bytes: 16 << 20, wal_max: Some(64 << 20), ..Options::default() };
-        let storage = LocalStorage::open(world, dir, &options)
+        let storage = LocalStorage::open(environment, dir, &options)
             .unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
         Self::over(storage, setup)
     }

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_storage_local::{LocalStorage, Options, STATE_FILE, World};
+use ottla_storage_local::{Environment, LocalStorage, Options, STATE_FILE};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
@@ -69,13 +69,14 @@ impl SimMachine {
         let state = fs::read(root.join(STATE_FILE)).expect("the database is readable");
         disk.mark_with(new_commits(root));
 
-        let world = World {
+        let environment = Environment {
             disk: Arc::new(disk.clone()),
             clock: setup.clock.clone(),
             random: fresh_random(),
             faults: Arc::new(|fault: &str| eprintln!("storage failed: {fault}")),
         };
-        let storage = LocalStorage::open(world, root, options).unwrap_or_else(|error| panic!("{error}"));
+        let storage =
+            LocalStorage::open(environment, root, options).unwrap_or_else(|error| panic!("{error}"));
         Self { _reader: reader, broker: TestBroker::over(storage, setup), disk, state, dir }
     }
 

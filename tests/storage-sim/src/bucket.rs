@@ -14,7 +14,7 @@ use ottla_storage_cluster::objects::{ObjectError, Objects, Revision};
 
 use crate::{
     Flaw, SimHost,
-    faults::{Fate, pause},
+    faults::{CallOutcome, pause},
 };
 
 /// The keys in one answer. It is small, so that listings have several pages.
@@ -48,22 +48,26 @@ impl SimHost {
         let objects = self.cluster.objects.clone();
         let apply = move || call(&mut objects.lock());
         let is_cut_off = self.state.lock().lacks_bucket;
-        let fate = if is_cut_off { Fate::Refused } else { self.cluster.chance.fate(|faults| faults.bucket) };
-        match fate {
-            Fate::Answered(before, after) => {
+        let outcome = if is_cut_off {
+            CallOutcome::Refused
+        } else {
+            self.cluster.chance.outcome(|faults| faults.bucket)
+        };
+        match outcome {
+            CallOutcome::Answered(before, after) => {
                 pause(before).await;
                 let result = apply();
                 pause(after).await;
                 Ok(result)
             }
-            Fate::Late(delay) => self.later(delay, apply).await.map_err(|_| failed()),
-            Fate::Refused => Err(failed()),
-            Fate::Unanswered(delay) => {
+            CallOutcome::Late(delay) => self.later(delay, apply).await.map_err(|_| failed()),
+            CallOutcome::Refused => Err(failed()),
+            CallOutcome::Unanswered(delay) => {
                 self.later(delay, apply);
                 Err(failed())
             }
-            Fate::Dropped => pending().await,
-            Fate::Repeated(delay) => {
+            CallOutcome::Dropped => pending().await,
+            CallOutcome::Repeated(delay) => {
                 let result = apply();
                 self.later(delay, apply);
                 Ok(result)

@@ -23,7 +23,7 @@ pub struct Faults {
 /// A promise that the database or the bucket breaks, to show that a checker notices.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Flaw {
-    /// A life can go on writing after it was fenced.
+    /// An incarnation can go on writing after it was fenced.
     NoFence,
     /// A commit is answered before its rows are stored.
     EarlyAnswer,
@@ -41,7 +41,7 @@ pub enum Flaw {
 
 /// The outcome of one call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fate {
+pub(crate) enum CallOutcome {
     /// It takes effect after the first time, and is answered after the second.
     Answered(Duration, Duration),
     /// It takes effect after this time, even if the caller has given up.
@@ -76,7 +76,7 @@ impl Chance {
         happens
     }
 
-    pub(crate) fn fate(&self, share: fn(&Faults) -> f64) -> Fate {
+    pub(crate) fn outcome(&self, share: fn(&Faults) -> f64) -> CallOutcome {
         let faults = *self.faults.lock();
         let up_to =
             |most: Duration| Duration::from_millis(self.random.next_u64() % (most.as_millis() as u64 + 1));
@@ -84,17 +84,21 @@ impl Chance {
             // One wait is enough to let other tasks come in between, and costs half as much as two.
             let (time, none) = (up_to(faults.latency), Duration::ZERO);
             let is_before = self.random.next_u64().is_multiple_of(2);
-            return if is_before { Fate::Answered(time, none) } else { Fate::Answered(none, time) };
+            return if is_before {
+                CallOutcome::Answered(time, none)
+            } else {
+                CallOutcome::Answered(none, time)
+            };
         }
         let delay = up_to(faults.lateness / (1 << (self.random.next_u64() % 4)));
         match self.random.next_u64() % 12 {
-            0..3 => Fate::Late(delay),
-            3..6 => Fate::Answered(Duration::ZERO, delay),
-            6 | 7 => Fate::Refused,
-            8 => Fate::Unanswered(Duration::ZERO),
-            9 => Fate::Unanswered(delay),
-            10 => Fate::Dropped,
-            _ => Fate::Repeated(delay),
+            0..3 => CallOutcome::Late(delay),
+            3..6 => CallOutcome::Answered(Duration::ZERO, delay),
+            6 | 7 => CallOutcome::Refused,
+            8 => CallOutcome::Unanswered(Duration::ZERO),
+            9 => CallOutcome::Unanswered(delay),
+            10 => CallOutcome::Dropped,
+            _ => CallOutcome::Repeated(delay),
         }
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use ottla_records::TimestampMs;
 use ottla_storage::{Clock, Random, SeededRandom};
-use ottla_storage_cluster::{ClusterStorage, JoinError, Options, World};
+use ottla_storage_cluster::{ClusterStorage, Environment, JoinError, Options};
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
@@ -48,7 +48,7 @@ pub(crate) struct HostState {
     tasks: Vec<AbortHandle>,
     /// The tasks that were woken while the process was frozen.
     frozen: Vec<Waker>,
-    /// The connections that were opened last, and those of the life that has joined last.
+    /// The connections that were opened last, and those of the incarnation that has joined last.
     pub(crate) opened: Option<Arc<Connections>>,
     pub(crate) joined: Option<Arc<Connections>>,
     stop_reason: Option<String>,
@@ -64,13 +64,13 @@ impl SimHost {
     /// # Errors
     /// See [`JoinError`].
     pub async fn open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
-        ClusterStorage::open(self.world(), Box::new(self.stores()), options).await
+        ClusterStorage::open(self.environment(), Box::new(self.stores()), options).await
     }
 
     /// The dependencies that [`open`](Self::open) gives to the storage. A test can replace some, such as the clock.
-    pub fn world(&self) -> World {
+    pub fn environment(&self) -> Environment {
         let (host, spawner, state) = (Arc::new(self.clone()), self.clone(), self.state.clone());
-        World {
+        Environment {
             database: host.clone(),
             objects: host.clone(),
             clock: host,

@@ -6,7 +6,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `tables` | the rows, and the changes that the statements in Postgres make |
-//! | `session` | the calls of one life, with their delays and losses |
+//! | `session` | the calls of one incarnation, with their delays and losses |
 //! | `stores` | the stores of topics, groups, settings and users |
 //! | `bucket` | the objects |
 //! | `host` | the process of a broker: its tasks, its clock and its network |
@@ -55,7 +55,7 @@ impl Default for SimCluster {
 }
 
 impl SimCluster {
-    /// An empty cluster. The seed decides the faults, and the numbers of lives.
+    /// An empty cluster. The seed decides the faults, and the numbers of incarnations.
     pub fn new(seed: u64) -> Self {
         let chance = Arc::new(Chance::new(SeededRandom::new(seed)));
         Self { tables: Arc::default(), objects: Arc::default(), chance, began: Instant::now() }

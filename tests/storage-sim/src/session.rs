@@ -1,4 +1,4 @@
-//! The calls of one life to the database. As with Postgres, its connections end together at the first failure.
+//! The calls of one incarnation to the database. As with Postgres, its connections end together at the first failure.
 //!
 //! Calls that overlap may take effect in any order, which is less than Postgres promises.
 
@@ -22,13 +22,13 @@ use ottla_storage_cluster::{
         Change, Condition, Database, LogRow, Lost, MarkerRow, Meta, ObjectRow, Roster, SegmentQuery,
         SegmentRow, ShardSet,
     },
-    objects::{LifeId, ObjectId},
+    objects::{IncarnationId, ObjectId},
 };
 use tokio::{sync::Notify, time::sleep};
 
 use crate::{
     Flaw, SimHost,
-    faults::{Fate, pause},
+    faults::{CallOutcome, pause},
     stores::at_once,
     tables::Tables,
 };
@@ -40,10 +40,10 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// How much too early [`Flaw::EarlyAnswer`] answers.
 const EARLINESS: Duration = Duration::from_millis(300);
 
-/// The connections of a life, as both sides see them.
+/// The connections of an incarnation, as both sides see them.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    pub(crate) life: LifeId,
+    pub(crate) incarnation: IncarnationId,
     pub(crate) hints: Notify,
     /// Whether the broker has closed them. Calls on their way may still take effect.
     is_closed: AtomicBool,
@@ -93,16 +93,20 @@ impl Database for SimHost {
         1 + usize::from(self.state.lock().other_server.is_some())
     }
 
-    async fn connect_to(&self, server: usize, life: LifeId) -> Result<Option<Arc<dyn Meta>>, Lost> {
+    async fn connect_to(
+        &self,
+        server: usize,
+        incarnation: IncarnationId,
+    ) -> Result<Option<Arc<dyn Meta>>, Lost> {
         let other = self.state.lock().other_server.clone().filter(|_| server == 0);
         let host = Self { cluster: other.unwrap_or_else(|| self.cluster.clone()), ..self.clone() };
         if self.state.lock().lacks_database || host.cluster.tables.lock().is_down {
             sleep(CONNECT_MAX).await;
             return Err(Lost("it cannot be reached".into()));
         }
-        let connections = Arc::new(Connections { life, ..Connections::default() });
+        let connections = Arc::new(Connections { incarnation, ..Connections::default() });
         self.state.lock().opened = Some(connections.clone());
-        host.cluster.tables.lock().connections.insert(life, connections.clone());
+        host.cluster.tables.lock().connections.insert(incarnation, connections.clone());
         Ok(Some(Arc::new(Session { host, connections })))
     }
 }
@@ -143,23 +147,27 @@ impl Session {
         let apply = self.statement(call);
         let answer = async {
             let chance = &self.host.cluster.chance;
-            match if self.is_cut_off() { Fate::Dropped } else { chance.fate(|faults| faults.database) } {
-                Fate::Answered(before, after) => {
+            match if self.is_cut_off() {
+                CallOutcome::Dropped
+            } else {
+                chance.outcome(|faults| faults.database)
+            } {
+                CallOutcome::Answered(before, after) => {
                     pause(before).await;
                     let (result, delay) = (apply(), self.host.state.lock().answer_delay);
                     pause(after + delay).await;
                     result
                 }
                 // No statement is ever sent twice.
-                Fate::Late(delay) | Fate::Repeated(delay) => {
+                CallOutcome::Late(delay) | CallOutcome::Repeated(delay) => {
                     self.host.later(delay, apply).await.map_err(|_| closed())?
                 }
-                Fate::Refused => Err(closed()),
-                Fate::Unanswered(delay) => {
+                CallOutcome::Refused => Err(closed()),
+                CallOutcome::Unanswered(delay) => {
                     self.host.later(delay, apply);
                     Err(closed())
                 }
-                Fate::Dropped => {
+                CallOutcome::Dropped => {
                     sleep(CALL_MAX).await;
                     Err(Lost("it did not answer".into()))
                 }
@@ -183,26 +191,26 @@ impl Session {
     /// Makes a change behind the fence.
     async fn write<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&mut Tables, LifeId) -> T + Send + 'static,
+        call: impl FnOnce(&mut Tables, IncarnationId) -> T + Send + 'static,
     ) -> Result<T, Lost> {
-        let life = self.connections.life;
-        self.call(move |tables| tables.hold(life).map(|()| call(tables, life))).await
+        let incarnation = self.connections.incarnation;
+        self.call(move |tables| tables.hold(incarnation).map(|()| call(tables, incarnation))).await
     }
 }
 
 #[async_trait]
 impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
-        let (life, node) = (self.connections.life, node.clone());
-        let is_added = self.read(move |tables| tables.join(life, node, condition)).await?;
+        let (incarnation, node) = (self.connections.incarnation, node.clone());
+        let is_added = self.read(move |tables| tables.join(incarnation, node, condition)).await?;
         if is_added {
             self.host.state.lock().joined = Some(self.connections.clone());
         }
         Ok(is_added)
     }
 
-    async fn beat(&self, condition: Condition) -> Result<(), Lost> {
-        self.write(move |tables, life| tables.beat(life, condition)).await
+    async fn heartbeat(&self, condition: Condition) -> Result<(), Lost> {
+        self.write(move |tables, incarnation| tables.heartbeat(incarnation, condition)).await
     }
 
     async fn roster(&self) -> Result<Roster, Lost> {
@@ -223,17 +231,17 @@ impl Meta for Session {
         }
     }
 
-    async fn fence(&self, life: LifeId, beat: i64) -> Result<bool, Lost> {
-        let me = self.connections.life;
-        self.read(move |tables| tables.fence(me, life, beat)).await
+    async fn fence(&self, incarnation: IncarnationId, heartbeat: i64) -> Result<bool, Lost> {
+        let me = self.connections.incarnation;
+        self.read(move |tables| tables.fence(me, incarnation, heartbeat)).await
     }
 
-    async fn commits(&self, life: LifeId) -> Result<i64, Lost> {
-        self.read(move |tables| tables.lives.get(&life).map_or(0, |row| row.commits)).await
+    async fn commits(&self, incarnation: IncarnationId) -> Result<i64, Lost> {
+        self.read(move |tables| tables.incarnations.get(&incarnation).map_or(0, |row| row.commits)).await
     }
 
-    async fn forget_other_lives(&self) -> Result<(), Lost> {
-        self.write(Tables::forget_other_lives).await
+    async fn forget_other_incarnations(&self) -> Result<(), Lost> {
+        self.write(Tables::forget_other_incarnations).await
     }
 
     fn close(&self) {
@@ -251,11 +259,11 @@ impl Meta for Session {
     }
 
     async fn claim(&self, shards: ShardSet, lowest: LeaderEpoch) -> Result<Vec<(Shard, LeaderEpoch)>, Lost> {
-        self.write(move |tables, life| tables.claim(life, shards, lowest)).await
+        self.write(move |tables, incarnation| tables.claim(incarnation, shards, lowest)).await
     }
 
     async fn release(&self, shards: ShardSet) -> Result<(), Lost> {
-        self.write(move |tables, life| tables.release(life, shards)).await
+        self.write(move |tables, incarnation| tables.release(incarnation, shards)).await
     }
 
     async fn logs(&self, shards: ShardSet, after: LogId) -> Result<Vec<LogRow>, Lost> {
@@ -277,13 +285,15 @@ impl Meta for Session {
     }
 
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {
-        let (life, objects) = (self.connections.life, objects.to_vec());
+        let (incarnation, objects) = (self.connections.incarnation, objects.to_vec());
         if self.host.cluster.tables.lock().flaw == Some(Flaw::EarlyAnswer) {
-            let store = move |tables: &mut Tables| tables.hold(life).map(|()| tables.commit(life, objects));
+            let store = move |tables: &mut Tables| {
+                tables.hold(incarnation).map(|()| tables.commit(incarnation, objects))
+            };
             self.host.later(EARLINESS, self.statement(store));
             return Ok(self.host.cluster.tables.lock().versions.topics);
         }
-        self.write(|tables, life| tables.commit(life, objects)).await
+        self.write(|tables, incarnation| tables.commit(incarnation, objects)).await
     }
 
     async fn missing_logs(&self, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
@@ -300,8 +310,8 @@ impl Meta for Session {
             .await
     }
 
-    async fn bury(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
-        self.write(|tables, _| objects.into_iter().for_each(|object| tables.bury(object))).await
+    async fn mark_dead(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
+        self.write(|tables, _| objects.into_iter().for_each(|object| tables.mark_dead(object))).await
     }
 
     async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost> {
@@ -312,12 +322,12 @@ impl Meta for Session {
         self.write(move |tables, _| tables.dead.retain(|object, _| !objects.contains(object))).await
     }
 
-    async fn unswept_life(&self, age: Duration) -> Result<Option<LifeId>, Lost> {
-        self.read(move |tables| tables.unswept_life(age)).await
+    async fn unswept_incarnation(&self, age: Duration) -> Result<Option<IncarnationId>, Lost> {
+        self.read(move |tables| tables.unswept_incarnation(age)).await
     }
 
-    async fn mark_swept(&self, life: LifeId) -> Result<(), Lost> {
-        self.write(move |tables, _| tables.lives.entry(life).or_default().is_swept = true).await
+    async fn mark_swept(&self, incarnation: IncarnationId) -> Result<(), Lost> {
+        self.write(move |tables, _| tables.incarnations.entry(incarnation).or_default().is_swept = true).await
     }
 
     async fn purge(&self) -> Result<bool, Lost> {

@@ -41,7 +41,7 @@ impl SimStores {
         });
         let mut tables = self.tables.lock();
         if let Some(joined) = joined {
-            tables.hold(joined?.life)?;
+            tables.hold(joined?.incarnation)?;
         }
         call(&mut tables)
     }

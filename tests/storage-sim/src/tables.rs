@@ -15,7 +15,7 @@ use ottla_storage_cluster::{
         BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, ObjectRow, Roster, SegmentQuery, SegmentRow,
         ShardSet,
     },
-    objects::{LifeId, ObjectId},
+    objects::{IncarnationId, ObjectId},
 };
 use ottla_storage_memory::{MemoryGroups, MemorySecurity, MemorySettings, MemoryTopics};
 use tokio::time::Instant;
@@ -43,7 +43,7 @@ pub struct RowCounts {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LifeRow {
+pub(crate) struct IncarnationRow {
     pub(crate) commits: i64,
     ended_at: Option<Instant>,
     pub(crate) is_swept: bool,
@@ -55,13 +55,13 @@ pub(crate) struct Tables {
     /// Whether the server refuses connections.
     pub(crate) is_down: bool,
     /// The connections that the server knows.
-    pub(crate) connections: BTreeMap<LifeId, Arc<Connections>>,
+    pub(crate) connections: BTreeMap<IncarnationId, Arc<Connections>>,
     pub(crate) bucket_token: Option<(String, bool)>,
     pub(crate) versions: Versions,
-    pub(crate) lives: BTreeMap<LifeId, LifeRow>,
+    pub(crate) incarnations: BTreeMap<IncarnationId, IncarnationRow>,
     brokers: BTreeMap<i32, BrokerRow>,
     /// Empty until the first broker joins.
-    shards: Vec<(Option<LifeId>, LeaderEpoch)>,
+    shards: Vec<(Option<IncarnationId>, LeaderEpoch)>,
     logs: BTreeMap<LogId, (OffsetKey, LogRow)>,
     pub(crate) objects: BTreeMap<ObjectId, ObjectRow>,
     segments: BTreeMap<(LogId, Offset), SegmentRow>,
@@ -98,25 +98,26 @@ impl Tables {
     }
 
     /// The fence.
-    pub(crate) fn hold(&self, life: LifeId) -> Result<(), Lost> {
-        let is_member = self.brokers.values().any(|row| row.life == life);
+    pub(crate) fn hold(&self, incarnation: IncarnationId) -> Result<(), Lost> {
+        let is_member = self.brokers.values().any(|row| row.incarnation == incarnation);
         if is_member || self.flaw == Some(Flaw::NoFence) { Ok(()) } else { Err(Lost::fenced()) }
     }
 
-    pub(crate) fn join(&mut self, life: LifeId, node: Node, condition: Condition) -> bool {
+    pub(crate) fn join(&mut self, incarnation: IncarnationId, node: Node, condition: Condition) -> bool {
         if self.brokers.contains_key(&node.id) {
             return false;
         }
         self.shards.resize(SHARDS, (None, LeaderEpoch(-1)));
-        self.brokers.insert(node.id, BrokerRow { life, node, beat: 0, condition, is_connected: true });
-        self.lives.insert(life, LifeRow::default());
+        self.brokers
+            .insert(node.id, BrokerRow { incarnation, node, heartbeat: 0, condition, is_connected: true });
+        self.incarnations.insert(incarnation, IncarnationRow::default());
         self.hint();
         true
     }
 
-    pub(crate) fn beat(&mut self, life: LifeId, condition: Condition) {
-        let Some(row) = self.brokers.values_mut().find(|row| row.life == life) else { return };
-        row.beat += 1;
+    pub(crate) fn heartbeat(&mut self, incarnation: IncarnationId, condition: Condition) {
+        let Some(row) = self.brokers.values_mut().find(|row| row.incarnation == incarnation) else { return };
+        row.heartbeat += 1;
         if std::mem::replace(&mut row.condition, condition) != condition {
             self.hint();
         }
@@ -126,50 +127,62 @@ impl Tables {
         if self.brokers.is_empty() {
             return Roster::default();
         }
-        let is_connected = |life| self.connections.get(&life).is_some_and(|it| it.is_visible());
-        let broker = |row: &BrokerRow| BrokerRow { is_connected: is_connected(row.life), ..row.clone() };
+        let is_connected = |incarnation| self.connections.get(&incarnation).is_some_and(|it| it.is_visible());
+        let broker =
+            |row: &BrokerRow| BrokerRow { is_connected: is_connected(row.incarnation), ..row.clone() };
         let brokers = self.brokers.values().map(broker).collect();
         Roster { brokers, shards: self.shards.clone(), versions: self.versions }
     }
 
-    pub(crate) fn fence(&mut self, me: LifeId, life: LifeId, beat: i64) -> bool {
-        if self.brokers.extract_if(.., |_, row| (row.life, row.beat) == (life, beat)).count() == 0 {
+    pub(crate) fn fence(&mut self, me: IncarnationId, incarnation: IncarnationId, heartbeat: i64) -> bool {
+        if self
+            .brokers
+            .extract_if(.., |_, row| (row.incarnation, row.heartbeat) == (incarnation, heartbeat))
+            .count()
+            == 0
+        {
             return false;
         }
-        if life != me && self.flaw != Some(Flaw::NoFence) {
-            self.connections.remove(&life).inspect(|connections| connections.terminate());
+        if incarnation != me && self.flaw != Some(Flaw::NoFence) {
+            self.connections.remove(&incarnation).inspect(|connections| connections.terminate());
         }
-        self.shards.iter_mut().filter(|(owner, _)| *owner == Some(life)).for_each(|(owner, _)| *owner = None);
-        self.lives.entry(life).or_default().ended_at = Some(Instant::now());
+        self.shards
+            .iter_mut()
+            .filter(|(owner, _)| *owner == Some(incarnation))
+            .for_each(|(owner, _)| *owner = None);
+        self.incarnations.entry(incarnation).or_default().ended_at = Some(Instant::now());
         self.hint();
         true
     }
 
-    pub(crate) fn forget_other_lives(&mut self, me: LifeId) {
-        for row in self.roster().brokers.iter().filter(|row| row.life != me) {
-            self.fence(me, row.life, row.beat);
+    pub(crate) fn forget_other_incarnations(&mut self, me: IncarnationId) {
+        for row in self.roster().brokers.iter().filter(|row| row.incarnation != me) {
+            self.fence(me, row.incarnation, row.heartbeat);
         }
-        self.lives.iter_mut().filter(|(life, _)| **life != me).for_each(|(_, row)| row.is_swept = true);
+        self.incarnations
+            .iter_mut()
+            .filter(|(incarnation, _)| **incarnation != me)
+            .for_each(|(_, row)| row.is_swept = true);
     }
 
     pub(crate) fn claim(
         &mut self,
-        life: LifeId,
+        incarnation: IncarnationId,
         shards: ShardSet,
         lowest: LeaderEpoch,
     ) -> Vec<(Shard, LeaderEpoch)> {
         self.hint();
         let claim = |shard: Shard| {
             let row = self.shards.get_mut(shard.index()).filter(|(owner, _)| owner.is_none())?;
-            *row = (Some(life), LeaderEpoch(row.1.0 + 1).max(lowest));
+            *row = (Some(incarnation), LeaderEpoch(row.1.0 + 1).max(lowest));
             Some((shard, row.1))
         };
         shards.iter().filter_map(claim).collect()
     }
 
-    pub(crate) fn release(&mut self, life: LifeId, shards: ShardSet) {
+    pub(crate) fn release(&mut self, incarnation: IncarnationId, shards: ShardSet) {
         for shard in shards.iter() {
-            self.shards[shard.index()].0.take_if(|owner| *owner == life);
+            self.shards[shard.index()].0.take_if(|owner| *owner == incarnation);
         }
         self.hint();
     }
@@ -207,8 +220,8 @@ impl Tables {
         rows.filter(move |row| row.max_time >= query.time && (row.has_aborted || !query.with_aborted))
     }
 
-    pub(crate) fn commit(&mut self, life: LifeId, objects: Vec<ObjectRow>) -> u64 {
-        self.lives.entry(life).or_default().commits += 1;
+    pub(crate) fn commit(&mut self, incarnation: IncarnationId, objects: Vec<ObjectRow>) -> u64 {
+        self.incarnations.entry(incarnation).or_default().commits += 1;
         objects.into_iter().for_each(|row| self.add_object(row));
         self.versions.topics
     }
@@ -232,7 +245,7 @@ impl Tables {
                 log.segment_bytes += u64::from(segment.size);
                 self.segments.insert((segment.log, segment.end), segment);
             }
-            self.bury(segment.object);
+            self.mark_dead(segment.object);
         }
         let trim = |new: &LogRow| {
             self.delete_segments(new.id, Offset::ZERO, self.logs.get(&new.id)?.1.start);
@@ -249,7 +262,7 @@ impl Tables {
         }
     }
 
-    pub(crate) fn bury(&mut self, object: ObjectId) {
+    pub(crate) fn mark_dead(&mut self, object: ObjectId) {
         let is_named =
             self.objects.contains_key(&object) || self.segments.values().any(|row| row.object == object);
         if !is_named || self.flaw == Some(Flaw::EarlyDeletion) {
@@ -263,9 +276,10 @@ impl Tables {
         dead.take(PAGE).collect()
     }
 
-    pub(crate) fn unswept_life(&self, age: Duration) -> Option<LifeId> {
-        let is_due = |row: &LifeRow| !row.is_swept && row.ended_at.is_some_and(|at| at.elapsed() >= age);
-        self.lives.iter().find(|(_, row)| is_due(row)).map(|(life, _)| *life)
+    pub(crate) fn unswept_incarnation(&self, age: Duration) -> Option<IncarnationId> {
+        let is_due =
+            |row: &IncarnationRow| !row.is_swept && row.ended_at.is_some_and(|at| at.elapsed() >= age);
+        self.incarnations.iter().find(|(_, row)| is_due(row)).map(|(incarnation, _)| *incarnation)
     }
 
     pub(crate) fn purge(&mut self) -> bool {

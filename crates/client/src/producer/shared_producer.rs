@@ -70,7 +70,7 @@ impl SharedProducer {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut ProducerState) -> T) -> T {
         let mut state = self.state.lock();
         let changed = change(&mut state);
-        let turn = std::mem::take(&mut state.accumulator.turn);
+        let turn = std::mem::take(&mut state.accumulator.after_unlock);
         let has_news = turn.has_news();
         state.telling += usize::from(has_news);
         let flushed = state.take_flushed();

@@ -23,7 +23,7 @@ use ottla_protocol::{
 };
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, SyncError, SystemClock, SystemRandom};
-use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
+use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
 use crate::support::{Log, batch, create, produce};
@@ -179,7 +179,7 @@ fn commit(client: &mut TestClient, topic: &str, committed_offset: i64) -> ErrorC
 fn a_full_disk_refuses_only_records_and_only_until_space_is_freed() {
     let log = Log::from_now_on();
     let dir = tempfile::tempdir().unwrap();
-    let world = World {
+    let environment = Environment {
         disk: Arc::new(SmallDisk::new(48 << 20)),
         clock: Arc::new(SystemClock::new()),
         random: Arc::new(SystemRandom::open().unwrap()),
@@ -192,7 +192,7 @@ fn a_full_disk_refuses_only_records_and_only_until_space_is_freed() {
         full_disk_pause: Duration::from_millis(50),
         ..Options::default()
     };
-    let storage = LocalStorage::open(world, dir.path(), &options).unwrap();
+    let storage = LocalStorage::open(environment, dir.path(), &options).unwrap();
     let broker = TestBroker::over(storage, &Setup::default());
     let mut client = broker.client();
     let (kept, large) = (create(&mut client, "kept", 1), create(&mut client, "large", 1));

@@ -6,7 +6,7 @@ use ottla_storage::TopicStore;
 use ottla_storage_cluster::{
     CheckReport, JoinError, check,
     meta::{Database, Lost},
-    objects::LifeId,
+    objects::IncarnationId,
 };
 use tokio::runtime::Builder;
 
@@ -19,7 +19,7 @@ pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, Serv
     let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
     let (report, topics) = runtime.block_on(async {
         let report = check(&database, &bucket, reads_records).await?;
-        let _connected = database.connect(LifeId(0)).await?;
+        let _connected = database.connect(IncarnationId(0)).await?;
         Ok::<_, JoinError>((report, database.load().await.map_err(|error| Lost(error.to_string().into()))?))
     })?;
     let partitions = topics

@@ -6,7 +6,7 @@ use ottla_cli::doctor::{Check, Fault, Flags, Status};
 use ottla_storage_cluster::{
     BucketFacts, JoinError, Postgres, ServerFacts, examine_bucket,
     meta::{Database, Lost, Meta},
-    objects::LifeId,
+    objects::IncarnationId,
 };
 use tokio::runtime::Builder;
 
@@ -124,7 +124,7 @@ async fn check_database(
 ) -> Check {
     let (name, mut primaries, mut errors) = (database.to_string(), 0, Vec::new());
     for server in 0..database.servers() {
-        match database.connect_to(server, LifeId(0)).await {
+        match database.connect_to(server, IncarnationId(0)).await {
             Ok(Some(primary)) => (primaries, *meta) = (primaries + 1, Some(primary)),
             Ok(None) => {}
             Err(lost) => errors.push(lost.to_string()),

@@ -44,7 +44,7 @@ fn a_topic_of_another_broker_is_found_at_once() {
     simulate(1, |_| {
         let site = Site::new();
         let [member] = site.start();
-        // Without beats, the broker gets no news.
+        // Without heartbeats, the broker gets no news.
         member.host.set_frozen(true);
         let row = site.runtime.block_on(site.cluster.stores().create(topic(1, 1))).unwrap();
         assert_eq!(member.get(&format!("/api/v1/topics/{}", row.name)).0, 200);

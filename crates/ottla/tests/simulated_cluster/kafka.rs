@@ -56,7 +56,7 @@ fn each_broker_describes_a_topic_that_another_has_just_created() {
     simulate(1, |_| {
         let site = Site::new();
         let [creator, other] = site.start();
-        // Its beats are late, so it knows only what it asks for.
+        // Its heartbeats are late, so it knows only what it asks for.
         other.host.set_answer_delay(Duration::from_millis(100));
         let (mut client, create) = (other.kafka.client(), |name| {
             site.runtime.block_on(creator.kafka.broker().get_or_create(name)).unwrap()
@@ -166,7 +166,7 @@ fn lists_ask_for_a_retry_while_shards_load() {
     };
     assert_eq!(lists(), [(ErrorCode::NONE, 0); 2]);
 
-    // A load takes more calls than a beat. So the view names the heir first, and the storage freezes at that moment.
+    // A load takes more calls than a heartbeat. So the view names the heir first, and the storage freezes at that moment.
     heir.host.set_answer_delay(Duration::from_millis(500));
     let (host, mut views, shard) = (heir.host.clone(), heir.cluster().changes(), Shard::of_name(&name));
     let (frozen, is_frozen) = mpsc::channel();

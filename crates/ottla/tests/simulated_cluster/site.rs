@@ -61,9 +61,9 @@ impl Site {
         // Changes of topics take turns, and nothing runs this one.
         let idle = new_runtime();
         drop(idle.block_on(member.kafka.broker().begin_creating(Vec::new())));
-        let life = member.cluster().view().versions.life;
+        let incarnation = member.cluster().view().versions.incarnation;
         self.cluster.fail_over();
-        until(|| member.cluster().view().versions.life != life);
+        until(|| member.cluster().view().versions.incarnation != incarnation);
         assert!(!member.cluster().view().is_outdated);
         idle
     }

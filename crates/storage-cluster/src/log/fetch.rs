@@ -13,7 +13,7 @@ use crate::{
     meta::{Lost, SegmentQuery, SegmentRow},
     objects::{ObjectError, ObjectId},
     rope::Rope,
-    shared::{Life, Shared},
+    shared::{Incarnation, Shared},
 };
 
 /// A download takes at least this much, if its object has it. Other logs' runs lie beside the wanted one.
@@ -64,13 +64,14 @@ impl Shared {
     /// Gets a part of an object, without the cache. The result has exactly this length.
     pub(crate) async fn download(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         object: ObjectId,
         is_inline: bool,
         range: Range<usize>,
     ) -> Result<Bytes, FetchError> {
         let bytes = if is_inline {
-            life.meta
+            incarnation
+                .meta
                 .body(object)
                 .await?
                 .filter(|body| body.len() >= range.end)
@@ -89,20 +90,21 @@ impl Shared {
     /// Gets the directory that follows the batches of an object in the bucket.
     pub(crate) async fn download_directory(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         object: ObjectId,
         size: u32,
         len: u32,
     ) -> Result<Directory, FetchError> {
         let _memory = self.bucket.reserve(len as usize).await;
-        let bytes = self.download(life, object, false, size as usize..size as usize + len as usize).await?;
+        let bytes =
+            self.download(incarnation, object, false, size as usize..size as usize + len as usize).await?;
         decode_directory(object, size, &bytes)
     }
 
     /// Gets a run through the cache. A download also takes up to `ahead` bytes that follow it.
     pub(crate) async fn fetch_run(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         placed: &Placed,
         ahead: usize,
     ) -> Result<Bytes, FetchError> {
@@ -119,7 +121,8 @@ impl Shared {
         let mut memory = None;
         let load = async {
             memory = self.bucket.reserve(block.range.len()).await;
-            let bytes = self.download(life, block.object, placed.is_inline, block.range.clone()).await?;
+            let bytes =
+                self.download(incarnation, block.object, placed.is_inline, block.range.clone()).await?;
             self.cache.loaded(block.clone());
             Ok(Rope::from_iter([bytes]))
         };
@@ -130,15 +133,19 @@ impl Shared {
     }
 
     /// Gets the directory of a segment.
-    pub(crate) async fn open_segment(&self, life: &Life, row: SegmentRow) -> Result<Segment, FetchError> {
-        let directory = self.download_directory(life, row.object, row.size, row.directory_len).await?;
+    pub(crate) async fn open_segment(
+        &self,
+        incarnation: &Incarnation,
+        row: SegmentRow,
+    ) -> Result<Segment, FetchError> {
+        let directory = self.download_directory(incarnation, row.object, row.size, row.directory_len).await?;
         Ok(Segment { row, directory })
     }
 
     /// The first segment of a log that ends after this offset.
     pub(crate) async fn segment_after(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         log: LogId,
         offset: Offset,
     ) -> Result<Option<Arc<Segment>>, FetchError> {
@@ -146,10 +153,10 @@ impl Shared {
             return Ok(Some(segment));
         }
         let generation = self.cache.generation();
-        let Some(row) = life.meta.segments(&[SegmentQuery::after(log, offset)], 1).await?.pop() else {
+        let Some(row) = incarnation.meta.segments(&[SegmentQuery::after(log, offset)], 1).await?.pop() else {
             return Ok(None);
         };
-        let segment = Arc::new(self.open_segment(life, row).await?);
+        let segment = Arc::new(self.open_segment(incarnation, row).await?);
         self.cache.add_segment(segment.clone(), generation);
         Ok(Some(segment))
     }

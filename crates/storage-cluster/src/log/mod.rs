@@ -18,7 +18,7 @@ use ottla_storage::{
 
 use crate::{
     content::{Content, RUN_BYTES},
-    shared::{Life, Opened, Shared},
+    shared::{Incarnation, Opened, Shared},
 };
 
 /// The bounds of a log that another broker leads.
@@ -46,8 +46,8 @@ impl ClusterLog {
         Ok(look(state.logs.get(&self.id()).unwrap_or(&Content::empty())))
     }
 
-    fn life(&self) -> Result<Arc<Life>, ReadError> {
-        self.shared.state.lock().life.clone().ok_or(ReadError::Moved)
+    fn incarnation(&self) -> Result<Arc<Incarnation>, ReadError> {
+        self.shared.state.lock().incarnation.clone().ok_or(ReadError::Moved)
     }
 
     /// Runs work that needs the bucket or the database in a task of the storage.

@@ -10,7 +10,7 @@ use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, Read
 use super::{ClusterLog, fetch::FetchError};
 use crate::{
     content::Placed,
-    shared::{Life, StorageState},
+    shared::{Incarnation, StorageState},
 };
 
 /// The most that one read returns, besides its first batch. Copying this takes less than a millisecond.
@@ -101,15 +101,15 @@ impl ClusterLog {
     }
 
     async fn try_read(&self, request: ReadRequest) -> Result<Read, ReadError> {
-        let (life, offset) = (self.life()?, request.offset);
+        let (incarnation, offset) = (self.incarnation()?, request.offset);
         let Located { bounds, end, place } = self.locate(request, DOWNLOADED_RUNS_MAX)?;
         let (runs, segment_size) = match place {
-            Place::Beyond => return self.refuse_beyond(&life, request).await,
+            Place::Beyond => return self.refuse_beyond(&incarnation, request).await,
             Place::Runs(runs) if offset >= self.look(|content| content.cut)? || runs.is_empty() => {
                 (runs, None)
             }
             Place::Runs(_) | Place::Segment => {
-                let segment = self.shared.segment_after(&life, self.id(), offset).await;
+                let segment = self.shared.segment_after(&incarnation, self.id(), offset).await;
                 let segment = segment.map_err(|error| error.at(offset))?.filter(|it| it.row.base <= offset);
                 let segment = segment.ok_or_else(|| missing(offset))?;
                 (
@@ -121,8 +121,8 @@ impl ClusterLog {
         let ahead = self.shared.cache.read_ahead(self.id(), self.shared.limits.read_ahead);
         let fetch = |placed: Placed| {
             let ahead = segment_size.map_or(0, |size| ahead.min(size - placed.run.range().end));
-            let life = &life;
-            as_own_holder(async move { (placed, self.shared.fetch_run(life, &placed, ahead).await) })
+            let incarnation = &incarnation;
+            as_own_holder(async move { (placed, self.shared.fetch_run(incarnation, &placed, ahead).await) })
         };
         let mut collector = Collector::new(request, bounds, end);
         let mut fetched = stream::iter(runs).map(fetch).buffered(DOWNLOADED_RUNS_MAX);
@@ -140,11 +140,18 @@ impl ClusterLog {
 
     /// Answers a request for an offset behind the end. A consumer resets its position after that error. So the broker
     /// first confirms that it is alive: otherwise, the consumer may have come from the log's next leader.
-    async fn refuse_beyond(&self, life: &Life, request: ReadRequest) -> Result<Read, ReadError> {
-        let begun = life.beats_begun.load(Ordering::SeqCst);
-        self.shared.to_beat.notify_one();
-        let is_over = |state: &StorageState| state.life.as_ref().is_none_or(|it| it.id != life.id);
-        self.shared.wait_for(|state| life.beats_done.load(Ordering::SeqCst) > begun || is_over(state)).await;
+    async fn refuse_beyond(
+        &self,
+        incarnation: &Incarnation,
+        request: ReadRequest,
+    ) -> Result<Read, ReadError> {
+        let begun = incarnation.heartbeats_begun.load(Ordering::SeqCst);
+        self.shared.heartbeat_now.notify_one();
+        let is_over =
+            |state: &StorageState| state.incarnation.as_ref().is_none_or(|it| it.id != incarnation.id);
+        self.shared
+            .wait_for(|state| incarnation.heartbeats_done.load(Ordering::SeqCst) > begun || is_over(state))
+            .await;
         match self.locate(request, 0)? {
             Located { bounds, place: Place::Beyond, .. } if !is_over(&self.shared.state.lock()) => {
                 Err(ReadError::OutOfRange { offset: request.offset, bounds })
@@ -166,7 +173,7 @@ impl ClusterLog {
         for placed in &source.0 {
             if skip < placed.run.len as usize {
                 let bytes = self
-                    .fetch_moved(&*self.life()?, placed)
+                    .fetch_moved(&*self.incarnation()?, placed)
                     .await
                     .map_err(|error| error.at(origin.offset))?;
                 return Ok(Bytes::copy_from_slice(&bytes[skip..bytes.len().min(skip.saturating_add(len))]));
@@ -178,8 +185,12 @@ impl ClusterLog {
 
     /// Gets a run that may have been merged since it was located. The bucket keeps replaced objects for a while, but the
     /// database does not.
-    pub(super) async fn fetch_moved(&self, life: &Life, placed: &Placed) -> Result<Bytes, FetchError> {
-        let mut error = match self.shared.fetch_run(life, placed, 0).await {
+    pub(super) async fn fetch_moved(
+        &self,
+        incarnation: &Incarnation,
+        placed: &Placed,
+    ) -> Result<Bytes, FetchError> {
+        let mut error = match self.shared.fetch_run(incarnation, placed, 0).await {
             Err(error @ FetchError::Invalid(..)) => error,
             result => return result,
         };
@@ -187,7 +198,7 @@ impl ClusterLog {
         let merged = match self.look(|it| (base >= it.cut).then(|| it.runs_after(base).next().copied())) {
             Ok(Some(merged)) => merged,
             Ok(None) => {
-                let segment = self.shared.segment_after(life, self.id(), base).await?;
+                let segment = self.shared.segment_after(incarnation, self.id(), base).await?;
                 if segment
                     .as_ref()
                     .is_some_and(|it| it.row.clean_end.is_some() && it.row.object != placed.object)
@@ -198,7 +209,7 @@ impl ClusterLog {
             }
             Err(_) => None,
         };
-        let bytes = self.shared.fetch_run(life, &merged.ok_or_else(|| error.clone())?, 0).await?;
+        let bytes = self.shared.fetch_run(incarnation, &merged.ok_or_else(|| error.clone())?, 0).await?;
         let mut at = 0;
         while let Some(header) = bytes.get(at..).and_then(|rest| BatchHeader::parse(rest).ok())
             && header.base_offset < base

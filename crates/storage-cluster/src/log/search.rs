@@ -19,7 +19,7 @@ use super::ClusterLog;
 use crate::{
     content::Placed,
     meta::{SegmentQuery, SegmentRow},
-    shared::Life,
+    shared::Incarnation,
 };
 
 /// How many segments one query returns.
@@ -36,25 +36,25 @@ struct Outline {
 
 impl ClusterLog {
     pub(crate) async fn search_time(&self, wanted: TimeQuery) -> Result<Option<FoundRecord>, ReadError> {
-        let (life, outline) = (self.life()?, self.outline()?);
+        let (incarnation, outline) = (self.incarnation()?, self.outline()?);
         let time = match wanted {
             TimeQuery::AtOrAfter(time) => time.max(TimestampMs(0)),
-            TimeQuery::Greatest => self.greatest_time(&life, &outline).await?.max(TimestampMs(0)),
+            TimeQuery::Greatest => self.greatest_time(&incarnation, &outline).await?.max(TimestampMs(0)),
         };
         let mut query = SegmentQuery::after(self.id(), outline.start);
         loop {
             let is_known = query.after >= outline.timestamps_known_from;
             let count = if is_known { 1 } else { PAGE };
             query.time = if is_known { time } else { query.time };
-            let rows = self.next_segments(&life, &mut query, outline.cut, count).await?;
+            let rows = self.next_segments(&incarnation, &mut query, outline.cut, count).await?;
             if rows.is_empty() {
-                return self.first_at(&life, &outline.runs, &outline, time).await;
+                return self.first_at(&incarnation, &outline.runs, &outline, time).await;
             }
             let may_hide =
                 |row: &SegmentRow| row.base < outline.timestamps_known_from && row.written_at >= time;
             for row in rows.into_iter().filter(|row| row.max_time >= time || may_hide(row)) {
-                let runs = self.runs_of(&life, row, outline.start).await?;
-                if let Some(found) = self.first_at(&life, &runs, &outline, time).await? {
+                let runs = self.runs_of(&incarnation, row, outline.start).await?;
+                if let Some(found) = self.first_at(&incarnation, &runs, &outline, time).await? {
                     return Ok(Some(found));
                 }
             }
@@ -62,13 +62,13 @@ impl ClusterLog {
     }
 
     pub(super) async fn search_aborted(&self, mut search: AbortedSearch) -> Result<AbortedSearch, ReadError> {
-        let (life, from) = (self.life()?, search.range().start);
+        let (incarnation, from) = (self.incarnation()?, search.range().start);
         let (cut, recent) = self.look(|content| (content.cut, content.aborted.clone()))?;
         let mut query = SegmentQuery { with_aborted: true, ..SegmentQuery::after(self.id(), from) };
         let mut flow = ControlFlow::Continue(());
         // The read that follows needs this segment too.
         let first =
-            self.shared.segment_after(&life, self.id(), from).await.map_err(|error| error.at(from))?;
+            self.shared.segment_after(&incarnation, self.id(), from).await.map_err(|error| error.at(from))?;
         if let Some(segment) = first.filter(|it| it.row.base < cut) {
             // Otherwise the range could end in a gap, before the first batch.
             if let Some(placed) = segment.runs_after(from).next().filter(|_| segment.row.clean_end.is_some())
@@ -79,9 +79,10 @@ impl ClusterLog {
             query.after = segment.row.end;
         }
         while flow.is_continue()
-            && let Some(row) = self.next_segments(&life, &mut query, cut, 1).await?.pop()
+            && let Some(row) = self.next_segments(&incarnation, &mut query, cut, 1).await?.pop()
         {
-            let segment = self.shared.open_segment(&life, row).await.map_err(|error| error.at(from))?;
+            let segment =
+                self.shared.open_segment(&incarnation, row).await.map_err(|error| error.at(from))?;
             flow = search.consider(segment.directory.aborted);
         }
         if flow.is_continue() {
@@ -92,16 +93,18 @@ impl ClusterLog {
 
     /// The runs behind the segments count as one more.
     pub(super) async fn list_segments(&self) -> Result<Vec<(Offset, TimestampMs)>, ReadError> {
-        let (life, Outline { start, cut, runs, .. }) = (self.life()?, self.outline()?);
+        let (incarnation, Outline { start, cut, runs, .. }) = (self.incarnation()?, self.outline()?);
         let or_written = |time: TimestampMs, written| if time.0 < 0 { written } else { time };
         let (mut query, mut listed) = (SegmentQuery::after(self.id(), start), Vec::new());
-        while let rows @ [_, ..] = &self.next_segments(&life, &mut query, cut, PAGE).await?[..] {
+        while let rows @ [_, ..] = &self.next_segments(&incarnation, &mut query, cut, PAGE).await?[..] {
             listed.extend(
                 rows.iter().map(|row| (row.base.max(start), or_written(row.max_time, row.written_at))),
             );
         }
         let newest = runs.iter().map(|placed| placed.run.max_time).max();
-        listed.extend(newest.map(|time| (cut.max(start), or_written(time, self.shared.world.clock.wall()))));
+        listed.extend(
+            newest.map(|time| (cut.max(start), or_written(time, self.shared.environment.clock.wall()))),
+        );
         Ok(listed)
     }
 
@@ -117,7 +120,7 @@ impl ClusterLog {
     /// The next segments before `cut`. Moves the query behind them.
     async fn next_segments(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         query: &mut SegmentQuery,
         cut: Offset,
         max: usize,
@@ -125,25 +128,35 @@ impl ClusterLog {
         if query.after >= cut {
             return Ok(Vec::new());
         }
-        let mut rows = life.meta.segments(&[*query], max).await.map_err(|_| ReadError::Moved)?;
+        let mut rows = incarnation.meta.segments(&[*query], max).await.map_err(|_| ReadError::Moved)?;
         rows.retain(|row| row.base < cut);
         query.after = rows.last().map_or(cut, |row| row.end);
         Ok(rows)
     }
 
-    async fn runs_of(&self, life: &Life, row: SegmentRow, start: Offset) -> Result<Vec<Placed>, ReadError> {
-        let segment = self.shared.open_segment(life, row).await.map_err(|error| error.at(row.base))?;
+    async fn runs_of(
+        &self,
+        incarnation: &Incarnation,
+        row: SegmentRow,
+        start: Offset,
+    ) -> Result<Vec<Placed>, ReadError> {
+        let segment = self.shared.open_segment(incarnation, row).await.map_err(|error| error.at(row.base))?;
         Ok(segment.runs_after(start).collect())
     }
 
     /// The greatest timestamp from the log's start on. Only what the start lies in must be opened.
-    async fn greatest_time(&self, life: &Life, outline: &Outline) -> Result<TimestampMs, ReadError> {
+    async fn greatest_time(
+        &self,
+        incarnation: &Incarnation,
+        outline: &Outline,
+    ) -> Result<TimestampMs, ReadError> {
         let (start, mut greatest, mut runs) = (outline.start, TimestampMs::NONE, outline.runs.clone());
         let mut query = SegmentQuery::after(self.id(), start);
-        while let rows @ [_, ..] = &self.next_segments(life, &mut query, outline.cut, PAGE).await?[..] {
+        while let rows @ [_, ..] = &self.next_segments(incarnation, &mut query, outline.cut, PAGE).await?[..]
+        {
             for row in rows {
                 if row.base < start {
-                    runs.extend(self.runs_of(life, *row, start).await?);
+                    runs.extend(self.runs_of(incarnation, *row, start).await?);
                 } else {
                     greatest = greatest.max(row.max_time);
                 }
@@ -155,7 +168,7 @@ impl ClusterLog {
                     let mut times = batches.iter().map(|batch| greatest_timestamp(batch, start, memory));
                     times.try_fold(TimestampMs::NONE, |greatest, time| Ok(greatest.max(time?)))
                 };
-                self.examine(life, &placed, in_run).await?
+                self.examine(incarnation, &placed, in_run).await?
             } else {
                 placed.run.max_time
             };
@@ -167,7 +180,7 @@ impl ClusterLog {
     /// The first record in these runs from the log's start on whose timestamp is at least `time`.
     async fn first_at(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         runs: &[Placed],
         &Outline { start, timestamps_known_from, .. }: &Outline,
         time: TimestampMs,
@@ -186,7 +199,7 @@ impl ClusterLog {
                 }
                 Ok(None)
             };
-            if let Some(found) = self.examine(life, placed, in_run).await? {
+            if let Some(found) = self.examine(incarnation, placed, in_run).await? {
                 return Ok(Some(found));
             }
         }
@@ -194,14 +207,15 @@ impl ClusterLog {
     }
 
     /// Gives the batches of a run to a function that may decompress them, within the given memory. That can take long,
-    /// so it runs on another thread than the beats.
+    /// so it runs on another thread than the heartbeats.
     async fn examine<T: Send + 'static>(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         placed: &Placed,
         examine: impl FnOnce(Vec<RecordBatch>, usize) -> Result<T, ConvertError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let bytes: Bytes = self.fetch_moved(life, placed).await.map_err(|error| error.at(placed.run.base))?;
+        let bytes: Bytes =
+            self.fetch_moved(incarnation, placed).await.map_err(|error| error.at(placed.run.base))?;
         let memory = self.shared.limits.pending;
         let _alone = self.shared.bucket.reserve(memory).await;
         let examined =

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     meta::Condition,
-    shared::{Course, Shared},
+    shared::{Shared, StopPhase},
 };
 
 const TEST_INTERVAL: Duration = Duration::from_millis(500);
@@ -18,7 +18,7 @@ const TEST_MAX: Duration = Duration::from_secs(3);
 /// The bucket counts as failing when tests have failed for this long.
 const FAILING_AFTER: Duration = Duration::from_secs(2);
 
-/// The outcome of the latest tests. It outlasts a life.
+/// The outcome of the latest tests. It outlasts an incarnation.
 pub(super) struct Health(Mutex<Condition>);
 
 impl Default for Health {
@@ -30,7 +30,7 @@ impl Default for Health {
 impl Health {
     /// The condition that the broker reports to the others.
     pub(super) fn condition(&self, shared: &Shared) -> Condition {
-        if *shared.course.borrow() == Course::Serving { *self.0.lock() } else { Condition::Stopping }
+        if *shared.stop_phase.borrow() == StopPhase::Serving { *self.0.lock() } else { Condition::Stopping }
     }
 
     /// Tests the bucket whenever there is a reason.
@@ -80,13 +80,18 @@ impl Health {
     fn set(&self, shared: &Shared, condition: Condition) {
         if std::mem::replace(&mut *self.0.lock(), condition) != condition {
             shared.bucket.set_failing(matches!(condition, Condition::Failing | Condition::Withdrawn));
-            shared.to_beat.notify_one();
+            shared.heartbeat_now.notify_one();
             shared.progress.notify_waiters();
         }
     }
 }
 
 fn others_are(shared: &Shared, condition: Condition) -> bool {
-    let Some(life) = shared.state.lock().life.clone() else { return false };
-    life.roster.borrow().brokers.iter().any(|row| row.life != life.id && row.condition == condition)
+    let Some(incarnation) = shared.state.lock().incarnation.clone() else { return false };
+    incarnation
+        .roster
+        .borrow()
+        .brokers
+        .iter()
+        .any(|row| row.incarnation != incarnation.id && row.condition == condition)
 }

@@ -1,4 +1,4 @@
-//! How a life becomes a member of the cluster.
+//! How an incarnation becomes a member of the cluster.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Previous,
-    beats::DEAD_AFTER,
+    heartbeats::DEAD_AFTER,
     mark::{Mark, Standing},
     restore::take_over,
     server::{Chosen, choose},
@@ -17,8 +17,8 @@ use super::{
 use crate::{
     bucket::Bucket,
     meta::{Condition, Lost, Meta},
-    objects::{LifeId, ObjectError},
-    shared::{Life, Shared},
+    objects::{IncarnationId, ObjectError},
+    shared::{Incarnation, Shared},
 };
 
 /// The key of the object that ties a bucket to its database.
@@ -58,80 +58,81 @@ pub enum JoinError {
     Rollback,
 }
 
-/// Joins with a new life. At the start of the process, there is no previous one. `server` is the one to try first.
+/// Joins with a new incarnation. At the start of the process, there is no previous one. `server` is the one to try first.
 pub(super) async fn join(
     shared: &Shared,
     previous: Option<Previous>,
     condition: Condition,
     server: &mut usize,
-) -> Result<Life, JoinError> {
+) -> Result<Incarnation, JoinError> {
     let mut earlier = previous.map(|it| it.id);
     loop {
-        let id = LifeId((shared.world.random.next_u64() >> 1).cast_signed());
+        let id = IncarnationId((shared.environment.random.next_u64() >> 1).cast_signed());
         let Chosen { meta, mark, is_outdated } = choose(shared, id, previous, server).await?;
-        let life = Life::new(id, meta.get());
+        let incarnation = Incarnation::new(id, meta.get());
         let too_slow = |_| Lost(format!("it did not answer within {} s", JOIN_MAX.as_secs()).into());
-        timeout(JOIN_MAX, take_node_id(shared, &*life.meta, condition, earlier))
+        timeout(JOIN_MAX, take_node_id(shared, &*incarnation.meta, condition, earlier))
             .await
             .map_err(too_slow)??;
         if is_outdated {
-            take_over(shared, &*life.meta).await.map_err(|error| Lost(error.to_string().into()))?;
+            take_over(shared, &*incarnation.meta).await.map_err(|error| Lost(error.to_string().into()))?;
         }
-        match secure_mark(shared, &life, mark, is_outdated).await? {
+        match secure_mark(shared, &incarnation, mark, is_outdated).await? {
             Ok(false) => earlier = Some(id),
             Err(error) if is_outdated || previous.is_none() => return Err(error.into()),
             // A running broker goes on while the bucket is down.
             Ok(true) | Err(_) => {
                 meta.keep();
-                return Ok(life);
+                return Ok(incarnation);
             }
         }
     }
 }
 
 /// Ensures that a living broker of this database has written the mark, so that other copies lack it from now on. The inner
-/// result is `false` if another copy was first. The life has made a commit in any case.
+/// result is `false` if another copy was first. The incarnation has made a commit in any case.
 async fn secure_mark(
     shared: &Shared,
-    life: &Life,
+    incarnation: &Incarnation,
     mark: Option<Mark>,
     is_outdated: bool,
 ) -> Result<Result<bool, ObjectError>, Lost> {
     let mark = match mark {
-        Some(mark) if is_outdated || !mark.is_kept_by(&life.meta.roster().await?) => mark,
-        _ => return life.commit(&[]).await.map(|_| Ok(true)),
+        Some(mark) if is_outdated || !mark.is_kept_by(&incarnation.meta.roster().await?) => mark,
+        _ => return incarnation.commit(&[]).await.map(|_| Ok(true)),
     };
-    match mark.renew(&shared.bucket, life).await? {
+    match mark.renew(&shared.bucket, incarnation).await? {
         Ok(false) => match Mark::read(&shared.bucket, 2).await {
-            Ok(new) => Ok(Ok(new.standing(&*life.meta).await? == Standing::Current)),
+            Ok(new) => Ok(Ok(new.standing(&*incarnation.meta).await? == Standing::Current)),
             Err(error) => Ok(Err(error)),
         },
         renewed => Ok(renewed),
     }
 }
 
-/// Adds the broker's row. An earlier life with its node id is fenced, unless it still beats.
+/// Adds the broker's row. An earlier incarnation with its node id is fenced, unless it still heartbeats.
 async fn take_node_id(
     shared: &Shared,
     meta: &dyn Meta,
     condition: Condition,
-    previous: Option<LifeId>,
+    previous: Option<IncarnationId>,
 ) -> Result<(), JoinError> {
     let node = &shared.options.node;
-    let mut watched: Option<(LifeId, i64, Instant)> = None;
+    let mut watched: Option<(IncarnationId, i64, Instant)> = None;
     while !meta.join(node, condition).await? {
         let Some(other) = meta.roster().await?.brokers.into_iter().find(|row| row.node.id == node.id) else {
             continue;
         };
-        // The other life may be an earlier attempt of this broker, whose call has arrived late.
-        watched.take_if(|(life, ..)| *life != other.life);
-        let (_, beat, since) = *watched.get_or_insert((other.life, other.beat, Instant::now()));
-        let is_over = !other.is_connected || Some(other.life) == previous;
-        // The last beat of a dead broker may arrive late too, so only a second one counts.
-        if !is_over && other.beat > beat + 1 {
+        // The other incarnation may be an earlier attempt of this broker, whose call has arrived late.
+        watched.take_if(|(incarnation, ..)| *incarnation != other.incarnation);
+        let (_, heartbeat, since) =
+            *watched.get_or_insert((other.incarnation, other.heartbeat, Instant::now()));
+        let is_over = !other.is_connected || Some(other.incarnation) == previous;
+        // The last heartbeat of a dead broker may arrive late too, so only a second one counts.
+        if !is_over && other.heartbeat > heartbeat + 1 {
             return Err(JoinError::NodeId(node.id));
         } else if is_over || since.elapsed() >= DEAD_AFTER {
-            meta.fence(other.life, other.beat).await?;
+            meta.fence(other.incarnation, other.heartbeat).await?;
         } else {
             sleep(Duration::from_millis(100)).await;
         }

@@ -14,7 +14,7 @@ use crate::{
     log::fetch::{FetchError, decode_directory},
     meta::{LogRow, Lost, ObjectRow, ShardSet},
     objects::ObjectId,
-    shared::{Life, Shared, StorageState},
+    shared::{Incarnation, Shared, StorageState},
 };
 
 /// How many directories are downloaded at a time.
@@ -30,10 +30,14 @@ struct Found {
 }
 
 /// Loads shards and begins to serve them. Returns those that could not be read.
-pub(super) async fn load(shared: &Shared, life: &Life, shards: ShardSet) -> Result<ShardSet, Lost> {
+pub(super) async fn load(
+    shared: &Shared,
+    incarnation: &Incarnation,
+    shards: ShardSet,
+) -> Result<ShardSet, Lost> {
     let (mut loaded, mut logs) = (shards, BTreeMap::new());
     let mut after = LogId(0);
-    while let rows @ [.., last] = &life.meta.logs(shards, after).await?[..] {
+    while let rows @ [.., last] = &incarnation.meta.logs(shards, after).await?[..] {
         after = last.id;
         for row in rows {
             match LogState::decode(&row.state) {
@@ -49,10 +53,11 @@ pub(super) async fn load(shared: &Shared, life: &Life, shards: ShardSet) -> Resu
         }
     }
     let (mut objects, mut after, mut failure) = (Vec::new(), ObjectId::default(), None);
-    while let rows @ [.., last] = &life.meta.objects(shards, after).await?[..] {
+    while let rows @ [.., last] = &incarnation.meta.objects(shards, after).await?[..] {
         after = last.id;
         let reads = Vec::from_iter(
-            rows.iter().map(|row| as_own_holder(async move { (row, directory(shared, life, row).await) })),
+            rows.iter()
+                .map(|row| as_own_holder(async move { (row, directory(shared, incarnation, row).await) })),
         );
         let mut directories = stream::iter(reads).buffered(DOWNLOADS);
         while let Some((row, directory)) = directories.next().await {
@@ -71,7 +76,7 @@ pub(super) async fn load(shared: &Shared, life: &Life, shards: ShardSet) -> Resu
     // An object without runs here is dropped for all served shards, so its runs and its shards must appear together.
     let mut state = shared.state.lock();
     objects.iter().for_each(|row| state.add_object(row));
-    let now = shared.world.clock.wall();
+    let now = shared.environment.clock.wall();
     logs.into_values()
         .filter(|found| loaded.has_log(found.row.id))
         .for_each(|found| install(&mut state, found, now));
@@ -86,10 +91,14 @@ pub(super) async fn load(shared: &Shared, life: &Life, shards: ShardSet) -> Resu
     Ok(shards.without(&loaded))
 }
 
-async fn directory(shared: &Shared, life: &Life, row: &ObjectRow) -> Result<Directory, FetchError> {
+async fn directory(
+    shared: &Shared,
+    incarnation: &Incarnation,
+    row: &ObjectRow,
+) -> Result<Directory, FetchError> {
     match &row.directory {
         Some(copy) => decode_directory(row.id, row.size, copy),
-        None => shared.download_directory(life, row.id, row.size, row.directory_len).await,
+        None => shared.download_directory(incarnation, row.id, row.size, row.directory_len).await,
     }
 }
 

@@ -1,10 +1,10 @@
 //! The mark: a small object that tells which copy of the database the bucket belongs to.
 //!
 //! A copy has the same token as its original, and so has a former primary. But they lack later commits. So one broker makes a
-//! commit every few seconds, and then writes its life and the number of that commit into the bucket. A database *has* the mark if
+//! commit every few seconds, and then writes its incarnation and the number of that commit into the bucket. A database *has* the mark if
 //! it has that commit.
 //!
-//! Invariant: a broker deletes objects only after it has read a mark that its database has. Any other mark ends its life.
+//! Invariant: a broker deletes objects only after it has read a mark that its database has. Any other mark ends its incarnation.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::{
     bucket::Bucket,
     meta::{Lost, Meta, Roster},
-    objects::{LifeId, ObjectError, Revision},
-    shared::{Life, Shared},
+    objects::{IncarnationId, ObjectError, Revision},
+    shared::{Incarnation, Shared},
 };
 
 const KEY: &str = "mark";
@@ -33,9 +33,9 @@ pub(crate) struct Mark(Option<Revision>);
 pub(crate) enum Standing {
     /// It has the mark, or there is none.
     Current,
-    /// It has earlier commits of the mark's life.
+    /// It has earlier commits of the mark's incarnation.
     Behind,
-    /// It has nothing of that life.
+    /// It has nothing of that incarnation.
     Unaware,
 }
 
@@ -44,13 +44,13 @@ impl Mark {
         bucket.call(BucketCall::Get, 0, attempts, || bucket.objects.revision(KEY)).await.map(Self)
     }
 
-    /// The life and the number of its commit. Unreadable bytes count as the commit of an unknown life.
-    fn commit(&self) -> Option<(LifeId, i64)> {
+    /// The incarnation and the number of its commit. Unreadable bytes count as the commit of an unknown incarnation.
+    fn commit(&self) -> Option<(IncarnationId, i64)> {
         let parse = |bytes: &[u8]| {
-            let (life, number) = str::from_utf8(bytes).ok()?.trim_end().split_once(' ')?;
-            Some((LifeId(i64::from_str_radix(life, 16).ok()?), number.parse().ok()?))
+            let (incarnation, number) = str::from_utf8(bytes).ok()?.trim_end().split_once(' ')?;
+            Some((IncarnationId(i64::from_str_radix(incarnation, 16).ok()?), number.parse().ok()?))
         };
-        self.0.as_ref().map(|revision| parse(&revision.bytes).unwrap_or((LifeId(-1), i64::MAX)))
+        self.0.as_ref().map(|revision| parse(&revision.bytes).unwrap_or((IncarnationId(-1), i64::MAX)))
     }
 
     /// Whether the bucket keeps old versions of objects.
@@ -59,8 +59,8 @@ impl Mark {
     }
 
     pub(crate) async fn standing(&self, meta: &dyn Meta) -> Result<Standing, Lost> {
-        let Some((life, number)) = self.commit() else { return Ok(Standing::Current) };
-        Ok(match meta.commits(life).await? {
+        let Some((incarnation, number)) = self.commit() else { return Ok(Standing::Current) };
+        Ok(match meta.commits(incarnation).await? {
             commits if commits >= number => Standing::Current,
             0 => Standing::Unaware,
             _ => Standing::Behind,
@@ -69,8 +69,9 @@ impl Mark {
 
     /// Whether a living member of this roster has written it.
     pub(super) fn is_kept_by(&self, roster: &Roster) -> bool {
-        self.commit()
-            .is_some_and(|(life, _)| roster.brokers.iter().any(|row| row.life == life && row.is_connected))
+        self.commit().is_some_and(|(incarnation, _)| {
+            roster.brokers.iter().any(|row| row.incarnation == incarnation && row.is_connected)
+        })
     }
 
     /// Waits for this long. Returns at once when the bucket has another mark.
@@ -90,53 +91,53 @@ impl Mark {
         Ok(None)
     }
 
-    /// Replaces it with a new commit of this life, unless it has changed. The inner result tells whether it was replaced.
+    /// Replaces it with a new commit of this incarnation, unless it has changed. The inner result tells whether it was replaced.
     pub(super) async fn renew(
         &self,
         bucket: &Bucket,
-        life: &Life,
+        incarnation: &Incarnation,
     ) -> Result<Result<bool, ObjectError>, Lost> {
-        let (number, _) = life.commit(&[]).await?;
-        let text = format!("{:016x} {number}\n", life.id.0);
+        let (number, _) = incarnation.commit(&[]).await?;
+        let text = format!("{:016x} {number}\n", incarnation.id.0);
         let replace = || bucket.objects.replace(KEY, text.clone().into(), self.0.as_ref());
         Ok(bucket.call(BucketCall::Mark, 0, 2, replace).await)
     }
 }
 
-/// Reads the mark, and ends the life if its database lacks it. `None` if the bucket does not answer.
-async fn read_own(shared: &Shared, life: &Life) -> Result<Option<Mark>, Lost> {
+/// Reads the mark, and ends the incarnation if its database lacks it. `None` if the bucket does not answer.
+async fn read_own(shared: &Shared, incarnation: &Incarnation) -> Result<Option<Mark>, Lost> {
     let Ok(mark) = Mark::read(&shared.bucket, 1).await else { return Ok(None) };
-    match mark.standing(&*life.meta).await? {
+    match mark.standing(&*incarnation.meta).await? {
         Standing::Current => Ok(Some(mark)),
         _ => Err(Lost("the bucket has the mark of another copy of its database".into())),
     }
 }
 
-/// Whether the bucket confirms that it belongs to this life's database.
-pub(crate) async fn is_confirmed(shared: &Shared, life: &Life) -> Result<bool, Lost> {
-    Ok(read_own(shared, life).await?.is_some_and(|mark| mark.0.is_some()))
+/// Whether the bucket confirms that it belongs to this incarnation's database.
+pub(crate) async fn is_confirmed(shared: &Shared, incarnation: &Incarnation) -> Result<bool, Lost> {
+    Ok(read_own(shared, incarnation).await?.is_some_and(|mark| mark.0.is_some()))
 }
 
 /// Renews the mark for the last time. A later start then recognises each copy that was made while this broker ran.
-pub(super) async fn leave(shared: &Shared, life: &Life) -> Result<(), Lost> {
-    match read_own(shared, life).await? {
-        Some(mark) => mark.renew(&shared.bucket, life).await.map(drop),
+pub(super) async fn leave(shared: &Shared, incarnation: &Incarnation) -> Result<(), Lost> {
+    match read_own(shared, incarnation).await? {
+        Some(mark) => mark.renew(&shared.bucket, incarnation).await.map(drop),
         None => Ok(()),
     }
 }
 
-/// Watches the mark. Renews it if this life wrote it last, or if nobody else does.
-pub(super) async fn keep(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+/// Watches the mark. Renews it if this incarnation wrote it last, or if nobody else does.
+pub(super) async fn keep(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let (mut last, mut unchanged, mut due) = (None, 0, Instant::now() + INTERVAL);
     loop {
         sleep_until(due).await;
         due = Instant::now() + INTERVAL;
-        let Some(mark) = read_own(shared, life).await? else { continue };
+        let Some(mark) = read_own(shared, incarnation).await? else { continue };
         unchanged = if mark.commit() == last { unchanged + 1 } else { 0 };
         last = mark.commit();
-        let is_own = last.is_some_and(|(writer, _)| writer == life.id);
-        if is_own || unchanged >= 2 || !mark.is_kept_by(&life.roster.borrow()) {
-            let _tried_again_soon = mark.renew(&shared.bucket, life).await?;
+        let is_own = last.is_some_and(|(writer, _)| writer == incarnation.id);
+        if is_own || unchanged >= 2 || !mark.is_kept_by(&incarnation.roster.borrow()) {
+            let _tried_again_soon = mark.renew(&shared.bucket, incarnation).await?;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The lives of a broker. Each one joins the cluster, runs all background work, and ends at the first lost call.
+//! The incarnations of a broker. Each one joins the cluster, runs all background work, and ends at the first lost call.
 //!
 //! | module | contents |
 //! |---|---|
@@ -6,15 +6,15 @@
 //! | `server` | which server of the database to join |
 //! | `mark` | the object that tells copies of the database apart |
 //! | `restore` | taking over after a restore |
-//! | `beats` | showing that this broker lives, and fencing those that do not |
+//! | `heartbeats` | showing that this broker is alive, and fencing those that are not |
 //! | `health` | tests of the bucket |
 //! | `assignment` | which broker should have which shard |
 //! | `shards` | taking shards and handing them over |
 //! | `load` | reading the logs of a shard |
 
 mod assignment;
-mod beats;
 mod health;
+mod heartbeats;
 mod join;
 mod load;
 pub(crate) mod mark;
@@ -40,97 +40,101 @@ pub use self::join::JoinError;
 pub(crate) use self::join::{TOKEN_KEY, check_bucket};
 use crate::{
     meta::{Condition, Lost, ShardSet},
-    objects::LifeId,
-    shared::{Course, Life, Shared},
+    objects::IncarnationId,
+    shared::{Incarnation, Shared, StopPhase},
     upkeep, write,
 };
 
 /// The pause between two attempts to join again.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
-/// The shortest time between the starts of two lives.
-const LIFE_MIN: Duration = Duration::from_secs(1);
-/// A broker without a life sends clients away after this long without a beat.
+/// The shortest time between the starts of two incarnations.
+const INCARNATION_MIN: Duration = Duration::from_secs(1);
+/// A broker without an incarnation sends clients away after this long without a heartbeat.
 const OUTDATED_AFTER: Duration = Duration::from_secs(3);
 /// How long a closing broker tries to delete its row. Otherwise, the others do it.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 
-/// The facts that the next life needs about this one.
+/// The facts that the next incarnation needs about this one.
 #[derive(Clone, Copy)]
 struct Previous {
-    id: LifeId,
+    id: IncarnationId,
     /// The number of its last commit with batches.
     commits: i64,
-    last_beat: Instant,
+    last_heartbeat: Instant,
 }
 
-/// Runs one life after another until the storage closes. Reports the outcome of the first attempt to join.
+/// Runs one incarnation after another until the storage closes. Reports the outcome of the first attempt to join.
 pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<(), JoinError>>) {
     let health = Health::default();
-    let mut course = shared.course.subscribe();
-    let lives = async {
+    let mut stop_phase = shared.stop_phase.subscribe();
+    let incarnations = async {
         let mut server = 0;
-        let mut life = match join::join(&shared, None, Condition::Normal, &mut server).await {
-            Ok(life) => life,
+        let mut incarnation = match join::join(&shared, None, Condition::Normal, &mut server).await {
+            Ok(incarnation) => incarnation,
             Err(error) => return drop(started.send(Err(error))),
         };
         let _ = started.send(Ok(()));
         loop {
             let began = Instant::now();
-            let previous = run(&shared, life, &health).await;
-            // A fault that ends each life at once must not flood the database and the log.
-            tokio::time::sleep_until(began + LIFE_MIN).await;
-            life = match join_again(&shared, previous, &health, &mut server).await {
-                Ok(life) => life,
-                Err(error) => return (shared.world.faults)(&error.to_string()),
+            let previous = run(&shared, incarnation, &health).await;
+            // A fault that ends each incarnation at once must not flood the database and the log.
+            tokio::time::sleep_until(began + INCARNATION_MIN).await;
+            incarnation = match join_again(&shared, previous, &health, &mut server).await {
+                Ok(incarnation) => incarnation,
+                Err(error) => return (shared.environment.faults)(&error.to_string()),
             };
         }
     };
     tokio::select! {
         biased;
-        _ = course.wait_for(|course| *course >= Course::Closing) => {}
-        () = lives => {}
+        _ = stop_phase.wait_for(|stop_phase| *stop_phase >= StopPhase::Closing) => {}
+        () = incarnations => {}
         never = health.watch(&shared) => match never {},
     }
-    let life = shared.state.lock().life.clone();
-    if let Some(life) = life {
+    let incarnation = shared.state.lock().incarnation.clone();
+    if let Some(incarnation) = incarnation {
         if !shared.bucket.is_failing() {
-            let _ = timeout(FAREWELL_MAX / 2, mark::leave(&shared, &life)).await;
+            let _ = timeout(FAREWELL_MAX / 2, mark::leave(&shared, &incarnation)).await;
         }
-        let _ = timeout(FAREWELL_MAX, beats::fence_itself(&life)).await;
-        end(&shared, &life);
+        let _ = timeout(FAREWELL_MAX, heartbeats::fence_itself(&incarnation)).await;
+        end(&shared, &incarnation);
     }
-    shared.course.send_replace(Course::Closed);
+    shared.stop_phase.send_replace(StopPhase::Closed);
     shared.progress.notify_waiters();
 }
 
-/// Does the work of a life until it ends.
-async fn run(shared: &Arc<Shared>, life: Life, health: &Health) -> Previous {
-    let life = Arc::new(life);
-    shared.state.lock().life = Some(life.clone());
-    let mut last_beat = Instant::now();
+/// Does the work of an incarnation until it ends.
+async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) -> Previous {
+    let incarnation = Arc::new(incarnation);
+    shared.state.lock().incarnation = Some(incarnation.clone());
+    let mut last_heartbeat = Instant::now();
     // Boxes keep the future of the task small.
     let Err(lost): Result<Infallible, Lost> = tokio::select! {
         biased;
-        lost = Box::pin(beats::beat(shared, &life, health, &mut last_beat)) => lost,
-        lost = Box::pin(mark::keep(shared, &life)) => lost,
-        lost = Box::pin(write::commit_objects(shared, &life)) => lost,
-        never = Box::pin(write::upload_objects(shared, &life)) => Ok(never),
-        lost = Box::pin(write::follow_transactions(shared, &life)) => lost,
-        lost = Box::pin(shards::take(shared, &life)) => lost,
-        lost = Box::pin(shards::hand_over(shared, &life)) => lost,
-        lost = Box::pin(upkeep::run(shared, &life)) => lost,
+        lost = Box::pin(heartbeats::heartbeat(shared, &incarnation, health, &mut last_heartbeat)) => lost,
+        lost = Box::pin(mark::keep(shared, &incarnation)) => lost,
+        lost = Box::pin(write::commit_objects(shared, &incarnation)) => lost,
+        never = Box::pin(write::upload_objects(shared, &incarnation)) => Ok(never),
+        lost = Box::pin(write::follow_transactions(shared, &incarnation)) => lost,
+        lost = Box::pin(shards::take(shared, &incarnation)) => lost,
+        lost = Box::pin(shards::hand_over(shared, &incarnation)) => lost,
+        lost = Box::pin(upkeep::run(shared, &incarnation)) => lost,
     };
     tracing::warn!("this broker has left the cluster, and will join again: {lost}");
-    end(shared, &life);
+    end(shared, &incarnation);
     shared.await_tenures(&ShardSet::ALL).await;
     shared.state.lock().shards.fill(None);
-    Previous { id: life.id, commits: life.acknowledged_commits.load(Ordering::Relaxed), last_beat }
+    Previous {
+        id: incarnation.id,
+        commits: incarnation.acknowledged_commits.load(Ordering::Relaxed),
+        last_heartbeat,
+    }
 }
 
-/// Drops everything that the life had in memory, and fails its pending appends.
-fn end(shared: &Shared, life: &Life) {
-    life.meta.close();
-    shared.state.lock().life = None;
+/// Drops everything that the incarnation had in memory, and fails its pending appends.
+fn end(shared: &Shared, incarnation: &Incarnation) {
+    incarnation.meta.close();
+    shared.state.lock().incarnation = None;
     shared.end_tenures(&ShardSet::ALL);
     shared.unload(&ShardSet::ALL);
     let mut state = shared.state.lock();
@@ -151,7 +155,7 @@ async fn join_again(
     previous: Previous,
     health: &Health,
     server: &mut usize,
-) -> Result<Life, JoinError> {
+) -> Result<Incarnation, JoinError> {
     let attempts = async {
         let mut last_error = String::new();
         loop {
@@ -169,7 +173,7 @@ async fn join_again(
         }
     };
     let outdate = async {
-        tokio::time::sleep_until(previous.last_beat + OUTDATED_AFTER).await;
+        tokio::time::sleep_until(previous.last_heartbeat + OUTDATED_AFTER).await;
         shared.view.send_modify(|view| {
             *view = Arc::new(ClusterView { is_outdated: true, ..ClusterView::clone(view) })
         });

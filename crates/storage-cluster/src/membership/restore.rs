@@ -14,8 +14,8 @@ pub(super) async fn take_over(shared: &Shared, meta: &dyn Meta) -> Result<(), St
         "the database is older than the bucket: it was restored, or has lost commits. The cluster continues from its state, and \
          aborts the open transactions"
     );
-    meta.forget_other_lives().await?;
-    let (stores, now) = (&shared.stores, shared.world.clock.wall());
+    meta.forget_other_incarnations().await?;
+    let (stores, now) = (&shared.stores, shared.environment.clock.wall());
     let mut first = String::new();
     while let rows @ [.., last] = &stores.load_transactions(&first, PAGE).await?[..] {
         first = format!("{}\0", last.id);

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     meta::{Lost, Meta},
-    objects::{LifeId, ObjectError},
+    objects::{IncarnationId, ObjectError},
     shared::Shared,
 };
 
@@ -25,7 +25,7 @@ const BUCKET_MAX: Duration = Duration::from_secs(2);
 const BUSY: [&str; 4] = ["SlowDown", "ServiceUnavailable", "Service Unavailable", "InternalError"];
 const BUSY_ATTEMPTS: usize = 16;
 
-/// A server that a life may join.
+/// A server that an incarnation may join.
 pub(super) struct Chosen {
     pub(super) meta: Connected,
     /// `None` if the bucket does not answer a running broker.
@@ -34,7 +34,7 @@ pub(super) struct Chosen {
     pub(super) is_outdated: bool,
 }
 
-/// The connections of a life that has not joined yet. They close when this is dropped.
+/// The connections of an incarnation that has not joined yet. They close when this is dropped.
 pub(super) struct Connected(Option<Arc<dyn Meta>>);
 
 impl Connected {
@@ -57,7 +57,7 @@ impl Drop for Connected {
 /// The result of asking all servers.
 enum Found {
     Current(Connected),
-    /// Each primary lacks the mark, or commits of the previous life.
+    /// Each primary lacks the mark, or commits of the previous incarnation.
     Outdated {
         /// The one that is least behind.
         primary: Connected,
@@ -71,7 +71,7 @@ enum Found {
 /// Connects to the right server. `first` is the one to try first, and moves on with each attempt.
 pub(super) async fn choose(
     shared: &Shared,
-    id: LifeId,
+    id: IncarnationId,
     previous: Option<Previous>,
     first: &mut usize,
 ) -> Result<Chosen, JoinError> {
@@ -80,7 +80,7 @@ pub(super) async fn choose(
         None => match read_at_start(shared).await {
             Ok(mark) => Some(mark),
             Err(error) => {
-                shared.world.database.connect(id).await?.close();
+                shared.environment.database.connect(id).await?.close();
                 return Err(error.into());
             }
         },
@@ -92,7 +92,7 @@ pub(super) async fn choose(
         let found = find(shared, id, mark.as_ref(), previous, first).await?;
         let (Found::Current(connected) | Found::Outdated { primary: connected, .. }) = &found;
         if previous.is_none() {
-            check_bucket(&shared.bucket, &*shared.world.random, &*connected.get()).await?;
+            check_bucket(&shared.bucket, &*shared.environment.random, &*connected.get()).await?;
         }
         let (meta, is_outdated, still_for) = match found {
             // A running broker still has the same URL, so it need not check for a fresh copy.
@@ -153,12 +153,12 @@ async fn is_deserted(meta: &dyn Meta) -> Result<bool, Lost> {
 
 async fn find(
     shared: &Shared,
-    id: LifeId,
+    id: IncarnationId,
     mark: Option<&Mark>,
     previous: Option<Previous>,
     first: &mut usize,
 ) -> Result<Found, Lost> {
-    let database = &shared.world.database;
+    let database = &shared.environment.database;
     let ask = async |server| {
         let Some(meta) = database.connect_to(server, id).await? else { return Ok(None) };
         let connected = Connected(Some(meta.clone()));
@@ -169,7 +169,7 @@ async fn find(
         let has_lost_records = previous.is_some_and(|previous| commits < previous.commits);
         let standing = match mark {
             Some(mark) => mark.standing(&*meta).await?,
-            // Each life makes a commit when it joins.
+            // Each incarnation makes a commit when it joins.
             None if commits == 0 && database.servers() > 1 => Standing::Unaware,
             None => Standing::Current,
         };
@@ -180,7 +180,7 @@ async fn find(
     for server in (start..start + database.servers()).map(|it| it % database.servers()) {
         match ask(server).await {
             Ok(Some((connected, Standing::Current, false))) => {
-                // If this life fails, its server is the least likely to work.
+                // If this incarnation fails, its server is the least likely to work.
                 *first = server + 1;
                 return Ok(Found::Current(connected));
             }

@@ -12,7 +12,7 @@ use tokio::{
 use super::{assign, load::load};
 use crate::{
     meta::{Condition, Lost, Roster, ShardSet},
-    shared::{Course, Hold, Life, Shared},
+    shared::{Hold, Incarnation, Shared, StopPhase},
 };
 
 /// The pause before shards are loaded again that could not be loaded.
@@ -50,14 +50,14 @@ impl Wanted {
 }
 
 async fn next_roster(rosters: &mut watch::Receiver<std::sync::Arc<Roster>>) -> std::sync::Arc<Roster> {
-    // The life has the sender.
+    // The incarnation has the sender.
     let _ = rosters.changed().await;
     rosters.borrow_and_update().clone()
 }
 
 /// Claims and loads shards.
-pub(super) async fn take(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
-    let (mut rosters, mut wanted) = (life.roster.subscribe(), Wanted::default());
+pub(super) async fn take(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    let (mut rosters, mut wanted) = (incarnation.roster.subscribe(), Wanted::default());
     // The shards that are claimed, but not served yet.
     let mut unloaded = ShardSet::EMPTY;
     rosters.mark_changed();
@@ -71,8 +71,11 @@ pub(super) async fn take(shared: &Shared, life: &Life) -> Result<Infallible, Los
             let lacking = wanted.without(&state.served);
             lacking.iter().filter(is_free).filter(|shard| state.shards[shard.index()].is_none()).collect()
         };
-        if !free.is_empty() && *shared.course.borrow() == Course::Serving {
-            let claimed = life.meta.claim(free, LeaderEpoch(lowest_epoch(shared.world.clock.wall()))).await?;
+        if !free.is_empty() && *shared.stop_phase.borrow() == StopPhase::Serving {
+            let claimed = incarnation
+                .meta
+                .claim(free, LeaderEpoch(lowest_epoch(shared.environment.clock.wall())))
+                .await?;
             let mut state = shared.state.lock();
             for (shard, epoch) in claimed {
                 state.shards[shard.index()] = Some(Hold { epoch, tenure: None });
@@ -81,11 +84,11 @@ pub(super) async fn take(shared: &Shared, life: &Life) -> Result<Infallible, Los
         }
         let unwanted = unloaded.without(&wanted);
         if !unwanted.is_empty() {
-            release(shared, life, unwanted).await?;
+            release(shared, incarnation, unwanted).await?;
         }
         unloaded = unloaded.without(&unwanted);
         if !unloaded.is_empty() {
-            unloaded = load(shared, life, unloaded).await?;
+            unloaded = load(shared, incarnation, unloaded).await?;
         }
         if !unloaded.is_empty() {
             sleep(LOAD_PAUSE).await;
@@ -94,14 +97,16 @@ pub(super) async fn take(shared: &Shared, life: &Life) -> Result<Infallible, Los
 }
 
 /// Hands over shards after their pending batches are committed.
-pub(super) async fn hand_over(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
-    let (mut rosters, mut wanted) = (life.roster.subscribe(), Wanted::default());
+pub(super) async fn hand_over(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    let (mut rosters, mut wanted) = (incarnation.roster.subscribe(), Wanted::default());
     loop {
         let roster = next_roster(&mut rosters).await;
         let wanted = wanted.of(&roster, shared.options.node.id);
         let leaving = shared.state.lock().served.without(&wanted);
         // Without the bucket, pending uploads would not end, and the next owner might not be able to load the shards.
-        if leaving.is_empty() || (shared.bucket.is_failing() && *shared.course.borrow() == Course::Serving) {
+        if leaving.is_empty()
+            || (shared.bucket.is_failing() && *shared.stop_phase.borrow() == StopPhase::Serving)
+        {
             continue;
         }
         shared.end_tenures(&leaving);
@@ -110,7 +115,7 @@ pub(super) async fn hand_over(shared: &Shared, life: &Life) -> Result<Infallible
         let committed = || {
             shared.wait_for(|state| !state.intake.placed_bytes.keys().any(|shard| leaving.contains(*shard)))
         };
-        if *shared.course.borrow() == Course::Serving {
+        if *shared.stop_phase.borrow() == StopPhase::Serving {
             committed().await;
         } else if shared.unless_bucket_fails(committed()).await.is_none()
             && timeout(LAST_COMMIT_MAX, committed()).await.is_err()
@@ -120,19 +125,19 @@ pub(super) async fn hand_over(shared: &Shared, life: &Life) -> Result<Infallible
         }
         shared.state.lock().intake.is_hurried = false;
         shared.await_tenures(&leaving).await;
-        let moving = life.moving.write().await;
+        let moving = incarnation.moving.write().await;
         shared.unload(&leaving);
         drop(moving);
-        release(shared, life, leaving).await?;
+        release(shared, incarnation, leaving).await?;
     }
 }
 
-async fn release(shared: &Shared, life: &Life, shards: ShardSet) -> Result<(), Lost> {
-    life.meta.release(shards).await?;
+async fn release(shared: &Shared, incarnation: &Incarnation, shards: ShardSet) -> Result<(), Lost> {
+    incarnation.meta.release(shards).await?;
     let mut state = shared.state.lock();
     shards.iter().for_each(|shard| state.shards[shard.index()] = None);
     drop(state);
     shared.progress.notify_waiters();
-    shared.to_beat.notify_one();
+    shared.heartbeat_now.notify_one();
     Ok(())
 }

@@ -38,10 +38,10 @@ macro_rules! durably {
 }
 pub(super) use durably;
 
-/// Why the connections of a life are closed. `None` while they are open.
+/// Why the connections of an incarnation are closed. `None` while they are open.
 pub(super) type Ending = watch::Sender<Option<Lost>>;
 
-/// Closes all connections of a life. The first reason stays, and is returned.
+/// Closes all connections of an incarnation. The first reason stays, and is returned.
 pub(super) fn end(ending: &Ending, lost: Lost) -> Lost {
     ending.send_if_modified(|reason| reason.is_none() && reason.replace(lost.clone()).is_none());
     ending.borrow().clone().unwrap_or(lost)
@@ -54,7 +54,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects. The connection ends with the others of its life, and signals notifications to `hints`.
+    /// Connects. The connection ends with the others of its incarnation, and signals notifications to `hints`.
     pub(super) async fn open(address: &Address, ending: &Ending, hints: &Arc<Notify>) -> Result<Self, Error> {
         let (client, mut connection) = address.config.connect(address.tls.clone()).await?;
         let (ending, hints) = (ending.clone(), hints.clone());

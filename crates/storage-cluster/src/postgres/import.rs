@@ -13,7 +13,7 @@ use super::{
 use crate::{
     import::{Identity, Import, ImportError},
     meta::{Lost, Meta},
-    objects::LifeId,
+    objects::IncarnationId,
 };
 
 /// The time for the first change. It may have to delete millions of rows.
@@ -22,11 +22,14 @@ const BEGIN_MAX: Duration = Duration::from_secs(600);
 const REFUSED: &str = "OT002";
 
 impl Postgres {
-    /// Makes this life the only one, if the cluster is empty or has an interrupted import. The stores then use it.
-    pub(crate) async fn begin_import(&self, life: LifeId) -> Result<Arc<dyn Meta>, ImportError> {
-        let session = self.open_first_primary(life).await?;
-        let (me, node) = (life.0, Import::NODE_ID);
-        // The lock makes a joining broker wait until it can see the fact. A life without connections is over.
+    /// Makes this incarnation the only one, if the cluster is empty or has an interrupted import. The stores then use it.
+    pub(crate) async fn begin_import(
+        &self,
+        incarnation: IncarnationId,
+    ) -> Result<Arc<dyn Meta>, ImportError> {
+        let session = self.open_first_primary(incarnation).await?;
+        let (me, node) = (incarnation.0, Import::NODE_ID);
+        // The lock makes a joining broker wait until it can see the fact. An incarnation without connections is over.
         let begin = format!(
             "DO $$ DECLARE other int; content text; BEGIN
                  PERFORM {};
@@ -73,10 +76,10 @@ impl Postgres {
         Ok(session)
     }
 
-    /// Stores the identity, ends the life, and admits brokers.
+    /// Stores the identity, ends the incarnation, and admits brokers.
     pub(crate) async fn finish_import(
         &self,
-        life: LifeId,
+        incarnation: IncarnationId,
         identity: Identity,
     ) -> Result<(), StateStoreError> {
         let Identity { cluster_id, decoy_secret, next_producer_id, epoch } = identity;
@@ -92,8 +95,8 @@ impl Postgres {
             sql!("UPDATE counter SET value = greatest(value, $1) WHERE name = 'producer_ids'", next_producer_id),
             // The first claim of a shard adds one.
             sql!("UPDATE shard SET epoch = greatest(epoch, $1)", epoch.0),
-            sql!("DELETE FROM broker WHERE life = $1", life.0),
-            sql!("UPDATE life SET ended_at = now() WHERE life = $1", life.0),
+            sql!("DELETE FROM broker WHERE life = $1", incarnation.0),
+            sql!("UPDATE life SET ended_at = now() WHERE life = $1", incarnation.0),
         ])
         .await
     }

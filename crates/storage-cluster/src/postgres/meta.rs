@@ -21,7 +21,7 @@ use crate::{
         BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, Meta, ObjectRow, Roster, SegmentQuery,
         SegmentRow, ShardSet,
     },
-    objects::{LifeId, ObjectId},
+    objects::{IncarnationId, ObjectId},
 };
 
 /// Makes the other brokers read the roster soon.
@@ -37,7 +37,7 @@ impl Meta for Session {
                  INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
                  ON CONFLICT (node) DO NOTHING RETURNING life)
              INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify('ottla', '')::text",
-            self.life.0,
+            self.incarnation.0,
             node.id,
             node.zone.clone(),
             column(&node.endpoints, |it| it.listener.clone()),
@@ -52,14 +52,18 @@ impl Meta for Session {
         Ok(is_added)
     }
 
-    async fn beat(&self, condition: Condition) -> Result<(), Lost> {
-        let beat = sql!(
+    async fn heartbeat(&self, condition: Condition) -> Result<(), Lost> {
+        let heartbeat = sql!(
             "UPDATE broker SET beat = broker.beat + 1, condition = $2 FROM broker old WHERE broker.life = $1 AND old.life = $1
              RETURNING set_config('synchronous_commit', 'off', true), CASE WHEN old.condition <> $2 THEN pg_notify('ottla', '')::text END",
-            self.life.0,
+            self.incarnation.0,
             condition.name(),
         );
-        if self.call(&self.beats, beat).await?.is_empty() { Err(self.end(Lost::fenced())) } else { Ok(()) }
+        if self.call(&self.heartbeats, heartbeat).await?.is_empty() {
+            Err(self.end(Lost::fenced()))
+        } else {
+            Ok(())
+        }
     }
 
     async fn roster(&self) -> Result<Roster, Lost> {
@@ -72,13 +76,13 @@ impl Meta for Session {
              LEFT JOIN (SELECT array_agg(owner ORDER BY id), array_agg(epoch ORDER BY id) AS epochs FROM shard) shards ON place = 1
              ORDER BY node"
         );
-        let rows = self.call(&self.beats, query).await?;
+        let rows = self.call(&self.heartbeats, query).await?;
         let Some(first) = rows.first() else { return Ok(Roster::default()) };
         let (owners, epochs): (Vec<Option<i64>>, Vec<i32>) = (first.get(1), first.get(2));
         let shards = owners
             .into_iter()
             .zip(epochs)
-            .map(|(owner, epoch)| (owner.map(LifeId), LeaderEpoch(epoch)))
+            .map(|(owner, epoch)| (owner.map(IncarnationId), LeaderEpoch(epoch)))
             .collect();
         let brokers: Vec<_> = rows.iter().map(broker).collect();
         *self.nodes.lock() = column(&brokers, |row| row.node.id);
@@ -94,7 +98,7 @@ impl Meta for Session {
         }
     }
 
-    async fn fence(&self, life: LifeId, beat: i64) -> Result<bool, Lost> {
+    async fn fence(&self, incarnation: IncarnationId, heartbeat: i64) -> Result<bool, Lost> {
         // A backend that waits for the rest of a statement keeps its locks, and no time-out of the server ends that.
         let terminate = sql!(
             "SELECT pg_terminate_backend(pid) FROM pg_locks
@@ -102,22 +106,22 @@ impl Meta for Session {
                AND classid::bigint = $1::bigint >> 32 AND objid::bigint = $1 & 4294967295
                AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
                AND EXISTS (SELECT FROM broker WHERE life = $1 AND beat = $2)",
-            life.0,
-            beat,
+            incarnation.0,
+            heartbeat,
         );
         let delete = sql!(
             "WITH gone AS (DELETE FROM broker WHERE life = $1 AND beat = $2 RETURNING life)
              UPDATE life SET ended_at = now() FROM gone WHERE life.life = gone.life
              RETURNING set_config('synchronous_commit', 'off', true), pg_notify('ottla', '')::text",
-            life.0,
-            beat,
+            incarnation.0,
+            heartbeat,
         );
-        let statements = if life == self.life { vec![delete] } else { vec![terminate, delete] };
+        let statements = if incarnation == self.incarnation { vec![delete] } else { vec![terminate, delete] };
         let mut is_deleted = false;
         for statement in &statements {
-            is_deleted = match self.beats.query(statement).await {
+            is_deleted = match self.heartbeats.query(statement).await {
                 Ok(rows) => !rows.is_empty(),
-                // The lock was not free in time, or the brokers have different roles. The next beat tries again.
+                // The lock was not free in time, or the brokers have different roles. The next heartbeat tries again.
                 Err(error)
                     if error.as_db_error().and_then(DbError::parsed_severity) == Some(Severity::Error) =>
                 {
@@ -130,17 +134,17 @@ impl Meta for Session {
         Ok(is_deleted)
     }
 
-    async fn commits(&self, life: LifeId) -> Result<i64, Lost> {
-        let rows = self.read(sql!("SELECT commits FROM life WHERE life = $1", life.0)).await?;
+    async fn commits(&self, incarnation: IncarnationId) -> Result<i64, Lost> {
+        let rows = self.read(sql!("SELECT commits FROM life WHERE life = $1", incarnation.0)).await?;
         Ok(rows.first().map_or(0, |row| row.get(0)))
     }
 
-    async fn forget_other_lives(&self) -> Result<(), Lost> {
+    async fn forget_other_incarnations(&self) -> Result<(), Lost> {
         let statements = vec![
-            sql!("DELETE FROM broker WHERE life <> $1", self.life.0),
+            sql!("DELETE FROM broker WHERE life <> $1", self.incarnation.0),
             sql!(
                 "UPDATE life SET is_swept = true, ended_at = coalesce(ended_at, now()) WHERE life <> $1 AND NOT is_swept",
-                self.life.0
+                self.incarnation.0
             ),
             hint(),
         ];
@@ -170,7 +174,7 @@ impl Meta for Session {
         let claim = sql!(
             "UPDATE shard SET owner = $1, epoch = greatest(epoch + 1, $3) WHERE owner IS NULL AND get_bit($2::varbit, id) = 1
              RETURNING id, epoch",
-            self.life.0,
+            self.incarnation.0,
             shards,
             lowest.0,
         );
@@ -183,7 +187,7 @@ impl Meta for Session {
     async fn release(&self, shards: ShardSet) -> Result<(), Lost> {
         let free = sql!(
             "UPDATE shard SET owner = NULL WHERE owner = $1 AND get_bit($2::varbit, id) = 1",
-            self.life.0,
+            self.incarnation.0,
             shards
         );
         self.write_or_end(vec![free, hint()]).await.map(drop)
@@ -211,7 +215,7 @@ impl Meta for Session {
             "SELECT life, seq, level, size, written_at, shards, directory_len, directory, body IS NOT NULL FROM object
              WHERE (life, seq) > ($2, $3) AND bit_count(shards & $1::varbit) > 0 ORDER BY life, seq LIMIT 128",
             shards,
-            after.life.0,
+            after.incarnation.0,
             after.seq,
         );
         Ok(column(&self.read(query).await?, |row| ObjectRow {
@@ -227,7 +231,8 @@ impl Meta for Session {
     }
 
     async fn body(&self, object: ObjectId) -> Result<Option<Bytes>, Lost> {
-        let query = sql!("SELECT body FROM object WHERE life = $1 AND seq = $2", object.life.0, object.seq);
+        let query =
+            sql!("SELECT body FROM object WHERE life = $1 AND seq = $2", object.incarnation.0, object.seq);
         Ok(self.read(query).await?.first().and_then(|row| row.bytes(0)))
     }
 
@@ -273,7 +278,7 @@ impl Meta for Session {
              added AS (INSERT INTO object SELECT life, new.* FROM me,
                  unnest($2::bigint[], $3::smallint[], $4::bigint[], $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new)
              SELECT (SELECT value FROM counter WHERE name = 'topics'), ", durably!(), " FROM me"),
-            self.life,
+            self.incarnation,
             objects,
         );
         let rows = self.call(&self.commits, insert).await?;
@@ -310,7 +315,7 @@ impl Meta for Session {
             let text =
                 "INSERT INTO object SELECT $1, new.* FROM unnest($2::bigint[], $3::smallint[], $4::bigint[],
                         $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new";
-            insert_objects(text, self.life, &[object])
+            insert_objects(text, self.incarnation, &[object])
         }));
         statements.extend(segments.into_iter().flat_map(add_segment));
         // With a plain join, Postgres would read all segments of these logs, or of the cluster. OFFSET prevents that.
@@ -331,13 +336,14 @@ impl Meta for Session {
     }
 
     async fn drop_objects(&self, objects: Vec<ObjectId>, shards: ShardSet) -> Result<(), Lost> {
-        let (lives, seqs) = (|| column(&objects, |it| it.life.0), || column(&objects, |it| it.seq));
+        let (incarnations, seqs) =
+            (|| column(&objects, |it| it.incarnation.0), || column(&objects, |it| it.seq));
         let statements = vec![
             // Other brokers may drop the same objects. One order of locks avoids deadlocks.
             sql!(
                 "SELECT count(*) FROM (SELECT FROM object JOIN unnest($1::bigint[], $2::bigint[]) old(life, seq) USING (life, seq)
                  ORDER BY life, seq FOR UPDATE OF object) locked",
-                lives(),
+                incarnations(),
                 seqs(),
             ),
             sql!(
@@ -345,14 +351,14 @@ impl Meta for Session {
                      WHERE object.life = old.life AND object.seq = old.seq AND bit_count(shards & ~$3::varbit) = 0
                      RETURNING object.life, object.seq, body IS NULL AS is_in_bucket)
                  INSERT INTO dead SELECT life, seq FROM gone WHERE is_in_bucket ON CONFLICT DO NOTHING",
-                lives(),
+                incarnations(),
                 seqs(),
                 shards,
             ),
             sql!(
                 "UPDATE object SET shards = shards & ~$3::varbit FROM unnest($1::bigint[], $2::bigint[]) old(life, seq)
                  WHERE object.life = old.life AND object.seq = old.seq AND bit_count(shards & $3) > 0",
-                lives(),
+                incarnations(),
                 seqs(),
                 shards,
             ),
@@ -360,8 +366,8 @@ impl Meta for Session {
         self.write_or_end(statements).await.map(drop)
     }
 
-    async fn bury(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
-        self.write_or_end(vec![bury(&objects)]).await.map(drop)
+    async fn mark_dead(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
+        self.write_or_end(vec![mark_dead(&objects)]).await.map(drop)
     }
 
     async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost> {
@@ -375,29 +381,29 @@ impl Meta for Session {
     async fn forget_objects(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
         let delete = sql!(
             "DELETE FROM dead USING unnest($1::bigint[], $2::bigint[]) old(life, seq) WHERE dead.life = old.life AND dead.seq = old.seq",
-            column(&objects, |it| it.life.0),
+            column(&objects, |it| it.incarnation.0),
             column(&objects, |it| it.seq),
         );
         self.write_or_end(vec![delete]).await.map(drop)
     }
 
-    async fn unswept_life(&self, age: Duration) -> Result<Option<LifeId>, Lost> {
+    async fn unswept_incarnation(&self, age: Duration) -> Result<Option<IncarnationId>, Lost> {
         let query = sql!(
             "SELECT life FROM life WHERE NOT is_swept AND ended_at <= now() - make_interval(secs => $1) LIMIT 1",
             age.as_secs_f64(),
         );
-        Ok(self.read(query).await?.first().map(|row| LifeId(row.get(0))))
+        Ok(self.read(query).await?.first().map(|row| IncarnationId(row.get(0))))
     }
 
-    async fn mark_swept(&self, life: LifeId) -> Result<(), Lost> {
-        self.write_or_end(vec![sql!("UPDATE life SET is_swept = true WHERE life = $1", life.0)])
+    async fn mark_swept(&self, incarnation: IncarnationId) -> Result<(), Lost> {
+        self.write_or_end(vec![sql!("UPDATE life SET is_swept = true WHERE life = $1", incarnation.0)])
             .await
             .map(drop)
     }
 
     async fn purge(&self) -> Result<bool, Lost> {
         let statements = vec![
-            // Each broker has seen these deletions long ago, or reads all topics in a new life.
+            // Each broker has seen these deletions long ago, or reads all topics in a new incarnation.
             sql!("DELETE FROM topic WHERE deleted_at < now() - interval '1 day'"),
             sql!("DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days'"),
             sql!("DELETE FROM marker WHERE NOT EXISTS (SELECT FROM log WHERE id = marker.log)"),
@@ -457,10 +463,10 @@ impl Meta for Session {
     }
 }
 
-fn insert_objects(text: &'static str, life: LifeId, objects: &[ObjectRow]) -> Sql {
+fn insert_objects(text: &'static str, incarnation: IncarnationId, objects: &[ObjectRow]) -> Sql {
     sql!(
         text,
-        life.0,
+        incarnation.0,
         column(objects, |it| it.id.seq),
         column(objects, |it| i16::from(it.level)),
         column(objects, |it| i64::from(it.size)),
@@ -472,7 +478,7 @@ fn insert_objects(text: &'static str, life: LifeId, objects: &[ObjectRow]) -> Sq
     )
 }
 
-/// The log's row is locked by now. If the log is deleted, the segment gets no row, and is buried.
+/// The log's row is locked by now. If the log is deleted, the segment gets no row, and is marked for deletion.
 fn add_segment(row: SegmentRow) -> [Sql; 3] {
     let (log, size) = (row.log.0.cast_signed(), i64::from(row.size));
     [
@@ -490,7 +496,7 @@ fn add_segment(row: SegmentRow) -> [Sql; 3] {
             log,
             row.end.0,
             row.base.0,
-            row.object.life.0,
+            row.object.incarnation.0,
             row.object.seq,
             size,
             i64::from(row.directory_len),
@@ -501,17 +507,17 @@ fn add_segment(row: SegmentRow) -> [Sql; 3] {
             row.clean_end.map(|end| end.0),
             row.horizon.map(|time| time.0),
         ),
-        bury(&[row.object]),
+        mark_dead(&[row.object]),
     ]
 }
 
-fn bury(objects: &[ObjectId]) -> Sql {
+fn mark_dead(objects: &[ObjectId]) -> Sql {
     sql!(
         "INSERT INTO dead SELECT * FROM unnest($1::bigint[], $2::bigint[]) found(life, seq)
          WHERE NOT EXISTS (SELECT FROM object WHERE life = found.life AND seq = found.seq)
            AND NOT EXISTS (SELECT FROM segment WHERE life = found.life AND seq = found.seq)
          ON CONFLICT DO NOTHING",
-        column(objects, |it| it.life.0),
+        column(objects, |it| it.incarnation.0),
         column(objects, |it| it.seq),
     )
 }
@@ -523,9 +529,9 @@ fn broker(row: &Row) -> BrokerRow {
     let endpoints = listeners.into_iter().zip(hosts).zip(ports).map(endpoint).collect();
     let condition = Condition::ALL.into_iter().find(|it| it.name() == row.get::<_, &str>(10));
     BrokerRow {
-        life: LifeId(row.get(3)),
+        incarnation: IncarnationId(row.get(3)),
         node: Node { id: row.get(4), zone: row.get(5), endpoints },
-        beat: row.get(9),
+        heartbeat: row.get(9),
         condition: condition.unwrap_or(Condition::Normal),
         is_connected: row.get(11),
     }
@@ -535,7 +541,7 @@ fn versions(row: &Row) -> Versions {
     let values: Vec<i64> = row.get(0);
     let [security, settings, topics] =
         <[i64; 3]>::try_from(values).unwrap_or_default().map(i64::cast_unsigned);
-    Versions { life: 0, topics, settings, security }
+    Versions { incarnation: 0, topics, settings, security }
 }
 
 pub(super) fn log(row: &Row, column: usize) -> LogId {
@@ -543,7 +549,7 @@ pub(super) fn log(row: &Row, column: usize) -> LogId {
 }
 
 fn object(row: &Row, column: usize) -> ObjectId {
-    ObjectId { life: LifeId(row.get(column)), seq: row.get(column + 1) }
+    ObjectId { incarnation: IncarnationId(row.get(column)), seq: row.get(column + 1) }
 }
 
 /// A length that no object of this release reaches counts as 0. The object then reads as damaged, and allocates nothing.

@@ -4,8 +4,8 @@
 //! |---|---|
 //! | `url`, `password_file` | the connection settings, and TLS |
 //! | `connection` | one connection, and the statements for it |
-//! | `session` | the four connections of a life |
-//! | `writer` | the ordered, fenced changes of a life |
+//! | `session` | the four connections of an incarnation |
+//! | `writer` | the ordered, fenced changes of an incarnation |
 //! | `meta` | brokers, shards, logs and objects |
 //! | `turns` | the order of brokers that change settings at the same time |
 //! | `import` | the first and the last change of an import |
@@ -42,7 +42,7 @@ pub use self::url::PostgresUrlError;
 use self::{connection::Sql, session::Session, url::Target};
 use crate::{
     meta::{Database, Lost, Meta, first_primary},
-    objects::LifeId,
+    objects::IncarnationId,
 };
 
 /// A cluster's database, as one broker uses it. Clones share the connections.
@@ -69,7 +69,7 @@ pub struct ServerFacts {
 struct Link {
     target: Target,
     node_id: i32,
-    /// The connections of the life that has joined last.
+    /// The connections of the incarnation that has joined last.
     session: Mutex<Weak<Session>>,
     /// Counts the logs that this broker has created, to give them to the brokers in turn.
     created_logs: AtomicU64,
@@ -106,8 +106,8 @@ impl Postgres {
         })))
     }
 
-    async fn open_first_primary(&self, life: LifeId) -> Result<Arc<Session>, Lost> {
-        first_primary(self.servers(), |server| Session::open(self.0.clone(), server, life)).await
+    async fn open_first_primary(&self, incarnation: IncarnationId) -> Result<Arc<Session>, Lost> {
+        first_primary(self.servers(), |server| Session::open(self.0.clone(), server, incarnation)).await
     }
 
     /// Reads the settings and the size of the server that was connected last.
@@ -165,12 +165,16 @@ impl Database for Postgres {
         self.0.target.hosts()
     }
 
-    async fn connect_to(&self, server: usize, life: LifeId) -> Result<Option<Arc<dyn Meta>>, Lost> {
+    async fn connect_to(
+        &self,
+        server: usize,
+        incarnation: IncarnationId,
+    ) -> Result<Option<Arc<dyn Meta>>, Lost> {
         let named = |lost: Lost| match self.0.target.place(server) {
             (name, port) if self.servers() > 1 => Lost(format!("{name}:{port}: {lost}").into()),
             _ => lost,
         };
-        let Some(session) = Session::open(self.0.clone(), server, life).await.map_err(named)? else {
+        let Some(session) = Session::open(self.0.clone(), server, incarnation).await.map_err(named)? else {
             return Ok(None);
         };
         if !self.0.may_create {

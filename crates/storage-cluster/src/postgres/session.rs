@@ -1,6 +1,6 @@
-//! The connections of one life. They end together: at the first call that fails or takes too long.
+//! The connections of one incarnation. They end together: at the first call that fails or takes too long.
 //!
-//! Each one holds an advisory lock with the life's number. So other brokers see when all are gone, and can find the
+//! Each one holds an advisory lock with the incarnation's number. So other brokers see when all are gone, and can find the
 //! backends of a frozen broker.
 
 use std::{
@@ -24,7 +24,7 @@ use super::{
     url::Address,
     writer::{self, Job},
 };
-use crate::{meta::Lost, objects::LifeId};
+use crate::{meta::Lost, objects::IncarnationId};
 
 /// The version of the tables.
 const FORMAT: i64 = 1;
@@ -34,13 +34,13 @@ const OPEN_MAX: Duration = Duration::from_secs(10);
 /// The time limit for each call.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(20);
 
-/// The connections of a life.
+/// The connections of an incarnation.
 pub(super) struct Session {
-    pub(super) life: LifeId,
+    pub(super) incarnation: IncarnationId,
     pub(super) link: Arc<Link>,
     pub(super) this: Weak<Self>,
-    /// For beats and fencing. Nothing on it waits for the disk.
-    pub(super) beats: Connection,
+    /// For heartbeats and fencing. Nothing on it waits for the disk.
+    pub(super) heartbeats: Connection,
     /// For the acknowledgement of batches.
     pub(super) commits: Connection,
     reads: Connection,
@@ -53,12 +53,18 @@ pub(super) struct Session {
 
 impl Session {
     /// Connects to the first address of a host that takes writes. `None` if there are only standbys.
-    pub(super) async fn open(link: Arc<Link>, host: usize, life: LifeId) -> Result<Option<Arc<Self>>, Lost> {
+    pub(super) async fn open(
+        link: Arc<Link>,
+        host: usize,
+        incarnation: IncarnationId,
+    ) -> Result<Option<Arc<Self>>, Lost> {
         let mut outcome = Err(Lost("its name has no address".into()));
         for address in link.target.addresses(host).await.map_err(|why| Lost(why.into()))? {
             let (ending, hints) = (Ending::default(), Arc::default());
-            match open_connections(&address, &ending, &hints, life, link.may_create).await {
-                Ok(Some(connections)) => return Ok(Some(Self::new(link, life, connections, ending, hints))),
+            match open_connections(&address, &ending, &hints, incarnation, link.may_create).await {
+                Ok(Some(connections)) => {
+                    return Ok(Some(Self::new(link, incarnation, connections, ending, hints)));
+                }
                 Ok(None) => outcome = Ok(None),
                 Err(lost) => outcome = outcome.or(Err(lost)),
             }
@@ -69,20 +75,20 @@ impl Session {
 
     fn new(
         link: Arc<Link>,
-        life: LifeId,
+        incarnation: IncarnationId,
         connections: [Connection; 4],
         ending: Ending,
         hints: Arc<Notify>,
     ) -> Arc<Self> {
-        let [reads, beats, commits, writer] = connections;
+        let [reads, heartbeats, commits, writer] = connections;
         let (writes, jobs) = mpsc::unbounded_channel();
-        tokio::spawn(writer::run(writer, life, jobs, ending.clone()));
+        tokio::spawn(writer::run(writer, incarnation, jobs, ending.clone()));
         let nodes = Mutex::default();
         Arc::new_cyclic(|this| Self {
-            life,
+            incarnation,
             link,
             this: this.clone(),
-            beats,
+            heartbeats,
             commits,
             reads,
             writes,
@@ -104,7 +110,7 @@ impl Session {
         self.call(&self.reads, sql).await
     }
 
-    /// Runs statements as one change, if the life still has its row. Returns the rows of the last one. Changes take effect
+    /// Runs statements as one change, if the incarnation still has its row. Returns the rows of the last one. Changes take effect
     /// in the order of the calls, even if their futures are dropped.
     pub(super) fn write(
         &self,
@@ -119,7 +125,7 @@ impl Session {
         })
     }
 
-    /// Like [`write`](Self::write), for a change that the life cannot go on without.
+    /// Like [`write`](Self::write), for a change that the incarnation cannot go on without.
     pub(super) async fn write_or_end(&self, statements: Vec<Sql>) -> Result<Vec<Row>, Lost> {
         self.write(statements).await.map_err(|error| match error {
             StateStoreError::Refused(why) | StateStoreError::Failed(why) => self.end(Lost(why)),
@@ -140,7 +146,7 @@ impl Drop for Session {
 
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session").field("life", &self.life).finish_non_exhaustive()
+        f.debug_struct("Session").field("incarnation", &self.incarnation).finish_non_exhaustive()
     }
 }
 
@@ -148,12 +154,12 @@ pub(super) fn too_slow(limit: Duration) -> Lost {
     Lost(format!("it did not answer within {} s", limit.as_secs()).into())
 }
 
-/// The connections for reads, beats, commits and other changes. `None` if the server is a standby.
+/// The connections for reads, heartbeats, commits and other changes. `None` if the server is a standby.
 async fn open_connections(
     address: &Address,
     ending: &Ending,
     hints: &Arc<Notify>,
-    life: LifeId,
+    incarnation: IncarnationId,
     may_create: bool,
 ) -> Result<Option<[Connection; 4]>, Lost> {
     let connect = || Connection::open(address, ending, hints);
@@ -168,16 +174,16 @@ async fn open_connections(
     let setup = format!(
         "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off;
          SET idle_in_transaction_session_timeout = '2s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({})",
-        life.0
+        incarnation.0
     );
     let rest = async {
-        let (beats, commits, writes) = tokio::try_join!(connect(), connect(), connect())?;
-        let all = [reads, beats, commits, writes];
+        let (heartbeats, commits, writes) = tokio::try_join!(connect(), connect(), connect())?;
+        let all = [reads, heartbeats, commits, writes];
         refuse_pooler(&all).await?;
         try_join_all(all.iter().map(|connection| connection.client.batch_execute(&setup))).await?;
-        let [reads, beats, ..] = &all;
+        let [reads, heartbeats, ..] = &all;
         prepare_tables(reads, may_create).await?;
-        beats.client.batch_execute("SET lock_timeout = '1s'; LISTEN ottla").await?;
+        heartbeats.client.batch_execute("SET lock_timeout = '1s'; LISTEN ottla").await?;
         Ok(Some(all))
     };
     timeout(OPEN_MAX, rest).await.map_err(|_| too_slow(OPEN_MAX))?
@@ -223,7 +229,7 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
         if !may_create {
             return Err(Lost("it has no tables of Ottla".into()));
         }
-        // Several brokers may start at once. A lock with two keys is different from each life's.
+        // Several brokers may start at once. A lock with two keys is different from each incarnation's.
         let create = format!(
             "BEGIN; SELECT pg_advisory_xact_lock(0, 0);
              DO $create$ BEGIN

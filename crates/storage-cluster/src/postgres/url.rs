@@ -33,13 +33,13 @@ pub struct PostgresUrlError(String);
 pub(super) struct Target {
     config: Config,
     tls: ConfigBuilder<ClientConfig, WantsClientCert>,
-    /// Each new life reads these files again, because tokens and certificates rotate.
+    /// Each new incarnation reads these files again, because tokens and certificates rotate.
     password_file: Option<String>,
     certificate_file: Option<String>,
     key_file: Option<String>,
 }
 
-/// One address of a host. All connections of a life go to the same one.
+/// One address of a host. All connections of an incarnation go to the same one.
 pub(super) struct Address {
     pub(super) config: Config,
     pub(super) tls: MakeRustlsConnect,

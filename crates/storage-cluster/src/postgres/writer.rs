@@ -1,4 +1,4 @@
-//! Makes the changes of a life in order. All changes that wait share one transaction and one round trip.
+//! Makes the changes of an incarnation in order. All changes that wait share one transaction and one round trip.
 
 use std::pin::Pin;
 
@@ -17,7 +17,7 @@ use super::{
     connection::{Connection, Ending, Sql, durably, end, sql},
     session::{CALL_MAX, too_slow},
 };
-use crate::{meta::Lost, objects::LifeId};
+use crate::{meta::Lost, objects::IncarnationId};
 
 /// The most changes in one transaction.
 const JOBS_MAX: usize = 256;
@@ -41,13 +41,13 @@ enum Failure {
 /// Runs until the session ends. Jobs that remain then are dropped, which fails them.
 pub(super) async fn run(
     connection: Connection,
-    life: LifeId,
+    incarnation: IncarnationId,
     mut queue: mpsc::UnboundedReceiver<Job>,
     ending: Ending,
 ) {
     let mut jobs = Vec::new();
     while queue.recv_many(&mut jobs, JOBS_MAX).await > 0 {
-        let written = timeout(CALL_MAX, write(&connection, life, &mut jobs)).await;
+        let written = timeout(CALL_MAX, write(&connection, incarnation, &mut jobs)).await;
         if let Err(lost) = written.unwrap_or_else(|_| Err(too_slow(CALL_MAX))) {
             end(&ending, lost);
             return;
@@ -56,9 +56,9 @@ pub(super) async fn run(
 }
 
 /// Makes the changes together. If one is refused, makes each by itself.
-async fn write(connection: &Connection, life: LifeId, jobs: &mut Vec<Job>) -> Result<(), Lost> {
+async fn write(connection: &Connection, incarnation: IncarnationId, jobs: &mut Vec<Job>) -> Result<(), Lost> {
     if jobs.len() > 1 {
-        match transact(connection, life, jobs).await {
+        match transact(connection, incarnation, jobs).await {
             Ok(results) => {
                 jobs.drain(..).zip(results).for_each(|(job, rows)| drop(job.answer.send(Ok(rows))))
             }
@@ -70,7 +70,7 @@ async fn write(connection: &Connection, life: LifeId, jobs: &mut Vec<Job>) -> Re
     let mut attempts = 0;
     while let Some(job) = jobs.last() {
         attempts += 1;
-        let result = match transact(connection, life, std::slice::from_ref(job)).await {
+        let result = match transact(connection, incarnation, std::slice::from_ref(job)).await {
             Ok(mut results) => Ok(results.pop().unwrap_or_default()),
             Err(Failure::Lost(lost)) => return Err(lost),
             Err(Failure::Refused(error)) => match error.code() {
@@ -86,8 +86,12 @@ async fn write(connection: &Connection, life: LifeId, jobs: &mut Vec<Job>) -> Re
 }
 
 /// Runs jobs in one transaction, behind the fence. Returns the rows of each job's last statement.
-async fn transact(connection: &Connection, life: LifeId, jobs: &[Job]) -> Result<Vec<Vec<Row>>, Failure> {
-    let start = [sql!("BEGIN"), sql!(concat!("SELECT hold($1), ", durably!()), life.0)];
+async fn transact(
+    connection: &Connection,
+    incarnation: IncarnationId,
+    jobs: &[Job],
+) -> Result<Vec<Vec<Row>>, Failure> {
+    let start = [sql!("BEGIN"), sql!(concat!("SELECT hold($1), ", durably!()), incarnation.0)];
     let statements = || start.iter().chain(jobs.iter().flat_map(|job| &job.statements));
     let [commit, rollback] = [sql!("COMMIT"), sql!("ROLLBACK")];
     for sql in statements().chain([&commit, &rollback]) {

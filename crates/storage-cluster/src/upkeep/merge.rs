@@ -24,7 +24,7 @@ use crate::{
     log::fetch::FetchError,
     meta::{Lost, ObjectRow, SegmentRow},
     objects::ObjectId,
-    shared::{Life, Shared},
+    shared::{Incarnation, Shared},
 };
 
 /// The pause when there is nothing to merge, and when the index is filling up.
@@ -50,19 +50,19 @@ struct Download {
 type Spare = Mutex<Option<(BytesMut, Reservation)>>;
 
 /// Merges whatever is due.
-pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let (mut planner, spare) = (Planner::default(), Spare::default());
     // A damaged object must not keep the others from being merged.
     let (mut damaged, mut damaged_at) = (BTreeSet::new(), Instant::now());
     loop {
-        drop_unused(shared, life).await?;
+        drop_unused(shared, incarnation).await?;
         if damaged_at.elapsed() > DAMAGE_PAUSE {
             damaged.clear();
         }
         let (mut jobs, is_tight) = {
             let mut state = shared.state.lock();
             let age_max = i64::try_from(state.producer_expiration.as_millis()).unwrap_or(i64::MAX);
-            state.producers.expire(shared.world.clock.wall(), age_max);
+            state.producers.expire(shared.environment.clock.wall(), age_max);
             let index_bytes = state.runs * RUN_BYTES + state.producers.bytes();
             shared
                 .cache
@@ -78,8 +78,9 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
             }
             job.runs.retain(is_intact);
         }
-        let merges =
-            Vec::from_iter(jobs.into_iter().map(|job| as_own_holder(merge(shared, life, job, &spare))));
+        let merges = Vec::from_iter(
+            jobs.into_iter().map(|job| as_own_holder(merge(shared, incarnation, job, &spare))),
+        );
         let mut outcomes = stream::iter(merges).buffer_unordered(shared.limits.merges);
         let mut has_merged = false;
         while let Some(outcome) = outcomes.next().await {
@@ -103,8 +104,14 @@ pub(super) async fn keep_merging(shared: &Shared, life: &Life) -> Result<Infalli
 }
 
 /// Runs a job. Returns whether its object was saved.
-async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<bool, FetchError> {
-    let (mut runs, mut logs, mut written_at) = (job.runs, Vec::<Snapshot>::new(), shared.world.clock.wall());
+async fn merge(
+    shared: &Shared,
+    incarnation: &Incarnation,
+    job: Job,
+    spare: &Spare,
+) -> Result<bool, FetchError> {
+    let (mut runs, mut logs, mut written_at) =
+        (job.runs, Vec::<Snapshot>::new(), shared.environment.clock.wall());
     // A round of compaction can take long. So a job does not wait for its memory, and gets smaller instead.
     let (room, mut wanted) = (shared.merging.total().saturating_sub(shared.cleaning.reserved()), 0);
     let fits = |(_, placed): &&(LogId, Placed)| {
@@ -155,7 +162,7 @@ async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<
     }
     let (Some(&(log, first)), Some(&(_, last))) = (runs.first(), runs.last()) else { return Ok(false) };
     // While the bucket fails, the jobs that need none must have their turn.
-    let gathering = gather(shared, life, &runs, buffer);
+    let gathering = gather(shared, incarnation, &runs, buffer);
     let bytes =
         if job.is_inline { Some(gathering.await) } else { shared.unless_bucket_fails(gathering).await };
     let Some(bytes) = bytes.transpose()? else { return Ok(false) };
@@ -163,10 +170,10 @@ async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<
         let at = directory.size() as usize;
         directory.push_checked(*log, placed.run, &bytes[at..at + placed.run.len as usize]);
     }
-    let (id, encoded, size) = (life.new_object(), directory.encode(), directory.size());
+    let (id, encoded, size) = (incarnation.new_object(), directory.encode(), directory.size());
     let upload = || shared.bucket.put(id, [bytes.clone()].into_iter(), &encoded);
     if !job.is_inline && shared.unless_bucket_fails(upload()).await.is_none() {
-        life.meta.bury(vec![id]).await?;
+        incarnation.meta.mark_dead(vec![id]).await?;
         return Ok(false);
     }
 
@@ -181,7 +188,7 @@ async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<
             size,
             directory_len,
             max_time: runs.iter().map(|(_, placed)| placed.run.max_time).max().unwrap_or(TimestampMs::NONE),
-            written_at: shared.world.clock.wall(),
+            written_at: shared.environment.clock.wall(),
             has_aborted: !directory.aborted.is_empty(),
             oldest_at: written_at,
             clean_end: None,
@@ -202,12 +209,12 @@ async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<
         };
         Addition::Merged(row, directory)
     };
-    let is_saved = save(shared, life, logs, Some(addition)).await?;
+    let is_saved = save(shared, incarnation, logs, Some(addition)).await?;
     *spare.lock() = bytes.try_into_mut().ok().zip(memory).filter(|_| may_keep);
     if is_saved {
         shared.state.lock().metrics.merged_bytes += u64::from(size);
     } else if !job.is_inline {
-        life.meta.bury(vec![id]).await?;
+        incarnation.meta.mark_dead(vec![id]).await?;
     }
     Ok(is_saved)
 }
@@ -215,7 +222,7 @@ async fn merge(shared: &Shared, life: &Life, job: Job, spare: &Spare) -> Result<
 /// The checked bytes of these runs, one after the other.
 async fn gather(
     shared: &Shared,
-    life: &Life,
+    incarnation: &Incarnation,
     runs: &[(LogId, Placed)],
     mut bytes: BytesMut,
 ) -> Result<Bytes, FetchError> {
@@ -247,7 +254,7 @@ async fn gather(
     let downloads = downloads.into_iter().map(|download| async move {
         let memory = shared.bucket.reserve(download.range.len()).await;
         let Placed { object, is_inline, .. } = download.first;
-        let part = shared.download(life, object, is_inline, download.range.clone()).await;
+        let part = shared.download(incarnation, object, is_inline, download.range.clone()).await;
         (download, part, memory)
     });
     let mut parts = stream::iter(Vec::from_iter(downloads.map(as_own_holder))).buffer_unordered(DOWNLOADS);

@@ -23,16 +23,16 @@ use ottla_storage::as_own_holder;
 
 use crate::{
     meta::Lost,
-    shared::{Life, Shared},
+    shared::{Incarnation, Shared},
 };
 
-/// Runs all upkeep until the life ends.
-pub(crate) async fn run(shared: &Arc<Shared>, life: &Life) -> Result<Infallible, Lost> {
+/// Runs all upkeep until the incarnation ends.
+pub(crate) async fn run(shared: &Arc<Shared>, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     tokio::select! {
         biased;
-        lost = as_own_holder(merge::keep_merging(shared, life)) => lost,
-        lost = as_own_holder(retention::keep_retention(shared, life)) => lost,
-        lost = as_own_holder(compact::keep_compacting(shared, life)) => lost,
-        lost = as_own_holder(sweep::keep_sweeping(shared, life)) => lost,
+        lost = as_own_holder(merge::keep_merging(shared, incarnation)) => lost,
+        lost = as_own_holder(retention::keep_retention(shared, incarnation)) => lost,
+        lost = as_own_holder(compact::keep_compacting(shared, incarnation)) => lost,
+        lost = as_own_holder(sweep::keep_sweeping(shared, incarnation)) => lost,
     }
 }

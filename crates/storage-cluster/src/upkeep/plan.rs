@@ -77,7 +77,7 @@ impl Planner {
         let input = MergeInput {
             shared,
             state,
-            now: shared.world.clock.wall(),
+            now: shared.environment.clock.wall(),
             is_tight: state.runs > shared.limits.runs / 2,
         };
         if shared.bucket.is_failing() {

@@ -11,7 +11,7 @@ use crate::{
     content::Content,
     log::ClusterLog,
     meta::{Lost, SegmentQuery},
-    shared::{Life, Shared},
+    shared::{Incarnation, Shared},
 };
 
 /// How many logs one round looks at, and how many segments of each.
@@ -76,19 +76,22 @@ impl Limit {
 }
 
 /// Applies the retention settings of all logs that this broker serves, again and again.
-pub(super) async fn keep_retention(shared: &Arc<Shared>, life: &Life) -> Result<Infallible, Lost> {
+pub(super) async fn keep_retention(
+    shared: &Arc<Shared>,
+    incarnation: &Incarnation,
+) -> Result<Infallible, Lost> {
     loop {
         sleep(shared.options.retention_interval).await;
         let mut logs = Vec::from_iter(shared.state.lock().logs.keys().copied());
         while !logs.is_empty() {
             let some = logs.split_off(logs.len().saturating_sub(LOGS_AT_ONCE));
-            logs.extend(expire(shared, life, &some).await?);
+            logs.extend(expire(shared, incarnation, &some).await?);
         }
     }
 }
 
 /// Deletes expired records of these logs. Returns those that may have more.
-async fn expire(shared: &Arc<Shared>, life: &Life, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
+async fn expire(shared: &Arc<Shared>, incarnation: &Incarnation, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
     let now = shared.retention_clock.lock().now();
     let (mut limits, mut queries) = (Vec::new(), Vec::new());
     {
@@ -103,8 +106,11 @@ async fn expire(shared: &Arc<Shared>, life: &Life, logs: &[LogId]) -> Result<Vec
             }
         }
     }
-    let segments =
-        if queries.is_empty() { Vec::new() } else { life.meta.segments(&queries, SEGMENTS_AT_ONCE).await? };
+    let segments = if queries.is_empty() {
+        Vec::new()
+    } else {
+        incarnation.meta.segments(&queries, SEGMENTS_AT_ONCE).await?
+    };
     let mut moves = Vec::new();
     {
         let state = shared.state.lock();
@@ -146,7 +152,7 @@ async fn expire(shared: &Arc<Shared>, life: &Life, logs: &[LogId]) -> Result<Vec
     }
     let in_segments = snapshots.iter().filter(|snapshot| snapshot.row.start < snapshot.row.cut);
     let unfinished = in_segments.map(|snapshot| snapshot.row.id).collect();
-    let is_saved = !snapshots.is_empty() && save(shared, life, snapshots, None).await?;
+    let is_saved = !snapshots.is_empty() && save(shared, incarnation, snapshots, None).await?;
     for (log, offsets) in deleted.into_iter().filter(|_| is_saved) {
         let cause = log.opened.settings.lock().retention_names();
         log_deletion(&log.name(), offsets, cause);
@@ -160,9 +166,12 @@ pub(crate) async fn delete_records(
     log: LogId,
     offset: Offset,
 ) -> Result<Offset, AppendError> {
-    let (life, snapshot) = {
+    let (incarnation, snapshot) = {
         let state = shared.state.lock();
-        (state.epoch(log).and(state.life.clone()).ok_or(AppendError::Moved)?, Snapshot::of(&state, log))
+        (
+            state.epoch(log).and(state.incarnation.clone()).ok_or(AppendError::Moved)?,
+            Snapshot::of(&state, log),
+        )
     };
     let Some(mut snapshot) = snapshot else { return Ok(Offset::ZERO) };
     let (before, start) = (snapshot.row.start, offset.clamp(snapshot.row.start, snapshot.row.state_end));
@@ -170,7 +179,7 @@ pub(crate) async fn delete_records(
     if start == before {
         return Ok(start);
     }
-    match save(shared, &life, vec![snapshot], None).await {
+    match save(shared, &incarnation, vec![snapshot], None).await {
         Ok(true) => {
             let name = shared.state.lock().opened.get(&log).map(|opened| opened.settings.lock().name.clone());
             log_deletion(&name.unwrap_or_default(), before..start, "a client's request");
@@ -178,8 +187,8 @@ pub(crate) async fn delete_records(
         }
         Ok(false) => Err(AppendError::Moved),
         Err(_) => {
-            // The row may differ from the memory now, so the life must end.
-            life.meta.close();
+            // The row may differ from the memory now, so the incarnation must end.
+            incarnation.meta.close();
             Err(AppendError::Moved)
         }
     }

@@ -9,7 +9,7 @@ use crate::{
     content::Placed,
     format::{Directory, LogState},
     meta::{Change, LogRow, Lost, ObjectRow, SegmentRow},
-    shared::{Life, Shared, StorageState},
+    shared::{Incarnation, Shared, StorageState},
 };
 
 /// How many objects one statement drops.
@@ -55,7 +55,7 @@ pub(super) enum Addition {
 /// Stores logs, and an object with some of their runs. Returns `false`, and changes nothing, if one of them has moved.
 pub(super) async fn save(
     shared: &Shared,
-    life: &Life,
+    incarnation: &Incarnation,
     logs: Vec<Snapshot>,
     addition: Option<Addition>,
 ) -> Result<bool, Lost> {
@@ -63,7 +63,7 @@ pub(super) async fn save(
         state.logs.get(&log.row.id).is_none_or(|content| content.end >= log.next)
     };
     shared.wait_for(|state| logs.iter().all(|log| !log.is_current(state) || is_committed(state, log))).await;
-    let _staying = life.moving.read().await;
+    let _staying = incarnation.moving.read().await;
     let number = {
         let mut state = shared.state.lock();
         if !logs.iter().all(|log| log.is_current(&state)) {
@@ -86,11 +86,11 @@ pub(super) async fn save(
         }
         None => {}
     }
-    let mut existing = life.meta.change(change).await?;
+    let mut existing = incarnation.meta.change(change).await?;
     existing.sort_unstable();
 
     let mut state = shared.state.lock();
-    // A handover has not dropped the logs yet, but the end of the life has.
+    // A handover has not dropped the logs yet, but the end of the incarnation has.
     let is_loaded = |state: &StorageState, log: &Snapshot| {
         state.shards[Shard::of_log(log.row.id).index()].as_ref().is_some_and(|hold| hold.epoch == log.epoch)
     };
@@ -128,9 +128,9 @@ pub(super) async fn save(
 }
 
 /// Tells the database which objects this broker's shards no longer need.
-pub(super) async fn drop_unused(shared: &Shared, life: &Life) -> Result<(), Lost> {
+pub(super) async fn drop_unused(shared: &Shared, incarnation: &Incarnation) -> Result<(), Lost> {
     loop {
-        let _staying = life.moving.read().await;
+        let _staying = incarnation.moving.read().await;
         let (unused, shards) = {
             let mut state = shared.state.lock();
             let unused = state.objects.extract_if(.., |_, object| object.runs == 0).take(DROPS_AT_ONCE);
@@ -139,6 +139,6 @@ pub(super) async fn drop_unused(shared: &Shared, life: &Life) -> Result<(), Lost
         if unused.is_empty() {
             return Ok(());
         }
-        life.meta.drop_objects(unused, shards).await?;
+        incarnation.meta.drop_objects(unused, shards).await?;
     }
 }

@@ -10,8 +10,8 @@ use tokio::time::sleep;
 use crate::{
     membership::mark,
     meta::Lost,
-    objects::{LifeId, ObjectId},
-    shared::{Life, Shared},
+    objects::{IncarnationId, ObjectId},
+    shared::{Incarnation, Shared},
 };
 
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -22,18 +22,18 @@ const ATTEMPTS: usize = 2;
 const BYTES_PER_DELETION: usize = 4000;
 
 /// Deletes what is due, again and again.
-pub(super) async fn keep_sweeping(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+pub(super) async fn keep_sweeping(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let delay = shared.options.deletion_delay;
-    // The life whose objects are being listed, with the last key so far.
+    // The incarnation whose objects are being listed, with the last key so far.
     let mut listing = None;
     loop {
         let mut has_more = false;
         if shared.state.lock().epoch(LogId(0)).is_some() {
-            has_more = life.meta.purge().await? | delete_dead(shared, life).await?;
+            has_more = incarnation.meta.purge().await? | delete_dead(shared, incarnation).await?;
             if listing.is_none() {
-                listing = life.meta.unswept_life(delay).await?.map(|ended| (ended, None));
+                listing = incarnation.meta.unswept_incarnation(delay).await?.map(|ended| (ended, None));
             }
-            has_more |= find_orphans(shared, life, &mut listing).await?;
+            has_more |= find_orphans(shared, incarnation, &mut listing).await?;
         }
         if !has_more {
             sleep((delay / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
@@ -42,10 +42,10 @@ pub(super) async fn keep_sweeping(shared: &Shared, life: &Life) -> Result<Infall
 }
 
 /// Deletes some dead objects, and then their rows. Returns whether it deleted any.
-async fn delete_dead(shared: &Shared, life: &Life) -> Result<bool, Lost> {
-    let dead = life.meta.dead_objects(shared.options.deletion_delay).await?;
+async fn delete_dead(shared: &Shared, incarnation: &Incarnation) -> Result<bool, Lost> {
+    let dead = incarnation.meta.dead_objects(shared.options.deletion_delay).await?;
     let delete = || shared.bucket.objects.delete(dead.iter().map(|object| object.key()).collect());
-    if dead.is_empty() || !mark::is_confirmed(shared, life).await? {
+    if dead.is_empty() || !mark::is_confirmed(shared, incarnation).await? {
         return Ok(false);
     }
     if let Err(error) =
@@ -55,15 +55,15 @@ async fn delete_dead(shared: &Shared, life: &Life) -> Result<bool, Lost> {
         return Ok(false);
     }
     shared.state.lock().metrics.deleted_objects += dead.len() as u64;
-    life.meta.forget_objects(dead).await?;
+    incarnation.meta.forget_objects(dead).await?;
     Ok(true)
 }
 
-/// Lists some objects of a life that has ended, and buries those that never got a row. Returns whether it got further.
+/// Marks some orphaned uploads of a dead incarnation for deletion: those that never got a row. Returns whether it made progress.
 async fn find_orphans(
     shared: &Shared,
-    life: &Life,
-    listing: &mut Option<(LifeId, Option<String>)>,
+    incarnation: &Incarnation,
+    listing: &mut Option<(IncarnationId, Option<String>)>,
 ) -> Result<bool, Lost> {
     let Some((ended, after)) = listing else { return Ok(false) };
     let prefix = ended.prefix();
@@ -74,10 +74,10 @@ async fn find_orphans(
     else {
         return Ok(false);
     };
-    life.meta.bury(keys.iter().filter_map(|key| ObjectId::of_key(*ended, key)).collect()).await?;
+    incarnation.meta.mark_dead(keys.iter().filter_map(|key| ObjectId::of_key(*ended, key)).collect()).await?;
     *after = keys.pop();
     if after.is_none() {
-        life.meta.mark_swept(*ended).await?;
+        incarnation.meta.mark_swept(*ended).await?;
         *listing = None;
     }
     Ok(true)

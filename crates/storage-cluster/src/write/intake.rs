@@ -105,7 +105,7 @@ impl Intake {
         }
     }
 
-    /// Drops all batches, at the end of a life.
+    /// Drops all batches, at the end of an incarnation.
     pub(crate) fn clear(&mut self) {
         let old = std::mem::replace(self, Self::new(0));
         (self.allowance, self.refusals) = (old.allowance, old.refusals);

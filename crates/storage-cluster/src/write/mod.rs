@@ -7,7 +7,7 @@
 //!
 //! `transactions` verifies the first batch of a transaction in a log, and writes the markers.
 //!
-//! Invariant: a batch that has its offsets is committed, unless the life ends. So nothing is ever undone.
+//! Invariant: a batch that has its offsets is committed, unless the incarnation ends. So nothing is ever undone.
 
 mod allowance;
 mod intake;

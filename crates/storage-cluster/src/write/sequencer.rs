@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     content::Content,
-    shared::{Course, Opened, Shared, StorageState},
+    shared::{Opened, Shared, StopPhase, StorageState},
 };
 
 /// A batch that has no offsets yet.
@@ -95,9 +95,9 @@ impl Shared {
         append: &mut Append,
     ) -> Result<(Appended, Offset), AppendError> {
         let (log, header) = (append.log, append.header);
-        let epoch = state.epoch(log).ok_or_else(|| match *self.course.borrow() {
-            Course::Serving | Course::Leaving => AppendError::Moved,
-            Course::Closing | Course::Closed => AppendError::Failed("it was shut down".into()),
+        let epoch = state.epoch(log).ok_or_else(|| match *self.stop_phase.borrow() {
+            StopPhase::Serving | StopPhase::Leaving => AppendError::Moved,
+            StopPhase::Closing | StopPhase::Closed => AppendError::Failed("it was shut down".into()),
         })?;
         let content = state.logs.entry(log).or_insert_with(Content::empty);
         let (base_offset, log_start) = (content.next, content.start);
@@ -118,7 +118,7 @@ impl Shared {
         let header = BatchHeader { base_offset, leader_epoch: epoch, ..header };
         if sender.is_some() {
             let _stays =
-                state.producers.apply(log, &header, base_offset, append_time, self.world.clock.wall());
+                state.producers.apply(log, &header, base_offset, append_time, self.environment.clock.wall());
         }
         state.producers.follow_transaction(log, &header);
         state.forgotten_producers += state.producers.forget_excess() as u64;

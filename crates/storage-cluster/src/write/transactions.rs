@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::{
     meta::{Lost, MarkerRow},
-    shared::{Life, Shared},
+    shared::{Incarnation, Shared},
 };
 
 /// How often a broker with open transactions looks for markers.
@@ -26,7 +26,10 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 const BUSY_ROUNDS: u32 = 100;
 
 /// Verifies parked batches, and writes markers.
-pub(crate) async fn follow_transactions(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+pub(crate) async fn follow_transactions(
+    shared: &Shared,
+    incarnation: &Incarnation,
+) -> Result<Infallible, Lost> {
     // The markers that are being appended, by the numbers of their rows.
     let mut appending: BTreeMap<i64, Ticket> = BTreeMap::new();
     let mut idle_rounds = BUSY_ROUNDS * 25;
@@ -45,28 +48,28 @@ pub(crate) async fn follow_transactions(shared: &Shared, life: &Life) -> Result<
             None => true,
         });
         if !written.is_empty() {
-            life.meta.markers_written(written).await?;
+            incarnation.meta.markers_written(written).await?;
         }
         // A shard must not leave and return between the question and the append: the answer could be outdated.
-        let _staying = life.moving.read().await;
+        let _staying = incarnation.moving.read().await;
         let shards = shared.state.lock().served;
-        for row in life.meta.markers(shards).await? {
+        for row in incarnation.meta.markers(shards).await? {
             appending.entry(row.number).or_insert_with(|| append_marker(shared, &row));
         }
-        let has_parked = admit_parked(shared, life).await?;
+        let has_parked = admit_parked(shared, incarnation).await?;
         idle_rounds =
             if has_parked || !appending.is_empty() { 0 } else { (idle_rounds + 1).min(BUSY_ROUNDS * 25) };
     }
 }
 
 fn append_marker(shared: &Shared, row: &MarkerRow) -> Ticket {
-    let bytes = row.marker.to_batch(shared.world.clock.wall(), 0);
+    let bytes = row.marker.to_batch(shared.environment.clock.wall(), 0);
     let header = BatchHeader::parse(&bytes).expect("a marker is a batch");
     shared.append(None, row.log, None, &Produced { bytes, header, stamp: Stamp::Keep })
 }
 
 /// Asks the database about the parked batches, and appends or refuses them. Returns whether there were any.
-async fn admit_parked(shared: &Shared, life: &Life) -> Result<bool, Lost> {
+async fn admit_parked(shared: &Shared, incarnation: &Incarnation) -> Result<bool, Lost> {
     let (logs, mut writers) = {
         let mut state = shared.state.lock();
         let logs = mem::take(&mut state.intake.parked);
@@ -85,7 +88,7 @@ async fn admit_parked(shared: &Shared, life: &Life) -> Result<bool, Lost> {
     writers.sort_by_key(key);
     writers.dedup();
     let answers: BTreeMap<_, _> =
-        writers.iter().map(key).zip(life.meta.admissions(&writers).await?).collect();
+        writers.iter().map(key).zip(incarnation.meta.admissions(&writers).await?).collect();
 
     let mut state = shared.state.lock();
     for (log, mut asked) in logs {

@@ -18,7 +18,7 @@ use crate::{
     format::{Directory, Note, Run},
     meta::{Lost, ObjectRow},
     rope::Rope,
-    shared::{Life, Shared, StorageState},
+    shared::{Incarnation, Shared, StorageState},
 };
 
 /// How many uploads run at a time.
@@ -45,7 +45,7 @@ pub(super) struct Sealed {
 }
 
 /// Uploads the large lane when it is full or old enough. Hands the objects on in order.
-pub(crate) async fn upload_objects(shared: &Shared, life: &Life) -> Infallible {
+pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -> Infallible {
     let mut uploads = FuturesOrdered::new();
     loop {
         let due = (uploads.len() < UPLOADS_MAX).then(|| next_upload(shared, uploads.is_empty())).flatten();
@@ -59,7 +59,7 @@ pub(crate) async fn upload_objects(shared: &Shared, life: &Life) -> Infallible {
                 // A later batch may have put it off.
                 if next_upload(shared, uploads.is_empty()).is_some_and(|due| due <= Instant::now()) {
                     let lane = shared.state.lock().intake.large.pop_front();
-                    uploads.extend(lane.map(|lane| upload(shared, seal(shared, life, lane))));
+                    uploads.extend(lane.map(|lane| upload(shared, seal(shared, incarnation, lane))));
                 }
             }
             () = shared.to_upload.notified() => {}
@@ -89,7 +89,7 @@ async fn upload(shared: &Shared, mut sealed: Sealed) -> Sealed {
 }
 
 /// Commits the small lane and the finished uploads, one statement at a time.
-pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infallible, Lost> {
+pub(crate) async fn commit_objects(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     loop {
         shared.to_commit.notified().await;
         let began = Instant::now();
@@ -99,7 +99,7 @@ pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infal
         };
         // A log's small batches are older than its uploads.
         let inline = into_rows(small).into_iter().map(|lane| {
-            let mut sealed = seal(shared, life, lane);
+            let mut sealed = seal(shared, incarnation, lane);
             sealed.row.body = sealed.batches.extract(0..sealed.batches.len());
             sealed
         });
@@ -109,9 +109,9 @@ pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infal
             continue;
         }
         let rows = Vec::from_iter(objects.iter().map(|sealed| sealed.row.clone()));
-        let (_, topics_version) = life.commit(&rows).await?;
+        let (_, topics_version) = incarnation.commit(&rows).await?;
         drop(rows);
-        drop_deleted_logs(shared, life, &objects, topics_version).await?;
+        drop_deleted_logs(shared, incarnation, &objects, topics_version).await?;
         for sealed in &objects {
             shared.cache.add_fresh(sealed.row.id, sealed.batches.clone());
         }
@@ -135,7 +135,7 @@ pub(crate) async fn commit_objects(shared: &Shared, life: &Life) -> Result<Infal
 /// and would expect its records in the new one. This asks the database only if topics have changed.
 async fn drop_deleted_logs(
     shared: &Shared,
-    life: &Life,
+    incarnation: &Incarnation,
     objects: &[Sealed],
     topics_version: u64,
 ) -> Result<(), Lost> {
@@ -151,7 +151,7 @@ async fn drop_deleted_logs(
         }
     }
     if !unsure.is_empty() {
-        for log in life.meta.missing_logs(&unsure).await? {
+        for log in incarnation.meta.missing_logs(&unsure).await? {
             shared.state.lock().delete_log(log);
         }
     }
@@ -171,7 +171,7 @@ fn into_rows(mut lane: Lane) -> Vec<Lane> {
 }
 
 /// Makes an object of a lane.
-fn seal(shared: &Shared, life: &Life, mut lane: Lane) -> Sealed {
+fn seal(shared: &Shared, incarnation: &Incarnation, mut lane: Lane) -> Sealed {
     let memory = lane.memory();
     lane.batches.sort_by_key(|batch| batch.log);
     let (mut directory, mut traffic) =
@@ -195,10 +195,10 @@ fn seal(shared: &Shared, life: &Life, mut lane: Lane) -> Sealed {
     }
     let encoded = directory.encode();
     let row = ObjectRow {
-        id: life.new_object(),
+        id: incarnation.new_object(),
         level: 0,
         size: directory.size(),
-        written_at: shared.world.clock.wall(),
+        written_at: shared.environment.clock.wall(),
         shards: directory.runs.iter().map(|(log, _)| Shard::of_log(*log)).collect(),
         directory_len: encoded.len() as u32,
         directory: Some(encoded),

@@ -121,7 +121,7 @@ async fn merged_expired_deleted_and_orphaned_objects_leave_the_bucket() {
 
     let ended = site.join(2).await;
     s3.put(&ended.id(1).key(), vec!["an orphan".into()]).await.unwrap();
-    ended.meta.fence(ended.life, 0).await.unwrap();
+    ended.meta.fence(ended.incarnation, 0).await.unwrap();
     assert!(within(PATIENCE, async || served(&store) == 1024).await, "all shards");
     store.topics().mark_deleting(topic(2, 1).id).await.unwrap();
     store.delete_log(&doomed).await.unwrap();

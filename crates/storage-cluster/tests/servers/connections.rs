@@ -3,7 +3,7 @@
 use std::{net::TcpListener, time::Duration};
 
 use ottla_storage::{SettingStore, SettingsOwner, TopicStore};
-use ottla_storage_cluster::{Postgres, meta::Database, objects::LifeId};
+use ottla_storage_cluster::{Postgres, meta::Database, objects::IncarnationId};
 use ottla_storage_memory::conformance::topic;
 use ottla_testing::{Direction, Proxy};
 use ottla_testing_internal::servers::PostgresServer;
@@ -11,7 +11,12 @@ use ottla_testing_internal::servers::PostgresServer;
 use super::site::{AUTHORITY, Member, POSTGRES, Site, in_time};
 
 async fn connect(url: &str) -> Result<(), String> {
-    Postgres::new(url, None, 1).unwrap().connect(LifeId(1)).await.map(drop).map_err(|lost| lost.to_string())
+    Postgres::new(url, None, 1)
+        .unwrap()
+        .connect(IncarnationId(1))
+        .await
+        .map(drop)
+        .map_err(|lost| lost.to_string())
 }
 
 #[tokio::test]
@@ -58,7 +63,7 @@ async fn a_host_that_accepts_and_hangs_is_passed_over() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn each_life_reads_the_password_and_the_certificate_again() {
+async fn each_incarnation_reads_the_password_and_the_certificate_again() {
     let (site, directory) = (Site::new(), tempfile::tempdir().unwrap());
     let file = directory.path().join("secret");
     POSTGRES.sql("postgres", "CREATE USER certified IN ROLE ottla");
@@ -80,11 +85,11 @@ async fn each_life_reads_the_password_and_the_certificate_again() {
         );
         let database = Postgres::new(&url, None, 1).unwrap();
         assert!(
-            database.connect(LifeId(1)).await.unwrap_err().0.contains("authentication failed"),
+            database.connect(IncarnationId(1)).await.unwrap_err().0.contains("authentication failed"),
             "{parameter}"
         );
         std::fs::write(&file, right).unwrap();
-        database.connect(LifeId(1)).await.unwrap();
+        database.connect(IncarnationId(1)).await.unwrap();
     }
 }
 

@@ -40,15 +40,18 @@ async fn the_fence_waits_for_a_write_and_no_later_one_succeeds() {
     let (blocker, observer) = (site.observer().await, site.observer().await);
     for (number, way) in [(1, Way::Commit), (2, Way::Change)] {
         let member = site.join(number).await;
-        let life = member.life;
+        let incarnation = member.incarnation;
         blocker.sql("BEGIN; SELECT FROM counter FOR UPDATE").await;
-        blocker.sql(&format!("INSERT INTO object VALUES ({}, 1, 0, 0, 0, '', 0)", life.0)).await;
+        blocker.sql(&format!("INSERT INTO object VALUES ({}, 1, 0, 0, 0, '', 0)", incarnation.0)).await;
         let fence = async {
             observer.until_blocked(1).await;
-            // A life that fences itself ends no backends, so only the lock of the row is at work.
-            assert!(!member.meta.fence(life, 0).await.unwrap(), "{way:?}");
+            // An incarnation that fences itself ends no backends, so only the lock of the row is at work.
+            assert!(!member.meta.fence(incarnation, 0).await.unwrap(), "{way:?}");
             blocker.sql("ROLLBACK").await;
-            assert!(within(PATIENCE, async || member.meta.fence(life, 0).await.unwrap()).await, "the fence");
+            assert!(
+                within(PATIENCE, async || member.meta.fence(incarnation, 0).await.unwrap()).await,
+                "the fence"
+            );
             assert_eq!(observer.sql(WRITTEN).await, number.to_string());
         };
         tokio::join!(write(&member, way, 1), fence).0.unwrap();
@@ -61,17 +64,17 @@ async fn the_fence_waits_for_a_write_and_no_later_one_succeeds() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn a_fence_with_an_old_beat_does_nothing() {
+async fn a_fence_with_an_old_heartbeat_does_nothing() {
     let site = Site::new();
     let (judge, other) = (site.join(1).await, site.join(2).await);
     other.meta.claim(all(), LeaderEpoch(0)).await.unwrap();
-    other.meta.beat(Condition::Normal).await.unwrap();
-    assert!(!judge.meta.fence(other.life, 0).await.unwrap());
+    other.meta.heartbeat(Condition::Normal).await.unwrap();
+    assert!(!judge.meta.fence(other.incarnation, 0).await.unwrap());
     write(&other, Way::Commit, 1).await.unwrap();
-    assert!(judge.meta.fence(other.life, 1).await.unwrap());
-    assert!(other.meta.beat(Condition::Normal).await.is_err());
+    assert!(judge.meta.fence(other.incarnation, 1).await.unwrap());
+    assert!(other.meta.heartbeat(Condition::Normal).await.is_err());
     assert!(judge.meta.roster().await.unwrap().shards.iter().all(|(owner, _)| owner.is_none()));
-    assert_eq!(judge.meta.commits(other.life).await.unwrap(), 1);
+    assert_eq!(judge.meta.commits(other.incarnation).await.unwrap(), 1);
 }
 
 #[tokio::test]
@@ -99,7 +102,7 @@ async fn a_frozen_connection_does_not_hold_up_the_fence() {
             observer.until("SELECT node FROM broker FOR UPDATE SKIP LOCKED", "0").await;
             let began = Instant::now();
             assert!(
-                within(PATIENCE, async || judge.meta.fence(member.life, 0).await.unwrap()).await,
+                within(PATIENCE, async || judge.meta.fence(member.incarnation, 0).await.unwrap()).await,
                 "the fence"
             );
             assert!(began.elapsed() < time_limit(Duration::from_secs(2)), "{case:?}: {:?}", began.elapsed());

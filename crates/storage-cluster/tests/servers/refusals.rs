@@ -4,7 +4,9 @@ use ottla_storage::{
     GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, OffsetStore, Random, SeededRandom, SettingStore,
     SettingsOwner, StateStoreError, TransactionChange, TransactionStore,
 };
-use ottla_storage_cluster::{Postgres, S3, S3Error, S3Options, check, meta::Database, objects::LifeId};
+use ottla_storage_cluster::{
+    Postgres, S3, S3Error, S3Options, check, meta::Database, objects::IncarnationId,
+};
 use ottla_testing_internal::{
     Authority,
     servers::{PostgresServer, S3Server},
@@ -146,15 +148,15 @@ async fn sslmode_decides_about_encryption_and_verification() {
         ("127.0.0.1", &right, Err("not valid for name")),
         ("localhost", &wrong, Err("invalid peer certificate")),
     ];
-    for (life, (host, query, expected)) in (1..).zip(cases) {
+    for (incarnation, (host, query, expected)) in (1..).zip(cases) {
         let url = format!(
-            "{}?hostaddr=127.0.0.1&application_name={life}&{query}",
+            "{}?hostaddr=127.0.0.1&application_name={incarnation}&{query}",
             site.url.replace("127.0.0.1", host)
         );
-        match (Postgres::new(&url, None, 1).unwrap().connect(LifeId(life)).await, expected) {
+        match (Postgres::new(&url, None, 1).unwrap().connect(IncarnationId(incarnation)).await, expected) {
             (Ok(_open), Ok(is_encrypted)) => {
                 let ssl = format!(
-                    "SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = '{life}'"
+                    "SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = '{incarnation}'"
                 );
                 assert_eq!(observer.sql(&ssl).await, is_encrypted, "{query}");
             }

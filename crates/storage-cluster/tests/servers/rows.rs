@@ -8,7 +8,7 @@ use ottla_storage::{Endpoint, Node, SettingStore, SettingsOwner, TopicState, Top
 use ottla_storage_cluster::{
     Postgres,
     meta::{BrokerRow, Change, Condition, Database, LogRow, ObjectRow, SegmentQuery, SegmentRow},
-    objects::{LifeId, ObjectId},
+    objects::{IncarnationId, ObjectId},
 };
 use ottla_storage_memory::conformance::topic;
 use ottla_testing_internal::{PATIENCE, within};
@@ -57,12 +57,12 @@ async fn dead(member: &Member) -> Vec<i64> {
 async fn the_roster_shows_brokers_shards_and_versions() {
     let site = Site::new();
     let first = site.join(1).await;
-    let second = Postgres::new(&site.url, None, 2).unwrap().connect(LifeId(2)).await.unwrap();
+    let second = Postgres::new(&site.url, None, 2).unwrap().connect(IncarnationId(2)).await.unwrap();
     let endpoints = vec![Endpoint { listener: "A".into(), host: "h".into(), port: 65535 }];
     let node = Node { id: 2, zone: Some("z".into()), endpoints };
     assert!(!second.join(&Node { id: 1, ..node.clone() }, Condition::Normal).await.unwrap());
     assert!(second.join(&node, Condition::Proven).await.unwrap());
-    second.beat(Condition::Stopping).await.unwrap();
+    second.heartbeat(Condition::Stopping).await.unwrap();
     in_time(second.hint()).await.unwrap();
 
     let claim = async |meta: &dyn ottla_storage_cluster::meta::Meta, wanted| {
@@ -85,16 +85,27 @@ async fn the_roster_shows_brokers_shards_and_versions() {
     }
 
     let roster = first.meta.roster().await.unwrap();
-    let row =
-        BrokerRow { life: LifeId(2), node, beat: 1, condition: Condition::Stopping, is_connected: true };
+    let row = BrokerRow {
+        incarnation: IncarnationId(2),
+        node,
+        heartbeat: 1,
+        condition: Condition::Stopping,
+        is_connected: true,
+    };
     assert_eq!(roster.brokers[1..], [row]);
     assert!(roster.brokers[0].is_connected);
-    let expected = [(Some(first.life), 0), (Some(LifeId(2)), 0), (None, -1), (Some(LifeId(2)), 1), (None, 0)];
+    let expected = [
+        (Some(first.incarnation), 0),
+        (Some(IncarnationId(2)), 0),
+        (None, -1),
+        (Some(IncarnationId(2)), 1),
+        (None, 0),
+    ];
     assert_eq!(
         [0, 1, 2, 9, 1023].map(|at| roster.shards[at]),
         expected.map(|(it, epoch)| (it, LeaderEpoch(epoch)))
     );
-    assert_eq!(roster.versions, Versions { life: 0, topics: 2, settings: 1, security: 0 });
+    assert_eq!(roster.versions, Versions { incarnation: 0, topics: 2, settings: 1, security: 0 });
     assert_eq!(second.versions().await.unwrap(), roster.versions);
     assert_eq!(
         Vec::from_iter(first.stores.changed_since(1).await.unwrap().iter().map(|it| it.id)),
@@ -110,12 +121,12 @@ async fn the_roster_shows_brokers_shards_and_versions() {
         within(PATIENCE, async || !first.meta.roster().await.unwrap().brokers[1].is_connected).await,
         "it is gone"
     );
-    assert_eq!(first.meta.unswept_life(Duration::ZERO).await.unwrap(), None);
-    assert!(first.meta.fence(LifeId(2), 1).await.unwrap());
-    assert_eq!(first.meta.unswept_life(HOUR).await.unwrap(), None);
-    assert_eq!(first.meta.unswept_life(Duration::ZERO).await.unwrap(), Some(LifeId(2)));
-    first.meta.mark_swept(LifeId(2)).await.unwrap();
-    assert_eq!(first.meta.unswept_life(Duration::ZERO).await.unwrap(), None);
+    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO).await.unwrap(), None);
+    assert!(first.meta.fence(IncarnationId(2), 1).await.unwrap());
+    assert_eq!(first.meta.unswept_incarnation(HOUR).await.unwrap(), None);
+    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO).await.unwrap(), Some(IncarnationId(2)));
+    first.meta.mark_swept(IncarnationId(2)).await.unwrap();
+    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -152,8 +163,8 @@ async fn an_object_dies_when_all_its_shards_have_dropped_it() {
     let ids = Vec::from_iter(rows.iter().map(|row| row.id));
     first.meta.drop_objects(ids[..2].to_vec(), shards([1])).await.unwrap();
     assert_eq!(first.meta.objects(all(), ObjectId::default()).await.unwrap()[1].shards, shards([2]));
-    first.meta.bury(vec![ids[1], first.id(200)]).await.unwrap();
-    assert_eq!(dead(&first).await, [200], "an object with a row was buried");
+    first.meta.mark_dead(vec![ids[1], first.id(200)]).await.unwrap();
+    assert_eq!(dead(&first).await, [200], "an object with a row was marked for deletion");
     for some in ids.chunks(20) {
         let backwards = some.iter().rev().copied().collect();
         let drops = (

@@ -11,9 +11,9 @@ use ottla_storage::{
     AppendError, Log, Node, Produced, ReadRequest, Shard, Stamp, Storage, SystemClock, SystemRandom,
 };
 use ottla_storage_cluster::{
-    ClusterStorage, JoinError, Options, Postgres, S3, S3Options, World,
+    ClusterStorage, Environment, JoinError, Options, Postgres, S3, S3Options,
     meta::{Condition, Database, Meta, ObjectRow, ShardSet},
-    objects::{LifeId, ObjectId},
+    objects::{IncarnationId, ObjectId},
 };
 use ottla_storage_memory::conformance::{bytes, read};
 use ottla_testing_internal::{
@@ -34,9 +34,9 @@ pub struct Site {
     pub bucket: S3Options,
 }
 
-/// A life that has joined, without a storage around it.
+/// An incarnation that has joined, without a storage around it.
 pub struct Member {
-    pub life: LifeId,
+    pub incarnation: IncarnationId,
     pub meta: Arc<dyn Meta>,
     pub stores: Postgres,
 }
@@ -62,7 +62,7 @@ impl Site {
 
     pub async fn try_open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
         let postgres = Postgres::new(&self.url, None, options.node.id).unwrap();
-        let world = World {
+        let environment = Environment {
             database: Arc::new(postgres.clone()),
             objects: Arc::new(self.s3()),
             clock: Arc::new(SystemClock::new()),
@@ -70,7 +70,7 @@ impl Site {
             spawn: Arc::new(|task| drop(tokio::spawn(task))),
             faults: Arc::new(|fault| panic!("{fault}")),
         };
-        ClusterStorage::open(world, Box::new(postgres), options).await
+        ClusterStorage::open(environment, Box::new(postgres), options).await
     }
 
     /// Opens a storage, and waits until it has its share of the shards.
@@ -84,7 +84,7 @@ impl Site {
         store
     }
 
-    /// Joins with this number as life and as node id.
+    /// Joins with this number as incarnation and as node id.
     pub async fn join(&self, number: i32) -> Member {
         Member::join(&self.url, number).await
     }
@@ -100,15 +100,15 @@ impl Site {
 impl Member {
     pub async fn join(url: &str, number: i32) -> Self {
         // Both halves of the number matter for the advisory lock.
-        let life = LifeId(0x7fff_fff0_ffff_ff00 + i64::from(number));
+        let incarnation = IncarnationId(0x7fff_fff0_ffff_ff00 + i64::from(number));
         let stores = Postgres::new(url, None, number).unwrap();
-        let meta = stores.connect(life).await.unwrap();
+        let meta = stores.connect(incarnation).await.unwrap();
         assert!(meta.join(&Node { id: number, ..Node::default() }, Condition::Normal).await.unwrap());
-        Self { life, meta, stores }
+        Self { incarnation, meta, stores }
     }
 
     pub fn id(&self, seq: i64) -> ObjectId {
-        ObjectId { life: self.life, seq }
+        ObjectId { incarnation: self.incarnation, seq }
     }
 
     /// The row of an object in the bucket that all shards need.

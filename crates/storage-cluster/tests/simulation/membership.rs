@@ -5,7 +5,7 @@ use ottla_storage::{AppendError, ReadError, ReadRequest, SHARDS, Shard, Storage}
 use ottla_storage_cluster::{
     JoinError,
     meta::{Condition, Database},
-    objects::LifeId,
+    objects::IncarnationId,
 };
 use ottla_storage_sim::SimCluster;
 use ottla_testing_internal::within;
@@ -91,15 +91,15 @@ async fn a_node_id_is_refused_while_its_broker_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_late_last_beat_of_a_dead_broker_does_not_refuse_its_restart() {
+async fn the_late_last_heartbeat_of_a_dead_broker_does_not_refuse_its_restart() {
     let cluster = SimCluster::default();
-    let dead = cluster.host().connect(LifeId(7)).await.unwrap();
+    let dead = cluster.host().connect(IncarnationId(7)).await.unwrap();
     dead.join(&options(1).node, Condition::Normal).await.unwrap();
-    let last_beat = async {
+    let last_heartbeat = async {
         sleep(millis(250)).await;
-        dead.beat(Condition::Normal).await.unwrap();
+        dead.heartbeat(Condition::Normal).await.unwrap();
     };
-    tokio::join!(cluster.open(options(1).node), last_beat).0.unwrap();
+    tokio::join!(cluster.open(options(1).node), last_heartbeat).0.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -33,7 +33,7 @@ async fn records_are_not_read_while_their_rows_are_being_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_batch_does_not_overtake_a_first_one_that_was_lost_with_its_life() {
+async fn a_second_batch_does_not_overtake_a_first_one_that_was_lost_with_its_incarnation() {
     let (cluster, topic) = cluster(1).await;
     let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
     let idempotent = |number| build(builder(ProducerInstance::new(1, 0), number as i32), number, LARGE, 1);

@@ -14,7 +14,7 @@ use ottla_storage::{
     SeededRandom, Stamp, SystemClock, Ticket,
 };
 use ottla_storage_local::{
-    GoneHandler, KnownLogs, LocalAppender, LocalLog, LogStore, OpenError, Options, RealDisk, World,
+    Environment, GoneHandler, KnownLogs, LocalAppender, LocalLog, LogStore, OpenError, Options, RealDisk,
 };
 use ottla_storage_memory::conformance;
 
@@ -82,13 +82,13 @@ impl Store {
     ) -> Result<Self, OpenError> {
         let faults = Arc::new(Mutex::new(Vec::new()));
         let heard = faults.clone();
-        let world = World {
+        let environment = Environment {
             disk,
             clock,
             random: Arc::new(SeededRandom::new(1)),
             faults: Arc::new(move |fault: &str| heard.lock().unwrap().push(fault.to_owned())),
         };
-        let store = LogStore::open(world, root, known, options, gone)?;
+        let store = LogStore::open(environment, root, known, options, gone)?;
         let (appender, deliveries) = store.appender();
         Ok(Self { store, appender, deliveries, faults })
     }

@@ -141,8 +141,8 @@ pub fn load_with(options: &Options, seed: u64, logs: u64, appends: u64) -> Vec<L
             start = promised;
         }
         let recorder = Recorder::new(&disk, start.clone());
-        for _life in part..2 {
-            super::block_on(life(options, &disk, &recorder, &random, appends / 3));
+        for _incarnation in part..2 {
+            super::block_on(incarnation(options, &disk, &recorder, &random, appends / 3));
         }
         loads.push(Load { record: disk.record(), history: recorder.history(), from: 0 });
     }
@@ -161,7 +161,7 @@ fn after_kill(options: &Options, load: &Load, random: &SeededRandom, steps: u64)
     let disk = SimDisk::after_kill(&load.record, at, random.next_u64());
     let marks = ops[..at].iter().filter(|op| matches!(op, Op::Mark(_))).count();
     let recorder = Recorder::going_on(&disk, load.history.until_kill(marks, random.next_u64()));
-    super::block_on(life(options, &disk, &recorder, random, steps));
+    super::block_on(incarnation(options, &disk, &recorder, random, steps));
     Load { record: disk.record(), history: recorder.history(), from: at }
 }
 
@@ -172,7 +172,13 @@ fn cut(record: &Recording, history: &History, random: &SeededRandom) -> (Image, 
 }
 
 /// Runs the store once, and closes it cleanly.
-async fn life(options: &Options, disk: &SimDisk, recorder: &Recorder, random: &SeededRandom, steps: u64) {
+async fn incarnation(
+    options: &Options,
+    disk: &SimDisk,
+    recorder: &Recorder,
+    random: &SeededRandom,
+    steps: u64,
+) {
     // Slow down segment writes, so that checkpoints happen during a flush.
     disk.slow_down(&Path::new(ROOT).join("logs"), Duration::from_millis(1));
     let gone = recorder.clone();

@@ -10,7 +10,7 @@ use std::{
 
 use ottla_records::{BatchBuilder, BatchHeader, LogId, NewRecord, TimestampMs};
 use ottla_storage::{Appender, Disk, Log, LogSettings, Produced, SeededRandom, Stamp, SystemClock};
-use ottla_storage_local::{KnownLogs, LogStore, Options, World, formats::repair_swap};
+use ottla_storage_local::{Environment, KnownLogs, LogStore, Options, formats::repair_swap};
 use ottla_testing_internal::{FailingDisk, Failure, Image, NOTHING, PowerCut, SimDisk};
 
 use super::{Partition, RepairError, StorePlan, Topics, unusable};
@@ -55,14 +55,14 @@ fn filled(batches: u64, checkpoint_interval: Duration) -> Image {
         readers: 1,
         ..Options::default()
     };
-    let world = World {
+    let environment = Environment {
         disk: Arc::new(disk.clone()),
         clock: Arc::new(SystemClock::new()),
         random: Arc::new(SeededRandom::new(1)),
         faults: Arc::new(|fault: &str| panic!("{fault}")),
     };
     let known = topics().known;
-    let store = LogStore::open(world, Path::new(ROOT), &known, &options, Box::new(|_| {})).unwrap();
+    let store = LogStore::open(environment, Path::new(ROOT), &known, &options, Box::new(|_| {})).unwrap();
     let (appender, _deliveries) = store.appender();
     let settings =
         LogSettings { segment_bytes: 8 << 10, index_interval_bytes: 1024, ..LogSettings::default() };

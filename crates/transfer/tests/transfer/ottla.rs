@@ -12,7 +12,7 @@ use ottla_records::{BatchHeader, Batches, RecordBatch};
 use ottla_storage::{
     AbortedSearch, Log, LogSettings, ManualClock, ReadPiece, ReadRequest, SeededRandom, Storage,
 };
-use ottla_storage_local::{LocalStorage, Options, RealDisk, World};
+use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 use ottla_storage_tools::{inspect, offline::StoredData};
 use ottla_transfer::{Job, Summary, TransferError, import};
 use tempfile::TempDir;
@@ -77,14 +77,18 @@ impl Ottla {
     }
 
     pub fn start(&self) -> LocalStorage {
-        let world = World {
+        let environment = Environment {
             disk: Arc::new(RealDisk::new(false)),
             clock: Arc::new(ManualClock::at(NOW.0)),
             random: Arc::new(SeededRandom::new(1)),
             faults: Arc::new(|fault: &str| panic!("{fault}")),
         };
-        LocalStorage::open(world, &self.data, &Options { wal_file_bytes: 1 << 20, ..Options::default() })
-            .unwrap()
+        LocalStorage::open(
+            environment,
+            &self.data,
+            &Options { wal_file_bytes: 1 << 20, ..Options::default() },
+        )
+        .unwrap()
     }
 
     /// Checks the directory, and reads all partitions as a broker does.

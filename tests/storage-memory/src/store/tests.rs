@@ -68,9 +68,9 @@ fn searches_by_time_conform() {
 #[test]
 fn restarts_conform() {
     run(async {
-        let lives = RefCell::new(vec![store(Commits::AtOnce)]);
+        let incarnations = RefCell::new(vec![store(Commits::AtOnce)]);
         let open = async || {
-            let next = lives.borrow().last().unwrap().restart();
+            let next = incarnations.borrow().last().unwrap().restart();
             let handle = MemoryStorage {
                 shared: next.shared.clone(),
                 topics: next.topics.clone(),
@@ -78,7 +78,7 @@ fn restarts_conform() {
                 settings: next.settings.clone(),
                 security: next.security.clone(),
             };
-            lives.borrow_mut().push(next);
+            incarnations.borrow_mut().push(next);
             handle
         };
         conformance::reopening(open).await;

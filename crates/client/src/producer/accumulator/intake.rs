@@ -181,7 +181,7 @@ impl Accumulator {
                 Ok(delivery)
             }
             Err(error) => {
-                self.turn.ready.push(self.budget.give_back(*lane, fit.bytes()));
+                self.after_unlock.ready.push(self.budget.give_back(*lane, fit.bytes()));
                 let what = format!("the record for topic {} cannot be encoded", record.topic);
                 Err(Error::because(ErrorKind::InvalidRecord, what, error))
             }

@@ -35,7 +35,7 @@ impl Accumulator {
             self.lead(at, now);
         }
         self.queues.retain(|broker, queue| cluster.brokers.contains_key(broker) || !queue.is_idle());
-        self.turn.ready.push(QueuePlace::try_all_again(&self.budget));
+        self.after_unlock.ready.push(QueuePlace::try_all_again(&self.budget));
     }
 
     /// Updates the leader of a partition.
@@ -53,7 +53,7 @@ impl Accumulator {
             slot.leader = leader;
             if let Some(leader) = leader {
                 let lane = mem::replace(&mut slot.lane, Lane::Broker(leader));
-                self.turn.ready.push(self.budget.move_bytes(lane, slot.lane, slot.bytes));
+                self.after_unlock.ready.push(self.budget.move_bytes(lane, slot.lane, slot.bytes));
             }
             self.touch(at, now);
         }
@@ -82,7 +82,7 @@ impl Accumulator {
         }
         known.pending = pending;
         for Pending { record, outcome, since, opening, bytes } in ready {
-            self.turn.ready.push(self.budget.give_back(Lane::NoLeader, bytes));
+            self.after_unlock.ready.push(self.budget.give_back(Lane::NoLeader, bytes));
             let appended = self.choose(topic, &record).and_then(|slot| {
                 let fit = self.slots[slot].partition.fit(&record, wall, &self.settings.limits);
                 self.budget.take(self.slots[slot].lane, fit.bytes());
@@ -92,7 +92,7 @@ impl Accumulator {
             });
             match appended {
                 Ok(delivery) => {
-                    self.turn.news.push(News::Moved(outcome, vec![delivery.into_moved()]));
+                    self.after_unlock.news.push(News::Moved(outcome, vec![delivery.into_moved()]));
                 }
                 Err(error) => self.give_back(outcome, record, error),
             }

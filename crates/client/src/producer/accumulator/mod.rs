@@ -115,17 +115,17 @@ pub(crate) struct Accumulator {
     /// The number of pending records.
     unsettled: u64,
     outcomes: OutcomeCounts,
-    pub(crate) turn: Turn,
+    pub(crate) after_unlock: AfterUnlock,
 }
 
 /// Work to do after releasing the lock.
 #[derive(Default)]
-pub(crate) struct Turn {
+pub(crate) struct AfterUnlock {
     news: Vec<News>,
     ready: Vec<Ready>,
 }
 
-impl Turn {
+impl AfterUnlock {
     /// Whether there are outcomes to report.
     pub(crate) fn has_news(&self) -> bool {
         !self.news.is_empty()
@@ -248,7 +248,7 @@ impl Accumulator {
             wants_identity: false,
             unsettled: 0,
             outcomes: OutcomeCounts::default(),
-            turn: Turn::default(),
+            after_unlock: AfterUnlock::default(),
         }
     }
 
@@ -355,7 +355,7 @@ impl Accumulator {
         let Some(Pending { record, outcome, bytes, .. }) = self.topics[topic].pending.pop_front() else {
             return;
         };
-        self.turn.ready.push(self.budget.give_back(Lane::NoLeader, bytes));
+        self.after_unlock.ready.push(self.budget.give_back(Lane::NoLeader, bytes));
         self.give_back(outcome, record, error.clone());
     }
 
@@ -365,7 +365,7 @@ impl Accumulator {
         let error = error.of_record(Written::No, what).about(&record.topic, record.partition);
         self.counters.topics.update(&record.topic, |topic| topic.records_failed += 1);
         self.count_failed(&error, 1);
-        self.turn.news.push(News::Returned(outcome, error, record));
+        self.after_unlock.news.push(News::Returned(outcome, error, record));
     }
 
     fn count_failed(&mut self, error: &Error, records: u32) {
@@ -385,7 +385,7 @@ impl Accumulator {
         let Slot { bytes, lane, topic, .. } = &mut self.slots[slot];
         let name = &self.topics[*topic].name;
         *bytes -= freed;
-        self.turn.ready.push(self.budget.give_back(*lane, freed));
+        self.after_unlock.ready.push(self.budget.give_back(*lane, freed));
         match result {
             Ok(base_offset) => {
                 self.unsettled -= u64::from(records);
@@ -395,14 +395,14 @@ impl Accumulator {
                     topic.records_delivered += u64::from(records);
                     topic.bytes_delivered += freed as u64;
                 });
-                self.turn.news.push(News::Written(outcome, base_offset));
+                self.after_unlock.news.push(News::Written(outcome, base_offset));
             }
             Err(failed) => {
                 self.counters.topics.update(name, |topic| topic.records_failed += u64::from(records));
                 failed.invalid.values().for_each(|error| self.count_failed(error, 1));
                 let others = records.saturating_sub(u32::try_from(failed.invalid.len()).unwrap_or(u32::MAX));
                 self.count_failed(&failed.error, others);
-                self.turn.news.push(News::Failed(outcome, failed));
+                self.after_unlock.news.push(News::Failed(outcome, failed));
             }
         }
     }
@@ -524,7 +524,7 @@ impl Accumulator {
                 Some((grown, news)) => {
                     slot.bytes += grown;
                     self.budget.take(slot.lane, grown);
-                    self.turn.news.push(news);
+                    self.after_unlock.news.push(news);
                     None
                 }
                 None => slot.partition.failed(batch, Attempt::Failed, &error),
@@ -569,7 +569,7 @@ impl Accumulator {
     /// Stops accepting records. New ones fail with `error`. Pending ones are still sent.
     pub(crate) fn stop(&mut self, error: Error) {
         self.closed.get_or_insert(error);
-        self.turn.ready.push(QueuePlace::try_all_again(&self.budget));
+        self.after_unlock.ready.push(QueuePlace::try_all_again(&self.budget));
     }
 
     /// Fails all pending records.

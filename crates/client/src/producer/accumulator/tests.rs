@@ -65,7 +65,7 @@ impl TestProducer {
     }
 
     fn tell(&mut self) {
-        mem::take(&mut self.accumulator.turn).tell();
+        mem::take(&mut self.accumulator.after_unlock).tell();
     }
 
     fn take(&mut self, record: &Record, now: u64) -> Result<Taken, Refusal> {
@@ -412,10 +412,10 @@ fn a_topic_that_stays_missing_is_reported() {
 
 #[test]
 fn a_record_for_a_partition_without_a_leader_asks_for_metadata() {
-    let mut world = World::new(Partitioning::ByHand);
-    world.learn(&[1, 0], 0);
-    let _first = world.send(0, 10, 0);
-    assert_eq!(world.accumulator.asks_at(), None);
-    let _second = world.send(1, 10, 0);
-    assert!(world.accumulator.metadata_wanted(at(0)).is_some());
+    let mut producer = TestProducer::new(Partitioning::ByHand);
+    producer.learn(&[1, 0], 0);
+    let _first = producer.send(0, 10, 0);
+    assert_eq!(producer.accumulator.asks_at(), None);
+    let _second = producer.send(1, 10, 0);
+    assert!(producer.accumulator.metadata_wanted(at(0)).is_some());
 }

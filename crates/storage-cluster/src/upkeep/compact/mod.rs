@@ -41,7 +41,7 @@ use crate::{
     content::Content,
     log::{ClusterLog, fetch::FetchError},
     meta::{Lost, SegmentQuery, SegmentRow},
-    shared::{Life, Shared},
+    shared::{Incarnation, Shared},
 };
 
 /// The longest pause while a log waits for a segment or for its next round.
@@ -99,7 +99,10 @@ impl Cleaning {
 }
 
 /// Cleans the compacted logs that this broker serves. Each pass gives every log one round.
-pub(super) async fn keep_compacting(shared: &Arc<Shared>, life: &Life) -> Result<Infallible, Lost> {
+pub(super) async fn keep_compacting(
+    shared: &Arc<Shared>,
+    incarnation: &Incarnation,
+) -> Result<Infallible, Lost> {
     let (mut watched, mut passed_at) = (BTreeMap::<LogId, Watched>::new(), Instant::now());
     loop {
         let is_busy = watched.values().any(|it| it.next != Next::Pass);
@@ -118,7 +121,7 @@ pub(super) async fn keep_compacting(shared: &Arc<Shared>, life: &Life) -> Result
                 continue;
             }
             log.failure = None;
-            let Err(stop) = log.visit(life, pace.pause(), is_pass).await else { continue };
+            let Err(stop) = log.visit(incarnation, pace.pause(), is_pass).await else { continue };
             log.next = Next::Pass;
             match stop {
                 Stop::Lost(lost) => return Err(lost),
@@ -234,12 +237,17 @@ struct Watched {
 
 impl Watched {
     /// Asks for a new segment or runs a round, if one is due.
-    async fn visit(&mut self, life: &Life, backoff: Duration, is_pass: bool) -> Result<(), Stop> {
+    async fn visit(
+        &mut self,
+        incarnation: &Incarnation,
+        backoff: Duration,
+        is_pass: bool,
+    ) -> Result<(), Stop> {
         let (start, cut, awaits_cut) = self.served.look(|it| (it.start, it.cut, it.awaits_cut()))?;
         if awaits_cut && !is_pass {
             return Ok(());
         }
-        self.list_segments(life, start, cut).await?;
+        self.list_segments(incarnation, start, cut).await?;
         let plan = LogPlan::of(&self.served, &self.segments)?;
         // A round follows each cut. Otherwise a busy log could ask for one cut after the other.
         if self.next == Next::Pass
@@ -251,20 +259,27 @@ impl Watched {
         self.next = if awaits_cut { Next::Cut } else { Next::Pass };
         if let Some(dirty) = plan.round() {
             self.listed = None;
-            if round::clean(&self.served, life, plan, dirty).await? {
+            if round::clean(&self.served, incarnation, plan, dirty).await? {
                 self.next = Next::Round;
             }
         }
         Ok(())
     }
 
-    async fn list_segments(&mut self, life: &Life, start: Offset, cut: Offset) -> Result<(), Stop> {
+    async fn list_segments(
+        &mut self,
+        incarnation: &Incarnation,
+        start: Offset,
+        cut: Offset,
+    ) -> Result<(), Stop> {
         if self.listed.take() != Some((start, cut)) {
             self.segments = Vec::new();
             let mut next = start;
             while next < cut {
-                let rows =
-                    life.meta.segments(&[SegmentQuery::after(self.served.log.id(), next)], PAGE).await?;
+                let rows = incarnation
+                    .meta
+                    .segments(&[SegmentQuery::after(self.served.log.id(), next)], PAGE)
+                    .await?;
                 let before = next;
                 for row in rows.into_iter().take_while(|row| row.end <= cut) {
                     if row.base > next {

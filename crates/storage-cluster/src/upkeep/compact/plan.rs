@@ -30,7 +30,7 @@ impl<'a> LogPlan<'a> {
         let last_stable = served.look(|content| content.bounds().last_stable)?;
         let settings = served.log.opened.settings.lock().clone();
         let (compaction, now) =
-            (settings.compaction.ok_or(Stop::Interrupted)?, served.log.shared.world.clock.wall());
+            (settings.compaction.ok_or(Stop::Interrupted)?, served.log.shared.environment.clock.wall());
         let summaries = segments.iter().map(|row| SegmentSummary {
             offsets: row.base..row.end,
             bytes: row.size.into(),

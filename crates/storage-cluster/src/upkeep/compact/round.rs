@@ -21,7 +21,7 @@ use super::{
 use crate::{
     meta::SegmentRow,
     options::Limits,
-    shared::{Life, Shared},
+    shared::{Incarnation, Shared},
     upkeep::save::{Addition, Snapshot, save},
 };
 
@@ -55,7 +55,7 @@ impl Sizes {
 /// The state that the steps of a round share.
 pub(super) struct Round<'a> {
     pub(super) shared: &'a Shared,
-    pub(super) life: &'a Life,
+    pub(super) incarnation: &'a Incarnation,
     pub(super) served: &'a Served,
     pub(super) sizes: Sizes,
     /// When the last download or upload was allowed.
@@ -82,12 +82,13 @@ struct Rewrite<'a> {
 /// Runs a round that maps the offsets `dirty`. Returns whether some keys did not fit into memory, and need another one.
 pub(super) async fn clean(
     served: &Served,
-    life: &Life,
+    incarnation: &Incarnation,
     plan: LogPlan<'_>,
     mut dirty: Range<Offset>,
 ) -> Result<bool, Stop> {
     let (shared, began) = (&*served.log.shared, Instant::now());
-    let mut round = Round { shared, life, served, sizes: Sizes::new(&shared.limits), allowed_at: began };
+    let mut round =
+        Round { shared, incarnation, served, sizes: Sizes::new(&shared.limits), allowed_at: began };
     let mut failure = None;
     let Mapped { keys, filter, memory: _memory } = loop {
         match round.map_keys(plan.segments, &dirty).await {
@@ -102,7 +103,7 @@ pub(super) async fn clean(
 
     let (mapped_end, last) = (keys.end(), served.look(|content| content.end.plus(-1))?);
     let old = &plan.segments[..plan.segments.partition_point(|row| row.base < mapped_end)];
-    let now = Some(shared.world.clock.wall());
+    let now = Some(shared.environment.clock.wall());
     let mut rules = CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last);
     let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new() };
     let (bytes_before, mut bytes_after) = (bytes_of(old), 0);
@@ -115,7 +116,7 @@ pub(super) async fn clean(
             Ok(returned) => rules = returned,
             Err(stop) => {
                 if !rewrite.new.is_empty() && !matches!(stop, Stop::Lost(_)) {
-                    life.meta.bury(rewrite.new.iter().map(|row| row.object).collect()).await?;
+                    incarnation.meta.mark_dead(rewrite.new.iter().map(|row| row.object).collect()).await?;
                 }
                 return Err(stop);
             }
@@ -151,8 +152,8 @@ impl Round<'_> {
         segments: &[SegmentRow],
         dirty: &Range<Offset>,
     ) -> Result<Mapped, (Offset, Stop)> {
-        let Shared { world, cleaning, merging, limits, .. } = self.shared;
-        let keys = KeyMap::new(dirty, self.sizes.keys, &world.random.next_16());
+        let Shared { environment, cleaning, merging, limits, .. } = self.shared;
+        let keys = KeyMap::new(dirty, self.sizes.keys, &environment.random.next_16());
         // The budget rounds up. A merge that takes all the rest must not wait for that remainder.
         let bytes = (keys.bytes() + self.sizes.buffers()).next_multiple_of(1024);
         let memory = (Counted::new(&cleaning.reserved, bytes), merging.reserve(bytes).await);
@@ -240,7 +241,7 @@ impl Rewrite<'_> {
         round.served.look(|_| ())?;
         let (logs, addition) =
             (vec![snapshot.ok_or(Stop::Interrupted)?], Addition::Cleaned(log, self.new.clone()));
-        if save(round.shared, round.life, logs, Some(addition)).await? {
+        if save(round.shared, round.incarnation, logs, Some(addition)).await? {
             Ok(rules)
         } else {
             Err(Stop::Interrupted)
@@ -257,7 +258,7 @@ impl Rewrite<'_> {
         let row = SegmentRow {
             base: output.base,
             end: output.next,
-            object: round.life.new_object(),
+            object: round.incarnation.new_object(),
             size: output.directory.size(),
             directory_len: directory.len() as u32,
             max_time,

@@ -34,7 +34,7 @@ impl Source {
         from: Offset,
     ) -> Result<(Self, BatchVisibility), Stop> {
         let log_start = round.served.look(|content| content.start)?;
-        let directory = round.shared.open_segment(round.life, *row).await?.directory;
+        let directory = round.shared.open_segment(round.incarnation, *row).await?.directory;
         let epoch = directory.runs.last().map_or(LeaderEpoch(0), |(_, run)| run.epoch);
         let runs = directory.runs.into_iter().map(|(_, run)| run);
         let runs = VecDeque::from_iter(runs.filter(|run| run.next > from.max(log_start)));
@@ -62,7 +62,7 @@ impl Source {
         if round.is_deleted(self.end)? {
             return Ok(None);
         }
-        let bytes = round.shared.download(round.life, self.object, false, range).await?;
+        let bytes = round.shared.download(round.incarnation, self.object, false, range).await?;
         Ok(Some(Chunk { object: self.object, runs, bytes }))
     }
 }

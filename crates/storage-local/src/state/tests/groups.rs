@@ -70,11 +70,11 @@ fn format_1_is_brought_up_to_date() {
     fixture.shell(include_str!("../fixture-v1.sql"));
     let topics = StateDb::read_topics(&fixture.path()).unwrap();
     assert_eq!(StateDb::check(&fixture.path()).unwrap(), [], "before");
-    for life in 0..2 {
+    for incarnation in 0..2 {
         let db = fixture.open();
         assert_eq!(run(db.load()).unwrap(), topics);
         run(async {
-            assert_eq!(db.list_groups(None, 10).await.unwrap().len(), life);
+            assert_eq!(db.list_groups(None, 10).await.unwrap().len(), incarnation);
             let mut row = offset(1, 0, 5);
             row.key.topic = topics[0].id;
             row.topic_name = topics[0].name.as_str().into();
@@ -275,7 +275,7 @@ fn acknowledged_offsets_survive_a_kill() {
     }
     let fixture = Fixture::new();
     let mut acknowledged: BTreeMap<i32, i64> = BTreeMap::new();
-    for life in 0..5 {
+    for incarnation in 0..5 {
         let name = "groups::acknowledged_offsets_survive_a_kill";
         let mut child = again(name, &fixture.dir).stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -284,7 +284,7 @@ fn acknowledged_offsets_survive_a_kill() {
             let Some(committed) = committed(&line) else { continue };
             acknowledged.insert(committed.0, committed.1);
             fresh += 1;
-            if fresh == 500 + 137 * life {
+            if fresh == 500 + 137 * incarnation {
                 // Continue reading: lines printed before the kill count too. The last one may be cut off.
                 child.kill().unwrap();
             }
@@ -301,7 +301,7 @@ fn acknowledged_offsets_survive_a_kill() {
             // The last commit may be stored although its answer was not printed.
             assert!(
                 [*acknowledged, *acknowledged + 1].contains(&there),
-                "{there} of {caller} in life {life}"
+                "{there} of {caller} in life {incarnation}"
             );
         }
         db.close();

@@ -544,14 +544,14 @@ fn acknowledged_topics_survive_a_kill() {
     }
     let fixture = Fixture::new();
     let mut acknowledged = HashSet::new();
-    for life in 0..5 {
+    for incarnation in 0..5 {
         let mut child =
             again("acknowledged_topics_survive_a_kill", &fixture.dir).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let mut fresh = 0;
         for line in lines.by_ref() {
             fresh += usize::from(note(&line.unwrap(), &mut acknowledged));
-            if fresh == 100 + 37 * life {
+            if fresh == 100 + 37 * incarnation {
                 break;
             }
         }
@@ -566,7 +566,7 @@ fn acknowledged_topics_survive_a_kill() {
         let db = fixture.open();
         let there: HashSet<String> = run(db.load()).unwrap().into_iter().map(|row| row.name).collect();
         let lost: Vec<_> = acknowledged.difference(&there).collect();
-        assert_eq!(lost, [""; 0], "life {life}");
+        assert_eq!(lost, [""; 0], "life {incarnation}");
         db.close();
     }
     assert_eq!(fixture.faults(), [""; 0]);

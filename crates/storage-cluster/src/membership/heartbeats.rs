@@ -1,0 +1,130 @@
+//! The heartbeat of this broker, and its verdicts on the others.
+//!
+//! A wrong verdict costs a short stall and never data, because the database decides who may write.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use ottla_storage::{ClusterView, Leader, Versions};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::health::Health;
+use crate::{
+    meta::{BrokerRow, Condition, Lost, Roster},
+    objects::IncarnationId,
+    shared::{Incarnation, Shared},
+};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two heartbeats, however many hints come.
+const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// A broker whose heartbeat stands still for this long is dead.
+pub(super) const DEAD_AFTER: Duration = Duration::from_secs(3);
+/// While its own heartbeats take longer, a broker does not count the silence of others: the database may be slow for all.
+const SLOW_HEARTBEAT: Duration = Duration::from_millis(200);
+/// An incarnation ends when its own heartbeats fail for this long. By then, the others have fenced it if they can.
+const GIVE_UP_AFTER: Duration = Duration::from_millis(3500);
+/// A new incarnation judges nobody for this long. After a restart of the database, the others need a moment to return.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Heartbeats, reads the roster, and fences dead brokers.
+pub(super) async fn heartbeat(
+    shared: &Shared,
+    incarnation: &Incarnation,
+    health: &Health,
+    last_heartbeat: &mut Instant,
+) -> Result<Infallible, Lost> {
+    let born = Instant::now();
+    // The last heartbeat of each other broker, and for how long this one has watched it stand still.
+    let mut silences: BTreeMap<IncarnationId, (i64, Duration)> = BTreeMap::new();
+    loop {
+        let began = Instant::now();
+        let too_slow = |_| Lost(format!("the database has not answered for {GIVE_UP_AFTER:?}").into());
+        let condition = health.condition(shared);
+        incarnation.heartbeats_begun.fetch_add(1, Ordering::SeqCst);
+        let calls =
+            async { tokio::try_join!(incarnation.meta.heartbeat(condition), incarnation.meta.roster()) };
+        let ((), roster) = timeout_at(began + GIVE_UP_AFTER, calls).await.map_err(too_slow)??;
+        incarnation.heartbeats_done.fetch_add(1, Ordering::SeqCst);
+        shared.progress.notify_waiters();
+        let watched = if began.elapsed() <= SLOW_HEARTBEAT {
+            (began - *last_heartbeat).min(HEARTBEAT_INTERVAL)
+        } else {
+            Duration::ZERO
+        };
+        *last_heartbeat = began;
+        let roster = Arc::new(roster);
+        publish(shared, incarnation, &roster);
+        // Its pending uploads would hold up a handover for ever.
+        if condition == Condition::Withdrawn
+            && roster.shards.iter().any(|(owner, _)| *owner == Some(incarnation.id))
+            && roster.brokers.iter().any(|row| row.condition == Condition::Proven)
+        {
+            return Err(Lost("it cannot reach the bucket, but other brokers can".into()));
+        }
+
+        silences.retain(|other, _| roster.brokers.iter().any(|row| row.incarnation == *other));
+        for row in roster.brokers.iter().filter(|row| row.incarnation != incarnation.id) {
+            let (heartbeat, silence) =
+                silences.entry(row.incarnation).or_insert((row.heartbeat - 1, Duration::ZERO));
+            *silence = if *heartbeat == row.heartbeat { *silence + watched } else { Duration::ZERO };
+            *heartbeat = row.heartbeat;
+            if (*silence >= DEAD_AFTER || !row.is_connected)
+                && born.elapsed() >= GRACE
+                && timeout_at(began + GIVE_UP_AFTER, incarnation.meta.fence(row.incarnation, row.heartbeat))
+                    .await
+                    .map_err(too_slow)??
+            {
+                tracing::warn!(
+                    "broker {} has lost touch with the database, so others take over its partitions",
+                    row.node.id
+                );
+            }
+        }
+        tokio::select! {
+            biased;
+            hint = incarnation.meta.hint() => hint?,
+            () = shared.heartbeat_now.notified() => {}
+            () = sleep_until(began + HEARTBEAT_INTERVAL) => {}
+        }
+        sleep_until(began + HEARTBEAT_INTERVAL_MIN).await;
+    }
+}
+
+/// Deletes the row of an incarnation that has stopped beating.
+pub(super) async fn fence_itself(incarnation: &Incarnation) -> Result<(), Lost> {
+    for row in incarnation.meta.roster().await?.brokers.iter().filter(|row| row.incarnation == incarnation.id)
+    {
+        incarnation.meta.fence(incarnation.id, row.heartbeat).await?;
+    }
+    Ok(())
+}
+
+fn publish(shared: &Shared, incarnation: &Incarnation, roster: &Arc<Roster>) {
+    // Most heartbeats change nothing that the view shows.
+    let old = incarnation.roster.send_replace(roster.clone());
+    let is_same = |(old, new): (&BrokerRow, &BrokerRow)| old.incarnation == new.incarnation;
+    if (old.versions, old.brokers.len()) == (roster.versions, roster.brokers.len())
+        && old.brokers.iter().zip(&roster.brokers).all(is_same)
+        && old.shards == roster.shards
+    {
+        return;
+    }
+    let node_of =
+        |owner| roster.brokers.iter().find(|row| Some(row.incarnation) == owner).map(|row| row.node.id);
+    let view = ClusterView {
+        nodes: roster.brokers.iter().map(|row| row.node.clone()).collect(),
+        leaders: roster
+            .shards
+            .iter()
+            .map(|(owner, epoch)| Leader { node: node_of(*owner), epoch: *epoch })
+            .collect(),
+        versions: Versions { incarnation: incarnation.id.0.cast_unsigned(), ..roster.versions },
+        is_outdated: false,
+    };
+    shared.view.send_replace(Arc::new(view));
+}
