@@ -13,9 +13,7 @@ use serde_json::value::RawValue;
 
 /// The key and the value of a record as JSON, if they were decoded.
 pub struct Decoded {
-    /// The key.
     pub key: Option<String>,
-    /// The value.
     pub value: Option<String>,
 }
 

@@ -31,7 +31,6 @@ pub enum Position {
     Beginning,
     /// The place after the last record.
     End,
-    /// This offset.
     Offset(i64),
     /// This many offsets before the end.
     BeforeEnd(i64),

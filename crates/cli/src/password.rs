@@ -35,9 +35,6 @@ pub enum PasswordError {
 }
 
 /// Reads the password of a user from the standard input.
-///
-/// # Errors
-/// See [`PasswordError`].
 pub fn read(user: &str) -> Result<String, PasswordError> {
     let input = io::stdin();
     if !input.is_terminal() {

@@ -22,7 +22,6 @@ use crate::{
 /// The topic with the sessions and retained messages of MQTT.
 pub const MQTT_STATE_TOPIC: &str = "__mqtt_state";
 
-/// The id of `__consumer_offsets`.
 pub(crate) const OFFSETS_TOPIC: TopicId = TopicId(*b"consumer_offsets");
 
 /// The names and ids. The store assigns log ids from 1 upwards and never reaches these.

@@ -200,7 +200,6 @@ impl Topics {
     }
 }
 
-/// A request to create a topic.
 #[derive(Clone, Debug, Default)]
 pub struct TopicRequest {
     pub name: String,
@@ -246,7 +245,6 @@ pub enum DeleteError {
     /// The topic is internal, and is empty or in use.
     #[error("internal topics cannot be deleted")]
     Internal,
-    /// `delete.topic.enable` is off.
     #[error("deleting topics is disabled (delete.topic.enable)")]
     SwitchedOff,
     #[error(transparent)]

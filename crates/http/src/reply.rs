@@ -1,4 +1,4 @@
-//! What a handler returns: a whole response, a stream of JSON lines, or an error.
+//! The result of a handler: a whole response, a stream of JSON lines, or an error.
 
 use std::{
     convert::Infallible,

@@ -1,4 +1,4 @@
-//! What the client of a connection may do, by the permissions (ACLs) of Kafka's rules.
+//! Checks the permissions (ACLs) of a connection's client, by Kafka's rules.
 //!
 //! Handlers check a permission before they look anything up. So the answer about a resource that the client may not
 //! see is the same whether the resource exists or not.
@@ -54,7 +54,7 @@ impl Context {
         self.check(operation, ResourceKind::Cluster, CLUSTER)
     }
 
-    /// What the client may do with a resource, if it asked for that: one bit for each operation, at the place of
+    /// The client's permitted operations on a resource, if it asked for that: one bit for each operation, at the place of
     /// Kafka's number.
     pub(crate) fn operations(&self, asked: bool, kind: ResourceKind, name: &str) -> i32 {
         if !asked {
@@ -64,7 +64,7 @@ impl Context {
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())
     }
 
-    /// What the client may do with the cluster, if it asked for that. Nothing if it may not describe the cluster.
+    /// The client's permitted operations on the cluster, if it asked for that. Nothing if it may not describe the cluster.
     pub(crate) fn cluster_operations(&self, asked: bool) -> i32 {
         if asked && !self.allows_silently(Operation::Describe, ResourceKind::Cluster, CLUSTER) {
             return 0;

@@ -57,7 +57,6 @@ pub(crate) enum Part {
     Bytes(Bytes),
     /// Records in memory. They can be dropped and read again if memory becomes short.
     Records {
-        /// The records.
         bytes: Bytes,
         /// Where to read them again.
         origin: Origin,
@@ -66,7 +65,6 @@ pub(crate) enum Part {
     },
     /// Records that were converted for an old client. They cannot be read again.
     Converted {
-        /// The records.
         bytes: Bytes,
         /// The memory that they hold.
         _room: Rc<Room>,

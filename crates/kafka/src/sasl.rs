@@ -9,7 +9,6 @@ use ottla_engine::{
 };
 use ottla_network::Attempt;
 
-/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SaslMechanism {
     /// A password in clear text. Use it with TLS only.

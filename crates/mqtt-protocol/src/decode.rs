@@ -25,7 +25,6 @@ pub struct Connect<'a> {
     pub clean_start: bool,
     /// The longest silence of the client, in seconds. 0 means no limit.
     pub keep_alive: u16,
-    /// Its properties.
     pub properties: Properties<'a>,
     /// The id of the client. It may be empty.
     pub client_id: &'a str,
@@ -33,7 +32,6 @@ pub struct Connect<'a> {
     pub will: Option<Will<'a>>,
     /// The name of the user.
     pub user: Option<&'a str>,
-    /// The password.
     pub password: Option<&'a [u8]>,
 }
 
@@ -46,31 +44,25 @@ pub struct Will<'a> {
     pub encoded_properties: &'a [u8],
 }
 
-/// A PUBLISH.
 #[derive(Clone, Copy, Debug)]
 pub struct Publish<'a> {
     /// The name of the topic. It may be empty if there is an alias.
     pub topic: &'a str,
-    /// The QoS.
     pub qos: QoS,
     /// Whether the server keeps the message for later subscribers.
     pub retain: bool,
     /// The packet id; 0 with QoS 0.
     pub id: u16,
-    /// Its properties.
     pub properties: Properties<'a>,
-    /// The payload.
     pub payload: &'a [u8],
 }
 
 /// A packet after CONNECT.
 #[derive(Clone, Debug)]
 pub enum Packet<'a> {
-    /// PUBLISH.
     Publish(Publish<'a>),
     /// PUBACK, PUBREC, PUBREL or PUBCOMP, with its packet id.
     Ack(Ack, u16, Reason),
-    /// SUBSCRIBE.
     Subscribe {
         /// The packet id.
         id: u16,
@@ -79,7 +71,6 @@ pub enum Packet<'a> {
         /// At least one filter.
         filters: Filters<'a>,
     },
-    /// UNSUBSCRIBE.
     Unsubscribe {
         /// The packet id.
         id: u16,
@@ -88,7 +79,6 @@ pub enum Packet<'a> {
     },
     /// PINGREQ.
     Ping,
-    /// DISCONNECT.
     Disconnect {
         /// Any other reason than success asks for the will.
         reason: Reason,

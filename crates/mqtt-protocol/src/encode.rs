@@ -10,7 +10,6 @@ use crate::{
 pub struct PublishHead<'a> {
     /// The name of the topic.
     pub topic: &'a str,
-    /// The QoS.
     pub qos: QoS,
     /// The retain flag.
     pub retain: bool,
@@ -98,13 +97,11 @@ pub fn suback(out: &mut Vec<u8>, version: Version, id: u16, reasons: &[Reason]) 
     );
 }
 
-/// UNSUBACK.
 pub fn unsuback(out: &mut Vec<u8>, version: Version, id: u16, reasons: &[Reason]) {
     let codes = Vec::from_iter(reasons.iter().map(|reason| reason.0).filter(|_| version == Version::V5));
     put_packet(out, 0xb0, &[&id.to_be_bytes(), &property_list(version, &[]), &codes]);
 }
 
-/// PINGRESP.
 pub fn pingresp(out: &mut Vec<u8>) {
     put_packet(out, 0xd0, &[]);
 }

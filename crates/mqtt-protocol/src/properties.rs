@@ -77,7 +77,6 @@ pub struct Properties<'a> {
     pub message_expiry: Option<u32>,
     /// The type of the payload.
     pub content_type: Option<&'a str>,
-    /// The topic for a response.
     pub response_topic: Option<&'a str>,
     /// Ties a response to its request.
     pub correlation_data: Option<&'a [u8]>,
@@ -188,7 +187,6 @@ pub enum Property<'a> {
     MessageExpiry(u32),
     /// The type of the payload.
     ContentType(&'a str),
-    /// The topic for a response.
     ResponseTopic(&'a str),
     /// Ties a response to its request.
     CorrelationData(&'a [u8]),

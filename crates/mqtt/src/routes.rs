@@ -23,7 +23,6 @@ enum KeyPart {
 /// The reasons why a route is invalid.
 #[derive(Debug, Eq, Error, PartialEq)]
 pub enum RouteError {
-    /// The filter is invalid.
     #[error("invalid filter: +, # and {{NAME}} must each be a whole level, and # must be the last one")]
     Filter,
     /// Two levels have the same name.
@@ -35,16 +34,12 @@ pub enum RouteError {
     /// The key has an unmatched brace.
     #[error("the key has a brace without its partner")]
     Brace,
-    /// The Kafka topic is invalid.
     #[error("invalid Kafka topic: {0}")]
     Topic(String),
 }
 
 impl Route {
     /// A route. A level of the filter may be `{NAME}`. That matches like `+`, and the key can use it.
-    ///
-    /// # Errors
-    /// See [`RouteError`].
     pub fn new(filter: &str, topic: &str, key: Option<&str>) -> Result<Self, RouteError> {
         let levels = Vec::from_iter(filter.split('/'));
         let names = Vec::from_iter(levels.iter().map(|level| level.strip_prefix('{')?.strip_suffix('}')));

@@ -100,9 +100,6 @@ pub struct Mqtt {
 
 impl Mqtt {
     /// Creates the missing topics, and checks the stored sessions. The broker must not be part of a cluster.
-    ///
-    /// # Errors
-    /// See [`StartError`].
     pub fn open(broker: &Arc<Broker>, config: MqttConfig) -> BoxFuture<Result<Self, StartError>> {
         Box::pin(Self::restore(broker.clone(), config))
     }

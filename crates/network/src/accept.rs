@@ -21,7 +21,6 @@ use crate::{
 /// A bound socket. `A` says how the clients of its protocol authenticate.
 #[derive(Debug)]
 pub struct Listener<A> {
-    /// The socket.
     pub socket: net::TcpListener,
     /// TLS, if it has any.
     pub tls: Option<Arc<Tls>>,
@@ -32,7 +31,6 @@ pub struct Listener<A> {
 /// A new connection.
 #[derive(Debug)]
 pub struct Accepted<A> {
-    /// The socket.
     pub socket: TcpStream,
     /// The broker's address.
     pub local: SocketAddr,

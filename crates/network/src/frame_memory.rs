@@ -53,7 +53,6 @@ pub enum Content {
         /// The memory that the request needs besides its frame, in bytes.
         work: usize,
     },
-    /// Records.
     Records(Pace),
 }
 

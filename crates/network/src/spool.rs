@@ -56,7 +56,6 @@ pub struct Spooled {
 pub struct Unspooled {
     /// The bytes; `None` if the runtime is stopping.
     pub bytes: Option<BytesMut>,
-    /// The cause.
     pub error: io::Error,
 }
 

@@ -116,7 +116,6 @@ impl Network {
         }
     }
 
-    /// The broker.
     pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }

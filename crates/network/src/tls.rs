@@ -46,9 +46,6 @@ impl Tls {
     }
 
     /// Does the handshake. Returns the stream, and the user if the client has a certificate.
-    ///
-    /// # Errors
-    /// See [`HandshakeError`].
     pub async fn accept(
         &self,
         stream: TcpStream,

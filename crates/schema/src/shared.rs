@@ -58,9 +58,6 @@ impl SharedRegistry {
 
     /// Decodes a key or value to at most `bytes_max` of JSON. Returns `None` if the bytes are not in the wire format.
     /// Blocks for at most `patience`, and subtracts the time that it has waited.
-    ///
-    /// # Errors
-    /// See [`Error::is_about_record`].
     pub fn decode(
         &self,
         bytes: &[u8],

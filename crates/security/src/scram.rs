@@ -147,7 +147,6 @@ pub enum ScramError {
     /// The client wants an extension that the server does not have.
     #[error("the server has no extensions of SCRAM, such as delegation tokens")]
     Extension,
-    /// The user or the password is wrong.
     #[error("the user or the password is wrong")]
     Refused,
 }

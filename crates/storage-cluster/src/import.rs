@@ -60,7 +60,6 @@ impl From<StateStoreError> for ImportError {
 /// The values that a cluster takes over from a broker, besides the rows of its stores.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The cluster id.
     pub cluster_id: Option<String>,
     /// See [`SecurityStore::decoy_secret`](ottla_storage::SecurityStore::decoy_secret).
     pub decoy_secret: Option<Vec<u8>>,
@@ -105,9 +104,6 @@ impl Import {
     pub const NODE_ID: i32 = -1;
 
     /// Closes the cluster to brokers, and removes what an interrupted import has left.
-    ///
-    /// # Errors
-    /// See [`ImportError`].
     pub async fn begin(
         database: Postgres,
         objects: Arc<dyn Objects>,
@@ -207,9 +203,6 @@ impl Import {
     }
 
     /// Waits for all work, and opens the cluster to brokers.
-    ///
-    /// # Errors
-    /// See [`ImportError`].
     pub async fn finish(mut self, identity: Identity) -> Result<(), ImportError> {
         while !self.pending.is_empty() {
             self.await_oldest().await?;

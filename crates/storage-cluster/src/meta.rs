@@ -123,13 +123,11 @@ impl Condition {
 /// A living broker.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct BrokerRow {
-    /// Its incarnation.
     pub incarnation: IncarnationId,
     /// Its id and addresses.
     pub node: Node,
     /// Rises with each of its heartbeats.
     pub heartbeat: i64,
-    /// Its condition.
     pub condition: Condition,
     /// Whether it has a connection to the database. If it has none, its incarnation is over.
     pub is_connected: bool,
@@ -149,7 +147,6 @@ pub struct Roster {
 /// An object with runs that are not in segments yet.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ObjectRow {
-    /// Its id.
     pub id: ObjectId,
     /// 0 for a fresh object; one more than its sources for a merged one.
     pub level: u8,
@@ -170,13 +167,11 @@ pub struct ObjectRow {
 /// An object with consecutive batches of one log.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct SegmentRow {
-    /// The log.
     pub log: LogId,
     /// Its first offset.
     pub base: Offset,
     /// The offset after its last one.
     pub end: Offset,
-    /// The object.
     pub object: ObjectId,
     /// The length of its batches.
     pub size: u32,
@@ -200,7 +195,6 @@ pub struct SegmentRow {
 /// Selects segments of a log.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct SegmentQuery {
-    /// The log.
     pub log: LogId,
     /// Only segments that end after this offset.
     pub after: Offset,
@@ -220,7 +214,6 @@ impl SegmentQuery {
 /// A log of a live topic.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LogRow {
-    /// Its id.
     pub id: LogId,
     /// Its first readable offset. It never goes back.
     pub start: Offset,
@@ -250,9 +243,7 @@ pub struct Change {
 pub struct MarkerRow {
     /// Identifies the row. It is never used again.
     pub number: i64,
-    /// The log.
     pub log: LogId,
-    /// The marker.
     pub marker: Marker,
 }
 

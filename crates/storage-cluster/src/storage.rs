@@ -48,9 +48,6 @@ pub struct ClusterStorage {
 
 impl ClusterStorage {
     /// Joins the cluster, and waits a moment for this broker's shards.
-    ///
-    /// # Errors
-    /// See [`JoinError`].
     pub fn open(
         environment: Environment,
         stores: Box<dyn StateStores>,

@@ -67,7 +67,6 @@ pub(crate) fn panicked(panic: &(dyn Any + Send)) -> io::Error {
     io::Error::other(format!("the thread has panicked: {}", panic_message(panic)))
 }
 
-/// The message of a panic.
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")

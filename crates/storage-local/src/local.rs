@@ -78,16 +78,10 @@ pub enum LocalStorageError {
     },
     /// The directory is a backup that has lost bytes.
     #[error("{} {CUT}", path.display())]
-    CutBackup {
-        /// The file.
-        path: PathBuf,
-    },
+    CutBackup { path: PathBuf },
     /// The directory is a backup that was interrupted.
     #[error("{} is an incomplete backup: {DELETE_INCOMPLETE}", dir.display())]
-    IncompleteBackup {
-        /// The directory.
-        dir: PathBuf,
-    },
+    IncompleteBackup { dir: PathBuf },
     /// The state database is missing although there are logs.
     #[error(
         "{} is missing, and without it the logs in this directory belong to no topic: restore it from a \
@@ -108,7 +102,6 @@ pub enum LocalStorageError {
     PartsMissing {
         /// The data directory.
         dir: PathBuf,
-        /// The missing paths.
         missing: Vec<PathBuf>,
     },
     /// The lock file cannot be opened or locked.
@@ -120,17 +113,11 @@ pub enum LocalStorageError {
     Lock {
         /// The lock file.
         path: PathBuf,
-        /// The cause.
         error: io::Error,
     },
     /// The reserve file cannot be opened or created. A full disk does not cause this error.
     #[error("cannot use {}: {error}; check the disk and the permissions, then start again", path.display())]
-    Reserve {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        error: io::Error,
-    },
+    Reserve { path: PathBuf, error: io::Error },
     /// The state database cannot be opened.
     #[error(transparent)]
     State(#[from] StateError),
@@ -147,9 +134,6 @@ impl LocalStorage {
     ///
     /// No producer expires before [`Storage::set_producer_expiration`] is called, whatever `options` say. The
     /// database may hold a longer time, which the caller can only read after this call.
-    ///
-    /// # Errors
-    /// See [`LocalStorageError`].
     pub fn open(environment: Environment, dir: &Path, options: &Options) -> Result<Self, LocalStorageError> {
         let lock = lock(dir)?;
         let repaired = repair_swap::finish(environment.disk.as_ref(), dir);

@@ -210,7 +210,7 @@ fn clear_write_errors(files: &SegmentFiles, logs: &BTreeMap<LogId, RecoveringLog
     }
 }
 
-/// What the checkpoint and the write-ahead log say together, before any repair.
+/// The combined state of the checkpoint and the write-ahead log, before any repair.
 pub struct Replay {
     pub logs: BTreeMap<LogId, RecoveringLog>,
     pub producers: Producers,

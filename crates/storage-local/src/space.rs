@@ -47,7 +47,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// If a mapped page fails this often within ten seconds although the disk has room, the cause is another.
 const FAULTS_WITH_ROOM_MAX: u32 = 100;
 
-/// What the space is needed for.
+/// The purpose of the space.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Purpose {
     /// Growth, such as new topics. It gets nothing from the reserve.

@@ -60,9 +60,7 @@ const RUN_WRITERS: usize = 2;
 /// The environment of a store, which tests can replace.
 #[derive(Clone)]
 pub struct Environment {
-    /// The disk.
     pub disk: Arc<dyn Disk>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The random number generator.
     pub random: Arc<dyn Random>,

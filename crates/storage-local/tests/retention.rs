@@ -11,7 +11,7 @@ use ottla_testing_internal::{FailingDisk, Failure, PATIENCE, SimDisk, within};
 use crate::harness::Store;
 
 const ROOT: &str = "/data";
-/// What the wall clock shows at the beginning.
+/// The wall-clock time at the beginning.
 const NOW: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 const HOUR: Duration = Duration::from_secs(3600);

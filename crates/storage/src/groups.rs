@@ -44,7 +44,6 @@ impl GroupKind {
 /// A stored group, without its members.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct GroupRow {
-    /// Its name.
     pub id: Arc<str>,
     pub kind: GroupKind,
     /// The generation of a classic group, or the group epoch of a KIP-848 group.
@@ -84,7 +83,6 @@ pub struct StoredGroup {
 /// A group in a list of groups.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct GroupListing {
-    /// Its name.
     pub id: Arc<str>,
     /// Its protocol. `None` if the group only has committed offsets.
     pub kind: Option<GroupKind>,

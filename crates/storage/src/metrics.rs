@@ -1,4 +1,4 @@
-//! What a storage measures, and the counters and histograms that the whole broker uses.
+//! The metrics of a storage, and the counters and histograms that the whole broker uses.
 
 use std::{
     sync::{

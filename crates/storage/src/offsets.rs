@@ -24,7 +24,6 @@ pub struct OffsetKey {
 /// A committed offset.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct OffsetRow {
-    /// The partition.
     pub key: OffsetKey,
     /// The topic's name. It never changes for a topic id.
     pub topic_name: Arc<str>,

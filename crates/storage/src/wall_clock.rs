@@ -13,10 +13,10 @@ const TOLERANCE: Duration = Duration::from_secs(60);
 /// The wall clock, as long as it agrees with the time that has passed since the broker started.
 pub struct WallClock {
     clock: Arc<dyn Clock>,
-    /// What the wall clock showed at time zero of the other clock, in milliseconds.
+    /// The wall-clock time at time zero of the other clock, in milliseconds.
     zero_ms: i64,
     was_set: bool,
-    /// What depends on the clock, for messages.
+    /// Names the work that depends on the clock, for messages.
     user: &'static str,
 }
 

@@ -7,9 +7,7 @@ use std::str::Chars;
 pub struct Property {
     /// The line on which it starts, from 1.
     pub line: usize,
-    /// The name.
     pub name: String,
-    /// The value.
     pub value: String,
 }
 

@@ -22,7 +22,7 @@ use thiserror::Error;
 
 pub use self::{export::export, import::import};
 
-/// What both an import and an export need.
+/// The parameters of an import or an export.
 pub struct Job<'a> {
     /// Ottla's data directory.
     pub data: &'a Path,

@@ -1,4 +1,4 @@
-//! What must hold for any bytes at all that claim to be record batches. The fuzz target runs this on what it
+//! The invariants for any bytes at all that claim to be record batches. The fuzz target runs this on what it
 //! makes up, the tests on the corpus and on what they damage.
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! What must hold for any bytes at all that claim to be compressed records, and for any bytes that are compressed.
+//! The invariants for any bytes at all that claim to be compressed records, and for any bytes that are compressed.
 //! The fuzz target runs this on what it makes up, the tests on the corpus and on what they damage.
 
 use std::mem::discriminant;

@@ -1,4 +1,4 @@
-//! What must hold for any bytes at all that claim to be messages of format 0 or 1, and for any batch that becomes some.
+//! The invariants for any bytes at all that claim to be messages of format 0 or 1, and for any batch that becomes some.
 //! The fuzz target runs this on what it makes up, the tests on the corpus and on what they damage.
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! What must hold for any bytes at all that claim to be a request, a response, or what members of a group say. The
+//! The invariants for any bytes at all that claim to be a request, a response, or what members of a group say. The
 //! fuzz targets run this on what they make up, the tests on the corpus.
 
 use std::fmt::Debug;

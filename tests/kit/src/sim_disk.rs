@@ -55,7 +55,6 @@ impl Data {
 pub enum Op {
     /// Bytes were written.
     Write {
-        /// The file.
         inode: Inode,
         /// The position.
         at: u64,
@@ -66,19 +65,14 @@ pub enum Op {
     },
     /// A file was truncated or extended.
     SetLen {
-        /// The file.
         inode: Inode,
         /// The new length.
         len: u64,
     },
     /// A file's data was synced.
-    Sync {
-        /// The file.
-        inode: Inode,
-    },
+    Sync { inode: Inode },
     /// A file was created.
     Create {
-        /// The path.
         path: PathBuf,
         /// The new file.
         inode: Inode,

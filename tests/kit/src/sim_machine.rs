@@ -85,7 +85,6 @@ impl SimMachine {
         self.broker.address()
     }
 
-    /// The broker.
     pub fn broker(&self) -> &TestBroker {
         &self.broker
     }

@@ -19,7 +19,6 @@ use ottla_storage::{
 };
 use parking_lot::Mutex;
 
-/// A log in memory.
 pub struct MemoryLog {
     id: LogId,
     content: Mutex<Content>,

@@ -64,7 +64,6 @@ impl Default for MemoryOptions {
     }
 }
 
-/// A [`Storage`] in memory.
 #[derive(Debug)]
 pub struct MemoryStorage {
     shared: Arc<SharedStore>,

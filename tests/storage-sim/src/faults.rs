@@ -39,7 +39,6 @@ pub enum Flaw {
     NoChecksum,
 }
 
-/// The outcome of one call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CallOutcome {
     /// It takes effect after the first time, and is answered after the second.

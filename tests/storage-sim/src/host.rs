@@ -60,9 +60,6 @@ impl SimHost {
     }
 
     /// Starts the broker's storage.
-    ///
-    /// # Errors
-    /// See [`JoinError`].
     pub async fn open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
         ClusterStorage::open(self.environment(), Box::new(self.stores()), options).await
     }

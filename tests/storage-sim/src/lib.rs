@@ -62,9 +62,6 @@ impl SimCluster {
     }
 
     /// Starts a broker's storage with the default options.
-    ///
-    /// # Errors
-    /// See [`JoinError`].
     pub async fn open(&self, node: Node) -> Result<ClusterStorage, JoinError> {
         self.host().open(Options::new(node)).await
     }

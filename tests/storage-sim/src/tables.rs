@@ -34,7 +34,6 @@ pub struct RowCounts {
     pub uploaded: usize,
     /// Merged objects.
     pub merged: usize,
-    /// Segments.
     pub segments: usize,
     /// Objects that wait for their deletion.
     pub dead: usize,

@@ -12,7 +12,6 @@ use crate::lookup::Partition;
 
 /// A transaction that is open in a partition.
 pub struct OpenTransaction {
-    /// The partition.
     pub partition: Partition,
     /// The offset of its first record.
     pub first_offset: i64,

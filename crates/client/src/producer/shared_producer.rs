@@ -70,12 +70,12 @@ impl SharedProducer {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut ProducerState) -> T) -> T {
         let mut state = self.state.lock();
         let changed = change(&mut state);
-        let turn = std::mem::take(&mut state.accumulator.after_unlock);
-        let has_news = turn.has_news();
+        let after_unlock = std::mem::take(&mut state.accumulator.after_unlock);
+        let has_news = after_unlock.has_news();
         state.telling += usize::from(has_news);
         let flushed = state.take_flushed();
         drop(state);
-        turn.tell();
+        after_unlock.tell();
         tell_flushed(flushed);
         if has_news {
             let mut state = self.state.lock();

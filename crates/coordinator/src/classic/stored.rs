@@ -37,7 +37,6 @@ pub struct Stored {
     pub rebalance_due: bool,
 }
 
-/// A member as stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMember {
     pub member_id: MemberId,
@@ -72,7 +71,6 @@ pub enum InvalidStored {
     /// Two members have the same instance id.
     #[error("a stored group has two members with the instance id {0}")]
     Instance(InstanceId),
-    /// A member does not support the group's protocol.
     #[error("member {0} of a stored group does not support its protocol")]
     Unsupported(MemberId),
 }

@@ -16,7 +16,6 @@ pub enum OffsetRefusal {
     StaleEpoch {
         /// The epoch in the request.
         received: MemberEpoch,
-        /// The member's current epoch.
         current: MemberEpoch,
     },
     /// The member has left that epoch, and it either did not own the partition then or no longer owns it

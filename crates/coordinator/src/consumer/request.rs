@@ -80,7 +80,6 @@ pub enum Refusal {
     /// The assignor does not exist or is not enabled (UNSUPPORTED_ASSIGNOR).
     #[error("the assignor {assignor} is not supported; supported assignors: {}", names(.supported))]
     UnsupportedAssignor { assignor: Arc<str>, supported: Vec<Assignor> },
-    /// The group has reached its maximum size (GROUP_MAX_SIZE_REACHED).
     #[error("the group has reached its maximum size of {max_size} members")]
     GroupFull {
         /// The maximum number of members.
@@ -89,7 +88,6 @@ pub enum Refusal {
     /// The group has no member with this id. Its session may have timed out (UNKNOWN_MEMBER_ID).
     #[error("{member_id} is not a member of the group")]
     UnknownMember { member_id: MemberId },
-    /// The group has no member with this instance id (UNKNOWN_MEMBER_ID).
     #[error("the group has no static member {instance_id}")]
     UnknownInstance { instance_id: InstanceId },
     /// The epoch in the request is not the member's epoch. The member must join again (FENCED_MEMBER_EPOCH).
@@ -99,7 +97,6 @@ pub enum Refusal {
     FencedEpoch {
         /// The epoch in the request.
         received: MemberEpoch,
-        /// The member's current epoch.
         current: MemberEpoch,
     },
     /// The joining static member's instance id still belongs to another member id that has not left
@@ -117,7 +114,6 @@ pub enum Refusal {
         /// The member that owns it.
         owner: MemberId,
     },
-    /// The regular expression is invalid (INVALID_REGULAR_EXPRESSION).
     #[error("the regular expression `{text}` is not valid: {reason}")]
     InvalidPattern { text: Arc<str>, reason: Arc<str> },
     /// The group has been deleted (GROUP_ID_NOT_FOUND).
@@ -137,7 +133,6 @@ pub enum Invalid {
     /// The rack is empty or blank.
     #[error("the rack must not be empty")]
     EmptyRack,
-    /// A joining member must send its rebalance timeout.
     #[error("a joining member must send its rebalance timeout")]
     NoRebalanceTimeout,
     /// A joining member must report that it owns no partitions.

@@ -38,7 +38,6 @@ pub enum Change {
     GroupRemoved,
 }
 
-/// The row of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupRow {
     /// The group epoch. 0 until the first member has joined.

@@ -55,7 +55,6 @@ const UNSTORED_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum Refusal {
-    /// The producer id does not belong to the transactional id.
     #[error("the producer id does not belong to this transactional id, which may have expired")]
     UnknownProducer,
     /// The epoch is not the current one.
@@ -191,9 +190,6 @@ impl Transaction {
 
     /// Makes `next` the producer. `sender` is `None` for a new instance. If a transaction is open, the change only
     /// aborts it, and the caller repeats the request.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub fn init(
         &self,
         sender: Option<ProducerInstance>,
@@ -225,9 +221,6 @@ impl Transaction {
     }
 
     /// Adds partitions. The first one opens a transaction.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub fn add(
         &self,
         sender: ProducerInstance,
@@ -256,9 +249,6 @@ impl Transaction {
     }
 
     /// Decides the transaction. With `next`, the producer continues as that one (KIP-890).
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub fn end(
         &self,
         sender: ProducerInstance,

@@ -53,7 +53,6 @@ impl State {
 pub enum Phase {
     /// The producer has not begun one.
     Empty,
-    /// It is open.
     Open {
         /// When it got its first partition.
         started_at: TimestampMs,

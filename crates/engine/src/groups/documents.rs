@@ -24,7 +24,6 @@ const VERSION: u32 = 2;
 /// read it.
 const FIRST_VERSION: u32 = 1;
 
-/// The error for a stored group that cannot be read.
 #[derive(Clone, Debug, Error)]
 #[error("the stored state of group '{group}' cannot be read: {what}")]
 pub struct UnreadableGroup {

@@ -17,7 +17,6 @@ pub enum GroupError {
     /// A KIP-848 group refuses to commit or fetch offsets.
     #[error(transparent)]
     Offset(#[from] consumer::OffsetRefusal),
-    /// The group has members that use the other protocol.
     #[error("the group has members that use the other group protocol")]
     OtherProtocol,
     #[error("there is no such group")]

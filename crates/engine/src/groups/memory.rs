@@ -47,9 +47,6 @@ impl Share {
     /// Checks whether groups may grow by `more` bytes, and reserves memory from the pool if some is free.
     /// Requests that add nothing always pass, even if groups exceed their limit because of assignments made
     /// by the broker.
-    ///
-    /// # Errors
-    /// See [`Short`].
     pub(super) fn check(&mut self, more: usize) -> Result<(), Short> {
         let wanted = self.held + more;
         if more == 0 || wanted <= self.granted_bytes() {

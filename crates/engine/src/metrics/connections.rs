@@ -99,7 +99,7 @@ pub struct Connection {
     pub opened: TimestampMs,
     /// Its traffic and its memory.
     pub usage: ConnectionUsage,
-    /// Who the client is.
+    /// The client's identity.
     pub names: Mutex<ClientNames>,
     /// Tells its task to close it.
     pub close: Notify,

@@ -50,9 +50,7 @@ pub struct Metrics {
 /// The memory of a protocol adapter, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AdapterMemory {
-    /// For requests.
     pub requests: usize,
-    /// For small responses.
     pub small_responses: usize,
     /// An estimate for fetch sessions.
     pub fetch_sessions: usize,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use ottla_storage::Histogram;
 
-/// The counts of one API.
 #[derive(Clone, Debug, Default)]
 pub struct ApiCounts {
     /// How many requests have arrived.

@@ -55,7 +55,6 @@ pub struct BrokerSettings {
     pub default_replication_factor: i16,
     /// `delete.topic.enable`.
     pub delete_topics: bool,
-    /// `durability`.
     pub durability: Durability,
     /// `connection.failed.authentication.delay.ms`.
     pub failed_authentication_delay: Duration,
@@ -85,11 +84,8 @@ pub struct BrokerSettings {
     pub retention_check_interval: Duration,
     /// `log.retention.disk.percent`, from 1 to 99. `None` means no limit.
     pub retention_disk_percent: Option<u8>,
-    /// `max.connections`.
     pub max_connections: u32,
-    /// `max.connections.per.ip`.
     pub max_connections_per_ip: u32,
-    /// `max.connections.per.ip.overrides`.
     pub max_connections_per_ip_overrides: BTreeMap<IpAddr, u32>,
     /// `memory.budget` in bytes, at least 32 MiB.
     pub memory_budget: u64,
@@ -101,7 +97,6 @@ pub struct BrokerSettings {
     pub network_threads: Option<usize>,
     /// `num.partitions`, at least 1.
     pub num_partitions: u32,
-    /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: u32,
     /// `offsets.retention.minutes`.
     pub offsets_retention: Duration,
@@ -132,7 +127,6 @@ pub struct BrokerSettings {
     pub transactional_id_check_interval: Duration,
     /// `transactional.id.expiration.ms`.
     pub transactional_id_expiration: Duration,
-    /// `strict.replication`.
     pub strict_replication: bool,
     /// `super.users`, each as `User:NAME`.
     pub super_users: Vec<String>,
@@ -216,7 +210,6 @@ impl fmt::Display for Durability {
 /// A given size that was reduced to a smaller one.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Reduced {
-    /// The setting.
     pub name: &'static str,
     /// The given value, in bytes.
     pub given: u64,

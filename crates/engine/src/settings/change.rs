@@ -11,7 +11,6 @@ use super::{
 /// The maximum length of a value that clients set, in bytes.
 const VALUE_BYTES_MAX: usize = 20_000;
 
-/// A change to one setting.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum SettingChange {
     /// Gives it this value.

@@ -10,7 +10,7 @@ use super::{
 };
 
 const MATCH: &str = "match";
-/// What a client can be matched by.
+/// The properties by which a subscription can match a client.
 const PROPERTIES: [&str; 6] = [
     "client_instance_id",
     "client_id",

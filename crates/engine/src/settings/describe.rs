@@ -43,7 +43,7 @@ pub struct Described {
     /// Whether the value is secret.
     pub sensitive: bool,
     pub kind: Kind,
-    /// What it does.
+    /// Its description.
     pub documentation: &'static str,
     /// All given and default values that apply, in order of precedence.
     pub synonyms: Vec<Synonym>,

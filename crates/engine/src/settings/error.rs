@@ -15,10 +15,8 @@ const SHOWN_CHARS_MAX: usize = 100;
 /// The kind of object that a setting applies to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Scope {
-    /// One topic.
     Topic,
     Broker,
-    /// One group.
     Group,
     /// A subscription to metrics of clients.
     ClientMetrics,
@@ -76,7 +74,7 @@ pub enum SettingError {
         name: &'static str,
         /// The given value.
         value: String,
-        /// What a valid value looks like.
+        /// Describes a valid value.
         demand: String,
     },
     #[error("{name} has no value: give one, or leave the setting out for its default")]

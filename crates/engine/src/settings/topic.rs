@@ -27,9 +27,7 @@ pub struct EffectiveTopicSettings {
     pub segment_bytes: u32,
     /// `segment.ms`, at least 1.
     pub segment_ms: u64,
-    /// `segment.jitter.ms`.
     pub segment_jitter_ms: u64,
-    /// `index.interval.bytes`.
     pub index_interval_bytes: u32,
     /// `compression.type` with the level of that codec. `None` if batches are stored as the producer sent them.
     pub compression: Option<Level>,

@@ -62,7 +62,7 @@ impl Kind {
     /// Reads a value of this type.
     ///
     /// # Errors
-    /// What a valid value looks like, such as "must be a whole number".
+    /// Describes a valid value, such as "must be a whole number".
     pub fn parse(self, text: &str) -> Result<Value, String> {
         let text = text.trim();
         match self {
@@ -107,7 +107,7 @@ impl Valid {
     /// Checks a value that has the setting's type.
     ///
     /// # Errors
-    /// What a valid value looks like, such as "must be at least 1".
+    /// Describes a valid value, such as "must be at least 1".
     pub fn check(self, value: &Value) -> Result<(), String> {
         let valid = match (self, value) {
             (Self::Any, _) => true,

@@ -38,7 +38,6 @@ pub(super) struct Slot {
     pub(super) awaits_markers: bool,
     pub(super) tenure: Tenure,
     pub(super) used_at: Duration,
-    /// The memory for the partitions.
     pub(super) partitions: PartitionMemory,
     /// The batches of the open transaction that were refused and have not been sent again. At most one for each partition.
     pub(super) refusals: Refusals,

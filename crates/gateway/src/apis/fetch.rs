@@ -37,7 +37,7 @@ const GAPS_INCLUDED: usize = 64;
 /// The memory of a further gap.
 const GAP_BYTES: usize = 128;
 
-/// What a connection remembers between fetches.
+/// The state of a connection between fetches.
 #[derive(Default)]
 pub(crate) struct FetchHistory {
     count: usize,

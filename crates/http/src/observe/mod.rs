@@ -1,4 +1,4 @@
-//! What the broker does: metrics, memory, history, findings and connections.
+//! Reports about the broker: metrics, memory, history, findings and connections.
 //!
 //! | module | contents |
 //! |---|---|
@@ -31,7 +31,7 @@ use crate::{
     services::Services,
 };
 
-/// What the reports remember between requests.
+/// The state of the reports between requests.
 #[derive(Default)]
 pub(crate) struct Observed {
     history: RefCell<History>,

@@ -1,4 +1,4 @@
-//! What the system knows about this process. Most of it is known only on Linux, and only while a file descriptor is free.
+//! The system's figures for this process. Most are known only on Linux, and only while a file descriptor is free.
 
 use std::fs;
 

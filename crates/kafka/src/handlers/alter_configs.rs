@@ -40,7 +40,7 @@ struct Alteration {
     changes: Result<SettingChanges, Refusal>,
 }
 
-/// What became of the changes to one resource.
+/// The outcome of the changes to one resource.
 struct Outcome {
     kind: i8,
     name: Str,

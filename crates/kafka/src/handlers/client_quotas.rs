@@ -55,7 +55,7 @@ fn address(text: &str) -> Result<String, Refusal> {
     Ok(address.to_canonical().to_string())
 }
 
-/// What a filter wants of a part of an entity.
+/// A filter's condition for one part of an entity.
 enum Wanted {
     /// This name, or the default.
     Name(Option<String>),

@@ -37,7 +37,7 @@ fn timeout() {
     cut_each_step(Ending::Timeout);
 }
 
-/// What the producer does after the power cut.
+/// The producer's reaction to the power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reaction {
     /// It repeats its last request, and goes on.

@@ -9,17 +9,14 @@ use thiserror::Error;
 pub struct HostPort {
     /// The name or address, without the brackets of IPv6.
     pub host: String,
-    /// The port.
     pub port: u16,
 }
 
 /// The reasons why an address is invalid.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum AddressError {
-    /// It has no port.
     #[error("{0:?} has no port: write HOST:PORT, as in 127.0.0.1:9092")]
     NoPort(String),
-    /// It has no host.
     #[error("{0:?} has no host: write HOST:PORT; 0.0.0.0 or [::] as the host means every interface")]
     NoHost(String),
     /// The port is invalid.
@@ -28,7 +25,6 @@ pub enum AddressError {
     /// An IPv6 address is not in brackets.
     #[error("{0:?} has more than one colon: write an IPv6 address in brackets, as in [::1]:9092")]
     Unbracketed(String),
-    /// Clients cannot connect to it.
     #[error("clients cannot connect to {0}: advertise an address and port that they can reach")]
     Unreachable(HostPort),
 }

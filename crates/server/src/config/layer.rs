@@ -18,7 +18,6 @@ const PLAIN_KEYS: [&str; 4] = ["data", "listen", "advertise", "memory"];
 /// A value with the place where it was given.
 #[derive(Clone)]
 pub struct Placed<T> {
-    /// The value.
     pub value: T,
     /// The place where it was given.
     pub place: Place,
@@ -42,7 +41,6 @@ pub struct Layer {
     pub advertise: Option<Placed<String>>,
     /// Broker settings, by name.
     pub settings: Vec<(&'static str, Placed<String>)>,
-    /// The declared topics.
     pub topics: Vec<DeclaredTopic>,
     /// The routes of MQTT.
     pub routes: Vec<DeclaredRoute>,

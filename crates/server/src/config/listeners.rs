@@ -80,7 +80,6 @@ impl Listener {
 pub struct Advertised {
     /// The listener whose clients are told. `None` means those of all listeners that have no address of their own.
     pub listener: Option<String>,
-    /// The address.
     pub address: HostPort,
 }
 

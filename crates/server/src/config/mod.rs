@@ -78,11 +78,9 @@ pub struct Config {
     pub listeners: Vec<Listener>,
     /// The addresses to advertise. Clients of other listeners are told the address that they connected to.
     pub advertise: Vec<Advertised>,
-    /// The broker's settings.
     pub settings: BrokerSettings,
     /// Settings that only some listeners have, by the name of the listener in lower case.
     overrides: BTreeMap<String, Vec<Override>>,
-    /// The declared topics.
     pub topics: Vec<DeclaredTopic>,
     /// The listeners and routes of MQTT.
     pub mqtt: MqttConfig,
@@ -172,7 +170,6 @@ pub enum Place {
     },
     /// In a variable of the environment.
     Variable(String),
-    /// In a flag.
     Flag(&'static str),
 }
 

@@ -15,7 +15,6 @@ const ROUTES_MAX: usize = 1000;
 /// A table `[[mqtt.route]]` of the configuration file.
 #[derive(Debug)]
 pub struct DeclaredRoute {
-    /// Its place.
     pub place: Place,
     /// Its keys, with their values.
     pub values: BTreeMap<String, String>,

@@ -16,13 +16,11 @@ const PARTITIONS: &str = "partitions";
 /// of the broker.
 #[derive(Debug)]
 pub struct DeclaredTopic {
-    /// Its name.
     pub name: String,
     /// The place of the declaration.
     pub place: Place,
     /// The number of partitions. `None` means `num.partitions`.
     pub partitions: Option<Placed<u32>>,
-    /// Its settings.
     pub settings: TopicSettings,
     /// The places of its settings, by name.
     pub places: Vec<(&'static str, Place)>,

@@ -20,7 +20,7 @@ struct Key {
     /// The only algorithm of the key, if it names one.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
-    /// What it was made from.
+    /// Its source.
     source: Jwk,
 }
 
@@ -42,7 +42,7 @@ impl Keys {
     /// Reads a document. Ignores keys for other purposes and of unknown types, and all symmetric ones.
     ///
     /// # Errors
-    /// What is wrong with the document.
+    /// The fault of the document.
     pub fn parse(document: &[u8]) -> Result<Self, &'static str> {
         let document: Document =
             serde_json::from_slice(document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document))

@@ -13,7 +13,7 @@ use super::keys::Keys;
 /// The maximum length of a token in bytes.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 
-/// What a token must say.
+/// The claims that a token must have.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Rules {
     /// The recipients that a token may name. Without any, a token must name none.

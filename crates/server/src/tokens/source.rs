@@ -72,9 +72,6 @@ impl Source {
     }
 
     /// Reads the keys. Waits for the disk or the server.
-    ///
-    /// # Errors
-    /// See [`SourceError`].
     pub fn read(&self) -> Result<Keys, SourceError> {
         let document = match self {
             Self::File(path) => {

@@ -46,9 +46,7 @@ impl Run {
 /// A batch that the next owner of its log must know, because it changes a producer or a transaction.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Note {
-    /// Its log.
     pub log: LogId,
-    /// Its header.
     pub header: BatchHeader,
     /// The outcome, if it is a marker.
     pub outcome: Option<Outcome>,
@@ -134,9 +132,6 @@ impl Directory {
     }
 
     /// Reads a directory.
-    ///
-    /// # Errors
-    /// See [`FormatError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         decode(bytes, |input| {
             let mut at = 0_u32;

@@ -13,7 +13,6 @@ use super::{FormatError, decode, encode, get_aborted, get_list, put_aborted, put
 pub struct LogState {
     /// Each leader epoch that has records, with its first offset.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The open transactions.
     pub open: Vec<OpenTransaction>,
     /// The aborted transactions that no segment lists yet.
     pub aborted: Vec<Aborted>,
@@ -50,9 +49,6 @@ impl LogState {
     }
 
     /// Reads a state. No bytes are the state of an empty log.
-    ///
-    /// # Errors
-    /// See [`FormatError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         if bytes.is_empty() {
             return Ok(Self::default());

@@ -95,7 +95,7 @@ pub(super) async fn heartbeat(
     }
 }
 
-/// Deletes the row of an incarnation that has stopped beating.
+/// Deletes the row of an incarnation that has stopped sending heartbeats.
 pub(super) async fn fence_itself(incarnation: &Incarnation) -> Result<(), Lost> {
     for row in incarnation.meta.roster().await?.brokers.iter().filter(|row| row.incarnation == incarnation.id)
     {

@@ -47,7 +47,6 @@ pub enum JoinError {
          first, or try the restore with a copy of the bucket"
     )]
     OtherCopy,
-    /// A running broker has the node id.
     #[error("a running broker has the node id {0}; give each broker its own with --node-id")]
     NodeId(i32),
     /// The database has lost rows.

@@ -52,7 +52,6 @@ pub struct Postgres(Arc<Link>);
 /// See [`Postgres::facts`].
 #[derive(Clone, Debug, Default)]
 pub struct ServerFacts {
-    /// Its version.
     pub version: String,
     /// The setting `fsync`.
     pub syncs: bool,
@@ -79,17 +78,11 @@ struct Link {
 
 impl Postgres {
     /// Prepares the connections of the broker with this node id. `password` is used if the URL has none.
-    ///
-    /// # Errors
-    /// See [`PostgresUrlError`].
     pub fn new(url: &str, password: Option<&str>, node_id: i32) -> Result<Self, PostgresUrlError> {
         Self::with(url, password, Some(node_id))
     }
 
     /// Prepares connections that only read.
-    ///
-    /// # Errors
-    /// See [`PostgresUrlError`].
     pub fn read_only(url: &str, password: Option<&str>) -> Result<Self, PostgresUrlError> {
         Self::with(url, password, None)
     }

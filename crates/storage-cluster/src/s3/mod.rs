@@ -100,9 +100,6 @@ pub struct S3 {
 
 impl S3 {
     /// Prepares the client. This sends no request.
-    ///
-    /// # Errors
-    /// See [`S3Error`].
     pub fn new(options: &S3Options) -> Result<Self, S3Error> {
         let place = options.url.strip_prefix("s3://").ok_or(S3Error::Url)?;
         let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));

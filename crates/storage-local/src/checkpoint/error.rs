@@ -14,7 +14,6 @@ pub enum CheckpointError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// The cause.
         error: io::Error,
     },
     /// A newer version of Ottla wrote it.
@@ -25,7 +24,6 @@ pub enum CheckpointError {
         path.display()
     )]
     Newer {
-        /// The file.
         path: PathBuf,
         /// Its format version.
         version: u32,
@@ -37,11 +35,10 @@ pub enum CheckpointError {
         path.display()
     )]
     Damaged {
-        /// The file.
         path: PathBuf,
         /// The byte at which the damage begins.
         at: usize,
-        /// What is wrong there.
+        /// The fault at that place.
         what: &'static str,
     },
 }

@@ -55,7 +55,7 @@ pub(super) struct Checked {
     pub(super) good: usize,
     /// How many of these bytes need no further check. The batch before a wrong offset does: only it shows the fault.
     pub(super) settled: usize,
-    /// What is wrong with the first invalid batch.
+    /// The fault of the first invalid batch.
     pub(super) fault: Option<&'static str>,
 }
 

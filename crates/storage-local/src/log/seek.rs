@@ -29,7 +29,6 @@ const LATER_ENTRIES: u64 = 64;
 pub(super) struct FoundBatch {
     /// The position of the batch.
     pub(super) at: u64,
-    /// Its header.
     pub(super) header: BatchHeader,
     /// Whether the index has an error and must be rebuilt.
     pub(super) index_is_wrong: bool,

@@ -14,7 +14,6 @@ use crate::segment::{
     txn_index::TxnIndex,
 };
 
-/// The transactions of a log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LogTransactions {
     /// The offset after the last transactional batch that this accounts for.

@@ -97,7 +97,6 @@ impl LogView {
         self.tail.iter().map(super::read_batch)
     }
 
-    /// Its bounds.
     pub(crate) fn bounds(&self) -> LogBounds {
         LogBounds {
             log_start: self.log_start,

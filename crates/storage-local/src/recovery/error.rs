@@ -23,9 +23,8 @@ pub enum RecoveryError {
         path.display()
     )]
     Segment {
-        /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// Describes the fault.
         what: String,
     },
     /// The files do not match, and the last frame of the checkpoint is unreadable. Either may be the damaged
@@ -35,7 +34,7 @@ pub enum RecoveryError {
         path.display()
     )]
     BesideCheckpoint {
-        /// What does not match.
+        /// Describes the mismatch.
         error: Box<RecoveryError>,
         /// The checkpoint file.
         path: PathBuf,
@@ -48,10 +47,7 @@ pub enum RecoveryError {
          database is older than the logs, or belongs to another broker; restore the whole data directory from \
          one backup"
     )]
-    StateOutdated {
-        /// The log.
-        log: LogId,
-    },
+    StateOutdated { log: LogId },
     /// There is a directory with an id that a new topic would get. The checkpoint does not list it.
     #[error(
         "the state database does not list {}, and would give its id to a new topic: the database is older than the \
@@ -59,10 +55,7 @@ pub enum RecoveryError {
          the records in it, move this directory away",
         dir.display()
     )]
-    LogNotListed {
-        /// The directory.
-        dir: PathBuf,
-    },
+    LogNotListed { dir: PathBuf },
     /// The disk failed.
     #[error(
         "cannot use {}: {error}; check the disk, its free space and the permissions, then start again",
@@ -71,7 +64,6 @@ pub enum RecoveryError {
     Io {
         /// File or directory.
         path: PathBuf,
-        /// The cause.
         error: io::Error,
     },
 }

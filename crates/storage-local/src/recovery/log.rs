@@ -26,7 +26,6 @@ use crate::{
     },
 };
 
-/// A recovered log.
 #[derive(Debug)]
 pub(crate) struct RecoveredLog {
     pub(crate) view: LogView,
@@ -282,7 +281,7 @@ fn closed_segment(files: &SegmentFiles, id: LogId, base: Offset) -> Result<Segme
     Ok(if indexed { segment } else { segment.with_wrong_index() })
 }
 
-/// What compaction knows about a segment, if it has written it. The next segment begins at `end`.
+/// A segment's compaction state, if compaction has written it. The next segment begins at `end`.
 fn cleaned(
     files: &SegmentFiles,
     id: LogId,

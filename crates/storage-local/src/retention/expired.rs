@@ -68,7 +68,7 @@ impl LogState {
         self.log_start >= self.flushed_end && self.active_bytes >= emptied_bytes
     }
 
-    /// What to do if the first `count` segments have expired, or all records if `is_all_old` is set.
+    /// The action if the first `count` segments have expired, or all records if `is_all_old` is set.
     pub(super) fn expired(&self, count: usize, is_all_old: bool, emptied_bytes: u64) -> Expired {
         let has_records = self.active_bytes + self.tail_bytes > 0;
         if is_all_old && has_records {

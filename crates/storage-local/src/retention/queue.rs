@@ -28,7 +28,7 @@ struct State {
     stopped: bool,
 }
 
-/// What the retention thread must do.
+/// The work of the retention thread.
 pub(super) enum Work {
     /// Check all logs.
     All,

@@ -14,7 +14,7 @@ const VERSION: u32 = 1;
 /// Length of the file in bytes.
 const LEN: usize = 48;
 
-/// What compaction knows about a segment.
+/// The compaction state of a segment.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Cleaned {
     /// The base offset of the next segment.
@@ -30,7 +30,7 @@ pub struct Cleaned {
 }
 
 impl Cleaned {
-    /// What is safe to assume if the file is damaged. The next cleaning replaces it.
+    /// The state that is safe to assume if the file is damaged. The next cleaning replaces it.
     pub fn unknown(base: Offset, end: Offset) -> Self {
         Self { end, records_end: end, clean_end: base, time: TimestampMs::NONE, horizon: None }
     }

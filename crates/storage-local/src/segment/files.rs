@@ -22,7 +22,6 @@ pub enum Part {
     Log,
     /// The offset index.
     Index,
-    /// The time index.
     TimeIndex,
     /// The aborted transactions, if there are any.
     TxnIndex,

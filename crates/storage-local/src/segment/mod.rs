@@ -105,7 +105,7 @@ impl Segment {
         Self { cleaned, ..self }
     }
 
-    /// What compaction knows about the segment, if it has written it.
+    /// The segment's compaction state, if compaction has written it.
     pub(crate) fn cleaned(&self) -> Option<&Cleaned> {
         self.cleaned.as_ref()
     }

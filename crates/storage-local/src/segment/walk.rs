@@ -27,7 +27,6 @@ pub enum Found {
     Batch {
         /// The position of the batch.
         at: u64,
-        /// Its header.
         header: BatchHeader,
         /// The fault, if there is one.
         fault: Option<Fault>,
@@ -38,7 +37,6 @@ pub enum Found {
         at: u64,
         /// The position of the next batch, or the end of the file.
         until: u64,
-        /// The reason.
         what: &'static str,
     },
 }
@@ -49,10 +47,7 @@ pub enum Fault {
     /// The bytes do not match the CRC.
     Crc,
     /// The batch does not begin at the offset after the previous batch.
-    Offset {
-        /// The expected offset.
-        expected: Offset,
-    },
+    Offset { expected: Offset },
 }
 
 /// A walk over a `.log` file.

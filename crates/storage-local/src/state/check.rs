@@ -14,7 +14,7 @@ use super::{error::RequestError, offsets::topic_numbered, topics};
 /// A problem in the state database.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct StateProblem {
-    /// What is wrong.
+    /// Describes the fault.
     pub what: String,
     /// Whether the broker ignores the affected rows and continues.
     pub is_unused: bool,

@@ -23,7 +23,6 @@ pub enum StateError {
         path.display()
     )]
     Newer {
-        /// The file.
         path: PathBuf,
         /// Its format version.
         version: usize,
@@ -36,16 +35,12 @@ pub enum StateError {
          put there by mistake",
         path.display()
     )]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-    },
+    Foreign { path: PathBuf },
     /// The content is invalid.
     #[error("{} is damaged ({what}): restore a backup into a new, empty directory", path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// Describes the fault.
         what: String,
     },
     /// The file system does not support durable commits.
@@ -55,7 +50,6 @@ pub enum StateError {
         path.display()
     )]
     NotDurable {
-        /// The file.
         path: PathBuf,
         /// The SQLite setting that has the wrong value.
         setting: &'static str,
@@ -68,29 +62,20 @@ pub enum StateError {
          a backup), then start again",
         path.display()
     )]
-    Locked {
-        /// The file.
-        path: PathBuf,
-    },
+    Locked { path: PathBuf },
     /// SQLite reported another error.
     #[error(
         "{} cannot be opened: {error}; check that it exists, its permissions and the disk",
         path.display()
     )]
     Database {
-        /// The file.
         path: PathBuf,
         /// SQLite's message.
         error: String,
     },
     /// The operating system reported an error.
     #[error("cannot use {}: {error}; check the disk and the permissions, then start again", path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        error: io::Error,
-    },
+    Io { path: PathBuf, error: io::Error },
 }
 
 impl StateError {

@@ -88,9 +88,6 @@ impl StateDb {
     ///
     /// `faults` is called at most once, from a thread of the database. After that, nothing is written any
     /// more, and all requests fail with [`StateStoreError::Failed`].
-    ///
-    /// # Errors
-    /// See [`StateError`].
     pub fn open(path: &Path, faults: FaultHandler) -> Result<Self, StateError> {
         Self::open_with(path, faults, Arc::new(|_| false), Arc::new(|| false))
     }
@@ -135,9 +132,6 @@ impl StateDb {
     }
 
     /// Reads all topics without changing the database. A broker may be using it.
-    ///
-    /// # Errors
-    /// See [`StateError`].
     pub fn read_topics(path: &Path) -> Result<Vec<TopicRow>, StateError> {
         Ok(ReadOnlyStateDb::open(path)?.contents()?.topics)
     }

@@ -139,7 +139,6 @@ pub enum Entry {
     Append(AppendEntry),
     /// The log start offset moved forward.
     LogStart {
-        /// The log.
         log: LogId,
         /// The new log start offset.
         offset: Offset,
@@ -159,7 +158,6 @@ impl Entry {
 /// A batch in a record.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct AppendEntry {
-    /// The log.
     pub log: LogId,
     /// The offset of its first record.
     pub base_offset: Offset,

@@ -33,7 +33,6 @@ pub enum WalError {
     Io {
         /// File or directory.
         path: PathBuf,
-        /// The cause.
         error: io::Error,
     },
     /// A newer version of Ottla wrote it.
@@ -44,7 +43,6 @@ pub enum WalError {
         path.display()
     )]
     Newer {
-        /// The file.
         path: PathBuf,
         /// Its format version.
         version: u32,
@@ -57,11 +55,10 @@ pub enum WalError {
         path.display()
     )]
     Damaged {
-        /// The file.
         path: PathBuf,
         /// The byte at which the damage begins.
         at: u64,
-        /// What is wrong there.
+        /// The fault at that place.
         what: String,
     },
 }

@@ -110,7 +110,6 @@ impl RingState {
 /// Why no file is available.
 #[derive(Debug)]
 pub(crate) enum NoRoom {
-    /// The disk is full.
     DiskFull,
     /// The keeper is freeing a file. The doorbell rings when it is available.
     Later,

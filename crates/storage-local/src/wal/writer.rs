@@ -40,7 +40,6 @@ use crate::{
 /// ones would need more writes.
 const COMMIT_BYTES: usize = 4 << 20;
 
-/// The WAL thread.
 pub(crate) struct WalThread {
     pub(crate) inbox: Arc<WalInbox>,
     /// The intake for the markers of transactions.

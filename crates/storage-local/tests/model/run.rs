@@ -27,7 +27,7 @@ const RETENTION_AGE: [Option<Duration>; LOGS] = [None, None, Some(Duration::from
 const PAUSE: Duration = Duration::from_secs(300);
 /// How far somebody may set the clock without being noticed.
 const TOLERANCE: Duration = Duration::from_secs(60);
-/// What the wall clock shows at the beginning.
+/// The wall-clock time at the beginning.
 const BEGIN: i64 = 1_700_000_000_000;
 
 fn options() -> Options {

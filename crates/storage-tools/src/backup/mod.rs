@@ -89,9 +89,6 @@ pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> 
 
 /// Makes a new data directory from a backup, a copy or a snapshot, like [`backup`]. If that has no stored retention, a start
 /// without a configured one keeps all records.
-///
-/// # Errors
-/// See [`BackupError`].
 pub fn restore(source: &Path, data: &Path) -> Result<BackupSummary, BackupError> {
     copy(source, data, true)
 }

@@ -29,7 +29,7 @@ pub(crate) struct KafkaLog {
     segments: BTreeMap<Offset, PathBuf>,
 }
 
-/// What a reader of a log finds.
+/// The contents that a reader of a log finds.
 pub(crate) enum Event<'a> {
     /// A segment with this base offset begins.
     Segment(Offset),

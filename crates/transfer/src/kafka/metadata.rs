@@ -40,7 +40,7 @@ const BROKER_RESOURCE: i8 = 4;
 /// The `metadata.version` of an export: 3.9-IV0.
 const METADATA_VERSION: i16 = 21;
 
-/// What an import needs to know about a cluster.
+/// The metadata of a cluster that an import needs.
 #[derive(Default)]
 pub(crate) struct Metadata {
     pub(crate) topics: BTreeMap<TopicId, Topic>,

@@ -131,9 +131,6 @@ pub(super) fn from(offset: i64) -> ReadRequest {
 }
 
 /// Reads as a network thread does: first from memory, and from disk if necessary.
-///
-/// # Errors
-/// See [`ReadError`].
 pub async fn read(log: Arc<dyn Log>, request: ReadRequest) -> Result<Read, ReadError> {
     log.read_now_or_later(request).await
 }

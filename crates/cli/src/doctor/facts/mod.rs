@@ -72,7 +72,6 @@ pub struct Cluster {
 
 /// A consumer group.
 pub struct Group {
-    /// Its name.
     pub id: String,
     /// The number of its members.
     pub members: usize,
@@ -84,7 +83,6 @@ pub struct Group {
 pub struct Partial<T> {
     /// The answers.
     pub known: Vec<T>,
-    /// The reasons.
     pub gaps: Vec<String>,
 }
 

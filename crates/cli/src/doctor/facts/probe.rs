@@ -19,9 +19,7 @@ const KEY: &str = "ottla-doctor";
 
 /// A record that came back. Both times include connecting.
 pub struct Probe {
-    /// Its partition.
     pub partition: i32,
-    /// Its offset.
     pub offset: i64,
     /// The time until all in-sync replicas had it.
     pub write: Duration,
