@@ -43,9 +43,7 @@ pub fn seeds(usual: u64) -> Range<u64> {
 /// If any thread of a run panics, or if a run hangs. The message names the seed.
 pub fn simulate(usual: u64, body: impl Fn(u64) + Sync) {
     for seed in seeds(usual) {
-        let Outcome { has_passed, output } = run_seed(seed, &body);
-        assert!(has_passed, "{FIRST}={seed} repeats this failure:\n{output}");
-        print!("seed {seed}: {output}");
+        report(seed, &run_seed(seed, &body));
     }
 }
 
@@ -60,8 +58,8 @@ pub fn check_seed_repeats(usual: u64, body: fn(u64)) {
     let mut earlier = None;
     for seed in seeds(usual) {
         let run = run_seed(seed, &body);
-        assert!(run.has_passed, "seed {seed}: {}", run.output);
-        assert_eq!(run, run_seed(seed, &body), "seed {seed}");
+        report(seed, &run);
+        assert_eq!(run, run_seed(seed, &body), "seed {seed} does not repeat its run");
         assert_ne!(earlier.as_ref(), Some(&run));
         earlier = Some(run);
     }
@@ -102,6 +100,11 @@ pub fn in_own_process(body: fn()) {
     let Outcome { has_passed, output } = run_again(0);
     assert!(has_passed, "{output}");
     print!("{output}");
+}
+
+fn report(seed: u64, Outcome { has_passed, output }: &Outcome) {
+    assert!(has_passed, "{FIRST}={seed} repeats this failure:\n{output}");
+    print!("seed {seed}: {output}");
 }
 
 fn run_again(seed: u64) -> Outcome {

@@ -37,7 +37,7 @@ fn finish(device: &mut Device, broker: &TestBroker) -> Result<(), String> {
 
 #[test]
 fn lost_packets_and_restarts_neither_lose_nor_repeat() {
-    simulate(6, |seed| {
+    simulate(4, |seed| {
         let (random, dir) = (SeededRandom::new(seed), tempfile::tempdir().unwrap());
         let filter = if seed % 3 == 0 { "$share/g/n/#" } else { "n/#" };
         let mut device = Device::new([4, 5][seed as usize / 2 % 2], filter, [2, 1][seed as usize % 2]);

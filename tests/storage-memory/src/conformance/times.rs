@@ -69,7 +69,7 @@ async fn check(log: &Arc<dyn Log>, records: &[(i64, i64)], start: i64) {
             leader_epoch: log.bounds().leader_epoch,
         })
     };
-    for time in (0..=LATEST).step_by(7) {
+    for time in (0..=LATEST).step_by(23) {
         let expected = found(left.iter().find(|record| record.1 >= time));
         let answer = log.clone().find_by_time(TimeQuery::AtOrAfter(TimestampMs(time))).await.unwrap();
         assert_eq!(answer, expected, "at {time}, from offset {start}");

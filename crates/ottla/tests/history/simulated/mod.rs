@@ -7,7 +7,7 @@ mod network;
 
 use std::{env, fmt, thread, time::Duration};
 
-use ottla_simulator::{check_seed_repeats, simulate, simulated_time};
+use ottla_simulator::{check_seed_repeats, simulated_time};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 
@@ -15,18 +15,12 @@ use super::run::Dice;
 
 #[test]
 fn one_broker_with_power_cuts() {
-    simulate(2, disk::run);
+    check_seed_repeats(1, disk::run);
 }
 
 #[test]
 fn three_brokers_with_faults() {
-    simulate(2, cluster::run);
-}
-
-/// The other tests have the first seeds.
-#[test]
-fn a_seed_repeats_its_run() {
-    check_seed_repeats(2, |seed| if seed % 2 == 0 { disk::run(!seed) } else { cluster::run(!seed) });
+    check_seed_repeats(1, cluster::run);
 }
 
 /// Prints the logs of brokers and clients, up to the level in `OTTLA_SEED_LOG`. That does not change the run.

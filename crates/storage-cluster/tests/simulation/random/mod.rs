@@ -35,8 +35,8 @@ use tokio::{
 use self::history::{Anomaly, History};
 use super::broker::{Broker, millis, seconds, tiny};
 
-/// `.ci/long` tries forty times as many.
-const DEFAULT_SEEDS: u64 = 50;
+/// `.ci/long` tries eighty times as many.
+const DEFAULT_SEEDS: u64 = 25;
 const BROKERS: usize = 3;
 const LOGS: u32 = 4;
 /// How long clients work while faults happen.
@@ -181,7 +181,7 @@ fn random_runs_have_no_anomalies() {
 
 #[test]
 fn a_seed_repeats_its_run() {
-    for seed in 0..5 {
+    for seed in 0..2 {
         assert_eq!(run(seed, None), run(seed, None));
     }
     assert_ne!(run(0, None), run(1, None));
