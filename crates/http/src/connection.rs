@@ -36,6 +36,8 @@ pub(crate) struct Peer {
     pub(crate) has_tls: Cell<bool>,
     /// Whether one of its requests has passed authentication.
     pub(crate) is_admitted: Cell<bool>,
+    /// The password of its last login, if that has succeeded.
+    pub(crate) proven: Cell<Option<ottla_network::PasswordHash>>,
     last_active: Cell<Instant>,
 }
 
@@ -73,6 +75,7 @@ pub(crate) async fn accept(
             let _ = task.await;
         }
         let peer = Rc::new(Peer {
+            proven: Cell::new(None),
             address,
             has_tls: false.into(),
             is_admitted: false.into(),

@@ -66,9 +66,9 @@ impl Service {
         let listed = needs_user
             .then(|| broker.metrics().http_requests.add(peer.address, "HTTP", "", broker.clock().wall()));
         let user = match &listed {
-            Some(listed) => {
-                Some(login::user(&services, header(&head.headers, "authorization"), listed).await?)
-            }
+            Some(listed) => Some(
+                login::user(&services, header(&head.headers, "authorization"), listed, &peer.proven).await?,
+            ),
             None => None,
         };
         peer.is_admitted.set(true);

@@ -31,7 +31,7 @@ pub use connection_limits::OpenConnection;
 pub use frame_memory::{
     Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, SLOW_ARRIVAL, TINY_BYTES,
 };
-pub use passwords::{Attempt, Login, Passwords};
+pub use passwords::{Attempt, Login, PasswordHash, Passwords};
 pub use probation::{HANDSHAKE_TIME_MAX, Probation, Probations};
 pub use read_size::ReadSize;
 pub use sockets::next_connection;

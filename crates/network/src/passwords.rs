@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_engine::{AUDIT, Broker};
+use ottla_engine::{AUDIT, Broker, rules::Credential};
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
@@ -38,10 +38,14 @@ pub struct Passwords {
     broker: Arc<Broker>,
     checks: Arc<Semaphore>,
     turns: Mutex<HashMap<(IpAddr, Login), Weak<Semaphore>>>,
-    /// The keyed hashes of correct passwords. A hash includes the user's stored key, so it no longer matches after a change.
-    remembered: Mutex<HashSet<[u64; 2]>>,
+    /// The hashes of correct passwords.
+    remembered: Mutex<HashSet<PasswordHash>>,
     hasher: RandomState,
 }
+
+/// A keyed hash of a user and a password. It includes the user's stored key, so it no longer matches after a change.
+#[derive(Clone, Copy, Eq, Hash, PartialEq)]
+pub struct PasswordHash([u64; 2]);
 
 /// The scope of a login.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -81,6 +85,14 @@ impl Passwords {
         Attempt { passwords: self, peer, failure_delay, turns }
     }
 
+    pub fn hash(&self, user: &str, password: &[u8]) -> PasswordHash {
+        self.hash_with(user, password, &self.broker.password_credential(user))
+    }
+
+    fn hash_with(&self, user: &str, password: &[u8], credential: &Credential) -> PasswordHash {
+        PasswordHash([0, 1].map(|half| self.hasher.hash_one((half, user, password, &credential.stored_key))))
+    }
+
     fn turns_of(&self, peer: SocketAddr, login: Login, count: usize) -> Arc<Semaphore> {
         let mut all = self.turns.lock();
         // Before the table grows, it forgets the addresses without attempts.
@@ -99,9 +111,9 @@ impl Passwords {
 impl Attempt<'_> {
     /// Whether a user has this password. Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.
     pub async fn check(&self, user: &str, password: &[u8]) -> bool {
-        let Passwords { broker, checks, remembered, hasher, .. } = self.passwords;
+        let Passwords { broker, checks, remembered, .. } = self.passwords;
         let credential = broker.password_credential(user);
-        let hash = [0, 1].map(|half| hasher.hash_one((half, user, password, &credential.stored_key)));
+        let hash = self.passwords.hash_with(user, password, &credential);
         if remembered.lock().contains(&hash) {
             return true;
         }

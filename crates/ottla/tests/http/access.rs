@@ -158,3 +158,25 @@ fn a_failed_login_delays_only_its_own_address() {
     assert_eq!(web.status(BROKER), 200);
     assert!(wrong.peek(&mut [0]).is_err() && right.peek(&mut [0]).is_err());
 }
+
+#[test]
+fn a_connection_that_has_logged_in_does_not_wait_for_the_failures_of_others() {
+    let settings =
+        ["--set", "admin.password=secret", "--set", "connection.failed.authentication.delay.ms=50000"];
+    let mut web =
+        Web::start_in(dir(), &[&["--listen", "SASL_PLAINTEXT://127.0.0.1:0"], &settings[..]].concat());
+    web.log_in("admin", "secret");
+    web.get(BROKER);
+    let mut stale = TcpStream::connect(web.url.strip_prefix("http://").unwrap()).unwrap();
+    let request =
+        format!("GET {BROKER} HTTP/1.1\r\nhost: localhost\r\nauthorization: Basic YWRtaW46b2xk\r\n\r\n");
+    stale.write_all(request.as_bytes()).unwrap();
+    let has_failed = || {
+        let metrics = web.request("GET", "/metrics", &[], &[]).body_mut().read_to_string().unwrap();
+        metrics.lines().any(|line| line == "ottla_failed_logins_total 1")
+    };
+    assert!(ottla_testing_internal::eventually(has_failed));
+    web.get(BROKER);
+    stale.set_nonblocking(true).unwrap();
+    assert_eq!(stale.peek(&mut [0]).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
