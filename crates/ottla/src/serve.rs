@@ -6,7 +6,11 @@ use ottla_engine::LogLevels;
 use ottla_network::runtime::block_on;
 use ottla_server::{Error, Parts, Server, config::Config};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    runtime::Handle,
+    signal::unix::{SignalKind, signal},
+    sync::oneshot,
+};
 
 use crate::{log, program_pages, start_output};
 
@@ -24,10 +28,18 @@ pub fn serve(config: Config) -> Result<(), Error> {
 }
 
 async fn run(config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), Error> {
-    let server = Server::start(config, Parts { log_levels: Some(log_levels), ..Parts::default() }).await?;
-    // Register the signal handlers before the broker prints its addresses: a signal may follow at once.
-    let mut terminate = signal(SignalKind::terminate()).map_err(Error::System)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::System)?;
+    // A signal may follow the first answer at once. Until then, it ends the process, so that a long recovery can be interrupted.
+    let ((registered, signals), runtime) = (oneshot::channel(), Handle::current());
+    let register = move || {
+        let _inside = runtime.enter();
+        drop(registered.send([SignalKind::terminate(), SignalKind::interrupt()].map(signal)));
+    };
+    let parts =
+        Parts { log_levels: Some(log_levels), before_serving: Some(Box::new(register)), ..Parts::default() };
+    let server = Server::start(config, parts).await?;
+    let [terminate, interrupt] = signals.await.expect("a server that has started has registered the signals");
+    let (mut terminate, mut interrupt) =
+        (terminate.map_err(Error::System)?, interrupt.map_err(Error::System)?);
     start_output::print(server.description(), server.broker());
     program_pages::unmap();
     tokio::select! {

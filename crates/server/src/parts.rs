@@ -20,6 +20,8 @@ pub struct Parts {
     pub random: Option<Arc<dyn Random>>,
     /// Lets admin clients change the levels of the program's log.
     pub log_levels: Option<Arc<dyn LogLevels>>,
+    /// Runs on the server's thread when the storage is open, before any client is served.
+    pub before_serving: Option<Box<dyn FnOnce() + Send>>,
     /// Replaces `num.network.threads`.
     pub network_threads: Option<usize>,
     /// How long to wait for slow clients.

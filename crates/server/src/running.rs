@@ -130,6 +130,7 @@ impl Running {
         let listener = |(socket, Secured { security, tls, .. })| Listener { socket, security, tls };
         let kafka_listeners = listeners.kafka.into_iter().map(listener).collect();
         ottla_kafka::serve(&mut network, &groups, kafka_listeners, &kafka_config).map_err(Error::System)?;
+        parts.before_serving.into_iter().for_each(|call| call());
         let passwords = network.passwords().clone();
         self.network = Some(network.start().map_err(Error::System)?);
         self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords));

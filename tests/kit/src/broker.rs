@@ -166,7 +166,7 @@ impl TestBroker {
             network_threads: Some(setup.threads),
             patience: setup.patience,
             mqtt: setup.mqtt.clone(),
-            log_levels: None,
+            ..Parts::default()
         };
         let server = Server::start_blocking(setup.config(), parts)?;
         for (name, password) in setup.users {
