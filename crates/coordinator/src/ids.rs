@@ -92,9 +92,7 @@ counter! {
 }
 
 impl MemberEpoch {
-    /// The member joins.
     pub const JOINS: Self = Self(0);
-    /// The member leaves.
     pub const LEAVES: Self = Self(-1);
     /// A static member leaves and keeps its place until its session ends.
     pub const LEAVES_FOR_NOW: Self = Self(-2);

@@ -280,9 +280,6 @@ impl Broker {
     }
 
     /// A new producer id, unique forever. Even a restored copy does not give it out again.
-    ///
-    /// # Errors
-    /// If the next block of ids cannot be stored.
     pub async fn next_producer_id(&self) -> Result<ProducerId, StateStoreError> {
         let mut ids = self.producer_ids.lock().await;
         if ids.1 == 0 {

@@ -170,9 +170,6 @@ impl Broker {
     }
 
     /// Adopts all changes that other brokers have completed before this call.
-    ///
-    /// # Errors
-    /// If the store fails.
     pub async fn catch_up(self: &Arc<Self>) -> Result<(), StateStoreError> {
         let Some(cluster) = self.cluster() else { return Ok(()) };
         let current = cluster.versions().await?;

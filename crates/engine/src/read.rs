@@ -147,8 +147,6 @@ impl VisibleRead {
         self.read.iter().flat_map(|read| &read.pieces).all(|piece| matches!(piece, ReadPiece::Memory(_)))
     }
 
-    /// # Errors
-    /// If a file cannot be read.
     pub fn load(&self) -> Result<VisibleBatches, ReadError> {
         let bytes = self.read.as_ref().map(|read| read.load(usize::MAX)).transpose()?.unwrap_or_default();
         // Without a batch, retention or compaction has removed them all.

@@ -50,9 +50,6 @@ pub struct HttpServer {
 
 impl HttpServer {
     /// Serves a bound listener. Until [`ready`](Self::ready), only `/healthz` succeeds.
-    ///
-    /// # Errors
-    /// If the thread cannot be started.
     pub fn start(listener: TcpListener, config: HttpConfig) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().thread_name("http-worker").build()?;
         listener.set_nonblocking(true)?;

@@ -38,9 +38,6 @@ pub struct ServerConfig {
 }
 
 /// Serves the network's broker and its groups on these listeners. The threads release the groups when they end.
-///
-/// # Errors
-/// A listener cannot be used.
 pub fn serve(
     network: &mut Network,
     groups: &Groups,

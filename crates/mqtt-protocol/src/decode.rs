@@ -64,7 +64,6 @@ pub enum Packet<'a> {
     /// PUBACK, PUBREC, PUBREL or PUBCOMP, with its packet id.
     Ack(Ack, u16, Reason),
     Subscribe {
-        /// The packet id.
         id: u16,
         /// The identifier for the subscriptions.
         subscription_id: Option<u32>,
@@ -72,7 +71,6 @@ pub enum Packet<'a> {
         filters: Filters<'a>,
     },
     Unsubscribe {
-        /// The packet id.
         id: u16,
         /// At least one filter. The options mean nothing.
         filters: Filters<'a>,

@@ -34,7 +34,6 @@ pub enum QoS {
 }
 
 impl QoS {
-    /// The QoS with this number.
     pub fn from_number(number: u8) -> Option<Self> {
         [Self::AtMostOnce, Self::AtLeastOnce, Self::ExactlyOnce].get(usize::from(number)).copied()
     }

@@ -46,7 +46,6 @@ pub type Listener = ottla_network::Listener<ListenerSecurity>;
 /// How the clients of a listener authenticate.
 #[derive(Clone, Debug, Default)]
 pub struct ListenerSecurity {
-    /// The name of the listener.
     pub name: String,
     /// Whether each client must give the name and password of a user.
     pub requires_password: bool,
@@ -125,9 +124,6 @@ impl Mqtt {
     }
 
     /// Serves these listeners, on one of the network's threads.
-    ///
-    /// # Errors
-    /// A listener cannot be used.
     pub fn serve(self, network: &mut Network, listeners: Vec<Listener>) -> io::Result<()> {
         let Self { config, journal, ends, calls } = self;
         // The network wants a function that it can clone, although it runs only once.

@@ -30,8 +30,6 @@ pub struct RuntimeThread {
 }
 
 impl RuntimeThread {
-    /// # Errors
-    /// The system refuses a thread.
     pub fn start(name: &str) -> io::Result<Self> {
         let (runtime, (stop, stopped)) =
             (Builder::new_current_thread().enable_all().build()?, oneshot::channel());

@@ -73,9 +73,6 @@ impl Spool {
     }
 
     /// Starts a frame of `len` bytes with its first bytes.
-    ///
-    /// # Errors
-    /// If the file is full or cannot be written.
     pub async fn begin(&self, len: usize, first: BytesMut) -> Result<Spooled, Unspooled> {
         let spool = self.clone();
         let begin = move |first: &[u8]| {
@@ -144,9 +141,6 @@ impl Spooled {
     }
 
     /// Reads its bytes into an empty buffer that has room for them.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub async fn read(self, mut buffer: BytesMut) -> io::Result<BytesMut> {
         let reading = move || {
             let Self { range, len } = self;

@@ -136,9 +136,6 @@ impl Network {
     }
 
     /// Adds a protocol. `serve` runs once on each of its threads. It must return soon after the last connection.
-    ///
-    /// # Errors
-    /// A listener cannot be used.
     pub fn add<A: Send + Sync + 'static, F: Future<Output = ()> + 'static>(
         &mut self,
         listeners: Vec<Listener<A>>,

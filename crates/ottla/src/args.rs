@@ -266,7 +266,6 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Its path.
     pub fn path(&self) -> &Path {
         self.dir.as_deref().or(self.data.as_deref()).unwrap_or(Path::new(""))
     }

@@ -99,9 +99,6 @@ pub(crate) fn node(config: &Config, listeners: &[(SocketAddr, Secured)]) -> Resu
 }
 
 /// Joins the cluster. `thread` runs all I/O with the database and the bucket. Also returns the database's address for people. If the settings have no node id, they get a free one.
-///
-/// # Errors
-/// See [`Error`].
 pub(crate) async fn open(
     config: &mut Config,
     node: Node,

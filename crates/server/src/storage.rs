@@ -24,7 +24,6 @@ pub enum Kept {
         /// How many batches the start has read from the write-ahead log.
         replayed: u64,
     },
-    /// In a cluster.
     InCluster {
         /// The address of its database.
         database: String,

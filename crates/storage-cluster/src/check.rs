@@ -50,9 +50,6 @@ struct Checker<'a> {
 }
 
 /// Checks a cluster. With `reads_records`, it downloads all batches and checks their CRCs; otherwise only the directories.
-///
-/// # Errors
-/// If the database or the bucket cannot be used.
 pub async fn check(
     database: &dyn Database,
     objects: &dyn Objects,

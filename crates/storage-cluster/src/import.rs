@@ -125,9 +125,6 @@ impl Import {
     }
 
     /// Lets a change of a store finish in the background. It holds about this many bytes.
-    ///
-    /// # Errors
-    /// If earlier work has failed.
     pub async fn queue(
         &mut self,
         bytes: usize,
@@ -137,9 +134,6 @@ impl Import {
     }
 
     /// Appends an intact batch. A batch that `is_committed` needs no marker.
-    ///
-    /// # Errors
-    /// If earlier work has failed.
     pub async fn append(
         &mut self,
         log: &mut ImportedLog,
@@ -157,9 +151,6 @@ impl Import {
     }
 
     /// Appends a marker.
-    ///
-    /// # Errors
-    /// If earlier work has failed.
     pub async fn end_transaction(
         &mut self,
         log: &mut ImportedLog,
@@ -181,9 +172,6 @@ impl Import {
     }
 
     /// Stores the rest of a log. Its transactions must have ended.
-    ///
-    /// # Errors
-    /// If earlier work has failed.
     pub async fn end_log(&mut self, mut log: ImportedLog) -> Result<(), ImportError> {
         self.write_segment(&mut log).await?;
         self.epoch = self.epoch.max(log.last_epoch());

@@ -38,7 +38,6 @@ impl From<Lost> for StateStoreError {
 pub struct ShardSet(pub [u8; SHARDS / 8]);
 
 impl ShardSet {
-    /// The empty set.
     pub const EMPTY: Self = Self([0; SHARDS / 8]);
 
     /// The set of all shards.

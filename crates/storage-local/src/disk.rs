@@ -306,7 +306,7 @@ mod tests {
 
     /// If a probe finds no room to write, it reads one of these files instead.
     #[test]
-    fn a_file_of_the_last_incarnation_tells_as_much_as_a_write() {
+    fn a_file_from_the_last_run_tells_as_much_as_a_write() {
         for file in ["wal/0000000001.wal", RESERVE_FILE] {
             let dir = tempfile::tempdir().unwrap();
             fs::create_dir(dir.path().join("wal")).unwrap();

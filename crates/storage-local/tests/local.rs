@@ -187,7 +187,7 @@ async fn the_row_of_a_deleted_topic_goes_after_its_last_log() {
 }
 
 #[tokio::test]
-async fn a_deletion_that_a_stop_broke_off_is_finished_by_the_next_incarnation() {
+async fn a_deletion_that_a_stop_broke_off_is_finished_by_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let (doomed, other) = (create(&store, 1, 2).await, create(&store, 2, 1).await);

@@ -66,7 +66,7 @@ async fn retries_of_thousands_are_recognised_over_checkpoints_and_restarts() {
         store.append(&second, batch(1, sequence, &value)).await.unwrap();
     }
     for incarnation in 0..3 {
-        assert_eq!(write(&mut store, &first, 0..PRODUCERS).await, again, "life {incarnation}");
+        assert_eq!(write(&mut store, &first, 0..PRODUCERS).await, again, "incarnation {incarnation}");
         drop((store.log(1), store.log(2)));
         store.close();
         store = open(dir.path(), 10_000);

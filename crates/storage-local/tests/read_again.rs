@@ -48,12 +48,15 @@ async fn bytes_are_the_same_in_tail_and_segments_and_after_a_restart() {
             all[start + 12..start + 16].copy_from_slice(epoch);
         }
         for step in [usize::MAX, 300_000, 4096 * 7 + 1] {
-            assert!(reread(&log, 0, 0, all.len(), step).await == all, "life {incarnation}, step {step}");
+            assert!(
+                reread(&log, 0, 0, all.len(), step).await == all,
+                "incarnation {incarnation}, step {step}"
+            );
         }
         for (offset, skip, len) in [(7, 0, 61), (60, 100, 800_000), (0, starts[119], 61), (119, 20, 41)] {
             let from = starts[offset] + skip;
             let again = reread(&log, offset as i64, skip, len, 50_000).await;
-            assert!(again == all[from..from + len], "life {incarnation}, offset {offset}");
+            assert!(again == all[from..from + len], "incarnation {incarnation}, offset {offset}");
         }
         assert!(log.clone().read_again(Offset(0).into(), all.len() as u64, 1).await.is_err());
         assert!(log.clone().read_again(Offset(120).into(), 0, 1).await.is_err());

@@ -112,7 +112,7 @@ async fn much_data_goes_round_the_ring() {
             let log = store.log(id);
             assert_eq!(log.bounds().high_watermark, Offset(written / 3));
             let read = store.read_all(&log).await;
-            assert_eq!(read.len(), usize::try_from(written / 3).unwrap(), "life {incarnation}");
+            assert_eq!(read.len(), usize::try_from(written / 3).unwrap(), "incarnation {incarnation}");
         }
         store.close();
     }

@@ -305,9 +305,6 @@ impl Read {
     }
 
     /// Up to `most` bytes of the pieces, in one buffer. This blocks while it reads from files.
-    ///
-    /// # Errors
-    /// If a file cannot be read.
     pub fn load(&self, most: usize) -> Result<Bytes, ReadError> {
         if let [ReadPiece::Memory(only)] = &self.pieces[..] {
             return Ok(only.slice(..only.len().min(most)));

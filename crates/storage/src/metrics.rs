@@ -36,7 +36,6 @@ impl Counter {
 pub struct Histogram {
     /// The count for each bound, without those of the lower bounds. The last one has no bound.
     pub counts: [u64; Self::BOUNDS_MICROS.len() + 1],
-    /// The sum of all durations.
     pub sum: Duration,
 }
 

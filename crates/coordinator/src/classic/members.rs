@@ -72,7 +72,6 @@ impl Members {
         self.by_id.iter().map(|(id, member)| (id, member.as_ref()))
     }
 
-    /// The first member.
     pub(super) fn first(&self) -> Option<&MemberId> {
         self.by_id.keys().next()
     }

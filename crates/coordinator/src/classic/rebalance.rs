@@ -26,7 +26,6 @@ pub struct Rebalance {
 /// The event that makes a group rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A new member joined.
     MemberJoined(MemberId),
     /// The leader joined again, as it does to reassign partitions.
     LeaderRejoined(MemberId),

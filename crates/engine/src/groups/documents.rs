@@ -178,9 +178,6 @@ pub(super) fn classic_rows(
 }
 
 /// Restores a classic group from its rows.
-///
-/// # Errors
-/// If a document cannot be read.
 pub(super) fn read_classic(group: &StoredGroup) -> Result<classic::Stored, UnreadableGroup> {
     let unreadable = |what| UnreadableGroup { group: group.row.id.clone(), what };
     let document: ClassicDocument = read(&group.row.state).map_err(unreadable)?;
@@ -263,9 +260,6 @@ pub(super) fn consumer_member_row(id: &MemberId, member: consumer::StoredMember<
 }
 
 /// Restores a consumer group from its rows.
-///
-/// # Errors
-/// If a document cannot be read.
 pub(super) fn read_consumer(group: &StoredGroup) -> Result<consumer::Stored, UnreadableGroup> {
     let unreadable = |what| UnreadableGroup { group: group.row.id.clone(), what };
     let document: ConsumerDocument = read(&group.row.state).map_err(unreadable)?;

@@ -125,9 +125,6 @@ impl Scheduler {
     }
 
     /// Adds a stored group at startup.
-    ///
-    /// # Errors
-    /// If the group cannot be read.
     pub(super) fn restore(&mut self, stored: StoredGroup) -> Result<(), GroupError> {
         let id = stored.row.id.clone();
         let group = self.build(&id, Some(stored))?;

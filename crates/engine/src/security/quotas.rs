@@ -95,7 +95,6 @@ fn bucket(settings: &BrokerSettings, kind: QuotaKind, rate: f64) -> Bucket {
 }
 
 impl Broker {
-    /// All quotas.
     pub fn quotas(&self) -> Quotas {
         self.security.quotas.quotas.read().clone()
     }

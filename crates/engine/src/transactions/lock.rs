@@ -45,7 +45,6 @@ impl Broker {
         })
     }
 
-    /// Starts to append a marker.
     pub(super) fn append_marker(&self, log: &Arc<dyn Log>, marker: Marker) -> Ticket {
         let bytes = marker.to_batch(self.clock().wall(), self.leader_epoch().0);
         let header = BatchHeader::parse(&bytes).expect("a marker is a batch");

@@ -42,7 +42,6 @@ impl<'a> Gauges<'a> {
     }
 }
 
-/// All facts.
 pub(super) struct Facts<'a> {
     pub(super) gauges: Gauges<'a>,
     pub(super) now: TimestampMs,

@@ -61,7 +61,6 @@ pub struct Listener {
     /// `[::1]:9092`, and for `[::]` beside `0.0.0.0`, because not every host has IPv6. A port that is in use is
     /// always an error.
     pub optional: bool,
-    /// The name of the listener.
     pub name: String,
     /// How clients connect to it.
     pub protocol: Protocol,

@@ -203,9 +203,6 @@ pub const EXIT_CODE: u8 = 2;
 /// The access to the machine that the configuration needs.
 pub trait Host {
     /// Reads a file, but not more than `most` bytes of it.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     fn read(&self, path: &Path, most: usize) -> io::Result<Vec<u8>>;
 
     /// The variables of the environment.
@@ -239,9 +236,6 @@ impl Host for Machine {
 }
 
 /// Loads the configuration from the flags, the environment and the file that the flags name.
-///
-/// # Errors
-/// [`ConfigError`] for the first error found.
 pub fn load(args: &Flags, machine: &impl Host) -> Result<Config, ConfigError> {
     let image = Image::find(machine);
     let path = args.config.clone().or_else(|| image.as_ref()?.file(machine));
@@ -266,9 +260,6 @@ pub fn load(args: &Flags, machine: &impl Host) -> Result<Config, ConfigError> {
 
 /// Loads the configuration of a server inside another program. That program's variables are not meant for it. Its ports are
 /// free ones and HTTP is off, unless the flags or the file say otherwise.
-///
-/// # Errors
-/// [`ConfigError`] for the first error found.
 pub fn load_embedded(flags: &Flags) -> Result<Config, ConfigError> {
     let file = flags.config.as_deref().map(|path| read(path, &Machine)).transpose()?;
     let (mut layered, mut defaults) = (Layered::parse(flags, Vec::new(), file)?, Layer::default());

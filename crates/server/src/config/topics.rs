@@ -56,7 +56,6 @@ impl DeclaredTopic {
         Ok(Self { name: name.into(), place, partitions, settings, places })
     }
 
-    /// The request that creates the topic.
     pub fn request(&self) -> TopicRequest {
         let settings = self.settings.to_stored().into_iter().map(|(name, value)| (name, Some(value)));
         TopicRequest {

@@ -20,7 +20,6 @@ struct Key {
     /// The only algorithm of the key, if it names one.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
-    /// Its source.
     source: Jwk,
 }
 

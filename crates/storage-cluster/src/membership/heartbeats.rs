@@ -31,7 +31,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_millis(3500);
 /// A new incarnation judges nobody for this long. After a restart of the database, the others need a moment to return.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Heartbeats, reads the roster, and fences dead brokers.
+/// Sends heartbeats, reads the roster, and fences dead brokers.
 pub(super) async fn heartbeat(
     shared: &Shared,
     incarnation: &Incarnation,

@@ -109,7 +109,7 @@ async fn secure_mark(
     }
 }
 
-/// Adds the broker's row. An earlier incarnation with its node id is fenced, unless it still heartbeats.
+/// Adds the broker's row. An earlier incarnation with its node id is fenced, unless it still sends heartbeats.
 async fn take_node_id(
     shared: &Shared,
     meta: &dyn Meta,

@@ -38,7 +38,6 @@ impl Closed {
 pub(super) struct LogPlan {
     pub(super) settings: LogSettings,
     pub(super) compaction: Compaction,
-    /// The closed segments of the log.
     pub(super) segments: Vec<Closed>,
     pub(super) need: CompactionNeed,
 }

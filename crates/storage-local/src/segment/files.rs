@@ -134,7 +134,6 @@ impl SegmentFiles {
         self.root.join(log.0.to_string())
     }
 
-    /// The path of a file.
     pub fn path(&self, log: LogId, base: Offset, part: Part) -> PathBuf {
         self.dir(log).join(file_name(base, part))
     }

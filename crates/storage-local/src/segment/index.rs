@@ -51,9 +51,6 @@ pub fn read_time_entry(base: Offset, entry: [u8; TIME_ENTRY]) -> (i64, Offset) {
 
 /// Counts the index entries whose offset is not above `wanted` and whose position is before `limit`. A search
 /// for `wanted` begins at the last of them. `read_at` reads the index.
-///
-/// # Errors
-/// If the index cannot be read.
 pub(crate) fn entries_before(
     read_at: impl Fn(&mut [u8], u64) -> io::Result<usize>,
     index_len: u64,

@@ -35,9 +35,6 @@ impl From<&UnflushedBatch<'_>> for IndexedBatch {
 
 /// Writes the index entries for `batches`, which were appended to the segment at `active`. Returns the state
 /// of the segment after them.
-///
-/// # Errors
-/// If a write fails.
 pub(crate) fn append_index(
     files: &SegmentFiles,
     log: LogId,
@@ -107,9 +104,6 @@ pub fn add_time_entry(active: &mut ActiveSegment, times: &mut Vec<u8>) {
 }
 
 /// Ends the time index of a closed segment with its largest timestamp, as Kafka does.
-///
-/// # Errors
-/// If the write fails.
 pub(crate) fn finish_time_index(
     files: &SegmentFiles,
     log: LogId,

@@ -261,7 +261,6 @@ pub(crate) fn may_follow(expected: Offset, base: Offset, has_gaps: bool) -> bool
 /// How far a segment is durable after a batch that has bypassed the WAL.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct SegmentEnd {
-    /// The base offset of the segment.
     pub base: Offset,
     /// The position after the batch.
     pub len: u64,

@@ -25,9 +25,6 @@ pub struct IndexEntries {
 ///
 /// Returns the state of the segment after the last batch. After damage, the first intact batch gets an entry,
 /// so that readers find it.
-///
-/// # Errors
-/// If a read or a write fails.
 pub fn rebuild(
     files: &SegmentFiles,
     log: LogId,
@@ -82,9 +79,6 @@ pub(crate) fn extend_indexes(
 
 /// Computes the index entries for the first `len` bytes of a `.log` file. Also returns the state of the segment
 /// after the last batch.
-///
-/// # Errors
-/// If the file cannot be read.
 pub fn read_entries(
     file: &dyn DiskFile,
     base: Offset,
@@ -121,9 +115,6 @@ fn entries_of(
 }
 
 /// Writes the indexes of a segment, and makes them durable.
-///
-/// # Errors
-/// If a write fails.
 pub fn write_entries(
     files: &SegmentFiles,
     log: LogId,

@@ -87,9 +87,6 @@ impl<'a> Walk<'a> {
     }
 
     /// Returns the next item of the file; `None` at the end.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     #[expect(clippy::should_implement_trait, reason = "a read can fail")]
     pub fn next(&mut self) -> io::Result<Option<Found>> {
         let at = self.at;
@@ -205,9 +202,6 @@ impl<'a> Walk<'a> {
 
 /// Whether the batch at `at` matches its CRC. Reads it in small steps, because its header may claim any
 /// length.
-///
-/// # Errors
-/// If the file cannot be read.
 pub(crate) fn crc_matches(
     read_at: impl Fn(&mut [u8], u64) -> io::Result<usize>,
     at: u64,

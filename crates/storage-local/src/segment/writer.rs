@@ -74,9 +74,6 @@ impl SegmentWriter {
     /// Writes `batches` to the segment at `active`, as far as they fit and `mode` wants them written now.
     /// Returns their number and the new state of the segment. The caller must publish that state. If this
     /// fails, the next call writes the same bytes to the same places.
-    ///
-    /// # Errors
-    /// If a write fails.
     pub(crate) fn append(
         &mut self,
         log: LogId,
@@ -126,9 +123,6 @@ impl SegmentWriter {
     }
 
     /// Closes a segment: completes the time index, and cuts off what failed or unfinished writes have left.
-    ///
-    /// # Errors
-    /// If a write fails.
     pub(crate) fn close(&self, log: LogId, active: &mut ActiveSegment) -> io::Result<()> {
         finish_time_index(&self.files, log, active)?;
         for (part, len) in Part::ALWAYS.into_iter().zip([active.len, active.index_len, active.time_index_len])

@@ -41,7 +41,6 @@ pub struct Contents {
     pub version: usize,
     /// The cluster id; `None` until the first request for it.
     pub cluster_id: Option<String>,
-    /// The id of the next new log.
     pub next_log_id: i64,
     /// The first producer id that no block contains yet.
     pub next_producer_id: i64,
@@ -53,9 +52,7 @@ pub struct Contents {
 pub enum GroupPart<'a> {
     /// The next group. It has no row if it has only committed offsets.
     Group(&'a str, Option<&'a GroupRow>),
-    /// A member of this group.
     Member(&'a MemberRow),
-    /// An offset of this group.
     Offset(&'a OffsetRow),
 }
 

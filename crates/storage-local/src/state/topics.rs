@@ -176,7 +176,6 @@ pub(super) fn cluster_id(db: &Connection, proposed: &str) -> Result<String, Requ
     Ok(proposed.to_owned())
 }
 
-/// The id of the next new log.
 pub(super) fn next_log_id(db: &Connection) -> Result<i64, RequestError> {
     next_id(db, NEXT_LOG_ID)
 }

@@ -54,7 +54,6 @@ pub(super) fn pending(db: &Connection, group: &str) -> Result<Vec<OffsetKey>, Re
     Ok(select.query_map([group], key)?.collect::<Result<_, _>>()?)
 }
 
-/// Makes a change.
 pub(super) fn change(db: &Connection, change: &TransactionChange) -> Result<(), RequestError> {
     let number = put(db, &change.row)?;
     for key in &change.partitions {

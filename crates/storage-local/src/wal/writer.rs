@@ -1,5 +1,5 @@
 //! The WAL thread: takes the batches from the network threads, assigns their offsets, makes them durable with
-//! one write, and sends the responses.
+//! one write, and hands the results to the network threads.
 //!
 //! A commit begins as soon as the previous one has ended, so at most one is in flight. If the disk was full,
 //! the changes to the sequencer are undone. After any other write error, nobody knows what the disk holds, so

@@ -31,7 +31,6 @@ pub(super) type PinnedLog = BTreeMap<Offset, PinnedSegment>;
 /// The files of a segment. The broker may still cut a large one after it has replaced it.
 pub(super) struct PinnedSegment(pub(super) Vec<PinnedFile>);
 
-/// A file of a segment.
 pub(super) struct PinnedFile {
     pub(super) part: Part,
     pub(super) about: Metadata,

@@ -79,7 +79,6 @@ struct Check<'a> {
 /// The logs according to the state database.
 struct ExpectedLogs {
     known: KnownLogs,
-    /// The id of the next new log.
     next_log: LogId,
     intervals: BTreeMap<LogId, u64>,
 }

@@ -35,7 +35,6 @@ impl Run {
     }
 }
 
-/// A segment as it was found.
 #[derive(Debug)]
 pub(super) struct FoundSegment {
     pub(super) base: Offset,

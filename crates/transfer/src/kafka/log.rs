@@ -68,7 +68,6 @@ impl KafkaLog {
         Ok(Self { dir: dir.into(), start, recovery_point: Offset::ZERO, cleaned_end: Offset::ZERO, segments })
     }
 
-    /// Reads the log from its start.
     pub(crate) fn read(&self, each: &mut dyn FnMut(Event<'_>) -> Result<()>) -> Result<()> {
         self.read_from(self.start, each)
     }

@@ -54,7 +54,6 @@ pub struct Cluster {
     pub settings: Partial<(ConfigResource, ConfigDescription)>,
     /// The data directories of each broker.
     pub disks: Partial<(i32, Vec<LogDirDescription>)>,
-    /// All topics.
     pub topics: Partial<TopicDescription>,
     /// The `min.insync.replicas` of each topic.
     pub in_sync_min: Partial<(String, usize)>,

@@ -48,7 +48,6 @@ impl Parts {
         Ok(())
     }
 
-    /// The reply for all parts.
     pub(crate) fn reply(self, acks: i16) -> Result<Reply, RequestError> {
         reply(self.call, acks, self.started)
     }

@@ -301,7 +301,7 @@ fn acknowledged_offsets_survive_a_kill() {
             // The last commit may be stored although its answer was not printed.
             assert!(
                 [*acknowledged, *acknowledged + 1].contains(&there),
-                "{there} of {caller} in life {incarnation}"
+                "{there} of {caller} in incarnation {incarnation}"
             );
         }
         db.close();

@@ -566,7 +566,7 @@ fn acknowledged_topics_survive_a_kill() {
         let db = fixture.open();
         let there: HashSet<String> = run(db.load()).unwrap().into_iter().map(|row| row.name).collect();
         let lost: Vec<_> = acknowledged.difference(&there).collect();
-        assert_eq!(lost, [""; 0], "life {incarnation}");
+        assert_eq!(lost, [""; 0], "incarnation {incarnation}");
         db.close();
     }
     assert_eq!(fixture.faults(), [""; 0]);
