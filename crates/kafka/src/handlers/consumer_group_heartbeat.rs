@@ -30,6 +30,9 @@ use crate::{
 
 /// The first version in which members choose their own ids.
 const OWN_IDS_FROM: i16 = 1;
+/// librdkafka reads its member id from the response up to the next zero byte, which must be the first byte of the epoch. Our epochs
+/// come from the clock. So from this epoch on, the response leaves out an id that the member has chosen itself.
+const HIGH_EPOCHS_FROM: i32 = 1 << 24;
 
 pub(crate) fn handle(
     context: &Context,
@@ -60,7 +63,13 @@ async fn answer(
         };
         let heartbeat = read(&context, call, &client_id, &request, pattern);
         match context.groups.consumer_heartbeat(&request.group_id, sender, heartbeat).await {
-            Ok(accepted) => accept(&context, accepted),
+            Ok(accepted) => {
+                let mut response = accept(&context, accepted);
+                response
+                    .member_id
+                    .take_if(|_| call.version >= OWN_IDS_FROM && response.member_epoch >= HIGH_EPOCHS_FROM);
+                response
+            }
             // Kafka returns this error if members of the group cannot take part in a KIP-848 group.
             Err(error @ GroupError::OtherProtocol) => refused(ErrorCode::GROUP_ID_NOT_FOUND, &error),
             Err(error) => refused(code(context.broker(), "a group member's heartbeat", &error), &error),

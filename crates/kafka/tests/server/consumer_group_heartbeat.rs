@@ -250,3 +250,17 @@ fn a_new_topic_is_assigned_to_its_subscriber() {
     }
     assert_eq!(assigned(&answer), Some(vec![(id, vec![0])]));
 }
+
+#[test]
+fn an_epoch_from_the_clock_follows_no_id_that_the_member_has_chosen() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = || ottla_testing_internal::TestBroker::in_directory(dir.path(), &[]);
+    drop(start());
+    let broker = start();
+    for (version, expected) in [(0, Some("mine")), (1, None)] {
+        let joined = broker.client().call(version, &entering(&format!("g{version}"), "mine", &["orders"]));
+        check_accepted(&joined);
+        assert!(joined.member_epoch >= 1 << 24, "{joined:?}");
+        assert_eq!(joined.member_id.as_deref(), expected);
+    }
+}
