@@ -22,6 +22,9 @@ use crate::tls::tls_config;
 /// How long a request that has ended waits for its thread that looks up names. Nothing can interrupt a lookup.
 const LOOKUP_END_MAX: Duration = Duration::from_millis(100);
 
+/// Proxies add many headers. The default of 100 is too few.
+const HEADERS_MAX: usize = 1000;
+
 type Cause = Box<dyn Error + Send + Sync>;
 
 /// A client with blocking calls. Its clones are cancelled together.
@@ -110,15 +113,18 @@ impl HttpClient {
         // The connector divides this time among the addresses of the host.
         tcp.set_connect_timeout(Some(self.timeout));
         let stream = HttpsConnector::from((tcp, self.tls.clone())).call(uri).await?;
-        let (mut sender, connection) = http1::handshake(stream).await?;
+        let (mut sender, connection) =
+            http1::Builder::new().max_headers(HEADERS_MAX).handshake(stream).await?;
         tokio::spawn(connection);
         Ok(sender.send_request(request).await?)
     }
 
     async fn body(&self, mut response: hyper::Response<Incoming>) -> Result<Vec<u8>, HttpError> {
-        let ends_at_close = ![header::CONTENT_LENGTH, header::TRANSFER_ENCODING]
-            .iter()
-            .any(|it| response.headers().contains_key(it));
+        let is_chunked = |it: &header::HeaderValue| it.as_bytes().to_ascii_lowercase().ends_with(b"chunked");
+        let ends_at_close = match response.headers().get_all(header::TRANSFER_ENCODING).iter().next_back() {
+            Some(encoding) => !is_chunked(encoding),
+            None => !response.headers().contains_key(header::CONTENT_LENGTH),
+        };
         let mut body = Vec::new();
         while let Some(frame) = response.frame().await {
             match frame {

@@ -51,6 +51,8 @@ fn bodies_are_complete_and_bounded() {
         ("200 OK\r\ncontent-length: 4\r\n\r\nabcd", Some("abcd")),
         ("200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n", Some("ab")),
         ("200 OK\r\n\r\nabc", Some("abc")),
+        ("200 OK\r\ntransfer-encoding: identity\r\n\r\nabc", Some("abc")),
+        (&format!("200 OK\r\n{}\r\nabc", "via: proxy\r\n".repeat(200)), Some("abc")),
         ("302 Found\r\nlocation: /other\r\ncontent-length: 0\r\n\r\n", Some("")),
         ("200 OK\r\ncontent-length: 4\r\n\r\nabc", None),
         ("200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n", None),
