@@ -1,6 +1,11 @@
 //! The text that `ottla serve` prints when the broker is ready.
 
-use std::{fs, net::SocketAddr, sync::Arc};
+use std::{
+    fs,
+    io::{self, Write},
+    net::SocketAddr,
+    sync::Arc,
+};
 
 use ottla_engine::settings::Durability;
 use ottla_engine::{
@@ -10,30 +15,33 @@ use ottla_engine::{
 use ottla_kafka::SaslMechanism;
 use ottla_server::{Description, Kept, MqttAddress, Secured, listen::dialled};
 
+/// Like `println!`, but the broker goes on if nobody reads its output.
+macro_rules! say {
+    ($($line:tt)*) => { drop(writeln!(io::stdout(), $($line)*)) };
+}
+
 /// Prints where the broker listens, its main settings, and notes about them.
 pub fn print(server: &Description, broker: &Broker) {
     let Description { config, kafka: listeners, mqtt, http, kept } = server;
-    println!("ottla {}", env!("CARGO_PKG_VERSION"));
+    say!("ottla {}", env!("CARGO_PKG_VERSION"));
     for (address, secured) in listeners {
-        println!("  listening on {address}{}", way_in(secured));
+        say!("  listening on {address}{}", way_in(secured));
     }
     match &config.advertise[..] {
         [] if broker.cluster().is_some() => {}
-        [one] => println!("  advertised   {}", one.address),
-        [_, ..] => config.advertise.iter().for_each(|advertise| println!("  advertised   {advertise}")),
+        [one] => say!("  advertised   {}", one.address),
+        [_, ..] => config.advertise.iter().for_each(|advertise| say!("  advertised   {advertise}")),
         [] if config.image.as_ref().is_some_and(|image| !image.host_peers.is_empty()) => {
-            println!(
+            say!(
                 "  advertised   localhost to the host, and the container's address to other containers. For other"
             );
-            println!(
+            say!(
                 "               machines, or a port published under another number, set OTTLA_SET_ADVERTISE"
             );
         }
         [] if in_container() => {
-            println!(
-                "  advertised   the address that each client connects to. In a container with published"
-            );
-            println!("               ports, set --advertise HOST:PORT for clients outside");
+            say!("  advertised   the address that each client connects to. In a container with published");
+            say!("               ports, set --advertise HOST:PORT for clients outside");
         }
         [] => {}
     }
@@ -45,10 +53,10 @@ pub fn print(server: &Description, broker: &Broker) {
             (false, true) => " with passwords",
             (true, true) => " with TLS and passwords",
         };
-        println!("  mqtt         {}{way}", it.address);
+        say!("  mqtt         {}{way}", it.address);
     }
     if let Some(console) = &http.description {
-        println!("  console      {console}");
+        say!("  console      {console}");
     }
     match kept {
         Kept::OnDisk { is_direct, .. } => {
@@ -59,32 +67,32 @@ pub fn print(server: &Description, broker: &Broker) {
                 true => "direct writes",
                 false => "synced after each write",
             };
-            println!("  data         {}", config.data.display());
-            println!("  durability   {} ({way})", config.settings.durability);
+            say!("  data         {}", config.data.display());
+            say!("  durability   {} ({way})", config.settings.durability);
         }
         Kept::InCluster { database } => {
             let brokers = broker.cluster().map_or(1, |cluster| cluster.view().nodes.len());
-            println!("  cluster      broker {}, one of {brokers}", config.settings.node_id);
-            println!("  database     {database}");
-            println!("  bucket       {}", config.settings.cluster.bucket.as_deref().unwrap_or_default());
+            say!("  cluster      broker {}, one of {brokers}", config.settings.node_id);
+            say!("  database     {database}");
+            say!("  bucket       {}", config.settings.cluster.bucket.as_deref().unwrap_or_default());
         }
         Kept::Given => {}
     }
-    println!("  memory       {} MiB", config.settings.memory_budget >> 20);
+    say!("  memory       {} MiB", config.settings.memory_budget >> 20);
     let topics = broker.topics().all().count();
-    println!("  topics       {topics}");
+    say!("  topics       {topics}");
     if let Kept::OnDisk { replayed: replayed @ 1.., .. } = kept {
-        println!("  replayed     {replayed} batches from the write-ahead log");
+        say!("  replayed     {replayed} batches from the write-ahead log");
     }
     for warning in warnings(listeners, broker).chain(mqtt_warnings(mqtt, broker)) {
-        println!("  warning      {warning}");
+        say!("  warning      {warning}");
     }
     for note in config.notes() {
-        println!("  note         {note}");
+        say!("  note         {note}");
     }
     let settings = broker.settings();
     for (name, value) in broker.kept_settings().into_iter().flatten() {
-        println!(
+        say!(
             "  kept         {name}={value} from an earlier start, so that no data is deleted early; set it to change it"
         );
     }
@@ -99,10 +107,10 @@ pub fn print(server: &Description, broker: &Broker) {
     };
     if broker.kept_settings().is_none() && has_retention.is_none() && broker.topics().all().any(uses_default)
     {
-        println!(
+        say!(
             "  warning      this data does not tell its earlier retention. Records older than 7 days will be deleted, unless"
         );
-        println!(
+        say!(
             "               their topic has retention.ms. To keep them, restart now with --set log.retention.ms=-1"
         );
     }
@@ -110,25 +118,25 @@ pub fn print(server: &Description, broker: &Broker) {
         |name: &&str| settings.sources(name).any(|(source, _)| source != Source::StaticBrokerConfig);
     let changed: Vec<&str> = BROKER.iter().map(|setting| setting.name).filter(is_changed).collect();
     if !changed.is_empty() {
-        println!("  note         clients have set {}, which overrides the configuration", changed.join(", "));
+        say!("  note         clients have set {}, which overrides the configuration", changed.join(", "));
     }
     let open = listeners.iter().find(|(_, secured)| !secured.authenticates && secured.tls.is_none());
     if let (0, true, Some((address, _))) =
         (topics, config.settings.auto_create_topics && !broker.checks_permissions(), open)
     {
         let address = dialled(*address);
-        println!("  to try it    echo hello | kcat -b {address} -P -t greetings");
-        println!("               kcat -b {address} -C -t greetings -o beginning -e");
+        say!("  to try it    echo hello | kcat -b {address} -P -t greetings");
+        say!("               kcat -b {address} -C -t greetings -o beginning -e");
     }
     let device = mqtt.iter().find(|it| !it.has_tls && !broker.checks_permissions());
     if let Some((device, (kafka, _))) = device.zip(open).filter(|_| config.mqtt.declared.is_empty()) {
         let (device, kafka) = (dialled(device.address), dialled(*kafka));
-        println!(
+        say!(
             "  to try it    mosquitto_pub -h {} -p {} -t sensors/7/heat -m 21.5",
             device.ip(),
             device.port()
         );
-        println!("               kcat -b {kafka} -C -t {} -K ' ' -e", config.settings.mqtt.topic);
+        say!("               kcat -b {kafka} -C -t {} -K ' ' -e", config.settings.mqtt.topic);
     }
     if config.image.as_ref().is_some_and(|image| image.replaces_kafka) {
         print_kafkas_lines(config.settings.node_id);
@@ -137,10 +145,10 @@ pub fn print(server: &Description, broker: &Broker) {
 
 /// Prints the lines of Kafka's log that Testcontainers and scripts wait for.
 fn print_kafkas_lines(node_id: i32) {
-    println!("For tools that wait for Apache Kafka's log:");
-    println!("  [BrokerLifecycleManager id={node_id}] Transitioning from RECOVERY to RUNNING.");
-    println!("  [KafkaRaftServer nodeId={node_id}] Kafka Server started (kafka.server.KafkaRaftServer)");
-    println!("  [KafkaServer id={node_id}] started (kafka.server.KafkaServer)");
+    say!("For tools that wait for Apache Kafka's log:");
+    say!("  [BrokerLifecycleManager id={node_id}] Transitioning from RECOVERY to RUNNING.");
+    say!("  [KafkaRaftServer nodeId={node_id}] Kafka Server started (kafka.server.KafkaRaftServer)");
+    say!("  [KafkaServer id={node_id}] started (kafka.server.KafkaServer)");
 }
 
 /// Warnings about a broker that is open to everybody, or to nobody.
