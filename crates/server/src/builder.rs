@@ -78,6 +78,8 @@ impl Builder {
 
     /// Starts the server. It serves clients when this returns.
     ///
+    /// Dropping the future stops the server. That blocks until the current step has ended, such as a recovery.
+    ///
     /// # Errors
     /// See [`Error`]. No thread or socket is left then.
     pub async fn start(self) -> Result<Server, Error> {

@@ -56,6 +56,7 @@ impl Run {
         simulate(1, |seed| test(&mut Self::of_seed(seed), &Dice::new(seed)));
     }
 
+    #[expect(clippy::field_reassign_with_default, reason = "a second, temporary run would print its counts")]
     pub fn of_seed(seed: u64) -> Self {
         let mut run = Self::default();
         run.seed = seed;

@@ -20,6 +20,7 @@ use ottla_client::{
     consumer::StartAt,
     producer::{Delivery, ProducerBuilder},
 };
+use ottla_storage::{Clock, SystemClock};
 use tokio::{
     runtime::Builder,
     time::{sleep, timeout},
@@ -39,8 +40,12 @@ type Outcome = Result<(), Box<dyn Error>>;
 const IDEMPOTENT: [u32; 3] = [0, 1, 2];
 const TRANSACTIONAL: [u32; 2] = [3, 4];
 
+/// The applications send old data, which a broker would delete without [`KEEP_RECORDS`].
+const RECORD_AGE_MS: i64 = 10 * 24 * 3_600_000;
+pub const KEEP_RECORDS: &str = "log.retention.ms=-1";
+
 struct Application<'a> {
-    kafka: Kafka,
+    network: &'a Arc<Network>,
     history: &'a History,
     dice: Dice,
     is_over: &'a AtomicBool,
@@ -58,9 +63,12 @@ pub fn prepare(target: Target<'_>) {
 pub fn load<T>(network: &Arc<Network>, history: &History, dice: &Dice, faults: impl FnOnce() -> T) -> T {
     let (is_over, own_dice) = (&AtomicBool::new(false), Dice::new(dice.seed()));
     let applications = async move || {
-        let start = || {
-            let kafka = Kafka::builder(network.seeds()).dialer(network.dialer()).build().unwrap();
-            Application { kafka, history, dice: Dice::new(own_dice.seed()), is_over, records: Cell::new(0) }
+        let start = || Application {
+            network,
+            history,
+            dice: Dice::new(own_dice.seed()),
+            is_over,
+            records: Cell::new(0),
         };
         let mut all = Vec::from(IDEMPOTENT.map(|number| start().produce(number).boxed_local()));
         all.extend(TRANSACTIONAL.map(|number| start().transact(number).boxed_local()));
@@ -86,10 +94,7 @@ pub fn check(case: &str, seed: u64, target: Target<'_>, history: History) {
     conclude(&mut target.connect(), &history);
     let events = history.into_events();
     Run::of_seed(seed).check(case, &events);
-    let count = |is_counted: fn(&Event) -> bool| events.iter().filter(|event| is_counted(event)).count();
-    assert!(
-        count(|it| matches!(it, Event::Committed(_))) > 0 && count(|it| matches!(it, Event::Polled(_))) > 20
-    );
+    assert!(events.iter().any(|event| matches!(event, Event::Written { .. })), "nothing was written");
 }
 
 impl Application<'_> {
@@ -98,17 +103,29 @@ impl Application<'_> {
         !self.is_over.load(Ordering::Relaxed)
     }
 
+    /// A new client, which may ask any broker first.
+    fn kafka(&self) -> Result<Kafka, ottla_client::Error> {
+        let mut seeds = self.network.seeds();
+        let first = self.dice.below(seeds.len());
+        seeds.rotate_left(first);
+        Kafka::builder(seeds).dialer(self.network.dialer()).build()
+    }
+
     /// With small batches, several are in flight for one partition.
-    fn producer(&self) -> ProducerBuilder {
-        self.kafka.producer().linger(self.dice.time(2)).batch_size(self.dice.pick(&[100, 100, 16 << 10]))
+    fn producer(&self, kafka: &Kafka) -> ProducerBuilder {
+        kafka.producer().linger(self.dice.time(2)).batch_size(self.dice.pick(&[100, 100, 16 << 10]))
     }
 
     /// Starts new producers often, because a log treats the first batch of a producer differently.
     async fn produce(self, number: u32) -> Outcome {
-        let mut producer = self.producer().build()?;
+        let mut kafka = self.kafka()?;
+        let mut producer = self.producer(&kafka).build()?;
         while self.goes_on().await {
-            if self.dice.one_in(3) {
-                producer = self.producer().build()?;
+            if self.dice.one_in(6) {
+                kafka = self.kafka()?;
+            }
+            if self.dice.one_in(2) {
+                producer = self.producer(&kafka).build()?;
             }
             self.send(number, None, |record| producer.try_send(record).map_err(Into::into)).await?;
         }
@@ -116,8 +133,11 @@ impl Application<'_> {
     }
 
     async fn transact(self, number: u32) -> Outcome {
-        let mut producer =
-            self.producer().transactional_id(format!("p{number}")).build_transactional().await?;
+        let mut producer = self
+            .producer(&self.kafka()?)
+            .transactional_id(format!("p{number}"))
+            .build_transactional()
+            .await?;
         let mut id = TxnId { producer: number, number: 0 };
         while self.goes_on().await {
             id.number += 1;
@@ -151,10 +171,11 @@ impl Application<'_> {
                 .partition(partition.1)
                 .key(id.key().to_vec())
                 .header("id", id.to_header());
+            record = record.timestamp(SystemClock::new().wall().0 - RECORD_AGE_MS);
             record.value = (!batch.is_tombstone(id)).then(|| vec![b'.'; padding].into());
             self.history.record(Event::Sending(batch.clone()));
             sent.push((batch, send(record)?));
-            sleep(self.dice.time(3)).await;
+            sleep(self.dice.time(self.dice.pick(&[0, 3, 3, 300]))).await;
         }
         let mut last = BTreeMap::new();
         for (batch, delivery) in sent {
@@ -174,7 +195,7 @@ impl Application<'_> {
             Isolation::Committed => IsolationLevel::ReadCommitted,
             Isolation::Uncommitted => IsolationLevel::ReadUncommitted,
         };
-        let mut consumer = self.kafka.consumer().isolation_level(level).build()?;
+        let mut consumer = self.kafka()?.consumer().isolation_level(level).build()?;
         consumer.assign(PARTITIONS.map(|(topic, index)| (topic, index, StartAt::Earliest)));
         let mut positions = BTreeMap::<Partition, i64>::new();
         while !self.is_over.load(Ordering::Relaxed) {

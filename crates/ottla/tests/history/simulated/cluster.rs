@@ -1,12 +1,12 @@
 //! Three brokers on the simulated database and bucket.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{mem, sync::Arc, thread, time::Duration};
 
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Endpoint, Node};
 use ottla_storage_cluster::{JoinError, Options};
 use ottla_storage_sim::{Faults, SimCluster, SimHost};
-use ottla_testing_internal::{Setup, TestBroker};
+use ottla_testing_internal::{Setup, TestBroker, eventually};
 
 use super::{
     clients,
@@ -25,8 +25,6 @@ const OUTAGE_MS_MAX: usize = 5000;
 
 struct Site<'a> {
     cluster: SimCluster,
-    /// The database before the first broker has joined. After a failover, brokers may find it first.
-    former_primary: SimCluster,
     options: Options,
     network: Arc<Network>,
     dice: &'a Dice,
@@ -49,9 +47,8 @@ pub fn run(seed: u64) {
         merge_objects: dice.pick(&[2, 8]),
         ..Options::new(Node::default())
     };
-    let (former_primary, thread) =
-        (cluster.with_database(cluster.backup()), RuntimeThread::start("cluster").unwrap());
-    let site = Site { cluster, former_primary, options, network: Network::new(BROKERS, dice), dice, thread };
+    let thread = RuntimeThread::start("cluster").unwrap();
+    let site = Site { cluster, options, network: Network::new(BROKERS, dice), dice, thread };
     let mut members = Vec::from_iter((0..BROKERS).map(|number| site.join(number)));
     let addresses = |members: &[Member]| Vec::from_iter(members.iter().map(|it| it.broker.address()));
     let first = addresses(&members);
@@ -73,6 +70,10 @@ pub fn run(seed: u64) {
         site.cluster.set_faults(Faults::default());
         pause(dice, 2000);
     });
+    let is_whole = |member: &Member| {
+        member.broker.broker().is_in_touch() && member.broker.broker().view().nodes.len() == BROKERS
+    };
+    assert!(eventually(|| members.iter().all(is_whole)), "the brokers do not form one cluster again");
     let last = addresses(&members);
     clients::check("cluster", seed, Target { cluster: &last, ..Target::new(last[0]) }, history);
     assert_eq!(site.thread.handle().block_on(site.cluster.check()).unwrap().problems, [].into());
@@ -86,7 +87,8 @@ impl Site<'_> {
             vec![Endpoint { listener: "PLAINTEXT".into(), host: HOST.into(), port: port(number) }];
         let options =
             Options { node: Node { id: number as i32, zone: None, endpoints }, ..self.options.clone() };
-        let (settings, runtime) = ([&*format!("node.id={number}")], self.thread.handle());
+        let (settings, runtime) =
+            ([&*format!("node.id={number}"), clients::KEEP_RECORDS], self.thread.handle());
         loop {
             let host = runtime.block_on(async { self.cluster.host() });
             let setup = Setup {
@@ -140,8 +142,14 @@ impl Site<'_> {
             4 => during_outage(|host, is_out| host.set_reaches_bucket(!is_out)),
             5 => self.cluster.fail_over(),
             _ => {
-                host.set_other_server(Some(self.former_primary.clone()));
-                self.cluster.fail_over();
+                // A former primary returns, which lacks the commits of some seconds. A broker asks its servers in turn.
+                let former_primary = self.cluster.with_database(self.cluster.backup());
+                thread::park_timeout(Duration::from_secs(5));
+                host.set_other_server(Some(former_primary));
+                for _ in 0..2 {
+                    self.cluster.fail_over();
+                    pause(self.dice, 2000);
+                }
             }
         }
     }

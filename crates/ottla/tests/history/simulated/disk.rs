@@ -1,5 +1,7 @@
 //! One broker on the simulated disk.
 
+use std::time::Duration;
+
 use ottla_storage::PRODUCER_BYTES;
 use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine};
 
@@ -27,13 +29,15 @@ pub fn run(seed: u64) {
     if evicts {
         options.producer_bytes = 10 * PRODUCER_BYTES;
     }
-    let start = |image| {
-        let setup = Setup { advertise: Some((HOST, port(0))), seed: dice.seed(), ..Setup::default() };
+    options.retention_interval = Duration::from_millis(500);
+    let start = |image, settings: &[&str]| {
+        let setup =
+            Setup { settings, advertise: Some((HOST, port(0))), seed: dice.seed(), ..Setup::default() };
         let machine = SimMachine::start(image, &options, &setup);
         network.route(0, Some(machine.address()));
         machine
     };
-    let mut machine = start(MachineImage::default());
+    let mut machine = start(MachineImage::default(), &[clients::KEEP_RECORDS]);
     clients::prepare(Target::new(machine.address()));
     let machine = clients::load(&network, &history, dice, || {
         for _ in 0..POWER_CUTS {
@@ -50,7 +54,9 @@ pub fn run(seed: u64) {
             let steps = Vec::from_iter(recording.steps().into_iter().filter(|step| *step >= first_step));
             history.record(Event::Crashed { may_lose: false });
             pause(dice, 1000);
-            machine = start(recording.cut(dice.pick(&steps), dice.seed(), NOTHING));
+            // The operator sometimes forgets the configuration.
+            let settings = &[clients::KEEP_RECORDS][..dice.below(2)];
+            machine = start(recording.cut(dice.pick(&steps), dice.seed(), NOTHING), settings);
         }
         pause(dice, 1000);
         machine

@@ -22,6 +22,8 @@ pub struct Network {
     latency_ms_max: usize,
     /// A connection breaks at one of this many reads.
     breaks_one_in: usize,
+    /// It stalls for up to a second at one of this many reads.
+    stalls_one_in: usize,
 }
 
 pub fn port(broker: usize) -> u16 {
@@ -35,6 +37,7 @@ impl Network {
             dice: Dice::new(dice.seed()),
             latency_ms_max: dice.pick(&[0, 3, 20]),
             breaks_one_in: dice.pick(&[30, 100, 1000]),
+            stalls_one_in: dice.pick(&[10, 30, 1000]),
         })
     }
 
@@ -78,6 +81,9 @@ impl Network {
         while from.read_buf(&mut bytes).await? > 0 && !self.dice.one_in(self.breaks_one_in) {
             if self.latency_ms_max > 0 {
                 sleep(self.dice.time(self.latency_ms_max)).await;
+            }
+            if self.dice.one_in(self.stalls_one_in) {
+                sleep(self.dice.time(1000)).await;
             }
             to.write_all(&bytes).await?;
             bytes.clear();
