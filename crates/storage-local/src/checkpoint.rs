@@ -154,7 +154,7 @@ impl Checkpoints {
         self.file.as_ref().is_none_or(grown)
     }
 
-    /// Makes an increment durable. An increment that [begins a file](Self::begins_file) must list every log.
+    /// Makes an increment durable. An increment that begins a file must list every log.
     pub fn write(&mut self, increment: Increment) -> io::Result<()> {
         let written = self.try_write(increment);
         if written.is_err() {

@@ -1,7 +1,7 @@
 //! The storage interfaces of the broker.
 //!
 //! This crate contains the traits ([`Storage`], [`Log`], [`Appender`], [`TopicStore`], [`GroupStore`],
-//! [`OffsetStore`], [`TransactionStore`], [`SettingStore`], [`SecurityStore`]), their types, the byte [`Budget`], the [`CompactionRules`], and the abstractions for time, randomness and the disk
+//! [`OffsetStore`], [`TransactionStore`], [`SettingStore`], [`SecurityStore`]), their types, the byte [`Budget`], the rules of [`compaction`], and the abstractions for time, randomness and the disk
 //! ([`Clock`], [`Random`], [`Disk`]). The implementation on local disk is in `ottla-storage-local`, the one for a
 //! [`Cluster`] in `ottla-storage-cluster`, and the one in memory, for tests, in `ottla-storage-memory`.
 //!

@@ -25,6 +25,7 @@ mod power_cut;
 mod process;
 #[cfg(feature = "broker")]
 mod security;
+#[cfg(feature = "broker")]
 pub mod servers;
 #[cfg(feature = "broker")]
 mod sim_disk;
