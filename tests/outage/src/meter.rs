@@ -23,6 +23,10 @@ use crate::{
     log,
 };
 
+/// Whether resident memory includes the pages of the program's file. In a debug build, these are 27 MiB, and
+/// grow with the code of the built-in broker. They say nothing about the client.
+pub const COUNTS_CODE: bool = !cfg!(debug_assertions);
+
 /// One measurement of the process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
@@ -84,7 +88,7 @@ impl Meter {
         };
         Sample {
             at: self.began.elapsed(),
-            rss_kib: figure(&status, "VmRSS:"),
+            rss_kib: figure(&status, if COUNTS_CODE { "VmRSS:" } else { "RssAnon:" }),
             threads: figure(&status, "Threads:"),
             // Do not count the descriptor that reads this directory.
             fds: fs::read_dir("/proc/self/fd").map_or(0, Iterator::count).saturating_sub(1) as u64,
@@ -124,9 +128,11 @@ impl Watching {
         self.task.abort();
         let mut seen = self.seen.lock();
         seen.take(last);
-        // Use the peak memory reported by the operating system, which misses no peaks.
-        let status = fs::read_to_string("/proc/self/status").doing("/proc/self/status")?;
-        seen.most.rss_kib = seen.most.rss_kib.max(figure(&status, "VmHWM:"));
+        if COUNTS_CODE {
+            // Use the peak memory reported by the operating system, which misses no peaks.
+            let status = fs::read_to_string("/proc/self/status").doing("/proc/self/status")?;
+            seen.most.rss_kib = seen.most.rss_kib.max(figure(&status, "VmHWM:"));
+        }
         if let Some(file) = &mut seen.file {
             file.flush().doing("samples")?;
         }

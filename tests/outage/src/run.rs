@@ -18,14 +18,14 @@ use crate::{
     judge::{Judgement, judge},
     load::{Load, PARTITIONS, Reports, TOPIC},
     log,
-    meter::{Meter, Sample},
+    meter::{COUNTS_CODE, Meter, Sample},
     options::{BrokerKind, Fault, OTTLA, Options},
     reader::{self, Leader},
     verdict::Verdict,
 };
 
 /// How much memory the process may use beyond the client's budget.
-const RSS_BESIDE_KIB: u64 = 32 << 10;
+const RSS_BESIDE_MIB: u64 = if COUNTS_CODE { 32 } else { 12 };
 /// The maximum number of log lines in a run.
 const LOG_LINES_MAX: u64 = 60;
 /// How soon records must be delivered after the leaders are known again.
@@ -186,7 +186,8 @@ fn note_records(verdict: &mut Verdict, measured: &Measurements, reports: &Report
 }
 
 fn limit_process(verdict: &mut Verdict, options: &Options, measured: &Measurements) {
-    let most_kib = u64::from(options.budget) * 1024 + RSS_BESIDE_KIB;
+    let most_kib = (u64::from(options.budget) + RSS_BESIDE_MIB) * 1024;
+    let what = if COUNTS_CODE { "RSS" } else { "anonymous RSS" };
     let mib = |kib: u64| format!("{:.1} MiB", kib as f64 / 1024.0);
     let reached = format!(
         "maximum {}; {} before the outage, {} at the end",
@@ -195,7 +196,7 @@ fn limit_process(verdict: &mut Verdict, options: &Options, measured: &Measuremen
         mib(measured.after.rss_kib)
     );
     verdict.limit(
-        format!("RSS is at most memory_budget + 32 MiB = {} MiB", most_kib / 1024),
+        format!("{what} is at most memory_budget + {RSS_BESIDE_MIB} MiB = {} MiB", most_kib / 1024),
         measured.most.rss_kib <= most_kib,
         reached,
     );
