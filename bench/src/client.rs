@@ -73,6 +73,8 @@ pub struct Topic {
     pub segment_bytes: u64,
     /// `max.message.bytes`. `None` keeps the default.
     pub batch_bytes_max: Option<usize>,
+    /// `order.view`, which only Ottla has.
+    pub view: Option<&'static str>,
 }
 
 impl Topic {
@@ -84,6 +86,7 @@ impl Topic {
             retention_bytes: Some(4 << 30),
             segment_bytes: 64 << 20,
             batch_bytes_max: None,
+            view: None,
         }
     }
 
@@ -95,6 +98,7 @@ impl Topic {
             ("retention.bytes", retention.to_string()),
         ];
         settings.extend(self.batch_bytes_max.map(|bytes| ("max.message.bytes", bytes.to_string())));
+        settings.extend(self.view.map(|view| ("order.view", view.to_owned())));
         frames::create_topics(&[&self.name], self.partitions, &settings)
     }
 }

@@ -305,6 +305,7 @@ fn lines(speed: DiskSpeed) -> Vec<Line> {
     lines.extend(transactions("u", "old protocol"));
     lines.extend(compaction("100 B", "100b."));
     lines.extend(compaction("1 KiB", "1k."));
+    lines.extend(ordered());
     for row in [
         "a", "b", "c", "d", "e", "f", "g", "h", "i", "k", "l", "m", "n", "o", "p", "q", "r", "t", "u", "v",
         "w",
@@ -409,6 +410,27 @@ fn compaction(values: &str, prefix: &str) -> [Line; 7] {
     .map(|(row, name, figure, unit, required)| {
         line(row, format!("values of {values}: {name}"), format!("{prefix}{figure}"), unit, required)
     })
+}
+
+/// Rows x and y.
+fn ordered() -> Vec<Line> {
+    use Required::{AtLeast, Floor, Limit, Nothing};
+    let mut lines = Vec::new();
+    for (what, figure, unit, required) in [
+        ("100 B, 1 x 1: p50", "one.p50_ms", "ms", Limit(1.1)),
+        ("100 B, 64 x 1: requests", "100b.requests_per_s", "/s", Floor(0.7)),
+        ("16 KiB, 16 x 5: throughput", "16k.mb_per_s", "MB/s", Nothing),
+        ("16 KiB: bytes written to the device per byte produced", "16k.disk_bytes_per_byte", "", Nothing),
+        ("16 KiB: bytes in segments per byte produced", "stored_per_byte", "", Nothing),
+    ] {
+        lines.push(line("x", format!("{what}, without a view"), format!("plain.{figure}"), unit, Nothing));
+        lines.push(line("x", format!("{what}, with a view"), format!("view.{figure}"), unit, Nothing));
+        lines.push(line("x", format!("{what}, with / without"), format!("ratio.{figure}"), "", required));
+    }
+    lines.push(line("y", "records processed by the group", "records_per_s", "/s", AtLeast(10.0)));
+    lines.push(line("y", "members with a partition", "busy_members", "", Nothing));
+    lines.push(line("y", "records read back from the view", "view_records", "", Nothing));
+    lines
 }
 
 /// Row l.

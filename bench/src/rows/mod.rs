@@ -12,6 +12,7 @@ pub mod fetch;
 pub mod groups;
 pub mod growth;
 pub mod old_clients;
+pub mod ordered;
 pub mod partitions;
 pub mod produce;
 pub mod rebalance;
@@ -54,7 +55,7 @@ pub struct Row {
 }
 
 /// All rows, in the order of the table.
-pub const ALL: [Row; 23] = [
+pub const ALL: [Row; 25] = [
     Row { id: "a", title: "16 KiB batches, 16 connections x 5 in flight, 16 partitions", run: produce::a },
     Row { id: "b", title: "1 MB batches, 4 x 5, 4 partitions", run: produce::b },
     Row { id: "c", title: "one 100 B record a request, 64 x 1, 16 partitions", run: produce::c },
@@ -86,13 +87,15 @@ pub const ALL: [Row; 23] = [
         title: "1,000 batches of 16 KiB a second during compaction",
         run: compaction::disturbance,
     },
+    Row { id: "x", title: "a topic with a view, beside one without", run: ordered::costs },
+    Row { id: "y", title: "one order, and 12 consumers that need 1 ms for a record", run: ordered::group },
 ];
 /// The row that needs an older version of Apache Kafka.
 pub const OLD_CLIENTS: &str = "o";
 
-/// Whether a row measures this broker. Rows r and s compare Ottla with itself.
+/// Whether a row measures this broker. Rows r, s and x compare Ottla with itself.
 pub fn measures(row: &str, kind: Kind) -> bool {
-    kind == Kind::Ottla || !["r", "s"].contains(&row)
+    kind == Kind::Ottla || !["r", "s", "x"].contains(&row)
 }
 
 impl Row {

@@ -90,7 +90,8 @@ impl Work for Writes {
 /// A way to produce.
 pub struct Case {
     prefix: &'static str,
-    partitions: i32,
+    /// The number of partitions that the topic needs.
+    pub partitions: i32,
     batch: Batch,
     connections: usize,
     in_flight: usize,
@@ -103,6 +104,17 @@ impl Case {
         let batch = Batch::filled(16 << 10, 100, context.now_ms());
         let measured = context.round();
         Case { prefix, partitions: 16, batch, connections: 16, in_flight: 5, measured }
+    }
+
+    /// The load of row c.
+    pub fn of_row_c(context: &Context) -> Case {
+        let batch = Batch::single(100, context.now_ms());
+        Case { prefix: "", partitions: 16, batch, connections: 64, in_flight: 1, measured: context.round() }
+    }
+
+    /// The same load on this many connections.
+    pub fn with_connections(self, connections: usize) -> Case {
+        Case { connections, ..self }
     }
 
     /// The load of row e on this many partitions.
@@ -131,9 +143,7 @@ pub fn b(context: &Context, kind: Kind) -> Result<Figures> {
 
 /// Row c.
 pub fn c(context: &Context, kind: Kind) -> Result<Figures> {
-    let batch = Batch::single(100, context.now_ms());
-    let measured = context.round();
-    one(context, kind, Case { prefix: "", partitions: 16, batch, connections: 64, in_flight: 1, measured })
+    one(context, kind, Case::of_row_c(context))
 }
 
 /// Row d.

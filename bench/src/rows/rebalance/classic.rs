@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ottla_bench_harness::failure::{Doing, Result};
 
-use super::{Clients, Next, PARTITIONS, owners};
+use super::{Clients, Next, owners};
 use crate::{
     client::Topic,
     frames::groups::{self, Who},
@@ -21,19 +21,24 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 pub struct Members {
     group: String,
     topic: String,
+    partitions: i32,
     metadata: Vec<u8>,
-    members: Vec<Member>,
+    /// The members, by client.
+    pub members: Vec<Member>,
     /// The newest generation, and the number of members in the list for its leader.
     newest: (i32, usize),
 }
 
+/// A member of a classic group.
 #[derive(Default)]
-struct Member {
-    id: String,
-    generation: i32,
+pub struct Member {
+    /// The member id.
+    pub id: String,
+    /// The generation that it has joined.
+    pub generation: i32,
     waits_for: Answer,
     /// The assigned partitions in its generation.
-    partitions: Vec<i32>,
+    pub partitions: Vec<i32>,
 }
 
 /// The response that a member is waiting for.
@@ -52,6 +57,7 @@ impl Members {
         Members {
             group,
             topic: topic.name.clone(),
+            partitions: topic.partitions,
             metadata: groups::subscription(&topic.name),
             members: (0..clients).map(|_| Member::default()).collect(),
             newest: (0, 0),
@@ -94,7 +100,7 @@ impl Members {
     /// Assigns an equal range to each member, in the order of the list.
     fn assign(&self, members: Vec<String>) -> Vec<(String, Vec<u8>)> {
         let count = members.len() as i32;
-        let bound = |member: i32| PARTITIONS * member / count;
+        let bound = |member: i32| self.partitions * member / count;
         let with_range = |(member, id): (i32, String)| {
             (id, groups::assignment(&self.topic, bound(member)..bound(member + 1)))
         };
@@ -155,7 +161,7 @@ impl Clients for Members {
             return Ok(false);
         }
         let owners = owners(members.iter().map(|member| &member.partitions[..]))?;
-        match owners.iter().position(Option::is_none) {
+        match owners[..self.partitions as usize].iter().position(Option::is_none) {
             None => Ok(true),
             Some(partition) => {
                 Err(format!("partition {partition} has no owner in generation {}", self.newest.0).into())
@@ -186,7 +192,7 @@ impl Clients for Members {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::PARTITIONS, *};
 
     /// Lets the leader assign the partitions, and gives each member its assignment.
     fn members(count: usize) -> Members {

@@ -15,6 +15,7 @@ use ottla_bench_harness::{
     failure::{Doing, Result},
 };
 
+pub use self::classic::Member;
 use crate::{
     calls::Calls,
     client::{Client, Topic, await_groups, create_topic},
@@ -88,6 +89,21 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     both().map_err(|failure| blame(&mut broker, failure))?;
     figures.set_memory(&broker)?;
     Ok(figures)
+}
+
+/// Lets this many members join a classic group, and waits until it has settled.
+pub fn form_group(
+    context: &Context,
+    broker: &Broker,
+    name: &str,
+    topic: &Topic,
+    members: usize,
+) -> Result<Vec<Member>> {
+    let calls = Calls::connect(broker.addr(), members, &context.interrupted)?;
+    let mut group = Group::new(calls, classic::Members::new(name.to_owned(), topic, members));
+    (0..members).try_for_each(|_| group.join())?;
+    group.until_settled()?;
+    Ok(group.clients.members)
 }
 
 /// All clients join, then one more, and then all leave. Later rounds replace the figures of earlier ones.
