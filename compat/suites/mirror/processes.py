@@ -71,7 +71,8 @@ class Process:
 class Side:
     """The source or the target. The product is "Ottla" or "Kafka VERSION". Under `compat/run --cluster`, Ottla has several brokers."""
 
-    def __init__(self, name: str, product: str, *settings: str) -> None:
+    def __init__(self, name: str, product: str, *settings: str, http: bool = False) -> None:
+        """With `http`, each Ottla broker also serves HTTP, on the port after its own."""
         self.name, self.is_ottla = name, product == "Ottla"
         self.is_cluster = self.is_ottla and IS_CLUSTER
         self.program = ottla_in_new_cluster() if self.is_cluster else [OTTLA]
@@ -82,7 +83,7 @@ class Side:
             self.addresses.append(f"127.0.0.1:{port}")
             if self.is_ottla:
                 command = [*self.program, "serve", f"--node-id={node}" if self.is_cluster else f"--data={name}", "--listen", self.addresses[-1],
-                           "--set=http.listen=off", *(f"--set={it}" for it in [*SETTINGS, *settings])]
+                           f"--set=http.listen={f'127.0.0.1:{port + 1}' if http else 'off'}", *(f"--set={it}" for it in [*SETTINGS, *settings])]
             else:
                 version = product.split()[1]
                 command = ["env", "STAY=1", "HEAP=256M", "JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1", f"KAFKA_VERSION={version}",

@@ -80,7 +80,7 @@ def pair(value):  # type: (object) -> tuple
 
 
 def text(data):  # type: (object) -> object
-    return data.decode() if isinstance(data, bytes) else data
+    return data.decode("utf-8", "replace") if isinstance(data, bytes) else data  # some libraries return markers, which are binary
 
 
 def serve(library):  # type: (object) -> None

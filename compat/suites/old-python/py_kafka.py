@@ -34,6 +34,7 @@ class Consumer(Reader):
 class Library:
     def __init__(self, address: str, settings: Dict[str, Any]) -> None:
         self.address, self.settings = address, settings
+        self.accepts_gaps = settings.pop("compacted_topic", False)         # a setting of the consumer
         self.client = None  # type: Optional[KafkaClient]
 
     def topic(self, topic: str) -> Topic:
@@ -57,7 +58,8 @@ class Library:
         return sorted(offsets)
 
     def reader(self, topic: str) -> Reader:
-        return Consumer(self.topic(topic).get_simple_consumer(consumer_timeout_ms=200, auto_offset_reset=OffsetType.EARLIEST))
+        return Consumer(self.topic(topic).get_simple_consumer(consumer_timeout_ms=200, auto_offset_reset=OffsetType.EARLIEST,
+                                                              compacted_topic=self.accepts_gaps))
 
     def member(self, group: str, topic: str) -> Reader:
         return Consumer(self.topic(topic).get_balanced_consumer(
