@@ -71,6 +71,11 @@ impl Broker {
             if topic.is_internal {
                 return Err(AddPartitionsError::Internal);
             }
+            if topic.is_view() {
+                return Err(AddPartitionsError::Count(
+                    "the view of an ordered topic has exactly one partition".into(),
+                ));
+            }
             let count = check_count(count, topic.partitions.len(), broker.topics().partitions())?;
             if validate_only {
                 return Ok(());

@@ -27,6 +27,13 @@ pub enum ProduceError {
     Batch(#[from] BatchError),
     #[error("internal topics cannot be written to")]
     Internal,
+    /// The topic is the view of this ordered topic.
+    #[error("the topic is a read-only view: write to its ordered topic '{0}' instead")]
+    View(String),
+    #[error("the view of this ordered topic is missing, so it takes no records")]
+    ViewMissing,
+    #[error("an ordered topic takes no batches with their own offsets")]
+    CopyToOrdered,
     #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
     /// The batch belongs to no open transaction.
@@ -82,7 +89,8 @@ impl BrokerHandle {
             }
             TimestampType::CreateTime => Stamp::Keep,
         };
-        let batch = Produced { bytes: bytes.clone(), header: checked.header, stamp };
+        let batch =
+            Produced { bytes: bytes.clone(), header: checked.header, stamp, order_view: topic.order_view() };
         self.broker.metrics().note_activity();
         let ticket = self.appender.append(log.clone(), batch);
         Ok(match lock {
@@ -117,7 +125,10 @@ impl BrokerHandle {
     /// If the bytes are not a batch.
     pub fn append_own(&self, topic: &Topic, bytes: Bytes) -> Result<Ticket, BatchError> {
         let header = BatchHeader::parse(&bytes)?;
-        Ok(self.appender.append(topic.partitions[0].clone(), Produced { bytes, header, stamp: Stamp::Keep }))
+        Ok(self.appender.append(
+            topic.partitions[0].clone(),
+            Produced { bytes, header, stamp: Stamp::Keep, order_view: None },
+        ))
     }
 
     /// Appends batches of another log with their offsets. The topic's limits and codec do not apply, because the other
@@ -132,12 +143,17 @@ impl BrokerHandle {
         batches: Vec<RecordBatch>,
     ) -> Result<Vec<Ticket>, ProduceError> {
         let log = writable(topic, partition)?;
+        if topic.order_view().is_some() {
+            return Err(ProduceError::CopyToOrdered);
+        }
         batches.iter().try_for_each(check_copied)?;
         self.broker.metrics().note_activity();
         let append = |(index, batch): (usize, RecordBatch)| {
             let stamp = Stamp::Copy { is_first: index == 0 };
-            self.appender
-                .append(log.clone(), Produced { header: *batch.header(), bytes: batch.into_bytes(), stamp })
+            self.appender.append(
+                log.clone(),
+                Produced { header: *batch.header(), bytes: batch.into_bytes(), stamp, order_view: None },
+            )
         };
         Ok(batches.into_iter().enumerate().map(append).collect())
     }
@@ -149,8 +165,6 @@ pub fn holds_back_later_batches(records: &[u8]) -> bool {
 }
 
 fn writable(topic: &Topic, partition: i32) -> Result<&Arc<dyn Log>, ProduceError> {
-    if topic.is_internal {
-        return Err(ProduceError::Internal);
-    }
+    topic.check_writable()?;
     topic.partition(partition).ok_or(ProduceError::UnknownPartition(partition))
 }

@@ -1,16 +1,16 @@
 //! Creates many topics at once. The cost grows with their number, not with its square, because they are published
 //! together and their names are compared through a map.
 
-use std::{collections::HashMap, panic::resume_unwind, sync::Arc};
+use std::{panic::resume_unwind, sync::Arc};
 
 use ottla_storage::StateStoreError;
 use tokio::task::JoinSet;
 
 use crate::{
     broker::Broker,
-    names,
     settings::TopicSettings,
-    topics::{CreateError, PARTITIONS_MAX, TopicRequest},
+    topic_batches::Claimed,
+    topics::{CreateError, TopicRequest},
 };
 
 /// How many topics are stored at the same time. The store writes them in one transaction.
@@ -37,27 +37,14 @@ impl Broker {
     }
 
     fn check_all(&self, requests: Vec<TopicRequest>) -> Result<Vec<Checked>, (usize, CreateError)> {
-        let topics = self.topics();
-        // All names, by the form in which colliding ones are equal.
-        let mut taken: HashMap<String, Arc<str>> =
-            topics.listed().map(|topic| (names::metric_name(&topic.name), topic.name.clone())).collect();
-        let mut room = PARTITIONS_MAX.saturating_sub(topics.partitions());
-        let mut checked = Vec::with_capacity(requests.len());
-        for (index, request) in requests.into_iter().enumerate() {
-            let refused = |error| (index, error);
-            names::validate(&request.name).map_err(|error| refused(error.into()))?;
-            if let Some(other) = taken.insert(names::metric_name(&request.name), request.name.as_str().into())
-            {
-                return Err(refused(match *other == *request.name {
-                    true => CreateError::Exists(request.name),
-                    false => CreateError::Collision(request.name, other.to_string()),
-                }));
-            }
-            let (partitions, settings) = self.check_new(&request, room).map_err(refused)?;
-            room -= partitions as usize;
-            checked.push((request, partitions, settings));
-        }
-        Ok(checked)
+        let mut claimed = Claimed::default();
+        let check = |(index, request): (usize, TopicRequest)| {
+            let (partitions, settings) =
+                self.check_beside(&request, &claimed).map_err(|error| (index, error))?;
+            claimed.add(&request.name, partitions, &settings);
+            Ok((request, partitions, settings))
+        };
+        requests.into_iter().enumerate().map(check).collect()
     }
 
     async fn store_all(self: &Arc<Self>, checked: Vec<Checked>) -> Result<(), (usize, CreateError)> {
@@ -77,7 +64,7 @@ impl Broker {
                 });
             }
             match storing.join_next().await {
-                Some(Ok(Ok(topic))) => created.push(topic),
+                Some(Ok(Ok((topic, view)))) => created.extend(view.into_iter().chain([topic])),
                 Some(Ok(Err(error))) => failed = Some(error),
                 Some(Err(error)) => match error.try_into_panic() {
                     Ok(panic) => resume_unwind(panic),
@@ -100,7 +87,7 @@ mod tests {
     use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 
     use super::*;
-    use crate::settings::BrokerSettings;
+    use crate::{settings::BrokerSettings, topics::PARTITIONS_MAX};
 
     async fn broker() -> Arc<Broker> {
         let storage = MemoryStorage::new(MemoryOptions::default());

@@ -21,6 +21,7 @@ pub mod metrics;
 mod names;
 mod notices;
 pub mod operator;
+mod ordered;
 mod partitioner;
 pub mod read;
 mod security;

@@ -185,10 +185,11 @@ impl Broker {
             return true;
         }
         let policy = self.security.policy.read().clone();
-        self.security.acls.read().allows(&policy, client, operation, kind, name)
+        let allows = |name: &str| self.security.acls.read().allows(&policy, client, operation, kind, name);
+        allows(name) && self.also_affected(operation, kind, name).is_none_or(|other| allows(&other))
     }
 
-    /// The same for a resource that has several names. See [`Acls::allows_by_any_name`].
+    /// The same for a resource that has several names, of which the first is Kafka's. See [`Acls::allows_by_any_name`].
     pub fn allows_by_any_name(
         &self,
         client: Client<'_>,
@@ -200,7 +201,11 @@ impl Broker {
             return true;
         }
         let policy = self.security.policy.read().clone();
-        self.security.acls.read().allows_by_any_name(&policy, client, operation, kind, names)
+        let allows = |names: &[String]| {
+            self.security.acls.read().allows_by_any_name(&policy, client, operation, kind, names)
+        };
+        let other = || self.also_affected(operation, kind, names.first()?);
+        allows(names) && other().is_none_or(|other| allows(&[&[other.to_string()], &names[1..]].concat()))
     }
 
     /// Whether a client may do something with at least one resource of a kind, which need not exist.

@@ -16,8 +16,9 @@ use tokio::task::JoinHandle;
 use crate::{
     broker::Broker,
     names,
+    ordered::{check_order, view_name_taken},
     settings::TopicSettings,
-    topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, finished},
+    topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics, finished},
 };
 
 /// The most topics that callers should put into a batch. A batch is checked in one step, and published in
@@ -53,6 +54,23 @@ pub(crate) struct Claimed {
     throttled_bytes: usize,
 }
 
+impl Claimed {
+    /// Adds a topic, and its view if it has one.
+    pub(crate) fn add(&mut self, name: &str, partitions: u32, settings: &TopicSettings) {
+        let view = settings.view_name();
+        self.names.extend([name].into_iter().chain(view).map(|name| (names::metric_name(name), name.into())));
+        self.partitions += partitions as usize + usize::from(view.is_some());
+        self.throttled_bytes += settings.throttled_bytes();
+    }
+
+    /// The existing or claimed topic that has this name, or collides with it.
+    fn holder<'a>(&'a self, topics: &'a Topics, name: &str) -> Option<&'a str> {
+        let metric_name = names::metric_name(name);
+        let existing = topics.named(name).or_else(|| topics.with_metric_name(&metric_name));
+        existing.map(|topic| &*topic.name).or(self.names.get(&metric_name).map(String::as_str))
+    }
+}
+
 impl Broker {
     /// Waits for earlier changes to topics, and begins to [create](Self::create) these.
     pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError> {
@@ -74,24 +92,33 @@ impl Broker {
         request: &TopicRequest,
         claimed: &mut Claimed,
     ) -> Result<(u32, TopicSettings), CreateError> {
-        let name = &request.name;
+        let (partitions, settings) = self.check_beside(request, claimed)?;
+        settings.check_lengths()?;
+        self.check_throttled_growth(claimed.throttled_bytes, settings.throttled_bytes())
+            .map_err(CreateError::Limit)?;
+        claimed.add(&request.name, partitions, &settings);
+        Ok((partitions, settings))
+    }
+
+    /// Checks a request as if the `claimed` topics existed, without the limits that only clients have.
+    pub(crate) fn check_beside(
+        &self,
+        request: &TopicRequest,
+        claimed: &Claimed,
+    ) -> Result<(u32, TopicSettings), CreateError> {
+        let (name, topics) = (&request.name, self.topics());
         names::validate(name)?;
-        let (topics, metric_name) = (self.topics(), names::metric_name(name));
-        let existing = topics.named(name).or_else(|| topics.with_metric_name(&metric_name));
-        match existing.map(|topic| &*topic.name).or(claimed.names.get(&metric_name).map(String::as_str)) {
+        match claimed.holder(&topics, name) {
             Some(other) if other == name => return Err(CreateError::Exists(name.clone())),
             Some(other) => return Err(CreateError::Collision(name.clone(), other.to_owned())),
             None => {}
         }
-        let room = PARTITIONS_MAX.saturating_sub(topics.partitions() + claimed.partitions);
-        let (partitions, settings) = self.check_new(request, room)?;
-        settings.check_lengths()?;
-        self.check_throttled_growth(claimed.throttled_bytes, settings.throttled_bytes())
-            .map_err(CreateError::Limit)?;
-        claimed.names.insert(metric_name, name.clone());
-        claimed.partitions += partitions as usize;
-        claimed.throttled_bytes += settings.throttled_bytes();
-        Ok((partitions, settings))
+        let taken = topics.partitions() + claimed.partitions + usize::from(request.view_name().is_some());
+        let (partitions, settings) = self.check_new(request, PARTITIONS_MAX.saturating_sub(taken))?;
+        match check_order(name, &settings)? {
+            Some(view) if claimed.holder(&topics, view).is_some() => Err(view_name_taken(view)),
+            _ => Ok((partitions, settings)),
+        }
     }
 
     async fn create_batch(&self, requests: &[TopicRequest]) -> Vec<TopicOutcome<CreateError>> {
@@ -105,24 +132,39 @@ impl Broker {
         }));
         let outcomes = storing.await;
         if outcomes.iter().any(Result::is_ok) {
-            self.publish(|topics| topics.insert(outcomes.iter().flatten().cloned()));
+            let created = outcomes.iter().flatten().flat_map(|(topic, view)| view.iter().chain([topic]));
+            self.publish(|topics| topics.insert(created.cloned()));
         }
-        outcomes
+        outcomes.into_iter().map(|outcome| Ok(outcome?.0)).collect()
     }
 
     async fn delete_batch(&self, ids: &[TopicId]) -> Vec<TopicOutcome<DeleteError>> {
-        let mut seen = HashSet::new();
+        let (known, mut seen) = (self.topics(), HashSet::new());
+        let with_view =
+            |topic: &Arc<Topic>| Vec::from_iter([topic].into_iter().chain(known.view_of(topic)).cloned());
         let marking = join_all(ids.iter().map(|&id| {
             let checked = if seen.insert(id) { self.check_delete(id) } else { Err(DeleteError::Unknown) };
             async move {
                 let topic = checked?;
-                self.storage().topics().mark_deleting(id).await?;
+                self.storage()
+                    .topics()
+                    .mark_all_deleting(with_view(&topic).iter().map(|it| it.id).collect())
+                    .await?;
                 tracing::debug!(topic = &*topic.name, "deleted a topic");
                 Ok(topic)
             }
         }));
-        let outcomes = marking.await;
-        let deleted: Vec<_> = outcomes.iter().flatten().cloned().collect();
+        let mut outcomes = marking.await;
+        let deleted: Vec<_> = outcomes.iter().flatten().flat_map(with_view).collect();
+        // A client may list a view beside its topic.
+        for (id, outcome) in
+            ids.iter().zip(&mut outcomes).filter(|(_, it)| matches!(it, Err(DeleteError::View(_))))
+        {
+            if let Some(view) = deleted.iter().find(|it| it.id == *id) {
+                *outcome = Ok(view.clone());
+            }
+        }
+        drop(known);
         if !deleted.is_empty() {
             self.publish(|topics| deleted.iter().for_each(|topic| topics.remove(topic.id)));
             self.delete_contents(&deleted).await;
@@ -138,7 +180,11 @@ impl Broker {
         if self.is_protected(id) {
             return Err(DeleteError::Internal);
         }
-        topics.with_id(id).cloned().ok_or(DeleteError::Unknown)
+        let topic = topics.with_id(id).ok_or(DeleteError::Unknown)?;
+        match topics.viewed_by(topic) {
+            Some(ordered) => Err(DeleteError::View(ordered.name.to_string())),
+            None => Ok(topic.clone()),
+        }
     }
 
     /// Deletes the logs and committed offsets of deleted topics. If a step fails, it is repeated later: logs

@@ -21,6 +21,7 @@ use crate::{
     broker::Broker,
     internal,
     names::{self, InvalidName},
+    ordered::{Order, view_name_taken},
     settings::{BrokerSettings, EffectiveTopicSettings, SettingError, TopicSettings},
     topic_batches::Claimed,
 };
@@ -51,6 +52,8 @@ pub struct Topic {
     pub replicas: Option<i16>,
     /// The logs of its partitions, by partition index.
     pub partitions: Vec<Arc<dyn Log>>,
+    /// Whether it is an [ordered topic](crate::ordered), a view, or neither.
+    pub(crate) order: Order,
 }
 
 impl Topic {
@@ -71,6 +74,7 @@ impl Topic {
             id: row.id,
             name: row.name.into(),
             is_internal,
+            order: Order::of(&given),
             given,
             settings,
             replicas: row.replicas,
@@ -80,7 +84,7 @@ impl Topic {
 
     /// A copy, for a change to some of its parts.
     pub(crate) fn clone_parts(&self) -> Self {
-        let Self { id, name, is_internal, given, settings, replicas, partitions } = self;
+        let Self { id, name, is_internal, given, settings, replicas, partitions, order } = self;
         Self {
             id: *id,
             name: name.clone(),
@@ -89,6 +93,7 @@ impl Topic {
             settings: settings.clone(),
             replicas: *replicas,
             partitions: partitions.clone(),
+            order: order.clone(),
         }
     }
 
@@ -187,7 +192,8 @@ impl Topics {
                 self.dotted.insert(names::metric_name(&topic.name), topic.clone());
             }
             self.by_id.insert(topic.id, topic.clone());
-            self.by_name.insert(topic.name.clone(), topic);
+            self.by_name.insert(topic.name.clone(), topic.clone());
+            self.link_view(&topic);
         }
     }
 
@@ -219,6 +225,9 @@ pub enum CreateError {
     /// Its name collides with another topic's.
     #[error("topic '{0}' collides with topic '{1}': '.' and '_' are treated as equal")]
     Collision(String, String),
+    /// It cannot get the view that `order.view` names.
+    #[error("{0}")]
+    View(String),
     /// A topic with this name exists.
     #[error("topic '{0}' already exists")]
     Exists(String),
@@ -245,6 +254,9 @@ pub enum DeleteError {
     /// The topic is internal, and is empty or in use.
     #[error("internal topics cannot be deleted")]
     Internal,
+    /// The topic is the view of this ordered topic.
+    #[error("the topic is the view of the ordered topic '{0}', and is deleted together with it")]
+    View(String),
     #[error("deleting topics is disabled (delete.topic.enable)")]
     SwitchedOff,
     #[error(transparent)]
@@ -313,13 +325,13 @@ impl Broker {
         self.begin_creating(vec![request]).await.outcomes().await.remove(0)
     }
 
-    /// Stores a checked topic and opens its logs. Clients do not see it yet.
+    /// Stores a checked topic and opens its logs. Returns it, and its view if it has one. Clients do not see them yet.
     pub(crate) async fn store_new(
         &self,
         request: &TopicRequest,
         partitions: u32,
         settings: TopicSettings,
-    ) -> Result<Arc<Topic>, CreateError> {
+    ) -> Result<(Arc<Topic>, Option<Arc<Topic>>), CreateError> {
         let new = NewTopic {
             id: fresh_id(&**self.random()),
             name: request.name.clone(),
@@ -327,8 +339,14 @@ impl Broker {
             settings: settings.to_stored(),
             replicas: self.chosen_replicas(request.replication_factor),
         };
-        let row = self.storage().topics().create(new).await.map_err(|error| match error {
-            CreateTopicError::Exists(name) => CreateError::Exists(name),
+        let (row, view) = match settings.view_name() {
+            Some(view) => self.store_ordered(new, &settings, view).await.map(|(row, view)| (row, Some(view))),
+            None => self.storage().topics().create(new).await.map(|row| (row, None)),
+        }
+        .map_err(|error| match error {
+            CreateTopicError::Exists(name) if name == request.name => CreateError::Exists(name),
+            CreateTopicError::Exists(view) => view_name_taken(&view),
+            CreateTopicError::OlderBroker(_) => CreateError::View(error.to_string()),
             CreateTopicError::Store(error) => CreateError::Store(error),
         })?;
         let topic = Arc::new(Topic::open(self.storage(), &self.settings(), row, settings));
@@ -338,7 +356,7 @@ impl Broker {
         if wanted > 1 && self.cluster().is_none() {
             self.notices().fewer_replicas(&topic.name, wanted);
         }
-        Ok(topic)
+        Ok((topic, view))
     }
 
     /// The topic with this name. It is created with default settings if it does not exist.

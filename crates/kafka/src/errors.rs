@@ -17,7 +17,10 @@ use crate::conversion::Unconverted;
 
 pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
     match error {
-        ProduceError::Internal => ErrorCode::INVALID_TOPIC_EXCEPTION,
+        ProduceError::Internal
+        | ProduceError::View(_)
+        | ProduceError::ViewMissing
+        | ProduceError::CopyToOrdered => ErrorCode::INVALID_TOPIC_EXCEPTION,
         ProduceError::UnknownPartition(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ProduceError::Batch(error) => batch(error),
         ProduceError::Transaction(refusal) => transaction(&(*refusal).into()),
@@ -109,7 +112,7 @@ pub(crate) fn create(error: &CreateError) -> ErrorCode {
         CreateError::Partitions(_) => ErrorCode::INVALID_PARTITIONS,
         CreateError::ReplicationFactor(_) => ErrorCode::INVALID_REPLICATION_FACTOR,
         CreateError::Limit(_) => ErrorCode::POLICY_VIOLATION,
-        CreateError::Setting(_) => ErrorCode::INVALID_CONFIG,
+        CreateError::Setting(_) | CreateError::View(_) => ErrorCode::INVALID_CONFIG,
         CreateError::Store(error) => store(error),
     }
 }
@@ -117,7 +120,7 @@ pub(crate) fn create(error: &CreateError) -> ErrorCode {
 pub(crate) fn delete(error: &DeleteError) -> ErrorCode {
     match error {
         DeleteError::Unknown => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        DeleteError::Internal => ErrorCode::INVALID_TOPIC_EXCEPTION,
+        DeleteError::Internal | DeleteError::View(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
         DeleteError::SwitchedOff => ErrorCode::TOPIC_DELETION_DISABLED,
         DeleteError::Store(error) => store(error),
     }

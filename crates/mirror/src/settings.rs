@@ -28,8 +28,9 @@ const ESSENTIAL: [&str; 9] = [
     "retention.bytes",
     "retention.ms",
 ];
-/// Settings with these prefixes depend on the brokers of a cluster.
-const OF_CLUSTER: [&str; 6] = [
+/// Settings with these prefixes depend on the brokers of a cluster. An ordered topic and its view become plain topics.
+const OF_CLUSTER: [&str; 7] = [
+    "order.",
     "min.insync.replicas",
     "leader.replication.",
     "follower.replication.",

@@ -155,7 +155,11 @@ impl Outbox {
         let is_limited = topic.given.given("max.message.bytes").is_some()
             || (settings.given("message.max.bytes").is_some()
                 && settings.given("mqtt.max.packet.bytes").is_none());
-        if is_limited { topic.settings.max_message_bytes as usize } else { settings.batch_bytes_max as usize }
+        if is_limited {
+            topic.settings.max_message_bytes as usize
+        } else {
+            topic.given.batch_bytes_max(&settings) as usize
+        }
     }
 
     fn begin(&self, topic: &Arc<Topic>, partition: usize) -> OpenBatch {

@@ -293,6 +293,10 @@ impl Server {
                 hub.due_wills.extend(will.is_promised().then_some(will));
                 continue;
             };
+            if let Err(error) = topic.check_writable() {
+                self.broker().notices().failed("publishing a will", &error);
+                continue;
+            }
             match self.outbox.publish(&topic, &key, &will.message(), Origin::default()) {
                 Ok(commit) => {
                     hub.changes.wills.push((will, commit));

@@ -323,6 +323,13 @@ impl BatchHeader {
         self.producer_id.0 >= 0
     }
 
+    /// Whether a producer has numbered the records. A marker has a producer id but no sequence, and so has a batch in the view
+    /// of one of Ottla's ordered topics.
+    #[must_use]
+    pub fn has_sequence(&self) -> bool {
+        self.has_producer_id() && !self.is_control() && self.base_sequence.0 >= 0
+    }
+
     fn has(&self, flag: i16) -> bool {
         self.attributes & flag != 0
     }

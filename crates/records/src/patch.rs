@@ -1,6 +1,6 @@
 //! Changes that a broker makes to a batch that it has accepted, in place.
 //!
-//! The CRC does not cover the base offset and the leader epoch. It covers the timestamps, so their setters
+//! The CRC does not cover the base offset and the leader epoch. It covers the timestamps and the sequence, so their setters
 //! update the CRC. They do this without reading the records again: a CRC that matched still matches, and
 //! damage to the records since their check stays detectable.
 
@@ -9,7 +9,7 @@ use crate::batch::{
     MAX_TIMESTAMP_AT, PRODUCER_ID_AT, check_exact_size,
 };
 use crate::crc;
-use crate::ids::{LeaderEpoch, Offset, TimestampMs};
+use crate::ids::{LeaderEpoch, Offset, Sequence, TimestampMs};
 
 /// A record batch with a header that can be changed.
 #[derive(Debug)]
@@ -56,6 +56,15 @@ impl<'a> BatchMut<'a> {
     /// Corrects the greatest timestamp in the header. The timestamps of the records stay the same.
     pub fn set_max_timestamp(&mut self, max_timestamp: TimestampMs) {
         self.set_timestamp(self.header.attributes, max_timestamp);
+    }
+
+    /// Sets the base sequence to -1. The producer's id and epoch stay.
+    pub fn remove_sequence(&mut self) {
+        let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = self.header;
+        if base_sequence != Sequence::NONE {
+            self.header = self.header.with_producer(producer_id, producer_epoch, Sequence::NONE);
+            self.put(0, &self.header.to_bytes());
+        }
     }
 
     fn set_timestamp(&mut self, attributes: i16, max_timestamp: TimestampMs) {

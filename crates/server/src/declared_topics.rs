@@ -86,7 +86,13 @@ fn difference(declared: &DeclaredTopic, topic: &Topic, broker: &BrokerSettings) 
         }
     }
     if *settings != topic.given {
-        let pairs = describe_topic(settings, broker).zip(describe_topic(&topic.given, broker));
+        if settings.view_name() != topic.given.view_name() {
+            let [wanted, actual] = [settings, &topic.given].map(|it| it.view_name().unwrap_or("none"));
+            parts.push(format!("order.view: {wanted} declared, {actual} in the topic"));
+        }
+        // Not every topic lists its read-only settings.
+        let changeable = |settings| describe_topic(settings, broker).filter(|it| !it.read_only);
+        let pairs = changeable(settings).zip(changeable(&topic.given));
         for (wanted, actual) in pairs.filter(|(wanted, actual)| meaning(wanted) != meaning(actual)) {
             let shown = |value: Option<String>| value.unwrap_or_else(|| "none".into());
             let wanted_value = match settings.given(wanted.name) {

@@ -243,6 +243,8 @@ pub struct MarkerRow {
     /// Identifies the row. It is never used again.
     pub number: i64,
     pub log: LogId,
+    /// If the log's topic is ordered, the log that gets the marker's twin.
+    pub order_view: Option<LogId>,
     pub marker: Marker,
 }
 

@@ -255,8 +255,7 @@ impl Storage for ClusterStorage {
     }
 
     fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket {
-        let log = log.downcast::<ClusterLog>();
-        self.shared.append(None, log.id(), Some(&log.opened), &marker)
+        self.shared.append(None, &log.downcast::<ClusterLog>().opened, &marker)
     }
 
     fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<dyn Log> {
@@ -351,7 +350,6 @@ impl Appender for ClusterAppender {
     }
 
     fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
-        let log = log.downcast::<ClusterLog>();
-        self.shared.append(Some(self.number), log.id(), Some(&log.opened), &batch)
+        self.shared.append(Some(self.number), &log.downcast::<ClusterLog>().opened, &batch)
     }
 }

@@ -75,7 +75,9 @@ impl Writer {
     async fn append(&mut self, log: &Arc<dyn Log>, bytes: Bytes) -> Appended {
         self.appender.ready(bytes.len()).await;
         let header = BatchHeader::parse(&bytes).unwrap();
-        let mut ticket = self.appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep });
+        let mut ticket = self
+            .appender
+            .append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep, order_view: None });
         loop {
             tokio::select! {
                 biased;

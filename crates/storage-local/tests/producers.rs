@@ -115,7 +115,7 @@ async fn an_offline_reader_finds_more_producers_than_the_default_memory_holds() 
         let bytes = batch(producer as i64, 0, b"");
         let header = BatchHeader::parse(&bytes).unwrap();
         appender.ready(bytes.len()).await;
-        drop(appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep }));
+        drop(appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep, order_view: None }));
     }
     let mut answered = 0;
     while answered < count {

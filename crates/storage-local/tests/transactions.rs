@@ -46,7 +46,12 @@ impl Model {
         }
         let outcome = if !random.next_u64().is_multiple_of(8) { Outcome::Abort } else { Outcome::Commit };
         let bytes = Marker { producer, outcome }.to_batch(TimestampMs(1), 0);
-        let marker = Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep };
+        let marker = Produced {
+            header: BatchHeader::parse(&bytes).unwrap(),
+            bytes,
+            stamp: Stamp::Keep,
+            order_view: None,
+        };
         let last = store.store.append_marker(log, marker).await.unwrap().base_offset;
         let first = self.open.remove(&id).unwrap();
         self.aborted.extend((outcome == Outcome::Abort).then_some((first, producer.id, last)));
@@ -155,7 +160,12 @@ async fn retention_may_delete_the_start_of_an_open_or_aborted_transaction() {
     };
     let end = async |store: &Store, log: &Arc<LocalLog>, id, outcome| {
         let bytes = Marker { producer: ProducerInstance::new(id, 0), outcome }.to_batch(TimestampMs(NOW), 0);
-        let marker = Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep };
+        let marker = Produced {
+            header: BatchHeader::parse(&bytes).unwrap(),
+            bytes,
+            stamp: Stamp::Keep,
+            order_view: None,
+        };
         store.store.append_marker(log, marker).await.unwrap();
     };
     let committed = async |log: &Arc<LocalLog>| {

@@ -65,6 +65,8 @@ pub use random::{Random, SeededRandom, SystemRandom};
 pub use security::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow};
 pub use settings::{SettingStore, SettingsOwner, StoredSettings, settings_from_text, settings_to_text};
 pub use state_error::StateStoreError;
-pub use topics::{CreateTopicError, NewTopic, ProducerIdBlock, TopicRow, TopicState, TopicStore};
+pub use topics::{
+    CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, ProducerIdBlock, TopicRow, TopicState, TopicStore,
+};
 pub use transactions::{TransactionChange, TransactionRow, TransactionStore};
 pub use wall_clock::WallClock;

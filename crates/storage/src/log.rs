@@ -5,6 +5,7 @@
 //! - A record can be read only once it is durable.
 //! - A ticket reports success only once its batch is durable.
 //! - The high watermark never goes back.
+//! - A batch and its [twin](Produced::order_view) become durable together.
 
 use std::{
     any::Any,
@@ -103,6 +104,22 @@ pub struct Produced {
     pub header: BatchHeader,
     /// How to change its timestamps.
     pub stamp: Stamp,
+    /// In an ordered topic, the log of its view. It gets a *twin* of the batch: a copy without the sequence, because the
+    /// sequences of different partitions would collide. A refused or duplicate batch gets no twin.
+    ///
+    /// The twins have the order in which the storage has placed their batches. The ticket completes when both are readable.
+    pub order_view: Option<Arc<dyn Log>>,
+}
+
+impl Produced {
+    /// Checks the size of the batch. It shares `limit` with its twin.
+    ///
+    /// # Errors
+    /// [`AppendError::TooLarge`].
+    pub fn check_size(&self, limit: usize) -> Result<(), AppendError> {
+        let (bytes, limit) = (self.bytes.len(), if self.order_view.is_some() { limit / 2 } else { limit });
+        if bytes > limit { Err(AppendError::TooLarge { bytes, limit }) } else { Ok(()) }
+    }
 }
 
 /// How an append changes a batch's timestamps. It also assigns the offsets, except to a copy.

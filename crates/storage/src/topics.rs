@@ -12,6 +12,11 @@ use thiserror::Error;
 
 use crate::StateStoreError;
 
+/// The setting of an ordered topic that names its view.
+pub const ORDER_VIEW: &str = "order.view";
+/// The setting of a view that names its ordered topic.
+pub const ORDER_TOPIC: &str = "order.topic";
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TopicState {
     /// Clients can see it.
@@ -50,12 +55,23 @@ pub struct NewTopic {
     pub replicas: Option<i16>,
 }
 
+impl NewTopic {
+    /// Its row, once it has these logs.
+    pub fn into_row(self, logs: Vec<LogId>) -> TopicRow {
+        let Self { id, name, settings, replicas, .. } = self;
+        TopicRow { id, name, logs, settings, replicas, state: TopicState::Live }
+    }
+}
+
 /// The reasons why a topic is not created.
 #[derive(Clone, Debug, Error)]
 pub enum CreateTopicError {
     /// A live topic with this name exists.
     #[error("topic {0} already exists")]
     Exists(String),
+    /// This broker of the cluster would write to an ordered topic without twins.
+    #[error("broker {0} runs an older Ottla, which has no ordered topics: upgrade all brokers first")]
+    OlderBroker(i32),
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }
@@ -81,6 +97,16 @@ pub trait TopicStore: Send + Sync + 'static {
     /// Stores a new topic, and assigns new log ids to its partitions.
     async fn create(&self, topic: NewTopic) -> Result<TopicRow, CreateTopicError>;
 
+    /// Stores an ordered topic and its view in one change, or neither. Their settings name each other. All their logs, also
+    /// later ones, are in one [shard](crate::Shard) if the store is a cluster's.
+    ///
+    /// This raises the version of the store's format, so that an Ottla that knows no twins refuses to start.
+    async fn create_ordered(
+        &self,
+        topic: NewTopic,
+        view: NewTopic,
+    ) -> Result<[TopicRow; 2], CreateTopicError>;
+
     /// Replaces the settings of a live topic. Returns `false` if it does not exist.
     ///
     /// `seen` is the [version](crate::Versions::topics) at which the caller has read the old settings. The store of a
@@ -97,7 +123,12 @@ pub trait TopicStore: Send + Sync + 'static {
     async fn add_partitions(&self, id: TopicId, count: u32) -> Result<Option<Vec<LogId>>, StateStoreError>;
 
     /// Marks a live topic as deleted, so that its name can be used again. Returns whether it was live.
-    async fn mark_deleting(&self, id: TopicId) -> Result<bool, StateStoreError>;
+    async fn mark_deleting(&self, id: TopicId) -> Result<bool, StateStoreError> {
+        self.mark_all_deleting(vec![id]).await
+    }
+
+    /// Marks several topics in one change. Returns whether any was live.
+    async fn mark_all_deleting(&self, ids: Vec<TopicId>) -> Result<bool, StateStoreError>;
 
     /// Removes the row of a topic that was marked as deleted. The storage of the logs does this by itself
     /// once no file refers to them. To delete a topic, call [`mark_deleting`](Self::mark_deleting) and then

@@ -1,7 +1,7 @@
 //! Which settings a topic takes along.
 
 use ottla_engine::settings::{TOPIC, TopicSettings, topic_default};
-use ottla_storage::StoredSettings;
+use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
 
 use crate::Job;
 
@@ -32,8 +32,8 @@ pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> S
         match TopicSettings::validate(
             kept.iter().chain([(name, value)]).map(|(name, value)| (name, Some(value))),
         ) {
-            Ok(valid) => kept = valid.to_stored(),
-            Err(_) => job.note(&format!(
+            Ok(valid) if ![ORDER_TOPIC, ORDER_VIEW].contains(&&**name) => kept = valid.to_stored(),
+            _ => job.note(&format!(
                 "{topic}: dropped {}={}, which Ottla does not accept",
                 name.escape_debug(),
                 value.escape_debug()
@@ -53,6 +53,7 @@ pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -
     given.retain(|name, value| {
         let why = match name.as_str() {
             "internal.segment.bytes" | "message.downconversion.enable" => "not every version of Kafka has",
+            ORDER_TOPIC | ORDER_VIEW => "Kafka does not have; the topic becomes a plain one",
             "min.insync.replicas" if value != "1" => "needs several brokers",
             _ => return true,
         };

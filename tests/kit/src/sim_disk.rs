@@ -121,6 +121,7 @@ struct State {
     waiting: usize,
     /// The free space that the disk reports, in bytes.
     free: u64,
+    is_full: bool,
     /// The time of the last change that every file reports.
     modified: TimestampMs,
     /// Writes to files whose names begin like this are discarded.
@@ -187,6 +188,7 @@ impl SimDisk {
             slow: None,
             waiting: 0,
             free: SIZE,
+            is_full: false,
             modified: TimestampMs(i64::MAX),
             discarded: None,
             copies: None,
@@ -220,6 +222,11 @@ impl SimDisk {
     /// Sets the time of the last change that every file reports. Without this call, it lies in the far future.
     pub fn report_modified(&self, time: TimestampMs) {
         self.state.lock().modified = time;
+    }
+
+    /// Lets all writes fail for lack of space, as on a file system that never overwrites in place, or ends that.
+    pub fn set_full(&self, is_full: bool) {
+        self.state.lock().is_full = is_full;
     }
 
     /// Sets the free space that the disk reports. Writes succeed regardless.
@@ -549,6 +556,9 @@ impl DiskFile for SimFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
+        if self.disk.state.lock().is_full {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         if self.discards {
             return Ok(());
         }

@@ -179,7 +179,7 @@ impl Content {
             append_time,
             duplicate,
         };
-        let idempotent = batch.header.has_producer_id() && !batch.header.is_control();
+        let idempotent = batch.header.has_sequence();
         if idempotent
             && let Sequenced::Duplicate { base_offset, append_time } =
                 self.producers.check(log, &batch.header)?

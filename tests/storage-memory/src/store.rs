@@ -13,7 +13,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
+use ottla_records::{BatchMut, LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Appender, BoxFuture, CleanerPace, DataDir, Delivery, DeliveryReceiver, GroupStore, Log,
     LogSettings, Produced, ProducerEntry, SecurityStore, SettingStore, Storage, StorageError, StorageMetrics,
@@ -182,6 +182,11 @@ impl StoreState {
             let answer = log.append(&batch, epoch, TimestampMs(self.appends));
             if matches!(answer, Ok(appended) if !appended.duplicate) {
                 written.insert(log.id(), log);
+                if let Some(view) = batch.order_view.clone().map(<dyn Log>::downcast::<MemoryLog>) {
+                    // Only a deleted view refuses a twin.
+                    let _ = view.append(&twin_of(&batch), epoch, TimestampMs(self.appends));
+                    written.insert(view.id(), view);
+                }
             }
             deliveries.entry(appender).or_default().answers.push((ticket, answer));
         }
@@ -335,7 +340,7 @@ impl Appender for MemoryAppender {
         let (ticket, answer) = Ticket::new();
         let SharedStore { options, state } = &*self.shared;
         let mut state = state.lock();
-        match self.refusal(&state, &log, batch.bytes.len()) {
+        match self.refusal(&state, &log, &batch) {
             Some(error) => {
                 let _ = ticket.send(Err(error));
             }
@@ -351,18 +356,22 @@ impl Appender for MemoryAppender {
 }
 
 impl MemoryAppender {
-    fn refusal(&self, state: &StoreState, log: &MemoryLog, bytes: usize) -> Option<AppendError> {
-        let limit = self.shared.options.max_batch;
+    fn refusal(&self, state: &StoreState, log: &MemoryLog, batch: &Produced) -> Option<AppendError> {
         if state.closed.is_some() {
             state.closed.clone()
-        } else if log.is_deleted() {
+        } else if log.is_deleted() || batch.order_view.as_ref().is_some_and(|view| view.is_deleted()) {
             Some(AppendError::Deleted)
-        } else if bytes > limit {
-            Some(AppendError::TooLarge { bytes, limit })
         } else {
-            None
+            batch.check_size(self.shared.options.max_batch).err()
         }
     }
+}
+
+fn twin_of(batch: &Produced) -> Produced {
+    let mut bytes = batch.bytes.to_vec();
+    let mut twin = BatchMut::parse(&mut bytes).expect("the batch was checked");
+    twin.remove_sequence();
+    Produced { header: *twin.header(), bytes: bytes.into(), stamp: batch.stamp, order_view: None }
 }
 
 impl fmt::Debug for StoreState {

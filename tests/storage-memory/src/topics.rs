@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
-    CreateTopicError, NewTopic, ProducerIdBlock, StateStoreError, TopicRow, TopicState, TopicStore,
+    CreateTopicError, NewTopic, ORDER_VIEW, ProducerIdBlock, Shard, StateStoreError, TopicRow, TopicState,
+    TopicStore,
 };
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
@@ -65,26 +66,31 @@ impl MemoryTopics {
 }
 
 impl TopicsState {
-    fn create(&mut self, topic: NewTopic) -> Result<TopicRow, CreateTopicError> {
+    fn check_new(&self, topic: &NewTopic) -> Result<(), CreateTopicError> {
         if self.topics.values().any(|row| row.state == TopicState::Live && row.name == topic.name) {
-            return Err(CreateTopicError::Exists(topic.name));
+            return Err(CreateTopicError::Exists(topic.name.clone()));
         }
         if self.topics.contains_key(&topic.id) {
             let why = format!("topic id {} is taken", topic.id);
             return Err(StateStoreError::Refused(why.into()).into());
         }
-        let first = self.last_log_id + 1;
-        self.last_log_id += u64::from(topic.partitions);
-        let row = TopicRow {
-            id: topic.id,
-            name: topic.name,
-            logs: (first..=self.last_log_id).map(LogId).collect(),
-            settings: topic.settings,
-            replicas: topic.replicas,
-            state: TopicState::Live,
-        };
+        Ok(())
+    }
+
+    /// `shard` is set if all logs must be in that one.
+    fn insert(&mut self, topic: NewTopic, shard: Option<Shard>) -> TopicRow {
+        let logs = self.new_logs(topic.partitions as usize, shard);
+        let row = topic.into_row(logs);
         self.topics.insert(row.id, row.clone());
-        Ok(row)
+        row
+    }
+
+    fn new_logs(&mut self, count: usize, shard: Option<Shard>) -> Vec<LogId> {
+        let ids = (self.last_log_id + 1..).map(LogId);
+        let logs =
+            Vec::from_iter(ids.filter(|id| shard.is_none_or(|it| it == Shard::of_log(*id))).take(count));
+        self.last_log_id = logs.last().map_or(self.last_log_id, |last| last.0);
+        logs
     }
 
     fn live(&mut self, id: TopicId) -> Option<&mut TopicRow> {
@@ -96,12 +102,11 @@ impl TopicsState {
     }
 
     fn add_partitions(&mut self, id: TopicId, count: u32) -> Option<Vec<LogId>> {
-        let first = self.last_log_id + 1;
         let row = self.live(id)?;
-        let added = u64::from(count).saturating_sub(row.logs.len() as u64);
-        let logs: Vec<_> = (first..first + added).map(LogId).collect();
-        row.logs.extend(&logs);
-        self.last_log_id += added;
+        let shard = row.settings.contains_key(ORDER_VIEW).then(|| Shard::of_log(row.logs[0]));
+        let missing = (count as usize).saturating_sub(row.logs.len());
+        let logs = self.new_logs(missing, shard);
+        self.live(id)?.logs.extend(&logs);
         Some(logs)
     }
 
@@ -125,7 +130,21 @@ impl TopicStore for MemoryTopics {
     }
 
     async fn create(&self, topic: NewTopic) -> Result<TopicRow, CreateTopicError> {
-        self.change(|state| state.create(topic)).await
+        self.change(|state| state.check_new(&topic).map(|()| state.insert(topic, None))).await
+    }
+
+    async fn create_ordered(
+        &self,
+        topic: NewTopic,
+        view: NewTopic,
+    ) -> Result<[TopicRow; 2], CreateTopicError> {
+        self.change(|state| {
+            state.check_new(&topic)?;
+            state.check_new(&view)?;
+            let shard = Some(Shard::of_log(LogId(state.last_log_id + 1)));
+            Ok([topic, view].map(|new| state.insert(new, shard)))
+        })
+        .await
     }
 
     async fn set_settings(
@@ -141,8 +160,8 @@ impl TopicStore for MemoryTopics {
         self.change(|state| Ok(state.add_partitions(id, count))).await
     }
 
-    async fn mark_deleting(&self, id: TopicId) -> Result<bool, StateStoreError> {
-        self.change(|state| Ok(state.mark_deleting(id))).await
+    async fn mark_all_deleting(&self, ids: Vec<TopicId>) -> Result<bool, StateStoreError> {
+        self.change(|state| Ok(ids.into_iter().filter(|id| state.mark_deleting(*id)).count() > 0)).await
     }
 
     async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError> {

@@ -71,6 +71,20 @@ impl TopicStore for SimStores {
         })?
     }
 
+    async fn create_ordered(
+        &self,
+        topic: NewTopic,
+        view: NewTopic,
+    ) -> Result<[TopicRow; 2], CreateTopicError> {
+        self.change_topics(|tables| {
+            Ok(at_once(tables.topics.create_ordered(topic, view)).inspect(|[topic, view]| {
+                tables.add_logs(topic.id, &topic.logs);
+                tables.add_logs(view.id, &view.logs);
+                tables.order_views.insert(topic.id, view.logs[0]);
+            }))
+        })?
+    }
+
     async fn set_settings(&self, id: TopicId, settings: BTreeMap<String, String>, seen: u64) -> Stored<bool> {
         self.change_topics(|tables| {
             if tables.settings_changed.get(&id).is_some_and(|changed| *changed > seen) {
@@ -87,10 +101,10 @@ impl TopicStore for SimStores {
         })
     }
 
-    async fn mark_deleting(&self, id: TopicId) -> Stored<bool> {
+    async fn mark_all_deleting(&self, ids: Vec<TopicId>) -> Stored<bool> {
         self.change_topics(|tables| {
-            tables.delete_logs(id);
-            at_once(tables.topics.mark_deleting(id))
+            ids.iter().for_each(|id| tables.delete_logs(*id));
+            at_once(tables.topics.mark_all_deleting(ids))
         })
     }
 

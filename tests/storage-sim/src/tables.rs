@@ -73,6 +73,8 @@ pub(crate) struct Tables {
     pub(crate) topics: MemoryTopics,
     /// The version of topics at which the settings of a topic changed last.
     pub(crate) settings_changed: BTreeMap<TopicId, u64>,
+    /// The log of each ordered topic's view.
+    pub(crate) order_views: BTreeMap<TopicId, LogId>,
     pub(crate) groups: MemoryGroups,
     pub(crate) settings: MemorySettings,
     pub(crate) security: MemorySecurity,
@@ -348,8 +350,11 @@ impl Tables {
 
     fn add_marker(&mut self, transaction: Arc<str>, log: LogId, marker: Marker) {
         self.last_marker += 1;
-        self.markers
-            .insert(self.last_marker, (transaction, MarkerRow { number: self.last_marker, log, marker }));
+        let order_view = self.logs.get(&log).and_then(|(key, _)| self.order_views.get(&key.topic)).copied();
+        self.markers.insert(
+            self.last_marker,
+            (transaction, MarkerRow { number: self.last_marker, log, order_view, marker }),
+        );
     }
 
     fn add_object(&mut self, row: ObjectRow) {

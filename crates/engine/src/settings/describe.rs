@@ -66,8 +66,14 @@ pub fn describe_topic<'a>(
     broker: &'a BrokerSettings,
 ) -> impl Iterator<Item = Described> + use<'a> {
     let values = topic::Resolved { topic, broker };
-    listed(TOPIC).map(move |setting| {
-        describe(setting, Source::DynamicTopicConfig, topic.given(setting.name), &values, broker)
+    listed(TOPIC).filter_map(move |setting| {
+        // Only ordered topics and views show these, so that other topics look like Kafka's. Tools that copy settings to
+        // another cluster, such as MirrorMaker 2, leave out read-only ones.
+        let (given, read_only) = (topic.given(setting.name), topic::ORDER_SETTINGS.contains(&setting.name));
+        (given.is_some() || !read_only).then(|| Described {
+            read_only,
+            ..describe(setting, Source::DynamicTopicConfig, given, &values, broker)
+        })
     })
 }
 

@@ -66,6 +66,12 @@ pub enum SettingError {
          restart the broker with another value"
     )]
     KeystoreNeedsRestart { name: String },
+    /// A change would make a topic ordered, or end that.
+    #[error(
+        "{name} cannot change: a topic gets its view when it is created, and keeps it. Create a new topic with \
+         order.view, and copy the records to it"
+    )]
+    FixedAtCreation { name: &'static str },
     /// Elements can only be added to a list, or removed from one.
     #[error("{name} is not a list: it can only be set or reset")]
     NotAList { name: &'static str },

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_records::{Compression, Level, LogId, TimestampType};
-use ottla_storage::{Compaction, LogSettings};
+use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW};
 
 use super::{
     broker::BrokerSettings,
@@ -12,6 +12,9 @@ use super::{
     table::{BROKER, Setting, TOPIC},
     value::{Value, Values},
 };
+
+/// The settings by which an ordered topic and its view name each other. They never change.
+pub(super) const ORDER_SETTINGS: [&str; 2] = [ORDER_TOPIC, ORDER_VIEW];
 
 /// The given settings of a topic, already checked.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -68,9 +71,53 @@ impl TopicSettings {
     /// The settings after clients changed some of them.
     ///
     /// # Errors
-    /// As in [`validate`](Self::validate).
+    /// As in [`validate`](Self::validate), and [`SettingError::FixedAtCreation`].
     pub fn changed(&self, changes: &SettingChanges) -> Result<Self, SettingError> {
-        Self::checked(changes.apply(Scope::Topic, &self.given)?)
+        let mut given = changes.apply(Scope::Topic, &self.given)?;
+        for name in ORDER_SETTINGS {
+            // A tool that replaces all settings leaves out the read-only ones.
+            if let (SettingChanges::All(_), Some(value)) = (changes, self.given(name)) {
+                given.entry(name).or_insert_with(|| value.clone());
+            }
+            if given.get(name) != self.given(name) {
+                return Err(SettingError::FixedAtCreation { name });
+            }
+        }
+        Self::checked(given)
+    }
+
+    /// The name of the topic's view, if the topic is ordered.
+    pub fn view_name(&self) -> Option<&str> {
+        self.text(ORDER_VIEW)
+    }
+
+    /// The name of the ordered topic, if this topic is its view.
+    pub fn viewed_name(&self) -> Option<&str> {
+        self.text(ORDER_TOPIC)
+    }
+
+    fn text(&self, name: &str) -> Option<&str> {
+        match self.given(name)? {
+            Value::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The first settings of the view of this ordered topic, which is named `topic`. The view keeps records at least as long as
+    /// the topic does, and is never compacted.
+    pub(crate) fn of_view(&self, topic: &str, partitions: u32, broker: &BrokerSettings) -> Self {
+        let (effective, mut given) = (self.resolve(broker), self.given.clone());
+        given.retain(|name, _| *name != ORDER_VIEW && !name.ends_with(".throttled.replicas"));
+        given.insert(ORDER_TOPIC, Value::Text(topic.into()));
+        given.insert("cleanup.policy", Value::List(vec!["delete".into()]));
+        if !effective.deletes_old_records {
+            given.insert("cleanup.policy", Value::List(Vec::new()));
+        }
+        if let Some(bytes) = effective.retention_bytes {
+            let bytes = i64::try_from(bytes.saturating_mul(partitions.into())).unwrap_or(i64::MAX);
+            given.insert("retention.bytes", Value::Number(bytes));
+        }
+        Self { given }
     }
 
     /// Checks the lengths of values that a client gave. Stored and declared topics may have longer ones.
@@ -89,6 +136,7 @@ impl TopicSettings {
         let settings = Self { given };
         settings.refuse_tiering()?;
         settings.compare_lags()?;
+        settings.refuse_compacted_view()?;
         Ok(settings)
     }
 
@@ -120,16 +168,22 @@ impl TopicSettings {
             segment_jitter_ms: values.number("segment.jitter.ms"),
             index_interval_bytes: values.number("index.interval.bytes"),
             compression: values.compression(),
-            max_message_bytes: broker.batch_bytes_max.min(values.number("max.message.bytes")),
+            max_message_bytes: self.batch_bytes_max(broker).min(values.number("max.message.bytes")),
             downconversion: values.boolean("message.downconversion.enable"),
             timestamp_type: if append_time { TimestampType::AppendTime } else { TimestampType::CreateTime },
             timestamp_before_max_ms: values.number("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: values.number("message.timestamp.after.max.ms"),
-            compaction: values.has("cleanup.policy", "compact").then(|| values.compaction()),
+            compaction: (values.has("cleanup.policy", "compact") && self.viewed_name().is_none())
+                .then(|| values.compaction()),
             retention_bytes: limit("retention.bytes"),
             retention_age: limit("retention.ms").map(Duration::from_millis),
             deletes_old_records,
         }
+    }
+
+    /// The size of the largest batch for which the broker has memory. In an ordered topic, its twin needs as much.
+    pub fn batch_bytes_max(&self, broker: &BrokerSettings) -> u32 {
+        if self.view_name().is_some() { broker.batch_bytes_max / 2 } else { broker.batch_bytes_max }
     }
 
     fn refuse_tiering(&self) -> Result<(), SettingError> {
@@ -140,6 +194,21 @@ impl TopicSettings {
                 value: value.to_string(),
                 demand: "must be false, there is no tiered storage".into(),
             }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Compaction would remove the records without keys, which the view's topic accepts. So a view does not inherit its policy
+    /// from the broker either.
+    fn refuse_compacted_view(&self) -> Result<(), SettingError> {
+        let name = "cleanup.policy";
+        match self.given(name) {
+            Some(value @ Value::List(policies))
+                if self.viewed_name().is_some() && policies.iter().any(|it| it == "compact") =>
+            {
+                let demand = "the view of an ordered topic cannot be compacted".into();
+                Err(SettingError::Invalid { name, value: value.to_string(), demand })
+            }
             _ => Ok(()),
         }
     }

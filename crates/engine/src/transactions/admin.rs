@@ -12,7 +12,7 @@ use super::{
     TransactionError, now,
     rows::{self, Pages},
 };
-use crate::{Broker, groups::compile_for};
+use crate::{Broker, Topic, groups::compile_for};
 
 /// A transactional id in a list.
 #[derive(Clone, Debug)]
@@ -95,16 +95,23 @@ impl Broker {
     }
 
     /// Ends the transaction that the marker's producer has open in this log, if there is one. If it belongs to a
-    /// transactional id, it can only be aborted, and that happens in all its partitions.
+    /// transactional id, it can only be aborted, and that happens in all its partitions. The same holds for a view.
     pub async fn force_end(
         self: &Arc<Self>,
+        topic: &Topic,
         log: &Arc<dyn Log>,
         marker: Marker,
     ) -> Result<(), TransactionError> {
+        let open_in = move |log: &Arc<dyn Log>| {
+            log.open_transactions().into_iter().find(|open| open.producer.id == marker.producer.id)
+        };
         let find = {
             let log = log.clone();
-            move || log.open_transactions().into_iter().find(|open| open.producer.id == marker.producer.id)
+            move || open_in(&log)
         };
+        if topic.is_view() && marker.outcome == Outcome::Commit {
+            return Err(Refusal::InvalidState.into());
+        }
         if !self.leads(log) {
             return Err(AppendError::Moved.into());
         }
@@ -118,8 +125,18 @@ impl Broker {
             if self.cluster().is_some() && self.is_stored_producer(open.producer.id).await? {
                 return Err(Refusal::InvalidState.into());
             }
+            // The view must agree with its partitions.
+            if let Some(ordered) = self.topics().viewed_by(topic).cloned() {
+                for partition in ordered
+                    .partitions
+                    .iter()
+                    .filter(|it| open_in(it).is_some_and(|it| it.producer == open.producer))
+                {
+                    self.append_marker(&ordered, partition, marker).await?;
+                }
+            }
             if find() == Some(open) {
-                self.append_marker(log, marker).await?;
+                self.append_marker(topic, log, marker).await?;
             }
             return Ok(());
         };

@@ -53,7 +53,9 @@ impl Broker {
         }
         let own = || {
             batches()
-                .filter(|(topic, _, header)| !topic.is_internal && ProducerInstance::of(header) == sender)
+                .filter(|(topic, _, header)| {
+                    topic.check_writable().is_ok() && ProducerInstance::of(header) == sender
+                })
                 .filter_map(|(topic, index, header)| {
                     Some((partition_of(topic, index), topic.partition(index)?, header))
                 })

@@ -11,7 +11,7 @@ use super::{
     TransactionError, now, rows,
     table::{PartitionMemory, Slot},
 };
-use crate::Broker;
+use crate::{Broker, Topic};
 
 /// How many markers are appended before other tasks get the thread.
 const MARKERS_AT_ONCE: usize = 500;
@@ -45,10 +45,13 @@ impl Broker {
         })
     }
 
-    pub(super) fn append_marker(&self, log: &Arc<dyn Log>, marker: Marker) -> Ticket {
+    pub(super) fn append_marker(&self, topic: &Topic, log: &Arc<dyn Log>, marker: Marker) -> Ticket {
         let bytes = marker.to_batch(self.clock().wall(), self.leader_epoch().0);
         let header = BatchHeader::parse(&bytes).expect("a marker is a batch");
-        self.storage().append_marker(log.clone(), Produced { bytes, header, stamp: Stamp::Keep })
+        self.storage().append_marker(
+            log.clone(),
+            Produced { bytes, header, stamp: Stamp::Keep, order_view: topic.order_view() },
+        )
     }
 }
 
@@ -174,7 +177,7 @@ impl TransactionLock {
             tickets.extend(markers.iter().filter_map(|&(partition, marker)| {
                 let topic = topics.with_id(partition.topic).filter(|topic| !topic.is_internal)?;
                 Some((
-                    broker.append_marker(topic.partition(partition.partition.0)?, marker),
+                    broker.append_marker(topic, topic.partition(partition.partition.0)?, marker),
                     (partition, marker),
                 ))
             }));

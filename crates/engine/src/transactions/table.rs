@@ -131,7 +131,9 @@ impl Transactions {
             return Ok(table);
         }
         let mut in_logs: HashMap<_, Vec<_>> = HashMap::new();
-        for topic in topics.all() {
+        // A view gets its own marker before any twin. After a repair, its open transaction can differ from those of the partitions.
+        let (views, others): (Vec<_>, Vec<_>) = topics.all().partition(|topic| topic.is_view());
+        for topic in views.into_iter().chain(others) {
             for (index, log) in (0..).zip(topic.partitions.iter()) {
                 for open in log.open_transactions() {
                     in_logs

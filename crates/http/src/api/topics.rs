@@ -61,6 +61,7 @@ pub(crate) async fn create(request: Request) -> Answer {
     check_create(&request, &name)?;
     check_growth(0, partitions.unwrap_or(0))?;
     let new = TopicRequest { name, partitions, replication_factor: None, settings: settings.texts() };
+    new.view_name().map_or(Ok(()), |view| check_create(&request, view))?;
     complete(Box::pin(async move {
         let topic = request.broker().create(new).await.map_err(|error| not_created(&request, error))?;
         request.audit("created a topic", &topic.name);
@@ -231,6 +232,11 @@ impl<'a> Usage<'a> {
             "groups": Value::from_iter(shown),
             "group_count": groups.len(),
         });
+        for (field, name) in [("view", topic.given.view_name()), ("view_of", topic.given.viewed_name())] {
+            if let Some(name) = name {
+                item[field] = name.into();
+            }
+        }
         if self.shows_leaders {
             let led = partitions::led(topic).len();
             item["led"] = json!({ "partitions": led });

@@ -109,6 +109,7 @@ fn find(
             .map(|()| topics.named(&wanted.name));
         wanted.partitions.iter().map(move |&index| match topic? {
             Some(topic) if topic.is_internal && !is_broker => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+            Some(topic) if topic.is_view() => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
             Some(topic) if topic.partition(index).is_some() => Ok(partition_of(topic, index)),
             _ => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         })

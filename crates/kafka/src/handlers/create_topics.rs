@@ -37,6 +37,7 @@ async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> R
     let mut times = count(request.topics.iter().map(|topic| topic.name.clone()));
     let too_many = partitions(&context, &request) > REQUEST_PARTITIONS_MAX;
     let creates_any = context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER);
+    let may_create = |name: &str| creates_any || context.allows(Operation::Create, ResourceKind::Topic, name);
     let mut topics: Vec<CreatableTopicResult> = Vec::with_capacity(times.len());
     for batch in request.topics.chunks(TOPICS_PER_BATCH) {
         // The admitted topics, and the places of their results.
@@ -45,15 +46,18 @@ async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> R
             // A name that is listed several times gets one result.
             let checked = match times.remove(&topic.name).unwrap_or_default() {
                 0 => continue,
-                1 if !creates_any && !context.allows(Operation::Create, ResourceKind::Topic, &topic.name) => {
-                    Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, DENIED))
-                }
+                1 if !may_create(&topic.name) => Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, DENIED)),
                 _ if too_many => Err((ErrorCode::POLICY_VIOLATION, TOO_MANY_PARTITIONS)),
                 1 => domain_request(&context, topic),
                 _ => Err((ErrorCode::INVALID_REQUEST, "the topic is named more than once")),
             };
             topics.push(match checked {
                 Err((code, why)) => failed(topic, code, why),
+                Ok(new) if !new.view_name().is_none_or(may_create) => failed(
+                    topic,
+                    ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                    "authorization failed: the client may not create the view",
+                ),
                 Ok(new) if request.validate_only => validate(&context, topic, &new),
                 Ok(new) if !is_in_quota(&context, &new) => {
                     failed(topic, ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED)

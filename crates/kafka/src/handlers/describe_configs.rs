@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use bytes::{BufMut, BytesMut};
 use ottla_engine::{
     LogLevel,
-    rules::Operation,
+    rules::{Operation, ResourceKind},
     settings::{
         Brokers, Described, Kind, Source, Synonym, describe_all_brokers, describe_broker,
         describe_client_metrics, describe_group, describe_topic,
@@ -20,6 +20,7 @@ use ottla_protocol::{
     },
     wire::{Version, Wire},
 };
+use ottla_storage::ORDER_VIEW;
 use tokio::task::yield_now;
 
 use super::config_resource::{ConfigResource, Refusal, TOPIC};
@@ -122,7 +123,15 @@ fn look_up(
     };
     let settings = broker.settings();
     let (kind, name) = (resource.resource_type, &resource.resource_name);
-    Ok(match ConfigResource::of(context, Operation::DescribeConfigs, kind, name)? {
+    // Consumers must be able to find the view of an ordered topic.
+    let asks_for_view = kind == TOPIC && keys.as_ref().is_some_and(|keys| keys.iter().eq(&[ORDER_VIEW]));
+    let operation =
+        if asks_for_view && context.allows_silently(Operation::Describe, ResourceKind::Topic, name) {
+            Operation::Describe
+        } else {
+            Operation::DescribeConfigs
+        };
+    Ok(match ConfigResource::of(context, operation, kind, name)? {
         ConfigResource::Topic(name) => {
             let topics = broker.topics();
             let Some(topic) = topics.named(name) else {

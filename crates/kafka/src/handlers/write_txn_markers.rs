@@ -35,19 +35,19 @@ pub(crate) async fn answer(
             Marker { producer: ProducerInstance::new(asked.producer_id, asked.producer_epoch), outcome };
         let mut topics = Vec::new();
         for topic in asked.topics {
-            let mut partitions = Vec::new();
+            let (found, mut partitions) = (known.named(&topic.name), Vec::new());
             for partition_index in topic.partition_indexes {
-                let error_code = match allowed.map(|()| known.named(&topic.name)?.partition(partition_index))
-                {
-                    Ok(Some(log)) => context
-                        .broker()
-                        .force_end(log, marker)
-                        .await
-                        .err()
-                        .map_or(ErrorCode::NONE, |error| CODES.of(call, error)),
-                    Ok(None) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                    Err(denied) => denied,
-                };
+                let error_code =
+                    match allowed.map(|()| found.zip(found.and_then(|it| it.partition(partition_index)))) {
+                        Ok(Some((topic, log))) => context
+                            .broker()
+                            .force_end(topic, log, marker)
+                            .await
+                            .err()
+                            .map_or(ErrorCode::NONE, |error| CODES.of(call, error)),
+                        Ok(None) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                        Err(denied) => denied,
+                    };
                 partitions.push(WritableTxnMarkerPartitionResult {
                     partition_index,
                     error_code,

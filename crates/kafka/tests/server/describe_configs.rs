@@ -56,7 +56,11 @@ fn every_version_returns_values_sources_and_synonyms() {
         assert_eq!((result.error_code, &result.error_message), (ErrorCode::NONE, &None));
         assert_eq!((result.resource_type, &*result.resource_name), (TOPIC, "a"));
         let names: Vec<_> = result.configs.iter().map(|config| &*config.name).collect();
-        let all: Vec<_> = SETTINGS.iter().filter(|it| !it.internal).map(|it| it.name).collect();
+        let all: Vec<_> = SETTINGS
+            .iter()
+            .filter(|it| !it.internal && !it.name.starts_with("order."))
+            .map(|it| it.name)
+            .collect();
         assert_eq!(names, all);
 
         if version == 0 {

@@ -45,6 +45,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod old_formats;
+mod ordered_topics;
 mod permissions;
 mod produce;
 mod produce_copies;

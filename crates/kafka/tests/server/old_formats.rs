@@ -339,7 +339,12 @@ fn control_batches_are_skipped() {
     for _ in 0..3 {
         let marker = commit_batch(Offset(0), LeaderEpoch(0), TimestampMs(CREATED), nobody, 0);
         let header = BatchHeader::parse(&marker).unwrap();
-        drop(appender.append(log.clone(), Produced { bytes: marker, header, stamp: Stamp::Keep }));
+        drop(
+            appender.append(
+                log.clone(),
+                Produced { bytes: marker, header, stamp: Stamp::Keep, order_view: None },
+            ),
+        );
     }
     for version in 0..4 {
         assert!(bytes(&fetch(&mut client, version, &topic, 0)).is_empty());

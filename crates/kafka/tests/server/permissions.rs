@@ -17,6 +17,7 @@ use ottla_protocol::{
         delete_acls::{DeleteAclsFilter, DeleteAclsRequest},
         delete_topics::{DeleteTopicState, DeleteTopicsRequest},
         describe_groups::DescribeGroupsRequest,
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
         metadata::{MetadataRequest, MetadataRequestTopic},
         offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
         sasl_authenticate::SaslAuthenticateRequest,
@@ -439,5 +440,41 @@ fn a_collision_names_no_hidden_topic() {
         let result = client.call(7, &request).topics.remove(0);
         assert_eq!(result.error_code, ErrorCode::INVALID_TOPIC_EXCEPTION);
         assert_eq!(result.error_message.unwrap().contains("a.b"), is_named);
+    }
+}
+
+#[test]
+fn an_ordered_topic_and_its_view_need_permissions_together() {
+    use crate::ordered_topics::{creating, delete, describing};
+    let (mut sessions, denied) = (UserSessions::new(), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let mut needs_both = |operation, attempt: &dyn Fn(&mut TestClient) -> ErrorCode| {
+        let [ordered, view] = ["ledger", "all"].map(|name| (operation, ResourceKind::Topic, name));
+        for (needs, expected) in
+            [(&[ordered][..], denied), (&[view], denied), (&[ordered, view], ErrorCode::NONE)]
+        {
+            sessions.grant(needs);
+            assert_eq!(attempt(&mut sessions.alice), expected, "{needs:?}");
+        }
+    };
+    needs_both(Operation::Create, &|alice| {
+        alice.call(7, &creating(&[("ledger", "order.view", "all")])).topics[0].error_code
+    });
+    needs_both(Operation::Read, &|alice| {
+        let topic = FetchTopic {
+            topic: "all".into(),
+            partitions: vec![FetchPartition::default()],
+            ..Default::default()
+        };
+        alice.call(12, &FetchRequest { topics: vec![topic], ..Default::default() }).responses[0].partitions[0]
+            .error_code
+    });
+    sessions.grant(&[(Operation::Read, ResourceKind::Topic, "ledger")]);
+    let mut describe = |keys| sessions.alice.call(4, &describing("ledger", keys)).results.remove(0);
+    assert_eq!(describe(&["order.view"]).configs[0].value.as_deref(), Some("all"));
+    assert_eq!([describe(&[]).error_code, describe(&["order.view", "retention.ms"]).error_code], [denied; 2]);
+    for (names, expected) in [(&["ledger"][..], denied), (&["ledger", "all"], ErrorCode::NONE)] {
+        sessions
+            .grant(&Vec::from_iter(names.iter().map(|name| (Operation::Delete, ResourceKind::Topic, *name))));
+        assert_eq!(delete(&mut sessions.alice, &["ledger"]), [expected]);
     }
 }

@@ -166,6 +166,7 @@ impl Client {
             let why = format!("the topic {name} was deleted, and cannot be created again");
             return if self.has_paused { Err((Reason::QUOTA_EXCEEDED, why)) } else { Ok(None) };
         };
+        topic.check_writable().map_err(|error| (Reason::NOT_AUTHORIZED, format!("{name}: {error}")))?;
         let packet = (has_receipt && session.is_persistent()).then_some((session.receipts.next, message.id));
         let origin =
             Origin { session: (packet.is_some() || self.has_no_local).then_some(session.token), packet };

@@ -1,6 +1,7 @@
 //! Tests in which Kafka clients use the routed topics.
 
 use bytes::Bytes;
+use ottla_engine::TopicRequest;
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -20,7 +21,7 @@ use ottla_testing_internal::TestBroker;
 
 use crate::{
     client::{Client, Hello, Message, string},
-    support::{connect, publish, records, settle, setup, start, subscriber},
+    support::{block_on, connect, publish, records, settle, setup, start, subscriber},
 };
 
 fn record<'a>(key: &'a str, value: &'a str) -> NewRecord<'a> {
@@ -228,4 +229,24 @@ fn a_large_batch_does_not_overrun_many_subscribers_of_qos_0() {
     produce(&broker, "mqtt", &vec![record("a", &value); 2500]);
     settle(&broker);
     assert_eq!(broker.broker().metrics().mqtt.dropped.get(), 0);
+}
+
+#[test]
+fn messages_reach_the_view_of_an_ordered_topic_and_a_view_takes_none() {
+    let broker = start(&setup(&[]));
+    let engine = broker.broker();
+    block_on(async {
+        for name in ["mqtt", "machines"] {
+            engine.delete(engine.topics().named(name).unwrap().id).await.unwrap();
+        }
+        let settings = vec![("order.view".into(), Some("machines".into()))];
+        engine
+            .create(TopicRequest { name: "mqtt".into(), partitions: Some(4), settings, ..Default::default() })
+            .await
+            .unwrap();
+    });
+    let names = ["d", "a", "c", "b", "e"];
+    names.iter().for_each(|name| publish(&broker, name, "x"));
+    assert_eq!(connect(&broker, "").try_publish(&Message::new("plants/ulm/machines/7", "", 1)), 0x87);
+    assert_eq!(Vec::from_iter(records(&broker, "machines").iter().map(|it| &it.key)), names);
 }

@@ -16,9 +16,9 @@ use std::{
 use ottla_network::runtime::RuntimeThread;
 use ottla_records::{LogId, Marker, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
-    Clock, GroupChange, GroupStore, NewTopic, OffsetStore, SecurityChange, SecurityRows, SecurityStore,
-    SettingStore, SettingsOwner, SystemClock, SystemRandom, TopicRow, TopicStore, TransactionChange,
-    TransactionRow, TransactionStore,
+    Clock, GroupChange, GroupStore, NewTopic, ORDER_TOPIC, ORDER_VIEW, OffsetStore, SecurityChange,
+    SecurityRows, SecurityStore, SettingStore, SettingsOwner, SystemClock, SystemRandom, TopicRow,
+    TopicStore, TransactionChange, TransactionRow, TransactionStore,
 };
 use ottla_storage_cluster::{Identity, Import, ImportedLog};
 use ottla_storage_tools::offline::StoredData;
@@ -87,9 +87,17 @@ impl Copier<'_> {
             }
             Ok(())
         })?;
+        let mut created = HashMap::new();
         for (done, topic) in source.topics.iter().enumerate() {
             let before = self.bytes;
-            self.copy_topic(topic)?;
+            if !created.contains_key(&topic.id) {
+                created.extend(self.create_topic(topic)?.into_iter().map(|row| (row.id, row.logs)));
+            }
+            for (index, (from, to)) in
+                topic.logs.iter().zip(created.remove(&topic.id).unwrap_or_default()).enumerate()
+            {
+                self.copy_log(&format!("{}-{index}", topic.name), *from, to)?;
+            }
             let (name, partitions, bytes) = (&topic.name, topic.logs.len(), self.bytes - before);
             say(&format!(
                 "[{}/{}] {name}: {}, {bytes} bytes",
@@ -123,14 +131,23 @@ impl Copier<'_> {
         Ok(())
     }
 
-    fn copy_topic(&mut self, topic: &TopicRow) -> Result {
-        let TopicRow { id, name, settings, logs, .. } = topic.clone();
-        let new = NewTopic { id, name, partitions: logs.len() as u32, settings, replicas: None };
-        let created = self.runtime.block_on(self.import.stores().create(new))?;
-        for (index, (from, to)) in logs.into_iter().zip(created.logs).enumerate() {
-            self.copy_log(&format!("{}-{index}", topic.name), from, to)?;
-        }
-        Ok(())
+    /// Creates a topic. If it is ordered or a view, this creates the other of the two as well.
+    fn create_topic(&self, topic: &TopicRow) -> Result<Vec<TopicRow>> {
+        let new = |row: &TopicRow| {
+            let TopicRow { id, name, settings, logs, .. } = row.clone();
+            NewTopic { id, name, partitions: logs.len() as u32, settings, replicas: None }
+        };
+        let named_by = |setting| {
+            let name = topic.settings.get(setting)?;
+            self.source.topics.iter().find(|other| other.name == *name)
+        };
+        let stores = self.import.stores();
+        let (ordered, view) = match (named_by(ORDER_VIEW), named_by(ORDER_TOPIC)) {
+            (Some(view), _) => (topic, view),
+            (_, Some(ordered)) => (ordered, topic),
+            _ => return Ok(vec![self.runtime.block_on(stores.create(new(topic)))?]),
+        };
+        Ok(self.runtime.block_on(stores.create_ordered(new(ordered), new(view)))?.into())
     }
 
     fn copy_log(&mut self, partition: &str, from: LogId, to: LogId) -> Result {

@@ -25,8 +25,10 @@ use ottla_testing_internal::eventually;
 use super::site::{AUTHORIZER, Site, connect};
 use crate::serve::process::{Ottla, dir};
 
-const TOPICS: [(&str, i32); 6] =
-    [("orders", 4), ("payments", 2), ("states", 1), ("large", 1), ("emptied", 1), ("unused", 1)];
+/// The view of `orders`.
+const VIEW: &str = "all-orders";
+const TOPICS: [(&str, i32); 7] =
+    [(VIEW, 1), ("orders", 4), ("payments", 2), ("states", 1), ("large", 1), ("emptied", 1), ("unused", 1)];
 
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
@@ -64,7 +66,7 @@ fn clients_find_everything_again_and_continue() {
     let untouched = files(&data);
     let output = site.run(&import, 0);
     assert!(output.contains("aborted the open transaction of \"late\""), "{output}");
-    assert!(output.contains("imported 7 topics"), "{output}");
+    assert!(output.contains("imported 8 topics"), "{output}");
     assert_eq!(files(&data), untouched);
     assert!(site.run(&import, 4).contains("this cluster is not empty: it has topics"));
     assert_eq!(site.sql("SELECT min(epoch) > 1 FROM shard"), "t");
@@ -96,6 +98,7 @@ fn clients_find_everything_again_and_continue() {
                 read(&kafka, topic, TOPICS.iter().find(|it| it.0 == topic).unwrap().1, ReadCommitted).await;
             assert_eq!(records.iter().rfind(|it| it.0 == 0).unwrap().1, end, "{topic}");
         }
+        assert_eq!(read(&kafka, VIEW, 1, ReadCommitted).await.last().unwrap().1, 400);
         // A producer id that was used before would have replaced the earlier entry.
         assert_eq!(
             kafka.admin().describe_producers([("orders", 0)]).await.unwrap().remove(0).2.unwrap().len(),
@@ -244,13 +247,14 @@ fn a_cluster_goes_on_compacting_an_imported_log() {
 
 async fn fill(kafka: &Kafka) {
     let (admin, producer) = (kafka.admin(), kafka.producer().build().unwrap());
-    let topics = TOPICS.into_iter().chain([("open", 1)]).map(|(name, partitions)| {
+    let topics = TOPICS.into_iter().skip(1).chain([("open", 1)]).map(|(name, partitions)| {
         let topic = NewTopic::new(name).partitions(partitions);
         match name {
             "states" => topic
                 .setting("cleanup.policy", "compact")
                 .setting("segment.ms", "1")
                 .setting("min.cleanable.dirty.ratio", "0.01"),
+            "orders" => topic.setting("order.view", VIEW),
             _ => topic,
         }
     });

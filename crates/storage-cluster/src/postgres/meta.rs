@@ -32,10 +32,13 @@ pub(super) fn hint() -> Sql {
 #[async_trait]
 impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
+        // The row in `counter` tells `create_ordered` that this incarnation writes twins.
         let insert = sql!(
             "WITH added AS (
                  INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
-                 ON CONFLICT (node) DO NOTHING RETURNING life)
+                 ON CONFLICT (node) DO NOTHING RETURNING life, node),
+             marked AS (
+                 INSERT INTO counter SELECT 'format 2:' || node, life FROM added ON CONFLICT (name) DO UPDATE SET value = excluded.value)
              INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify('ottla', '')::text",
             self.incarnation.0,
             node.id,

@@ -5,6 +5,7 @@
 
 use std::{
     fmt,
+    ops::RangeInclusive,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -26,8 +27,8 @@ use super::{
 };
 use crate::{meta::Lost, objects::IncarnationId};
 
-/// The version of the tables.
-const FORMAT: i64 = 1;
+/// The versions of the tables that this code knows. Version 2 differs only in that it may have ordered topics.
+const FORMATS: RangeInclusive<i64> = 1..=2;
 /// The oldest Postgres that has everything that the statements need, as `server_version_num`.
 const POSTGRES_MIN: i32 = 140_000;
 const OPEN_MAX: Duration = Duration::from_secs(10);
@@ -244,7 +245,7 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
     }
     let format = connection.query(&sql!("SELECT value FROM counter WHERE name = 'format'")).await?;
     match format.first().map(|row| row.get(0)) {
-        Some(FORMAT) => Ok(()),
+        Some(format) if FORMATS.contains(&format) => Ok(()),
         other => Err(Lost(
             format!("its tables have version {}, which needs a newer release", other.unwrap_or(0)).into(),
         )),

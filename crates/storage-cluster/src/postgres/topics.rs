@@ -21,22 +21,20 @@ use super::{
 };
 use crate::membership::log_shards;
 
+/// A query for the node ids of the brokers that know no ordered topics. An import has the id -1.
+macro_rules! older_brokers {
+    () => {
+        "SELECT node FROM broker
+         WHERE node >= 0 AND NOT EXISTS (SELECT FROM counter WHERE name = 'format 2:' || node AND value = life)"
+    };
+}
+
 impl Postgres {
-    /// Gives a live topic logs until it has `count`. Each goes to the next broker.
-    fn add_logs(&self, id: TopicId, count: u32) -> Result<Sql, StateStoreError> {
+    /// The shards for new logs. Each belongs to the next broker.
+    fn next_shards(&self, count: u32) -> Result<Vec<i64>, StateStoreError> {
         let nodes = self.session()?.nodes.lock().clone();
         let first = self.0.created_logs.fetch_add(count.into(), Ordering::Relaxed);
-        Ok(sql!(
-            "WITH added AS (
-                 INSERT INTO log (id, topic, partition)
-                 SELECT nextval('log_number') * 1024 + shard, id, place - 1
-                 FROM topic, unnest($2::bigint[]) WITH ORDINALITY new(shard, place)
-                 WHERE id = $1 AND deleted_at IS NULL AND place > (SELECT count(*) FROM log WHERE topic = $1)
-                 RETURNING id, partition)
-             SELECT ARRAY(SELECT id FROM added ORDER BY partition) FROM topic WHERE id = $1 AND deleted_at IS NULL",
-            id.0.to_vec(),
-            Vec::from_iter(log_shards(&nodes, first).take(count as usize).map(u64::cast_signed)),
-        ))
+        Ok(log_shards(&nodes, first).take(count as usize).map(u64::cast_signed).collect())
     }
 
     async fn change_topics(&self, statements: Vec<Sql>) -> Result<Vec<Row>, StateStoreError> {
@@ -67,30 +65,74 @@ impl TopicStore for Postgres {
         }))
     }
 
-    async fn create(
-        &self,
-        NewTopic { id, name, partitions, settings, replicas }: NewTopic,
-    ) -> Result<TopicRow, CreateTopicError> {
-        let (names, values) = to_arrays(&settings);
+    async fn create(&self, topic: NewTopic) -> Result<TopicRow, CreateTopicError> {
+        let NewTopic { id, partitions, replicas, .. } = topic;
+        let (names, values) = to_arrays(&topic.settings);
         let insert = sql!(
             "INSERT INTO topic SELECT $1, $2, $3, $4, $5, value FROM counter WHERE name = 'topics'
              ON CONFLICT (name) WHERE deleted_at IS NULL DO NOTHING",
             id.0.to_vec(),
-            name.clone(),
+            topic.name.clone(),
             names,
             values,
             replicas,
         );
         match self
-            .change_topics(vec![insert, self.add_logs(id, partitions)?])
+            .change_topics(vec![insert, add_logs(id, self.next_shards(partitions)?)])
             .await?
             .first()
             .map(|row| logs(row, 0))
         {
-            Some(logs) if logs.len() == partitions as usize => {
-                Ok(TopicRow { id, name, logs, settings, replicas, state: TopicState::Live })
+            Some(logs) if logs.len() == partitions as usize => Ok(topic.into_row(logs)),
+            _ => Err(CreateTopicError::Exists(topic.name)),
+        }
+    }
+
+    async fn create_ordered(
+        &self,
+        topic: NewTopic,
+        view: NewTopic,
+    ) -> Result<[TopicRow; 2], CreateTopicError> {
+        let (id, names) = (topic.id.0.to_vec(), vec![topic.name.clone(), view.name.clone()]);
+        let ((topic_names, topic_values), (view_names, view_values)) =
+            (to_arrays(&topic.settings), to_arrays(&view.settings));
+        let insert = sql!(
+            concat!("INSERT INTO topic SELECT new.*, $8, value
+             FROM counter, (VALUES ($1::bytea, ($2::text[])[1], $3::bytea[], $4::bytea[]), ($5, ($2::text[])[2], $6, $7)) new
+             WHERE counter.name = 'topics' AND NOT EXISTS (SELECT FROM topic WHERE name = ANY($2) AND deleted_at IS NULL)
+             AND NOT EXISTS (", older_brokers!(), ")"),
+            id.clone(),
+            names.clone(),
+            topic_names,
+            topic_values,
+            view.id.0.to_vec(),
+            view_names,
+            view_values,
+            topic.replicas,
+        );
+        let raise_format = sql!(
+            "UPDATE counter SET value = greatest(value, 2) WHERE name = 'format' AND EXISTS (SELECT FROM topic WHERE id = $1)",
+            id.clone()
+        );
+        let outcome = sql!(
+            concat!("SELECT ARRAY(SELECT id FROM log WHERE topic = $1 ORDER BY partition), ARRAY(SELECT id FROM log WHERE topic = $2),
+             (SELECT name FROM topic WHERE name = ANY($3) AND deleted_at IS NULL ORDER BY array_position($3, name) LIMIT 1),
+             (", older_brokers!(), " LIMIT 1)"),
+            id,
+            view.id.0.to_vec(),
+            names,
+        );
+        let shard = self.next_shards(1)?;
+        let [topic_logs, view_logs] =
+            [&topic, &view].map(|new| add_logs(new.id, shard.repeat(new.partitions as usize)));
+        let rows = self.change_topics(vec![insert, topic_logs, view_logs, raise_format, outcome]).await?;
+        match rows.first().map(|row| (logs(row, 0), logs(row, 1), row.get(2), row.get(3))) {
+            Some((topic_logs, view_logs, ..)) if !topic_logs.is_empty() => {
+                Ok([topic.into_row(topic_logs), view.into_row(view_logs)])
             }
-            _ => Err(CreateTopicError::Exists(name)),
+            Some((.., Some(name), _)) => Err(CreateTopicError::Exists(name)),
+            Some((.., Some(node))) => Err(CreateTopicError::OlderBroker(node)),
+            _ => Err(StateStoreError::Refused("the brokers have just changed".into()).into()),
         }
     }
 
@@ -117,16 +159,20 @@ impl TopicStore for Postgres {
             "UPDATE topic SET changed = (SELECT value FROM counter WHERE name = 'topics') WHERE id = $1",
             id.0.to_vec()
         );
-        Ok(self.change_topics(vec![update, self.add_logs(id, count)?]).await?.first().map(|row| logs(row, 0)))
+        Ok(self
+            .change_topics(vec![update, add_logs(id, self.next_shards(count)?)])
+            .await?
+            .first()
+            .map(|row| logs(row, 0)))
     }
 
-    async fn mark_deleting(&self, id: TopicId) -> Result<bool, StateStoreError> {
+    async fn mark_all_deleting(&self, ids: Vec<TopicId>) -> Result<bool, StateStoreError> {
         let delete = sql!(
-            "WITH gone AS (DELETE FROM log WHERE topic = $1 RETURNING id, cut),
+            "WITH gone AS (DELETE FROM log WHERE topic = ANY($1) RETURNING id, cut),
              queued AS (INSERT INTO deleted_log SELECT id FROM gone WHERE cut > 0)
              UPDATE topic SET deleted_at = now(), changed = (SELECT value FROM counter WHERE name = 'topics')
-             WHERE id = $1 AND deleted_at IS NULL RETURNING id",
-            id.0.to_vec(),
+             WHERE id = ANY($1) AND deleted_at IS NULL RETURNING id",
+            column(&ids, |id| id.0.to_vec()),
         );
         Ok(!self.change_topics(vec![delete]).await?.is_empty())
     }
@@ -160,6 +206,22 @@ impl TopicStore for Postgres {
             .map(|row| row.text(0))
             .unwrap_or_default())
     }
+}
+
+/// Gives a live topic logs until it has one for each of these shards. An ordered topic stays in the shard that it has.
+fn add_logs(id: TopicId, shards: Vec<i64>) -> Sql {
+    sql!(
+        "WITH added AS (
+             INSERT INTO log (id, topic, partition)
+             SELECT nextval('log_number') * 1024 + coalesce(first.id % 1024, shard), topic.id, place - 1
+             FROM topic LEFT JOIN log first ON first.topic = topic.id AND first.partition = 0 AND 'order.view' = ANY(setting_names),
+                  unnest($2::bigint[]) WITH ORDINALITY new(shard, place)
+             WHERE topic.id = $1 AND deleted_at IS NULL AND place > (SELECT count(*) FROM log WHERE topic = $1)
+             RETURNING id, partition)
+         SELECT ARRAY(SELECT id FROM added ORDER BY partition) FROM topic WHERE id = $1 AND deleted_at IS NULL",
+        id.0.to_vec(),
+        shards,
+    )
 }
 
 fn logs(row: &Row, column: usize) -> Vec<LogId> {

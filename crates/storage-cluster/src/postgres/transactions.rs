@@ -204,8 +204,11 @@ pub(super) fn admission(row: &Row, producer: ProducerInstance) -> Admission {
 
 pub(super) fn markers(shards: ShardSet) -> Sql {
     sql!(
-        "SELECT number, log, producer_id, producer_epoch, is_commit FROM marker
-         WHERE get_bit($1::varbit, (log % 1024)::int) = 1 AND EXISTS (SELECT FROM log WHERE id = marker.log)
+        "SELECT number, marker.log, producer_id, producer_epoch, is_commit,
+                (SELECT twins.id FROM topic ordered, topic view, log twins
+                 WHERE ordered.id = log.topic AND view.deleted_at IS NULL AND twins.topic = view.id
+                 AND view.name = encode(ordered.setting_values[array_position(ordered.setting_names, 'order.view'::bytea)], 'escape'))
+         FROM marker JOIN log ON log.id = marker.log WHERE get_bit($1::varbit, (marker.log % 1024)::int) = 1
          ORDER BY number LIMIT 5000",
         shards,
     )
@@ -214,5 +217,6 @@ pub(super) fn markers(shards: ShardSet) -> Sql {
 pub(super) fn marker(row: &Row) -> MarkerRow {
     let marker =
         Marker { producer: ProducerInstance::new(row.get(2), row.get(3)), outcome: outcome(row.get(4)) };
-    MarkerRow { number: row.get(0), log: log(row, 1), marker }
+    let order_view = row.get::<_, Option<i64>>(5).map(|id| LogId(id.cast_unsigned()));
+    MarkerRow { number: row.get(0), log: log(row, 1), order_view, marker }
 }

@@ -1,6 +1,7 @@
 //! The batches that are not acknowledged yet, in their lanes.
 //!
-//! Invariant: the pending batches of a log are, in order, in the small lane, in uploads or large lanes, and held.
+//! Invariant: the pending batches of a log are, in order, in the small lane, in uploads or large lanes, and held. In an ordered
+//! topic, this holds for its view, and each twin directly follows its batch in the same lane.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -30,6 +31,8 @@ pub(super) struct Pending {
     pub(super) log: LogId,
     pub(super) header: BatchHeader,
     pub(super) bytes: Bytes,
+    /// Whether it must be in the same object as the batch before it.
+    pub(super) is_twin: bool,
 }
 
 /// Where a batch waits.
@@ -111,17 +114,18 @@ impl Intake {
         (self.allowance, self.refusals) = (old.allowance, old.refusals);
     }
 
-    /// Chooses the way of a log's next batch, and takes from the allowance for it.
+    /// Chooses the way of a log's next batch, and takes from the allowance for it. With a twin, there are two `copies`.
     pub(super) fn choose_way(
         &mut self,
         shared: &Shared,
         content: &Content,
         header: &BatchHeader,
-        bytes: usize,
+        copies: usize,
     ) -> Way {
         let catches_up =
             header.record_count > 1 && content.released_at.is_some_and(|at| at.elapsed() < CATCH_UP_TIME);
-        let is_small = bytes <= if catches_up { CATCH_UP_BYTES_MAX } else { SMALL_BYTES_MAX };
+        let is_small = header.length <= if catches_up { CATCH_UP_BYTES_MAX } else { SMALL_BYTES_MAX };
+        let bytes = header.length * copies;
         let is_failing = shared.bucket.is_failing();
         let (way, waiting) = match content.uploading_until > content.end {
             false => (Way::Small, self.small.bytes),
@@ -135,8 +139,8 @@ impl Intake {
         }
     }
 
-    /// Adds a batch. Its log has this many other answers pending.
-    pub(super) fn add(&mut self, shared: &Shared, way: Way, batch: Pending, answers: usize) {
+    /// Adds a batch behind those of `queue`, which is its log or its topic's view. Its log has this many other answers pending.
+    pub(super) fn add(&mut self, shared: &Shared, way: Way, queue: LogId, batch: Pending, answers: usize) {
         *self.placed_bytes.entry(Shard::of_log(batch.log)).or_default() += batch.bytes.len();
         let is_window_full = answers + 1 >= REMEMBERED_BATCHES;
         match way {
@@ -149,10 +153,10 @@ impl Intake {
             }
             Way::Held => {
                 self.held_bytes += batch.bytes.len();
-                self.held.entry(batch.log).or_default().push(batch);
+                self.held.entry(queue).or_default().push(batch);
             }
             Way::Large => {
-                let held = self.held.remove(&batch.log).unwrap_or_default();
+                let held = self.held.remove(&queue).unwrap_or_default();
                 self.held_bytes -= held.bytes;
                 held.batches.into_iter().chain([batch]).for_each(|batch| self.add_large(shared, batch));
             }
@@ -165,7 +169,7 @@ impl Intake {
 
     fn add_large(&mut self, shared: &Shared, batch: Pending) {
         let is_full = |lane: &Lane| lane.memory() >= shared.limits.upload;
-        let mut lane = self.large.pop_back_if(|lane| !is_full(lane)).unwrap_or_default();
+        let mut lane = self.large.pop_back_if(|lane| batch.is_twin || !is_full(lane)).unwrap_or_default();
         let now = Instant::now();
         lane.times = Some((lane.times.map_or(now, |(first, _)| first), now));
         lane.push(batch);

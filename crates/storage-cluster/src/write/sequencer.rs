@@ -23,11 +23,45 @@ pub(crate) struct Append {
     bytes: BytesMut,
     stamp: Stamp,
     reply: Reply,
+    twin: Option<Box<Twin>>,
+}
+
+/// The copy of a batch for the view of its ordered topic.
+#[derive(Debug)]
+struct Twin {
+    log: LogId,
+    header: BatchHeader,
+    bytes: BytesMut,
 }
 
 impl Append {
+    /// Copies a batch. `None` if the bytes are not one.
+    fn new(
+        appender: Option<usize>,
+        log: LogId,
+        order_view: Option<LogId>,
+        batch: &[u8],
+        stamp: Stamp,
+    ) -> Option<(Self, Ticket)> {
+        let mut bytes = BytesMut::from(batch);
+        let mut copy = BatchMut::parse(&mut bytes).ok()?;
+        stamp.apply(&mut copy);
+        let (header, (ticket, answer)) = (*copy.header(), Ticket::new());
+        let twin = order_view.map(|log| {
+            let mut bytes = bytes.clone();
+            let mut twin = BatchMut::parse(&mut bytes).expect("it was parsed above");
+            twin.remove_sequence();
+            Box::new(Twin { log, header: *twin.header(), bytes })
+        });
+        Some((Self { log, header, bytes, stamp, reply: Reply { appender, ticket }, twin }, answer))
+    }
+
+    fn copies(&self) -> usize {
+        1 + usize::from(self.twin.is_some())
+    }
+
     pub(crate) fn memory(&self) -> usize {
-        self.bytes.len() + APPEND_BYTES
+        (self.bytes.len() + APPEND_BYTES) * self.copies()
     }
 }
 
@@ -40,27 +74,31 @@ pub(crate) struct Answer {
 }
 
 impl Shared {
-    /// Appends a batch. `log` is `None` for a marker of a log that the engine may not have opened yet.
-    pub(crate) fn append(
-        &self,
-        appender: Option<usize>,
-        id: LogId,
-        log: Option<&Opened>,
-        batch: &Produced,
-    ) -> Ticket {
-        let (size, limit) = (batch.bytes.len(), self.limits.pending);
-        if size > limit {
-            return Ticket::done(Err(AppendError::TooLarge { bytes: size, limit }));
+    /// Appends a batch for the engine.
+    pub(crate) fn append(&self, appender: Option<usize>, log: &Opened, batch: &Produced) -> Ticket {
+        if let Err(error) = batch.check_size(self.limits.pending) {
+            return Ticket::done(Err(error));
         }
-        let mut bytes = BytesMut::from(&batch.bytes[..]);
-        let Ok(mut copy) = BatchMut::parse(&mut bytes) else {
+        let view = batch.order_view.as_ref();
+        let is_deleted =
+            || log.is_deleted.load(Ordering::SeqCst) || view.is_some_and(|view| view.is_deleted());
+        self.admit(
+            Append::new(appender, log.id, view.map(|view| view.id()), &batch.bytes, batch.stamp),
+            is_deleted,
+        )
+    }
+
+    /// Appends a marker to a log that the engine may not have opened yet.
+    pub(super) fn append_marker(&self, log: LogId, order_view: Option<LogId>, marker: &[u8]) -> Ticket {
+        self.admit(Append::new(None, log, order_view, marker, Stamp::Keep), || false)
+    }
+
+    fn admit(&self, append: Option<(Append, Ticket)>, is_deleted: impl FnOnce() -> bool) -> Ticket {
+        let Some((append, answer)) = append else {
             return Ticket::done(Err(AppendError::Failed("the appended bytes are no record batch".into())));
         };
-        batch.stamp.apply(&mut copy);
-        let (header, (ticket, answer)) = (*copy.header(), Ticket::new());
-        let append = Append { log: id, header, bytes, stamp: batch.stamp, reply: Reply { appender, ticket } };
-        let mut state = self.state.lock();
-        if log.is_some_and(|log| log.is_deleted.load(Ordering::SeqCst)) {
+        let (id, header, mut state) = (append.log, append.header, self.state.lock());
+        if is_deleted() {
             state.refuse(append, AppendError::Deleted);
         } else if !header.is_control() && state.must_park(id, &header) {
             state.intake.pending_bytes += append.memory();
@@ -108,7 +146,11 @@ impl Shared {
         {
             return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
         }
-        let way = state.intake.choose_way(self, content, &header, append.bytes.len());
+        // The batches of an ordered topic must commit in the order of its view. Otherwise the view would have a hole.
+        let (queue, answers) = (append.twin.as_ref().map_or(log, |twin| twin.log), content.answers.len());
+        let queued =
+            if queue == log { content } else { state.logs.entry(queue).or_insert_with(Content::empty) };
+        let way = state.intake.choose_way(self, queued, &header, append.copies());
         if self.bucket.is_failing() && (way != Way::Small || state.runs >= self.limits.runs) {
             return Err(AppendError::Unavailable);
         }
@@ -120,24 +162,40 @@ impl Shared {
             let _stays =
                 state.producers.apply(log, &header, base_offset, append_time, self.environment.clock.wall());
         }
-        state.producers.follow_transaction(log, &header);
-        state.forgotten_producers += state.producers.forget_excess() as u64;
-        content.next = header.next_offset();
         state.intake.pending_bytes += append.memory();
-        let mut bytes = std::mem::take(&mut append.bytes);
-        if let Ok(mut batch) = BatchMut::parse(&mut bytes) {
-            batch.set_base_offset(base_offset);
-            batch.set_leader_epoch(epoch);
+        let batch = state.take_offsets(log, header, std::mem::take(&mut append.bytes), way);
+        state.forgotten_producers += state.producers.forget_excess() as u64;
+        state.intake.add(self, way, queue, batch, answers);
+        if let Some(twin) = append.twin.take() {
+            let twin = state.take_offsets(
+                twin.log,
+                BatchHeader { leader_epoch: epoch, ..twin.header },
+                twin.bytes,
+                way,
+            );
+            state.intake.add(self, way, queue, Pending { is_twin: true, ..twin }, answers);
         }
-        if way == Way::Large {
-            content.uploading_until = content.next;
-        }
-        state.intake.add(self, way, Pending { log, header, bytes: bytes.freeze() }, content.answers.len());
-        Ok((Appended { base_offset, log_start, append_time, duplicate: false }, content.next))
+        Ok((Appended { base_offset, log_start, append_time, duplicate: false }, header.next_offset()))
     }
 }
 
 impl StorageState {
+    /// Gives a batch the next offsets of its log.
+    fn take_offsets(&mut self, log: LogId, header: BatchHeader, mut bytes: BytesMut, way: Way) -> Pending {
+        let content = self.logs.entry(log).or_insert_with(Content::empty);
+        let header = BatchHeader { base_offset: content.next, ..header };
+        content.next = header.next_offset();
+        if way == Way::Large {
+            content.uploading_until = content.next;
+        }
+        if let Ok(mut batch) = BatchMut::parse(&mut bytes) {
+            batch.set_base_offset(header.base_offset);
+            batch.set_leader_epoch(header.leader_epoch);
+        }
+        self.producers.follow_transaction(log, &header);
+        Pending { log, header, bytes: bytes.freeze(), is_twin: false }
+    }
+
     /// Whether a batch begins a transaction in its log, or would overtake such a batch.
     fn must_park(&self, log: LogId, header: &BatchHeader) -> bool {
         let is_behind_parked = || self.logs.get(&log).is_some_and(|content| !content.parked.is_empty());

@@ -9,8 +9,8 @@
 use std::{collections::BTreeMap, convert::Infallible, mem, time::Duration};
 
 use futures_util::FutureExt;
-use ottla_records::{BatchHeader, LogId, ProducerInstance};
-use ottla_storage::{Admission, AppendError, Produced, Stamp, Ticket};
+use ottla_records::{LogId, ProducerInstance};
+use ottla_storage::{Admission, AppendError, Ticket};
 use tokio::time::timeout;
 
 use crate::{
@@ -64,8 +64,7 @@ pub(crate) async fn follow_transactions(
 
 fn append_marker(shared: &Shared, row: &MarkerRow) -> Ticket {
     let bytes = row.marker.to_batch(shared.environment.clock.wall(), 0);
-    let header = BatchHeader::parse(&bytes).expect("a marker is a batch");
-    shared.append(None, row.log, None, &Produced { bytes, header, stamp: Stamp::Keep })
+    shared.append_marker(row.log, row.order_view, &bytes)
 }
 
 /// Asks the database about the parked batches, and appends or refuses them. Returns whether there were any.

@@ -176,7 +176,7 @@ fn seal(shared: &Shared, incarnation: &Incarnation, mut lane: Lane) -> Sealed {
     lane.batches.sort_by_key(|batch| batch.log);
     let (mut directory, mut traffic) =
         (Directory { notes: notes(&lane.batches), ..Directory::default() }, Vec::new());
-    for Pending { log, header, bytes } in &lane.batches {
+    for Pending { log, header, bytes, .. } in &lane.batches {
         let run = Run {
             base: header.base_offset,
             next: header.next_offset(),
@@ -214,11 +214,11 @@ fn notes(batches: &[Pending]) -> Vec<Note> {
     let mut is_needed = |Pending { log, header, .. }: &Pending| {
         let count = later.entry((*log, header.producer_id)).or_insert(0);
         *count += 1;
-        header.is_transactional() || *count <= REMEMBERED_BATCHES
+        header.is_transactional() || (header.has_sequence() && *count <= REMEMBERED_BATCHES)
     };
     let mut notes: Vec<_> = (batches.iter().rev())
         .filter(|batch| batch.header.has_producer_id() && is_needed(batch))
-        .map(|Pending { log, header, bytes }| Note {
+        .map(|Pending { log, header, bytes, .. }| Note {
             log: *log,
             header: *header,
             outcome: Outcome::of(header, bytes),

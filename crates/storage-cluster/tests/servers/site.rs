@@ -197,7 +197,8 @@ pub async fn append_record(
     let bytes: Bytes = builder.build().unwrap();
     let header = BatchHeader::parse(&bytes).unwrap();
     let (appender, mut deliveries) = store.appender();
-    let mut ticket = appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep });
+    let mut ticket =
+        appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep, order_view: None });
     loop {
         tokio::select! {
             result = &mut ticket => return result.map(|appended| appended.base_offset.0),

@@ -5,10 +5,10 @@ use ottla_records::{
     TopicId,
 };
 use ottla_storage::{
-    Admission, OffsetKey, OffsetRow, OffsetStore, PendingOffsets, TopicStore, TransactionChange,
-    TransactionRow, TransactionStore,
+    Admission, CreateTopicError, OffsetKey, OffsetRow, OffsetStore, PendingOffsets, Shard, TopicStore,
+    TransactionChange, TransactionRow, TransactionStore,
 };
-use ottla_storage_memory::conformance::topic;
+use ottla_storage_memory::conformance::{create_ordered, topic};
 
 use super::site::{Member, Site, all, shards};
 
@@ -150,4 +150,29 @@ async fn a_deadlock_is_tried_again() {
     };
     tokio::join!(member.stores.commit_offsets("g", vec![offset(0, 2), offset(1, 2)]), cross).0.unwrap();
     assert_eq!(committed(&member).await, [2]);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn an_ordered_topic_has_one_shard_and_waits_for_the_upgrade_of_all_brokers() {
+    let site = Site::new();
+    let (member, _other, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let format = async || observer.sql("SELECT value FROM counter WHERE name = 'format'").await;
+    // The row is from an earlier incarnation if the broker was downgraded.
+    observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'format 2:2'").await;
+    let refused = create_ordered(&member.stores, 1, 2).await.unwrap_err();
+    assert!(matches!(refused, CreateTopicError::OlderBroker(2)), "{refused}");
+    assert_eq!((member.stores.load().await.unwrap(), format().await), (vec![], "1".into()));
+
+    observer.sql("UPDATE counter SET value = value - 1 WHERE name = 'format 2:2'").await;
+    let [ordered, view] = create_ordered(&member.stores, 1, 2).await.unwrap();
+    assert_eq!(format().await, "2");
+    let later = site.join(3).await.stores.add_partitions(ordered.id, 5).await.unwrap().unwrap();
+    let in_shards = Vec::from_iter(ordered.logs.iter().chain(&later).map(|log| Shard::of_log(*log)));
+    assert_eq!(in_shards, [Shard::of_log(view.logs[0]); 5]);
+
+    member.stores.change_transaction(change("t", None, &[0, 4])).await.unwrap();
+    member.stores.change_transaction(change("t", Some(Outcome::Commit), &[])).await.unwrap();
+    let markers = member.meta.markers(all()).await.unwrap();
+    assert_eq!(Vec::from_iter(markers.iter().map(|row| row.order_view)), [Some(view.logs[0]); 2]);
 }

@@ -132,7 +132,7 @@ pub fn build(mut builder: BatchBuilder, number: usize, len: usize, records: i32)
         builder.push(&NewRecord { timestamp: CREATED, value, ..NewRecord::default() }).unwrap();
     }
     let bytes = builder.build().unwrap();
-    Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep }
+    Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None }
 }
 
 pub fn number_of(batch: &RecordBatch) -> usize {

@@ -124,7 +124,8 @@ async fn a_refused_marker_does_not_refuse_the_first_batch_of_its_producer() {
     );
     let (log, producer) = (old.own_log(), ProducerInstance::new(1, 0));
     let bytes = Marker { producer, outcome: Outcome::Abort }.to_batch(CREATED, 0);
-    let marker = Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep };
+    let marker =
+        Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None };
     assert_eq!(new.storage.append_marker(new.logs[&log].clone(), marker).await, Err(AppendError::Moved));
     old.storage.close().await.unwrap();
     assert!(within(seconds(1), async || new.epoch(log).is_some()).await);

@@ -181,7 +181,12 @@ fn batch_at(time: i64, max_timestamp: i64) -> Produced {
     builder.push(&NewRecord { timestamp: TimestampMs(time), ..NewRecord::default() }).unwrap();
     let mut bytes = builder.build().unwrap().to_vec();
     BatchMut::parse(&mut bytes).unwrap().set_max_timestamp(TimestampMs(max_timestamp));
-    Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes: bytes.into(), stamp: Stamp::Keep }
+    Produced {
+        header: BatchHeader::parse(&bytes).unwrap(),
+        bytes: bytes.into(),
+        stamp: Stamp::Keep,
+        order_view: None,
+    }
 }
 
 /// Versions up to 0.2.0 stored such batches from sarama.

@@ -1,7 +1,7 @@
 //! The schema of the state database: opens the file, checks its format, and migrates older formats.
 //!
 //! The format is identified by `application_id` and `user_version` in the file's header. The version is the
-//! number of [`MIGRATIONS`] that were applied. A released migration must never change; later changes are new
+//! number of [`MIGRATIONS`] that were applied, or [`NEWEST`]. A released migration must never change; later changes are new
 //! migrations.
 
 use std::{
@@ -205,8 +205,9 @@ CREATE TABLE pending_offsets (
 CREATE INDEX pending_offsets_by_transaction ON pending_offsets (transaction_number);
 ";
 
-/// The newest format version.
-const NEWEST: usize = MIGRATIONS.len();
+/// The newest format version. It has the tables of version 6, and may have ordered topics. Only the first such topic raises a
+/// database to it, so that Ottla 0.2.0 still opens the others.
+pub(super) const NEWEST: usize = MIGRATIONS.len() + 1;
 
 /// Opens the database for writing. Creates it if it is missing, and migrates an older format. When this
 /// returns, the directory entry of a new file is durable.

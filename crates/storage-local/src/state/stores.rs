@@ -30,6 +30,15 @@ impl TopicStore for StateDb {
         created.ok_or(CreateTopicError::Exists(name))
     }
 
+    async fn create_ordered(
+        &self,
+        topic: NewTopic,
+        view: NewTopic,
+    ) -> Result<[TopicRow; 2], CreateTopicError> {
+        let pair = [topic, view];
+        self.add(move |db| topics::create_ordered(db, &pair)).await?.map_err(CreateTopicError::Exists)
+    }
+
     async fn set_settings(
         &self,
         id: TopicId,
@@ -43,8 +52,11 @@ impl TopicStore for StateDb {
         self.add(move |db| topics::add_partitions(db, id, count)).await
     }
 
-    async fn mark_deleting(&self, id: TopicId) -> Result<bool, StateStoreError> {
-        self.delete(move |db| topics::mark_deleting(db, id)).await
+    async fn mark_all_deleting(&self, ids: Vec<TopicId>) -> Result<bool, StateStoreError> {
+        self.delete(move |db| {
+            ids.iter().try_fold(false, |any, id| Ok(topics::mark_deleting(db, *id)? || any))
+        })
+        .await
     }
 
     async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError> {

@@ -9,7 +9,7 @@ use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{NewTopic, ProducerIdBlock, TopicRow, TopicState};
 use rusqlite::{Connection, OptionalExtension, params};
 
-use super::error::RequestError;
+use super::{error::RequestError, schema};
 
 const NEXT_LOG_ID: &str = "next_log_id";
 const NEXT_PRODUCER_ID: &str = "next_producer_id";
@@ -26,25 +26,41 @@ pub(super) fn load(db: &Connection) -> Result<Vec<TopicRow>, RequestError> {
 
 /// Stores a new topic; `None` if a live topic has the name.
 pub(super) fn create(db: &Connection, topic: &NewTopic) -> Result<Option<TopicRow>, RequestError> {
-    let taken = db
-        .prepare_cached("SELECT 1 FROM topics WHERE name = ?1 AND state = 'live'")?
-        .exists([&topic.name])?;
-    if taken {
-        return Ok(None);
+    if is_taken(db, &topic.name)? { Ok(None) } else { insert_new(db, topic).map(Some) }
+}
+
+/// Stores an ordered topic and its view. The inner error is a name that a live topic has.
+pub(super) fn create_ordered(
+    db: &Connection,
+    [topic, view]: &[NewTopic; 2],
+) -> Result<Result<[TopicRow; 2], String>, RequestError> {
+    for name in [&topic.name, &view.name] {
+        if is_taken(db, name)? {
+            return Ok(Err(name.clone()));
+        }
     }
+    db.pragma_update(None, "user_version", schema::NEWEST as i64)?;
+    Ok(Ok([insert_new(db, topic)?, insert_new(db, view)?]))
+}
+
+fn is_taken(db: &Connection, name: &str) -> Result<bool, RequestError> {
+    Ok(db.prepare_cached("SELECT 1 FROM topics WHERE name = ?1 AND state = 'live'")?.exists([name])?)
+}
+
+fn insert_new(db: &Connection, topic: &NewTopic) -> Result<TopicRow, RequestError> {
     let first = take_ids(db, NEXT_LOG_ID, topic.partitions)?;
     db.prepare_cached("INSERT INTO topics (id, name, state) VALUES (?1, ?2, 'live')")?
         .execute(params![topic.id.0, topic.name])?;
     let logs = insert_partitions(db, topic.id, 0..topic.partitions, first)?;
     insert_settings(db, topic.id, &topic.settings)?;
-    Ok(Some(TopicRow {
+    Ok(TopicRow {
         id: topic.id,
         name: topic.name.clone(),
         logs,
         settings: topic.settings.clone(),
         replicas: None,
         state: TopicState::Live,
-    }))
+    })
 }
 
 /// Stores a live topic whose log ids are already taken.

@@ -11,7 +11,7 @@ use crate::log::LocalLog;
 pub(super) fn refuse(intakes: &[Arc<Intake>], parcels: Vec<Parcel>, why: &AppendError) {
     let mut deliveries = deliveries_for(intakes);
     for append in parcels.into_iter().flat_map(|parcel| parcel.appends) {
-        deliveries[append.appender].answers.push((append.ticket, Err(why.clone())));
+        append.answer(Err(why.clone()), &mut deliveries);
     }
     deliver(intakes, deliveries);
 }

@@ -9,8 +9,8 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use ottla_records::{BatchHeader, BatchMut};
 use ottla_storage::{
-    AppendError, Appender, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Refusals, Sender, Stamp, Ticket,
-    TicketSender,
+    AppendError, Appended, Appender, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Refusals, Sender,
+    Stamp, Ticket, TicketSender,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -37,7 +37,10 @@ pub(crate) struct Append {
     pub(crate) at: usize,
     pub(crate) header: BatchHeader,
     pub(crate) stamp: Stamp,
-    pub(crate) ticket: TicketSender,
+    /// `None` for a twin.
+    pub(crate) ticket: Option<TicketSender>,
+    /// Whether the next append of its parcel is its twin.
+    pub(crate) has_twin: bool,
 }
 
 /// A piece of arena memory, and the batches in it.
@@ -51,6 +54,18 @@ pub(crate) struct Parcel {
 }
 
 impl Append {
+    /// Whether it is a twin or has one. The two must be in one record of the WAL, so neither may bypass it.
+    pub(crate) fn is_paired(&self) -> bool {
+        self.has_twin || self.ticket.is_none()
+    }
+
+    /// Adds its result to the delivery for its appender.
+    pub(crate) fn answer(self, result: Result<Appended, AppendError>, deliveries: &mut [Delivery]) {
+        if let Some(ticket) = self.ticket {
+            deliveries[self.appender].answers.push((ticket, result));
+        }
+    }
+
     /// The range of the batch in its piece.
     pub(crate) fn range(&self) -> Range<usize> {
         self.at..self.at + self.header.length
@@ -186,11 +201,10 @@ impl Appender for LocalAppender {
 
     fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
         let (sender, ticket) = Ticket::new();
-        let len = batch.bytes.len();
         let refused = if log.is_deleted() {
             Some(AppendError::Deleted)
-        } else if len > self.max_batch {
-            Some(AppendError::TooLarge { bytes: len, limit: self.max_batch })
+        } else if let Err(error) = batch.check_size(self.max_batch) {
+            Some(error)
         } else if self.disk_is_full() {
             self.refusals.lock().note(log.id(), Sender::of(&batch.header), &AppendError::DiskFull);
             Some(AppendError::DiskFull)
@@ -209,7 +223,8 @@ impl Appender for LocalAppender {
 
 impl LocalAppender {
     fn leave(&self, log: Arc<LocalLog>, batch: Produced, ticket: TicketSender) -> Result<(), AppendError> {
-        let len = batch.bytes.len();
+        let (batch_len, has_twin) = (batch.bytes.len(), batch.order_view.is_some());
+        let len = if has_twin { 2 * batch_len } else { batch_len };
         let mut buffer = self.intake.buffer.lock();
         if let Some(why) = &buffer.closed {
             return Err(why.clone());
@@ -225,7 +240,7 @@ impl LocalAppender {
         let at = buffer.used;
         let mut header = batch.header;
         let Some(open) = buffer.open.as_mut() else { return Ok(()) };
-        let place = &mut open.as_mut_slice()[at..at + len];
+        let (place, twin_place) = open.as_mut_slice()[at..at + len].split_at_mut(batch_len);
         place.copy_from_slice(&batch.bytes);
         if batch.stamp != Stamp::Keep
             && let Ok(mut copied) = BatchMut::parse(place)
@@ -233,8 +248,17 @@ impl LocalAppender {
             batch.stamp.apply(&mut copied);
             header = *copied.header();
         }
+        let (appender, stamp) = (self.number(), batch.stamp);
+        let twin = batch.order_view.map(|view| {
+            twin_place.copy_from_slice(place);
+            let mut twin = BatchMut::parse(twin_place).expect("the batch was checked");
+            twin.remove_sequence();
+            let (log, at, header) = (view.downcast(), at + batch_len, *twin.header());
+            Append { appender, log, at, header, stamp, ticket: None, has_twin: false }
+        });
         buffer.used += len;
-        buffer.appends.push(Append { appender: self.number(), log, at, header, stamp: batch.stamp, ticket });
+        buffer.appends.push(Append { appender, log, at, header, stamp, ticket: Some(ticket), has_twin });
+        buffer.appends.extend(twin);
         if len >= OWN_PARCEL_BYTES {
             // The rest of a large block would keep all of it in use until further batches have filled it.
             self.intake.seal(&mut buffer, len <= ARENA_BLOCK);

@@ -83,7 +83,7 @@ impl Sequencer {
         stamp: Stamp,
         now: TimestampMs,
     ) -> Result<Decision, AppendError> {
-        if has_sequence(header)
+        if header.has_sequence()
             && let Sequenced::Duplicate { base_offset, append_time } =
                 self.refusals.lock().check(&self.producers, log, header)?
         {
@@ -103,11 +103,11 @@ impl Sequencer {
     ) -> Placed {
         let next = self.next.entry(log).or_insert(Offset::ZERO);
         let base = *next;
-        if has_sequence(header) {
+        if header.has_sequence() {
             self.undo.push(self.producers.apply(log, header, base, append_time, now));
         }
         *next = Offset(base.0 + i64::from(header.last_offset_delta) + 1);
-        Placed { base, epoch: self.epoch, idempotent: has_sequence(header) }
+        Placed { base, epoch: self.epoch, idempotent: header.has_sequence() }
     }
 
     /// The places that these batches would get, up to the first duplicate or refusal. Takes none of them.
@@ -178,9 +178,4 @@ impl Sequencer {
     pub(crate) fn expire_producers(&mut self, now: TimestampMs, max_age_ms: i64) {
         self.producers.expire(now, max_age_ms);
     }
-}
-
-/// Whether an idempotent producer has numbered the batch. Markers come from the broker.
-fn has_sequence(header: &BatchHeader) -> bool {
-    header.has_producer_id() && !header.is_control()
 }

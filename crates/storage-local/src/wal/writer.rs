@@ -275,8 +275,7 @@ impl WalThread {
                 for placement in placements.into_iter().rev() {
                     self.sequencer.undo(placement.append.log.id(), placement.placed);
                     self.note_refused(placement.append.log.id(), &placement.append.header);
-                    let answers = &mut deliveries[placement.append.appender].answers;
-                    answers.push((placement.append.ticket, Err(why.clone())));
+                    placement.append.answer(Err(why.clone()), &mut deliveries);
                 }
                 // The original of a duplicate may be in this commit, so duplicates fail too.
                 let answers = deliveries.iter_mut().flat_map(|delivery| &mut delivery.answers);
@@ -312,7 +311,7 @@ impl WalThread {
     }
 
     /// Assigns offsets to the batches and writes them into the batch headers. Refused batches and duplicates
-    /// are answered together with the commit.
+    /// are answered together with the commit, and their twins are dropped.
     fn place(&mut self, parcels: &mut [Parcel], deliveries: &mut [Delivery]) -> Vec<Placement> {
         let now = self.clock.wall();
         let mut placements = Vec::with_capacity(parcels.iter().map(|parcel| parcel.appends.len()).sum());
@@ -321,10 +320,13 @@ impl WalThread {
                 let bytes: usize = parcel.appends.iter().map(|append| append.header.length).sum();
                 SegmentEnd { base: segment.base, len: segment.len - bytes as u64 }
             });
-            for mut append in mem::take(&mut parcel.appends) {
-                let answers = &mut deliveries[append.appender].answers;
-                if append.log.is_deleted() {
-                    answers.push((append.ticket, Err(AppendError::Deleted)));
+            let through_wal =
+                |append, placed| Placement { parcel: index, append, placed, position: 0, bypassed: None };
+            let mut appends = mem::take(&mut parcel.appends).into_iter();
+            while let Some(mut append) = appends.next() {
+                let twin = if append.has_twin { appends.next() } else { None };
+                if append.log.is_deleted() || twin.as_ref().is_some_and(|twin| twin.log.is_deleted()) {
+                    append.answer(Err(AppendError::Deleted), deliveries);
                     continue;
                 }
                 let stamp = append.stamp.append_time();
@@ -332,32 +334,25 @@ impl WalThread {
                     end.len += append.header.length as u64;
                     let placed = self.sequencer.place(append.log.id(), &append.header, stamp, now);
                     assert_eq!(placed.base, append.header.base_offset, "no append passes a run");
-                    placements.push(Placement {
-                        parcel: index,
-                        append,
-                        placed,
-                        position: 0,
-                        bypassed: Some(*end),
-                    });
+                    placements.push(Placement { bypassed: Some(*end), ..through_wal(append, placed) });
                     continue;
                 }
                 match self.sequencer.append(append.log.id(), &append.header, append.stamp, now) {
                     Ok(Decision::Place(placed)) => {
                         append.set_place(&mut parcel.piece, placed);
-                        placements.push(Placement {
-                            parcel: index,
-                            append,
-                            placed,
-                            position: 0,
-                            bypassed: None,
-                        });
+                        placements.push(through_wal(append, placed));
+                        if let Some(mut twin) = twin {
+                            let placed = self.sequencer.place(twin.log.id(), &twin.header, stamp, now);
+                            twin.set_place(&mut parcel.piece, placed);
+                            placements.push(through_wal(twin, placed));
+                        }
                     }
                     Ok(Decision::Duplicate { base, append_time }) => {
                         let log_start = append.log.bounds().log_start;
                         let answer = Appended { base_offset: base, log_start, append_time, duplicate: true };
-                        answers.push((append.ticket, Ok(answer)));
+                        append.answer(Ok(answer), deliveries);
                     }
-                    Err(error) => answers.push((append.ticket, Err(error))),
+                    Err(error) => append.answer(Err(error), deliveries),
                 }
             }
         }
@@ -454,7 +449,7 @@ impl WalThread {
             notify_watchers(&append.log, deliveries);
             let append_time = append.stamp.append_time();
             let answer = Appended { base_offset: placed.base, log_start, append_time, duplicate: false };
-            deliveries[append.appender].answers.push((append.ticket, Ok(answer)));
+            append.answer(Ok(answer), deliveries);
         }
         self.flush_queue.add_bytes(new_bytes);
     }

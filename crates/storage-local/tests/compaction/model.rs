@@ -198,7 +198,12 @@ impl Model {
         let outcome = [Outcome::Commit, Outcome::Abort][usize::from(self.below(2))];
         let bytes = Marker { producer: ProducerInstance::new(producer as i64, 0), outcome }
             .to_batch(to.clock.wall(), 0);
-        let marker = Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep };
+        let marker = Produced {
+            header: BatchHeader::parse(&bytes).unwrap(),
+            bytes,
+            stamp: Stamp::Keep,
+            order_view: None,
+        };
         to.store.store.append_marker(&to.log, marker).await.unwrap();
         self.committed.extend(
             std::mem::take(&mut self.producers[producer].1)

@@ -100,7 +100,7 @@ impl Store {
     /// Appends a batch without waiting for the response.
     pub fn start(&self, log: &Arc<LocalLog>, bytes: Bytes) -> Ticket {
         let header = BatchHeader::parse(&bytes).unwrap();
-        self.appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep })
+        self.appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep, order_view: None })
     }
 
     /// Waits for the response.

@@ -76,7 +76,7 @@ fn filled(batches: u64, checkpoint_interval: Duration) -> Image {
         let bytes = builder.build().unwrap();
         runtime.block_on(appender.ready(bytes.len()));
         let header = BatchHeader::parse(&bytes).unwrap();
-        drop(appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep }));
+        drop(appender.append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep, order_view: None }));
         // Each batch gets a record of its own.
         while log.bounds().high_watermark.0 <= i64::try_from(number / LOGS).unwrap() {
             std::thread::yield_now();

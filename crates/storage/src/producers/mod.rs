@@ -303,7 +303,7 @@ impl Producers {
         now: TimestampMs,
     ) {
         let last = self.known.get(&(log, header.producer_id)).and_then(|producer| producer.batches().last());
-        if !header.is_control() && last.is_none_or(|last| last.base_offset < base_offset) {
+        if header.has_sequence() && last.is_none_or(|last| last.base_offset < base_offset) {
             let _stays = self.apply(log, header, base_offset, append_time, now);
             self.forget_excess();
         }

@@ -26,8 +26,7 @@ pub struct Sender(ProducerInstance, Sequence);
 impl Sender {
     /// `None` for a batch without a sequence.
     pub fn of(header: &BatchHeader) -> Option<Self> {
-        let is_idempotent = header.has_producer_id() && !header.is_control();
-        is_idempotent.then(|| Self(ProducerInstance::of(header), header.base_sequence))
+        header.has_sequence().then(|| Self(ProducerInstance::of(header), header.base_sequence))
     }
 }
 

@@ -72,8 +72,10 @@ async fn only_a_decided_transaction_is_committed() {
     {
         let batch = in_transaction(0, id);
         let header = BatchHeader::parse(&batch).unwrap();
-        let _ticket =
-            appender.append(log.clone(), Produced { bytes: batch.into(), header, stamp: Stamp::Keep });
+        let _ticket = appender.append(
+            log.clone(),
+            Produced { bytes: batch.into(), header, stamp: Stamp::Keep, order_view: None },
+        );
         assert!(deliveries.recv().await.unwrap().answers[0].1.is_ok());
         let row = TransactionRow {
             id: id.to_string().into(),

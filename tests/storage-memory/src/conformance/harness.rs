@@ -64,14 +64,16 @@ impl User {
     ) -> Result<Appended, AppendError> {
         self.appender.ready(batch.len()).await;
         let header = BatchHeader::parse(&batch).unwrap();
-        let ticket = self.appender.append(log.clone(), Produced { bytes: batch, header, stamp });
+        let ticket =
+            self.appender.append(log.clone(), Produced { bytes: batch, header, stamp, order_view: None });
         self.finish(ticket).await
     }
 
     /// Appends a batch without waiting.
     pub(super) fn start(&self, log: &Arc<dyn Log>, batch: Bytes) -> Ticket {
         let header = BatchHeader::parse(&batch).unwrap();
-        self.appender.append(log.clone(), Produced { bytes: batch, header, stamp: Stamp::Keep })
+        self.appender
+            .append(log.clone(), Produced { bytes: batch, header, stamp: Stamp::Keep, order_view: None })
     }
 
     /// Waits for the result of an append, and completes the tickets before it.

@@ -8,6 +8,7 @@ use ottla_storage::{AppendError, EpochEnd, Log, LogSettings, ReadError, ReadRequ
 use super::{
     harness::{CREATED, User, batch, batches, bytes, contents, from, new_log, read},
     idempotence::idempotence,
+    ordered::ordered,
 };
 
 /// Checks an empty store that commits by itself.
@@ -28,6 +29,7 @@ pub async fn logs(store: &dyn Storage) {
     a_dropped_ticket_changes_nothing(user, &new_log(store, 10).await).await;
     a_deleted_log_is_gone(store, user, [&new_log(store, 11).await, &new_log(store, 12).await]).await;
     idempotence(store, user, &new_log(store, 13).await).await;
+    ordered(store, user).await;
 }
 
 async fn an_empty_log_has_nothing_to_read(log: &Arc<dyn Log>) {

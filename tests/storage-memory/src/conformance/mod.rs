@@ -21,6 +21,7 @@ mod harness;
 mod idempotence;
 mod logs;
 mod offsets;
+mod ordered;
 mod reopening;
 mod security;
 mod settings;
@@ -32,6 +33,7 @@ pub use self::{
     groups::{GroupSnapshot, group_snapshot, groups},
     harness::{bytes, read, topic},
     logs::logs,
+    ordered::create_ordered,
     reopening::reopening,
     security::security,
     settings::settings,

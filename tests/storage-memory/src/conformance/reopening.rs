@@ -7,6 +7,7 @@ use super::{
     groups::{fill, group_snapshot},
     harness::{User, batch, batch_of, contents, topic},
     idempotence::assert_out_of_order,
+    ordered::{Ordered, create_ordered},
     topics::rows,
 };
 
@@ -84,10 +85,13 @@ pub async fn reopening<S: Storage>(mut open: impl AsyncFnMut() -> S) {
     }
     assert_out_of_order(user.append(&idempotent, batch_of((1, 0), 9, 1)).await, 3);
     user.append(&idempotent, batch_of((1, 0), 3, 1)).await.unwrap();
+    let ordered = create_ordered(store.topics(), 20, 21).await.unwrap();
+    Ordered::open(&store, &ordered).check_retries(&store, user, false).await;
     store.close().await.unwrap();
     drop((log, idempotent, store));
 
     let store = open().await;
     assert_eq!(group_snapshot(store.groups()).await, groups);
+    Ordered::open(&store, &ordered).check_retries(&store, &mut User::new(&store), true).await;
     store.close().await.unwrap();
 }

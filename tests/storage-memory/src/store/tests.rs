@@ -23,7 +23,7 @@ fn batch(records: usize) -> Produced {
         builder.push(&NewRecord { timestamp: TimestampMs(1), key: None, value, headers: &[] }).unwrap();
     }
     let bytes = builder.build().unwrap();
-    Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep }
+    Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None }
 }
 
 /// Completes the delivered tickets. Returns the logs that have advanced.

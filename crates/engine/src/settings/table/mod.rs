@@ -156,7 +156,9 @@ mod tests {
 
     #[test]
     fn topic_settings_match_kafka() {
-        let in_4_3 = |setting: &&Setting| setting.name != "message.downconversion.enable";
+        let in_4_3 = |setting: &&Setting| {
+            setting.name != "message.downconversion.enable" && !setting.name.starts_with("order.")
+        };
         let ours: Vec<String> = TOPIC.iter().filter(in_4_3).map(line).collect();
         let kafkas: Vec<&str> = KAFKA_TOPIC.lines().collect();
         assert_eq!(ours, kafkas);

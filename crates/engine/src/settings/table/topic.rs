@@ -1,5 +1,7 @@
 //! The settings of topics.
 
+use ottla_storage::{ORDER_TOPIC, ORDER_VIEW};
+
 use super::{
     COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
 };
@@ -9,8 +11,8 @@ const fn topic(name: &'static str, kind: Kind, default: &'static str) -> Setting
     Setting::new(name, kind, Some(default)).dynamic()
 }
 
-/// The settings of topics, sorted by name: all those of Kafka 4.3.1, and `message.downconversion.enable` of
-/// Kafka 3.9.
+/// The settings of topics, sorted by name: all those of Kafka 4.3.1, `message.downconversion.enable` of
+/// Kafka 3.9, and the two of ordered topics.
 pub static TOPIC: &[Setting] = &[
     topic("cleanup.policy", Kind::List, "delete").valid(POLICIES).broker(&["log.cleanup.policy"]).doc(
         "How old records are removed. `delete`: retention deletes whole segments. `compact`: at least the \
@@ -154,6 +156,14 @@ pub static TOPIC: &[Setting] = &[
             "The number of replicas that must have a record before it is acknowledged with `acks=all`. \
              Values above the number of replicas count as that number, which is 1 with a single broker.",
         ),
+    Setting::new(ORDER_TOPIC, Kind::String, None).dynamic().doc(
+        "The [ordered topic](ordered-topics.md) of which this topic is the view. The broker sets it, and it \
+         never changes.",
+    ),
+    Setting::new(ORDER_VIEW, Kind::String, None).dynamic().doc(
+        "Makes a new topic [ordered](ordered-topics.md). The broker creates a read-only topic with this name, \
+         which has all its records in one order. It can be set only when the topic is created.",
+    ),
     topic("preallocate", Kind::Boolean, "false").broker(&["log.preallocate"]).stored_only().doc(
         "Whether Kafka allocates a new segment's full size on disk at once. In Ottla, segments grow \
              as needed.",

@@ -35,7 +35,7 @@ impl Conversion {
     /// are one already, or if the append will refuse them anyway.
     pub(super) fn needed(call: Call, topic: &Topic, partition: &PartitionProduceData) -> Option<Self> {
         let Records::Bytes(records) = &partition.records else { return None };
-        if topic.is_internal || topic.partition(partition.index).is_none() {
+        if topic.check_writable().is_err() || topic.partition(partition.index).is_none() {
             return None;
         }
         let codec = topic.settings.compression;

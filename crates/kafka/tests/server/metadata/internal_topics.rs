@@ -75,8 +75,10 @@ fn store_as_before(broker: &TestBroker, id: TopicId, records: &Bytes) {
     let log = broker.storage().open_log(row.logs[0], LogSettings::default());
     let (appender, mut deliveries) = broker.storage().appender();
     let header = check_produced(records, &ProduceLimits::default()).unwrap().header;
-    let _ticket =
-        appender.append(log.clone(), Produced { bytes: records.clone(), header, stamp: Stamp::Keep });
+    let _ticket = appender.append(
+        log.clone(),
+        Produced { bytes: records.clone(), header, stamp: Stamp::Keep, order_view: None },
+    );
     let delivered = runtime.block_on(deliveries.recv()).unwrap();
     assert!(delivered.answers[0].1.is_ok());
 }

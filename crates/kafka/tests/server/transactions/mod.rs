@@ -472,7 +472,12 @@ fn operators_end_hanging_transactions_and_cannot_tear_others() {
             (foreign.batch(0), broker.broker().topics().named("t").unwrap().partitions[0].clone());
         drop(broker.storage().appender().0.append(
             log.clone(),
-            Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep },
+            Produced {
+                header: BatchHeader::parse(&bytes).unwrap(),
+                bytes,
+                stamp: Stamp::Keep,
+                order_view: None,
+            },
         ));
         assert_eq!([0, 1].map(|partition| live.send(client, 12, topic, partition, 0)), [Ok(1), Ok(0)]);
         let topics =

@@ -61,3 +61,28 @@ fn settings_change_and_secrets_stay_inside() {
     assert_eq!(change(json!({"log.cleaner.backoff.ms": null})), 200);
     assert_eq!(setting(&web.get(path)["items"], "log.cleaner.backoff.ms")[0], "15000");
 }
+
+#[test]
+fn an_ordered_topic_and_its_view_name_each_other() {
+    let web = Web::start(&[]);
+    create(&web, "orders", 3, json!({"order.view": "all"}));
+    for partition in [2, 0, 1] {
+        send(&web, "orders", json!([{"value": partition.to_string(), "partition": partition}]));
+    }
+    let items = &web.get(TOPICS)["items"];
+    assert_eq!(
+        [&items[0]["view_of"], &items[0]["records"], &items[1]["view"]],
+        [&json!("orders"), &json!(3), &json!("all")]
+    );
+    let (status, refusal) =
+        web.call("POST", "/api/v1/topics/all/records", &json!({"records": [{"value": "x"}]}));
+    assert!(
+        status == 400 && refusal.to_string().contains("write to its ordered topic 'orders'"),
+        "{status} {refusal}"
+    );
+    assert_eq!(
+        ["all", "orders"].map(|name| web.call("DELETE", &format!("{TOPICS}/{name}"), &Value::Null).0),
+        [400, 200]
+    );
+    assert_eq!(web.get(TOPICS)["items"], json!([]));
+}

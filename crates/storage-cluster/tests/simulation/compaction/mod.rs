@@ -50,7 +50,7 @@ fn build_at(
         builder.push(&record).unwrap();
     }
     let bytes = recompress(&RecordBatch::parse(builder.build().unwrap()).unwrap(), codec, 64 << 20).unwrap();
-    Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep }
+    Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None }
 }
 
 async fn write(broker: &Broker, log: LogId, keys: impl IntoIterator<Item = u32>) {

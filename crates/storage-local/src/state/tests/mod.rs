@@ -223,8 +223,22 @@ fn a_newer_format_is_refused() {
     fixture.open().close();
     fixture.shell("PRAGMA user_version = 99");
     let refused = fixture.refusal();
-    assert!(refused.contains("format 99; this version supports up to 6"), "{refused}");
+    assert!(refused.contains("format 99; this version supports up to 7"), "{refused}");
     assert!(refused.contains("start that version again"), "{refused}");
+}
+
+#[test]
+fn only_an_ordered_topic_raises_the_format_to_7() {
+    let fixture = Fixture::new();
+    let version_after = |numbers: [u32; 2]| {
+        let db = fixture.open();
+        let _ = run(db.create(numbered(1, 1)));
+        let is_created = run(db.create_ordered(numbered(numbers[0], 2), numbered(numbers[1], 1))).is_ok();
+        db.close();
+        let db = Connection::open(fixture.path()).unwrap();
+        (is_created, db.pragma_query_value(None, "user_version", |row| row.get::<_, i32>(0)).unwrap())
+    };
+    assert_eq!([[2, 1], [2, 3], [2, 3]].map(version_after), [(false, 6), (true, 7), (false, 7)]);
 }
 
 #[test]

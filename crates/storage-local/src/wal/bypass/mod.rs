@@ -190,7 +190,9 @@ impl Bypass {
         }
         // Small batches do not count, because their headers fill the WAL anyway.
         let mut sizes: BTreeMap<LogId, (&Arc<LocalLog>, usize)> = BTreeMap::new();
-        for append in waiting().filter(|it| it.header.length >= BLOCK.min(least) && !it.log.is_bypassing()) {
+        let counts =
+            |it: &&Append| it.header.length >= BLOCK.min(least) && !it.is_paired() && !it.log.is_bypassing();
+        for append in waiting().filter(counts) {
             sizes.entry(append.log.id()).or_insert((&append.log, 0)).1 += append.header.length;
         }
         let large = sizes.into_values().filter(|(log, bytes)| *bytes >= least && !log.is_deleted());
