@@ -2,7 +2,10 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use ottla_client::{Admin, ErrorKind, admin::TopicDescription};
+use ottla_client::{
+    Admin, ErrorKind,
+    admin::{ConfigResource, TopicDescription},
+};
 
 use crate::failure::{Exit, Failure, Result};
 
@@ -24,6 +27,17 @@ pub async fn topics(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescript
 /// Describes one topic.
 pub async fn topic(admin: &Admin, name: &str) -> Result<TopicDescription> {
     Ok(topics(admin, &[name.to_owned()]).await?.remove(0))
+}
+
+/// The setting that names the view of an ordered topic.
+pub const ORDER_VIEW: &str = "order.view";
+
+/// The name of a topic's view, if the topic is ordered.
+pub async fn view(admin: &Admin, name: &str) -> Result<Option<String>> {
+    match admin.describe_named_configs([ConfigResource::topic(name)], &[ORDER_VIEW]).await?.remove(0).1 {
+        Ok(settings) => Ok(settings.get(ORDER_VIEW).and_then(|it| it.value.clone())),
+        Err(error) => Err(topic_failure(admin, name, error).await),
+    }
 }
 
 /// The chosen partitions of a topic, or all if none is chosen.

@@ -104,8 +104,10 @@ pub async fn change(
     // A user may have the permission to change settings without the one to read them.
     let known = entries(admin, resource.clone()).await.unwrap_or_default();
     let entry = |name: &str| known.iter().find(|it| it.name == name);
+    // Only an ordered topic lists its view.
+    let is_stranger = |name: &str| entry(name).is_none() && name != lookup::ORDER_VIEW;
     // Brokers accept the removal of any name, so a typing error would go unnoticed.
-    if let Some(name) = unset.iter().find(|name| !known.is_empty() && entry(name).is_none()) {
+    if let Some(name) = unset.iter().find(|name| !known.is_empty() && is_stranger(name)) {
         return Err(unknown(name, &known));
     }
     let changes =
@@ -113,7 +115,7 @@ pub async fn change(
     let changes = unset.iter().fold(changes, ConfigChanges::delete);
     if let Err(error) = admin.alter_configs([changes]).await?.remove(0).1 {
         let is_invalid = error.code_name() == Some("INVALID_CONFIG") && !known.is_empty();
-        let stranger = set.iter().find(|(name, _)| is_invalid && entry(name).is_none());
+        let stranger = set.iter().find(|(name, _)| is_invalid && is_stranger(name));
         return Err(stranger.map_or_else(|| error.into(), |(name, _)| unknown(name, &known)));
     }
     let set = set.iter().map(|(name, value)| {

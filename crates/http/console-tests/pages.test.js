@@ -37,6 +37,22 @@ scenario("a newcomer follows the empty pages from a topic to a reset", async (us
   user.expectedErrors(/404/);
 });
 
+scenario("an ordered topic leads to its view, and is deleted with it", async (user) => {
+  await user.opens("topics");
+  await user.clicks("Create topic");
+  await user.fills({ Name: "ledger", "Ordered view": "journal" });
+  await user.clicks("Create");
+  await user.sees("Ordered view journal");
+  await user.clicks("journal");
+  await user.sees("Read-only view of ledger");
+  await user.inspects("view");
+  await user.clicks("ledger", "Delete topic");
+  await user.sees("This deletes the topic, its view journal, and all its messages.");
+  await user.fills({ "Type the topic's name": "ledger" });
+  await user.clicks("Delete");
+  user.expectedErrors(/404/);
+});
+
 scenario("the keyboard alone finds a message and resets a group", async (user) => {
   await broker.topic("payments", orders(20));
   await broker.api("groups/billing/offsets", { topic: "payments", to: { offset: 12 } });

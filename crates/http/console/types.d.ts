@@ -34,6 +34,10 @@ type Topic = {
   /** In a cluster: this broker's share. */
   led?: { partitions: number; records: number; bytes: number };
   compacted: boolean;
+  /** For an ordered topic: its view. */
+  view?: string;
+  /** For a view: its ordered topic. */
+  view_of?: string;
   lag: number | null;
   groups: { id: string; lag: number | null }[];
   group_count: number;

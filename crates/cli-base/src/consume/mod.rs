@@ -23,6 +23,7 @@ use crate::{
     escapes::Separator,
     failure::{Exit, Failure, Result},
     interrupt::Interrupt,
+    lookup,
     position::{self, Position},
     terminal,
 };
@@ -42,6 +43,9 @@ pub struct Flags {
     /// Read the topics whose whole name matches
     #[arg(long, value_name = "REGEX", conflicts_with = "topics")]
     include: Option<String>,
+    /// Read the view of an ordered topic, which has the records of all partitions in one order
+    #[arg(long, conflicts_with_all = ["include", "partition"])]
+    ordered: bool,
     /// Where to start in each partition, unless the group has committed an offset [default: beginning]
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     from: Option<Position>,
@@ -87,7 +91,10 @@ pub struct Flags {
 }
 
 /// Prints records until a limit, a signal or a failure. Then it flushes, commits and leaves the group.
-pub async fn run(flags: Flags, context: &Context) -> Result {
+pub async fn run(mut flags: Flags, context: &Context) -> Result {
+    if flags.ordered {
+        flags.topics = vec![view(&flags.topics, context).await?];
+    }
     let mut output = Output::new(&flags, context)?;
     let mut source = Source::open(&flags, context).await?;
     let interrupt = Interrupt::listen()?;
@@ -103,6 +110,18 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         terminal::note(&format!("{}.", output.summary()));
     }
     Ok(())
+}
+
+async fn view(topics: &[String], context: &Context) -> Result<String> {
+    let [topic] = lookup::distinct(topics)[..] else {
+        return Err(Failure::usage(
+            "--ordered reads one topic, because different topics have no common order",
+        ));
+    };
+    lookup::view(&context.admin().await?, topic).await?.ok_or_else(|| {
+        Failure::usage(format!("topic {topic} has no view"))
+            .hint("Read it without --ordered. A new topic gets a view with `--set order.view=NAME`.")
+    })
 }
 
 async fn copy(

@@ -185,7 +185,9 @@ async fn create(admin: &Admin, flags: Create, context: &Context) -> Result {
         terminal::note(&format!("The cluster has one broker, so it keeps one copy instead of {wanted}."));
     }
     let table = Table::of(&["topic"], created.iter().map(|name| row![name]));
-    context.print_changes(&table, |row| format!("Created topic {}.", row[0]))
+    let view = flags.set.iter().rfind(|(name, _)| name == lookup::ORDER_VIEW);
+    let with_view = view.map(|(_, view)| format!(" and its view {}", view.trim())).unwrap_or_default();
+    context.print_changes(&table, |row| format!("Created topic {}{with_view}.", row[0]))
 }
 
 async fn alter(admin: &Admin, flags: Alter, context: &Context) -> Result {
@@ -213,6 +215,15 @@ async fn alter(admin: &Admin, flags: Alter, context: &Context) -> Result {
         Ok(())
     };
     let outcome: Result = steps.await;
+    let mut changed = flags.set.iter().map(|(name, _)| name).chain(&flags.unset);
+    if outcome.is_ok()
+        && changed.any(|name| name.starts_with("retention.") || name == "cleanup.policy")
+        && let Ok(Some(view)) = lookup::view(admin, name).await
+    {
+        terminal::note(&format!(
+            "The view {view} has its own retention. `ottla topic alter {view}` changes it."
+        ));
+    }
     config::print_changes(&changes, &flags.unset, context).and(outcome)
 }
 
@@ -273,12 +284,23 @@ async fn delete_records(admin: &Admin, flags: DeleteRecords, context: &Context) 
     let rows =
         deleted.filter_map(|(topic, number, it)| Some(row![topic, number, context.check(it)?.low_watermark]));
     let table = Table::of(&["topic", "partition", "start"], rows);
+    if let Ok(Some(view)) = lookup::view(admin, &flags.topic).await {
+        terminal::note(&format!(
+            "The view {view} still has these records. Delete them there too, if they must be gone."
+        ));
+    }
     context.print_changes(&table, |row| format!("Partition {} starts at offset {} now.", row[1], row[2]))
 }
 
 async fn delete(admin: &Admin, flags: Delete, context: &Context) -> Result {
     let names = lookup::distinct(&flags.topics);
-    flags.consent.ask(&format!("Delete {} with all records?", names.join(", ")))?;
+    let views = admin
+        .describe_named_configs(names.iter().copied().map(ConfigResource::topic), &[lookup::ORDER_VIEW])
+        .await;
+    let views =
+        views.into_iter().flatten().filter_map(|(_, it)| it.ok()?.get(lookup::ORDER_VIEW)?.value.clone());
+    let all = Vec::from_iter(flags.topics.iter().cloned().chain(views));
+    flags.consent.ask(&format!("Delete {} with all records?", lookup::distinct(&all).join(", ")))?;
     let mut table = Table::new(&["topic"]);
     for (name, result) in admin.delete_topics(names).await? {
         match result {

@@ -60,6 +60,16 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
             settings => context.check(settings).map(|it| it.entries).unwrap_or_default(),
         };
         settings.retain(|it| it.source == ConfigSource::DynamicTopicConfig);
+        for setting in &settings {
+            match (&*setting.name, &topic.name, &setting.value) {
+                (lookup::ORDER_VIEW, ordered, Some(view)) | ("order.topic", view, Some(ordered)) => {
+                    terminal::note(&format!(
+                        "Topic {view} is a read-only view with all records of {ordered} in one order."
+                    ));
+                }
+                _ => {}
+            }
+        }
         settings.sort_by(|one, other| one.name.cmp(&other.name));
         let settings =
             Table::of(&["setting", "value"], settings.into_iter().map(|it| row![it.name, it.value]));

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
-    DescribeConfigsSynonym,
+use ottla_protocol::{
+    Str,
+    messages::describe_configs::{
+        DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+        DescribeConfigsResponse, DescribeConfigsSynonym,
+    },
 };
 
 use super::{
@@ -184,7 +187,21 @@ impl Admin {
         &self,
         resources: impl IntoIterator<Item = ConfigResource>,
     ) -> Result<Vec<(ConfigResource, Result<ConfigDescription, Error>)>, Error> {
-        let asked = resources.into_iter().map(|resource| (resource, ())).collect();
+        self.describe_named_configs(resources, &[]).await
+    }
+
+    /// Like [`describe_configs`](Self::describe_configs), but only for the settings with these names. An empty list stands
+    /// for all.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn describe_named_configs(
+        &self,
+        resources: impl IntoIterator<Item = ConfigResource>,
+        names: &[&str],
+    ) -> Result<Vec<(ConfigResource, Result<ConfigDescription, Error>)>, Error> {
+        let names = Vec::from_iter(names.iter().map(|name| Str::from(*name)));
+        let asked = resources.into_iter().map(|resource| (resource, names.clone())).collect();
         ask_all::<DescribeConfigs>(&self.kafka, &[], asked).await
     }
 }
@@ -193,7 +210,7 @@ struct DescribeConfigs;
 
 impl SplitRequest for DescribeConfigs {
     type Key = ConfigResource;
-    type Question = ();
+    type Question = Vec<Str>;
     type Request = DescribeConfigsRequest;
     type Answer = ConfigDescription;
 
@@ -203,13 +220,13 @@ impl SplitRequest for DescribeConfigs {
         resource.asked_of(cluster, failures)
     }
 
-    fn request(part: &[(&ConfigResource, &())]) -> DescribeConfigsRequest {
-        let resource = |(resource, ()): &(&ConfigResource, &())| {
+    fn request(part: &[(&ConfigResource, &Vec<Str>)]) -> DescribeConfigsRequest {
+        let resource = |(resource, names): &(&ConfigResource, &Vec<Str>)| {
             let (resource_type, name) = resource.wire();
             DescribeConfigsResource {
                 resource_type,
                 resource_name: name.into(),
-                configuration_keys: None,
+                configuration_keys: (!names.is_empty()).then(|| names.to_vec()),
                 ..DescribeConfigsResource::default()
             }
         };
@@ -226,7 +243,7 @@ impl SplitRequest for DescribeConfigs {
 
     fn answers(
         response: DescribeConfigsResponse,
-        part: &[(&ConfigResource, &())],
+        part: &[(&ConfigResource, &Vec<Str>)],
     ) -> Result<Answers<Self>, Error> {
         let asked: BTreeMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
         let answers = response.results.into_iter().filter_map(|told| {

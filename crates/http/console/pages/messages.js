@@ -141,8 +141,8 @@ const noCommitted = (all) => html`
   <//>`;
 
 /** @param {Topic} topic */
-const noMessages = ({ name }) => html`
+const noMessages = ({ name, view_of }) => html`
   <${Empty} title="No messages yet">
     <p>Send one from here, or from any Kafka client.</p>
-    <a class="button primary" href=${path`#/topics/${name}/produce`}>Send a message</a>
+    <a class="button primary" href=${path`#/topics/${view_of ?? name}/produce`}>Send a message</a>
   <//>`;

@@ -12,7 +12,7 @@ import { SettingsTable } from "../widgets/settings.js";
 import { MessagesTab } from "./messages.js";
 import { PartitionsTab } from "./partitions.js";
 import { ProduceTab } from "./produce.js";
-import { groupLinks } from "./topics.js";
+import { groupLinks, topicLink } from "./topics.js";
 
 const TABS = { messages: "Messages", produce: "Produce", partitions: "Partitions", settings: "Settings" };
 
@@ -22,10 +22,11 @@ export function TopicPage({ name, tab = "messages", query }) {
   /** @type {import("../lib/poll.js").Polled<TopicDetail>} */
   const polled = usePoll(url);
   const dialog = useDialog();
-  const remove = () => dialog.open(`Delete ${name}?`, h(DeleteTopic, { name }));
-  const links = Object.entries(TABS).map(
-    ([it, title]) => html`<a href="#/${url}/${it}" aria-current=${it === tab && "page"}>${title}</a>`,
-  );
+  const remove = () => dialog.open(`Delete ${name}?`, h(DeleteTopic, { name, view: polled.data?.view }));
+  const viewed = polled.data?.view_of;
+  const links = Object.entries(TABS)
+    .filter(([it]) => !(viewed && it === "produce"))
+    .map(([it, title]) => html`<a href="#/${url}/${it}" aria-current=${it === tab && "page"}>${title}</a>`);
   /** @param {TopicDetail} topic */
   const view = (topic) => html`
     ${summary(topic)}
@@ -35,7 +36,7 @@ export function TopicPage({ name, tab = "messages", query }) {
     ${tab === "partitions" && h(PartitionsTab, { topic })}
     ${tab === "settings" && h(SettingsTable, { settings: topic.settings, url })}`;
   return html`
-    <${Heading} title=${name}>${polled.data && html`<button onClick=${remove}>Delete topic</button>`}<//>
+    <${Heading} title=${name}>${polled.data && !viewed && html`<button onClick=${remove}>Delete topic</button>`}<//>
     ${loaded(polled, view)}
     ${dialog.view}`;
 }
@@ -49,14 +50,16 @@ const summary = (topic) =>
     In: rate(topic.bytes_in_rate),
     Out: rate(topic.bytes_out_rate),
     "Groups (lag)": groupLinks(topic),
+    ...(topic.view && { "Ordered view": topicLink(topic.view) }),
+    ...(topic.view_of && { "Read-only view of": topicLink(topic.view_of) }),
     ...(topic.led && { "On this broker": share(topic.led) }),
   });
 
 /** @param {NonNullable<Topic["led"]>} led */
 const share = (led) => `${plural(led.partitions, "partition")}, ${plural(led.records, "message")}, ${size(led.bytes)}`;
 
-/** @param {{name: string}} props */
-function DeleteTopic({ name }) {
+/** @param {{name: string, view?: string}} props */
+function DeleteTopic({ name, view }) {
   const { values, bind } = useFields({ confirmation: "" });
   async function remove() {
     if (values.confirmation.trim() !== name) throw new Error(`Type ${name} to delete the topic.`);
@@ -65,7 +68,7 @@ function DeleteTopic({ name }) {
   }
   return html`
     <${DialogForm} submit="Delete" danger action=${remove}>
-      <p>This deletes the topic and all its messages. You cannot undo it.</p>
+      <p>This deletes the topic${view && `, its view ${view},`} and all its messages. You cannot undo it.</p>
       <label>Type the topic's name<input required ...${bind("confirmation")} /></label>
     <//>`;
 }

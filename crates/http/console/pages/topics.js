@@ -19,7 +19,7 @@ const TOPICS = {
       title: "Name",
       sort: "name",
       kind: "name",
-      cell: (it) => html`${topicLink(it.name)} ${it.compacted && html`<span class="badge">compacted</span>`}`,
+      cell: (it) => html`${topicLink(it.name)}${badges(it)}`,
     },
     { title: "Partitions", sort: "partitions", kind: "number", cell: (it) => count(it.partitions) },
     { title: "Messages", sort: "records", kind: "number", cell: (it) => count(it.records) },
@@ -60,6 +60,12 @@ export const noTopics = (dialog) => html`
     ${createButton(dialog)}
   <//>`;
 
+/** @param {Topic} topic */
+const badges = ({ compacted, view, view_of }) =>
+  [compacted && "compacted", view && "ordered", view_of && `view of ${view_of}`].map(
+    (text) => text && html` <span class="badge">${text}</span>`,
+  );
+
 /** @param {string} name */
 export const topicLink = (name) => html`<a href=${path`#/topics/${name}`}>${name}</a>`;
 
@@ -80,10 +86,11 @@ const createButton = (dialog) => html`
   <button class="primary" onClick=${() => dialog.open("New topic", h(CreateTopic, {}))}>Create topic</button>`;
 
 function CreateTopic() {
-  const { values, bind } = useFields({ name: "", partitions: "", retention: "" });
+  const { values, bind } = useFields({ name: "", partitions: "", retention: "", view: "" });
   async function create() {
     const name = values.name.trim();
     const settings = Object.fromEntries(values.retention ? [values.retention.split("=")] : []);
+    if (values.view.trim()) settings["order.view"] = values.view.trim();
     await call("POST", "topics", { name, partitions: Number(values.partitions) || undefined, settings });
     refresh();
     go(path`#/topics/${name}`);
@@ -95,5 +102,7 @@ function CreateTopic() {
       <label>Partitions<input type="number" min="1" placeholder="Default" ...${bind("partitions")} /></label>
       <small>More partitions let more consumers share the work. You can add some later.</small>
       ${select("Keep messages", bind("retention"), RETENTIONS)}
+      <label>Ordered view<input placeholder="None" ...${bind("view")} /></label>
+      <small>Names a read-only topic that has all messages in one order. You cannot add it later.</small>
     <//>`;
 }

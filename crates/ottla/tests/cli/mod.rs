@@ -7,6 +7,7 @@
 mod doctor;
 mod manners;
 mod mirror;
+mod ordered;
 mod records;
 pub(crate) mod shell;
 mod transcript;

@@ -1,0 +1,49 @@
+//! The commands with ordered topics. Apache Kafka has none, so this is no transcript.
+
+use ottla_testing_internal::TestBroker;
+
+use super::shell::Shell;
+
+#[test]
+fn commands_know_a_topic_and_its_view() {
+    let broker = TestBroker::start(&[]);
+    let shell = Shell::new(broker.address());
+    for (script, expected) in [
+        ("ottla topic create orders -p 3 --set order.view=all", "Created topic orders and its view all."),
+        (
+            "for p in 2 0 1; do echo $p | ottla produce orders -q -p $p; done; ottla consume orders --ordered --until end",
+            "2\n0\n1",
+        ),
+        (
+            "ottla topic describe orders 2>&1 >/dev/null",
+            "Topic all is a read-only view with all records of orders in one order.",
+        ),
+        (
+            "ottla topic describe all 2>&1 >/dev/null",
+            "Topic all is a read-only view with all records of orders in one order.",
+        ),
+        (
+            "ottla topic alter orders --set retention.ms=-1 >/dev/null",
+            "The view all has its own retention. [..]",
+        ),
+        (
+            "ottla topic delete-records orders --before end --yes >/dev/null",
+            "The view all still has these records. [..]",
+        ),
+        ("ottla consume orders --ordered -g audit -n 3", "2\n0\n1"),
+        (
+            "ottla topic delete orders",
+            "ottla: nothing was changed\n  Delete orders, all with all records? [..]\n[exit 6]",
+        ),
+        (
+            "ottla topic create plain >/dev/null; ottla consume plain --ordered",
+            "ottla: topic plain has no view\n[..]\n[exit 2]",
+        ),
+        (
+            "ottla topic alter plain --set order.view=late",
+            "[..]a topic gets its view when it is created[..]\n[..]\n[exit 2]",
+        ),
+    ] {
+        shell.check(script, expected);
+    }
+}
