@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::events::{Batch, COMPACTED, Event, Isolation, Partition, Poll, RecordId, TxnId};
+use super::{
+    events::{Batch, COMPACTED, Event, Isolation, Partition, Poll, RecordId, TxnId, VIEW},
+    order,
+};
 
 /// `docs/internals/history-checker.md` defines each rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,6 +22,10 @@ pub enum Rule {
     HangingTransaction,
     WrongAnswer,
     RevivedValue,
+    OvertakenWrite,
+    ReorderedPartition,
+    MissingTwin,
+    LateTwin,
 }
 
 /// The violations of each rule that was violated.
@@ -26,8 +33,19 @@ pub type Anomalies = BTreeMap<Rule, Vec<String>>;
 
 /// Checks a history that ends with a final read.
 pub fn check(events: &[Event]) -> Anomalies {
+    let is_of_view = |event: &Event| matches!(event, Event::Polled(poll) if poll.partition == VIEW);
+    let mut anomalies = check_logs(events.iter().enumerate().filter(|(_, event)| !is_of_view(event)));
+    let of_view = order::as_one_log(events);
+    let more =
+        check_logs(of_view.iter().map(|(at, event)| (*at, event))).into_iter().chain(order::check(events));
+    more.for_each(|(rule, cases)| anomalies.entry(rule).or_default().extend(cases));
+    anomalies
+}
+
+/// Applies the rules for every log to these numbered events.
+fn check_logs<'a>(events: impl Iterator<Item = (usize, &'a Event)>) -> Anomalies {
     let mut checker = Checker::default();
-    for (at, event) in events.iter().enumerate() {
+    for (at, event) in events {
         checker.apply(at, event);
     }
     checker.check_skips();
@@ -113,7 +131,11 @@ impl<'a> Checker<'a> {
             Event::BackingUp => self.backup = (at, self.logs.places.keys().copied().collect()),
             Event::Restored => self.restore(),
             Event::FinalRead => self.final_read = Some(BTreeSet::new()),
-            Event::Crashed { may_lose: false } | Event::Gap | Event::Refused | Event::Saved(_) => {}
+            Event::Crashed { may_lose: false }
+            | Event::Gap
+            | Event::Refused
+            | Event::Saved(_)
+            | Event::ViewEnds { .. } => {}
         }
     }
 

@@ -16,6 +16,10 @@ pub type Partition = (&'static str, i32);
 /// The partition with `cleanup.policy=compact`.
 pub const COMPACTED: Partition = ("compacted", 0);
 
+/// The name of the ordered topic, and its view.
+pub const ORDERED: &str = "small-segments";
+pub const VIEW: Partition = ("view", 0);
+
 /// A transaction. Its number is also the offset that it commits for the group of its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TxnId {
@@ -94,6 +98,11 @@ pub enum Event {
     Committed(TxnId),
     Aborted(TxnId),
     Polled(Poll),
+    /// The end of the view. `asked_at` is the length of the history before the request.
+    ViewEnds {
+        at: i64,
+        asked_at: usize,
+    },
     /// A fetch has returned fewer records than offsets, so the cleaner has worked.
     Gap,
     /// The committed offset of a producer's group, or 0. If the request required stable offsets, `stable_since`

@@ -9,6 +9,7 @@ mod consumer;
 mod each_step;
 mod events;
 mod machine;
+mod order;
 mod plan;
 mod planted;
 mod producer;

@@ -5,7 +5,7 @@
 
 use std::{
     any::Any,
-    sync::atomic::{AtomicI64, Ordering},
+    sync::atomic::{AtomicBool, AtomicI64, Ordering},
     time::Duration,
 };
 
@@ -16,18 +16,19 @@ use ottla_protocol::{
         delete_records::DeleteRecordsRequest,
         end_txn::{EndTxnRequest, EndTxnResponse},
         fetch::{AbortedTransaction, FetchRequest, FetchResponse, PartitionData},
+        list_offsets::ListOffsetsResponse,
         offset_fetch::OffsetFetchResponse,
         produce::ProduceRequest,
         txn_offset_commit::TxnOffsetCommitRequest,
     },
 };
-use ottla_records::{ProducerEpoch, ProducerId, RecordBatch, Sequence};
+use ottla_records::{BatchMut, Offset, ProducerEpoch, ProducerId, RecordBatch, Sequence};
 
 use super::{
     check::{Rule, check},
     connection::{Delivery, Target},
     consumer::batches,
-    events::{Batch, COMPACTED, Event, History, RecordId},
+    events::{Batch, COMPACTED, Event, History, ORDERED, RecordId, VIEW},
     machine::{Durability, Machine},
     plan::{Ending, Step},
     producer::Producer,
@@ -173,6 +174,35 @@ fn removes_a_tombstone_before_its_value() {
     expect_after_removing(&[Rule::RevivedValue], &[1]);
 }
 
+#[test]
+fn swaps_two_partitions_in_the_view() {
+    expect_in_view(&[Rule::OvertakenWrite], on_view(|batches| swap(batches, 0, 1)));
+}
+
+#[test]
+fn swaps_two_batches_of_a_partition_in_the_view() {
+    expect_in_view(&[Rule::OvertakenWrite, Rule::ReorderedPartition], on_view(|batches| swap(batches, 1, 2)));
+}
+
+#[test]
+fn loses_a_twin() {
+    expect_in_view(
+        &[Rule::MissingTwin],
+        on_view(|batches| batches.retain(|it| it.header().base_offset.0 != 1)),
+    );
+}
+
+#[test]
+fn acknowledges_before_the_twin_is_readable() {
+    let is_first = AtomicBool::new(true);
+    let layer = on(|response: &mut ListOffsetsResponse| {
+        let topic = &mut response.topics[0];
+        topic.partitions[0].offset -=
+            i64::from(*topic.name == *VIEW.0 && is_first.swap(false, Ordering::Relaxed));
+    });
+    expect_in_view(&[Rule::LateTwin], layer);
+}
+
 /// Tests the power cuts themselves.
 #[test]
 fn never_syncs_its_batches() {
@@ -243,6 +273,46 @@ fn expect_after_removing(rules: &[Rule], offsets: &[i64]) {
     });
     let anomalies = check(&uptime.events);
     assert!(anomalies.keys().eq(rules), "expected {rules:?}, found {anomalies:#?}");
+}
+
+/// Writes one batch to the first partition of the ordered topic, and then two to the second.
+#[track_caller]
+fn expect_in_view(rules: &[Rule], layer: impl Fn(&mut dyn Any) + Sync) {
+    let uptime = Machine::new(Durability::Fsync).run(|target, history| {
+        let connection = &mut Target { layer: &layer, ..target }.connect();
+        create_topics(connection);
+        let mut producer = Producer::new(0, Protocol::Idempotent);
+        for (number, index) in [(0, 0), (1, 1), (2, 1)] {
+            let (partition, records) = ((ORDERED, index), vec![RecordId { producer: 0, number }]);
+            producer.planner.steps.push_back(Step::Send(Batch { partition, txn: None, records, padding: 1 }));
+        }
+        producer.finish(connection, history);
+        read_everything(connection, history);
+        conclude(connection, history);
+    });
+    let anomalies = check(&uptime.events);
+    assert!(anomalies.keys().eq(rules), "expected {rules:?}, found {anomalies:#?}");
+}
+
+/// A layer that changes the fetches of the view that return all its three batches.
+fn on_view(change: impl Fn(&mut Vec<RecordBatch>) + Sync) -> impl Fn(&mut dyn Any) + Sync {
+    on_fetched(move |data| {
+        let mut batches = batches(&data.records);
+        if batches.len() == 3 {
+            change(&mut batches);
+            data.records = batches.into_iter().flat_map(RecordBatch::into_bytes).collect::<Bytes>().into();
+        }
+    })
+}
+
+/// Lets two batches of one record each exchange their places.
+fn swap(batches: &mut [RecordBatch], one: usize, other: usize) {
+    batches.swap(one, other);
+    for (offset, batch) in (0..).zip(batches) {
+        let mut bytes = batch.bytes().to_vec();
+        BatchMut::parse(&mut bytes).unwrap().set_base_offset(Offset(offset));
+        *batch = RecordBatch::parse(bytes.into()).unwrap();
+    }
 }
 
 fn script(target: Target<'_>, history: &History) {

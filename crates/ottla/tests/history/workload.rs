@@ -9,7 +9,7 @@ use std::{
 use super::{
     connection::{Connection, Failure, Outcome, Target},
     consumer::{Consumer, fetch_offset},
-    events::{COMPACTED, Event, History, Isolation, Partition},
+    events::{COMPACTED, Event, History, Isolation, ORDERED, Partition, VIEW},
     producer::Producer,
     requests::{LATEST, Protocol},
     run::Dice,
@@ -18,14 +18,16 @@ use super::{
 /// `segment.bytes` is at least 1 MiB, so only `segment.ms` can put a few batches into each segment.
 const TOPICS: [(&str, &[(&str, &str)]); 3] = [
     ("plain", &[("segment.bytes", "1048576")]),
-    ("small-segments", &[("segment.ms", "10")]),
+    (ORDERED, &[("segment.ms", "10"), ("order.view", VIEW.0)]),
     (
         COMPACTED.0,
         &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "10"), ("delete.retention.ms", "0")],
     ),
 ];
-pub const PARTITIONS: [Partition; 5] =
-    [("plain", 0), ("small-segments", 0), ("plain", 1), ("small-segments", 1), COMPACTED];
+pub const PARTITIONS: [Partition; 5] = [("plain", 0), (ORDERED, 0), ("plain", 1), (ORDERED, 1), COMPACTED];
+/// The partitions that consumers read.
+pub const READABLE: [Partition; 6] =
+    [PARTITIONS[0], PARTITIONS[1], PARTITIONS[2], PARTITIONS[3], COMPACTED, VIEW];
 /// DeleteRecords removes evidence, so it spares the other partitions.
 const TRIMMED: [Partition; 2] = [PARTITIONS[2], PARTITIONS[3]];
 const PRODUCERS: [Protocol; 5] =
@@ -121,7 +123,7 @@ pub fn await_stable(connection: &mut Connection<'_>, history: &History) {
     let mut open = Vec::new();
     let is_stable = connection.wait_until(|connection| {
         open.clear();
-        for partition in PARTITIONS {
+        for partition in READABLE {
             let stable = connection.list_offset(partition, Isolation::Committed, LATEST)?;
             if stable != connection.list_offset(partition, Isolation::Uncommitted, LATEST)? {
                 open.push(format!("{partition:?} at {stable}"));
@@ -139,9 +141,19 @@ pub fn await_stable(connection: &mut Connection<'_>, history: &History) {
     }
 }
 
+fn record_view_end(connection: &mut Connection<'_>, history: &History) -> Outcome {
+    let asked_at = history.len();
+    history.record(Event::ViewEnds {
+        at: connection.list_offset(VIEW, Isolation::Uncommitted, LATEST)?,
+        asked_at,
+    });
+    Ok(())
+}
+
 /// Reads all partitions with each isolation, and then all offsets.
 pub fn read_everything(connection: &mut Connection<'_>, history: &History) {
-    for partition in PARTITIONS {
+    record_view_end(connection, history).unwrap();
+    for partition in READABLE {
         for isolation in [Isolation::Committed, Isolation::Uncommitted] {
             Consumer { partition, isolation, position: 0 }.drain(connection, history).unwrap();
         }
@@ -155,9 +167,9 @@ pub fn read_everything(connection: &mut Connection<'_>, history: &History) {
 
 /// Follows all partitions, and sometimes seeks: back to any offset, or to the end.
 fn consumer(history: &History, isolation: Isolation) -> Client<'_> {
-    let mut consumers = PARTITIONS.map(|partition| Consumer { partition, isolation, position: 0 });
+    let mut consumers = READABLE.map(|partition| Consumer { partition, isolation, position: 0 });
     Box::new(move |connection, dice| {
-        let consumer = &mut consumers[dice.below(PARTITIONS.len())];
+        let consumer = &mut consumers[dice.below(READABLE.len())];
         match dice.below(12) {
             0 => consumer.position = dice.below(consumer.position as usize + 1) as i64,
             1 | 2 => consumer.position = connection.list_offset(consumer.partition, isolation, LATEST)?,
@@ -167,7 +179,7 @@ fn consumer(history: &History, isolation: Isolation) -> Client<'_> {
     })
 }
 
-/// Watches the offsets of the groups, and deletes records, also those of open transactions.
+/// Watches the offsets of the groups and the end of the view, and deletes records, also those of open transactions.
 fn operator(history: &History) -> Client<'_> {
     Box::new(move |connection, dice| {
         thread::park_timeout(Duration::from_millis(3));
@@ -178,6 +190,7 @@ fn operator(history: &History) -> Client<'_> {
             history.record(Event::Deleting { partition, before });
             connection.delete_records(partition, before)?;
         }
+        record_view_end(connection, history)?;
         fetch_offset(connection, history, dice.below(PRODUCERS.len()) as u32, dice.one_in(2)).map(drop)
     })
 }

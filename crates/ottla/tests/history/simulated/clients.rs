@@ -31,7 +31,7 @@ use crate::history::{
     connection::Target,
     events::{Batch, Event, History, Isolation, Partition, Poll, RecordId, TxnId},
     run::{Dice, Run},
-    workload::{PARTITIONS, conclude, create_topics},
+    workload::{PARTITIONS, READABLE, conclude, create_topics},
 };
 
 type Outcome = Result<(), Box<dyn Error>>;
@@ -155,6 +155,11 @@ impl Application<'_> {
         Ok(producer.close().await?)
     }
 
+    /// The largest records go to the bucket of a cluster.
+    fn padding(&self) -> usize {
+        if self.dice.one_in(40) { 70_000 } else { self.dice.pick(&[100, 100, 100, 3000]) }
+    }
+
     /// Sends some records to two partitions, and waits for all of them.
     async fn send(
         &self,
@@ -165,7 +170,7 @@ impl Application<'_> {
         let (partitions, mut sent) = ([(); 2].map(|()| self.dice.pick(&PARTITIONS)), Vec::new());
         for _ in 0..=self.dice.below(6) {
             let id = RecordId { producer, number: self.records.replace(self.records.get() + 1) };
-            let (partition, padding) = (self.dice.pick(&partitions), self.dice.pick(&[100, 100, 100, 3000]));
+            let (partition, padding) = (self.dice.pick(&partitions), self.padding());
             let batch = Batch { partition, txn, records: vec![id], padding };
             let mut record = Record::new(partition.0)
                 .partition(partition.1)
@@ -196,7 +201,7 @@ impl Application<'_> {
             Isolation::Uncommitted => IsolationLevel::ReadUncommitted,
         };
         let mut consumer = self.kafka()?.consumer().isolation_level(level).build()?;
-        consumer.assign(PARTITIONS.map(|(topic, index)| (topic, index, StartAt::Earliest)));
+        consumer.assign(READABLE.map(|(topic, index)| (topic, index, StartAt::Earliest)));
         let mut positions = BTreeMap::<Partition, i64>::new();
         while !self.is_over.load(Ordering::Relaxed) {
             let Ok(received) = timeout(Duration::from_millis(500), consumer.recv_batch()).await else {
@@ -204,7 +209,7 @@ impl Application<'_> {
             };
             let received = received?;
             let partition =
-                PARTITIONS.into_iter().find(|it| *it == (&**received.topic(), received.partition())).unwrap();
+                READABLE.into_iter().find(|it| *it == (&**received.topic(), received.partition())).unwrap();
             let records = received.iter().map(|record| {
                 (record.offset(), RecordId::from_header(record.headers().next().unwrap().value.unwrap()))
             });

@@ -42,6 +42,12 @@ pub fn run(seed: u64) {
     let machine = clients::load(&network, &history, dice, || {
         for _ in 0..POWER_CUTS {
             pause(dice, 3000);
+            if dice.one_in(2) {
+                machine.disk().set_full(true);
+                pause(dice, 1000);
+                machine.disk().set_full(false);
+                pause(dice, 2000);
+            }
             network.route(0, None);
             if evicts {
                 network.route(0, Some(machine.address()));

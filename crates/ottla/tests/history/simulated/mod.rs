@@ -14,7 +14,7 @@ use tracing_subscriber::fmt::format::Writer;
 use super::run::Dice;
 
 #[test]
-fn one_broker_with_power_cuts() {
+fn one_broker_with_power_cuts_and_a_full_disk() {
     check_seed_repeats(1, disk::run);
 }
 
