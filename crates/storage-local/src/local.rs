@@ -279,12 +279,17 @@ impl Storage for LocalStorage {
             state.close();
             space.stop();
             drop(lock.lock().take());
+            // These may be the last handles to some files.
+            drop((logs, state, space));
             let _ = done.send(());
         };
         let failed = |why: String| StorageError::Failed(why.into());
         let closer = thread::Builder::new().name("close".into()).spawn(closing);
-        closer.map_err(|error| failed(format!("cannot start a thread to close the storage: {error}")))?;
+        let closer =
+            closer.map_err(|error| failed(format!("cannot start a thread to close the storage: {error}")))?;
         closed.await.map_err(|_| failed("closing the storage was interrupted".into()))?;
+        // The thread has nothing left to do.
+        let _ = closer.join();
         self.faults.first().map_or(Ok(()), |fault| Err(StorageError::Failed(fault)))
     }
 }

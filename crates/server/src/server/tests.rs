@@ -130,11 +130,19 @@ fn a_hundred_rounds_leave_nothing_behind() {
         let (threads, handlers) = (count("/proc/self/task"), (status("SigCgt"), bus_handler()));
         // Libraries keep a little after their first use, such as Tokio's pipe for signals.
         (0..5).for_each(|_| round());
-        let (files, bytes) = (count("/proc/self/fd"), heap_bytes());
-        (0..100).for_each(|_| round());
+        let files = || {
+            let links =
+                fs::read_dir("/proc/self/fd").unwrap().filter_map(|it| fs::read_link(it.ok()?.path()).ok());
+            Vec::from_iter(links)
+        };
+        let (open, bytes) = (files(), heap_bytes());
+        for _ in 0..100 {
+            round();
+            assert_eq!(files(), open);
+        }
         // The system lists a thread for a moment after it was joined.
         assert!(ottla_testing_internal::eventually(|| count("/proc/self/task") == threads));
-        assert_eq!((count("/proc/self/fd"), (status("SigCgt"), bus_handler())), (files, handlers));
+        assert_eq!((status("SigCgt"), bus_handler()), handlers);
         let grown = heap_bytes().saturating_sub(bytes);
         println!("the heap has grown by {grown} bytes");
         assert!(grown < 64 << 10);
