@@ -1,4 +1,4 @@
-# Three brokers over Postgres and an S3 server, to try a cluster on one machine. docs/cluster.md explains it.
+# Three brokers over Postgres and an S3 server, to try a cluster on one machine. docs/run/cluster.md explains it.
 # Programs on the host connect to localhost:9092 to 9094, and other services to ottla-1:19092 to ottla-3:19092.
 # Postgres and the S3 server exist once here, and the passwords are public. Do not keep real data in it.
 x-broker: &broker

@@ -1,5 +1,5 @@
 # A broker with two topics. Programs on the host connect to localhost:9092, and other services to ottla:9092.
-# docs/containers.md says how to build the image. `content` needs Docker Compose 2.23.1 or later.
+# docs/start/containers.md says how to build the image. `content` needs Docker Compose 2.23.1 or later.
 services:
   ottla:
     image: ottla

@@ -1,4 +1,4 @@
-# One broker with a volume. Clients in the namespace connect to ottla:9092, without authentication. See docs/install.md.
+# One broker with a volume. Clients in the namespace connect to ottla:9092, without authentication. See docs/start/install.md.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# Alarms for Prometheus; see docs/metrics.md. Only OttlaDown depends on the name of the job.
+# Alarms for Prometheus; see docs/reference/metrics.md. Only OttlaDown depends on the name of the job.
 groups:
   - name: ottla
     rules:

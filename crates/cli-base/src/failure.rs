@@ -9,7 +9,7 @@ use crate::terminal;
 /// The result of a command, or of one of its steps.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
-/// The exit codes, as listed in `docs/command-line.md`. The broker uses 4 and 5.
+/// The exit codes, as listed in `docs/use/command-line.md`. The broker uses 4 and 5.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Exit {
     /// Everything was done, or the reader closed the output.

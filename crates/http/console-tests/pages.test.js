@@ -129,7 +129,7 @@ scenario("a topic is created, changed and deleted", async (user) => {
   await user.sees("Partition 51");
   await user.inspects("partitions");
   await user.clicks("Settings");
-  await user.sees("see compaction (docs/compaction.md).");
+  await user.sees("see compaction (docs/use/compaction.md).");
   await user.clicks("Changed");
   await user.sees("3600000 1 h");
   await user.clicks("Edit retention.ms");

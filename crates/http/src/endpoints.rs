@@ -1,4 +1,4 @@
-//! The table of endpoints. `UPDATE_DOCS=1 cargo test -p ottla-http` writes it into `docs/http.md`.
+//! The table of endpoints. `UPDATE_DOCS=1 cargo test -p ottla-http` writes it into `docs/run/http.md`.
 
 use std::pin::Pin;
 
@@ -33,8 +33,8 @@ macro_rules! endpoints {
 
 impl Endpoint {
     const TABLE: &'static [Self] = endpoints! {
-        GET "/metrics" => observe::metrics, "the [metrics](metrics.md), for Prometheus";
-        GET "/api/v1/memory" => observe::memory, "the [memory report](metrics.md#memory)";
+        GET "/metrics" => observe::metrics, "the [metrics](../reference/metrics.md), for Prometheus";
+        GET "/api/v1/memory" => observe::memory, "the [memory report](../reference/metrics.md#memory)";
         GET "/api/v1/history" => observe::history, "traffic, latency, lag and memory over the `range` `10m` or `24h`";
         GET "/api/v1/findings" => observe::findings, "what needs attention, with commands that help";
         GET "/api/v1/connections" => observe::connections, "lists the Kafka connections";
@@ -57,7 +57,7 @@ impl Endpoint {
         GET "/api/v1/settings" => settings::list, "the broker's settings";
         PATCH "/api/v1/settings" => settings::change, "changes the broker's settings";
         DELETE "/api/v1/users/{user}/connections" => operator::disconnect_user, "closes a user's connections to this broker";
-        GET "/api/v1/mqtt/sessions" => operator::sessions, "lists [MQTT sessions](mqtt-devices.md#over-http)";
+        GET "/api/v1/mqtt/sessions" => operator::sessions, "lists [MQTT sessions](../use/mqtt-devices.md#over-http)";
         GET "/api/v1/mqtt/sessions/{user}/{client}" => operator::session, "a session with its subscriptions";
         DELETE "/api/v1/mqtt/sessions/{user}/{client}" => operator::delete_session, "deletes a session, and closes its connection";
         DELETE "/api/v1/mqtt/sessions/{user}/{client}/connection" => operator::kick, "closes the connection of a session";
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn the_page_has_the_table() {
         const HEAD: &str = "| request | what it does |\n|---|---|\n";
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/run/http.md");
         let page = fs::read_to_string(path).unwrap();
         let (before, rest) = page.split_once(HEAD).unwrap();
         let rows = Endpoint::TABLE.iter().map(|it| format!("| `{} {}` | {} |\n", it.method, it.path, it.doc));

@@ -1,4 +1,4 @@
-//! The table of supported APIs with their versions and handlers. The page `docs/apis.md` is generated from
+//! The table of supported APIs with their versions and handlers. The page `docs/reference/apis.md` is generated from
 //! it.
 
 use std::ops::RangeInclusive;

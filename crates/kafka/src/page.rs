@@ -1,4 +1,4 @@
-//! Generates the page `docs/apis.md` from the table of APIs, and tests that it is up to date. `UPDATE_DOCS=1
+//! Generates the page `docs/reference/apis.md` from the table of APIs, and tests that it is up to date. `UPDATE_DOCS=1
 //! cargo test -p ottla-kafka page` writes the page.
 
 use std::{env, fmt::Write, fs, path::Path};
@@ -48,13 +48,13 @@ fn page() -> String {
 
 #[test]
 fn the_page_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/apis.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/apis.md");
     if env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, page()).unwrap();
     }
     let committed = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         committed == page(),
-        "docs/apis.md is out of date: run UPDATE_DOCS=1 cargo test -p ottla-kafka page",
+        "docs/reference/apis.md is out of date: run UPDATE_DOCS=1 cargo test -p ottla-kafka page",
     );
 }

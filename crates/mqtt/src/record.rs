@@ -1,4 +1,4 @@
-//! Converts messages to records, and records to messages. `docs/mqtt.md` has the table.
+//! Converts messages to records, and records to messages. `docs/use/mqtt.md` has the table.
 
 use std::rc::Rc;
 

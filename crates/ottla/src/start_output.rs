@@ -167,12 +167,12 @@ fn warnings(listeners: &[(SocketAddr, Secured)], broker: &Broker) -> impl Iterat
         (
             is_open && !checks,
             "everyone who can reach this machine can read, write and delete everything. Set listen to \
-             SASL_SSL://HOST:PORT, ssl.keystore.location and admin.password; see docs/security.md",
+             SASL_SSL://HOST:PORT, ssl.keystore.location and admin.password; see docs/run/security.md",
         ),
         (
             is_open && checks,
             "everyone who can reach this machine has the permissions of User:ANONYMOUS. Set listen to \
-             SASL_SSL://HOST:PORT; see docs/security.md",
+             SASL_SSL://HOST:PORT; see docs/run/security.md",
         ),
         (
             public()
@@ -197,7 +197,7 @@ fn mqtt_warnings(addresses: &[MqttAddress], broker: &Broker) -> impl Iterator<It
     let all = [
         (
             public().next().is_some() && !broker.checks_permissions(),
-            "everyone who can reach this machine can publish and read all MQTT messages; see docs/mqtt.md",
+            "everyone who can reach this machine can publish and read all MQTT messages; see docs/use/mqtt.md",
         ),
         (
             public().any(|it| !it.has_tls) && broker.checks_permissions(),

@@ -26,7 +26,7 @@ const UNUSABLE: u8 = 4;
 /// The exit code if the check found a problem, or if nobody confirmed a repair.
 pub const DAMAGED: u8 = 6;
 
-/// Runs the command and returns the exit code, as documented in `docs/operating.md`.
+/// Runs the command and returns the exit code, as documented in `docs/run/operating.md`.
 pub fn run(command: &StorageCommand) -> ExitCode {
     let done = match command {
         StorageCommand::Dump { path } => dump(path),

@@ -48,7 +48,7 @@ enum UserError {
 }
 
 impl UserError {
-    /// The exit code, as documented in `docs/command-line.md`.
+    /// The exit code, as documented in `docs/use/command-line.md`.
     fn exit_code(&self) -> u8 {
         match self {
             Self::InUse(_) | Self::Create(..) | Self::Data(_) | Self::Store(_) => 4,

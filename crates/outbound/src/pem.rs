@@ -25,7 +25,7 @@ pub enum PemError {
     Unreadable(#[from] io::Error),
     #[error("it is larger than {FILE_MIB_MAX} MiB")]
     TooLarge,
-    #[error("it is not PEM text; docs/security-from-kafka.md shows how to convert JKS and PKCS #12")]
+    #[error("it is not PEM text; docs/migrate/security-from-kafka.md shows how to convert JKS and PKCS #12")]
     NotText,
     #[error("the PEM text is damaged or incomplete")]
     Damaged,

@@ -69,7 +69,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The exit code of `ottla serve`, as documented in `docs/operating.md`.
+    /// The exit code of `ottla serve`, as documented in `docs/run/operating.md`.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Declared(error) if !error.is_of_storage() => config::EXIT_CODE,

@@ -1,6 +1,6 @@
 //! The checkpoint: the state that recovery needs besides the WAL, in one file.
 //!
-//! `docs/formats/checkpoint.md` describes the layout. A file holds frames. The first frame is the base, which
+//! `docs/internals/formats/checkpoint.md` describes the layout. A file holds frames. The first frame is the base, which
 //! holds the whole state. Each later frame is an increment, which holds what has changed. Only whole frames
 //! count. The last one may be torn by a crash; nothing relied on it, because WAL files are freed only after
 //! their frame is durable. When the increments have grown larger than the base, a new file begins with a new

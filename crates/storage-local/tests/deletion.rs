@@ -159,7 +159,7 @@ fn wal_blocks(disk: &SimDisk) -> Vec<Vec<u8>> {
     files.flat_map(|bytes| bytes.chunks(4096).map(<[u8]>::to_vec)).collect()
 }
 
-/// Whether this block is a record header (docs/formats/wal.md) with a new log start of the log.
+/// Whether this block is a record header (docs/internals/formats/wal.md) with a new log start of the log.
 fn has_log_start(block: &[u8], log: u64) -> bool {
     if !block.starts_with(b"OTTLAREC") {
         return false;

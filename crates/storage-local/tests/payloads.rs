@@ -16,7 +16,7 @@ use crate::harness::Store;
 const ROOT: &str = "/data";
 /// Records of the write-ahead log begin at multiples of this many bytes.
 const BLOCK: usize = 4096;
-/// The fields of a record header (docs/formats/wal.md).
+/// The fields of a record header (docs/internals/formats/wal.md).
 const MAGIC: &[u8] = b"OTTLAREC";
 const CRC: std::ops::Range<usize> = 8..12;
 const LSN: std::ops::Range<usize> = 24..32;

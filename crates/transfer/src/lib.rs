@@ -1,5 +1,5 @@
 //! Moves topics between the files of a stopped Apache Kafka and a data directory of Ottla: [`import`] and [`export`].
-//! `docs/import-export.md` describes what they copy.
+//! `docs/migrate/import-export.md` describes what they copy.
 //!
 //! Architecture invariants: the source is only read. Batches keep their offsets and bytes. Memory grows with the number of
 //! partitions and committed offsets, but not with the records. No content of a file becomes a path without a check.

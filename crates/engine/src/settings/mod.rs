@@ -2,7 +2,7 @@
 //!
 //! The static tables [`TOPIC`], [`BROKER`], [`GROUP`] and [`CLIENT_METRICS`] define each setting once: its name,
 //! type, default, valid values, synonyms and documentation. The configuration file, the flags, CreateTopics, DescribeConfigs and
-//! the page `docs/settings.md` all use these tables. [`TopicSettings`] and [`BrokerSettings`] hold the given
+//! the page `docs/reference/settings.md` all use these tables. [`TopicSettings`] and [`BrokerSettings`] hold the given
 //! values after they have been checked. Together they determine the [`EffectiveTopicSettings`] of a topic,
 //! which the rest of the broker uses.
 //!

@@ -1,4 +1,4 @@
-//! Generates the page `docs/settings.md` from the tables, and tests that it is up to date. `UPDATE_DOCS=1
+//! Generates the page `docs/reference/settings.md` from the tables, and tests that it is up to date. `UPDATE_DOCS=1
 //! cargo test -p ottla-engine settings` writes it.
 
 use std::{env, fs, path::Path};
@@ -15,7 +15,7 @@ const HEAD: &str = "\
 
 `ottla serve` reads its settings from a file (`--config ottla.toml`), from variables of the environment and from flags.
 Flags override variables, and variables override the file. Settings that Kafka also has use Kafka's names. [Operating a
-broker](operating.md#configuration) has examples.
+broker](../run/operating.md#configuration) has examples.
 
 | in the file | in the environment | as a flag | meaning |
 |---|---|---|---|
@@ -114,13 +114,13 @@ fn default(setting: &Setting) -> String {
 
 #[test]
 fn the_page_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/settings.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/settings.md");
     if env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, page()).unwrap();
     }
     let committed = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         committed == page(),
-        "docs/settings.md is out of date: run UPDATE_DOCS=1 cargo test -p ottla-engine settings",
+        "docs/reference/settings.md is out of date: run UPDATE_DOCS=1 cargo test -p ottla-engine settings",
     );
 }

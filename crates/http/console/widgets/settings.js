@@ -75,7 +75,7 @@ function EditSetting({ setting, url }) {
  * @param {Setting} setting
  */
 function meaning({ doc }) {
-  const text = doc.replace(/\[([^\]]+)\]\(([\w/-]+\.md)[^)]*\)/g, "$1 (`docs/$2`)");
+  const text = doc.replace(/\[([^\]]+)\]\(\.\.\/([\w/-]+\.md)[^)]*\)/g, "$1 (`docs/$2`)");
   return text.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
 }
 

@@ -1,4 +1,4 @@
-//! The list of metrics. `UPDATE_DOCS=1 cargo test -p ottla http::` writes it into `docs/metrics.md`.
+//! The list of metrics. `UPDATE_DOCS=1 cargo test -p ottla http::` writes it into `docs/reference/metrics.md`.
 
 use std::{collections::HashSet, hash::BuildHasher};
 

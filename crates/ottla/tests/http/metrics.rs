@@ -116,12 +116,12 @@ fn check_documents(scraped: &str) {
             lines.last().unwrap_or_default().split(['{', ',']).filter_map(|it| Some(it.split_once('=')?.0));
         format!("| `{name}` | {} | {kind} | {help} |\n", Vec::from_iter(labels).join(", "))
     });
-    let page = fs::read_to_string(root.join("docs/metrics.md")).unwrap();
+    let page = fs::read_to_string(root.join("docs/reference/metrics.md")).unwrap();
     let (before, rest) = page.split_once(HEAD).unwrap();
     let expected =
         format!("{before}{HEAD}{}\n{}", String::from_iter(rows), rest.split_once("\n\n").unwrap().1);
     if env::var_os("UPDATE_DOCS").is_some() {
-        fs::write(root.join("docs/metrics.md"), &expected).unwrap();
+        fs::write(root.join("docs/reference/metrics.md"), &expected).unwrap();
     } else {
         assert_eq!(page, expected);
     }

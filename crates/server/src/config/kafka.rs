@@ -195,7 +195,7 @@ impl File<'_> {
 
 /// Advice for users of Java's keystores.
 const KEYSTORES: &str = "Ottla reads keys and certificates in PEM: convert the file with keytool and openssl, and set the \
-                         type to PEM. docs/security-from-kafka.md shows the commands";
+                         type to PEM. docs/migrate/security-from-kafka.md shows the commands";
 
 fn is_java_keystore(path: &str) -> bool {
     Path::new(path)

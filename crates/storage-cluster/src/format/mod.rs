@@ -1,4 +1,4 @@
-//! The bytes of directories and of a log's state. `docs/formats/cluster.md` describes them.
+//! The bytes of directories and of a log's state. `docs/internals/formats/cluster.md` describes them.
 //!
 //! Each document is a version byte, lists that begin with their counts, and a CRC-32C. Numbers are big-endian.
 

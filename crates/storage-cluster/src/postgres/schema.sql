@@ -1,4 +1,4 @@
--- Version 1 of a cluster's tables. docs/formats/cluster.md describes them.
+-- Version 1 of a cluster's tables. docs/internals/formats/cluster.md describes them.
 -- Texts that clients choose are bytea: they may contain NUL, and must sort by their bytes.
 -- An entry of an index has at most 2704 bytes after compression. The checks of ids make the limit the same for all.
 

@@ -1,4 +1,4 @@
-//! The format of the checkpoint file. `docs/formats/checkpoint.md` describes it.
+//! The format of the checkpoint file. `docs/internals/formats/checkpoint.md` describes it.
 //!
 //! There is no I/O here, and the input is not trusted.
 

@@ -1,4 +1,4 @@
-//! The `.cleaned` file of a segment that compaction has written. `docs/formats/segments.md` describes it.
+//! The `.cleaned` file of a segment that compaction has written. `docs/internals/formats/segments.md` describes it.
 //!
 //! Only such segments have gaps between their batches. They come first in their log, and have no aborted records.
 

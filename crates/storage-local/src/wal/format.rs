@@ -1,6 +1,6 @@
 //! The format of the write-ahead log: file headers, and record headers with their directories.
 //!
-//! `docs/formats/wal.md` describes it for users of the files. The main points:
+//! `docs/internals/formats/wal.md` describes it for users of the files. The main points:
 //! - All integers are little-endian. Records begin at multiples of [`BLOCK`].
 //! - Each use of a file writes a new random salt into its header. The CRC-32C of a record header covers the
 //!   salt first. So neither a record from an earlier use nor bytes chosen by a producer can pass for a

@@ -165,7 +165,7 @@ pub static BROKER: &[Setting] = &[
     broker("log.cleaner.backoff.ms", Kind::Long, "15000")
         .valid(Valid::AtLeast(0))
         .dynamic()
-        .doc("How long [compaction](compaction.md) pauses when no partition needs it, in milliseconds."),
+        .doc("How long [compaction](../use/compaction.md) pauses when no partition needs it, in milliseconds."),
     broker("log.cleaner.delete.retention.ms", Kind::Long, "86400000")
         .valid(Valid::AtLeast(0))
         .dynamic()
@@ -310,7 +310,7 @@ pub static BROKER: &[Setting] = &[
         .valid(Valid::AtLeast(0))
         .doc("The maximum number of incremental fetch sessions (KIP-227) that the broker keeps."),
     broker("message.max.bytes", Kind::Int, "1048588").valid(Valid::AtLeast(0)).dynamic().doc(
-        "The `max.message.bytes` of topics that do not set it. Values above the [limit for batches](operating.md#limits) \
+        "The `max.message.bytes` of topics that do not set it. Values above the [limit for batches](../run/operating.md#limits) \
          count as that limit.",
     ),
     broker("min.insync.replicas", Kind::Int, "1")
@@ -348,7 +348,7 @@ pub static BROKER: &[Setting] = &[
     ),
     throttle("replica.alter.log.dirs.io.max.bytes.per.second"),
     broker("quota.window.num", Kind::Int, "11").valid(Valid::AtLeast(1)).doc(
-        "The number of windows for the [quotas](quotas.md) of clients. A client that was idle can use its quota for all \
+        "The number of windows for the [quotas](../run/quotas.md) of clients. A client that was idle can use its quota for all \
          windows but one at once.",
     ),
     broker("quota.window.size.seconds", Kind::Int, "1")
@@ -421,7 +421,7 @@ pub static BROKER: &[Setting] = &[
         "Users who may do everything, separated by semicolons: `User:admin;User:operator`.",
     ),
     broker("transaction.max.timeout.ms", Kind::Int, "900000").valid(Valid::AtLeast(1)).doc(
-        "The highest `transaction.timeout.ms` that a producer may ask for. An open [transaction](transactions.md) \
+        "The highest `transaction.timeout.ms` that a producer may ask for. An open [transaction](../use/transactions.md) \
          holds back consumers of committed records for at most this long.",
     ),
     broker("transaction.remove.expired.transaction.cleanup.interval.ms", Kind::Int, "3600000")
@@ -462,11 +462,11 @@ pub static BROKER: &[Setting] = &[
          existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
     ),
     Setting::new("cluster.bucket", Kind::String, None)
-        .doc("The bucket of a [cluster](cluster.md), as `s3://BUCKET/PREFIX`. `--bucket` sets it too."),
+        .doc("The bucket of a [cluster](../run/cluster.md), as `s3://BUCKET/PREFIX`. `--bucket` sets it too."),
     broker("cluster.bucket.instance.role", Kind::Boolean, "false")
         .doc("Whether the broker gets its credentials for the bucket from the metadata service of its EC2 machine."),
     Setting::new("cluster.database", Kind::Password, None).doc(
-        "The database of a [cluster](cluster.md), as `postgres://USER:PASSWORD@HOST/DATABASE`. With it, the broker uses no \
+        "The database of a [cluster](../run/cluster.md), as `postgres://USER:PASSWORD@HOST/DATABASE`. With it, the broker uses no \
          data directory. `--cluster` sets it too.",
     ),
     broker("cluster.deletion.delay.ms", Kind::Long, "900000").valid(Valid::AtLeast(1000)).doc(
@@ -485,7 +485,7 @@ pub static BROKER: &[Setting] = &[
          when it is in the page cache, as in Kafka. It then survives a crash of the broker, but not one of the machine.",
     ),
     broker("http.hosts", Kind::List, "").doc(
-        "More host names under which [HTTP](http.md) answers. IP addresses, `localhost` and the advertised names \
+        "More host names under which [HTTP](../run/http.md) answers. IP addresses, `localhost` and the advertised names \
          always work.",
     ),
     broker("http.listen", Kind::String, "127.0.0.1:9080").doc(
@@ -501,10 +501,10 @@ pub static BROKER: &[Setting] = &[
          broker. When it is used up, the broker stops reading from its connections.",
     ),
     broker("mqtt.events.topic", Kind::String, "").doc(
-        "The topic that gets a record for each [connect and disconnect](mqtt-devices.md#record-connects-and-disconnects) of an MQTT client.",
+        "The topic that gets a record for each [connect and disconnect](../use/mqtt-devices.md#record-connects-and-disconnects) of an MQTT client.",
     ),
     broker("mqtt.listen", Kind::String, "off").doc(
-        "The addresses for [MQTT](mqtt.md) clients, separated by commas, or `off`. With `SASL_SSL://` before it, an \
+        "The addresses for [MQTT](../use/mqtt.md) clients, separated by commas, or `off`. With `SASL_SSL://` before it, an \
          address has TLS and passwords. MQTT takes a quarter of `memory.budget`. `--mqtt` sets it too.",
     ),
     broker("mqtt.max.packet.bytes", Kind::Size, "2097152").valid(Valid::Between(1024, 255 * MIB)).doc(
@@ -516,7 +516,7 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("mqtt.topic", Kind::String, "mqtt").doc("The topic for the MQTT messages that match no route."),
     broker("mqtt.websocket.origins", Kind::String, "").doc(
-        "The sites whose pages may [connect over WebSocket](mqtt.md#browsers) without a password, such as \
+        "The sites whose pages may [connect over WebSocket](../use/mqtt.md#browsers) without a password, such as \
          `https://panel.example`, separated by commas. `*` allows all.",
     ),
     Setting::new("schema.registry.url", Kind::Password, None).doc(

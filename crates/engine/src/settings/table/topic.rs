@@ -16,7 +16,7 @@ const fn topic(name: &'static str, kind: Kind, default: &'static str) -> Setting
 pub static TOPIC: &[Setting] = &[
     topic("cleanup.policy", Kind::List, "delete").valid(POLICIES).broker(&["log.cleanup.policy"]).doc(
         "How old records are removed. `delete`: retention deletes whole segments. `compact`: at least the \
-         last record of each key is kept; see [compaction](compaction.md).",
+         last record of each key is kept; see [compaction](../use/compaction.md).",
     ),
     topic("compression.gzip.level", Kind::Int, "-1")
         .valid(GZIP_LEVELS)
@@ -111,7 +111,7 @@ pub static TOPIC: &[Setting] = &[
         .broker(&["message.max.bytes"])
         .doc(
             "The maximum size of a record batch as the producer sends it, compressed or not, in bytes. \
-             Values above the [limit for batches](operating.md#limits) count as that limit.",
+             Values above the [limit for batches](../run/operating.md#limits) count as that limit.",
         ),
     topic("message.downconversion.enable", Kind::Boolean, "true")
         .broker(&["log.message.downconversion.enable"])
@@ -157,11 +157,11 @@ pub static TOPIC: &[Setting] = &[
              Values above the number of replicas count as that number, which is 1 with a single broker.",
         ),
     Setting::new(ORDER_TOPIC, Kind::String, None).dynamic().doc(
-        "The [ordered topic](ordered-topics.md) of which this topic is the view. The broker sets it, and it \
+        "The [ordered topic](../use/ordered-topics.md) of which this topic is the view. The broker sets it, and it \
          never changes.",
     ),
     Setting::new(ORDER_VIEW, Kind::String, None).dynamic().doc(
-        "Makes a new topic [ordered](ordered-topics.md). The broker creates a read-only topic with this name, \
+        "Makes a new topic [ordered](../use/ordered-topics.md). The broker creates a read-only topic with this name, \
          which has all its records in one order. It can be set only when the topic is created.",
     ),
     topic("preallocate", Kind::Boolean, "false").broker(&["log.preallocate"]).stored_only().doc(

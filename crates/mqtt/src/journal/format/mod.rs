@@ -1,4 +1,4 @@
-//! The records of the journal. `docs/formats/mqtt-state.md` describes them.
+//! The records of the journal. `docs/internals/formats/mqtt-state.md` describes them.
 
 mod session;
 mod values;
