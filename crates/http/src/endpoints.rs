@@ -37,7 +37,7 @@ impl Endpoint {
         GET "/api/v1/memory" => observe::memory, "the [memory report](../reference/metrics.md#memory)";
         GET "/api/v1/history" => observe::history, "traffic, latency, lag and memory over the `range` `10m` or `24h`";
         GET "/api/v1/findings" => observe::findings, "what needs attention, with commands that help";
-        GET "/api/v1/connections" => observe::connections, "lists the Kafka connections";
+        GET "/api/v1/connections" => observe::connections, "lists the connections of Kafka and MQTT clients";
         DELETE "/api/v1/connections/{id}" => observe::close_connection, "closes a connection; its client may connect again";
         GET "/api/v1/broker" => status::broker, "the version, the cluster id and your user";
         GET "/api/v1/topics" => topics::list, "lists topics with their size, rates and lag";

@@ -1,4 +1,4 @@
-//! The list of Kafka connections.
+//! The list of Kafka and MQTT connections.
 
 use std::{collections::BinaryHeap, net::SocketAddr};
 
