@@ -71,6 +71,7 @@ pub(crate) struct Space {
     reserve: Mutex<Reserve>,
     /// Wakes the thread that tests for room.
     changed: Condvar,
+    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Debug, Default)]
@@ -108,6 +109,7 @@ impl Space {
             became_full: Notify::new(),
             reserve: Mutex::default(),
             changed: Condvar::new(),
+            thread: Mutex::default(),
         };
         let path = root.join(RESERVE_FILE);
         let file = match space.disk.open(&path, Access::Write, FileKind::Cached) {
@@ -141,12 +143,13 @@ impl Space {
 
     /// Reports that the start is complete. On a full disk, the space that the start left over becomes the
     /// reserve. Starts the thread that tests for room.
-    pub(crate) fn started(self: &Arc<Self>) -> io::Result<JoinHandle<()>> {
+    pub(crate) fn started(self: &Arc<Self>) -> io::Result<()> {
         let mut reserve = self.reserve.lock();
         while self.is_full() && reserve.held < self.whole && reserve.grow(STEP).is_ok() {}
         drop(reserve);
         let space = self.clone();
-        thread::Builder::new().name("space".into()).spawn(move || space.watch())
+        *self.thread.lock() = Some(thread::Builder::new().name("space".into()).spawn(move || space.watch())?);
+        Ok(())
     }
 
     /// Whether the disk is full.
@@ -209,10 +212,13 @@ impl Space {
         }
     }
 
-    /// Stops the thread.
+    /// Stops the thread, and waits for its end.
     pub(crate) fn stop(&self) {
         self.reserve.lock().stopped = true;
         self.changed.notify_all();
+        let thread = self.thread.lock().take();
+        // A thread that panicked has already reported that.
+        let _ = thread.map(JoinHandle::join);
     }
 
     fn watch(&self) {
@@ -370,13 +376,12 @@ mod tests {
         let space = open(&disk, dir.path());
         assert!(space.is_full());
         assert_eq!(fs::metadata(dir.path().join(RESERVE_FILE)).unwrap().len(), 0);
-        let watching = space.started().unwrap();
+        space.started().unwrap();
         disk.mend();
         while space.is_full() {
             thread::yield_now();
         }
         assert_eq!(fs::metadata(dir.path().join(RESERVE_FILE)).unwrap().len(), space.whole);
         space.stop();
-        watching.join().unwrap();
     }
 }
