@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::{
     alter_settings::AlterError,
     broker::Broker,
-    settings::SettingChanges,
+    settings::{SettingChanges, TopicSettings},
     topics::{PARTITIONS_MAX, Topic},
 };
 
@@ -34,8 +34,16 @@ impl Broker {
         changes: &SettingChanges,
         validate_only: bool,
     ) -> Result<bool, AlterError> {
-        let topic = self.topics().named(name).cloned().ok_or(AlterError::Unknown)?;
-        let given = topic.given.changed(changes)?;
+        let topics = self.topics();
+        let topic = topics.named(name).ok_or(AlterError::Unknown)?;
+        let mut given = topic.given.changed(changes)?;
+        if let Some(ordered) = topics.viewed_by(topic) {
+            given = given.or_retention_of(&self.first_view_settings(
+                ordered,
+                &ordered.given,
+                ordered.partitions.len(),
+            ));
+        }
         self.check_topic_growth(&topic.given, &given).map_err(AlterError::Limit)?;
         if validate_only || given == topic.given {
             return Ok(true);
@@ -43,6 +51,16 @@ impl Broker {
         if self.is_protected(topic.id) {
             return Err(AlterError::Internal);
         }
+        Ok(self.extend_view_retention(topic, &given, topic.partitions.len()).await?
+            && self.replace_settings(topic, given).await?)
+    }
+
+    /// Stores and applies new settings. Returns `false` if another broker has changed or deleted the topic in the meantime.
+    pub(crate) async fn replace_settings(
+        &self,
+        topic: &Topic,
+        given: TopicSettings,
+    ) -> Result<bool, StateStoreError> {
         let seen = self.followed.lock().topics;
         if !self.storage().topics().set_settings(topic.id, given.to_stored(), seen).await? {
             return Ok(false);
@@ -79,6 +97,12 @@ impl Broker {
             let count = check_count(count, topic.partitions.len(), broker.topics().partitions())?;
             if validate_only {
                 return Ok(());
+            }
+            if !broker.extend_view_retention(&topic, &topic.given, count as usize).await? {
+                return Err(StateStoreError::Failed(
+                    "another broker has just changed the topic's view".into(),
+                )
+                .into());
             }
             let logs = broker.storage().topics().add_partitions(topic.id, count).await?;
             let logs = logs.ok_or(AddPartitionsError::Unknown)?;

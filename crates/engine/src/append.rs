@@ -34,6 +34,10 @@ pub enum ProduceError {
     ViewMissing,
     #[error("an ordered topic takes no batches with their own offsets")]
     CopyToOrdered,
+    #[error(
+        "the batch has {bytes} bytes, but memory.budget limits the batches of an ordered topic to {limit} bytes"
+    )]
+    TooLargeForTwin { bytes: usize, limit: usize },
     #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
     /// The batch belongs to no open transaction.
@@ -74,7 +78,8 @@ impl BrokerHandle {
         mut lock: Option<&mut TransactionLock>,
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
-        let checked = check_produced(bytes, limits)?;
+        let checked =
+            check_produced(bytes, limits).map_err(|error| self.explained(topic, bytes.len(), error))?;
         if checked.header.is_transactional() && !self.broker.capabilities().admits_transactions {
             let lock = lock.as_mut().ok_or(Refusal::NotAdded)?;
             lock.admit(ProducerInstance::of(&checked.header), partition_of(topic, partition))?;
@@ -97,6 +102,17 @@ impl BrokerHandle {
             Some(lock) => lock.track(ticket),
             None => ticket,
         })
+    }
+
+    /// Names the memory budget if that, and not `max.message.bytes`, is too small for a batch of an ordered topic.
+    fn explained(&self, topic: &Topic, bytes: usize, error: BatchError) -> ProduceError {
+        let limit = topic.given.batch_bytes_max(&self.broker.settings()) as usize;
+        if topic.order_view().is_none() || bytes <= limit {
+            return error.into();
+        }
+        let error = ProduceError::TooLargeForTwin { bytes, limit };
+        self.broker.notices().failed("accepting a batch", &error);
+        error
     }
 
     /// Keeps the later batches of a producer behind one that the caller or [`append`](Self::append) has refused. `bytes` need

@@ -8,7 +8,7 @@
 use std::sync::{Arc, OnceLock};
 
 use ottla_security::{Operation, ResourceKind};
-use ottla_storage::{CreateTopicError, Log, NewTopic, ORDER_TOPIC, ORDER_VIEW, TopicRow};
+use ottla_storage::{CreateTopicError, Log, NewTopic, ORDER_TOPIC, ORDER_VIEW, StateStoreError, TopicRow};
 
 use crate::{
     Broker, CreateError, ProduceError, Topic, TopicRequest, Topics, internal, names, settings::TopicSettings,
@@ -94,12 +94,7 @@ impl TopicRequest {
 impl Broker {
     /// Another topic on which an operation needs its permission too. A view shows the records of its topic, and deleting the
     /// topic deletes the view.
-    pub(crate) fn also_affected(
-        &self,
-        operation: Operation,
-        kind: ResourceKind,
-        name: &str,
-    ) -> Option<Arc<str>> {
+    pub fn also_affected(&self, operation: Operation, kind: ResourceKind, name: &str) -> Option<Arc<str>> {
         let other = match (kind, operation) {
             (ResourceKind::Topic, Operation::Read) => Topics::viewed_by,
             (ResourceKind::Topic, Operation::Delete) => Topics::view_of,
@@ -108,6 +103,31 @@ impl Broker {
         let topics = self.topics();
         let topic = topics.named(name).filter(|topic| !matches!(topic.order, Order::None))?;
         Some(other(&topics, topic)?.name.clone())
+    }
+
+    /// The settings that the view would get if the topic were created now, with these settings and partitions.
+    pub(crate) fn first_view_settings(
+        &self,
+        topic: &Topic,
+        given: &TopicSettings,
+        partitions: usize,
+    ) -> TopicSettings {
+        given.of_view(&topic.name, partitions as u32, &self.settings())
+    }
+
+    /// Lets the view of a topic keep more records, before the topic gets these settings and partitions. Returns `false` if
+    /// another broker has changed the view in the meantime.
+    pub(crate) async fn extend_view_retention(
+        &self,
+        topic: &Topic,
+        given: &TopicSettings,
+        partitions: usize,
+    ) -> Result<bool, StateStoreError> {
+        let Some(view) = self.topics().view_of(topic).cloned() else { return Ok(true) };
+        let old = self.first_view_settings(topic, &topic.given, topic.partitions.len());
+        let next =
+            view.given.following(&old, &self.first_view_settings(topic, given, partitions), &self.settings());
+        Ok(next == view.given || self.replace_settings(&view, next).await?)
     }
 
     /// Stores an ordered topic and its view. Returns the topic's row, and the view with its log.
@@ -145,7 +165,7 @@ pub(crate) fn check_order<'a>(
     if let Err(error) = names::validate(view) {
         refuse(format!("{ORDER_VIEW} must be a name for the new view: {error}"))
     } else if names::metric_name(view) == names::metric_name(topic) {
-        refuse(format!("{ORDER_VIEW} must differ from the name of the topic"))
+        refuse(format!("{ORDER_VIEW} must differ from the name of the topic; '.' and '_' count as equal"))
     } else if internal::is_internal(view) || internal::is_internal(topic) {
         refuse("an internal topic can neither have a view nor be one".into())
     } else {

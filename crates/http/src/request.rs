@@ -69,10 +69,14 @@ impl Request {
         if self.allows(operation, kind, name) {
             return Ok(());
         }
+        let other = self.broker().also_affected(operation, kind, name).filter(|_| self.sees(kind, name));
+        let or_other = other.map(|other| format!(" or on {other:?}; it needs both")).unwrap_or_default();
         let (Caller { principal: user, peer, .. }, operation, resource) =
             (&self.caller, operation.name(), kind.name());
         tracing::info!(target: AUDIT, ?user, %peer, operation, resource, ?name, "denied");
-        Err(Error::forbidden(format!("{user} lacks the permission {operation} on {resource} {name:?}")))
+        Err(Error::forbidden(format!(
+            "{user} lacks the permission {operation} on {resource} {name:?}{or_other}"
+        )))
     }
 
     /// Records a change in the audit log, such as "created a topic".

@@ -21,6 +21,7 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
         | ProduceError::View(_)
         | ProduceError::ViewMissing
         | ProduceError::CopyToOrdered => ErrorCode::INVALID_TOPIC_EXCEPTION,
+        ProduceError::TooLargeForTwin { .. } => ErrorCode::MESSAGE_TOO_LARGE,
         ProduceError::UnknownPartition(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ProduceError::Batch(error) => batch(error),
         ProduceError::Transaction(refusal) => transaction(&(*refusal).into()),

@@ -3,11 +3,11 @@
 //! An existing topic is never changed: clients may have changed it on purpose, and a mistake in the file must not
 //! delete records.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use ottla_engine::{
-    Broker, CreateError, Topic,
-    settings::{BrokerSettings, Described, Kind, describe_topic},
+    AlterError, Broker, CreateError, Topic,
+    settings::{BrokerSettings, Described, Kind, SettingChange, SettingChanges, describe_topic},
 };
 use thiserror::Error;
 
@@ -48,6 +48,8 @@ pub async fn create(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<
 
 async fn create_missing(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<(), NotCreated> {
     let topics = broker.topics();
+    let new = declared.iter().filter(|it| topics.named(&it.name).is_none());
+    let new_views: HashSet<_> = new.filter_map(|it| it.settings.view_name()).collect();
     let mut missing = Vec::new();
     for declared in declared {
         match topics.named(&declared.name) {
@@ -62,11 +64,25 @@ async fn create_missing(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Res
     if missing.is_empty() {
         return Ok(());
     }
+    let failed = |DeclaredTopic { name, place, .. }: &DeclaredTopic, error| NotCreated {
+        place: place.clone(),
+        name: name.clone(),
+        error,
+    };
+    // The broker creates a view together with its topic. The view's own table only adds settings.
+    let (views, missing): (Vec<_>, Vec<_>) =
+        missing.into_iter().partition(|it| new_views.contains(&*it.name));
     let requests = missing.iter().map(|declared| declared.request()).collect();
-    broker.create_all(requests).await.map_err(|(index, error)| {
-        let DeclaredTopic { name, place, .. } = missing[index];
-        NotCreated { place: place.clone(), name: name.clone(), error }
-    })
+    broker.create_all(requests).await.map_err(|(index, error)| failed(missing[index], error))?;
+    for view in views {
+        let set = |(name, value)| (name, SettingChange::Set(value));
+        let changes = SettingChanges::Some(view.settings.to_stored().into_iter().map(set).collect());
+        broker.alter_topic(&view.name, changes, false).await.map_err(|error| match error {
+            AlterError::Store(error) => failed(view, error.into()),
+            error => failed(view, CreateError::View(error.to_string())),
+        })?;
+    }
+    Ok(())
 }
 
 /// The warning for a topic that differs from its declaration. Shows only what differs.
@@ -93,6 +109,8 @@ fn difference(declared: &DeclaredTopic, topic: &Topic, broker: &BrokerSettings) 
         // Not every topic lists its read-only settings.
         let changeable = |settings| describe_topic(settings, broker).filter(|it| !it.read_only);
         let pairs = changeable(settings).zip(changeable(&topic.given));
+        // A view has settings from its topic.
+        let pairs = pairs.filter(|(wanted, _)| !topic.is_view() || settings.given(wanted.name).is_some());
         for (wanted, actual) in pairs.filter(|(wanted, actual)| meaning(wanted) != meaning(actual)) {
             let shown = |value: Option<String>| value.unwrap_or_else(|| "none".into());
             let wanted_value = match settings.given(wanted.name) {

@@ -120,7 +120,7 @@ async fn view(topics: &[String], context: &Context) -> Result<String> {
     };
     lookup::view(&context.admin().await?, topic).await?.ok_or_else(|| {
         Failure::usage(format!("topic {topic} has no view"))
-            .hint("Read it without --ordered. A new topic gets a view with `--set order.view=NAME`.")
+            .hint("Read a plain topic or a view without --ordered. A new topic gets a view with `--set order.view=NAME`.")
     })
 }
 

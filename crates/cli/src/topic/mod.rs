@@ -215,15 +215,6 @@ async fn alter(admin: &Admin, flags: Alter, context: &Context) -> Result {
         Ok(())
     };
     let outcome: Result = steps.await;
-    let mut changed = flags.set.iter().map(|(name, _)| name).chain(&flags.unset);
-    if outcome.is_ok()
-        && changed.any(|name| name.starts_with("retention.") || name == "cleanup.policy")
-        && let Ok(Some(view)) = lookup::view(admin, name).await
-    {
-        terminal::note(&format!(
-            "The view {view} has its own retention. `ottla topic alter {view}` changes it."
-        ));
-    }
     config::print_changes(&changes, &flags.unset, context).and(outcome)
 }
 

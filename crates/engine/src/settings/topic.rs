@@ -186,6 +186,33 @@ impl TopicSettings {
         if self.view_name().is_some() { broker.batch_bytes_max / 2 } else { broker.batch_bytes_max }
     }
 
+    /// The settings of this view after its topic's have changed from `old` to `new`, which are both results of
+    /// [`of_view`](Self::of_view). If the view has kept as much as the topic, it goes on doing so. It never keeps less than before.
+    pub(crate) fn following(&self, old: &Self, new: &Self, broker: &BrokerSettings) -> Self {
+        let limits = |settings: &Self| {
+            let effective = settings.resolve(broker);
+            let age = effective.retention_age.map(|age| age.as_millis() as u64);
+            [age, effective.retention_bytes].map(|limit| limit.unwrap_or(u64::MAX))
+        };
+        let (own, before, after, mut given) = (limits(self), limits(old), limits(new), self.given.clone());
+        for (index, name) in ["retention.ms", "retention.bytes"].into_iter().enumerate() {
+            if (before[index]..after[index]).contains(&own[index]) {
+                given.insert(name, Value::Number(i64::try_from(after[index]).unwrap_or(-1)));
+            }
+        }
+        Self { given }
+    }
+
+    /// Gives this view the retention of `first` where it has none. Otherwise a reset would let it delete more than its topic.
+    pub(crate) fn or_retention_of(mut self, first: &Self) -> Self {
+        for name in ["cleanup.policy", "retention.bytes", "retention.ms"] {
+            if let Some(value) = first.given(name) {
+                self.given.entry(name).or_insert_with(|| value.clone());
+            }
+        }
+        self
+    }
+
     fn refuse_tiering(&self) -> Result<(), SettingError> {
         let name = "remote.storage.enable";
         match self.given(name) {

@@ -122,7 +122,9 @@ fn admit(context: &Context, call: Call, asked: &DeleteTopicState) -> Result<Topi
     };
     let topic = topic.ok_or_else(|| unknown(asked))?;
     if !deletes_any && !context.allows(Operation::Delete, ResourceKind::Topic, &topic.name) {
-        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, DENIED.into()));
+        let names_view = asked.name.is_some() && topic.given.view_name().is_some();
+        let hint = if names_view { "; it needs Delete on the topic and on its view" } else { "" };
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, format!("{DENIED}{hint}")));
     }
     if !context.may_change_partitions(topic.partitions.len()) {
         return Err((ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED.into()));

@@ -1,6 +1,6 @@
 //! The administration of ordered topics, and what their views refuse. `crates/ottla/tests/history` tests their guarantees.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_protocol::{
     ErrorCode as Code,
@@ -10,6 +10,7 @@ use ottla_protocol::{
         create_topics::{CreatableTopic, CreateTopicsRequest},
         delete_topics::DeleteTopicsRequest,
         describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
+        describe_transactions::DescribeTransactionsRequest,
     },
 };
 use ottla_records::BatchHeader;
@@ -113,6 +114,52 @@ fn a_view_keeps_at_least_what_its_topic_keeps() {
 }
 
 #[test]
+fn a_view_follows_its_topic_only_to_keep_more() {
+    let (broker, ref mut client, _) = start(&[("retention.ms", "5000"), ("retention.bytes", "100")]);
+    let kept = || {
+        let settings = broker.memory_log("all", 0).settings();
+        (settings.retention_age.map(|age| age.as_millis()), settings.retention_bytes)
+    };
+    let topics = vec![CreatePartitionsTopic {
+        name: "orders".into(),
+        count: 7,
+        assignments: None,
+        ..Default::default()
+    }];
+    client.call(3, &CreatePartitionsRequest { topics, ..Default::default() });
+    assert_eq!(kept(), (Some(5000), Some(700)));
+    for (topic, name, value, expected) in [
+        ("orders", "retention.ms", "9000", (Some(9000), None)),
+        ("orders", "retention.ms", "1000", (Some(9000), None)),
+        ("all", "retention.ms", "500", (Some(500), None)),
+        ("orders", "retention.ms", "2000", (Some(500), None)),
+        ("all", "segment.ms", "1", (Some(2000), None)),
+        ("orders", "cleanup.policy", "compact", (None, None)),
+        ("all", "segment.ms", "2", (None, None)),
+    ] {
+        assert_eq!(replace_settings(client, topic, name, value), Code::NONE);
+        assert_eq!(kept(), expected, "{topic} {name}={value}");
+    }
+}
+
+#[test]
+fn a_batch_shares_the_memory_for_batches_with_its_twin() {
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let (client, settings) =
+        (&mut broker.client(), [("order.view", "all"), ("max.message.bytes", "30000000")]);
+    let topic = &create_with(client, "orders", 1, &settings);
+    assert_eq!(produce(client, 9, topic, 0, &batch(&[&"x".repeat(4_000_000)])).error_code, Code::NONE);
+    let refused = produce(client, 9, topic, 0, &batch(&[&"x".repeat(4_200_000)]));
+    assert_eq!(refused.error_code, Code::MESSAGE_TOO_LARGE);
+    assert!(
+        refused
+            .error_message
+            .unwrap()
+            .contains("memory.budget limits the batches of an ordered topic to 4194304")
+    );
+}
+
+#[test]
 fn a_view_needs_a_new_name_and_a_refusal_creates_nothing() {
     let (broker, ref mut client, _) = start(&[]);
     create(client, "a.b", 1);
@@ -159,7 +206,7 @@ fn the_pair_never_changes() {
         assert_eq!(replace_settings(client, topic, name, value), code, "{topic} {name}={value}");
     }
     assert_eq!(own_settings(client, "orders"), "order.view=all! retention.ms=7");
-    assert_eq!(own_settings(client, "all"), "order.topic=orders! retention.ms=9");
+    assert_eq!(own_settings(client, "all"), "cleanup.policy=delete order.topic=orders! retention.ms=9");
 
     let topics = ["all", "orders"].map(|name| CreatePartitionsTopic {
         name: name.into(),
@@ -215,6 +262,14 @@ fn an_abort_in_the_view_ends_the_transaction_in_its_partitions() {
         plant(&broker, orphan, log(&broker, "orders", partition), Some(log(&broker, "all", 0)));
     }
     live.send(client, 12, topic, 2, 0).unwrap();
+    let request = DescribeTransactionsRequest { transactional_ids: vec!["p".into()], ..Default::default() };
+    let listed = client.call(0, &request).transaction_states.remove(0).topics;
+    let listed = BTreeMap::from_iter(listed.iter().map(|it| (&*it.topic, &it.partitions[..])));
+    assert_eq!(
+        listed,
+        [("all", &[0][..]), ("orders", &[2])].into(),
+        "otherwise tools take it for hanging in the view"
+    );
     let mut mark = |it: Producer, commits| {
         client.call(1, &it.marking("all", commits)).markers[0].topics[0].partitions[0].error_code
     };

@@ -23,8 +23,8 @@ fn commands_know_a_topic_and_its_view() {
             "Topic all is a read-only view with all records of orders in one order.",
         ),
         (
-            "ottla topic alter orders --set retention.ms=-1 >/dev/null",
-            "The view all has its own retention. [..]",
+            "ottla topic alter orders --set retention.ms=-1 >/dev/null; ottla config get --topic all retention.ms -o plain | cut -f1,2",
+            "retention.ms\t-1",
         ),
         (
             "ottla topic delete-records orders --before end --yes >/dev/null",

@@ -148,3 +148,21 @@ fn a_hundred_rounds_leave_nothing_behind() {
         assert!(grown < 64 << 10);
     });
 }
+
+#[test]
+fn a_file_can_declare_an_ordered_topic_and_the_settings_of_its_view() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("ottla.toml");
+    fs::write(
+        &file,
+        "[topics.all]\nretention.ms = -1\n[topics.orders]\norder.view = 'all'\nretention.ms = 5\n",
+    )
+    .unwrap();
+    for _ in 0..2 {
+        let server =
+            Server::builder().data(dir.path().join("data")).config_file(&file).start_blocking().unwrap();
+        let topics = server.broker().topics();
+        let view = topics.view_of(topics.named("orders").unwrap()).unwrap();
+        assert_eq!((&*view.name, view.settings.retention_age), ("all", None));
+    }
+}
