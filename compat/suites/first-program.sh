@@ -1,0 +1,63 @@
+# The programs of docs/start/first-program.md, taken unchanged from the page. They connect to localhost:9092, so that port has to be
+# free. The clients are those of the suites rolling, tools, old-python and kafkajs. Needs Go, a JDK of at least 17, Maven, Python 3.9
+# and Node 18.
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+[ -n "${OTTLA:-}" ] || skip_suite "first-program: its programs have a fixed address; leave out --broker"
+root=$here/../..
+own_directory
+
+block() {  # KIND: prints the page's blocks of this kind
+  sed -n "/^\`\`\`$1\$/,/^\`\`\`\$/{/^\`\`\`/!p}" "$root/docs/start/first-program.md"
+}
+
+# Each of these prepares a program, and leaves its command in $program.
+with_go() {
+  local why
+  needs "$name" go
+  block go > main.go; cp "$here"/rolling/go.{mod,sum} .
+  why=$(timeout 600 go mod download 2>&1) || missing "$name: its modules cannot be fetched: $(tail -1 <<< "$why")"
+  program=(go run .)
+}
+with_java() {
+  needs "$name" javac; kafka_libs "$name"
+  block java > First.java
+  program=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$(printf '%s:' "$libs"/{kafka-clients,slf4j-api}-*.jar)" First.java)
+}
+with_python() {
+  local found
+  found=$(CACHE=$CACHE PYTHONPATH=$here/old-python python3 -B -c 'from clients import MODERN; print(MODERN.install(), MODERN.interpreter(), sep="\n")' 2>&1) ||
+    missing "$name: $(tail -1 <<< "$found")"
+  block python > first.py
+  program=(env "PYTHONPATH=$(head -1 <<< "$found")" "$(tail -1 <<< "$found")" first.py)
+}
+with_javascript() {
+  local modules=$CACHE/node/node_modules why
+  needs "$name" node npm
+  [ -d "$modules/kafkajs" ] || why=$(timeout 600 npm install --no-fund --no-audit --prefix "$CACHE/node" kafkajs@2.2.4 2>&1) ||
+    missing "$name: kafkajs cannot be installed: $(head -1 <<< "$why")"
+  block js > first.mjs; ln -s "$modules" .
+  program=(node first.mjs)
+}
+
+ottla() { "$OTTLA" "$@" --bootstrap "$addr"; }
+
+greets_and_commits() {  # LANGUAGE
+  local printed lag
+  printed=$(timeout 300 "${program[@]}") || { echo "it ended with code $?"; return 1; }
+  [ "$printed" = "Hello from $1" ] || { echo "it printed '$printed'"; return 1; }
+  lag=$(ottla group list -o plain | awk -F'\t' '$1 == "first" { print $NF }')
+  [ "$lag" = 0 ] || { echo "the lag of its group is '$lag'"; return 1; }
+}
+
+check() (  # LANGUAGE: a subshell, so that a missing client ends only this check
+  name="first-program: $1" start=$EPOCHREALTIME
+  wanted "$name" || exit 0
+  "with_${1,,}"
+  output=$(greets_and_commits "$1" 2>&1)
+  report "$name" "$start" $? "$output"
+)
+
+ottla topic create hello >/dev/null || exit
+code=0
+for language in Go Java Python JavaScript; do check "$language" || code=1; done
+exit $code
