@@ -7,12 +7,14 @@ use tokio::net::TcpStream;
 
 use crate::{
     failure::{Exit, Failure, Result},
-    position, profile,
+    position, profile, profile_file,
     table::{Format, Table},
     terminal::{self, quoted},
 };
 
 const BOOTSTRAP: &str = "bootstrap.servers";
+/// The other name of [`BOOTSTRAP`] in librdkafka.
+const BROKER_LIST: &str = "metadata.broker.list";
 const TIMEOUT: &str = "default.api.timeout.ms";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 /// How long a broker may refuse connections because it is still starting.
@@ -30,7 +32,7 @@ pub struct Options {
     /// Brokers, separated by commas [default: $OTTLA_BOOTSTRAP, or localhost:9092]
     #[arg(long, short, global = true, value_name = "HOST:PORT", alias = "bootstrap-server")]
     bootstrap: Option<String>,
-    /// A section of ~/.config/ottla/profiles.toml [default: $OTTLA_PROFILE]
+    /// A profile of `ottla profile list` [default: $OTTLA_PROFILE, or the one of `ottla profile use`]
     #[arg(long, global = true, value_name = "NAME")]
     profile: Option<String>,
     /// A file of client properties, as for Kafka's tools and kcat
@@ -39,7 +41,7 @@ pub struct Options {
     /// A client property of Java or librdkafka. Can be repeated
     // Parsed later, because clap would repeat a wrong value, which may be a password.
     #[arg(short = 'X', global = true, value_name = "NAME=VALUE")]
-    property: Vec<String>,
+    pub property: Vec<String>,
     /// How long to wait for the cluster [default: 15s for most calls]
     #[arg(long, global = true, value_name = "DURATION", value_parser = position::duration)]
     timeout: Option<Duration>,
@@ -59,6 +61,8 @@ pub struct Context {
     pub seeds: Vec<String>,
     /// The flags that select this cluster in a suggested command, each after a blank. They contain no secrets.
     pub cluster_flags: String,
+    /// The profile of `ottla profile use`, if it applies.
+    current_profile: Option<String>,
     /// The user's properties by source. Later sources win.
     layers: Vec<BTreeMap<String, String>>,
     exit: Cell<Exit>,
@@ -70,6 +74,17 @@ impl Context {
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty() && !options.is_one_of_two);
         let bootstrap = |value: Option<String>| Vec::from_iter(value.map(|it| (BOOTSTRAP.to_owned(), it)));
         let profile = options.profile.clone().or_else(|| variable("OTTLA_PROFILE"));
+        // The current profile's password must not go to another cluster, or mix with another user's file.
+        let names_cluster = options.is_one_of_two
+            || options.properties.is_some()
+            || [&profile, &options.bootstrap, &variable("OTTLA_BOOTSTRAP")].iter().any(|it| it.is_some())
+            || options
+                .property
+                .iter()
+                .flat_map(|it| pair(it))
+                .any(|it| [BOOTSTRAP, BROKER_LIST].contains(&&*it.0));
+        let current_profile = if names_cluster { None } else { profile_file::current()? };
+        let profile = profile.or(current_profile.clone());
         let flags =
             options.property.iter().map(|it| pair(it).map_err(|_| Failure::usage("-X needs NAME=VALUE")));
         // A profile comes after the variable, so that its password goes to its own cluster.
@@ -82,16 +97,27 @@ impl Context {
             Vec::from_iter(options.timeout.map(|it| (TIMEOUT.to_owned(), it.as_millis().to_string()))),
         ];
         let layers = Vec::from(layers.map(BTreeMap::from_iter));
-        let addresses =
-            layers.iter().rev().find_map(|it| it.get(BOOTSTRAP).or(it.get("metadata.broker.list")));
+        let addresses = layers.iter().rev().find_map(|it| it.get(BOOTSTRAP).or(it.get(BROKER_LIST)));
         let seeds = seeds(addresses.map_or("localhost", String::as_str));
         let (format, cluster_flags) = (options.output, options.cluster_flags());
-        Ok(Self { format, seeds, cluster_flags, layers, exit: Cell::new(Exit::Success) })
+        Ok(Self { format, seeds, cluster_flags, current_profile, layers, exit: Cell::new(Exit::Success) })
     }
 
     /// The value that the user gave a property under this name.
     pub fn property(&self, name: &str) -> Option<&str> {
         self.layers.iter().rev().find_map(|layer| layer.get(name)).map(String::as_str)
+    }
+
+    /// All properties that the user gave, with the addresses first.
+    pub fn properties(&self) -> Vec<Pair> {
+        let mut all = BTreeMap::from_iter(self.layers.iter().flat_map(BTreeMap::clone));
+        all.retain(|name, _| name != BOOTSTRAP && name != BROKER_LIST);
+        [(BOOTSTRAP.to_owned(), self.seeds.join(","))].into_iter().chain(all).collect()
+    }
+
+    /// Adds properties that override the others.
+    pub fn set_properties(&mut self, properties: impl IntoIterator<Item = Pair>) {
+        self.layers.push(properties.into_iter().collect());
     }
 
     /// The time limit of one call.
@@ -182,7 +208,12 @@ impl Context {
             errors.push(format!("{seed}: {}", TcpStream::connect(seed).await.err()?));
         }
         let failure = Failure::new(Exit::Unreachable, format!("cannot connect to {}", errors.join("; ")));
-        Some(failure.hint("Start a broker with `ottla serve`, or name another with --bootstrap."))
+        Some(failure.hint(match &self.current_profile {
+            Some(name) => {
+                format!("The profile {name} has this address. Start its broker, or see `ottla profile use`.")
+            }
+            None => "Start a broker with `ottla serve`, or name another with --bootstrap.".into(),
+        }))
     }
 }
 

@@ -16,6 +16,7 @@ pub mod lookup;
 pub mod position;
 pub mod produce;
 mod profile;
+pub mod profile_file;
 pub mod table;
 pub mod terminal;
 pub mod text;

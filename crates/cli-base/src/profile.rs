@@ -12,23 +12,19 @@ use toml::de::{DeTable, DeValue};
 use crate::{
     context::Pair,
     failure::{Failure, Result},
-    lookup, properties,
+    lookup, profile_file, properties,
     text::{self, Fallback},
 };
 
 /// The properties of a profile.
 pub fn named(name: &str) -> Result<Vec<Pair>> {
-    let path = path().ok_or_else(|| Failure::usage("set OTTLA_PROFILES to the file of profiles"))?;
+    let path = profile_file::path()?;
     let file = path.display();
-    let text = text::read_file(&path, Fallback::Refuse)?;
-    let profiles = DeTable::parse(&text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        Failure::usage(format!("{file}:{}: {}", text::line_at_end(before), error.message()))
-    })?;
-    let profiles = profiles.get_ref();
+    let text = read(&path)?;
+    let profiles = parse(&path, &text)?;
     let Some(DeValue::Table(profile)) = profiles.get(name).map(|it| it.get_ref()) else {
         let hint = lookup::suggestion(name, profiles.keys().map(|it| it.get_ref()));
-        let hint = hint.unwrap_or_else(|| format!("Add a section [{name}] with client properties."));
+        let hint = hint.unwrap_or_else(|| "`ottla profile list` lists the profiles.".into());
         return Err(Failure::usage(format!("{file} has no profile {name}")).hint(hint));
     };
     let mut pairs = Vec::new();
@@ -55,9 +51,24 @@ pub fn properties_file(path: &Path) -> Result<Vec<Pair>> {
     Ok(properties.into_iter().map(|it| (it.name, it.value)).collect())
 }
 
-fn path() -> Option<PathBuf> {
+/// The text of a file of profiles.
+pub fn read(path: &Path) -> Result<String> {
+    text::read_file(path, Fallback::Refuse)
+}
+
+/// Parses that text.
+pub fn parse<'a>(path: &Path, text: &'a str) -> Result<DeTable<'a>> {
+    let profiles = DeTable::parse(text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        Failure::usage(format!("{}:{}: {}", path.display(), text::line_at_end(before), error.message()))
+    })?;
+    Ok(profiles.into_inner())
+}
+
+/// The file of profiles of the user with this home directory.
+pub fn path(home: Option<PathBuf>) -> Option<PathBuf> {
     let variable = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
-    let configuration = || variable("XDG_CONFIG_HOME").or_else(|| Some(env::home_dir()?.join(".config")));
+    let configuration = || variable("XDG_CONFIG_HOME").or_else(|| Some(home?.join(".config")));
     variable("OTTLA_PROFILES").or_else(|| Some(configuration()?.join("ottla/profiles.toml")))
 }
 

@@ -50,7 +50,7 @@ pub enum Command {
 }
 
 /// Describes new permissions, or selects existing ones.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Flags {
     /// A user's name, or * for all. Can be repeated
     #[arg(long, short, value_name = "NAME")]
@@ -112,6 +112,18 @@ pub async fn run(command: Command, context: &Context) -> Result {
         }
         Command::Remove { flags, consent } => remove(&flags, consent, context).await,
     }
+}
+
+/// The permissions that let a user produce to these topics, and consume them in these groups.
+pub(crate) fn for_program(user: &str, topic: Vec<String>, group: Vec<String>) -> Result<BTreeSet<Acl>> {
+    if let Some(name) = topic.iter().chain(&group).find(|it| it.ends_with('*') && *it != "*") {
+        return Err(Failure::usage(format!(
+            "{name} is not a pattern: * stands for all names only on its own"
+        ))
+        .hint("For a prefix, use `ottla acl add --prefixed`."));
+    }
+    let principal = vec![format!("User:{user}")];
+    Flags { principal, topic, group, producer: true, consumer: true, ..Flags::default() }.new_acls()
 }
 
 async fn remove(flags: &Flags, consent: Consent, context: &Context) -> Result {

@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
 mod acl;
+mod client_config;
 mod cluster;
 mod config;
 pub mod doctor;
@@ -16,6 +17,7 @@ pub mod habits;
 mod mqtt;
 mod operator;
 pub mod password;
+mod profile;
 mod quota;
 mod topic;
 mod transaction;
@@ -25,7 +27,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use ottla_cli_base::{consume, context, failure, interrupt, lookup, position, produce, table};
-pub use ottla_cli_base::{properties, terminal, text};
+pub use ottla_cli_base::{profile_file, properties, terminal, text};
 
 pub use context::Context;
 use context::Options;
@@ -60,6 +62,9 @@ pub enum Command {
     Mqtt(Family<mqtt::Command>),
     /// Copy topics, groups and permissions to another cluster, and switch over to it
     Mirror(ottla_mirror::Flags),
+    /// Save the connections to clusters under names, and select one
+    #[command(subcommand)]
+    Profile(profile::Command),
     /// Find out what is wrong with the connection or the cluster, and how to mend it
     Doctor(Single<doctor::Flags>),
 }
@@ -99,6 +104,9 @@ pub fn run(command: Command) -> ExitCode {
         Command::Quota(it) => execute(&it.options, it.command, quota::run),
         Command::Mqtt(it) => execute(&it.options, it.command, mqtt::run),
         Command::Mirror(it) => execute(&it.source(), it, ottla_mirror::run),
+        Command::Profile(it) => {
+            ExitCode::from(profile::run(it).map_or_else(Failure::report, |()| Exit::Success) as u8)
+        }
         Command::Doctor(it) => execute(&it.options, it.flags, doctor::run),
     }
 }

@@ -1,7 +1,8 @@
-//! Reads a new password: twice from a terminal, which does not show it, or once from another standard input.
+//! Generates a new password, or reads it: twice from a terminal, which does not show it, or once from another standard input.
 
 use std::{
-    io::{self, BufRead, ErrorKind, IsTerminal, Write},
+    fs::File,
+    io::{self, BufRead, ErrorKind, IsTerminal, Read, Write},
     os::fd::{AsFd, BorrowedFd},
 };
 
@@ -29,9 +30,19 @@ pub enum PasswordError {
     /// The user pressed Control-C.
     #[error("interrupted; nothing was changed")]
     Interrupted,
+    /// The system gives no random numbers.
+    #[error("cannot generate a password from /dev/urandom: {0}")]
+    Random(io::Error),
     /// The input cannot be read.
     #[error("cannot read the password: {0}")]
     Io(#[from] io::Error),
+}
+
+/// A password of 128 random bits. It has only digits and letters, so no file or shell needs to escape it.
+pub fn generate() -> Result<String, PasswordError> {
+    let mut bytes = [0; 16];
+    File::open("/dev/urandom").and_then(|mut it| it.read_exact(&mut bytes)).map_err(PasswordError::Random)?;
+    Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
 }
 
 /// Reads the password of a user from the standard input.

@@ -1,6 +1,11 @@
 //! `ottla user`, through a running cluster. The binary handles `--data`, because only it can open a data directory.
 
-use std::path::PathBuf;
+use std::{
+    fs::{File, Permissions},
+    io,
+    os::{fd::AsFd, unix::fs::PermissionsExt},
+    path::PathBuf,
+};
 
 use ottla_client::{
     Admin,
@@ -9,6 +14,8 @@ use ottla_client::{
 use serde_json::json;
 
 use crate::{
+    acl,
+    client_config::{ClientConfig, ClientKind},
     context::Context,
     failure::{Exit, Failure, Result},
     lookup, operator, password,
@@ -40,6 +47,9 @@ pub enum Command {
     Add {
         /// The name of the user
         name: String,
+        /// These need a running broker.
+        #[command(flatten)]
+        program: ProgramFlags,
     },
     /// List the users, and the mechanisms with which they can authenticate
     List,
@@ -56,6 +66,32 @@ pub enum Command {
         #[command(flatten)]
         consent: terminal::Consent,
     },
+}
+
+/// The flags of `ottla user add` that prepare a user for a program.
+#[derive(Debug, clap::Args)]
+pub struct ProgramFlags {
+    /// Generate the password, and print the configuration that the user's program needs
+    #[arg(long, value_name = "CLIENT")]
+    client_config: Option<ClientKind>,
+    /// With --client-config, ask for the password or read it, instead of generating it
+    #[arg(long, requires = "client_config")]
+    ask_password: bool,
+    /// Allow the user to create this topic, produce to it and consume it. Can be repeated
+    #[arg(long, short)]
+    topic: Vec<String>,
+    /// Allow the user to consume those topics in this group. Can be repeated [default: the name of the user]
+    #[arg(long, short, requires = "topic")]
+    group: Vec<String>,
+    #[command(flatten)]
+    consent: terminal::Consent,
+}
+
+impl ProgramFlags {
+    /// Whether a flag needs a running broker.
+    pub fn needs_broker(&self) -> bool {
+        self.client_config.is_some() || !self.topic.is_empty()
+    }
 }
 
 /// The result of a subcommand.
@@ -119,13 +155,9 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
     let admin = &context.admin().await?;
     let users = admin.list_users().await?;
     let outcome = match command {
-        Command::Add { name } => {
-            terminal::clear_progress();
-            let password = password::read(&terminal::escaped(&name)).map_err(Failure::usage)?;
-            for (mechanism, _) in MECHANISMS {
-                apply(admin, UserChange::set_password(&name, mechanism, &password, ITERATIONS)?).await?;
-            }
-            if users.iter().any(|it| it.name == name) { Outcome::Changed(name) } else { Outcome::Added(name) }
+        Command::Add { name, program } => {
+            let exists = users.iter().any(|it| it.name == name);
+            return add(name, exists, program, admin, context).await;
         }
         Command::List => {
             let users = users.into_iter().map(|user| {
@@ -161,6 +193,72 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
         }
     };
     terminal::print(&outcome.render(context.format))
+}
+
+async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, context: &Context) -> Result {
+    let ProgramFlags { client_config, ask_password, topic: topics, group: mut groups, consent } = flags;
+    if groups.is_empty() && client_config != Some(ClientKind::Mqtt) {
+        groups.push(name.clone());
+    }
+    let acls =
+        (!topics.is_empty()).then(|| acl::for_program(&name, topics.clone(), groups.clone())).transpose()?;
+    let config = match client_config {
+        Some(_) if name.contains(terminal::is_unsafe) => {
+            return Err(Failure::usage("the name of a user must have no control characters"));
+        }
+        Some(kind) => Some(ClientConfig::find(kind, context, admin).await?),
+        None => None,
+    };
+    terminal::clear_progress();
+    let password = if config.is_none() || ask_password {
+        password::read(&terminal::escaped(&name)).map_err(Failure::usage)?
+    } else {
+        if exists {
+            consent.ask(&format!("{name} exists. Replace the password that its programs use?"))?;
+        }
+        password::generate().map_err(Failure::other)?
+    };
+    for (mechanism, _) in MECHANISMS {
+        apply(admin, UserChange::set_password(&name, mechanism, &password, ITERATIONS)?).await?;
+    }
+    // The password is printed before the permissions can fail, because nobody can read it later.
+    let outcome = if exists { Outcome::Changed(name.clone()) } else { Outcome::Added(name.clone()) };
+    match config.as_ref().map(|config| config.render(&name, &password)) {
+        None => terminal::print(&outcome.render(context.format))?,
+        Some(text) if context.format == Format::Json => {
+            context
+                .print(&Table::of(&["user", "password", "config"], [row![name.clone(), password, text]]))?;
+        }
+        Some(text) => {
+            protect_output();
+            terminal::print(&text)?;
+            terminal::note(outcome.render(Format::Table).trim_end());
+        }
+    }
+    if let Some(acls) = acls {
+        for (_, created) in admin.create_acls(acls).await? {
+            created?;
+        }
+        let groups =
+            if groups.is_empty() { String::new() } else { format!(" in the group {}", groups.join(" or ")) };
+        terminal::note(&format!("{name} may produce to {}, and consume{groups}.", topics.join(" and ")));
+    } else if config.is_some() && !exists {
+        terminal::note("A user needs permissions too: see `ottla acl add --help`.");
+    }
+    if let Some(file) = config.as_ref().and_then(ClientConfig::needed_file) {
+        terminal::note(&format!("On another machine, the program also needs a copy of {file}."));
+    }
+    Ok(())
+}
+
+/// If the standard output is a file, only its owner may read it from now on. A shell creates files that everybody can read.
+fn protect_output() {
+    let Ok(output) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
+    // A file with earlier content, such as a log, has other readers.
+    if output.metadata().is_ok_and(|it| it.is_file() && it.len() == 0) {
+        // Some file systems have no permissions.
+        let _ = output.set_permissions(Permissions::from_mode(0o600));
+    }
 }
 
 async fn apply(admin: &Admin, change: UserChange) -> Result {

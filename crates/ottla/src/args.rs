@@ -19,6 +19,8 @@ pub struct Args {
 /// The subcommands of `ottla`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Write a configuration. With --secure, also certificates, an administrator and a profile.
+    Init(crate::init::Flags),
     /// Run the broker.
     Serve(ServeArgs),
     /// Check that the broker on this machine answers. Exits with 0 or 1, and needs no credentials.

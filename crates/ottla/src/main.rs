@@ -9,6 +9,7 @@ mod debug;
 mod gateway;
 mod glibc;
 mod health;
+mod init;
 mod log;
 mod log_levels;
 mod manual;
@@ -40,6 +41,7 @@ fn main() -> ExitCode {
         return cluster::run(command);
     }
     match Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
+        Command::Init(flags) => init::run(&flags),
         Command::Serve(args) => serve(args),
         Command::Gateway(args) => gateway::run(&args),
         Command::Health(args) => health::run(&args.into()),

@@ -43,6 +43,8 @@ enum UserError {
     Unknown(String),
     #[error("a stopped broker has no connections: leave out --data to reach the running broker")]
     NotRunning,
+    #[error("--client-config and --topic need a running broker: start it, and leave out --data")]
+    NeedsBroker,
     #[error("the system refused a resource: {0}")]
     System(#[from] io::Error),
 }
@@ -52,7 +54,7 @@ impl UserError {
     fn exit_code(&self) -> u8 {
         match self {
             Self::InUse(_) | Self::Create(..) | Self::Data(_) | Self::Store(_) => 4,
-            Self::Name | Self::Password(_) | Self::NotRunning => 2,
+            Self::Name | Self::Password(_) | Self::NotRunning | Self::NeedsBroker => 2,
             Self::Unknown(_) => 8,
             Self::Full | Self::System(_) => 1,
         }
@@ -67,7 +69,8 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
     let done = runtime.map_err(UserError::from).and_then(|runtime| {
         runtime.block_on(async {
             match command {
-                Command::Add { name } => add(name, data).await,
+                Command::Add { program, .. } if program.needs_broker() => Err(UserError::NeedsBroker),
+                Command::Add { name, .. } => add(name, data).await,
                 Command::Remove { name, .. } => remove(name, data).await,
                 Command::List => list(data).await,
                 Command::Disconnect { .. } => Err(UserError::NotRunning),

@@ -41,6 +41,8 @@
 // To follow a start, read `builder.rs`, `server.rs` and `running.rs`. The hidden items are for the binary's other commands.
 
 mod admin;
+#[doc(hidden)]
+pub mod authority;
 mod builder;
 mod certificates;
 #[doc(hidden)]
@@ -56,6 +58,8 @@ pub mod listen;
 pub mod listener_security;
 mod mqtt;
 mod parts;
+#[doc(hidden)]
+pub mod renewal;
 mod running;
 mod server;
 mod storage;

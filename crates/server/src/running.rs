@@ -33,6 +33,7 @@ use crate::{
     config::Config,
     declared_topics,
     http::{self, Http},
+    renewal,
     storage::{Opened, Wanted},
 };
 
@@ -75,6 +76,8 @@ impl Running {
             None => Arc::new(SystemRandom::open().map_err(Error::System)?),
         };
 
+        // A certificate may have expired while the broker was stopped.
+        renewal::start(&config, &clock);
         // The sockets come first, so that a port in use leaves the data untouched.
         let listeners = parts.listeners.map_or_else(|| Listeners::bind(&config, &clock), Ok)?;
         let (mqtt_listeners, mqtt): (Vec<_>, Vec<_>) = listeners.mqtt.into_iter().unzip();

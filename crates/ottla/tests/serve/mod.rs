@@ -11,6 +11,7 @@ mod mqtt_devices;
 mod ordinary_use;
 pub(crate) mod process;
 mod released_data;
+mod renewal;
 mod restore;
 mod security;
 

@@ -140,6 +140,11 @@ impl Config {
         ConfigError::new(place, format!("{name}: {fault}"))
     }
 
+    /// Where a setting was given. `None` if it has its default.
+    pub fn place(&self, name: &str) -> Option<&Place> {
+        self.places.get(name)
+    }
+
     /// Whether a flag, a variable or the file names the data directory.
     pub(crate) fn has_data(&self) -> bool {
         self.places.contains_key("data")

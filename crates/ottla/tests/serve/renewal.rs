@@ -1,0 +1,70 @@
+//! When the broker renews the certificate of `ottla init`, and when it must not.
+
+use std::{fs, os::unix::fs::MetadataExt, time::Duration};
+
+use ottla_server::{
+    authority::{Authority, BROKER_FILE, CERTIFICATE_FILE, KEY_FILE, NAMES_FILE},
+    renewal::renew_if_due,
+};
+use tempfile::TempDir;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const CREATED: Duration = Duration::from_secs(1_700_000_000);
+
+fn directory() -> TempDir {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::generate(CREATED).unwrap());
+    for (name, text) in [
+        (CERTIFICATE_FILE, authority.certificate_pem().into()),
+        (KEY_FILE, authority.key_pem()),
+        (BROKER_FILE, authority.issue(&["a.example".into(), "::1".into()], CREATED).unwrap()),
+        (NAMES_FILE, "# Names\na.example\n::1\n".into()),
+    ] {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    dir
+}
+
+/// Also checks that the file changes only with a renewal.
+#[track_caller]
+fn check(dir: &TempDir, now: Duration, expected: Result<bool, &str>) {
+    let content = || fs::read(dir.path().join(BROKER_FILE)).unwrap();
+    let before = content();
+    assert_eq!(renew_if_due(dir.path(), now), expected.map_err(String::from));
+    assert_eq!(content() != before, expected == Ok(true));
+}
+
+#[test]
+fn a_certificate_is_renewed_90_days_before_it_expires() {
+    let dir = directory();
+    fs::write(dir.path().join("broker.new"), "left by a crash").unwrap();
+    for (day, is_renewed) in [(0, false), (274, false), (276, true), (277, false), (2000, true)] {
+        check(&dir, CREATED + DAY * day, Ok(is_renewed));
+    }
+    assert_eq!(fs::metadata(dir.path().join(BROKER_FILE)).unwrap().mode() & 0o777, 0o600);
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 4);
+    // The clock was wrong, and somebody has corrected it.
+    check(&dir, CREATED, Ok(true));
+}
+
+#[test]
+fn a_new_name_gets_into_the_certificate() {
+    let dir = directory();
+    let write = |text: &str| fs::write(dir.path().join(NAMES_FILE), text).unwrap();
+    write("\u{feff}a.example\r\n\r\n 192.0.2.7 # the office\r\n");
+    check(&dir, CREATED, Ok(true));
+    check(&dir, CREATED, Ok(false));
+    write("a.example:9092");
+    check(&dir, CREATED, Err("names.txt: \"a.example:9092\" is neither a host name nor an IP address"));
+    write("# nothing");
+    check(&dir, CREATED, Err("names.txt has no names"));
+}
+
+#[test]
+fn files_of_another_authority_replace_nothing() {
+    let (dir, other, late) = (directory(), directory(), CREATED + DAY * 400);
+    let take = |name| fs::copy(other.path().join(name), dir.path().join(name)).unwrap();
+    take(KEY_FILE);
+    check(&dir, late, Err("ca.key and ca.crt are not from the same run of `ottla init`"));
+    take(BROKER_FILE);
+    check(&dir, late, Ok(false));
+}
