@@ -78,7 +78,10 @@ impl Ordered {
 pub(super) async fn ordered(store: &dyn Storage, user: &mut User) {
     let rows = create_ordered(store.topics(), 20, 21).await.unwrap();
     for (numbers, taken) in [((20, 22), 20), ((22, 21), 21), ((21, 20), 21)] {
-        let refused = create_ordered(store.topics(), numbers.0, numbers.1).await.unwrap_err();
+        // A broker never uses an id twice.
+        let [ordered, view] = [(numbers.0, 30), (numbers.1, 31)]
+            .map(|(name, id)| NewTopic { name: topic(name, 1).name, ..topic(id, 1) });
+        let refused = store.topics().create_ordered(ordered, view).await.unwrap_err();
         assert!(
             matches!(&refused, CreateTopicError::Exists(name) if *name == topic(taken, 1).name),
             "{refused}"
