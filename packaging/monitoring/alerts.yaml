@@ -9,6 +9,12 @@ groups:
         annotations:
           summary: The broker does not answer scrapes.
           description: Check the process, its log, and the scraper's password.
+      - alert: OttlaCertificateExpires
+        expr: ottla_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of a listener expires within 21 days.
+          description: Replace the file of `ssl.keystore.location`.
       - alert: OttlaDiskFull
         expr: ottla_disk_full == 1
         labels: { severity: critical }

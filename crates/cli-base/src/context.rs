@@ -1,8 +1,8 @@
 //! The options that all commands have, and the cluster and output that they select.
 
-use std::{cell::Cell, collections::BTreeMap, env, path::PathBuf, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, env, path::PathBuf, sync::Arc, time::Duration};
 
-use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config};
+use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config, tls_extension};
 use tokio::net::TcpStream;
 
 use crate::{
@@ -10,6 +10,7 @@ use crate::{
     position, profile, profile_file,
     table::{Format, Table},
     terminal::{self, quoted},
+    tls::{OF_STORES, Stores},
 };
 
 const BOOTSTRAP: &str = "bootstrap.servers";
@@ -141,8 +142,10 @@ impl Context {
         let ours = [("client.id", "ottla"), (TIMEOUT, &timeout)];
         let users = self.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
         let users = users.filter(|(name, _)| !OF_REGISTRY.iter().any(|prefix| name.starts_with(prefix)));
+        let users = users.filter(|(name, _)| !OF_STORES.contains(name));
         let all = ours.into_iter().chain(defaults.iter().copied()).chain(users);
-        Ok(Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?)
+        let config = Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?;
+        Ok(tls_extension::extend(config, Arc::new(Stores::of(self))))
     }
 
     /// Like [`Context::client`], and waits for a broker. It fails early if nothing listens, unless the user has set a

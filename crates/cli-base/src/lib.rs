@@ -20,4 +20,5 @@ pub mod profile_file;
 pub mod table;
 pub mod terminal;
 pub mod text;
+mod tls;
 pub use ottla_text::properties;

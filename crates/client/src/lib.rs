@@ -81,6 +81,9 @@ pub use kafka::{Kafka, KafkaBuilder};
 pub use metrics::Metrics;
 #[doc(hidden)]
 pub use net::link;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use net::tls::extension as tls_extension;
 pub use producer::{Producer, Record, TransactionalProducer};
 
 pub use error::{Error, ErrorKind, Written};

@@ -9,7 +9,10 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
-use ottla_engine::rules::{NameRules, distinguished_name};
+use ottla_engine::{
+    metrics::ListenerCertificate,
+    rules::{NameRules, distinguished_name},
+};
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use tokio::{
@@ -26,13 +29,14 @@ const READ_BYTES: usize = 64 << 10;
 /// The TLS of a listener. Its configuration can be replaced while clients are connected; new connections use it.
 pub struct Tls {
     config: RwLock<Arc<ServerConfig>>,
+    certificate: RwLock<Option<ListenerCertificate>>,
     names: NameRules,
 }
 
 impl Tls {
     /// TLS with this configuration. `names` turns the names in certificates of clients into names of users.
     pub fn new(config: Arc<ServerConfig>, names: NameRules) -> Self {
-        Self { config: RwLock::new(config), names }
+        Self { config: RwLock::new(config), certificate: RwLock::default(), names }
     }
 
     /// Replaces the configuration, for example after a certificate was renewed.
@@ -43,6 +47,16 @@ impl Tls {
     /// The current configuration.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.config.read().clone()
+    }
+
+    /// Records when the current certificate expires.
+    pub fn set_certificate(&self, certificate: Option<ListenerCertificate>) {
+        *self.certificate.write() = certificate;
+    }
+
+    /// When the current certificate expires.
+    pub fn certificate(&self) -> Option<ListenerCertificate> {
+        self.certificate.read().clone()
     }
 
     /// Does the handshake. Returns the stream, and the user if the client has a certificate.
@@ -80,9 +94,13 @@ pub enum HandshakeError {
 
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
-        use rustls::{Error, InvalidMessage};
+        use rustls::{CertificateError, Error, InvalidMessage};
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => Self::NoTls,
+            // rustls would print the reason in its form for debugging.
+            Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
+                Self::Refused(format!("invalid peer certificate: {why}"))
+            }
             Some(_) => Self::Refused(error.to_string()),
             None => Self::Io(error),
         }

@@ -14,7 +14,7 @@ use ottla_cli::{
     properties, terminal,
     text::{self, Fallback},
 };
-use ottla_outbound::{HttpClient, RootCertStore, trusted};
+use ottla_outbound::{HttpClient, RootCertStore, trusted_with_password};
 use ottla_server::{
     config::{self, Flags, Machine},
     http,
@@ -46,8 +46,12 @@ fn request(args: MemoryArgs) -> Result<Value> {
     let has_tls = given.get("security.protocol").is_some_and(|it| it.trim().to_uppercase().ends_with("SSL"));
     let url = url(args, if has_tls { "https" } else { "http" })?;
     let ca_file = given.get("ssl.ca.location").or(given.get("ssl.truststore.location")).map(Path::new);
-    let roots =
-        if url.to_lowercase().starts_with("https:") { trusted(ca_file)? } else { RootCertStore::empty() };
+    let ca_password = given.get("ssl.truststore.password").map(String::as_str);
+    let roots = if url.to_lowercase().starts_with("https:") {
+        trusted_with_password(ca_file, ca_password)?
+    } else {
+        RootCertStore::empty()
+    };
     let login = given.get("sasl.username").zip(given.get("sasl.password"));
     let login = login.map(|(user, password)| format!("{user}:{password}").into_bytes());
     let client = HttpClient::new(roots, TIMEOUT, REPORT_BYTES_MAX);

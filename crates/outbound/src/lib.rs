@@ -2,18 +2,30 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `pem` | reads certificates and keys, also those of the broker's listeners |
+//! | `keystore`, `pem` | read certificates and keys, also those of the broker's listeners |
+//! | `certificate`, `expiry` | the fields of a certificate, and the warning before it expires |
+//! | `verify` | verifies the certificates of Kafka's brokers and clients |
+//! | `presented` | reads the certificates of a server for a report |
 //! | `tls` | the trusted authorities, and the TLS configuration of a client |
 //! | `http` | HTTP requests for small documents |
 //!
 //! Kafka connections are not here. `ottla-client` is published, so it cannot depend on this crate.
 
+mod certificate;
+mod expiry;
 mod http;
+mod keystore;
 mod pem;
+mod presented;
 mod tls;
+mod verify;
 
+pub use expiry::Expiry;
 pub use http::{HttpClient, HttpError, Response};
 pub use hyper::Uri;
+pub use keystore::{Keystore, KeystoreError, Passwords};
 pub use pem::{Pem, PemError};
+pub use presented::presented_certificates;
 pub use rustls::RootCertStore;
-pub use tls::{TrustError, tls_builder, tls_config, trusted};
+pub use tls::{TrustError, tls_builder, tls_config, trusted, trusted_with_password};
+pub use verify::{ClientVerifier, ServerVerifier};

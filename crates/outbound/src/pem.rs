@@ -13,6 +13,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use thiserror::Error;
 
 const FILE_MIB_MAX: u64 = 16;
+/// The start of a key that is encrypted as in RFC 1423.
+const ENCRYPTED: &str = "Proc-Type:4,ENCRYPTED";
 
 /// PEM text.
 #[derive(PartialEq)]
@@ -25,7 +27,7 @@ pub enum PemError {
     Unreadable(#[from] io::Error),
     #[error("it is larger than {FILE_MIB_MAX} MiB")]
     TooLarge,
-    #[error("it is not PEM text; docs/migrate/security-from-kafka.md shows how to convert JKS and PKCS #12")]
+    #[error("it is not PEM text")]
     NotText,
     #[error("the PEM text is damaged or incomplete")]
     Damaged,
@@ -39,11 +41,10 @@ pub enum PemError {
 
 impl Pem {
     pub fn read(path: &Path) -> Result<Self, PemError> {
-        let mut bytes = Vec::new();
-        File::open(path)?.take((FILE_MIB_MAX << 20) + 1).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > FILE_MIB_MAX << 20 {
-            return Err(PemError::TooLarge);
-        }
+        Self::from_bytes(read_file(path)?)
+    }
+
+    pub(crate) fn from_bytes(bytes: Vec<u8>) -> Result<Self, PemError> {
         Ok(Self::new(&decode(bytes, Fallback::Latin1).map_err(|_| PemError::NotText)?))
     }
 
@@ -59,7 +60,10 @@ impl Pem {
 
     /// All certificates, and at least one. A damaged section is an error.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemError> {
-        match CertificateDer::pem_slice_iter(self.0.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        // The headers of an encrypted key are not Base64.
+        let readable =
+            String::from_iter(self.0.split_inclusive('\n').filter(|it| !it.starts_with(ENCRYPTED)));
+        match CertificateDer::pem_slice_iter(readable.as_bytes()).collect::<Result<Vec<_>, _>>() {
             Ok(found) if found.is_empty() => Err(PemError::NoCertificate),
             found => found.map_err(|_| PemError::Damaged),
         }
@@ -76,4 +80,20 @@ impl Pem {
         PrivateKeyDer::from_pem_slice(self.0.as_bytes())
             .map_err(|_| if self.0.contains("ENCRYPTED") { PemError::EncryptedKey } else { PemError::NoKey })
     }
+
+    /// The content of the first section with an encrypted key.
+    pub(crate) fn encrypted_key(&self) -> Option<&str> {
+        let mut pairs = self.0.lines().zip(self.0.lines().skip(1));
+        let found = pairs.find(|(marker, content)| {
+            *marker == "-----BEGIN ENCRYPTED PRIVATE KEY-----" || content.starts_with(ENCRYPTED)
+        });
+        found.map(|(_, content)| content)
+    }
+}
+
+/// The bytes of a file with keys or certificates.
+pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, PemError> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take((FILE_MIB_MAX << 20) + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_MIB_MAX << 20 { Err(PemError::TooLarge) } else { Ok(bytes) }
 }

@@ -8,13 +8,16 @@ use std::{
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, crypto::aws_lc_rs};
 use thiserror::Error;
 
-use crate::pem::{Pem, PemError};
+use crate::{
+    keystore::{Keystore, KeystoreError},
+    pem::PemError,
+};
 
 /// The reason why no authority is trusted.
 #[derive(Debug, Error)]
 pub enum TrustError {
     #[error("cannot use the CA file {}: {}", .0.display(), .1)]
-    File(PathBuf, PemError),
+    File(PathBuf, KeystoreError),
     #[error(
         "the system has no certificates of certificate authorities: install the package ca-certificates, or name a \
          file with certificates in the variable SSL_CERT_FILE"
@@ -22,15 +25,23 @@ pub enum TrustError {
     System,
 }
 
-/// The authorities in a PEM file, or else those of the system. Skips unusable certificates, but needs at least one.
+/// The authorities in a file, or else those of the system. Skips unusable certificates, but needs at least one.
 pub fn trusted(file: Option<&Path>) -> Result<RootCertStore, TrustError> {
+    trusted_with_password(file, None)
+}
+
+/// The same for a file that may be a truststore with a password.
+pub fn trusted_with_password(
+    file: Option<&Path>,
+    password: Option<&str>,
+) -> Result<RootCertStore, TrustError> {
     let fault = |error| file.map_or(TrustError::System, |file| TrustError::File(file.into(), error));
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(match file {
-        Some(file) => Pem::read(file).and_then(|pem| pem.intact_certificates()).map_err(fault)?,
+        Some(file) => Keystore::read(file).and_then(|it| it.intact_trusted(password)).map_err(fault)?,
         None => rustls_native_certs::load_native_certs().certs,
     });
-    if roots.is_empty() { Err(fault(PemError::NoCertificate)) } else { Ok(roots) }
+    if roots.is_empty() { Err(fault(PemError::NoCertificate.into())) } else { Ok(roots) }
 }
 
 /// The configuration of a client that trusts these authorities, and has no certificate.

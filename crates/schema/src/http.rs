@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_outbound::{HttpClient, HttpError, Response, RootCertStore, Uri, trusted};
+use ottla_outbound::{HttpClient, HttpError, Response, RootCertStore, Uri, trusted_with_password};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -36,9 +36,8 @@ impl Http {
             return Err(Error::registry("the schema registry's user has no password; write USER:PASSWORD"));
         }
         let roots = match url.starts_with("https:") {
-            true => {
-                trusted(options.ca_file.as_deref()).map_err(|error| Error::registry(error.to_string()))?
-            }
+            true => trusted_with_password(options.ca_file.as_deref(), options.ca_password.as_deref())
+                .map_err(|error| Error::registry(error.to_string()))?,
             false => RootCertStore::empty(),
         };
         Ok(Self { url, user_info, client: HttpClient::new(roots, TIMEOUT, RESPONSE_BYTES_MAX) })

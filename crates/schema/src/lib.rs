@@ -40,8 +40,10 @@ use crate::{cache::Cache, error::Invalid, http::Http, json::Json, sources::Sourc
 pub struct Options {
     /// `user:password` for basic authentication. It takes precedence over a user in the URL.
     pub user_info: Option<String>,
-    /// A PEM file with the certificate authorities to trust instead of the system's.
+    /// A file with the certificate authorities to trust instead of the system's: PEM, JKS or PKCS #12.
     pub ca_file: Option<PathBuf>,
+    /// The password of that file.
+    pub ca_password: Option<String>,
 }
 
 /// A client of one schema registry, with a cache of its schemas.

@@ -3,12 +3,13 @@
 use std::{fmt, sync::Arc};
 
 use ottla_engine::settings::{BrokerSettings, Value};
-use ottla_outbound::{Pem, PemError};
+use ottla_outbound::{ClientVerifier, Expiry, Keystore, KeystoreError, Passwords, PemError};
 use rustls::{
-    RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
+    ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::{CryptoProvider, aws_lc_rs::default_provider},
-    pki_types::{CertificateDer, PrivateKeyDer},
+    pki_types::PrivateKeyDer,
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
+    sign::SingleCertAndKey,
     version::{TLS12, TLS13},
 };
 
@@ -33,79 +34,89 @@ impl Fault {
 /// The key and the certificates of a listener, as they were at one moment.
 #[derive(PartialEq)]
 pub struct Certificates {
-    key: GivenPem,
-    chain: GivenPem,
+    key: GivenStore,
+    chain: GivenStore,
     /// `None` if the listener does not ask clients for certificates.
-    authorities: Option<GivenPem>,
+    authorities: Option<GivenStore>,
 }
 
-/// PEM text, with the setting that gave it.
+/// What a listener presents to its clients.
+#[derive(Debug)]
+pub struct Presented {
+    pub config: Arc<ServerConfig>,
+    /// The earliest expiry in its chain, with the subject of that certificate.
+    pub expiry: Option<(Expiry, String)>,
+}
+
+/// The content of a file or a text, with the setting that gave it.
 #[derive(PartialEq)]
-struct GivenPem {
+struct GivenStore {
     setting: &'static str,
-    pem: Pem,
+    store: Keystore,
 }
 
 impl Certificates {
     /// Reads the files that the settings name.
     ///
     /// # Errors
-    /// If a setting is missing, or a file cannot be read as text.
+    /// If a setting is missing, or a file cannot be read.
     pub fn read(settings: &BrokerSettings) -> Result<Self, Fault> {
         let no_key = || {
             Fault::new(
                 KEYSTORE,
-                "a listener with TLS needs the file with the broker's key and certificates, in PEM",
+                "a listener with TLS needs the file with the broker's key and certificates, in PEM, JKS or PKCS #12",
             )
         };
         let authorities = || {
             let missing =
                 "ssl.client.auth needs the file with the authorities that sign clients' certificates";
-            GivenPem::read(settings, &["ssl.truststore.certificates", TRUSTSTORE])?
+            GivenStore::read(settings, &["ssl.truststore.certificates", TRUSTSTORE])?
                 .ok_or_else(|| Fault::new(TRUSTSTORE, missing))
         };
         Ok(Self {
-            key: GivenPem::read(settings, &["ssl.keystore.key", "ssl.key.location", KEYSTORE])?
+            key: GivenStore::read(settings, &["ssl.keystore.key", "ssl.key.location", KEYSTORE])?
                 .ok_or_else(no_key)?,
-            chain: GivenPem::read(settings, &["ssl.keystore.certificate.chain", KEYSTORE])?
+            chain: GivenStore::read(settings, &["ssl.keystore.certificate.chain", KEYSTORE])?
                 .ok_or_else(no_key)?,
             authorities: (settings.client_certificates != "none").then(authorities).transpose()?,
         })
     }
 
-    /// The configuration for rustls.
+    /// Decrypts the files, and builds the configuration for rustls.
     ///
     /// # Errors
     /// If the key or a certificate is invalid, or if the settings leave no version or no cipher suite.
-    pub fn server_config(&self, settings: &BrokerSettings) -> Result<Arc<ServerConfig>, Fault> {
-        let (key, chain) = (self.key.private_key()?, self.chain.certificates()?);
+    pub fn open(&self, settings: &BrokerSettings) -> Result<Presented, Fault> {
+        let password = |name| settings.given(name).map(ToString::to_string).filter(|it| !it.is_empty());
+        let (of_store, of_key) = (password("ssl.keystore.password"), password("ssl.key.password"));
+        let key = self.key.private_key(Passwords { store: of_store.as_deref(), key: of_key.as_deref() })?;
+        let certified = self.chain.store.certify(&key, of_store.as_deref()).map_err(|error| match error {
+            KeystoreError::NoMatch | KeystoreError::UnusableKey => self.key.fault(error),
+            error => self.chain.fault(error),
+        })?;
+        let expiry = Expiry::of(&certified.cert);
         let provider = Arc::new(provider(settings)?);
         let verifier = match &self.authorities {
-            Some(authorities) => {
-                authorities.verifier(settings.client_certificates == "requested", provider.clone())?
-            }
+            Some(authorities) => authorities.verifier(
+                password("ssl.truststore.password").as_deref(),
+                settings.client_certificates != "requested",
+            )?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
-        let config = ServerConfig::builder_with_provider(provider)
+        let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&versions(settings)?)
             .map_err(|_| Fault::new(SUITES, format!("none of them belongs to a version in {PROTOCOLS}")))?
             .with_client_cert_verifier(verifier)
-            .with_single_cert(chain, key);
-        let mut config = config.map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => {
-                self.key.fault("the private key does not belong to the first certificate")
-            }
-            error => self.chain.fault(error),
-        })?;
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
         if self.authorities.is_some() {
             // A resumed session would skip the check of the client's certificate, which may have expired.
             (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
         }
-        Ok(Arc::new(config))
+        Ok(Presented { config: Arc::new(config), expiry })
     }
 }
 
-impl GivenPem {
+impl GivenStore {
     /// Reads the first of these settings that is not empty. Secret settings contain the text, and the others a path.
     fn read(settings: &BrokerSettings, names: &[&'static str]) -> Result<Option<Self>, Fault> {
         let given = |name: &&'static str| {
@@ -114,43 +125,34 @@ impl GivenPem {
         let Some((setting, value)) = names.iter().find_map(given) else {
             return Ok(None);
         };
-        let pem = match value {
-            Value::Text(path) => Pem::read(path.as_ref())
+        let store = match value {
+            Value::Text(path) => Keystore::read(path.as_ref())
                 .map_err(|error| Fault::new(setting, format!("cannot read {path}: {error}")))?,
-            text => Pem::new(&text.to_string()),
+            text => Keystore::from_text(&text.to_string()),
         };
-        Ok(Some(Self { setting, pem }))
+        Ok(Some(Self { setting, store }))
     }
 
     fn fault(&self, why: impl fmt::Display) -> Fault {
         Fault::new(self.setting, why)
     }
 
-    fn private_key(&self) -> Result<PrivateKeyDer<'static>, Fault> {
-        self.pem.private_key().map_err(|error| match error {
-            PemError::NoKey => {
+    fn private_key(&self, passwords: Passwords<'_>) -> Result<PrivateKeyDer<'static>, Fault> {
+        self.store.private_key(passwords).map_err(|error| match error {
+            KeystoreError::Pem(PemError::NoKey) => {
                 self.fault(format!("{error}; if it has a file of its own, set ssl.key.location"))
             }
             error => self.fault(error),
         })
     }
 
-    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Fault> {
-        self.pem.certificates().map_err(|error| self.fault(error))
-    }
-
     fn verifier(
         &self,
-        is_optional: bool,
-        provider: Arc<CryptoProvider>,
+        password: Option<&str>,
+        is_required: bool,
     ) -> Result<Arc<dyn ClientCertVerifier>, Fault> {
-        let mut roots = RootCertStore::empty();
-        for authority in self.certificates()? {
-            roots.add(authority).map_err(|error| self.fault(error))?;
-        }
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-        let verifier = if is_optional { verifier.allow_unauthenticated() } else { verifier };
-        verifier.build().map_err(|error| self.fault(error))
+        let trusted = self.store.trusted(password).map_err(|error| self.fault(error))?;
+        Ok(Arc::new(ClientVerifier::new(trusted, is_required).map_err(|error| self.fault(error))?))
     }
 }
 
@@ -201,7 +203,7 @@ mod tests {
             settings.apply(name, value).unwrap();
         }
         assert!(!format!("{settings:?}").contains("PRIVATE"));
-        Certificates::read(&settings)?.server_config(&settings)
+        Ok(Certificates::read(&settings)?.open(&settings)?.config)
     }
 
     #[test]
@@ -224,10 +226,10 @@ mod tests {
     #[test]
     fn errors_name_the_cause() {
         let (pem, other) = (Authority::new().sign("a"), Authority::new().sign("b"));
-        let encrypted = pem.replace("PRIVATE", "ENCRYPTED PRIVATE");
+        let encrypted = include_bytes!("../../outbound/tests/stores/key-pkcs8.pem");
         for (file, more, cause) in [
-            (&b"\xfe\xed\xfe\xed\0\0\0\x02"[..], None, "convert JKS"),
-            (encrypted.as_bytes(), None, "has a password"),
+            (&b"\xfe\xed\xfe\xed\0\0\0\x02"[..], None, "keystore is damaged"),
+            (&encrypted[..], None, "set ssl.key.password"),
             (&pem.as_bytes()[..pem.len() - 40], None, "no private key"),
             (pem.as_bytes(), Some(("ssl.keystore.key", &*other)), "does not belong"),
             (pem.as_bytes(), Some((PROTOCOLS, "TLSv1.1")), "TLSv1.2 or TLSv1.3"),

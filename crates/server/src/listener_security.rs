@@ -2,20 +2,24 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_engine::{rules::NameRules, settings::BrokerSettings};
+use ottla_engine::{metrics::ListenerCertificate, rules::NameRules, settings::BrokerSettings};
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_network::Tls;
+use ottla_outbound::Expiry;
 use ottla_storage::Clock;
+use rustls::pki_types::UnixTime;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
-    certificates::{Certificates, Fault},
+    certificates::{Certificates, Fault, Presented},
     config::{Config, ConfigError, Listener},
     tokens,
 };
 
 /// How often the files of certificates are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// How often the log repeats that a certificate expires.
+const WARNING_INTERVAL_SECONDS: i64 = 24 * 60 * 60;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
@@ -119,30 +123,74 @@ pub fn start_tls(listener: &str, settings: &BrokerSettings) -> Result<Arc<Tls>, 
     let rules = NameRules::parse(&settings.certificate_rules)
         .map_err(|error| Fault::new("ssl.principal.mapping.rules", error))?;
     let certificates = Certificates::read(settings)?;
-    let tls = Arc::new(Tls::new(certificates.server_config(settings)?, rules));
+    let Presented { config, expiry } = certificates.open(settings)?;
+    let tls = Arc::new(Tls::new(config, rules));
+    note_expiry(listener, &tls, expiry);
     tokio::spawn(renew(listener.to_owned(), Arc::new(settings.clone()), certificates, tls.clone()));
     Ok(tls)
 }
 
-/// Replaces the certificates of a listener whenever their files change.
+/// Replaces the certificates of a listener whenever their files change, and warns before they expire.
 async fn renew(listener: String, settings: Arc<BrokerSettings>, first: Certificates, tls: Arc<Tls>) {
     let mut before = Ok(first);
+    let mut warned = None;
     loop {
+        warn_of_expiry(&tls, &mut warned);
         sleep(CHECK_INTERVAL).await;
         let same_settings = settings.clone();
-        let Ok(now) = spawn_blocking(move || Certificates::read(&same_settings)).await else { return };
-        if now == before {
-            continue;
-        }
-        match now.as_ref().map_err(Fault::clone).and_then(|now| now.server_config(&settings)) {
-            Ok(config) => {
+        // Decrypting a keystore takes too long for this thread.
+        let check = move || {
+            let now = Certificates::read(&same_settings);
+            let open = || now.as_ref().map_err(Fault::clone).and_then(|now| now.open(&same_settings));
+            let changed = (now != before).then(open);
+            (now, changed)
+        };
+        let Ok((now, changed)) = spawn_blocking(check).await else { return };
+        before = now;
+        match changed {
+            None => {}
+            Some(Ok(Presented { config, expiry })) => {
                 tls.replace(config);
+                note_expiry(&listener, &tls, expiry);
                 tracing::info!("listener {listener}: new connections use the new certificates");
             }
-            Err(Fault { setting, why }) => {
+            Some(Err(Fault { setting, why })) => {
                 tracing::warn!("listener {listener} keeps its certificates: {setting}: {why}")
             }
         }
-        before = now;
     }
+}
+
+fn note_expiry(listener: &str, tls: &Tls, expiry: Option<(Expiry, String)>) {
+    tls.set_certificate(expiry.map(|(Expiry(expiry_seconds), subject)| ListenerCertificate {
+        listener: listener.into(),
+        subject,
+        expiry_seconds,
+    }));
+}
+
+/// Logs once a day while the expiry is near or past, and at the moment of the expiry. `warned` has the expiry and the
+/// day of the last line.
+fn warn_of_expiry(tls: &Tls, warned: &mut Option<(Expiry, i64)>) {
+    let Some(ListenerCertificate { listener, subject, expiry_seconds }) = tls.certificate() else { return };
+    // TLS judges certificates by the clock of the system, not by the broker's `Clock`.
+    let (expiry, now) = (Expiry(expiry_seconds), UnixTime::now().as_secs().cast_signed());
+    let day = (expiry_seconds - now).div_euclid(WARNING_INTERVAL_SECONDS);
+    if expiry.is_near(now) && warned.replace((expiry, day)) != Some((expiry, day)) {
+        tracing::warn!(
+            "listener {listener}: the certificate {subject} {}. Clients refuse an expired certificate: replace the \
+             file of ssl.keystore.location",
+            expiry.describe(now)
+        );
+    }
+}
+
+/// Lists the certificates of these listeners for the metrics, each listener once.
+pub(crate) fn certificates(all: Vec<Arc<Tls>>) -> Box<dyn Fn() -> Vec<ListenerCertificate> + Send + Sync> {
+    Box::new(move || {
+        let mut found = Vec::from_iter(all.iter().filter_map(|tls| tls.certificate()));
+        found.sort_by(|a, b| (&a.listener, a.expiry_seconds).cmp(&(&b.listener, b.expiry_seconds)));
+        found.dedup_by(|a, b| a.listener == b.listener);
+        found
+    })
 }

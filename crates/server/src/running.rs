@@ -101,6 +101,11 @@ impl Running {
         let storage = Arc::<dyn Storage>::from(storage);
         (self.storage, self.cluster_thread) = (Some(storage.clone()), thread);
         let broker = start_engine(&mut config, storage, clock, random).await?;
+        let tls = kafka.iter().map(|it| &it.1.tls).chain(mqtt_listeners.iter().map(|it| &it.tls));
+        let _ = broker
+            .metrics()
+            .certificates
+            .set(crate::listener_security::certificates(tls.flatten().cloned().collect()));
         parts.log_levels.into_iter().for_each(|levels| broker.set_log_levels(levels));
         // With authentication, the broker denies everything that no permission allows. Groups must know that when they load.
         if authenticates {

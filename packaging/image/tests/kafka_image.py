@@ -145,7 +145,6 @@ def test_refusals(host: Host) -> None:
         ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093,2@b:9093", "several nodes"),
         ("KAFKA_PROCESS_ROLES=controller", "needs other nodes"),
         ("KAFKA_LOG_DIRS=/var/lib/kafka/data", "Apache Kafka's files"),
-        ("KAFKA_SSL_KEYSTORE_FILENAME=broker.jks", "in PEM"),
         ("KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN", "concerns security"),
         ("KAFKA_CFG_LISTENERS=SSL://:9093", "concerns security"),
         ("KAFKA_CFG_AUTHORIZER_CLASS_NAME=a", "concerns security"),

@@ -46,6 +46,7 @@ impl<'a> Decoder<'a> {
                 .map(Into::into),
             ca_file: property(["schema.registry.ssl.ca.location", "schema.registry.ssl.truststore.location"])
                 .map(Into::into),
+            ca_password: context.property("schema.registry.ssl.truststore.password").map(Into::into),
         };
         let url = flags.schema_registry.as_deref().or(context.property("schema.registry.url"));
         // Java's clients take a list.

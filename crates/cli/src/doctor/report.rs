@@ -50,6 +50,9 @@ pub struct Check {
     notes: Vec<String>,
     skipped: Vec<String>,
     findings: Vec<Finding>,
+    /// Whether its warnings are about the future, and so leave the exit code at 0.
+    #[serde(skip)]
+    warns_early: bool,
 }
 
 /// All checks.
@@ -85,12 +88,18 @@ impl Check {
             notes: Vec::new(),
             skipped: Vec::new(),
             findings: Vec::new(),
+            warns_early: false,
         }
     }
 
     /// A check that did not run at all.
     pub fn skipped(name: &'static str, reason: impl Into<String>) -> Self {
         Self { status: Status::Skipped, ..Self::new(name, reason) }
+    }
+
+    /// The same check, whose warnings do not change the exit code.
+    pub fn with_early_warnings(self) -> Self {
+        Self { warns_early: true, ..self }
     }
 
     /// Records why parts of the check did not run.
@@ -154,9 +163,11 @@ impl Report {
         Self::new(self.checks.into_iter().chain(more).collect())
     }
 
-    /// Whether there is a warning or a problem.
+    /// Whether there is a problem, or a warning about the present.
     pub fn needs_attention(&self) -> bool {
-        self.status >= Status::Warning
+        self.checks
+            .iter()
+            .any(|it| it.status == Status::Problem || (it.status == Status::Warning && !it.warns_early))
     }
 
     /// The escaped text to print.

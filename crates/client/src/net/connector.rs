@@ -48,7 +48,7 @@ impl Connector {
         Ok(Self {
             dialer: config.dialer.clone(),
             #[cfg(feature = "tls")]
-            tls: tls.map(Encryptor::new).transpose()?,
+            tls: tls.map(|tls| Encryptor::new(tls, config.tls_extension.clone())).transpose()?,
             sasl: sasl.map(Authenticator::new).transpose()?,
         })
     }

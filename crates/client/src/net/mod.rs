@@ -25,6 +25,6 @@ pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
 #[cfg(feature = "tls")]
-mod tls;
+pub(crate) mod tls;
 pub(crate) mod versions;
 pub(crate) mod wire;

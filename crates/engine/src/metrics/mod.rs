@@ -40,6 +40,8 @@ pub struct Metrics {
     pub mqtt: Arc<MqttMetrics>,
     /// Measures the memory of the protocol adapter.
     pub adapter_memory: OnceLock<Box<dyn Fn() -> AdapterMemory + Send + Sync>>,
+    /// Lists the current certificate of each listener with TLS.
+    pub certificates: OnceLock<Box<dyn Fn() -> Vec<ListenerCertificate> + Send + Sync>>,
     /// How many clients wait until the storage has room for their records.
     pub(crate) waiting_for_storage: AtomicUsize,
     threads: Mutex<Vec<Arc<Mutex<RequestCounts>>>>,
@@ -56,7 +58,21 @@ pub struct AdapterMemory {
     pub fetch_sessions: usize,
 }
 
+/// The certificate in a listener's chain that expires first.
+#[derive(Clone, Debug)]
+pub struct ListenerCertificate {
+    pub listener: String,
+    pub subject: String,
+    /// The last second in which it is valid, since 1970.
+    pub expiry_seconds: i64,
+}
+
 impl Metrics {
+    /// The current certificate of each listener with TLS.
+    pub fn listener_certificates(&self) -> Vec<ListenerCertificate> {
+        self.certificates.get().map(|list| list()).unwrap_or_default()
+    }
+
     /// New counters for one thread.
     pub fn add_thread(&self) -> Arc<Mutex<RequestCounts>> {
         let counts = Arc::<Mutex<RequestCounts>>::default();

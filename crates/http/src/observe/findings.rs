@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
 use ottla_engine::{rules::ResourceKind, settings::Durability};
+use ottla_outbound::Expiry;
 use ottla_storage::BucketMetrics;
 use serde_json::{Value, json};
 
@@ -34,6 +35,7 @@ pub(super) fn report(
         Some(bucket) => findings.bucket(bucket),
         None => findings.disk(facts),
     }
+    findings.certificates(facts);
     findings.compaction(facts);
     findings.limits(facts, history);
     findings.transactions(facts);
@@ -42,6 +44,7 @@ pub(super) fn report(
     }
     findings.full_windows(facts);
     findings.notes(facts, history);
+    findings.items.sort_by_key(|it| it["severity"] != "error");
     Reply::json(&json!({ "items": findings.items }))
 }
 
@@ -81,6 +84,31 @@ impl Findings<'_> {
         } else if bucket.runs > bucket.runs_max / 10 * 9 {
             let detail = "Producers wait when its index is full. Look for a slow bucket, or restart the broker with a larger budget.";
             self.add("warning", "Merging does not keep up", detail, command());
+        }
+    }
+
+    fn certificates(&mut self, facts: &Facts<'_>) {
+        let now = facts.now.0 / 1000;
+        for certificate in facts.gauges.counters.listener_certificates() {
+            let expiry = Expiry(certificate.expiry_seconds);
+            let (severity, state, effect) = match expiry.has_passed(now) {
+                true => ("error", "has expired", "Clients refuse to connect."),
+                false if expiry.is_near(now) => {
+                    ("warning", "expires soon", "Clients will then refuse to connect.")
+                }
+                false => continue,
+            };
+            let detail = format!(
+                "{} {}. {effect} Replace the file of ssl.keystore.location; the broker needs no restart.",
+                certificate.subject,
+                expiry.describe(now)
+            );
+            self.add(
+                severity,
+                &format!("The certificate of listener {} {state}", certificate.listener),
+                &detail,
+                None,
+            );
         }
     }
 

@@ -92,6 +92,13 @@ fn clients(out: &mut Exposition, facts: &Facts<'_>) {
         .value(&counters.failed_logins.get());
     out.counter("ottla_memory_long_waits_total", "Waits of clients for memory that took more than 5 s.")
         .value(&(counters.long_memory_waits.get() + facts.gauges.storage.long_memory_waits));
+    out.gauge(
+        "ottla_certificate_expiry_timestamp_seconds",
+        "When the certificate of a listener with TLS expires, in seconds since 1970.",
+    );
+    for certificate in counters.listener_certificates() {
+        out.sample(&[("listener", &certificate.listener)], &certificate.expiry_seconds);
+    }
 }
 
 fn mqtt(out: &mut Exposition, mqtt: &MqttMetrics) {

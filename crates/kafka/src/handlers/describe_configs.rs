@@ -144,6 +144,7 @@ fn look_up(
         }
         ConfigResource::Broker(Brokers::This) => {
             let mut all: Vec<_> = describe_broker(&settings).chain(describe_location(context)).collect();
+            all.extend(describe_certificates(context));
             all.sort_by_key(|setting| setting.name);
             entries(&mut all.into_iter())
         }
@@ -185,11 +186,27 @@ fn describe_location(context: &Context) -> [Described; 4] {
         ("listeners", Kind::List, local, "The address at which the broker accepted this connection."),
         ("log.dirs", Kind::List, dir, "The data directory."),
     ];
-    rows.map(|(name, kind, value, documentation)| {
-        let source = Source::StaticBrokerConfig;
-        let synonyms = vec![Synonym { name, value: value.clone(), source }];
-        Described { name, value, source, read_only: true, sensitive: false, kind, documentation, synonyms }
-    })
+    rows.map(|(name, kind, value, documentation)| read_only(name, kind, value, documentation))
+}
+
+/// When the certificates of all listeners expire. `ottla doctor` reads this, because it may use a listener without TLS.
+fn describe_certificates(context: &Context) -> Option<Described> {
+    let all = context.broker().metrics().listener_certificates();
+    let all = Vec::from_iter(all.iter().map(|it| format!("{}:{}", it.listener, it.expiry_seconds)));
+    let documentation = "Each listener with TLS, and when its certificate expires, in seconds since 1970.";
+    (!all.is_empty())
+        .then(|| read_only("ssl.certificate.expiries", Kind::List, Some(all.join(",")), documentation))
+}
+
+fn read_only(
+    name: &'static str,
+    kind: Kind,
+    value: Option<String>,
+    documentation: &'static str,
+) -> Described {
+    let source = Source::StaticBrokerConfig;
+    let synonyms = vec![Synonym { name, value: value.clone(), source }];
+    Described { name, value, source, read_only: true, sensitive: false, kind, documentation, synonyms }
 }
 
 /// A logger as a setting. Kafka has no level at which nothing is logged.

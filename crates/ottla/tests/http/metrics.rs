@@ -50,7 +50,9 @@ fn run(web: &Web, command: &str) {
 
 #[test]
 fn traffic_errors_and_lag_are_counted() {
-    let web = Web::start(&["--mqtt", "127.0.0.1:0"]);
+    // Only a broker with TLS shows the label of the certificate's metric.
+    let keystore = format!("ssl.keystore.location={}/authority-first.pem", super::certificates::STORES);
+    let web = Web::start(&["--mqtt", "127.0.0.1:0", "--listen", "SSL://127.0.0.1:0", "--set", &keystore]);
     // MQTT begins with a checkpoint.
     assert!(eventually(|| scrape(&web)["ottla_wal_commit_seconds_count"] == 1.0));
     let mut client = web.broker.client();

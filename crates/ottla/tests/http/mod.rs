@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod certificates;
 mod memory;
 mod metrics;
 mod traffic;

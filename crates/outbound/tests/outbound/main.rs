@@ -1,4 +1,6 @@
 //! The tests of outgoing connections.
 
 mod http;
+mod keystore;
 mod tls;
+mod verify;

@@ -25,7 +25,7 @@ fn errors_name_the_cause_without_the_text() {
         (&b"secret"[..], "no certificate"),
         (b"-----BEGIN CERTIFICATE-----\nsecret", "damaged or incomplete"),
         (b"-----BEGIN CERTIFICATE-----\nsecretAA\n-----END CERTIFICATE-----", "no certificate"),
-        (b"\xfe\xed\xfe\xed\0secret", "convert JKS"),
+        (b"\xfe\xed\xfe\xed\0secret", "keystore is damaged"),
         (&vec![0; (16 << 20) + 1], "larger than 16 MiB"),
     ] {
         let error = check(bytes).unwrap_err();

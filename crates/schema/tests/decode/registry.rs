@@ -38,7 +38,7 @@ fn credentials_come_from_the_options_or_the_url() {
     mock.respond(&format!("/api{ROOT}"), "200 OK", INT);
     for (in_url, option) in [("u:%2F%40", None), ("u:/@", None), ("x:y", Some("u:/@".into()))] {
         let url = format!("http://{in_url}@{}/api/", mock.address);
-        decode(&mut Registry::new(&url, Options { user_info: option, ca_file: None }).unwrap(), &[0])
+        decode(&mut Registry::new(&url, Options { user_info: option, ..Options::default() }).unwrap(), &[0])
             .unwrap();
         assert!(mock.requests().pop().unwrap().contains("Basic dTovQA==\r\n"));
     }
@@ -133,7 +133,7 @@ fn https_trusts_only_the_ca_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let trusting = |pem: &str| {
         std::fs::write(&file, pem).unwrap();
-        let options = Options { user_info: None, ca_file: Some(file.path().into()) };
+        let options = Options { ca_file: Some(file.path().into()), ..Options::default() };
         decode(&mut Registry::new(&format!("https://{}", mock.address), options)?, &[2])
     };
     assert_eq!(trusting(&own.cert.pem()).unwrap(), "1");

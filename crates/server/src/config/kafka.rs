@@ -143,13 +143,6 @@ impl File<'_> {
                     "the PEM text is incomplete: end each of its lines but the last with a backslash"
                 }
                 _ if value.is_empty() || listeners.is_controller(listener) => continue,
-                "ssl.keystore.type" | "ssl.truststore.type" if !value.eq_ignore_ascii_case("PEM") => {
-                    KEYSTORES
-                }
-                "ssl.keystore.location" | "ssl.truststore.location" if is_java_keystore(value) => KEYSTORES,
-                "ssl.key.password" => {
-                    "Ottla reads only keys without a password: write the key to a file without one, and remove this setting"
-                }
                 _ if own.ends_with("sasl.jaas.config") && value.contains("user_") => {
                     "Ottla keeps its users in the data directory: create them with ottla user add --data, and remove the setting"
                 }
@@ -193,16 +186,6 @@ impl File<'_> {
     }
 }
 
-/// Advice for users of Java's keystores.
-const KEYSTORES: &str = "Ottla reads keys and certificates in PEM: convert the file with keytool and openssl, and set the \
-                         type to PEM. docs/migrate/security-from-kafka.md shows the commands";
-
-fn is_java_keystore(path: &str) -> bool {
-    Path::new(path)
-        .extension()
-        .is_some_and(|it| ["jks", "p12", "pfx"].iter().any(|java| it.eq_ignore_ascii_case(java)))
-}
-
 /// Whether a setting is about TLS or SASL. The list of names does not have these.
 fn is_of_security(name: &str) -> bool {
     let own = of_listener(name).map_or(name, |(_, own)| own);
@@ -212,7 +195,9 @@ fn is_of_security(name: &str) -> bool {
 /// The TLS or SASL setting that a name misses by a letter or two. Ignoring such a name could leave the broker open.
 fn misspelled_security(name: &str) -> Option<&'static str> {
     let own = of_listener(name).map_or(name, |(_, own)| own);
-    let mut ours = BROKER.iter().map(|setting| setting.name).filter(|ours| is_of_security(ours));
+    // A password that is missing keeps a file closed.
+    let matters = |ours: &&str| is_of_security(ours) && !ours.ends_with(".password");
+    let mut ours = BROKER.iter().map(|setting| setting.name).filter(matters);
     ours.find(|ours| ours.len().abs_diff(own.len()) <= 2 && strsim::osa_distance(ours, own) <= 2)
 }
 
@@ -350,13 +335,6 @@ mod tests {
     #[test]
     fn security_in_an_unreadable_form_is_refused() {
         for (text, line, advice) in [
-            ("\nssl.keystore.type=JKS", 2, "ssl.keystore.type: Ottla reads keys and certificates in PEM"),
-            ("ssl.truststore.location=/a.p12", 1, "ssl.truststore.location: Ottla reads keys"),
-            (
-                "listener.name.a.ssl.key.password=x",
-                1,
-                "listener.name.a.ssl.key.password: Ottla reads only keys",
-            ),
             ("listener.name.a.plain.sasl.jaas.config=x user_a=b", 1, "create them with ottla user add"),
             ("ssl.keystore.key=\n-----BEGIN PRIVATE KEY-----\nMIGH", 2, "the PEM text is incomplete"),
             ("ssl.client.aut=required", 1, "did you mean ssl.client.auth?"),

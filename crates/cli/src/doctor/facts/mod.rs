@@ -1,5 +1,6 @@
 //! Asks the cluster. A failed request is a fact like any other, and nothing here decides what is a fault.
 
+pub mod certificates;
 pub mod network;
 pub mod probe;
 pub mod watch;
@@ -22,6 +23,7 @@ use crate::{
     group::lag::{self, GroupProgress},
     transaction::open::{self, OpenTransaction},
 };
+use certificates::Certificates;
 use network::Network;
 use probe::Probe;
 use watch::Watch;
@@ -36,6 +38,8 @@ const TOPICS_MAX: usize = 1000;
 pub struct Facts {
     /// The bootstrap and advertised addresses.
     pub network: Network,
+    /// The certificates at these addresses.
+    pub certificates: Certificates,
     /// `None` if the addresses do not lead to exactly one cluster.
     pub cluster: Option<Cluster>,
 }
@@ -90,7 +94,10 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
     context.client(&[], &[])?;
     let patience = context.property(TIMEOUT).map_or(PATIENCE, |_| context.timeout());
     let network = Network::explore(context, patience).await?;
-    let Some((description, reached)) = network.usable() else { return Ok(Facts { network, cluster: None }) };
+    let certificates = Certificates::read(&network, patience).await;
+    let Some((description, reached)) = network.usable() else {
+        return Ok(Facts { network, certificates, cluster: None });
+    };
 
     // A large cluster needs time, but the client would spend all of it on a dead broker.
     let is_all_reached = reached.len() == description.brokers.len();
@@ -141,7 +148,7 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
     if let Some(duration) = flags.watch {
         cluster.watch = Some(Watch::run(&admin, duration).await?);
     }
-    Ok(Facts { network, cluster: Some(cluster) })
+    Ok(Facts { network, certificates, cluster: Some(cluster) })
 }
 
 /// A numeric setting.

@@ -20,7 +20,7 @@ use super::{TIMEOUT, milliseconds};
 use crate::{context::Context, failure::Result, lookup};
 
 /// How many addresses are tried at once. Each has a client with a thread.
-const VISITS_MAX: usize = 32;
+pub const VISITS_MAX: usize = 32;
 
 /// The outcomes of all addresses.
 pub struct Network {

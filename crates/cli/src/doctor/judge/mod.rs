@@ -1,6 +1,7 @@
 //! Turns facts into findings. Each file starts with the faults that it can find. Nothing here does I/O.
 
 mod brokers;
+mod certificates;
 mod groups;
 mod network;
 mod topics;
@@ -20,6 +21,7 @@ pub fn all(facts: &Facts, flags: &Flags, cluster_flags: &str) -> Report {
     let ottla = Commands { cluster_flags };
     let mut checks =
         vec![network::bootstrap(&facts.network, ottla), network::advertised(&facts.network, ottla)];
+    checks.extend(certificates::expiry(facts, ottla));
     let Some(cluster) = &facts.cluster else {
         let names =
             ["versions", "controller", "disks", "leaders", "replicas", "groups", "producers"].into_iter();

@@ -17,6 +17,8 @@ pub use tls::Tls;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SecurityConfig {
     pub(crate) tls: Option<Tls>,
+    #[cfg(feature = "tls")]
+    pub(crate) tls_extension: Option<std::sync::Arc<dyn crate::tls_extension::TlsExtension>>,
     pub(crate) sasl: Option<Sasl>,
     pub(crate) dialer: Option<Dialer>,
     pub(super) properties: properties::SecurityProperties,

@@ -53,9 +53,17 @@ impl Content {
         Ok(Self { bytes: bytes.map_err(|error| format!("cannot read {name}: {error}"))?, name })
     }
 
-    /// Parses the bytes. An error of `parse` continues a sentence that begins with the source's name.
-    pub(super) fn parse<T>(&self, parse: impl FnOnce(&[u8]) -> Result<T, &'static str>) -> Result<T, String> {
-        parse(&self.bytes).map_err(|fault| format!("{} {fault}", self.name))
+    /// Parses the bytes. An error of `parse` continues a sentence that begins with the source's name. After such an error,
+    /// `other` reads the bytes if it knows their format.
+    pub(super) fn parse_or<T>(
+        &self,
+        parse: impl FnOnce(&[u8]) -> Result<T, &'static str>,
+        other: impl FnOnce(&[u8]) -> Option<Result<T, String>>,
+    ) -> Result<T, String> {
+        parse(&self.bytes).or_else(|fault| match other(&self.bytes) {
+            Some(read) => read.map_err(|fault| format!("{}: {fault}", self.name)),
+            None => Err(format!("{} {fault}", self.name)),
+        })
     }
 }
 

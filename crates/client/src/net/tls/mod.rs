@@ -1,5 +1,6 @@
 //! TLS: the handshake, and a configuration that follows its files.
 
+pub mod extension;
 mod files;
 mod pem;
 mod verifier;
@@ -7,7 +8,7 @@ mod verifier;
 use std::{fmt, io, sync::Arc};
 
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, InconsistentKeys, RootCertStore,
+    AlertDescription, CertificateError, ClientConfig, RootCertStore,
     client::Resumption,
     crypto::{CryptoProvider, aws_lc_rs::default_provider},
     pki_types::ServerName,
@@ -18,6 +19,7 @@ use tokio::{sync::Mutex, task::spawn_blocking, time::Instant};
 use tokio_rustls::TlsConnector;
 
 use self::{
+    extension::TlsExtension,
     files::{Content, Contents},
     verifier::Verifier,
 };
@@ -27,6 +29,8 @@ use crate::{
     error::{Error, ErrorKind},
     logging::FailureLog,
 };
+
+const NOT_ACCEPTED: &str = "the client does not accept the broker's certificate";
 
 /// Adds TLS to the streams of a client.
 pub(super) struct Encryptor {
@@ -38,6 +42,7 @@ pub(super) struct Encryptor {
 /// The last valid content of the files, and the configuration made from it.
 struct Loaded {
     settings: Tls,
+    extension: Option<Arc<dyn TlsExtension>>,
     contents: Contents,
     config: Arc<ClientConfig>,
     log: FailureLog,
@@ -45,12 +50,12 @@ struct Loaded {
 
 impl Encryptor {
     /// Reads the files for the first time.
-    pub(super) fn new(settings: Tls) -> Result<Self, Error> {
+    pub(super) fn new(settings: Tls, extension: Option<Arc<dyn TlsExtension>>) -> Result<Self, Error> {
         let wrong = |fault| Error::new(ErrorKind::Config, format!("cannot set up TLS: {fault}"));
         let server_name = settings.server_name.as_deref().map(server_name).transpose().map_err(wrong)?;
         let contents = Contents::read(&settings).map_err(wrong)?;
-        let config = configure(&settings, &contents).map_err(wrong)?;
-        let loaded = Loaded { settings, contents, config, log: FailureLog::default() };
+        let config = configure(&settings, &contents, extension.as_deref()).map_err(wrong)?;
+        let loaded = Loaded { settings, extension, contents, config, log: FailureLog::default() };
         Ok(Self { server_name, loaded: Arc::new(Mutex::new(loaded)) })
     }
 
@@ -102,7 +107,7 @@ impl Loaded {
     fn reload(&mut self) -> Result<(), String> {
         let contents = Contents::read(&self.settings)?;
         if contents != self.contents {
-            self.config = configure(&self.settings, &contents)?;
+            self.config = configure(&self.settings, &contents, self.extension.as_deref())?;
             self.contents = contents;
         }
         Ok(())
@@ -117,7 +122,11 @@ pub(super) fn refusal(error: &io::Error) -> Option<Error> {
         InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "no trusted authority has signed the broker's certificate (see ssl.ca.location)"
         }
-        InvalidCertificate(_) => "the client does not accept the broker's certificate",
+        // rustls would print the reason in its form for debugging.
+        InvalidCertificate(CertificateError::Other(why)) => {
+            return Some(Error::because(ErrorKind::Auth, NOT_ACCEPTED, why.clone()));
+        }
+        InvalidCertificate(_) => NOT_ACCEPTED,
         AlertReceived(AlertDescription::InternalError | AlertDescription::UserCanceled) => return None,
         AlertReceived(AlertDescription::ProtocolVersion) | PeerIncompatible(_) => {
             "client and broker have no version or cipher of TLS in common"
@@ -135,10 +144,14 @@ fn server_name(name: &str) -> Result<ServerName<'static>, String> {
     name.to_owned().try_into().map_err(|_| format!("{name:?} is not a valid server name for TLS"))
 }
 
-fn configure(settings: &Tls, contents: &Contents) -> Result<Arc<ClientConfig>, String> {
+fn configure(
+    settings: &Tls,
+    contents: &Contents,
+    extension: Option<&dyn TlsExtension>,
+) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(default_provider());
     let trusted = match &contents.authorities {
-        Some(content) => content.parse(pem::certificates)?,
+        Some(content) => content.parse_or(pem::certificates, |bytes| extension?.authorities(bytes))?,
         None => rustls_native_certs::load_native_certs().certs,
     };
     let mut roots = RootCertStore::empty();
@@ -147,11 +160,11 @@ fn configure(settings: &Tls, contents: &Contents) -> Result<Arc<ClientConfig>, S
         let place = contents.authorities.as_ref().map_or("the system", |content| &content.name);
         return Err(format!("{place} has no valid certificate of an authority (see ssl.ca.location)"));
     }
-    let verifier = Verifier {
-        roots,
-        trusted,
-        verify_name: settings.verify_server_name.unwrap_or(true),
-        algorithms: provider.signature_verification_algorithms,
+    let verify_name = settings.verify_server_name.unwrap_or(true);
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = match extension {
+        Some(extension) => extension.verifier(trusted, verify_name),
+        None => Arc::new(Verifier { roots, trusted, verify_name, algorithms }),
     };
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let builder = match settings.allow_tls12 {
@@ -159,10 +172,10 @@ fn configure(settings: &Tls, contents: &Contents) -> Result<Arc<ClientConfig>, S
         _ => builder.with_safe_default_protocol_versions(),
     };
     let builder = builder.map_err(|error| error.to_string())?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = match &contents.identity {
         Some((chain, key)) => {
-            builder.with_client_cert_resolver(Arc::new(identity(chain, key, settings, &provider)?))
+            builder.with_client_cert_resolver(Arc::new(identity(chain, key, settings, &provider, extension)?))
         }
         None => builder.with_no_client_auth(),
     };
@@ -176,19 +189,25 @@ fn identity(
     key: &Content,
     settings: &Tls,
     provider: &CryptoProvider,
+    extension: Option<&dyn TlsExtension>,
 ) -> Result<SingleCertAndKey, String> {
     let password = settings.key_password.as_ref().map(|password| password.0.as_str());
-    let signer = key.parse(|bytes| {
-        let loaded = provider.key_provider.load_private_key(pem::private_key(bytes, password)?);
-        loaded.map_err(|_| "has no valid key for RSA (2048 bits or more), ECDSA or Ed25519")
+    let der = key.parse_or(
+        |bytes| pem::private_key(bytes, password),
+        |bytes| extension?.private_key(bytes, password),
+    )?;
+    let unusable = || format!("{} has no valid key for RSA (2048 bits or more), ECDSA or Ed25519", key.name);
+    let signer = provider.key_provider.load_private_key(der).map_err(|_| unusable())?;
+    let mut certificates = chain.parse_or(pem::certificates, |bytes| extension?.chain(bytes, &*signer))?;
+    // A converted keystore often begins with the authority. A search for the public key also works in a certificate of
+    // version 1, which Java accepts and rustls cannot parse.
+    let public_key = signer.public_key().ok_or_else(unusable)?;
+    let own =
+        certificates.iter().position(|it| it.windows(public_key.len()).any(|part| *part == *public_key));
+    let own = own.ok_or_else(|| {
+        format!("the key in {} does not belong to any certificate in {}", key.name, chain.name)
     })?;
-    let certified = CertifiedKey::new(chain.parse(pem::certificates)?, signer);
-    // Other errors are left to the broker: Java accepts certificates of version 1, which rustls cannot parse.
-    if certified.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
-        return Err(format!(
-            "the key in {} does not belong to the first certificate in {}",
-            key.name, chain.name
-        ));
-    }
+    certificates[..=own].rotate_right(1);
+    let certified = CertifiedKey::new(certificates, signer);
     Ok(certified.into())
 }

@@ -11,7 +11,6 @@ const AUTHORIZERS: Valid = Valid::OneOf(&[
     "kafka.security.authorizer.AclAuthorizer",
 ]);
 const MECHANISMS: Valid = Valid::OneOf(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]);
-const PEM: Valid = Valid::OneOf(&["PEM"]);
 const ASSIGNORS: Valid = Valid::OneOf(&["uniform", "range"]);
 /// At least 1, or -1 for no limit.
 const UNLIMITED_INT: Valid = Valid::BetweenOr(1, i32::MAX as i64, -1);
@@ -400,23 +399,29 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("ssl.enabled.protocols", Kind::List, "TLSv1.2,TLSv1.3")
         .doc("The versions of TLS that clients may use. Ottla has none before TLSv1.2."),
+    Setting::new("ssl.key.password", Kind::Password, None)
+        .doc("The password of the broker's private key, if it differs from `ssl.keystore.password`."),
     Setting::new("ssl.keystore.certificate.chain", Kind::Password, None)
         .doc("The broker's certificates in PEM, instead of `ssl.keystore.location`."),
     Setting::new("ssl.keystore.key", Kind::Password, None)
         .doc("The broker's private key in PEM, instead of `ssl.keystore.location`."),
     Setting::new("ssl.keystore.location", Kind::String, None).doc(
-        "The file with the broker's private key and certificates in PEM. If the file changes, new connections use the \
-         new certificates.",
+        "The file with the broker's private key and certificates, in PEM, JKS or PKCS #12. If the file changes, new \
+         connections use the new certificates.",
     ),
-    broker("ssl.keystore.type", Kind::String, "PEM").valid(PEM).doc("The format of the broker's key and certificates."),
+    Setting::new("ssl.keystore.password", Kind::Password, None).doc("The password of `ssl.keystore.location`."),
+    broker("ssl.keystore.type", Kind::String, "PEM")
+        .doc("It has no effect: Ottla recognises the format of a keystore by its content."),
     broker("ssl.principal.mapping.rules", Kind::String, "DEFAULT").doc(
         "How the name of a user follows from the name in its certificate, by Kafka's rules.",
     ),
     Setting::new("ssl.truststore.certificates", Kind::Password, None)
         .doc("The certificates of the authorities that sign those of clients, in PEM, instead of `ssl.truststore.location`."),
     Setting::new("ssl.truststore.location", Kind::String, None)
-        .doc("The file with the certificates of the authorities that sign those of clients, in PEM."),
-    broker("ssl.truststore.type", Kind::String, "PEM").valid(PEM).doc("The format of the authorities' certificates."),
+        .doc("The file with the certificates of the authorities that sign those of clients, in PEM, JKS or PKCS #12."),
+    Setting::new("ssl.truststore.password", Kind::Password, None).doc("The password of `ssl.truststore.location`."),
+    broker("ssl.truststore.type", Kind::String, "PEM")
+        .doc("It has no effect: Ottla recognises the format of a truststore by its content."),
     broker("super.users", Kind::String, "").doc(
         "Users who may do everything, separated by semicolons: `User:admin;User:operator`.",
     ),

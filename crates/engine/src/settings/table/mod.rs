@@ -167,8 +167,8 @@ mod tests {
     #[test]
     fn broker_settings_match_kafka_with_listed_exceptions() {
         let differ = [
-            // Ottla has no Kerberos and reads no Java keystores, and the protocols that listeners are named after need no
-            // entry in the map.
+            // Ottla has no Kerberos and needs no type of a keystore, and the protocols that listeners are named after need
+            // no entry in the map.
             (
                 "listener.security.protocol.map",
                 "listener.security.protocol.map STRING default=SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,\

@@ -1,0 +1,76 @@
+//! Gives the client what Java and kcat have beyond it: keystores, older encrypted keys, and older certificates.
+//!
+//! The client still reads the files, so a mirror or a gateway notices when they change.
+
+use std::{fmt, sync::Arc};
+
+use ottla_client::tls_extension::{Outcome, TlsExtension};
+use ottla_outbound::{Keystore, KeystoreError, Passwords, PemError, ServerVerifier};
+use rustls::{
+    client::danger::ServerCertVerifier,
+    pki_types::{CertificateDer, PrivateKeyDer},
+    sign::SigningKey,
+};
+
+use crate::context::Context;
+
+const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
+const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
+
+/// The properties that the client does not get. The types have no effect, because the content of a file shows its format.
+pub(crate) const OF_STORES: [&str; 4] =
+    [KEYSTORE_PASSWORD, TRUSTSTORE_PASSWORD, "ssl.keystore.type", "ssl.truststore.type"];
+
+/// The passwords of the user's stores.
+pub(crate) struct Stores {
+    keystore_password: Option<String>,
+    truststore_password: Option<String>,
+}
+
+impl Stores {
+    pub(crate) fn of(context: &Context) -> Self {
+        // Java removes the spaces around these passwords too.
+        let password =
+            |name| context.property(name).map(str::trim).filter(|it| !it.is_empty()).map(String::from);
+        Self {
+            keystore_password: password(KEYSTORE_PASSWORD),
+            truststore_password: password(TRUSTSTORE_PASSWORD),
+        }
+    }
+}
+
+impl TlsExtension for Stores {
+    fn authorities(&self, bytes: &[u8]) -> Outcome<Vec<CertificateDer<'static>>> {
+        read(bytes, |store| store.trusted(self.truststore_password.as_deref()))
+    }
+
+    fn private_key(&self, bytes: &[u8], key: Option<&str>) -> Outcome<PrivateKeyDer<'static>> {
+        read(bytes, |store| store.private_key(Passwords { store: self.keystore_password.as_deref(), key }))
+    }
+
+    fn chain(&self, bytes: &[u8], key: &dyn SigningKey) -> Outcome<Vec<CertificateDer<'static>>> {
+        read(bytes, |store| store.chain(key, self.keystore_password.as_deref()))
+    }
+
+    fn verifier(
+        &self,
+        trusted: Vec<CertificateDer<'static>>,
+        verify_name: bool,
+    ) -> Arc<dyn ServerCertVerifier> {
+        Arc::new(ServerVerifier::new(trusted, verify_name))
+    }
+}
+
+impl fmt::Debug for Stores {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stores").finish_non_exhaustive()
+    }
+}
+
+fn read<T>(bytes: &[u8], part: impl FnOnce(&Keystore) -> Result<T, KeystoreError>) -> Outcome<T> {
+    match Keystore::from_bytes(bytes.to_vec()).and_then(|store| part(&store)) {
+        // The client has its own words for these faults.
+        Err(KeystoreError::Pem(PemError::NoKey | PemError::NoCertificate | PemError::Damaged)) => None,
+        outcome => Some(outcome.map_err(|error| error.to_string())),
+    }
+}

@@ -1,0 +1,121 @@
+//! Keystores from the broker's settings to the command line, and the reports about a certificate's expiry.
+
+use std::{
+    fs,
+    process::{Command, Output},
+    time::Duration,
+};
+
+use ottla_testing_internal::eventually;
+use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use rustls::pki_types::UnixTime;
+use serde_json::Value;
+
+use super::web::Web;
+use crate::serve::process::{Ottla, dir};
+
+pub const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../outbound/tests/stores");
+const DAY_SECONDS: u64 = 86_400;
+
+/// Runs a command in the directory of the stores.
+fn ottla(words: &str) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.env_clear().current_dir(STORES).args(words.split_whitespace()).output().unwrap()
+}
+
+#[test]
+fn the_stores_of_kafka_work_on_both_sides() {
+    let dir = dir();
+    let settings = format!(
+        "listeners=SSL://127.0.0.1:0\nsuper.users=User:CN=localhost\n\
+         ssl.keystore.type=JKS\nssl.keystore.location={STORES}/keystore.jks\n\
+         ssl.keystore.password=s\\u00e9cret\\u20ac\nssl.key.password=key-secret\nssl.client.auth=required\n\
+         ssl.truststore.type=pkcs12\nssl.truststore.location={STORES}/truststore.p12\nssl.truststore.password=secret\n"
+    );
+    fs::write(dir.path().join("server.properties"), settings).unwrap();
+    let broker = Ottla::start_on(dir.path(), &["--config", "server.properties", "--data", "data"]);
+    let list = |host: &str, properties: &str| {
+        // On a free port the broker advertises its IP address, which the certificate lacks.
+        let check = if host == "localhost" { "none" } else { "https" };
+        let properties = format!("endpoint.identification.algorithm={check} {properties}");
+        let flags = String::from_iter(properties.split(' ').map(|it| format!(" -X ssl.{it}")));
+        let port = broker.addresses[0].port();
+        let output =
+            ottla(&format!("acl list -b {host}:{port} --timeout 60s -X security.protocol=SSL{flags}"));
+        if output.status.success() { "works".into() } else { String::from_utf8(output.stderr).unwrap() }
+    };
+    let java = "truststore.type=JKS truststore.location=truststore.jks keystore.type=PKCS12 keystore.location=keytool.p12";
+    for (host, properties, expected) in [
+        ("localhost", &*format!("{java} keystore.password=secret"), "works"),
+        ("localhost", &format!("{java} keystore.password=other"), "ssl.keystore.password is wrong"),
+        ("127.0.0.1", &format!("{java} keystore.password=secret"), "not valid for name \"127.0.0.1\""),
+        ("localhost", "ca.location=ca.crt keystore.location=authority-first.pem", "works"),
+        ("localhost", "ca.location=ca.crt keystore.location=key-des3.pem key.password=secret", "works"),
+        (
+            "localhost",
+            "ca.location=short-issuer.crt keystore.location=openssl-open.p12",
+            "no trusted authority",
+        ),
+    ] {
+        let outcome = list(host, properties);
+        assert!(outcome.contains(expected), "{properties}: {outcome}");
+    }
+}
+
+/// A certificate with its key, which expires at this time.
+fn until(seconds: u64) -> String {
+    let (key, mut params) =
+        (KeyPair::generate().unwrap(), CertificateParams::new(["127.0.0.1".into()]).unwrap());
+    params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
+    params.self_signed(&key).unwrap().pem() + &key.serialize_pem()
+}
+
+/// The status of the doctor's check of certificates, and whether the exit code asks for attention.
+fn doctor(flags: &str) -> (String, bool) {
+    let output = ottla(&format!("doctor -o json --timeout 60s {flags}"));
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let (own, others): (Vec<_>, Vec<_>) =
+        report["checks"].as_array().unwrap().iter().partition(|it| it["name"] == "certificate");
+    let status = own[0]["status"].as_str().unwrap().to_owned();
+    // The disk of the machine may be almost full.
+    let is_hidden =
+        status != "problem" && others.iter().any(|it| it["name"] == "disks" && it["status"] == "warning");
+    (status, output.status.code() == Some(6) && !is_hidden)
+}
+
+#[test]
+fn the_expiry_shows_in_log_metrics_findings_and_doctor() {
+    let (dir, now) = (dir(), UnixTime::now().as_secs());
+    let (file, soon, past) = (dir.path().join("broker.pem"), now + 10 * DAY_SECONDS, now - DAY_SECONDS);
+    fs::write(&file, until(soon)).unwrap();
+    let args = "--listen 127.0.0.1:0 --listen SSL://127.0.0.1:0 --set ssl.keystore.location=broker.pem";
+    let web = Web::start_in(dir, &Vec::from_iter(args.split(' ')));
+    let plain = format!("-b {}", web.broker.addresses[0]);
+    let tls = format!(
+        "-b {} -X security.protocol=SSL -X ssl.ca.location={}",
+        web.broker.addresses[1],
+        file.display()
+    );
+
+    let check = |expiry: u64, words: &str, severity: &str, status: &str| {
+        let log = || fs::read_to_string(web.dir.path().join("log")).unwrap();
+        assert!(eventually(|| log().contains(words)), "{}", log());
+        let metrics = web.request("GET", "/metrics", &[], &[]).body_mut().read_to_string().unwrap();
+        assert!(
+            metrics.contains(&format!(
+                "ottla_certificate_expiry_timestamp_seconds{{listener=\"SSL\"}} {expiry}\n"
+            ))
+        );
+        let findings = web.get("/api/v1/findings");
+        let is_ours = |it: &&Value| it["detail"].as_str().unwrap().contains(words);
+        assert_eq!(findings["items"].as_array().unwrap().iter().find(is_ours).unwrap()["severity"], severity);
+        assert_eq!(web.status("/readyz"), 200);
+        for flags in [&plain, &tls] {
+            assert_eq!(doctor(flags), (status.into(), status == "problem"), "{flags}");
+        }
+    };
+    check(soon, "expires in ", "warning", "warning");
+    fs::write(&file, until(past)).unwrap();
+    check(past, "expired on ", "error", "problem");
+    assert!(ottla(&format!("health --listen SSL://{}", web.broker.addresses[1])).status.success());
+}

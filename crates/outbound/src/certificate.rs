@@ -1,0 +1,180 @@
+//! Splits an X.509 certificate (RFC 5280, section 4.1) into its fields. Nothing here verifies a certificate.
+//!
+//! The fields stay in DER, because names are compared and signatures are checked byte by byte.
+
+use x509_cert::{
+    der::{Decode, Reader, SliceReader, asn1::AnyRef},
+    name::Name,
+    time::Validity,
+};
+
+/// The field `version` of version 3. Version 1 omits the field.
+pub(crate) const VERSION_3: &[u8] = &[0xa0, 3, 2, 1, 2];
+/// The tag of the field `extensions`.
+pub(crate) const EXTENSIONS: u8 = 0xa3;
+
+// Object identifiers in DER.
+pub(crate) const SUBJECT_ALT_NAME: &[u8] = &[6, 3, 0x55, 0x1d, 17];
+const KEY_USAGE: &[u8] = &[6, 3, 0x55, 0x1d, 15];
+const BASIC_CONSTRAINTS: &[u8] = &[6, 3, 0x55, 0x1d, 19];
+const EXTENDED_KEY_USAGE: &[u8] = &[6, 3, 0x55, 0x1d, 37];
+const COMMON_NAME: &[u8] = &[6, 3, 0x55, 4, 3];
+const RSA: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
+
+/// The bit `keyCertSign` in the first byte of a key usage.
+const SIGNS_CERTIFICATES: u8 = 0x04;
+/// The most characters of a name in a message.
+const SHOWN_CHARS_MAX: usize = 200;
+/// The most certificates that [`linked`] returns.
+const CHAIN_MAX: usize = 16;
+
+/// A certificate of version 1 or 3.
+pub(crate) struct Certificate<'a> {
+    pub(crate) der: &'a [u8],
+    /// The part that the issuer has signed.
+    pub(crate) signed: &'a [u8],
+    /// The algorithm and the value of the signature.
+    pub(crate) signature: [&'a [u8]; 2],
+    pub(crate) is_version_1: bool,
+    /// Serial number, algorithm, issuer, validity, subject and public key.
+    pub(crate) fields: [&'a [u8]; 6],
+    pub(crate) extensions: Vec<&'a [u8]>,
+}
+
+impl<'a> Certificate<'a> {
+    pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
+        let [signed, algorithm, signature] = children(der)?[..] else { return None };
+        let all = children(signed)?;
+        let is_version_1 = *all.first()? != VERSION_3;
+        let (fields, rest) = all[usize::from(!is_version_1)..].split_first_chunk::<6>()?;
+        let extensions = match rest {
+            // The serial number is an integer. Another tag in its place is the field of version 2.
+            _ if !fields[0].starts_with(&[2]) => return None,
+            [] => Vec::new(),
+            [list] if !is_version_1 && list.starts_with(&[EXTENSIONS]) => children(content(list)?)?,
+            _ => return None,
+        };
+        Some(Self {
+            der,
+            signed,
+            signature: [algorithm, signature],
+            is_version_1,
+            fields: *fields,
+            extensions,
+        })
+    }
+
+    pub(crate) fn issuer(&self) -> &'a [u8] {
+        self.fields[2]
+    }
+
+    pub(crate) fn subject(&self) -> &'a [u8] {
+        self.fields[4]
+    }
+
+    pub(crate) fn public_key(&self) -> &'a [u8] {
+        self.fields[5]
+    }
+
+    pub(crate) fn is_self_issued(&self) -> bool {
+        self.issuer() == self.subject()
+    }
+
+    /// The first and the last second in which it is valid, since 1970.
+    pub(crate) fn validity(&self) -> Option<(u64, u64)> {
+        let Validity { not_before, not_after } = Validity::from_der(self.fields[3]).ok()?;
+        Some((not_before.to_unix_duration().as_secs(), not_after.to_unix_duration().as_secs()))
+    }
+
+    /// The subject for a message, such as `CN=broker,O=Shop`.
+    pub(crate) fn shown_subject(&self) -> String {
+        shown(&Name::from_der(self.subject()).map(|name| name.to_string()).unwrap_or_default())
+    }
+
+    /// The most specific CN of the subject, which is the one that Java compares with the host.
+    pub(crate) fn common_name(&self) -> Option<&'a [u8]> {
+        let attributes = children(self.subject())?.into_iter().filter_map(children).flatten();
+        let mut names = attributes.filter_map(children).filter(|it| it.first() == Some(&COMMON_NAME));
+        content(names.next_back()?.get(1)?)
+    }
+
+    pub(crate) fn has_alternative_names(&self) -> bool {
+        self.extension(SUBJECT_ALT_NAME).is_some()
+    }
+
+    /// Whether it may sign other certificates once it is trusted. These are the rules of OpenSSL.
+    pub(crate) fn is_authority(&self) -> bool {
+        let first = |value| children(value)?.first().copied();
+        let usage = || content(self.extension(KEY_USAGE)?)?.get(1).copied();
+        match self.extension(BASIC_CONSTRAINTS) {
+            Some(constraints) => matches!(first(constraints), Some([1, 1, 1..=0xff])),
+            None if self.is_version_1 => self.is_self_issued(),
+            None => usage().is_some_and(|bits| bits & SIGNS_CERTIFICATES != 0),
+        }
+    }
+
+    /// Whether its extended key usage allows a purpose, which is an object identifier in DER.
+    pub(crate) fn allows(&self, purpose: &[u8]) -> bool {
+        self.extension(EXTENDED_KEY_USAGE)
+            .is_none_or(|list| children(list).is_some_and(|it| it.contains(&purpose)))
+    }
+
+    /// Whether its key is for RSA and has fewer than 2048 bits.
+    pub(crate) fn has_short_key(&self) -> bool {
+        let modulus = || {
+            let [algorithm, key] = children(self.public_key())?[..] else { return None };
+            // The first byte of a bit string counts its unused bits.
+            let numbers =
+                children(content(key)?.get(1..)?).filter(|_| content(algorithm).is_some_and(is_rsa))?;
+            content(numbers.first()?)
+        };
+        modulus().is_some_and(|it| it.len() < 2048 / 8)
+    }
+
+    /// The value of an extension. A damaged value is empty, so that it does not count as a missing extension.
+    fn extension(&self, id: &[u8]) -> Option<&'a [u8]> {
+        let found = self.extensions.iter().find(|it| content(it).is_some_and(|it| it.starts_with(id)))?;
+        Some(children(found).and_then(|parts| content(parts.last()?)).unwrap_or_default())
+    }
+}
+
+/// A certificate, followed by those of `others` that name its issuer, their issuers, and so on. Each appears once.
+pub(crate) fn linked<'a>(
+    first: Certificate<'a>,
+    others: impl IntoIterator<Item = &'a [u8]>,
+) -> Vec<Certificate<'a>> {
+    let mut others = Vec::from_iter(others.into_iter().filter_map(Certificate::parse));
+    let mut chain = vec![first];
+    while chain.len() < CHAIN_MAX {
+        let is_next = |other: &Certificate<'_>| {
+            chain.iter().any(|it| !it.is_self_issued() && it.issuer() == other.subject())
+                && chain.iter().all(|it| it.der != other.der)
+        };
+        let Some(index) = others.iter().position(is_next) else { break };
+        chain.push(others.remove(index));
+    }
+    chain
+}
+
+/// A peer's text for a message: short, and without control characters.
+pub(crate) fn shown(text: &str) -> String {
+    text.chars().take(SHOWN_CHARS_MAX).map(|it| if it.is_control() { '?' } else { it }).collect()
+}
+
+fn is_rsa(algorithm: &[u8]) -> bool {
+    algorithm.starts_with(RSA)
+}
+
+/// The bytes of an element after its tag and length.
+fn content(element: &[u8]) -> Option<&[u8]> {
+    Some(AnyRef::from_der(element).ok()?.value())
+}
+
+/// The elements of a sequence or a set.
+fn children(element: &[u8]) -> Option<Vec<&[u8]>> {
+    let (mut reader, mut children) = (SliceReader::new(content(element)?).ok()?, Vec::new());
+    while !reader.is_finished() {
+        children.push(reader.tlv_bytes().ok()?);
+    }
+    Some(children)
+}

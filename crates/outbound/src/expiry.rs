@@ -1,0 +1,52 @@
+//! When the certificates of a server expire, and how early Ottla warns.
+
+use std::time::Duration;
+
+use rustls::pki_types::CertificateDer;
+use x509_cert::der::DateTime;
+
+use crate::certificate::{Certificate, linked};
+
+const DAY_SECONDS: i64 = 24 * 60 * 60;
+const WARNING_DAYS: i64 = 30;
+
+/// The end of a certificate's validity. All times are in seconds since 1970.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Expiry(pub i64);
+
+impl Expiry {
+    /// The earliest expiry of the first certificate and its issuers, with the subject of the certificate that has it.
+    pub fn of(chain: &[CertificateDer<'_>]) -> Option<(Self, String)> {
+        let chain = linked(Certificate::parse(chain.first()?)?, chain.iter().map(|it| &**it));
+        let ends = chain.iter().filter_map(|it| Some((i64::try_from(it.validity()?.1).ok()?, it)));
+        ends.min_by_key(|(end, _)| *end).map(|(end, it)| (Self(end), it.shown_subject()))
+    }
+
+    pub fn has_passed(self, now: i64) -> bool {
+        now > self.0
+    }
+
+    /// Whether it is time for a warning. This stays true after the expiry.
+    pub fn is_near(self, now: i64) -> bool {
+        self.0.saturating_sub(now) < WARNING_DAYS * DAY_SECONDS
+    }
+
+    /// Continues a sentence about the certificate, such as "expires in 3 days, on 2030-01-31 12:00 UTC".
+    pub fn describe(self, now: i64) -> String {
+        let date = date(self.0.try_into().unwrap_or(0));
+        match self.0.saturating_sub(now) / DAY_SECONDS {
+            _ if self.has_passed(now) => format!("expired on {date}"),
+            0 => format!("expires within a day, on {date}"),
+            1 => format!("expires in 1 day, on {date}"),
+            days => format!("expires in {days} days, on {date}"),
+        }
+    }
+}
+
+/// A time in seconds since 1970 for a message.
+pub(crate) fn date(seconds: u64) -> String {
+    let Ok(it) = DateTime::from_unix_duration(Duration::from_secs(seconds)) else {
+        return "a day after the year 9999".into();
+    };
+    format!("{}-{:02}-{:02} {:02}:{:02} UTC", it.year(), it.month(), it.day(), it.hour(), it.minutes())
+}

@@ -1,0 +1,261 @@
+//! Verifies the certificates of Kafka's brokers and clients. webpki checks the chain, the signatures, the dates and the name.
+//!
+//! Like Java and OpenSSL, and unlike webpki alone, these verifiers:
+//! - accept a peer's certificate of version 1 (see `restated`);
+//! - compare the host with the CN if the certificate has no subjectAltName (see `restated`);
+//! - accept a self-signed certificate, or an authority's own, if exactly this certificate is trusted;
+//! - do not let a trusted certificate sign others unless it is an authority.
+//!
+//! In every case the certificate must be valid now and for its purpose, and the peer must prove that it has the key.
+
+mod refusal;
+mod restated;
+
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
+    pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime},
+    server::danger::{ClientCertVerified, ClientCertVerifier},
+};
+use webpki::{EndEntityCert, KeyUsage};
+
+use self::restated::{AsSigned, Restated};
+use crate::certificate::{Certificate, linked};
+
+// The object identifiers of the two purposes, in DER.
+const SERVER_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
+const CLIENT_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
+
+/// Verifies the brokers that a command connects to.
+#[derive(Debug)]
+pub struct ServerVerifier {
+    trust: Trust,
+    checks_name: bool,
+}
+
+/// Verifies the clients of a listener.
+#[derive(Debug)]
+pub struct ClientVerifier {
+    trust: Trust,
+    /// The subjects of the trusted certificates. A client picks its certificate by them.
+    hints: Vec<DistinguishedName>,
+    is_required: bool,
+}
+
+impl ServerVerifier {
+    /// Skips unusable certificates. `checks_name` is false only if the user has turned that check off.
+    pub fn new(trusted: Vec<CertificateDer<'static>>, checks_name: bool) -> Self {
+        Self { trust: Trust::new(trusted), checks_name }
+    }
+}
+
+impl ClientVerifier {
+    /// `is_required` tells whether a client without a certificate is refused. Fails if a certificate is unusable.
+    pub fn new(trusted: Vec<CertificateDer<'static>>, is_required: bool) -> Result<Self, Error> {
+        let mut all = RootCertStore::empty();
+        trusted.iter().try_for_each(|it| all.add(it.clone()))?;
+        Ok(Self { hints: all.subjects(), trust: Trust::new(trusted), is_required })
+    }
+}
+
+pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
+    aws_lc_rs::default_provider().signature_verification_algorithms
+}
+
+/// The owner of a certificate.
+#[derive(Clone, Copy)]
+enum Peer<'a> {
+    /// A server, with the name that its certificate must have.
+    Server(Option<&'a ServerName<'a>>),
+    Client,
+}
+
+#[derive(Debug)]
+struct Trust {
+    trusted: Vec<CertificateDer<'static>>,
+    /// Those of them that may sign others. webpki would take every trusted certificate for an authority.
+    authorities: RootCertStore,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// The function of rustls that checks the signature of a handshake in one version of TLS.
+type SignatureCheck = fn(
+    &[u8],
+    &CertificateDer<'_>,
+    &DigitallySignedStruct,
+    &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error>;
+
+impl Trust {
+    fn new(trusted: Vec<CertificateDer<'static>>) -> Self {
+        let signers = trusted.iter().filter(|it| Certificate::parse(it).is_some_and(|it| it.is_authority()));
+        let mut authorities = RootCertStore::empty();
+        authorities.add_parsable_certificates(signers.cloned());
+        Self { trusted, authorities, algorithms: algorithms() }
+    }
+
+    fn verify(
+        &self,
+        der: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        peer: Peer<'_>,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let explain = |error| {
+            let known = issuers.iter().map(|it| &**it).chain(self.trusted.iter().map(|it| &**it));
+            refusal::explain(
+                error,
+                &Certificate::parse(der).map_or_else(Vec::new, |it| linked(it, known)),
+                peer,
+            )
+        };
+        let (host, usage, purpose) = match peer {
+            Peer::Server(host) => (host, KeyUsage::server_auth(), SERVER_AUTH),
+            Peer::Client => (None, KeyUsage::client_auth(), CLIENT_AUTH),
+        };
+        let certificate = Certificate::parse(der).ok_or_else(|| explain(webpki::Error::BadDer))?;
+        let restated = Restated::of(&certificate, matches!(host, Some(ServerName::DnsName(_))));
+        let readable = restated.as_ref().map_or(der, |it| &it.der);
+        let entity = EndEntityCert::try_from(readable).map_err(explain)?;
+
+        let is_own_anchor = certificate.is_self_issued() || certificate.is_authority();
+        if is_own_anchor && self.trusted.iter().any(|it| **it == **der) {
+            // The trusted copy vouches for every byte, so there is no chain and no issuer's signature to check.
+            check_dates(&certificate, now).map_err(explain)?;
+            if !certificate.allows(purpose) {
+                return Err(refusal::wrong_purpose("it", peer));
+            }
+        } else {
+            let restated = restated.as_ref();
+            let all =
+                Vec::from_iter(self.algorithms.all.iter().map(|&algorithm| AsSigned { algorithm, restated }));
+            let all = Vec::from_iter(all.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));
+            // A certificate of version 1 is never an intermediate authority. Peers often send a root of that version.
+            let issuers =
+                issuers.iter().filter(|it| !Certificate::parse(it).is_some_and(|it| it.is_version_1));
+            let issuers = Vec::from_iter(issuers.map(|it| CertificateDer::from(&**it)));
+            entity
+                .verify_for_usage(&all, &self.authorities.roots, &issuers, now, usage, None, None)
+                .map_err(explain)?;
+        }
+        host.map_or(Ok(()), |host| entity.verify_is_valid_for_subject_name(host)).map_err(explain)
+    }
+
+    /// Checks that the peer has signed the handshake with the key of its certificate.
+    fn verify_handshake(
+        &self,
+        check: SignatureCheck,
+        message: &[u8],
+        der: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+        peer: Peer<'_>,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let certificate = Certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
+        if certificate.has_short_key() {
+            return Err(refusal::explain(webpki::Error::InvalidSignatureForPublicKey, &[certificate], peer));
+        }
+        let restated = Restated::of(&certificate, false);
+        check(message, restated.as_ref().map_or(der, |it| &it.der), signature, &self.algorithms)
+    }
+}
+
+fn check_dates(certificate: &Certificate<'_>, time: UnixTime) -> Result<(), webpki::Error> {
+    let (first, last) = certificate.validity().ok_or(webpki::Error::BadDerTime)?;
+    let at = |seconds| UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
+    match time.as_secs() {
+        now if now < first => Err(webpki::Error::CertNotValidYet { time, not_before: at(first) }),
+        now if now > last => Err(webpki::Error::CertExpired { time, not_after: at(last) }),
+        _ => Ok(()),
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.trust.verify(certificate, issuers, Peer::Server(self.checks_name.then_some(name)), now)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.trust.verify_handshake(
+            verify_tls12_signature,
+            message,
+            certificate,
+            signature,
+            Peer::Server(None),
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.trust.verify_handshake(
+            verify_tls13_signature,
+            message,
+            certificate,
+            signature,
+            Peer::Server(None),
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.trust.algorithms.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_required
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.trust.verify(certificate, issuers, Peer::Client, now)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.trust.verify_handshake(verify_tls12_signature, message, certificate, signature, Peer::Client)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.trust.verify_handshake(verify_tls13_signature, message, certificate, signature, Peer::Client)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.trust.algorithms.supported_schemes()
+    }
+}
