@@ -7,10 +7,11 @@ use tokio::net::TcpStream;
 
 use crate::{
     failure::{Exit, Failure, Result},
-    position, profile, profile_file,
+    home, position, profile, profile_file, properties_file,
     table::{Format, Table},
     terminal::{self, quoted},
     tls::{OF_STORES, Stores},
+    units,
 };
 
 const BOOTSTRAP: &str = "bootstrap.servers";
@@ -20,8 +21,6 @@ const TIMEOUT: &str = "default.api.timeout.ms";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 /// How long a broker may refuse connections because it is still starting.
 const START_TIME: Duration = Duration::from_secs(1);
-/// The prefixes of properties that are for the schema registry, not for the client.
-const OF_REGISTRY: [&str; 2] = ["schema.registry.", "basic.auth."];
 
 /// A setting with its value.
 pub type Pair = (String, String);
@@ -92,12 +91,13 @@ impl Context {
         let layers = [
             bootstrap(variable("OTTLA_BOOTSTRAP")),
             profile.as_deref().map(profile::named).transpose()?.unwrap_or_default(),
-            options.properties.as_deref().map(profile::properties_file).transpose()?.unwrap_or_default(),
+            options.properties.as_deref().map(properties_file::read).transpose()?.unwrap_or_default(),
             flags.collect::<Result<_>>()?,
             bootstrap(options.bootstrap.clone()),
             Vec::from_iter(options.timeout.map(|it| (TIMEOUT.to_owned(), it.as_millis().to_string()))),
         ];
-        let layers = Vec::from(layers.map(BTreeMap::from_iter));
+        let layers =
+            Vec::from(layers.map(|layer| layer.into_iter().map(plain_property).collect::<BTreeMap<_, _>>()));
         let addresses = layers.iter().rev().find_map(|it| it.get(BOOTSTRAP).or(it.get(BROKER_LIST)));
         let seeds = seeds(addresses.map_or("localhost", String::as_str));
         let (format, cluster_flags) = (options.output, options.cluster_flags());
@@ -141,7 +141,7 @@ impl Context {
         let (seeds, timeout) = (self.seeds.join(","), self.timeout().as_millis().to_string());
         let ours = [("client.id", "ottla"), (TIMEOUT, &timeout)];
         let users = self.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
-        let users = users.filter(|(name, _)| !OF_REGISTRY.iter().any(|prefix| name.starts_with(prefix)));
+        let users = users.filter(|(name, _)| !properties_file::is_for_other_program(name));
         let users = users.filter(|(name, _)| !OF_STORES.contains(name));
         let all = ours.into_iter().chain(defaults.iter().copied()).chain(users);
         let config = Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?;
@@ -254,6 +254,20 @@ impl Options {
 pub fn pair(text: &str) -> Result<Pair, &'static str> {
     let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
     Ok((name.trim().into(), value.into()))
+}
+
+/// Parses `NAME=VALUE` for a setting of a cluster. A value with a unit becomes a plain number, which Apache Kafka takes too.
+pub fn setting(text: &str) -> Result<Pair, String> {
+    let (name, value) = pair(text)?;
+    let value = units::plain(&name, &value).map_err(|demand| format!("{name} {demand}"))?.into_owned();
+    Ok((name, value))
+}
+
+/// Replaces a unit and `~`. An invalid value stays as it is, because the client knows whether it matters.
+fn plain_property((name, value): Pair) -> Pair {
+    let number = units::plain(&name, &value).ok().map(String::from);
+    let value = home::expand_setting(&name, number.unwrap_or(value));
+    (name, value)
 }
 
 /// Splits a list of addresses. As in librdkafka, the port is optional, and so is a prefix such as `PLAINTEXT://`.

@@ -4,7 +4,7 @@ use std::{fmt::Display, io};
 
 use ottla_client::ErrorKind;
 
-use crate::terminal;
+use crate::{properties_file, terminal};
 
 /// The result of a command, or of one of its steps.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
@@ -81,6 +81,10 @@ impl Failure {
         }
         if let Some(hint) = self.hint {
             terminal::note(&format!("  {hint}"));
+        }
+        let is_refused_login = self.exit == Exit::Denied && !self.message.contains("AUTHORIZATION_FAILED");
+        if is_refused_login || ["password", "sasl."].iter().any(|word| self.message.contains(word)) {
+            properties_file::note_backslashes();
         }
         self.exit
     }

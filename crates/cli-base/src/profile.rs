@@ -1,4 +1,4 @@
-//! Client properties from files: named profiles, and the properties files of other tools.
+//! Reads the client properties of a named profile.
 //!
 //! No error repeats a value, because it may be a password.
 
@@ -12,7 +12,7 @@ use toml::de::{DeTable, DeValue};
 use crate::{
     context::Pair,
     failure::{Failure, Result},
-    lookup, profile_file, properties,
+    home, lookup, profile_file,
     text::{self, Fallback},
 };
 
@@ -36,19 +36,9 @@ pub fn named(name: &str) -> Result<Vec<Pair>> {
         .filter(|(name, value)| name.ends_with(".location") && !["", "probe"].contains(&&**value))
     {
         let beside = path.parent().unwrap_or(Path::new("")).join(&value);
-        let at_home = value.strip_prefix("~/").and_then(|rest| Some(env::home_dir()?.join(rest)));
-        *value = at_home.unwrap_or(beside).display().to_string();
+        *value = home::at_home(Path::new(value)).unwrap_or(beside).display().to_string();
     }
     Ok(pairs)
-}
-
-/// The properties in a file of Java's format.
-pub fn properties_file(path: &Path) -> Result<Vec<Pair>> {
-    let properties = properties::parse(&text::read_file(path, Fallback::Latin1)?).map_err(|error| {
-        Failure::usage(format!(r"{}:{}: \u needs four hexadecimal digits", path.display(), error.line))
-            .hint(r"Write a backslash as \\.")
-    })?;
-    Ok(properties.into_iter().map(|it| (it.name, it.value)).collect())
 }
 
 /// The text of a file of profiles.
@@ -67,7 +57,7 @@ pub fn parse<'a>(path: &Path, text: &'a str) -> Result<DeTable<'a>> {
 
 /// The file of profiles of the user with this home directory.
 pub fn path(home: Option<PathBuf>) -> Option<PathBuf> {
-    let variable = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let variable = |name| env::var_os(name).filter(|it| !it.is_empty()).map(home::expand);
     let configuration = || variable("XDG_CONFIG_HOME").or_else(|| Some(home?.join(".config")));
     variable("OTTLA_PROFILES").or_else(|| Some(configuration()?.join("ottla/profiles.toml")))
 }

@@ -7,7 +7,7 @@ use ottla_client::{
 
 use crate::{
     cluster,
-    context::{Context, Pair, pair},
+    context::{Context, Pair, setting},
     failure::{Exit, Failure, Result},
     lookup,
     table::{Table, row},
@@ -36,8 +36,8 @@ pub enum Command {
     Set {
         #[command(flatten)]
         owner: Owner,
-        /// The settings with their new values
-        #[arg(value_name = "NAME=VALUE", required = true, value_parser = pair)]
+        /// The settings with their new values. Times and sizes may have units, as in retention.ms=7d
+        #[arg(value_name = "NAME=VALUE", required = true, value_parser = setting)]
         settings: Vec<Pair>,
     },
     /// Return settings to their defaults

@@ -27,7 +27,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use ottla_cli_base::{consume, context, failure, interrupt, lookup, position, produce, table};
-pub use ottla_cli_base::{profile_file, properties, terminal, text};
+pub use ottla_cli_base::{home, profile_file, properties, properties_file, terminal, text};
 
 pub use context::Context;
 use context::Options;

@@ -4,7 +4,7 @@ use ottla_client::admin::{QuotaChanges, QuotaEntity, QuotaName};
 
 use crate::{
     config,
-    context::{Context, pair},
+    context::{Context, setting},
     failure::{Failure, Result},
     table::{Cell, Table, row},
 };
@@ -23,7 +23,7 @@ pub enum Command {
     Set {
         #[command(flatten)]
         clients: Clients,
-        /// The quotas with their new values
+        /// The quotas with their new values. Byte rates may have units, as in producer_byte_rate=1MiB
         #[arg(value_name = "NAME=VALUE", required = true, value_parser = quota)]
         quotas: Vec<(String, f64)>,
     },
@@ -118,8 +118,8 @@ async fn list(filter: QuotaEntity, context: &Context) -> Result {
     context.print_or(&table, "No quota matches.")
 }
 
-fn quota(text: &str) -> Result<(String, f64), &'static str> {
-    let (name, value) = pair(text)?;
+fn quota(text: &str) -> Result<(String, f64), String> {
+    let (name, value) = setting(text)?;
     let value = value.parse().ok().filter(|it: &f64| it.is_finite() && *it > 0.0);
-    Ok((name, value.ok_or("the value must be a positive number without a unit, such as 1000000 or 1e6")?))
+    Ok((name, value.ok_or("the value must be a positive number, such as 1000000 or 1e6")?))
 }

@@ -34,7 +34,7 @@ function Page({ parts: [section, name, tab], query, broker }) {
     case "groups":
       return name ? h(GroupPage, { id: name }) : h(GroupsPage, { broker });
     case "connections":
-      return h(ConnectionsPage, {});
+      return h(ConnectionsPage, { broker });
     case "memory":
       return h(MemoryPage, {});
     case "settings":

@@ -7,6 +7,8 @@ type Broker = {
   version: string;
   cluster_id: string;
   node_id: number;
+  /** The flags that select this broker in a command. */
+  command_flags: string;
   /** Only in a cluster. */
   brokers?: number | null;
   user: string | null;

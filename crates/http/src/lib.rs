@@ -9,12 +9,13 @@
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `observe` | metrics, memory, history, findings and connections |
 //! | `api`, `lag` | topics, records, groups and settings; the lag of all groups |
-//! | `console` | the files of the console |
+//! | `console`, `bootstrap` | the files of the console; the address in the commands that it suggests |
 //!
 //! Architecture invariants: everything runs on one thread of its own, so no request holds up a network thread. This crate calls
 //! the engine, and knows no Kafka requests.
 
 mod api;
+mod bootstrap;
 mod connection;
 mod console;
 mod endpoints;
@@ -30,5 +31,6 @@ mod services;
 mod socket;
 mod status;
 
+pub use bootstrap::Bootstrap;
 pub use guard::{Access, RemoteAccess};
 pub use server::{CertificateSource, HttpConfig, HttpServer};

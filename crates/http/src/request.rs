@@ -40,6 +40,8 @@ impl Caller {
 pub(crate) struct Request {
     pub(crate) services: Rc<Services>,
     pub(crate) caller: Caller,
+    /// The flags with which the caller's `ottla` commands reach this broker.
+    pub(crate) command_flags: String,
     /// The variable parts of the path, decoded.
     pub(crate) names: Vec<String>,
     pub(crate) query: Query,

@@ -15,6 +15,7 @@ use ottla_network::Passwords;
 use tokio::{runtime::Builder, sync::mpsc, task::LocalSet, time::timeout};
 
 use crate::{
+    bootstrap::Bootstrap,
     connection::{self, Answering},
     guard::Access,
     service::Service,
@@ -31,6 +32,7 @@ pub type CertificateSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + 
 
 pub struct HttpConfig {
     pub access: Access,
+    pub bootstrap: Bootstrap,
     /// `None` if the broker has no certificate.
     pub tls: Option<CertificateSource>,
     /// The most connections at a time.
@@ -95,7 +97,7 @@ async fn run(
 ) -> Option<impl Future<Output = ()>> {
     let services =
         RefCell::new(Err("the broker is starting: it reads its data directory, or joins its cluster"));
-    let service = Rc::new(Service { access: config.access, services });
+    let service = Rc::new(Service { access: config.access, bootstrap: config.bootstrap, services });
     let shared = service.clone();
     let answering: Answering = Rc::new(move |request, peer| {
         let service = shared.clone();

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::{
     api::{UNCOUNTED_BYTES, try_reserve},
+    bootstrap::Bootstrap,
     connection::Peer,
     console,
     endpoints::Endpoint,
@@ -41,6 +42,7 @@ const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Answers requests.
 pub(crate) struct Service {
     pub(crate) access: Access,
+    pub(crate) bootstrap: Bootstrap,
     /// The running broker, or why there is none.
     pub(crate) services: RefCell<Result<Rc<Services>, &'static str>>,
 }
@@ -97,7 +99,9 @@ impl Service {
             .to_ascii_lowercase();
         let (caller, query) =
             (Caller::new(user, peer.address), Query::parse(head.uri.query().unwrap_or_default()));
-        let mut request = Request { services, caller, names, query, content_type, body: Bytes::new() };
+        let command_flags = self.bootstrap.flags(header(&head.headers, "host").unwrap_or_default());
+        let mut request =
+            Request { services, caller, command_flags, names, query, content_type, body: Bytes::new() };
         // The handler refuses such a user in the format of its endpoint, before it looks at the body.
         let is_refused = endpoint.takes_records()
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);

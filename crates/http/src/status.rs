@@ -44,6 +44,7 @@ pub(crate) async fn broker(request: Request) -> Answer {
         "version": env!("CARGO_PKG_VERSION"),
         "cluster_id": broker.cluster_id(),
         "node_id": settings.node_id,
+        "command_flags": request.command_flags,
         "user": request.caller.user,
         "topics": visible.len(),
         "partitions": visible.iter().map(|it| it.partitions.len()).sum::<usize>(),

@@ -1,9 +1,16 @@
 //! The command line: its commands and flags. The meaning of the settings is defined in
 //! [`config`](crate::config).
 
-use std::path::{Path, PathBuf};
+use std::{
+    any::TypeId,
+    path::{Path, PathBuf},
+};
 
-use clap::{Parser, Subcommand};
+use clap::{
+    Parser, Subcommand,
+    builder::{PathBufValueParser, TypedValueParser},
+};
+use ottla_cli::home;
 use ottla_server::config::Flags;
 
 /// Event streaming that speaks the Kafka protocol, in one small binary.
@@ -271,6 +278,15 @@ impl DataDir {
     pub fn path(&self) -> &Path {
         self.dir.as_deref().or(self.data.as_deref()).unwrap_or(Path::new(""))
     }
+}
+
+/// Lets every path of a command and of its subcommands start with `~`.
+pub fn with_home_paths(command: clap::Command) -> clap::Command {
+    let expanding = |arg: clap::Arg| match arg.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
+        true => arg.value_parser(PathBufValueParser::new().map(home::expand)),
+        false => arg,
+    };
+    command.mut_args(expanding).mut_subcommands(with_home_paths)
 }
 
 #[cfg(test)]

@@ -3,17 +3,12 @@
 use std::{
     collections::HashMap,
     error::Error,
-    fs,
     io::{self, Write},
-    path::Path,
     process::ExitCode,
     time::Duration,
 };
 
-use ottla_cli::{
-    properties, terminal,
-    text::{self, Fallback},
-};
+use ottla_cli::{home, properties_file, terminal};
 use ottla_outbound::{HttpClient, RootCertStore, trusted_with_password};
 use ottla_server::{
     config::{self, Flags, Machine},
@@ -45,10 +40,10 @@ fn request(args: MemoryArgs) -> Result<Value> {
     let given = client_properties(&args)?;
     let has_tls = given.get("security.protocol").is_some_and(|it| it.trim().to_uppercase().ends_with("SSL"));
     let url = url(args, if has_tls { "https" } else { "http" })?;
-    let ca_file = given.get("ssl.ca.location").or(given.get("ssl.truststore.location")).map(Path::new);
+    let ca_file = given.get("ssl.ca.location").or(given.get("ssl.truststore.location")).map(home::expand);
     let ca_password = given.get("ssl.truststore.password").map(String::as_str);
     let roots = if url.to_lowercase().starts_with("https:") {
-        trusted_with_password(ca_file, ca_password)?
+        trusted_with_password(ca_file.as_deref(), ca_password)?
     } else {
         RootCertStore::empty()
     };
@@ -89,12 +84,7 @@ fn url(MemoryArgs { url, config, set, .. }: MemoryArgs, scheme: &str) -> Result<
 fn client_properties(args: &MemoryArgs) -> Result<HashMap<String, String>> {
     let mut given = HashMap::new();
     if let Some(path) = &args.properties {
-        let unreadable = |why: String| format!("cannot read {}: {why}", path.display());
-        let bytes = fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-        let text = text::decode(bytes, Fallback::Latin1).map_err(|error| unreadable(error.to_string()))?;
-        let parsed = properties::parse(&text)
-            .map_err(|it| unreadable(format!("line {} has an invalid escape", it.line)))?;
-        given.extend(parsed.into_iter().map(|it| (it.name, it.value)));
+        given.extend(properties_file::read(path).map_err(|failure| failure.message)?);
     }
     for property in &args.property {
         let (name, value) = property.split_once('=').ok_or("-X needs NAME=VALUE")?;

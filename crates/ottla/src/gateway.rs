@@ -11,7 +11,11 @@ use std::{
 use ottla_cli::{Context, Exit, Failure, Single};
 use ottla_engine::settings::BrokerSettings;
 use ottla_gateway::{Config, Gateway, Links, TlsSource};
-use ottla_server::{config::HostPort, listen, listener_security::start_tls};
+use ottla_server::{
+    config::{self, HostPort},
+    listen,
+    listener_security::start_tls,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{glibc, log, serve::raise_file_limit};
@@ -115,14 +119,14 @@ fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failur
 impl Flags {
     fn settings(&self) -> Result<BrokerSettings, Failure> {
         let mut settings = BrokerSettings::default();
-        settings.apply("memory.budget", &self.memory).map_err(Failure::usage)?;
+        config::apply(&mut settings, "memory.budget", &self.memory).map_err(Failure::usage)?;
         for setting in &self.set {
             let Some((name, value)) = setting.split_once('=').filter(|(name, _)| name.starts_with("ssl."))
             else {
                 return Err(Failure::usage("--set needs NAME=VALUE, with a name that starts with ssl.")
                     .hint("Use -X for the connections to the cluster."));
             };
-            settings.apply(name, value).map_err(Failure::usage)?;
+            config::apply(&mut settings, name, value).map_err(Failure::usage)?;
         }
         Ok(settings)
     }

@@ -35,8 +35,9 @@ fn main() -> ExitCode {
     glibc::resolve_names_without_plugins();
     glibc::limit_heaps();
     ottla_storage_local::handle_bus_errors();
-    let matches =
-        Args::command().try_get_matches().unwrap_or_else(|error| ottla_cli::habits::explain(error).exit());
+    let matches = args::with_home_paths(Args::command())
+        .try_get_matches()
+        .unwrap_or_else(|error| ottla_cli::habits::explain(error).exit());
     if let Some(command) = cluster::find_command(&matches) {
         return cluster::run(command);
     }

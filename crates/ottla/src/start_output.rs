@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use ottla_cli::terminal::quoted;
 use ottla_engine::settings::Durability;
 use ottla_engine::{
     Broker, Topic,
@@ -87,6 +88,9 @@ pub fn print(server: &Description, broker: &Broker) {
     for warning in warnings(listeners, broker).chain(mqtt_warnings(mqtt, broker)) {
         say!("  warning      {warning}");
     }
+    for warning in config.warnings() {
+        say!("  warning      {warning}");
+    }
     for note in config.notes() {
         say!("  note         {note}");
     }
@@ -121,22 +125,23 @@ pub fn print(server: &Description, broker: &Broker) {
         say!("  note         clients have set {}, which overrides the configuration", changed.join(", "));
     }
     let open = listeners.iter().find(|(_, secured)| !secured.authenticates && secured.tls.is_none());
-    if let (0, true, Some((address, _))) =
-        (topics, config.settings.auto_create_topics && !broker.checks_permissions(), open)
-    {
-        let address = dialled(*address);
-        say!("  to try it    echo hello | kcat -b {address} -P -t greetings");
-        say!("               kcat -b {address} -C -t greetings -o beginning -e");
+    if let (0, false, Some((address, _))) = (topics, broker.checks_permissions(), open) {
+        let address = dialled(*address).to_string();
+        let address = quoted(&address);
+        say!("  to try it    ottla topic create greetings -b {address}");
+        say!("               echo hello | ottla produce greetings -b {address}");
+        say!("               ottla consume greetings --until end -b {address}");
     }
     let device = mqtt.iter().find(|it| !it.has_tls && !broker.checks_permissions());
     if let Some((device, (kafka, _))) = device.zip(open).filter(|_| config.mqtt.declared.is_empty()) {
-        let (device, kafka) = (dialled(device.address), dialled(*kafka));
+        let (device, kafka) = (dialled(device.address), dialled(*kafka).to_string());
         say!(
             "  to try it    mosquitto_pub -h {} -p {} -t sensors/7/heat -m 21.5",
             device.ip(),
             device.port()
         );
-        say!("               kcat -b {kafka} -C -t {} -K ' ' -e", config.settings.mqtt.topic);
+        let (topic, kafka) = (&config.settings.mqtt.topic, quoted(&kafka));
+        say!(r"               ottla consume {topic} --until end -f '%k %s\n' -b {kafka}");
     }
     if config.image.as_ref().is_some_and(|image| image.replaces_kafka) {
         print_kafkas_lines(config.settings.node_id);

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 pub struct Error {
     message: String,
     is_about_record: bool,
+    is_unknown_schema: bool,
 }
 
 impl Error {
@@ -21,6 +22,16 @@ impl Error {
         Self { is_about_record: true, ..Self::registry(message) }
     }
 
+    pub(crate) fn unknown_schema(message: impl AsRef<str>) -> Self {
+        Self { is_unknown_schema: true, ..Self::record(message) }
+    }
+
+    /// Whether these bytes are probably an integer of 64 bits. Most such integers begin with a zero byte, like the wire
+    /// format, but name no schema that the registry has.
+    pub(crate) fn suggests_integer(&self, bytes: &[u8]) -> bool {
+        self.is_unknown_schema && bytes.len() == size_of::<i64>()
+    }
+
     pub(crate) fn schema(id: u32, why: impl AsRef<str>) -> Self {
         let why = why.as_ref();
         Self::record(format!("cannot use schema {id}: {why:.300}; look at /schemas/ids/{id} in the registry"))
@@ -32,7 +43,7 @@ impl Error {
         for char in message.as_ref().chars().take(1000) {
             if char.is_control() { printable.extend(char.escape_default()) } else { printable.push(char) }
         }
-        Self { message: printable, is_about_record: false }
+        Self { message: printable, is_about_record: false, is_unknown_schema: false }
     }
 }
 

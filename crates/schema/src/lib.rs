@@ -1,7 +1,8 @@
 //! Decodes record keys and values to JSON, with schemas from a registry that has Confluent's REST API.
 //!
 //! Confluent's wire format is a zero byte, a schema id of four bytes (big-endian), and the payload. Schema ids in
-//! record headers are not read, and a registry's rules (encryption, migration) are not applied.
+//! record headers are not read, and a registry's rules (encryption, migration) are not applied. Eight bytes
+//! that name no schema of the registry count as an integer, and so as not in the wire format.
 //!
 //! | | Avro | Protobuf |
 //! |---|---|---|
@@ -69,7 +70,10 @@ impl Registry {
     /// See [`Error::is_about_record`]. The registry stays usable after any error.
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Option<String>, Error> {
         let Some((id, payload)) = split(bytes) else { return Ok(None) };
-        self.cache.get(id, now(), || Schema::fetch(&self.http, id))?.decode(id, payload, usize::MAX).map(Some)
+        match self.cache.get(id, now(), || Schema::fetch(&self.http, id)) {
+            Err(error) if error.suggests_integer(bytes) => Ok(None),
+            schema => schema?.decode(id, payload, usize::MAX).map(Some),
+        }
     }
 }
 
@@ -135,9 +139,9 @@ impl Schema {
 
 /// The schema id and the payload, if the bytes are in the wire format.
 fn split(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    // Ids are Java integers and never negative.
+    // Ids are positive Java integers.
     let &[0, a @ 0..=127, b, c, d, ref payload @ ..] = bytes else { return None };
-    Some((u32::from_be_bytes([a, b, c, d]), payload))
+    Some((u32::from_be_bytes([a, b, c, d]), payload)).filter(|(id, _)| *id != 0)
 }
 
 /// Joins a namespace, which may be empty, and a name.

@@ -65,7 +65,10 @@ impl SharedRegistry {
         patience: &mut Duration,
     ) -> Result<Option<Decoded>, Error> {
         let Some((id, payload)) = split(bytes) else { return Ok(None) };
-        let schema = self.0.schema(id, patience)?;
+        let schema = match self.0.schema(id, patience) {
+            Err(error) if error.suggests_integer(bytes) => return Ok(None),
+            schema => schema?,
+        };
         Ok(Some(Decoded { id, format: schema.format(), json: schema.decode(id, payload, bytes_max)? }))
     }
 }

@@ -41,7 +41,7 @@ impl Sources {
     pub fn fetch(http: &Http, id: u32) -> Result<Self, Error> {
         let deadline = now() + TIME_MAX;
         let root: Response = http.get(&format!("/schemas/ids/{id}"))?.ok_or_else(|| {
-            Error::record(format!(
+            Error::unknown_schema(format!(
                 "the schema registry at {} has no schema {id}; check that the record's producer uses this registry",
                 http.url
             ))

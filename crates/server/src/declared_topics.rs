@@ -30,12 +30,17 @@ impl NotCreated {
 }
 
 /// Creates the declared topics that do not exist, and logs a warning for each existing one that differs.
+/// `command_flags` select this broker in the command that a warning suggests.
 ///
 /// # Errors
 /// [`NotCreated`] if a topic cannot be created.
-pub async fn create(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<(), NotCreated> {
+pub async fn create(
+    broker: &Arc<Broker>,
+    declared: &[DeclaredTopic],
+    command_flags: &str,
+) -> Result<(), NotCreated> {
     loop {
-        match create_missing(broker, declared).await {
+        match create_missing(broker, declared, command_flags).await {
             // Another broker of the cluster has the same declarations, and was faster.
             Err(NotCreated { error: CreateError::Exists(name), .. })
                 if broker.catch_up().await.is_ok()
@@ -46,7 +51,11 @@ pub async fn create(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<
     }
 }
 
-async fn create_missing(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<(), NotCreated> {
+async fn create_missing(
+    broker: &Arc<Broker>,
+    declared: &[DeclaredTopic],
+    command_flags: &str,
+) -> Result<(), NotCreated> {
     let topics = broker.topics();
     let new = declared.iter().filter(|it| topics.named(&it.name).is_none());
     let new_views: HashSet<_> = new.filter_map(|it| it.settings.view_name()).collect();
@@ -54,7 +63,7 @@ async fn create_missing(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Res
     for declared in declared {
         match topics.named(&declared.name) {
             Some(topic) => {
-                if let Some(difference) = difference(declared, topic, &broker.settings()) {
+                if let Some(difference) = difference(declared, topic, &broker.settings(), command_flags) {
                     tracing::warn!("{difference}");
                 }
             }
@@ -86,7 +95,12 @@ async fn create_missing(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Res
 }
 
 /// The warning for a topic that differs from its declaration. Shows only what differs.
-fn difference(declared: &DeclaredTopic, topic: &Topic, broker: &BrokerSettings) -> Option<String> {
+fn difference(
+    declared: &DeclaredTopic,
+    topic: &Topic,
+    broker: &BrokerSettings,
+    command_flags: &str,
+) -> Option<String> {
     let DeclaredTopic { name, place, partitions, settings, .. } = declared;
     let mut parts = Vec::new();
     let mut advice = String::new();
@@ -97,7 +111,7 @@ fn difference(declared: &DeclaredTopic, topic: &Topic, broker: &BrokerSettings) 
         parts.push(format!("partitions: {wanted} declared, {count} in the topic"));
         if wanted > count {
             advice = format!(
-                "; to add partitions, use kafka-topics.sh --bootstrap-server HOST:PORT --alter --topic {name} --partitions {wanted}"
+                "; to add partitions, use ottla topic alter {name} --partitions {wanted} {command_flags}"
             );
         }
     }

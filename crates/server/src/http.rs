@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_http::{Access, CertificateSource, HttpConfig, HttpServer, RemoteAccess};
+use ottla_http::{Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, RemoteAccess};
 
 use crate::{
     Error, Secured,
@@ -84,12 +84,28 @@ pub(crate) fn start(
     let tls =
         secured.and_then(|it| it.tls.clone()).map(|tls| Arc::new(move || tls.config()) as CertificateSource);
     let connections_max = (files / 32).clamp(8, 128);
-    let server =
-        HttpServer::start(listener, HttpConfig { access, tls, connections_max }).map_err(Error::System)?;
+    let server = HttpServer::start(
+        listener,
+        HttpConfig { access, bootstrap: bootstrap(config, listeners), tls, connections_max },
+    )
+    .map_err(Error::System)?;
     let url = dialled(*addresses.last().unwrap_or(&address));
     let description = format!("http://{}{note}", SocketAddr::new(url.ip(), address.port()));
     Ok((
         Some(server),
         Http { address: Some(address), description: Some(description), files: connections_max },
     ))
+}
+
+/// The address for suggested commands. The first choice is a listener for which a command needs no other flag.
+pub(crate) fn bootstrap(config: &Config, listeners: &[(SocketAddr, Secured)]) -> Bootstrap {
+    let is_open = |(_, secured): &&(SocketAddr, Secured)| !secured.authenticates && secured.tls.is_none();
+    let (address, secured) = listeners.iter().find(is_open).unwrap_or(&listeners[0]);
+    let for_all = config.advertise.iter().find(|it| it.listener.is_none());
+    let for_all = for_all.map(|it| (it.address.host.clone(), it.address.port));
+    let (host, port) = match secured.security.advertise.clone().or(for_all) {
+        Some((host, port)) => (Some(host), port),
+        None => ((!address.ip().is_unspecified()).then(|| address.ip().to_string()), address.port()),
+    };
+    Bootstrap { host, port, is_secured: secured.authenticates || secured.tls.is_some() }
 }

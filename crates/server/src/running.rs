@@ -100,12 +100,11 @@ impl Running {
             wanted.open(&mut config, files, clock.clone(), random.clone(), faults).await?;
         let storage = Arc::<dyn Storage>::from(storage);
         (self.storage, self.cluster_thread) = (Some(storage.clone()), thread);
-        let broker = start_engine(&mut config, storage, clock, random).await?;
+        let flags = http::bootstrap(&config, &kafka).flags("localhost");
+        let broker = start_engine(&mut config, &flags, storage, clock, random).await?;
         let tls = kafka.iter().map(|it| &it.1.tls).chain(mqtt_listeners.iter().map(|it| &it.tls));
-        let _ = broker
-            .metrics()
-            .certificates
-            .set(crate::listener_security::certificates(tls.flatten().cloned().collect()));
+        let certificates = crate::listener_security::certificates(tls.flatten().cloned().collect());
+        let _ = broker.metrics().certificates.set(certificates);
         parts.log_levels.into_iter().for_each(|levels| broker.set_log_levels(levels));
         // With authentication, the broker denies everything that no permission allows. Groups must know that when they load.
         if authenticates {
@@ -181,6 +180,7 @@ impl Running {
 /// Starts the engine, with the cluster id, the first user and the topics that the configuration asks for.
 async fn start_engine(
     config: &mut Config,
+    command_flags: &str,
     storage: Arc<dyn Storage>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
@@ -196,7 +196,7 @@ async fn start_engine(
         admin::create(&broker, &password.to_string()).await?;
     }
     // The declarations are not needed any more.
-    declared_topics::create(&broker, &mem::take(&mut config.topics)).await?;
+    declared_topics::create(&broker, &mem::take(&mut config.topics), command_flags).await?;
     Ok(broker)
 }
 

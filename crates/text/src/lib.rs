@@ -1,6 +1,8 @@
-//! Decodes text files, as editors and shells on any system save them.
+//! Decodes text files, as editors and shells on any system save them, and reads values as people write them.
 
+pub mod home;
 pub mod properties;
+pub mod units;
 
 use std::fmt;
 

@@ -9,6 +9,8 @@ pub struct Property {
     pub line: usize,
     pub name: String,
     pub value: String,
+    /// Whether the value has a backslash in the file, as an escape or at the end of a line.
+    pub has_backslash: bool,
 }
 
 /// An escape `\u` without four hexadecimal digits, the only error that the format knows.
@@ -40,11 +42,11 @@ pub fn parse(text: &str) -> Result<Vec<Property>, InvalidEscape> {
             continue;
         }
         joined.push_str(line);
-        properties.push(property(first, &joined)?);
+        properties.push(property(first, &joined, first <= index)?);
         joined.clear();
     }
     if !joined.is_empty() {
-        properties.push(property(first, &joined)?);
+        properties.push(property(first, &joined, true)?);
     }
     Ok(properties)
 }
@@ -54,12 +56,13 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.split('\n').flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
 }
 
-fn property(line: usize, text: &str) -> Result<Property, InvalidEscape> {
+fn property(line: usize, text: &str, is_continued: bool) -> Result<Property, InvalidEscape> {
     let (name, rest) = text.split_at(name_end(text));
     let rest = rest.trim_start_matches(BLANKS);
     let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(BLANKS);
     let unescape = |text| unescape(text).ok_or(InvalidEscape { line });
-    Ok(Property { line, name: unescape(name)?, value: unescape(value)? })
+    let has_backslash = is_continued || value.contains('\\');
+    Ok(Property { line, name: unescape(name)?, value: unescape(value)?, has_backslash })
 }
 
 /// Where the name ends: at the first separator that is not escaped.
@@ -117,7 +120,7 @@ mod tests {
 
     fn parsed(text: &str) -> Vec<(usize, String, String)> {
         let properties = parse(text).unwrap().into_iter();
-        properties.map(|Property { line, name, value }| (line, name, value)).collect()
+        properties.map(|Property { line, name, value, .. }| (line, name, value)).collect()
     }
 
     fn check(text: &str, expected: &[(usize, &str, &str)]) {
@@ -141,6 +144,13 @@ mod tests {
         check("a==1\nb = = 2\nc\nd=", &[(1, "a", "=1"), (2, "b", "= 2"), (3, "c", ""), (4, "d", "")]);
         check("a=1 \na=2", &[(1, "a", "1 "), (2, "a", "2")]);
         check("=1", &[(1, "", "1")]);
+    }
+
+    #[test]
+    fn a_backslash_in_a_value_is_reported() {
+        let properties = parse("a=1\nb=p\\ass\nc=1\\\n2\nd\\ e=1\nf=1\\").unwrap();
+        let found: Vec<_> = properties.iter().map(|it| it.has_backslash).collect();
+        assert_eq!(found, [false, true, true, false, true]);
     }
 
     #[test]

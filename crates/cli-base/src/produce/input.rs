@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use flate2::read::MultiGzDecoder;
 use memchr::memmem::Finder;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -38,8 +39,21 @@ pub fn open(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Waits briefly for input, so that the caller notices signals and failures while there is none.
-pub fn becomes_readable(file: &File) -> bool {
+/// Reads a file, and decompresses it if asked. A read fails with `WouldBlock` after a brief wait, so that the caller
+/// notices signals and failures while there is no input.
+pub fn reader(file: File, is_gzip: bool) -> Box<dyn Read> {
+    if is_gzip { Box::new(MultiGzDecoder::new(Polled(file))) } else { Box::new(Polled(file)) }
+}
+
+struct Polled(File);
+
+impl Read for Polled {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if becomes_readable(&self.0) { self.0.read(buffer) } else { Err(io::ErrorKind::WouldBlock.into()) }
+    }
+}
+
+fn becomes_readable(file: &File) -> bool {
     let wait = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
     !matches!(
         poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&wait)),
@@ -99,6 +113,11 @@ impl Splitter {
         self.filled += count;
         self.is_all_read = count == 0;
         Ok(())
+    }
+
+    /// The input that is read but not yet taken.
+    pub fn pending(&self) -> &[u8] {
+        &self.buffer[..self.filled]
     }
 
     /// Takes the next piece.

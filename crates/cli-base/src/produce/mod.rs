@@ -1,12 +1,14 @@
 //! `ottla produce`: `input` splits the input, `parser` makes a record of each piece, and `sender` sends and counts.
+//! `mistakes` warns of input that is not lines of text.
 
 mod input;
+mod mistakes;
 mod parser;
 mod sender;
 
 use std::{
     fmt::Display,
-    io::IsTerminal,
+    io::{ErrorKind, IsTerminal},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -69,7 +71,10 @@ pub struct Flags {
     /// The text that ends a line [default: \n or \r\n]
     #[arg(long, short = 'D', value_name = "TEXT", allow_hyphen_values = true)]
     delimiter: Option<Separator>,
-    /// Keep carriage returns and byte-order marks, and do not convert UTF-16
+    /// Decompress the input, which is in the format of gzip
+    #[arg(long)]
+    gunzip: bool,
+    /// Keep carriage returns and byte-order marks, do not convert UTF-16, and do not warn of binary input
     #[arg(long)]
     exact: bool,
     /// The partition [default: by the key's hash, as in Java]
@@ -197,12 +202,13 @@ async fn send_file(
     record_bytes_max: usize,
     sender: &mut Sender<'_>,
 ) -> Result {
-    let mut file = input::open(path).map_err(|error| unreadable(path, error))?;
+    let file = input::open(path).map_err(|error| unreadable(path, error))?;
     let is_typed = file.is_terminal();
     if is_typed && !flags.quiet {
         terminal::note("Type the records. Ctrl-D ends the input.");
     }
     sender.shows_progress = !is_typed && !flags.quiet;
+    let mut reader = input::reader(file, flags.gunzip);
     // JSON needs up to six bytes for a byte of the record.
     let bytes_max = record_bytes_max.saturating_mul(if flags.json { 8 } else { 1 });
     let mut splitter = if flags.has_lines() {
@@ -220,9 +226,17 @@ async fn send_file(
         failure.message = format!("{place}: {}", failure.message);
         failure
     };
+    let warn = |line, text: &[u8]| {
+        if line == 1
+            && let Some(warning) = mistakes::of_first_line(text, flags)
+        {
+            terminal::note(&format!("ottla: warning: {}", at(line, Failure::usage(warning)).message));
+        }
+    };
     while !sender.has_failed() {
-        match splitter.next().map_err(|it| at(line, it))? {
+        match splitter.next().inspect_err(|_| warn(line, splitter.pending())).map_err(|it| at(line, it))? {
             Next::Piece(piece) => {
+                warn(line, &piece);
                 if let Some(record) = parser.record(piece).map_err(|it| at(line, it))? {
                     sender.send(record).await.map_err(|it| at(line, it))?;
                 }
@@ -235,8 +249,11 @@ async fn send_file(
             }
             Next::NeedsInput => {
                 sender.show_progress();
-                if input::becomes_readable(&file) {
-                    splitter.fill(&mut file).map_err(|error| unreadable(path, error))?;
+                match splitter.fill(&mut reader) {
+                    Err(error) if error.kind() != ErrorKind::WouldBlock => {
+                        return Err(unreadable(path, error));
+                    }
+                    _ => {}
                 }
             }
             Next::End => break,

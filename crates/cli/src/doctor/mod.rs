@@ -44,5 +44,8 @@ pub(crate) async fn run(flags: Flags, context: &Context) -> Result {
     let facts = facts::gather(&flags, context).await?;
     let report = judge::all(&facts, &flags, &context.cluster_flags).with(flags.storage_checks);
     terminal::print(&report.render(context.format))?;
+    if facts.cluster.is_none() {
+        crate::properties_file::note_backslashes();
+    }
     if report.needs_attention() { Err(Failure::new(Exit::NeedsAttention, "")) } else { Ok(()) }
 }

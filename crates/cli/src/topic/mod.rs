@@ -13,7 +13,7 @@ use ottla_client::{
 
 use crate::{
     config,
-    context::{Context, Pair, pair},
+    context::{Context, Pair, setting},
     failure::{Failure, Result},
     lookup,
     position::{self, Position},
@@ -77,8 +77,8 @@ pub struct Create {
     /// The number of copies [default: the broker's default.replication.factor]
     #[arg(long, short, value_name = "N", alias = "replication-factor", value_parser = value_parser!(i16).range(1..))]
     replicas: Option<i16>,
-    /// A setting, such as retention.ms=86400000. Can be repeated
-    #[arg(long, value_name = "NAME=VALUE", alias = "config", value_parser = pair)]
+    /// A setting, such as retention.ms=7d or retention.bytes=1GiB. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", alias = "config", value_parser = setting)]
     set: Vec<Pair>,
     /// Accept a topic that exists, and leave it as it is
     #[arg(long)]
@@ -92,7 +92,7 @@ pub struct Alter {
     /// The topic
     topic: String,
     /// Change a setting. Can be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     set: Vec<Pair>,
     /// Return a setting to its default. Can be repeated
     #[arg(long, value_name = "NAME")]

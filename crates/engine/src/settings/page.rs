@@ -30,8 +30,18 @@ In the file, put a name in quotes if it is also the beginning of another name in
 `max.connections.per.ip`. If a setting is unknown or has an invalid value, `ottla serve` ends with exit code 2 and a message that says
 where the setting was given.
 
-Settings with one of Kafka's types use Kafka's syntax: whole numbers without units, `true` or `false`, and lists separated
-by commas. A size is a number of bytes, or a number with the unit `KiB`, `MiB`, `GiB` or `TiB`.
+| value | how to write it |
+|---|---|
+| a time | A number in the unit that the name of the setting gives, or a number with `ms`, `s`, `m`, `h`, `d` or `w`, such as `7d` or `1h30m`. |
+| a size | A number of bytes, or a number with `KiB`, `MiB`, `GiB` or `TiB`. `1G`, `1Gi` and `1GB` all mean `1GiB`. |
+| a list | Elements separated by commas, or a TOML array. `super.users` has semicolons instead of commas. |
+| a path | `~` at its start means the home directory. |
+
+Units work in the file, in variables and flags, and in `ottla config set`, `ottla topic` and `ottla quota set`. In TOML, put a
+value with a unit in quotes. Kafka's tools, client libraries and the HTTP API must send plain numbers.
+
+If a value has the right type but cannot mean anything, such as `admin` instead of `User:admin` in `super.users`, the broker
+starts and prints a warning. `ottla serve --show-config` prints these warnings too.
 ";
 
 const BROKER_HEAD: &str = "

@@ -30,7 +30,8 @@ const COLUMNS = [
   { title: "Memory", sort: "bytes_held", kind: "number", cell: (it) => size(it.bytes_held) },
 ];
 
-export function ConnectionsPage() {
+/** @param {{broker?: Broker}} props */
+export function ConnectionsPage({ broker }) {
   const dialog = useDialog();
   /** @param {Connection} connection */
   function closer({ id, peer }) {
@@ -53,7 +54,7 @@ export function ConnectionsPage() {
     <${PagedTable} url="connections" layout=${layout} searchLabel="Search connections">
       <${Empty} title="No client is connected">
         <p>Producers and consumers appear here while they run. This command starts one:</p>
-        ${command("ottla consume --include '.*' --from end")}
+        ${broker && command(`ottla consume --include '.*' --from end ${broker.command_flags}`)}
       <//>
     <//>
     ${dialog.view}`;

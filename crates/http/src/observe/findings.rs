@@ -8,7 +8,7 @@ use ottla_storage::BucketMetrics;
 use serde_json::{Value, json};
 
 use super::{Visible, facts::Facts, history::History, memory, process};
-use crate::{lag::LagSnapshot, reply::Reply};
+use crate::{bootstrap::quoted, lag::LagSnapshot, reply::Reply};
 
 const LAG_MAX: i64 = 10_000;
 const TRANSACTION_SECONDS_MAX: f64 = 300.0;
@@ -23,8 +23,9 @@ pub(super) fn report(
     history: &History,
     lag: Option<&LagSnapshot>,
     visible: Visible<'_>,
+    command_flags: &str,
 ) -> Reply {
-    let mut findings = Findings { items: Vec::new(), visible };
+    let mut findings = Findings { items: Vec::new(), visible, command_flags };
     match &facts.gauges.storage.bucket {
         _ if facts.share.brokers.is_none() => findings.add(
             "error",
@@ -51,6 +52,7 @@ pub(super) fn report(
 struct Findings<'a> {
     items: Vec<Value>,
     visible: Visible<'a>,
+    command_flags: &'a str,
 }
 
 impl Findings<'_> {
@@ -59,13 +61,18 @@ impl Findings<'_> {
             .push(json!({ "severity": severity, "title": title, "detail": detail, "command": command }));
     }
 
+    /// The words of a command that connects to the broker, with the broker's address.
+    fn here(&self, words: &str) -> String {
+        format!("{words} {}", self.command_flags)
+    }
+
     fn disk(&mut self, facts: &Facts<'_>) {
         let storage = &facts.gauges.storage;
         let topics =
             facts.topics.iter().filter(|it| it.size > 0 && (self.visible)(ResourceKind::Topic, &it.name));
         let command = topics
             .max_by_key(|it| it.size)
-            .map(|it| format!("ottla config set --topic={} retention.ms=MILLISECONDS", it.name));
+            .map(|it| self.here(&format!("ottla config set --topic={} retention.ms=MILLISECONDS", it.name)));
         let advice = "Enlarge the disk, or shorten the retention of the largest topic, which deletes its older records.";
         if storage.is_disk_full {
             self.add("error", "The disk is full", &format!("Producers get errors. {advice}"), command);
@@ -77,13 +84,13 @@ impl Findings<'_> {
     }
 
     fn bucket(&mut self, bucket: &BucketMetrics) {
-        let command = || Some("ottla doctor --cluster URL --bucket URL".into());
+        let command = Some(self.here("ottla doctor --cluster URL --bucket URL"));
         if bucket.is_failing {
             let detail = "Large batches are refused, and older records cannot be read. Small batches go on. The broker's log has the error.";
-            self.add("error", "The bucket fails", detail, command());
+            self.add("error", "The bucket fails", detail, command);
         } else if bucket.runs > bucket.runs_max / 10 * 9 {
             let detail = "Producers wait when its index is full. Look for a slow bucket, or restart the broker with a larger budget.";
-            self.add("warning", "Merging does not keep up", detail, command());
+            self.add("warning", "Merging does not keep up", detail, command);
         }
     }
 
@@ -180,7 +187,7 @@ impl Findings<'_> {
             );
             let command =
                 format!("ottla config set --broker {} max.connections=NUMBER", facts.settings.node_id);
-            self.add("warning", "Connections are refused", &detail, Some(command));
+            self.add("warning", "Connections are refused", &detail, Some(self.here(&command)));
         }
         if let Some((open, most)) = process::open_files().zip(process::files_max())
             && open > most / 10 * 9
@@ -203,7 +210,7 @@ impl Findings<'_> {
                 "warning",
                 &title,
                 "Consumers of committed records wait for it. An abort discards its records.",
-                about("transaction abort", id),
+                about(&self.here("transaction abort"), id),
             );
         }
     }
@@ -218,7 +225,7 @@ impl Findings<'_> {
                 "warning",
                 "There are too many groups to show",
                 &detail,
-                Some("ottla group list".into()),
+                Some(self.here("ottla group list")),
             );
         }
         let mut sums = HashMap::<&str, i64>::new();
@@ -243,7 +250,7 @@ impl Findings<'_> {
                 "warning",
                 &format!("Group {group:?} is {sum} records behind{scope}"),
                 detail,
-                about(words, group),
+                about(&self.here(words), group),
             );
         }
     }
@@ -251,7 +258,7 @@ impl Findings<'_> {
     fn notes(&mut self, facts: &Facts<'_>, history: &History) {
         if let count @ 1.. = history.recent("failed_logins") {
             let detail = format!("{count} failed in the last ten minutes. The broker's log has addresses.");
-            self.add("note", "Logins fail", &detail, Some("ottla user list".into()));
+            self.add("note", "Logins fail", &detail, Some(self.here("ottla user list")));
         }
         if facts.settings.durability == Durability::Os && facts.gauges.storage.bucket.is_none() {
             self.add(
@@ -266,9 +273,7 @@ impl Findings<'_> {
 
 /// A command for a POSIX shell. Clients choose names, so there is none if a name is not safe to paste into a terminal.
 fn about(words: &str, name: &str) -> Option<String> {
-    let is_plain =
-        !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-:,/@+".contains(it));
-    let word = if is_plain { name.into() } else { format!("'{}'", name.replace('\'', r"'\''")) };
+    let word = quoted(name);
     let dashes = if name.starts_with('-') { "-- " } else { "" };
     // In fish, a backslash can end the quotes.
     (!name.contains(|it: char| it.is_control() || it == '\\'))

@@ -60,7 +60,13 @@ pub(crate) async fn findings(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
     let lag = facts::lag(services).await;
     let visible = |kind, name: &str| request.allows(Operation::Describe, kind, name);
-    Ok(findings::report(&Facts::of(services), &services.observed.history.borrow(), lag.as_deref(), &visible))
+    Ok(findings::report(
+        &Facts::of(services),
+        &services.observed.history.borrow(),
+        lag.as_deref(),
+        &visible,
+        &request.command_flags,
+    ))
 }
 
 pub(crate) async fn connections(request: Request) -> Answer {

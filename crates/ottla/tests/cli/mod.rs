@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "the tests wait for other processes")]
 
 mod doctor;
+mod files;
 mod init;
 mod manners;
 mod mirror;

@@ -98,6 +98,9 @@ fn traffic_errors_and_lag_are_counted() {
     assert!(eventually(|| web.get("/api/v1/topics/a")["bytes_in_rate"].as_f64() > Some(0.0)));
     check_documents(&scrape_text(&web));
 
+    let address = web.broker.addresses[0].to_string();
+    assert_eq!(web.get("/api/v1/broker")["command_flags"], format!("-b {address}"));
+    assert_eq!(late["command"], format!(r"ottla group delete -b {address} 'it'\''s $late'"));
     run(&web, &format!("{} --yes", late["command"].as_str().unwrap()));
     client.call(
         4,

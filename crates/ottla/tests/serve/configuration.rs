@@ -69,11 +69,12 @@ fn declared_topics_exist_at_the_start_and_stay_as_they_are() {
     let broker = start(other);
     assert_eq!(
         warnings(dir.path()),
-        [
+        [format!(
             "topic orders stays as it is, but differs from ottla.toml:2: partitions: 6 declared, 3 in the topic; \
           retention.ms: 2000 declared, 1000 in the topic; segment.bytes: not declared, 2000000 in the topic; to add \
-          partitions, use kafka-topics.sh --bootstrap-server HOST:PORT --alter --topic orders --partitions 6"
-        ],
+          partitions, use ottla topic alter orders --partitions 6 -b {}",
+            broker.addresses[0]
+        )],
     );
     let mut client = broker.client();
     assert_eq!((partitions(&mut client, "orders"), partitions(&mut client, "new")), (3, 9));

@@ -20,6 +20,18 @@ fn other_bytes_cause_no_request() {
 }
 
 #[test]
+fn an_integer_of_eight_bytes_names_no_schema() {
+    let mock = Mock::start(None);
+    let shared = SharedRegistry::new(&format!("http://{}", mock.address), Options::default()).unwrap();
+    for (integer, requests) in [(1994_i64, 0), (1_772_366_400_000, 2)] {
+        let bytes = integer.to_be_bytes();
+        assert_eq!(mock.client().decode(&bytes).unwrap(), None);
+        assert!(shared.decode(&bytes, 100, &mut Duration::from_secs(60)).unwrap().is_none());
+        assert_eq!(mock.requests().len(), requests);
+    }
+}
+
+#[test]
 fn known_and_unknown_ids_are_cached() {
     let mock = Mock::start(None);
     mock.respond(ROOT, "200 OK", INT);

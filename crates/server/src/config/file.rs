@@ -8,6 +8,7 @@
 
 use std::{borrow::Cow, path::Path};
 
+use ottla_text::units;
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -18,6 +19,7 @@ use super::{
     layer::{Layer, Placed},
     mqtt::DeclaredRoute,
     topics::{self, DeclaredTopic},
+    values::separator,
 };
 
 /// Parses the text of a file.
@@ -84,9 +86,9 @@ impl Reader<'_> {
                 }
                 Ok(())
             }
-            DeValue::Array(values) if name == "listen" => {
+            DeValue::Array(values) if name == "listen" || name == "listeners" => {
                 if values.is_empty() {
-                    let fault = "listen is empty: add an address, or remove it to use the default";
+                    let fault = format!("{name} is empty: add an address, or remove it to use the default");
                     return Err(ConfigError::new(place, fault));
                 }
                 for value in values {
@@ -95,9 +97,9 @@ impl Reader<'_> {
                 }
                 Ok(())
             }
-            DeValue::Array(values) if name == super::mqtt::LISTEN => {
-                let addresses = values.iter().map(|value| single(name, value.get_ref(), &place));
-                give(name, addresses.collect::<Result<Vec<_>, _>>()?.join(","), place)
+            DeValue::Array(values) if let Some(separator) = separator(name) => {
+                let elements = values.iter().map(|value| single(name, value.get_ref(), &place));
+                give(name, elements.collect::<Result<Vec<_>, _>>()?.join(separator), place)
             }
             value => give(name, single(name, value, &place)?, place),
         }
@@ -185,6 +187,12 @@ impl Reader<'_> {
         let is_beginning = || self.text.lines().any(|line| line.trim_start().starts_with(&format!("{key}.")));
         if message.contains("dotted key") || (message.contains("duplicate key") && is_beginning()) {
             return Some(format!("put the name in quotes: \"{key}\""));
+        }
+        let value =
+            line.split_once('=').and_then(|(_, rest)| rest.split('#').next()).unwrap_or_default().trim();
+        let setting = if key == "memory" { "memory.budget" } else { key.trim_matches(['"', '\'']) };
+        if units::plain(setting, value).is_ok_and(|number| number != value) {
+            return Some(format!("put a value with a unit in quotes: \"{value}\""));
         }
         let is_named_toml = self.path.extension().is_some_and(|it| it == "toml");
         (message.contains("must be quoted") && !is_named_toml)

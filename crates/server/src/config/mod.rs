@@ -14,7 +14,9 @@ mod listeners;
 mod mqtt;
 mod show;
 mod topics;
+mod values;
 mod variables;
+mod warnings;
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +30,7 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, BrokerSettings};
-use ottla_text::{Fallback, decode};
+use ottla_text::{Fallback, decode, home};
 use thiserror::Error;
 
 pub use address::HostPort;
@@ -37,6 +39,7 @@ pub use listeners::{Advertised, Listener};
 pub use mqtt::MqttConfig;
 pub use show::show;
 pub use topics::DeclaredTopic;
+pub use values::apply;
 
 use crate::admin;
 use layer::{Layer, Placed};
@@ -90,6 +93,8 @@ pub struct Config {
     listen: Vec<String>,
     /// Notes about the configuration file.
     notes: Vec<String>,
+    /// Warnings about values that cannot mean anything.
+    warnings: Vec<String>,
     /// Where each value was given, by name. Defaults have no place.
     places: BTreeMap<&'static str, Place>,
 }
@@ -111,7 +116,7 @@ impl Config {
             }
         }
         for (name, given) in self.overrides.get(&listener.to_lowercase()).into_iter().flatten() {
-            let applied = settings.apply(name, &given.value);
+            let applied = apply(&mut settings, name, &given.value);
             applied.map_err(|error| ConfigError::new(given.place.clone(), error))?;
         }
         Ok(settings)
@@ -148,6 +153,11 @@ impl Config {
     /// Whether a flag, a variable or the file names the data directory.
     pub(crate) fn has_data(&self) -> bool {
         self.places.contains_key("data")
+    }
+
+    /// Warnings about values that have the right type, but cannot mean anything.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// Notes for the user: values that were reduced, settings without an effect, and
@@ -277,7 +287,7 @@ pub fn load_embedded(flags: &Flags) -> Result<Config, ConfigError> {
 }
 
 fn read(path: &Path, machine: &impl Host) -> Result<Vec<u8>, ConfigError> {
-    let fault = match machine.read(path, FILE_BYTES_MAX + 1) {
+    let fault = match machine.read(&home::expand(path), FILE_BYTES_MAX + 1) {
         Ok(bytes) if bytes.len() <= FILE_BYTES_MAX => return Ok(bytes),
         Ok(_) => format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20),
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => "it is a directory".into(),
@@ -323,7 +333,8 @@ impl Layered {
         let mut routes = Vec::new();
         for layer in self.layers {
             for (name, Placed { value, place }) in layer.settings {
-                settings.apply(name, &value).map_err(|error| ConfigError::new(place.clone(), error))?;
+                let applied = apply(&mut settings, name, &value);
+                applied.map_err(|error| ConfigError::new(place.clone(), error))?;
                 places.insert(name, place);
             }
             if let Some(given) = layer.data {
@@ -340,6 +351,12 @@ impl Layered {
             for (listener, name, given) in layer.overrides {
                 overrides.entry(listener).or_default().push((name, given));
             }
+        }
+        if data.starts_with("~") {
+            notes.push(format!(
+                "the data directory is in a directory named ~, not in the home directory; to end that, stop the broker and move ./{}",
+                data.display()
+            ));
         }
         places.extend(listen.first().map(|given| ("listen", given.place.clone())));
         places.extend(advertise.as_ref().map(|given| ("advertise", given.place.clone())));
@@ -378,7 +395,7 @@ impl Layered {
             true => listeners.iter().map(|listener| listener.address.to_string()).collect(),
             false => listen.into_iter().map(|given| given.value).collect(),
         };
-        Ok(Config {
+        let config = Config {
             data,
             listeners,
             advertise,
@@ -389,8 +406,10 @@ impl Layered {
             image: None,
             listen,
             notes,
+            warnings: Vec::new(),
             places,
-        })
+        };
+        Ok(Config { warnings: config.find_warnings(), ..config })
     }
 }
 
@@ -407,7 +426,7 @@ fn data_directory(given: Placed<PathBuf>) -> Result<PathBuf, ConfigError> {
     if given.value.as_os_str().is_empty() {
         return Err(ConfigError::new(given.place, "the name of the data directory is empty"));
     }
-    Ok(given.value)
+    Ok(home::expand(given.value))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::{
 
 use ottla_engine::settings::{BROKER, Setting, TOPIC, Value};
 
-use super::{Config, Place, topics::DeclaredTopic};
+use super::{Config, Place, topics::DeclaredTopic, values};
 
 /// The column in which comments begin, unless a line is longer.
 const COMMENT_COLUMN: usize = 60;
@@ -38,7 +38,7 @@ pub fn show(config: &Config, out: &mut impl Write) -> io::Result<()> {
         for (name, given) in own {
             let Some(setting) = Setting::find(BROKER, name) else { continue };
             let path = format!("listener.name.{}.{}", key(listener), key(name));
-            let value = setting.parse(&given.value).ok();
+            let value = values::parse(setting, &given.value).ok();
             show_line(out, &assignment(&path, value.as_ref()), Some(&given.place))?;
         }
     }
@@ -48,6 +48,9 @@ pub fn show(config: &Config, out: &mut impl Write) -> io::Result<()> {
     for route in &config.mqtt.declared {
         show_line(out, "[[mqtt.route]]", Some(&route.place))?;
         route.values.iter().try_for_each(|(key, value)| writeln!(out, "{key} = {}", string(value)))?;
+    }
+    for warning in config.warnings() {
+        writeln!(out, "# warning: {warning}")?;
     }
     for note in config.notes() {
         writeln!(out, "# note: {note}")?;

@@ -187,9 +187,8 @@ fn errors_in_the_file_name_the_line() {
             "ottla.toml:1: invalid value \"1.5\" for num.partitions: must be a whole number, without a unit",
         ),
         (
-            "[log]\n\"segment.bytes\" = \"1MiB\"",
-            "ottla.toml:2: invalid value \"1MiB\" for log.segment.bytes: must be a whole number, without a \
-             unit",
+            "[log]\n\"segment.bytes\" = \"1d\"",
+            "ottla.toml:2: invalid value \"1d\" for log.segment.bytes: must be a size, as in 268435456, 256MiB or 1GiB",
         ),
         (
             "\"num.partitions\" = [1]",
@@ -262,7 +261,8 @@ fn errors_in_the_file_name_the_line() {
 fn invalid_toml_is_reported_with_its_line_and_advice() {
     let quote = |name: &str| format!("; put the name in quotes: \"{name}\"");
     for (file, line, advice) in [
-        ("data = \"d\"\nmemory = 64MiB\n", 2, String::new()),
+        ("data = \"d\"\nmemory = 64MiB\n", 2, "; put a value with a unit in quotes: \"64MiB\"".into()),
+        ("[topics.a]\nretention.ms = 7d # a week\n", 2, "; put a value with a unit in quotes: \"7d\"".into()),
         ("max.connections = 1\nmax.connections.per.ip = 2\n", 2, quote("max.connections.per.ip")),
         ("max.connections.per.ip = 2\nmax.connections = 1\n", 2, quote("max.connections")),
         ("node.id = 1\nnode.id = 1\n", 2, String::new()),
@@ -631,5 +631,79 @@ fn misplaced_secrets_are_refused_and_not_repeated() {
         "sasl.oauthbearer.jwks.endpoint.url=https://a:swordfish@localhost/",
     ] {
         assert!(!fault_of_flags(|args| args.set.push(set.into())).contains("swordfish"));
+    }
+}
+
+#[test]
+fn values_may_have_units_arrays_and_a_tilde() {
+    let file = r#"
+        data = "~/data"
+        memory = "512MB"
+        listeners = ["SASL_SSL://127.0.0.1:1", "127.0.0.1:2"]
+        advertise = ["SASL_SSL://a:1", "PLAINTEXT://a:2"]
+        super.users = ["User:CN=a b,O=c", "User:d"]
+        http.hosts = ["a.lan", "b.lan"]
+        mqtt.websocket.origins = ["https://a.lan:8443", "b.lan"]
+        ssl.keystore.location = "~/broker.pem"
+        log.retention.hours = "30d"
+        listener.name.sasl_ssl.sasl.enabled.mechanisms = ["PLAIN", "SCRAM-SHA-512"]
+        listener.name.sasl_ssl.connections.max.reauth.ms = "1h"
+        [topics.orders]
+        retention.ms = "7d"
+        retention.bytes = "1GiB"
+        cleanup.policy = ["compact", "delete"]
+    "#;
+    let config = load_file(file, |args| args.set = vec!["wal.max=1G".into()]).unwrap();
+    let (settings, home) = (&config.settings, env::home_dir().unwrap());
+    let given = |name| settings.given(name).unwrap().to_string();
+    assert_eq!(config.data, home.join("data"));
+    assert_eq!(Path::new(&given("ssl.keystore.location")), home.join("broker.pem"));
+    assert_eq!((settings.memory_budget, settings.wal_max), (512 << 20, Some(1 << 30)));
+    assert_eq!((config.listeners.len(), config.advertise.len()), (2, 2));
+    assert_eq!(settings.super_users, ["User:CN=a b,O=c", "User:d"]);
+    assert_eq!(settings.http.hosts, ["a.lan", "b.lan"]);
+    assert_eq!(settings.mqtt.origins, ["https://a.lan:8443", "b.lan"]);
+    assert_eq!(given("log.retention.hours"), "720");
+    let own = config.settings_of("SASL_SSL").unwrap();
+    assert_eq!(own.sasl_mechanisms, ["PLAIN", "SCRAM-SHA-512"]);
+    assert_eq!(own.session.unwrap().as_secs(), 3600);
+    let topic = config.topics[0].settings.to_stored();
+    assert_eq!(Vec::from_iter(topic.values()), ["compact,delete", "1073741824", "604800000"]);
+    assert_eq!(config.warnings(), [""; 0]);
+    assert!(shown(&config).contains(r#""connections.max.reauth.ms" = 3600000"#));
+}
+
+#[test]
+fn a_value_without_a_meaning_gives_a_warning_and_grants_nothing() {
+    let config = load_file("super.users = 'admin'", |_| {}).unwrap();
+    let warning = r#"ottla.toml:1: super.users: "admin" makes nobody a super user. Write User:admin"#;
+    assert_eq!(config.warnings(), [warning]);
+    assert_eq!(config.settings.super_users, ["admin"]);
+    assert!(shown(&config).contains(&format!("# warning: {warning}\n")));
+    for (file, expected) in [
+        ("super.users = 'User:a,User:b'", "with semicolons"),
+        ("super.users = 'a, b'", "with semicolons"),
+        ("super.users = 'User:a;user: b'", "Write User:b"),
+        ("super.users = 'User:*'", "no wildcard"),
+        ("super.users = '\"User:a\"'", "has quotes"),
+        ("broker.rack = 'a # the first'", "has a comment"),
+        ("broker.rack = '${ZONE}'", "is not replaced"),
+        ("http.hosts = 'a.lan,b.lan:9080'", "\"b.lan:9080\" matches no request"),
+        ("mqtt.websocket.origins = 'https://a.lan/panel'", "matches no page"),
+        ("listener.security.protocol.map = 'PLAINTEXT=SASL_SSL'", "gives no listener a protocol"),
+        ("ssl.enabled.protocols = 'TLSv1.2,TLS1.3'", "\"TLS1.3\" is no version"),
+        ("ssl.cipher.suites = 'ECDHE-RSA-AES128-GCM-SHA256'", "is no cipher suite"),
+        ("ssl.keystore.location = 'a.pem'", "no listener has TLS"),
+        ("listen = 'SSL://127.0.0.1:1'\nlistener.name.ssl.ssl.enabled.protocols = '1.3'", ":2: ssl.enabled"),
+        ("mqtt.max.session.expiry.ms = 600", "counts as 0"),
+        ("[topics.a]\nmax.message.bytes = 10", ":2: max.message.bytes: 10 bytes are too few"),
+        ("group.max.session.timeout.ms = 60", "must be at most group.max.session.timeout.ms (60)"),
+    ] {
+        let config = load_file(file, |_| {}).unwrap();
+        assert!(
+            matches!(config.warnings(), [only] if only.contains(expected)),
+            "{file}: {:?}",
+            config.warnings()
+        );
     }
 }

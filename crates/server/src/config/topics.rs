@@ -4,10 +4,10 @@ use std::collections::HashMap;
 
 use ottla_engine::{
     CreateError, PARTITIONS_MAX, TopicRequest, metric_name,
-    settings::{BROKER, Setting, TOPIC, TopicSettings},
+    settings::{BROKER, Setting, TOPIC, TopicSettings, Value},
 };
 
-use super::{ConfigError, Place, layer::Placed};
+use super::{ConfigError, Place, layer::Placed, values};
 
 /// The key of a topic that is not one of its settings.
 const PARTITIONS: &str = "partitions";
@@ -42,13 +42,13 @@ impl DeclaredTopic {
                 partitions = Some(count(given)?);
                 continue;
             }
-            let setting = check_setting(name, &key, &given)?;
+            let (setting, value) = check_setting(name, &key, &given)?;
             if let Some((_, earlier)) = places.iter().find(|(other, _)| *other == setting.name) {
                 let fault = format!("{key} is set twice, first by {earlier}; set it once");
                 return Err(ConfigError::new(given.place, fault));
             }
             places.push((setting.name, given.place));
-            settings.push((setting.name, Some(given.value)));
+            settings.push((setting.name, Some(value.to_string())));
         }
         // Two settings can contradict each other.
         let settings =
@@ -78,9 +78,13 @@ fn count(given: Placed<String>) -> Result<Placed<u32>, ConfigError> {
     }
 }
 
-fn check_setting(topic: &str, key: &str, given: &Placed<String>) -> Result<&'static Setting, ConfigError> {
+fn check_setting(
+    topic: &str,
+    key: &str,
+    given: &Placed<String>,
+) -> Result<(&'static Setting, Value), ConfigError> {
     let checked = match Setting::find(TOPIC, key) {
-        Some(setting) => setting.parse(&given.value).map(|_| setting),
+        Some(setting) => values::parse(setting, &given.value).map(|value| (setting, value)),
         None => match TopicSettings::validate([(key, Some(&given.value))]) {
             Err(error) => Err(error),
             Ok(_) => {

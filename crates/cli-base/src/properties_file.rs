@@ -1,0 +1,112 @@
+//! Reads the file of `-F`: client properties in Java's format, as Kafka's tools, kcat and Confluent's tools have them.
+//!
+//! No message repeats a value, because it may be a password.
+
+use std::{path::Path, sync::Mutex};
+
+use ottla_client::config::Config;
+
+use crate::{
+    context::Pair,
+    failure::{Failure, Result},
+    properties::{self, Property},
+    terminal,
+    text::{self, Fallback},
+};
+
+/// The beginnings of properties that are for the schema registry, for serializers or for Confluent's other programs.
+const OF_OTHER_PROGRAMS: [&str; 21] = [
+    "schema.",
+    "basic.auth.",
+    "bearer.auth.",
+    "auto.register.schemas",
+    "normalize.schemas",
+    "use.latest.",
+    "use.schema.",
+    "latest.",
+    "id.compatibility.strict",
+    "key.subject.name.strategy",
+    "value.subject.name.strategy",
+    "reference.subject.name.strategy",
+    "context.name.strategy",
+    "specific.",
+    "avro.",
+    "json.",
+    "rule.",
+    "confluent.",
+    "ksql.",
+    "application.id",
+    "replication.factor",
+];
+/// The most unknown names in one note.
+const NAMES_MAX: usize = 10;
+
+/// A hint for each credential that had a backslash in its file. A command can read two files, and a refused login does not
+/// tell which of them it came from, so the hints belong to the process.
+static BACKSLASH_HINTS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// The properties in a file. Like Java's client, it skips those that it does not know, and says so.
+pub fn read(path: &Path) -> Result<Vec<Pair>> {
+    let file = path.display();
+    let all = properties::parse(&text::read_file(path, Fallback::Latin1)?).map_err(|error| {
+        Failure::usage(format!(r"{file}:{}: \u needs four hexadecimal digits", error.line))
+            .hint(r"Write a backslash as \\.")
+    })?;
+    if let Ok(mut hints) = BACKSLASH_HINTS.lock() {
+        let changed = all.iter().filter(|it| it.has_backslash && is_credential(&it.name));
+        hints.extend(changed.take(NAMES_MAX).map(|Property { line, name, .. }| {
+            format!(
+                r"{file}:{line}: {name} has a backslash. Unlike kcat, ottla reads it as an escape, as Java does. If it is a part of the value, write it as \\."
+            )
+        }));
+    }
+    let (unknown, known): (Vec<_>, Vec<_>) =
+        all.into_iter().filter(|it| !only_monitors(it)).partition(|it| is_unknown(&it.name));
+    if !unknown.is_empty() {
+        let names: Vec<_> = unknown.iter().take(NAMES_MAX).map(|it| it.name.as_str()).collect();
+        let more = if unknown.len() > NAMES_MAX { ", and more" } else { "" };
+        terminal::note(&format!("{file} has properties that ottla ignores: {}{more}.", names.join(", ")));
+    }
+    Ok(known.into_iter().map(|it| (it.name, it.value)).collect())
+}
+
+/// Prints the hints about backslashes. Call it after a failure that a wrong password can cause.
+pub fn note_backslashes() {
+    if let Ok(mut hints) = BACKSLASH_HINTS.lock() {
+        hints.drain(..).for_each(|hint| terminal::note(&format!("  {hint}")));
+    }
+}
+
+/// Whether a property is not for a Kafka client, although it often stands in the same file.
+pub(crate) fn is_for_other_program(name: &str) -> bool {
+    OF_OTHER_PROGRAMS.iter().any(|beginning| name.starts_with(beginning))
+}
+
+fn is_credential(name: &str) -> bool {
+    [".username", ".password", ".user.info"].iter().any(|end| name.ends_with(end))
+}
+
+/// Whether a property only loads Confluent's monitoring, which changes no record. The client refuses other plug-ins.
+fn only_monitors(Property { name, value, .. }: &Property) -> bool {
+    let all_contain = |word| value.split([',', ';']).all(|it| it.contains(word));
+    match name.as_str() {
+        "interceptor.classes" => all_contain("io.confluent.monitoring."),
+        "plugin.library.paths" => all_contain("monitoring-interceptor"),
+        _ => false,
+    }
+}
+
+/// Whether a name is safe to skip. These stay errors: a misspelled name, a name about the address or the security of
+/// the connection, and a line that is no property at all.
+fn is_unknown(name: &str) -> bool {
+    let is_name =
+        name.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || b"._-".contains(&it));
+    let is_of_connection = ["ssl.", "sasl.", "security.", "bootstrap"].iter().any(|it| name.contains(it));
+    // The client has one kind of error for all settings. Only its text says that no known name is near.
+    let is_far =
+        |error: ottla_client::Error| error.to_string() == format!("unknown setting {name:?}: remove it");
+    is_name
+        && !is_of_connection
+        && !is_for_other_program(name)
+        && Config::from_properties([(name, "")]).is_err_and(is_far)
+}

@@ -1,0 +1,77 @@
+//! Files of other tools, paths with `~`, and the commands that the start block suggests.
+
+use std::fs;
+
+use ottla_testing_internal::Security;
+
+use super::shell::Shell;
+use crate::serve::process::{Ottla, dir};
+
+#[test]
+fn the_files_of_kcat_and_confluent_work_or_the_error_names_the_cause() {
+    let broker =
+        Security { mechanisms: &["PLAIN"], users: &[("shop", r"p\ass")], ..Security::default() }.start();
+    let shell = Shell::new(broker.address());
+    let save = |more: &str| {
+        let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanisms=PLAIN\nsasl.username=shop\n";
+        fs::write(shell.dir.path().join("client"), format!("{login}{more}")).unwrap();
+    };
+    let (list, hint) = (
+        "ottla topic list -o json --properties=~/client",
+        "[..]client:4: sasl.password has a backslash. [..]",
+    );
+
+    save(r"sasl.password=p\ass");
+    shell.check(list, &format!("ottla: [..]\n  Check the [..]\n{hint}\n[exit 7]"));
+    shell.check("ottla doctor -F client >/dev/null", &format!("{hint}\n[exit 6]"));
+    save("sasl.password=wrong");
+    shell.check(list, "ottla: [..]\n  Check the [..]\n[exit 7]");
+
+    let confluent = "sasl.password=p\\\\ass\nauto.register.schemas=false\nksql.endpoint=x\nconfluent.topic.bootstrap.servers=x\n\
+        interceptor.classes=io.confluent.monitoring.clients.interceptor.MonitoringProducerInterceptor\n";
+    save(confluent);
+    shell.check(list, "[]");
+    save(&format!("{confluent}state.dir=/tmp"));
+    shell.check(list, "[..]client has properties that ottla ignores: state.dir.\n[]");
+    for line in [
+        "lingr.ms=1",
+        "kafka.ssl.ca.location=x",
+        "spring.kafka.bootstrap-servers=x",
+        "interceptor.classes=a.B",
+    ] {
+        save(&format!("{confluent}{line}"));
+        assert!(shell.run(list).ends_with("[exit 2]\n"), "{line}");
+    }
+
+    save(&"#".repeat(1 << 20));
+    let too_large = "ottla: client is larger than 1 MiB, which is the limit for such a file\n[exit 2]";
+    shell.check("ottla topic list -F client", too_large);
+    shell.check("OTTLA_PROFILES=client ottla topic list --profile a", too_large);
+}
+
+#[test]
+fn data_in_a_directory_named_tilde_stays_in_use() {
+    let shell = Shell::new("");
+    let data = "HOME=/home/a ottla serve --data=~/data --show-config | grep -o -e '^data = [^ ]*' -e 'directory named ~'";
+    shell.check(data, r#"data = "/home/a/data""#);
+    shell.check(&format!("mkdir -p ./~/data; {data}"), "data = \"~/data\"\ndirectory named ~");
+}
+
+#[test]
+fn the_commands_of_the_start_block_reach_their_broker() {
+    let dir = dir();
+    let first = Ottla::start(dir.path(), &["--set", "super.users=admin"]);
+    let address = first.addresses[0].to_string();
+    let block = first.stop_and_read();
+    assert!(
+        block.contains("warning      --set: super.users: \"admin\" makes nobody a super user"),
+        "{block}"
+    );
+
+    let commands: Vec<_> = block.split_once("to try it").unwrap().1.lines().map(str::trim).collect();
+    assert!(commands.iter().all(|it| it.ends_with(&format!(" -b {address}"))), "{block}");
+    // The block is complete only after the stop, so a second broker gets the commands.
+    let second = Ottla::start(dir.path(), &[]);
+    let script = commands.join("\n").replace(&address, &second.addresses[0].to_string());
+    Shell::new("").check(&script, "Created topic greetings.\nWrote 1 record to greetings.\nhello");
+}

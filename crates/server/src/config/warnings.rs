@@ -1,0 +1,176 @@
+//! Finds values that have the right type, but cannot mean what their author wanted.
+//!
+//! They are warnings and not errors, because earlier releases started with them. The broker does not guess their meaning,
+//! because a guess could grant access. No warning repeats a secret.
+
+use std::net::IpAddr;
+
+use ottla_engine::settings::{
+    BROKER, BrokerSettings, Brokers, Setting, SettingChange, SettingChanges, Value,
+};
+
+use super::{Config, Place, listeners::Protocol, values};
+
+/// The size of the header of a record batch.
+const BATCH_HEADER_BYTES: i64 = 61;
+/// The most warnings about one setting.
+const WARNINGS_MAX: usize = 10;
+
+impl Config {
+    /// Warnings about values that cannot mean anything.
+    pub(super) fn find_warnings(&self) -> Vec<String> {
+        let of_broker = BROKER.iter().filter_map(|setting| {
+            Some((setting.name, self.settings.given(setting.name)?.clone(), self.places.get(setting.name)?))
+        });
+        let of_listeners = self.overrides.values().flatten().filter_map(|(name, given)| {
+            Some((*name, values::parse(Setting::find(BROKER, name)?, &given.value).ok()?, &given.place))
+        });
+        let of_topics = self.topics.iter().flat_map(|topic| {
+            topic
+                .places
+                .iter()
+                .filter_map(|(name, place)| Some((*name, topic.settings.given(name)?.clone(), place)))
+        });
+        let placed = |(name, value, place): (&'static str, Value, &Place)| {
+            let faults = faults(name, &value).into_iter().take(WARNINGS_MAX);
+            faults.map(|fault| format!("{place}: {name}: {fault}")).collect::<Vec<_>>()
+        };
+        let all = of_broker.chain(of_listeners).chain(of_topics).flat_map(placed);
+        all.chain(self.unused_tls()).chain(contradiction(&self.settings)).collect()
+    }
+
+    fn unused_tls(&self) -> Option<String> {
+        if self.listeners.iter().chain(&self.mqtt.listeners).any(|it| it.protocol.tls) {
+            return None;
+        }
+        let has_value = |name: &&str| self.settings.given(name).is_some_and(|it| !it.to_string().is_empty());
+        let name = ["ssl.keystore.location", "ssl.keystore.key"].into_iter().find(has_value)?;
+        Some(format!(
+            "{}: {name} has no effect, because no listener has TLS. Set listen to SSL://HOST:PORT or SASL_SSL://HOST:PORT",
+            self.places.get(name)?
+        ))
+    }
+}
+
+/// Finds a minimum above its maximum. The engine refuses such a change from a client, but accepts it at a start.
+fn contradiction(settings: &BrokerSettings) -> Option<String> {
+    let given = BROKER.iter().filter(|it| it.dynamic).filter_map(|it| {
+        Some((it.name.to_owned(), SettingChange::Set(settings.given(it.name)?.to_string())))
+    });
+    let changed = BrokerSettings::default().changed(Brokers::This, &SettingChanges::Some(given.collect()));
+    changed.err().map(|error| error.to_string())
+}
+
+fn faults(name: &str, value: &Value) -> Vec<String> {
+    match value {
+        Value::Number(number) => {
+            Vec::from_iter(of_number(name, *number).map(|why| format!("{number} {why}")))
+        }
+        Value::Text(_) | Value::List(_) => {
+            let text = value.to_string();
+            if let Some(why) = of_text(&text) {
+                return vec![format!("{text:?} {why}")];
+            }
+            let elements = text.split(values::separator(name).unwrap_or(",")).map(str::trim);
+            let elements = elements.filter(|it| !it.is_empty());
+            elements.filter_map(|it| Some(format!("{it:?} {}", of_element(name, it)?))).collect()
+        }
+        Value::Boolean(_) | Value::Double(_) | Value::Secret(_) => Vec::new(),
+    }
+}
+
+fn of_number(name: &str, number: i64) -> Option<&'static str> {
+    Some(match (name, number) {
+        ("message.max.bytes" | "max.message.bytes" | "socket.request.max.bytes", ..=BATCH_HEADER_BYTES) => {
+            "bytes are too few for any record. Add a unit, as in 1MiB"
+        }
+        ("mqtt.max.session.expiry.ms", 1..1000) => {
+            "is less than a second, and counts as 0. Add a unit, as in 7d"
+        }
+        _ => return None,
+    })
+}
+
+/// Finds the syntax of a shell or of TOML in a place that takes the text as it is, such as a properties file.
+fn of_text(text: &str) -> Option<&'static str> {
+    let is_between = |(first, last)| text.len() > 1 && text.starts_with(first) && text.ends_with(last);
+    if [("\"", "\""), ("'", "'"), ("[\"", "\"]"), ("['", "']")].into_iter().any(is_between) {
+        Some("has quotes that count as a part of the value. Remove them")
+    } else if text.contains(" # ") {
+        Some("has a comment that counts as a part of the value. Move it to a line of its own")
+    } else if text.starts_with("${") && text.ends_with('}') {
+        Some(
+            "is not replaced with the value of a variable. Set the setting with a variable OTTLA_SET_NAME instead",
+        )
+    } else {
+        None
+    }
+}
+
+fn of_element(name: &str, element: &str) -> Option<String> {
+    let has_several = element.contains([';', ' ']);
+    let why = match name {
+        "super.users" => return of_super_user(element),
+        "http.hosts" if has_several || (element.contains(['/', ':', '*']) && !is_address(element)) => {
+            "matches no request. Write names such as kafka.example.com, without a scheme, a port or *, and separate them with commas"
+        }
+        "mqtt.websocket.origins" if has_several || !is_origin(element) => {
+            "matches no page. Write sites such as https://panel.example:8443, without a path or *, and separate them with commas"
+        }
+        "listener.security.protocol.map"
+            if element
+                .split_once(':')
+                .is_none_or(|(_, it)| Protocol::of_listener(it.trim(), "").is_none()) =>
+        {
+            "gives no listener a protocol. Write NAME:PROTOCOL, with PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
+        }
+        "ssl.enabled.protocols"
+            if !["TLSv1.3", "TLSv1.2", "TLSv1.1", "TLSv1", "SSLv3", "SSLv2Hello"].contains(&element) =>
+        {
+            "is no version of TLS. Write TLSv1.2 or TLSv1.3, and separate them with commas"
+        }
+        "ssl.cipher.suites"
+            if !element.starts_with("TLS_") && !element.starts_with("SSL_")
+                || has_several
+                || element.contains(':') =>
+        {
+            "is no cipher suite. Write IANA names such as TLS_AES_128_GCM_SHA256, and separate them with commas"
+        }
+        _ => return None,
+    };
+    Some(why.into())
+}
+
+fn of_super_user(element: &str) -> Option<String> {
+    let name = element.strip_prefix("User:");
+    // The subject of a certificate has commas and spaces, as in `User:CN=a b,O=c`.
+    let is_list =
+        name.is_some_and(|it| it.contains("User:")) || (element.contains(',') && !element.contains('='));
+    let advice = match name {
+        _ if is_list => "Separate users with semicolons, as in User:admin;User:shop".into(),
+        Some("*") => "Name each user, because * is no wildcard here".into(),
+        Some(name) if !name.is_empty() && name.trim() == name => return None,
+        _ => {
+            let name = element.split_once(':').filter(|(kind, _)| kind.trim().eq_ignore_ascii_case("user"));
+            let name = name.map_or(element, |(_, name)| name.trim());
+            format!("Write User:{}", if name.is_empty() { "NAME" } else { name }.escape_debug())
+        }
+    };
+    Some(format!("makes nobody a super user. {advice}"))
+}
+
+fn is_address(host: &str) -> bool {
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+}
+
+/// Whether this is `*`, the origin of a page, or a host name alone.
+fn is_origin(text: &str) -> bool {
+    let text = text.trim_end_matches('/');
+    match text.split_once("://") {
+        Some((_, site)) => !site.contains(['/', '*']),
+        None => {
+            let host = text.strip_suffix(":80").unwrap_or(text);
+            text == "*" || is_address(host) || !host.contains(['/', '*', ':'])
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Converts values with units, such as `7d` and `1GiB`, to the plain numbers that Kafka's settings take.
+//!
+//! The name of a setting tells its unit, so this also works for the settings of a cluster that is not Ottla.
+//! Only files and commands use this module. The broker's wire protocol takes no units, as in Kafka.
+
+use std::{borrow::Cow, time::Duration};
+
+/// The settings that are sizes although their names do not have the word `bytes`.
+const OTHER_SIZES: [&str; 5] =
+    ["memory.budget", "wal.max", "buffer.memory", "batch.size", "max.request.size"];
+/// The last word of a setting that is a time, its unit, and the name of that unit.
+const TIMES: [(&str, Duration, &str); 4] = [
+    ("ms", Duration::from_millis(1), "milliseconds"),
+    ("seconds", Duration::from_secs(1), "seconds"),
+    ("minutes", Duration::from_secs(60), "minutes"),
+    ("hours", Duration::from_secs(3600), "hours"),
+];
+
+/// The value of a setting as a number in the setting's own unit. A value stays as it is if it has no unit, or if the
+/// setting is neither a time nor a size.
+///
+/// # Errors
+/// Describes a valid value, such as "must be a size, as in …".
+pub fn plain<'a>(setting: &str, value: &'a str) -> Result<Cow<'a, str>, String> {
+    let text = value.trim();
+    if text.is_empty() || text.parse::<f64>().is_ok() {
+        return Ok(value.into());
+    }
+    let words = || setting.split(['.', '_']);
+    let number = match TIMES.iter().find(|(word, ..)| words().next_back() == Some(word)) {
+        Some((_, unit, unit_name)) => time(text, *unit, unit_name)?,
+        None if words().any(|word| word == "kbytes") => size(text)? / 1024,
+        None if words().any(|word| word == "bytes" || word == "byte") || OTHER_SIZES.contains(&setting) => {
+            size(text)?
+        }
+        None => return Ok(value.into()),
+    };
+    Ok(number.to_string().into())
+}
+
+fn time(text: &str, unit: Duration, unit_name: &str) -> Result<i64, String> {
+    let invalid = || format!("must be a number of {unit_name}, or a time such as 30s, 15m, 2h or 7d");
+    // People write M for minutes and for months, and a wrong guess could delete records.
+    if text.contains('M') {
+        return Err(format!("{}; write minutes as m, and months in days", invalid()));
+    }
+    let nanos = humantime::parse_duration(&text.to_ascii_lowercase()).map_err(|_| invalid())?.as_nanos();
+    if !nanos.is_multiple_of(unit.as_nanos()) {
+        return Err(format!("must be a whole number of {unit_name}"));
+    }
+    i64::try_from(nanos / unit.as_nanos()).map_err(|_| invalid())
+}
+
+/// Reads a number of bytes. All units are powers of 1024, as in Docker and Postgres. A fraction of a byte is dropped.
+fn size(text: &str) -> Result<i64, String> {
+    let bytes = || {
+        let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.')?);
+        let unit = unit.trim_start().to_ascii_lowercase();
+        let prefix = unit.strip_suffix('b').unwrap_or(&unit);
+        let power = ["", "k", "m", "g", "t"].iter().position(|it| *it == prefix);
+        let power =
+            power.or_else(|| Some(1 + ["ki", "mi", "gi", "ti"].iter().position(|it| *it == prefix)?))?;
+        let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+        // In many countries, 1.500 means fifteen hundred.
+        if whole.is_empty() || decimals.len() > 2 {
+            return None;
+        }
+        let scaled = format!("{whole}{decimals}").parse::<i128>().ok()?.checked_mul(1 << (10 * power))?;
+        i64::try_from(scaled / 10_i128.pow(decimals.len() as u32)).ok()
+    };
+    bytes().ok_or_else(|| "must be a size, as in 268435456, 256MiB or 1GiB".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_gets_the_unit_of_its_setting() {
+        for (setting, value, expected) in [
+            ("retention.ms", "7d", "604800000"),
+            ("retention.ms", " 2 Weeks ", "1209600000"),
+            ("segment.ms", "1h30m", "5400000"),
+            ("linger.ms", "1.5s", "1500"),
+            ("log.retention.hours", "7d", "168"),
+            ("offsets.retention.minutes", "1d", "1440"),
+            ("quota.window.size.seconds", "2m", "120"),
+            ("retention.bytes", "1GiB", "1073741824"),
+            ("memory.budget", "512MB", "536870912"),
+            ("memory.budget", "1G", "1073741824"),
+            ("memory.budget", "512Mi", "536870912"),
+            ("wal.max", "1.5 gb", "1610612736"),
+            ("max.message.bytes", "100B", "100"),
+            ("cluster.inline.bytes.per.second", "1k", "1024"),
+            ("producer_byte_rate", "1MiB", "1048576"),
+            ("queue.buffering.max.kbytes", "2MB", "2048"),
+            ("retention.ms", "-1", "-1"),
+            ("retention.ms", "", ""),
+            ("producer_byte_rate", "1e6", "1e6"),
+            ("num.partitions", "1k", "1k"),
+            ("sasl.password", "7d ", "7d "),
+            ("sasl.mechanisms", "7d", "7d"),
+        ] {
+            assert_eq!(plain(setting, value).as_deref(), Ok(expected), "{setting}={value}");
+        }
+    }
+
+    #[test]
+    fn a_doubtful_value_is_refused() {
+        for (setting, value, expected) in [
+            ("retention.ms", "6M", "write minutes as m"),
+            ("retention.ms", "1GiB", "a time such as"),
+            ("retention.ms", "-7d", "a time such as"),
+            ("retention.ms", "1,5h", "a time such as"),
+            ("retention.ms", "99999999999999999d", "a time such as"),
+            ("log.retention.hours", "90m", "a whole number of hours"),
+            ("retention.bytes", "7d", "a size"),
+            ("retention.bytes", "GiB", "a size"),
+            ("retention.bytes", "1.500MB", "a size"),
+            ("retention.bytes", "1,5GB", "a size"),
+            ("retention.bytes", "1..GB", "a size"),
+            ("retention.bytes", "9223372036854775807KiB", "a size"),
+        ] {
+            let demand = plain(setting, value).unwrap_err();
+            assert!(demand.contains(expected), "{setting}={value}: {demand}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_value_gives_a_number_or_an_error(value in "[0-9]{0,42}[.,]?[0-9]{0,22} ?[dhmsywkGTiBé]{1,3}") {
+            for setting in ["retention.ms", "retention.bytes"] {
+                assert!(plain(setting, &value).ok().is_none_or(|it| it.parse::<i64>().is_ok_and(|it| it >= 0)));
+            }
+        }
+    }
+}
