@@ -100,8 +100,8 @@ impl Facts {
         }
         for key @ (_, record) in self.in_view.keys().filter(|key| !self.in_partitions.contains_key(key)) {
             let before = self.sent.get(record).and_then(|(partition, _)| self.deleted.get(partition));
-            if !before
-                .is_some_and(|before| self.written.get(record).is_none_or(|(_, offset)| offset < before))
+            if before
+                .is_none_or(|before| self.written.get(record).is_some_and(|(_, offset)| offset >= before))
             {
                 report(Rule::MissingTwin, format!("only the view has {key:?}"));
             }
