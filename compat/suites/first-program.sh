@@ -1,6 +1,6 @@
 # The programs of docs/start/first-program.md, taken unchanged from the page. They connect to localhost:9092, so that port has to be
 # free. The clients are those of the suites rolling, tools, old-python and kafkajs. Needs Go, a JDK of at least 17, Maven, Python 3.9
-# and Node 18.
+# and Node 18, and cargo unless examples/first_program is beside the binary.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 [ -n "${OTTLA:-}" ] || skip_suite "first-program: its programs have a fixed address; leave out --broker"
 root=$here/../..
@@ -38,6 +38,14 @@ with_javascript() {
   block js > first.mjs; ln -s "$modules" .
   program=(node first.mjs)
 }
+with_rust() {
+  diff <(block rust) "$root/crates/client/examples/first_program.rs" || { result FAIL 0 "$name: the page differs from the example"; exit 0; }
+  program=("$(dirname "$OTTLA")/examples/first_program")
+  [ ! -x "${program[0]}" ] || return 0
+  needs "$name" cargo; cd "$root" || exit 1
+  cargo build --quiet --workspace --example first_program || exit 1         # --workspace reuses the build of the tests
+  program=("${CARGO_TARGET_DIR:-target}/debug/examples/first_program")
+}
 
 ottla() { "$OTTLA" "$@" --bootstrap "$addr"; }
 
@@ -59,5 +67,5 @@ check() (  # LANGUAGE: a subshell, so that a missing client ends only this check
 
 ottla topic create hello >/dev/null || exit
 code=0
-for language in Go Java Python JavaScript; do check "$language" || code=1; done
+for language in Go Java Python JavaScript Rust; do check "$language" || code=1; done
 exit $code
