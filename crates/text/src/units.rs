@@ -28,7 +28,7 @@ pub fn plain<'a>(setting: &str, value: &'a str) -> Result<Cow<'a, str>, String> 
     }
     let words = || setting.split(['.', '_']);
     let number = match TIMES.iter().find(|(word, ..)| words().next_back() == Some(word)) {
-        Some((_, unit, unit_name)) => time(text, *unit, unit_name)?,
+        Some((_, unit, unit_name)) => time(text, *unit, unit_name, words().any(|word| word == "retention"))?,
         None if words().any(|word| word == "kbytes") => size(text)? / 1024,
         None if words().any(|word| word == "bytes" || word == "byte") || OTHER_SIZES.contains(&setting) => {
             size(text)?
@@ -38,11 +38,13 @@ pub fn plain<'a>(setting: &str, value: &'a str) -> Result<Cow<'a, str>, String> 
     Ok(number.to_string().into())
 }
 
-fn time(text: &str, unit: Duration, unit_name: &str) -> Result<i64, String> {
-    let invalid = || format!("must be a number of {unit_name}, or a time such as 30s, 15m, 2h or 7d");
+fn time(text: &str, unit: Duration, unit_name: &str, is_retention: bool) -> Result<i64, String> {
+    let invalid = || format!("must be a number of {unit_name}, or a time such as 2h or 7d");
     // People write M for minutes and for months, and a wrong guess could delete records.
-    if text.contains('M') {
-        return Err(format!("{}; write minutes as m, and months in days", invalid()));
+    if text.contains('M')
+        || (is_retention && text.split(|it: char| !it.is_ascii_alphabetic()).any(|it| it == "m"))
+    {
+        return Err(format!("{}; write minutes as min, and months in days", invalid()));
     }
     let nanos = humantime::parse_duration(&text.to_ascii_lowercase()).map_err(|_| invalid())?.as_nanos();
     if !nanos.is_multiple_of(unit.as_nanos()) {
@@ -80,6 +82,7 @@ mod tests {
         for (setting, value, expected) in [
             ("retention.ms", "7d", "604800000"),
             ("retention.ms", " 2 Weeks ", "1209600000"),
+            ("retention.ms", "6min 5ms", "360005"),
             ("segment.ms", "1h30m", "5400000"),
             ("linger.ms", "1.5s", "1500"),
             ("log.retention.hours", "7d", "168"),
@@ -108,12 +111,14 @@ mod tests {
     #[test]
     fn a_doubtful_value_is_refused() {
         for (setting, value, expected) in [
-            ("retention.ms", "6M", "write minutes as m"),
+            ("segment.ms", "6M", "write minutes as min"),
+            ("retention.ms", "6m", "write minutes as min"),
+            ("retention.ms", "1y6m", "write minutes as min"),
             ("retention.ms", "1GiB", "a time such as"),
             ("retention.ms", "-7d", "a time such as"),
             ("retention.ms", "1,5h", "a time such as"),
             ("retention.ms", "99999999999999999d", "a time such as"),
-            ("log.retention.hours", "90m", "a whole number of hours"),
+            ("log.retention.hours", "90min", "a whole number of hours"),
             ("retention.bytes", "7d", "a size"),
             ("retention.bytes", "GiB", "a size"),
             ("retention.bytes", "1.500MB", "a size"),

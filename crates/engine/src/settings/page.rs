@@ -32,7 +32,7 @@ where the setting was given.
 
 | value | how to write it |
 |---|---|
-| a time | A number in the unit that the name of the setting gives, or a number with `ms`, `s`, `m`, `h`, `d` or `w`, such as `7d` or `1h30m`. |
+| a time | A number in the unit that the name of the setting gives, or a number with `ms`, `s`, `min`, `h`, `d`, `w` or `y`, such as `7d` or `1h30min`. A year has 365.25 days. |
 | a size | A number of bytes, or a number with `KiB`, `MiB`, `GiB` or `TiB`. `1G`, `1Gi` and `1GB` all mean `1GiB`. |
 | a list | Elements separated by commas, or a TOML array. `super.users` has semicolons instead of commas. |
 | a path | `~` at its start means the home directory. |
