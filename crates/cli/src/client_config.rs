@@ -4,7 +4,9 @@
 
 use std::path::{self, Path};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use ottla_client::{Admin, admin::ConfigResource};
+use ottla_outbound::Keystore;
 
 use crate::{
     context::Context,
@@ -64,16 +66,16 @@ impl ClientConfig {
             first(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or("SCRAM-SHA-512").to_uppercase();
         let file = first(&["ssl.ca.location", "ssl.truststore.location"]);
         let file = file.filter(|it| has_tls && !["", "probe"].contains(it));
+        let needs_file = matches!(kind, ClientKind::Librdkafka | ClientKind::Mqtt);
         let authorities = match file {
-            Some(file) => Some(text::read_file(Path::new(file), Fallback::Latin1).unwrap_or_default()),
+            Some(file) => Some(trusted_in(Path::new(file), first(&["ssl.truststore.password"]), needs_file)?),
             None => {
                 first(&["ssl.ca.pem", "ssl.truststore.certificates"]).filter(|_| has_tls).map(String::from)
             }
         };
         let authorities = authorities.as_deref().map(certificates);
-        let needs_file = matches!(kind, ClientKind::Librdkafka | ClientKind::Mqtt);
         if authorities.as_ref().is_some_and(|pem| pem.is_empty() || (needs_file && file.is_none())) {
-            return Err(Failure::usage("the trusted certificates are not in a PEM file").hint(PEM_FILE_HINT));
+            return Err(not_pem());
         }
         let file = file.map(path::absolute).transpose().map_err(Failure::other)?;
         let authorities_file = file.map(|it| it.display().to_string());
@@ -199,6 +201,25 @@ async fn mqtt_port(admin: &Admin) -> Result<(u16, bool)> {
     })
 }
 
+/// The certificates of a PEM file or a truststore, in PEM. `is_handed_out` tells whether the program gets the file itself.
+fn trusted_in(file: &Path, password: Option<&str>, is_handed_out: bool) -> Result<String> {
+    let unusable = |error| Failure::usage(format!("cannot use {}: {error}", file.display()));
+    let store = Keystore::read(file).map_err(unusable)?;
+    if is_handed_out && store.is_store() {
+        return Err(not_pem());
+    }
+    if is_handed_out && text::read_file(file, Fallback::Latin1)?.contains("PRIVATE KEY-----") {
+        let why = format!("{} has a private key, which the program must not get", file.display());
+        return Err(Failure::usage(why).hint(PEM_FILE_HINT));
+    }
+    let trusted = store.trusted(password.filter(|it| !it.is_empty())).map_err(unusable)?;
+    Ok(trusted.iter().map(|der| [BEGIN, &BASE64_STANDARD.encode(der), END].concat()).collect())
+}
+
+fn not_pem() -> Failure {
+    Failure::usage("this kind of program needs the trusted certificates in a PEM file").hint(PEM_FILE_HINT)
+}
+
 /// The certificates in PEM text, in lines of 64 characters. Keys and any other text are left out.
 fn certificates(pem: &str) -> String {
     let mut lines = Vec::new();
@@ -222,4 +243,23 @@ fn jaas_string(text: &str) -> String {
         _ => format!("\\u{unit:04x}"),
     });
     format!("\"{}\"", String::from_iter(escaped))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_truststore_gives_its_certificates_only_to_programs_that_need_no_file() {
+        let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../outbound/tests/stores");
+        let read = |name, is_handed_out| {
+            trusted_in(&stores.join(name), Some("secret"), is_handed_out).ok().map(|it| certificates(&it))
+        };
+        let expected = std::fs::read_to_string(stores.join("ca.crt")).unwrap().trim().to_owned();
+        assert_eq!(
+            [read("ca.crt", true), read("truststore.p12", false)],
+            [Some(expected.clone()), Some(expected)]
+        );
+        assert_eq!(read("truststore.p12", true), None);
+    }
 }

@@ -47,6 +47,10 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
     shell.check("ottla user add till -t orders --client-config librdkafka > kcat 2>/dev/null", "");
     shell.check("ottla consume orders -n 1 -F kcat", "tea");
     shell.check(
+        "ottla user add leak --client-config librdkafka -X ssl.ca.location=tls/broker.pem",
+        "ottla: tls/broker.pem has a private key, which the program must not get\n[..]\n[exit 2]",
+    );
+    shell.check(
         r#"echo 'é"\x' | ottla user add odd -t orders --client-config java --ask-password > odd 2>/dev/null
            grep -o 'password=.*' odd; ottla consume orders -n 1 -F odd"#,
         "password=\"\\u00e9\\\\\"\\\\\\\\x\";\ntea",
