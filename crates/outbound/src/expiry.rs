@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_cert::der::DateTime;
 
 use crate::certificate::{Certificate, linked};
@@ -16,9 +16,15 @@ pub struct Expiry(pub i64);
 
 impl Expiry {
     /// The earliest expiry of the first certificate and its issuers, with the subject of the certificate that has it.
-    pub fn of(chain: &[CertificateDer<'_>]) -> Option<(Self, String)> {
+    ///
+    /// A root that has expired at `now` does not count. Clients use their own copy of it, which may have been renewed.
+    pub fn of(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<(Self, String)> {
         let chain = linked(Certificate::parse(chain.first()?)?, chain.iter().map(|it| &**it));
-        let ends = chain.iter().filter_map(|it| Some((i64::try_from(it.validity()?.1).ok()?, it)));
+        let is_old_root = |it: &Certificate<'_>| {
+            it.is_self_issued() && it.validity().is_some_and(|(_, end)| end < now.as_secs())
+        };
+        let counted = chain.iter().take(1).chain(chain.iter().skip(1).filter(|it| !is_old_root(it)));
+        let ends = counted.filter_map(|it| Some((i64::try_from(it.validity()?.1).ok()?, it)));
         ends.min_by_key(|(end, _)| *end).map(|(end, it)| (Self(end), it.shown_subject()))
     }
 

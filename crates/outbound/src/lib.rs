@@ -26,6 +26,6 @@ pub use hyper::Uri;
 pub use keystore::{Keystore, KeystoreError, Passwords};
 pub use pem::{Pem, PemError};
 pub use presented::presented_certificates;
-pub use rustls::RootCertStore;
+pub use rustls::{RootCertStore, pki_types::UnixTime};
 pub use tls::{TrustError, tls_builder, tls_config, trusted, trusted_with_password};
 pub use verify::{ClientVerifier, ServerVerifier};

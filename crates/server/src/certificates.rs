@@ -7,7 +7,7 @@ use ottla_outbound::{ClientVerifier, Expiry, Keystore, KeystoreError, Passwords,
 use rustls::{
     ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::{CryptoProvider, aws_lc_rs::default_provider},
-    pki_types::PrivateKeyDer,
+    pki_types::{PrivateKeyDer, UnixTime},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::SingleCertAndKey,
     version::{TLS12, TLS13},
@@ -94,7 +94,7 @@ impl Certificates {
             KeystoreError::NoMatch | KeystoreError::UnusableKey => self.key.fault(error),
             error => self.chain.fault(error),
         })?;
-        let expiry = Expiry::of(&certified.cert);
+        let expiry = Expiry::of(&certified.cert, UnixTime::now());
         let provider = Arc::new(provider(settings)?);
         let verifier = match &self.authorities {
             Some(authorities) => authorities.verifier(

@@ -36,7 +36,7 @@ fn chain(bytes: Vec<u8>, passwords: Passwords<'_>) -> Result<Vec<CertificateDer<
 }
 
 fn subjects(certificates: &[CertificateDer<'_>]) -> Vec<String> {
-    certificates.chunks(1).map(|it| Expiry::of(it).unwrap().1).collect()
+    certificates.chunks(1).map(|it| Expiry::of(it, ottla_outbound::UnixTime::now()).unwrap().1).collect()
 }
 
 #[test]

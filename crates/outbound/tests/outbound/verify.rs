@@ -318,5 +318,9 @@ fn the_expiry_is_the_earliest_in_the_chain() {
     let root = issue("root", None, &[&authority, &|it| it.not_after = date_time_ymd(2030, 1, 1)]);
     let chain =
         [issue_v1("leaf", Some(&root), &[]).chain, issue("unrelated", None, &[&expired]).chain].concat();
-    assert_eq!(Expiry::of(&chain), Some((Expiry(1_893_456_000), "CN=root".into())));
+    let at = |seconds| {
+        Expiry::of(&chain, UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds))).unwrap()
+    };
+    assert_eq!(at(1_893_456_000), (Expiry(1_893_456_000), "CN=root".into()));
+    assert_eq!(at(1_893_456_001).1, "CN=leaf", "clients may have a newer copy of the root");
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use ottla_outbound::{Expiry, presented_certificates};
+use ottla_outbound::{Expiry, UnixTime, presented_certificates};
 use tokio::{net::TcpStream, time::timeout};
 
 use super::network::{Contact, Network, VISITS_MAX};
@@ -24,7 +24,7 @@ impl Certificates {
             let (ip, _) = visit.iter().flatten().find(|(_, it)| !matches!(it, Contact::Closed(_)))?;
             let host = address.rsplit_once(':')?.0.trim_matches(['[', ']']);
             let read = async { presented_certificates(TcpStream::connect(ip).await?, host).await };
-            Some((address.clone(), Expiry::of(&timeout(patience, read).await.ok()?.ok()?)?))
+            Some((address.clone(), Expiry::of(&timeout(patience, read).await.ok()?.ok()?, UnixTime::now())?))
         });
         let presented: Vec<_> = reads.buffer_unordered(VISITS_MAX).collect().await;
         Self { presented: presented.into_iter().flatten().collect(), now: jiff::Timestamp::now().as_second() }
