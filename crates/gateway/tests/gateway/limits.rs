@@ -52,13 +52,19 @@ fn large_requests_take_turns_and_announced_sizes_block_nobody() {
     let value = "a".repeat(900_000);
     let frame = request_frame(1, 0, &produce(1, &[message(&value)]));
     let mut stalled = Vec::from_iter((0..30).map(|_| gateway.client(0)));
-    stalled.iter_mut().for_each(|client| client.write(&frame[..9000]));
+    for client in &mut stalled {
+        write(client, "a").unwrap();
+        client.write(&frame[..9000]);
+    }
+    // While memory is short, a request takes its announced size until the patience ends. So the gateway must have read
+    // the stalled requests before the others begin. It has one thread, and has done that when it answers a new client.
+    write(&mut gateway.client(0), "a").unwrap();
     thread::scope(|scope| {
         for _ in 0..12 {
             scope.spawn(|| write(&mut gateway.client(0), &value).unwrap());
         }
     });
-    assert_eq!(cluster.offsets("t", 0), (0, 12));
+    assert_eq!(cluster.offsets("t", 0), (0, 30 + 1 + 12));
 }
 
 #[test]
