@@ -104,7 +104,7 @@ impl BrokerHandle {
         })
     }
 
-    /// Names the memory budget if that, and not `max.message.bytes`, is too small for a batch of an ordered topic.
+    /// The error for a refused batch. If a batch and its twin are too large for the memory budget, the error says so.
     fn explained(&self, topic: &Topic, bytes: usize, error: BatchError) -> ProduceError {
         let limit = topic.given.batch_bytes_max(&self.broker.settings()) as usize;
         if topic.order_view().is_none() || bytes <= limit {

@@ -15,7 +15,7 @@ use crate::{
     topics::fresh_id,
 };
 
-/// The part that a topic has in an order.
+/// Tells whether a topic is plain, ordered, or a view.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
     None,
@@ -92,8 +92,8 @@ impl TopicRequest {
 }
 
 impl Broker {
-    /// Another topic on which an operation needs its permission too. A view shows the records of its topic, and deleting the
-    /// topic deletes the view.
+    /// The second topic for which this operation needs the same permission. Reading a view reveals the records of its topic,
+    /// and deleting an ordered topic deletes its view.
     pub fn also_affected(&self, operation: Operation, kind: ResourceKind, name: &str) -> Option<Arc<str>> {
         let other = match (kind, operation) {
             (ResourceKind::Topic, Operation::Read) => Topics::viewed_by,
@@ -150,7 +150,7 @@ impl Broker {
     }
 }
 
-/// Checks the two settings of order for a new topic. Returns the name of its view, which may still be taken.
+/// Checks `order.view` and `order.topic` for a new topic. Returns the name of its view, which may still be taken.
 pub(crate) fn check_order<'a>(
     topic: &str,
     settings: &'a TopicSettings,
@@ -173,7 +173,7 @@ pub(crate) fn check_order<'a>(
     }
 }
 
-/// This is not [`CreateError::Exists`], after which clients would assume that the ordered topic exists.
+/// The error for a view whose name is taken. With [`CreateError::Exists`], clients would assume that the ordered topic exists.
 pub(crate) fn view_name_taken(view: &str) -> CreateError {
     CreateError::View(format!(
         "{ORDER_VIEW} must name a new topic, but '{view}' is taken. If a client has created it by asking for it, stop that \

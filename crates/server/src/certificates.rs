@@ -40,7 +40,7 @@ pub struct Certificates {
     authorities: Option<GivenStore>,
 }
 
-/// What a listener presents to its clients.
+/// The TLS configuration of a listener, and the expiry of its certificate.
 #[derive(Debug)]
 pub struct Presented {
     pub config: Arc<ServerConfig>,

@@ -186,8 +186,8 @@ impl TopicSettings {
         if self.view_name().is_some() { broker.batch_bytes_max / 2 } else { broker.batch_bytes_max }
     }
 
-    /// The settings of this view after its topic's have changed from `old` to `new`, which are both results of
-    /// [`of_view`](Self::of_view). If the view has kept as much as the topic, it goes on doing so. It never keeps less than before.
+    /// Raises this view's retention along with its topic's, unless the view already kept less than the topic. It never lowers
+    /// a limit. `old` and `new` are the results of [`of_view`](Self::of_view) before and after the topic's change.
     pub(crate) fn following(&self, old: &Self, new: &Self, broker: &BrokerSettings) -> Self {
         let limits = |settings: &Self| {
             let effective = settings.resolve(broker);
@@ -203,7 +203,7 @@ impl TopicSettings {
         Self { given }
     }
 
-    /// Gives this view the retention of `first` where it has none. Otherwise a reset would let it delete more than its topic.
+    /// Takes each missing retention setting from `first`. Otherwise a reset would let the view delete more than its topic.
     pub(crate) fn or_retention_of(mut self, first: &Self) -> Self {
         for name in ["cleanup.policy", "retention.bytes", "retention.ms"] {
             if let Some(value) = first.given(name) {

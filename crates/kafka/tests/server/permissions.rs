@@ -178,7 +178,7 @@ struct Entry {
     ask: fn(&mut Asking<'_>) -> Answer,
 }
 
-/// What the client learns: an error, or `None` if the response leaves the resource out.
+/// The error that the client gets, or `None` if the response leaves the resource out.
 type Answer = Option<ErrorCode>;
 
 const fn is_denial(answer: Answer) -> bool {

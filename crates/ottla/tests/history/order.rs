@@ -27,7 +27,7 @@ pub fn as_one_log(events: &[Event]) -> Vec<(usize, Event)> {
     events.iter().enumerate().filter_map(|(at, event)| Some((at, translate(event)?))).collect()
 }
 
-/// What a history says about the ordered topic.
+/// The writes, deletions and final reads of the ordered topic and its view.
 #[derive(Default)]
 struct Facts {
     /// For each record, its partition and the first event that sends it.

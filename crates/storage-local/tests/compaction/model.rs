@@ -212,7 +212,7 @@ impl Model {
         );
     }
 
-    /// What must hold at every moment: all records are genuine, and they give the right value for each key.
+    /// Checks the invariant: all records are genuine, and they give the right value for each key.
     pub fn check(&self, found: &Entries) {
         for (offset, entry) in found {
             assert_eq!(self.committed.get(offset), Some(entry), "at {offset}");
