@@ -4,19 +4,15 @@
 
 use std::path::{self, Path};
 
-use base64::{Engine, prelude::BASE64_STANDARD};
 use ottla_client::{Admin, admin::ConfigResource};
-use ottla_outbound::Keystore;
+use ottla_outbound::{Keystore, to_pem};
 
 use crate::{
     context::Context,
     failure::{Failure, Result},
     operator,
-    text::{self, Fallback},
 };
 
-const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-const END: &str = "-----END CERTIFICATE-----";
 const PEM_FILE_HINT: &str = "Name a PEM file with the broker's authority: -X ssl.ca.location=FILE.";
 
 /// The kinds of program.
@@ -69,14 +65,13 @@ impl ClientConfig {
         let needs_file = matches!(kind, ClientKind::Librdkafka | ClientKind::Mqtt);
         let authorities = match file {
             Some(file) => Some(trusted_in(Path::new(file), first(&["ssl.truststore.password"]), needs_file)?),
-            None => {
-                first(&["ssl.ca.pem", "ssl.truststore.certificates"]).filter(|_| has_tls).map(String::from)
-            }
+            None => match first(&["ssl.ca.pem", "ssl.truststore.certificates"]).filter(|_| has_tls) {
+                Some(_) if needs_file => return Err(not_pem()),
+                Some(text) => Some(to_pem(&Keystore::from_text(text).trusted(None).map_err(|_| not_pem())?)),
+                None => None,
+            },
         };
-        let authorities = authorities.as_deref().map(certificates);
-        if authorities.as_ref().is_some_and(|pem| pem.is_empty() || (needs_file && file.is_none())) {
-            return Err(not_pem());
-        }
+        let authorities = authorities.map(|pem| pem.trim_end().to_owned());
         let file = file.map(path::absolute).transpose().map_err(Failure::other)?;
         let authorities_file = file.map(|it| it.display().to_string());
         Ok(Self { kind, addresses, has_tls, mechanism, authorities, authorities_file })
@@ -205,33 +200,15 @@ async fn mqtt_port(admin: &Admin) -> Result<(u16, bool)> {
 fn trusted_in(file: &Path, password: Option<&str>, is_handed_out: bool) -> Result<String> {
     let unusable = |error| Failure::usage(format!("cannot use {}: {error}", file.display()));
     let store = Keystore::read(file).map_err(unusable)?;
-    if is_handed_out && store.is_store() {
-        return Err(not_pem());
-    }
-    if is_handed_out && text::read_file(file, Fallback::Latin1)?.contains("PRIVATE KEY-----") {
+    if is_handed_out && store.as_pem().ok_or_else(not_pem)?.has_private_key() {
         let why = format!("{} has a private key, which the program must not get", file.display());
         return Err(Failure::usage(why).hint(PEM_FILE_HINT));
     }
-    let trusted = store.trusted(password.filter(|it| !it.is_empty())).map_err(unusable)?;
-    Ok(trusted.iter().map(|der| [BEGIN, &BASE64_STANDARD.encode(der), END].concat()).collect())
+    Ok(to_pem(&store.trusted(password.filter(|it| !it.is_empty())).map_err(unusable)?))
 }
 
 fn not_pem() -> Failure {
     Failure::usage("this kind of program needs the trusted certificates in a PEM file").hint(PEM_FILE_HINT)
-}
-
-/// The certificates in PEM text, in lines of 64 characters. Keys and any other text are left out.
-fn certificates(pem: &str) -> String {
-    let mut lines = Vec::new();
-    for (body, _) in pem.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END)) {
-        let body = body.replace("\\n", "");
-        let body =
-            Vec::from_iter(body.chars().filter(|it| it.is_ascii_alphanumeric() || "+/=".contains(*it)));
-        lines.push(BEGIN.to_owned());
-        lines.extend(body.chunks(64).map(String::from_iter));
-        lines.push(END.to_owned());
-    }
-    lines.join("\n")
 }
 
 /// A string of JAAS inside a properties file. Both formats have escapes, and Java reads the file as Latin-1.
@@ -252,10 +229,8 @@ mod tests {
     #[test]
     fn a_truststore_gives_its_certificates_only_to_programs_that_need_no_file() {
         let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../outbound/tests/stores");
-        let read = |name, is_handed_out| {
-            trusted_in(&stores.join(name), Some("secret"), is_handed_out).ok().map(|it| certificates(&it))
-        };
-        let expected = std::fs::read_to_string(stores.join("ca.crt")).unwrap().trim().to_owned();
+        let read = |name, is_handed_out| trusted_in(&stores.join(name), Some("secret"), is_handed_out).ok();
+        let expected = std::fs::read_to_string(stores.join("ca.crt")).unwrap();
         assert_eq!(
             [read("ca.crt", true), read("truststore.p12", false)],
             [Some(expected.clone()), Some(expected)]

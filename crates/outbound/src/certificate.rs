@@ -102,6 +102,12 @@ impl<'a> Certificate<'a> {
         self.extension(SUBJECT_ALT_NAME).is_some()
     }
 
+    /// The entries of its subjectAltName, each as its tag and its content.
+    pub(crate) fn alternative_names(&self) -> Vec<(u8, &'a [u8])> {
+        let names = self.extension(SUBJECT_ALT_NAME).and_then(children).unwrap_or_default();
+        names.into_iter().filter_map(|it| Some((*it.first()?, content(it)?))).collect()
+    }
+
     /// Whether it may sign other certificates once it is trusted. These are the rules of OpenSSL.
     pub(crate) fn is_authority(&self) -> bool {
         let first = |value| children(value)?.first().copied();

@@ -7,6 +7,11 @@ use x509_cert::der::DateTime;
 
 use crate::certificate::{Certificate, linked};
 
+/// The CN of the certificates that a broker renews by itself, after `ottla init`.
+pub const RENEWED_NAME: &str = "Ottla broker";
+/// The broker renews such a certificate this many days before it expires, long before it would warn of the expiry.
+pub const RENEWAL_DAYS: u32 = 90;
+
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 const WARNING_DAYS: i64 = 30;
 
@@ -35,6 +40,11 @@ impl Expiry {
     /// Whether it is time for a warning. This stays true after the expiry.
     pub fn is_near(self, now: i64) -> bool {
         self.0.saturating_sub(now) < WARNING_DAYS * DAY_SECONDS
+    }
+
+    /// Whether a certificate with [`RENEWED_NAME`] should have been replaced at least a day ago.
+    pub fn is_renewal_late(self, now: i64) -> bool {
+        self.0.saturating_sub(now) < i64::from(RENEWAL_DAYS - 1) * DAY_SECONDS
     }
 
     /// Continues a sentence about the certificate, such as "expires in 3 days, on 2030-01-31 12:00 UTC".

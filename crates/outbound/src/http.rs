@@ -163,5 +163,13 @@ fn request(uri: &Uri, accept: &str, login: Option<&[u8]>) -> Result<Request<Stri
 fn failed(error: impl Into<Cause>) -> HttpError {
     let error: Cause = error.into();
     let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| error.source());
-    HttpError::Failed(causes.last().map(ToString::to_string).unwrap_or_default())
+    let text = causes.last().map(ToString::to_string).unwrap_or_default();
+    // rustls prints this reason in its form for debugging.
+    HttpError::Failed(match text.contains("UnsupportedCertVersion") {
+        true => {
+            "the server's certificate has X.509 version 1, and HTTPS needs version 3 with a subjectAltName"
+                .into()
+        }
+        false => text,
+    })
 }

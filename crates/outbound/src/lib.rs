@@ -20,11 +20,11 @@ mod presented;
 mod tls;
 mod verify;
 
-pub use expiry::Expiry;
+pub use expiry::{Expiry, RENEWAL_DAYS, RENEWED_NAME};
 pub use http::{HttpClient, HttpError, Response};
 pub use hyper::Uri;
 pub use keystore::{Keystore, KeystoreError, Passwords};
-pub use pem::{Pem, PemError};
+pub use pem::{Pem, PemError, read_file, to_pem};
 pub use presented::presented_certificates;
 pub use rustls::{RootCertStore, pki_types::UnixTime};
 pub use tls::{TrustError, tls_builder, tls_config, trusted, trusted_with_password};

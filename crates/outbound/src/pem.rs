@@ -8,6 +8,7 @@ use std::{
     path::Path,
 };
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use ottla_text::{Fallback, decode};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use thiserror::Error;
@@ -81,6 +82,11 @@ impl Pem {
             .map_err(|_| if self.0.contains("ENCRYPTED") { PemError::EncryptedKey } else { PemError::NoKey })
     }
 
+    /// Whether it has a private key, which may be encrypted or damaged.
+    pub fn has_private_key(&self) -> bool {
+        self.0.contains("PRIVATE KEY-----")
+    }
+
     /// The content of the first section with an encrypted key.
     pub(crate) fn encrypted_key(&self) -> Option<&str> {
         let mut pairs = self.0.lines().zip(self.0.lines().skip(1));
@@ -91,8 +97,20 @@ impl Pem {
     }
 }
 
-/// The bytes of a file with keys or certificates.
-pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, PemError> {
+/// Writes certificates as PEM text, with a line end after the last line.
+pub fn to_pem(certificates: &[CertificateDer<'_>]) -> String {
+    let mut text = String::new();
+    for certificate in certificates {
+        text += "-----BEGIN CERTIFICATE-----\n";
+        // These make lines of 64 characters.
+        text.extend(certificate.chunks(48).map(|bytes| STANDARD.encode(bytes) + "\n"));
+        text += "-----END CERTIFICATE-----\n";
+    }
+    text
+}
+
+/// The bytes of a file with keys, certificates or their names. Its size is limited.
+pub fn read_file(path: &Path) -> Result<Vec<u8>, PemError> {
     let mut bytes = Vec::new();
     File::open(path)?.take((FILE_MIB_MAX << 20) + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_MIB_MAX << 20 { Err(PemError::TooLarge) } else { Ok(bytes) }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use ottla_outbound::RENEWED_NAME;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, date_time_ymd,
@@ -58,7 +59,7 @@ impl Authority {
 
     /// The content of [`BROKER_FILE`]: a certificate for these names, the authority's certificate, and a new key.
     pub fn issue(&self, names: &[String], now: Duration) -> Result<String, rcgen::Error> {
-        let mut params = params("Ottla broker", now, BROKER_DAYS);
+        let mut params = params(RENEWED_NAME, now, BROKER_DAYS);
         params.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];

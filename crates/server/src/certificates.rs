@@ -152,7 +152,8 @@ impl GivenStore {
         is_required: bool,
     ) -> Result<Arc<dyn ClientCertVerifier>, Fault> {
         let trusted = self.store.trusted(password).map_err(|error| self.fault(error))?;
-        Ok(Arc::new(ClientVerifier::new(trusted, is_required).map_err(|error| self.fault(error))?))
+        let verifier = ClientVerifier::new(trusted, is_required).map_err(|error| self.fault(error))?;
+        Ok(Arc::new(verifier.on_expiry(|why| tracing::warn!("refused a client's certificate: {why}"))))
     }
 }
 

@@ -1,22 +1,24 @@
 //! Renews the broker's certificate if it comes from the [authority](crate::authority) of `ottla init`.
 //!
 //! This module only replaces the file, in one rename. `listener_security.rs` notices the change, as it does for any certificate.
-//! A certificate from another authority is never replaced.
+//! A certificate from another authority is never replaced. A missing file is written again.
 
 use std::{
     collections::BTreeSet,
     fmt::Display,
     fs::{self, File},
-    io::{self, Read, Write},
+    io::{self, Write},
     os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
     path::{Path, PathBuf},
+    slice,
     sync::Arc,
     time::Duration,
 };
 
+use ottla_outbound::{Pem, PemError, RENEWAL_DAYS, read_file, to_pem};
 use ottla_storage::Clock;
 use ottla_text::{Fallback, decode};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
+use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use tokio::{task::spawn_blocking, time::sleep};
 use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
@@ -25,11 +27,8 @@ use crate::{
     config::Config,
 };
 
-/// A certificate is renewed this many days before it expires, long before the broker would warn of it.
-const DAYS_AHEAD: u32 = 90;
 /// This is short, so that a new name or a corrected clock takes effect soon.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-const FILE_KIB_MAX: u64 = 64;
 
 /// Renews the certificates that are due, and starts the tasks that do so later. A failure is only logged.
 pub(crate) fn start(config: &Config, clock: &Arc<dyn Clock>) {
@@ -81,25 +80,36 @@ impl Renewal {
 }
 
 /// Renews the certificate in this directory if it is due. Returns whether it has replaced the certificate.
+///
+/// A fault in the other files is an error even before that time, so that the operator hears of it early.
 pub fn renew_if_due(dir: &Path, now: Duration) -> Result<bool, String> {
-    let authority_pem = read(dir, CERTIFICATE_FILE)?;
-    let authority = first_certificate(&authority_pem, CERTIFICATE_FILE)?;
-    let current = first_certificate(&read(dir, BROKER_FILE)?, BROKER_FILE)?;
-    let names = read(dir, NAMES_FILE)?;
-    let names = names.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
-    let names = Vec::from_iter(names.filter(|name| !name.is_empty()).map(String::from));
-    if names.is_empty() {
-        return Err(format!("{NAMES_FILE} has no names"));
-    }
-    if judge(&current, &authority, &names, now)? != Verdict::Due {
+    let certificates = |name| Pem::read(&dir.join(name)).and_then(|it| it.certificates());
+    let authorities = certificates(CERTIFICATE_FILE).map_err(about(CERTIFICATE_FILE))?;
+    let anchor = anchor_from_trusted_cert(&authorities[0])
+        .map_err(|_| format!("{CERTIFICATE_FILE} has no valid certificate"))?;
+    let current = match certificates(BROKER_FILE) {
+        Ok(chain) if !is_issued_by(&chain[0], &anchor) => return Ok(false),
+        Ok(chain) => Some(chain),
+        Err(PemError::Unreadable(error)) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error @ PemError::Unreadable(_)) => return Err(about(BROKER_FILE)(error)),
+        Err(error) => {
+            return Err(format!("{BROKER_FILE}: {error}. If you delete it, the broker issues a new one"));
+        }
+    };
+    let names = read_names(dir)?;
+    let key = Pem::read(&dir.join(KEY_FILE)).and_then(|it| it.private_key()).map_err(|error| {
+        format!(
+            "{KEY_FILE}: {error}. Restore that file, or run `ottla init --secure HOST` in an empty directory, copy its \
+             tls/ here, and give all clients the new {CERTIFICATE_FILE}"
+        )
+    })?;
+    if current.is_some_and(|chain| is_good(&chain[0], &anchor, &names, now)) {
         return Ok(false);
     }
-    let key = PrivateKeyDer::from_pem_slice(read(dir, KEY_FILE)?.as_bytes())
-        .map_err(|_| format!("{KEY_FILE} has no private key in PEM"))?;
-    let renewed = Authority::new(&key, format!("{}\n", authority_pem.trim_end()))
+    let renewed = Authority::new(&key, to_pem(&authorities))
         .and_then(|authority| authority.issue(&names, now))
         .map_err(about(KEY_FILE))?;
-    if judge(&first_certificate(&renewed, BROKER_FILE)?, &authority, &names, now)? != Verdict::Good {
+    if !Pem::new(&renewed).certificates().is_ok_and(|chain| is_good(&chain[0], &anchor, &names, now)) {
         return Err(format!("{KEY_FILE} and {CERTIFICATE_FILE} are not from the same run of `ottla init`"));
     }
     replace(&dir.join(BROKER_FILE), &renewed)
@@ -107,59 +117,52 @@ pub fn renew_if_due(dir: &Path, now: Duration) -> Result<bool, String> {
     Ok(true)
 }
 
-#[derive(PartialEq)]
-enum Verdict {
-    Good,
-    /// The certificate is not valid now, expires soon, or lacks a name.
-    Due,
-    /// Another authority has issued the certificate.
-    Foreign,
+/// webpki reads every certificate that our authority issues. So one that it cannot read, such as one of version 1, is foreign.
+fn is_issued_by(certificate: &CertificateDer<'_>, authority: &TrustAnchor<'_>) -> bool {
+    EndEntityCert::try_from(certificate).is_ok_and(|it| it.issuer() == authority.subject.as_ref())
 }
 
-fn judge(
+/// Whether the certificate is valid now, does not expire soon, and has all names.
+fn is_good(
     certificate: &CertificateDer<'_>,
-    authority: &CertificateDer<'_>,
+    authority: &TrustAnchor<'_>,
     names: &[String],
     now: Duration,
-) -> Result<Verdict, String> {
-    let anchors = [anchor_from_trusted_cert(authority).map_err(about(CERTIFICATE_FILE))?];
-    let certificate = EndEntityCert::try_from(certificate).map_err(about(BROKER_FILE))?;
-    if certificate.issuer() != anchors[0].subject.as_ref() {
-        return Ok(Verdict::Foreign);
+) -> bool {
+    let Ok(certificate) = EndEntityCert::try_from(certificate) else { return false };
+    let is_valid = |time| {
+        let (anchors, time) = (slice::from_ref(authority), UnixTime::since_unix_epoch(time));
+        let usage = KeyUsage::server_auth();
+        certificate.verify_for_usage(ALL_VERIFICATION_ALGS, anchors, &[], time, usage, None, None).is_ok()
+    };
+    let has_name = |name: &String| {
+        server_name(name).is_ok_and(|it| certificate.verify_is_valid_for_subject_name(&it).is_ok())
+    };
+    is_valid(now) && is_valid(now + DAY * RENEWAL_DAYS) && names.iter().all(has_name)
+}
+
+fn read_names(dir: &Path) -> Result<Vec<String>, String> {
+    let bytes = read_file(&dir.join(NAMES_FILE)).map_err(about(NAMES_FILE))?;
+    let text = decode(bytes, Fallback::Latin1).map_err(about(NAMES_FILE))?;
+    let mut names = Vec::new();
+    for (line, number) in text.lines().zip(1..) {
+        let name = line.split('#').next().unwrap_or_default().trim();
+        if !name.is_empty() {
+            server_name(name).map_err(|why| format!("{NAMES_FILE}:{number}: {why}"))?;
+            names.push(name.to_owned());
+        }
     }
-    let mut is_good = [now, now + DAY * DAYS_AHEAD].into_iter().all(|time| {
-        let (time, usage) = (UnixTime::since_unix_epoch(time), KeyUsage::server_auth());
-        certificate.verify_for_usage(ALL_VERIFICATION_ALGS, &anchors, &[], time, usage, None, None).is_ok()
-    });
-    for name in names {
-        let name = server_name(name).map_err(about(NAMES_FILE))?;
-        is_good &= certificate.verify_is_valid_for_subject_name(&name).is_ok();
-    }
-    Ok(if is_good { Verdict::Good } else { Verdict::Due })
+    if names.is_empty() { Err(format!("{NAMES_FILE} has no names")) } else { Ok(names) }
 }
 
 fn about<E: Display>(file: &str) -> impl Fn(E) -> String {
     move |error| format!("{file}: {error}")
 }
 
-fn first_certificate(pem: &str, file: &str) -> Result<CertificateDer<'static>, String> {
-    CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| format!("{file} has no certificate in PEM"))
-}
-
-fn read(dir: &Path, name: &str) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    File::open(dir.join(name))
-        .and_then(|file| file.take((FILE_KIB_MAX << 10) + 1).read_to_end(&mut bytes))
-        .map_err(about(name))?;
-    if bytes.len() as u64 > FILE_KIB_MAX << 10 {
-        return Err(format!("{name} is larger than {FILE_KIB_MAX} KiB"));
-    }
-    decode(bytes, Fallback::Latin1).map_err(about(name))
-}
-
 /// Replaces a file, so that a reader or a power cut finds either all of the old text or all of the new.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let (old, staged) = (fs::metadata(path)?, path.with_extension("new"));
+    let old = fs::metadata(path).or_else(|_| fs::metadata(path.with_file_name(KEY_FILE)))?;
+    let staged = path.with_extension("new");
     // Several brokers may share the directory. The lock also makes it safe to remove the file that a crash has left.
     let dir = File::open(path.with_file_name("."))?;
     dir.try_lock()?;

@@ -27,7 +27,7 @@ fn directory() -> TempDir {
 /// Also checks that the file changes only with a renewal.
 #[track_caller]
 fn check(dir: &TempDir, now: Duration, expected: Result<bool, &str>) {
-    let content = || fs::read(dir.path().join(BROKER_FILE)).unwrap();
+    let content = || fs::read(dir.path().join(BROKER_FILE)).ok();
     let before = content();
     assert_eq!(renew_if_due(dir.path(), now), expected.map_err(String::from));
     assert_eq!(content() != before, expected == Ok(true));
@@ -54,7 +54,7 @@ fn a_new_name_gets_into_the_certificate() {
     check(&dir, CREATED, Ok(true));
     check(&dir, CREATED, Ok(false));
     write("a.example:9092");
-    check(&dir, CREATED, Err("names.txt: \"a.example:9092\" is neither a host name nor an IP address"));
+    check(&dir, CREATED, Err("names.txt:1: \"a.example:9092\" is neither a host name nor an IP address"));
     write("# nothing");
     check(&dir, CREATED, Err("names.txt has no names"));
 }
@@ -67,4 +67,22 @@ fn files_of_another_authority_replace_nothing() {
     check(&dir, late, Err("ca.key and ca.crt are not from the same run of `ottla init`"));
     take(BROKER_FILE);
     check(&dir, late, Ok(false));
+    // This certificate has version 1.
+    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../outbound/tests/stores");
+    fs::copy(format!("{stores}/key-pkcs8.pem"), dir.path().join(BROKER_FILE)).unwrap();
+    check(&dir, late, Ok(false));
+}
+
+#[test]
+fn a_lost_certificate_is_issued_again_and_a_lost_key_is_reported_early() {
+    let dir = directory();
+    fs::write(dir.path().join(BROKER_FILE), "").unwrap();
+    let empty = "broker.pem: it has no certificate in PEM. If you delete it, the broker issues a new one";
+    check(&dir, CREATED, Err(empty));
+    fs::remove_file(dir.path().join(BROKER_FILE)).unwrap();
+    check(&dir, CREATED, Ok(true));
+    check(&dir, CREATED, Ok(false));
+    fs::remove_file(dir.path().join(KEY_FILE)).unwrap();
+    let error = renew_if_due(dir.path(), CREATED).unwrap_err();
+    assert!(error.starts_with("ca.key: No such file") && error.contains("Restore that file"), "{error}");
 }

@@ -127,8 +127,13 @@ impl Keystore {
         Self(Format::Pem(Pem::new(text)))
     }
 
+    /// Its text, if it is in PEM.
+    pub fn as_pem(&self) -> Option<&Pem> {
+        if let Format::Pem(pem) = &self.0 { Some(pem) } else { None }
+    }
+
     /// Whether it is in JKS or PKCS #12.
-    pub fn is_store(&self) -> bool {
+    fn is_store(&self) -> bool {
         matches!(self.0, Format::Jks(_) | Format::Pkcs12(_))
     }
 

@@ -11,6 +11,8 @@
 mod refusal;
 mod restated;
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -41,6 +43,9 @@ pub struct ClientVerifier {
     /// The subjects of the trusted certificates. A client picks its certificate by them.
     hints: Vec<DistinguishedName>,
     is_required: bool,
+    report_expiry: fn(&str),
+    /// The minute of the last call of `report_expiry`, since 1970.
+    reported_minute: AtomicU64,
 }
 
 impl ServerVerifier {
@@ -55,7 +60,19 @@ impl ClientVerifier {
     pub fn new(trusted: Vec<CertificateDer<'static>>, is_required: bool) -> Result<Self, Error> {
         let mut all = RootCertStore::empty();
         trusted.iter().try_for_each(|it| all.add(it.clone()))?;
-        Ok(Self { hints: all.subjects(), trust: Trust::new(trusted), is_required })
+        Ok(Self {
+            hints: all.subjects(),
+            trust: Trust::new(trusted),
+            is_required,
+            report_expiry: |_| {},
+            reported_minute: AtomicU64::new(0),
+        })
+    }
+
+    /// Gives `report` the reason for refusing an expired certificate, at most once a minute. The error of the handshake
+    /// cannot carry that text, because rustls would then not send the alert that tells the client of the expiry.
+    pub fn on_expiry(self, report: fn(&str)) -> Self {
+        Self { report_expiry: report, ..self }
     }
 }
 
@@ -124,7 +141,7 @@ impl Trust {
             // The trusted copy vouches for every byte, so there is no chain and no issuer's signature to check.
             check_dates(&certificate, now).map_err(explain)?;
             if !certificate.allows(purpose) {
-                return Err(refusal::wrong_purpose("it", peer));
+                return Err(refusal::wrong_purpose("it", Some(&certificate), peer));
             }
         } else {
             let restated = restated.as_ref();
@@ -137,6 +154,13 @@ impl Trust {
             let issuers = Vec::from_iter(issuers.map(|it| CertificateDer::from(&**it)));
             entity
                 .verify_for_usage(&all, &self.authorities.roots, &issuers, now, usage, None, None)
+                .map_err(|error| match error {
+                    // A certificate that ends before it begins has usually expired too.
+                    webpki::Error::InvalidCertValidity => {
+                        check_dates(&certificate, now).err().unwrap_or(error)
+                    }
+                    error => error,
+                })
                 .map_err(explain)?;
         }
         host.map_or(Ok(()), |host| entity.verify_is_valid_for_subject_name(host)).map_err(explain)
@@ -233,8 +257,15 @@ impl ClientCertVerifier for ClientVerifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(certificate, issuers, Peer::Client, now)?;
-        Ok(ClientCertVerified::assertion())
+        let Err(error) = self.trust.verify(certificate, issuers, Peer::Client, now) else {
+            return Ok(ClientCertVerified::assertion());
+        };
+        let Some(text) = refusal::of_expiry(&error) else { return Err(error) };
+        let minute = now.as_secs() / 60;
+        if self.reported_minute.swap(minute, Relaxed) != minute {
+            (self.report_expiry)(text);
+        }
+        Err(CertificateError::Expired.into())
     }
 
     fn verify_tls12_signature(

@@ -1,8 +1,8 @@
 //! Says in plain words why a certificate is refused, and how to get one that works.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
-use rustls::{CertificateError, OtherError, pki_types::ServerName};
+use rustls::{CertificateError, OtherError};
 use thiserror::Error;
 
 use super::Peer;
@@ -18,9 +18,17 @@ const BROKEN_HASHES: [(&[u8], &str); 3] = [
     (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 4], "MD5"),
 ];
 
+/// The most alternative names in a command.
+const NAMES_MAX: usize = 100;
+/// The most bytes of one of them.
+const NAME_BYTES_MAX: usize = 255;
+
 #[derive(Debug, Error)]
-#[error("{0}")]
-struct Refusal(String);
+#[error("{text}")]
+struct Refusal {
+    text: String,
+    is_expiry: bool,
+}
 
 /// The error for rustls. `chain` is the peer's certificate with its issuers, as far as they are known.
 pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Peer<'_>) -> rustls::Error {
@@ -48,14 +56,12 @@ pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Pee
             return CertificateError::UnknownIssuer.into();
         }
         InvalidSignatureForPublicKey => return CertificateError::BadSignature.into(),
-        CertExpired { time, not_after } if matches!(peer, Peer::Client) => {
-            return CertificateError::ExpiredContext { time, not_after }.into();
-        }
         CertExpired { not_after, .. } => {
             let ends_then =
                 |it: &&Certificate<'_>| it.validity().is_some_and(|it| it.1 == not_after.as_secs());
             let name = chain.iter().find(ends_then).map_or(name, |it| format!("\"{}\"", it.shown_subject()));
-            format!("{name} expired on {}", date(not_after.as_secs()))
+            let text = with_command(&format!("{name} expired on {}", date(not_after.as_secs())), own, peer);
+            return Refusal { text, is_expiry: true }.into();
         }
         CertNotValidYet { not_before, .. } => {
             let start = date(not_before.as_secs());
@@ -87,39 +93,99 @@ pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Pee
         CaUsedAsEndEntity => {
             format!("{name} is the certificate of an authority: it has basicConstraints=CA:TRUE")
         }
-        RequiredEkuNotFoundContext(_) | EmptyEkuExtension => return wrong_purpose(&name, peer),
+        RequiredEkuNotFoundContext(_) | EmptyEkuExtension => return wrong_purpose(&name, own, peer),
         NameConstraintViolation => {
             return refusal(format!("{name} has a name that its authority may not sign (nameConstraints)"));
         }
         UnsupportedCriticalExtension => format!("{name} or its issuer has an unknown critical extension"),
         other => format!("{name} or its chain breaks a rule of X.509 ({other})"),
     };
-    with_command(&fault, peer)
+    refusal(with_command(&fault, own, peer))
 }
 
 /// The error for a certificate whose extended key usage excludes this peer. `name` begins the sentence.
-pub(super) fn wrong_purpose(name: &str, peer: Peer<'_>) -> rustls::Error {
+pub(super) fn wrong_purpose(name: &str, own: Option<&Certificate<'_>>, peer: Peer<'_>) -> rustls::Error {
     let purpose = if matches!(peer, Peer::Client) { "clientAuth" } else { "serverAuth" };
-    with_command(&format!("{name} or its issuer has an extendedKeyUsage without {purpose}"), peer)
-}
-
-fn with_command(fault: &str, peer: Peer<'_>) -> rustls::Error {
-    let names = match peer {
-        Peer::Client => "-subj /CN=USER".into(),
-        Peer::Server(None) => "-subj /CN=HOST -addext subjectAltName=DNS:HOST".into(),
-        Peer::Server(Some(host)) => {
-            let kind = if matches!(host, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
-            format!("-subj /CN={0} -addext subjectAltName={kind}:{0}", host.to_str())
-        }
-    };
-    refusal(format!(
-        "{fault}. Its owner can issue a new certificate with `openssl req -x509 -sha256 -newkey rsa:2048 -nodes \
-         -days 365 -CA ca.crt -CAkey ca.key {names} -addext basicConstraints=CA:FALSE -keyout new.key -out new.crt`"
+    refusal(with_command(
+        &format!("{name} or its issuer has an extendedKeyUsage without {purpose}"),
+        own,
+        peer,
     ))
 }
 
+/// The text of an error of [`explain`], if it is about an expiry.
+pub(super) fn of_expiry(error: &rustls::Error) -> Option<&str> {
+    let rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(why))) = error else {
+        return None;
+    };
+    why.downcast_ref::<Refusal>().filter(|it| it.is_expiry).map(|it| &*it.text)
+}
+
+/// Adds the command that replaces the certificate `own`. The new certificate keeps the names of the old one.
+fn with_command(fault: &str, own: Option<&Certificate<'_>>, peer: Peer<'_>) -> String {
+    let is_server = matches!(peer, Peer::Server(_));
+    let host = if let Peer::Server(Some(host)) = peer { Some(host.to_str()) } else { None };
+    let old: Vec<_> = match own {
+        Some(own) if own.has_alternative_names() => own.alternative_names().into_iter().map(entry).collect(),
+        // The CN stops counting once the certificate has a subjectAltName.
+        Some(own) if is_server => {
+            own.common_name().and_then(shell_safe).map(host_entry).into_iter().map(Some).collect()
+        }
+        _ => Vec::new(),
+    };
+    let mut names = Vec::from_iter(host.as_deref().map(host_entry));
+    for name in old.iter().take(NAMES_MAX).flatten() {
+        if !names.contains(name) {
+            names.push(name.clone());
+        }
+    }
+    let names = match names.join(",") {
+        list if list.contains('*') => format!(" -addext 'subjectAltName={list}'"),
+        list if !list.is_empty() => format!(" -addext subjectAltName={list}"),
+        _ if is_server => " -addext subjectAltName=DNS:HOST".into(),
+        _ => String::new(),
+    };
+    let subject = host.as_deref().unwrap_or(if is_server { "HOST" } else { "USER" });
+    let is_complete = old.len() <= NAMES_MAX && old.iter().all(Option::is_some);
+    let rest = if is_complete { "" } else { ". The old certificate has more names; add those that you need" };
+    format!(
+        "{fault}. Its owner can issue a new certificate with `openssl req -x509 -sha256 -newkey rsa:2048 -nodes \
+         -days 365 -CA ca.crt -CAkey ca.key -subj /CN={subject}{names} -addext basicConstraints=CA:FALSE \
+         -keyout new.key -out new.crt`{rest}"
+    )
+}
+
+/// An entry of a subjectAltName as OpenSSL takes it. The tags are those of GeneralName in RFC 5280.
+fn entry((tag, content): (u8, &[u8])) -> Option<String> {
+    Some(match tag {
+        0x81 => format!("email:{}", shell_safe(content)?),
+        0x82 => format!("DNS:{}", shell_safe(content)?),
+        0x86 => format!("URI:{}", shell_safe(content)?),
+        0x87 if content.len() == 4 => format!("IP:{}", IpAddr::from(<[u8; 4]>::try_from(content).ok()?)),
+        0x87 => format!("IP:{}", IpAddr::from(<[u8; 16]>::try_from(content).ok()?)),
+        _ => return None,
+    })
+}
+
+fn host_entry(host: &str) -> String {
+    format!("{}:{host}", if host.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" })
+}
+
+/// The peer has chosen the name, and a person will paste the command into a shell.
+fn shell_safe(name: &[u8]) -> Option<&str> {
+    let is_safe = (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.iter().all(|it| it.is_ascii_alphanumeric() || b".-_*:/@".contains(it));
+    str::from_utf8(name).ok().filter(|_| is_safe)
+}
+
 fn refusal(text: String) -> rustls::Error {
-    CertificateError::Other(OtherError(Arc::new(Refusal(text)))).into()
+    Refusal { text, is_expiry: false }.into()
+}
+
+impl From<Refusal> for rustls::Error {
+    fn from(refusal: Refusal) -> Self {
+        CertificateError::Other(OtherError(Arc::new(refusal))).into()
+    }
 }
 
 /// Lists the names that webpki writes as `DnsName("a")` and `IpAddress(10.0.0.1)`.

@@ -78,3 +78,23 @@ fn a_request_to_a_silent_server_times_out_or_is_cancelled() {
     });
     assert!(matches!(client(Duration::from_millis(20)).get(&url, "*/*", None), Err(HttpError::Timeout(_))));
 }
+
+#[test]
+fn a_certificate_of_version_1_is_refused_in_words() {
+    let store = ottla_outbound::Keystore::from_bytes(crate::keystore::file("authority-first.pem")).unwrap();
+    let certified = store.certify(&store.private_key(Default::default()).unwrap(), None).unwrap();
+    let config = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certified)));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}/", listener.local_addr().unwrap());
+    let server = thread::spawn(move || {
+        ServerConnection::new(config.into()).unwrap().complete_io(&mut listener.accept().unwrap().0)
+    });
+    let client = HttpClient::new(RootCertStore::empty(), Duration::from_secs(60), 0);
+    let error = client.get(&url, "*/*", None).unwrap_err().to_string();
+    assert!(error.contains("has X.509 version 1"), "{error}");
+    assert!(server.join().unwrap().is_err());
+}

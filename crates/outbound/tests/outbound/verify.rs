@@ -1,6 +1,6 @@
 //! The certificates that the verifiers accept and refuse. Each case runs in whole handshakes of TLS 1.2 and 1.3.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use ottla_outbound::{ClientVerifier, Expiry, Keystore, ServerVerifier};
 use rcgen::{
@@ -12,6 +12,7 @@ use rustls::{
     client::danger::ServerCertVerifier,
     crypto::aws_lc_rs::{default_provider, sign::any_supported_type},
     pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime},
+    server::danger::ClientCertVerifier,
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
@@ -151,6 +152,7 @@ fn shake_hands(mut sides: [Connection; 2]) -> Result<(), Error> {
 fn text(error: Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::Other(why)) => why.to_string(),
+        Error::InvalidCertificate(CertificateError::Expired) => "expired".into(),
         other => other.to_string(),
     }
 }
@@ -299,6 +301,45 @@ fn weak_certificates_are_refused_with_a_command() {
         let error = text(refused.unwrap_err());
         assert!(error.contains(cause) && error.contains("subjectAltName=DNS:localhost"), "{error}");
     }
+}
+
+#[test]
+fn the_command_keeps_the_names_that_are_safe_in_a_shell() {
+    let root = issue("root", None, &[&authority]);
+    let with = |names: &[&str]| {
+        let names = CertificateParams::new(Vec::from_iter(names.iter().map(|it| it.to_string()))).unwrap();
+        issue("broker", Some(&root), &[&|it| it.subject_alt_names = names.subject_alt_names.clone()])
+    };
+    for (names, expected) in [
+        (&["a.test", "10.0.0.1", "::1"][..], " subjectAltName=DNS:new,DNS:a.test,IP:10.0.0.1,IP:::1 "),
+        (&["*.a.test"], " 'subjectAltName=DNS:new,DNS:*.a.test' "),
+        (&[], " subjectAltName=DNS:new,DNS:broker "),
+        (&["a;b", "a.test"], " subjectAltName=DNS:new,DNS:a.test "),
+        (&["a;b"], "new.crt`. The old certificate has more names"),
+    ] {
+        check_server(&root, &with(names), "new", expected);
+    }
+}
+
+#[test]
+fn an_expired_client_gets_its_alert_and_is_reported_once_a_minute() {
+    static REPORTS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let root = issue("root", None, &[&authority]);
+    let verifier = ClientVerifier::new(root.chain.clone(), true).unwrap();
+    let verifier = verifier.on_expiry(|why| REPORTS.lock().unwrap().push(why.into()));
+    let backwards = |it: &mut CertificateParams| it.not_before = date_time_ymd(2001, 1, 2);
+    let (usual, odd) =
+        (issue("a", Some(&root), &[&expired]), issue("b", Some(&root), &[&expired, &backwards]));
+    for (client, seconds) in [(&usual, 0), (&usual, 59), (&odd, 60)] {
+        let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000 + seconds));
+        let error = verifier.verify_client_cert(&client.chain[0], &[], now).unwrap_err();
+        assert_eq!(error, CertificateError::Expired.into());
+    }
+    let reports = REPORTS.lock().unwrap();
+    assert_eq!(
+        Vec::from_iter(reports.iter().map(|it| it.split_once(". ").unwrap().0)),
+        [r#""CN=a" expired on 2001-01-01 00:00 UTC"#, r#""CN=b" expired on 2001-01-01 00:00 UTC"#]
+    );
 }
 
 #[test]
