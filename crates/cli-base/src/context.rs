@@ -3,6 +3,7 @@
 use std::{cell::Cell, collections::BTreeMap, env, path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config, tls_extension};
+use regex_lite::Regex;
 use tokio::net::TcpStream;
 
 use crate::{
@@ -17,6 +18,7 @@ use crate::{
 const BOOTSTRAP: &str = "bootstrap.servers";
 /// The other name of [`BOOTSTRAP`] in librdkafka.
 const BROKER_LIST: &str = "metadata.broker.list";
+const JAAS: &str = "sasl.jaas.config";
 const TIMEOUT: &str = "default.api.timeout.ms";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 /// How long a broker may refuse connections because it is still starting.
@@ -63,6 +65,8 @@ pub struct Context {
     pub cluster_flags: String,
     /// The profile of `ottla profile use`, if it applies.
     current_profile: Option<String>,
+    /// Whether only an address has turned that profile off.
+    has_only_address: bool,
     /// The user's properties by source. Later sources win.
     layers: Vec<BTreeMap<String, String>>,
     exit: Cell<Exit>,
@@ -84,6 +88,8 @@ impl Context {
                 .flat_map(|it| pair(it))
                 .any(|it| [BOOTSTRAP, BROKER_LIST].contains(&&*it.0));
         let current_profile = if names_cluster { None } else { profile_file::current()? };
+        let has_only_address =
+            names_cluster && !options.is_one_of_two && options.properties.is_none() && profile.is_none();
         let profile = profile.or(current_profile.clone());
         let flags =
             options.property.iter().map(|it| pair(it).map_err(|_| Failure::usage("-X needs NAME=VALUE")));
@@ -101,12 +107,39 @@ impl Context {
         let addresses = layers.iter().rev().find_map(|it| it.get(BOOTSTRAP).or(it.get(BROKER_LIST)));
         let seeds = seeds(addresses.map_or("localhost", String::as_str));
         let (format, cluster_flags) = (options.output, options.cluster_flags());
-        Ok(Self { format, seeds, cluster_flags, current_profile, layers, exit: Cell::new(Exit::Success) })
+        Ok(Self {
+            format,
+            seeds,
+            cluster_flags,
+            current_profile,
+            has_only_address,
+            layers,
+            exit: Cell::new(Exit::Success),
+        })
     }
 
     /// The value that the user gave a property under this name.
     pub fn property(&self, name: &str) -> Option<&str> {
         self.layers.iter().rev().find_map(|layer| layer.get(name)).map(String::as_str)
+    }
+
+    /// The name with which the client logs in.
+    pub fn user(&self) -> Option<String> {
+        let own = self.property("sasl.username").map(String::from);
+        own.or_else(|| jaas_user(self.property(JAAS)?))
+    }
+
+    /// A hint for a failed connection, if an address has turned off the current profile and nothing else sets up security.
+    pub fn unused_profile_hint(&self) -> Option<String> {
+        if !self.has_only_address || self.property("security.protocol").is_some() {
+            return None;
+        }
+        let name = profile_file::current().ok()??;
+        Some(format!(
+            "The command did not use the profile {name}, because you gave an address. To use its TLS and login, add \
+             --profile {}.",
+            quoted(&name)
+        ))
     }
 
     /// All properties that the user gave, with the addresses first.
@@ -171,7 +204,8 @@ impl Context {
 
     /// Reports a failure. The first one decides the exit code.
     pub fn fail(&self, failure: Failure) {
-        let exit = failure.report();
+        let hint = failure.is_refused_login().then(|| self.unused_profile_hint()).flatten();
+        let exit = hint.into_iter().fold(failure, Failure::hint).report();
         if self.exit() == Exit::Success {
             self.exit.set(exit);
         }
@@ -270,6 +304,16 @@ fn plain_property((name, value): Pair) -> Pair {
     (name, value)
 }
 
+/// The user in a value of `sasl.jaas.config`. It reads all options in turn, so that no part of a password counts as one.
+fn jaas_user(text: &str) -> Option<String> {
+    Config::from_properties([(JAAS, text)]).ok()?;
+    let option =
+        Regex::new(r#"([^\s=]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))"#).ok()?;
+    let user = option.captures_iter(text).filter(|it| &it[1] == "username").last()?;
+    let value = user.iter().skip(2).flatten().next()?.as_str();
+    Some(Regex::new(r"\\(.)").ok()?.replace_all(value, "$1").into_owned())
+}
+
 /// Splits a list of addresses. As in librdkafka, the port is optional, and so is a prefix such as `PLAINTEXT://`.
 fn seeds(list: &str) -> Vec<String> {
     let seed = |text: &str| {
@@ -289,5 +333,18 @@ mod tests {
     fn an_address_gets_the_default_port() {
         let seeds = super::seeds("a, b:1,[::1],PLAINTEXT://[::1]:2,");
         assert_eq!(seeds, ["a:9092", "b:1", "[::1]:9092", "[::1]:2"]);
+    }
+
+    #[test]
+    fn the_user_of_jaas_is_never_a_part_of_the_password() {
+        for (options, expected) in [
+            (r#"username="a\"b" password="c username=d";"#, Some("a\"b")),
+            (r#"password='\' username=d' username = 'a b';"#, Some("a b")),
+            ("username=a password=b;", Some("a")),
+            (r#"password="c username=d"#, None),
+        ] {
+            let user = super::jaas_user(&format!("a.PlainLoginModule required {options}"));
+            assert_eq!(user.as_deref(), expected, "{options}");
+        }
     }
 }

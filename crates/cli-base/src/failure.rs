@@ -79,15 +79,36 @@ impl Failure {
         if !self.message.is_empty() {
             terminal::note(&format!("ottla: {}", self.message));
         }
-        if let Some(hint) = self.hint {
+        if let Some(hint) = &self.hint {
             terminal::note(&format!("  {hint}"));
         }
-        let is_refused_login = self.exit == Exit::Denied && !self.message.contains("AUTHORIZATION_FAILED");
-        if is_refused_login || ["password", "sasl."].iter().any(|word| self.message.contains(word)) {
+        if self.is_refused_login() || ["password", "sasl."].iter().any(|word| self.message.contains(word)) {
             properties_file::note_backslashes();
         }
         self.exit
     }
+
+    /// Whether TLS or SASL has failed.
+    pub(crate) fn is_refused_login(&self) -> bool {
+        self.exit == Exit::Denied && !self.message.contains("AUTHORIZATION_FAILED")
+    }
+}
+
+/// The text of a client's error, with plain words in place of the alert about an expired certificate.
+pub fn in_words(error: &ottla_client::Error) -> String {
+    let text = error.to_string();
+    match text.split_once("the broker refused the TLS handshake").filter(|_| is_expired_client(error)) {
+        Some((start, _)) => {
+            format!(
+                "{start}the broker refuses the client's certificate, because it has expired or is not valid yet"
+            )
+        }
+        None => text,
+    }
+}
+
+fn is_expired_client(error: &ottla_client::Error) -> bool {
+    error.to_string().contains("alert: CertificateExpired")
 }
 
 impl From<ottla_client::Error> for Failure {
@@ -108,6 +129,9 @@ impl From<ottla_client::Error> for Failure {
             (code, _) if code.ends_with("AUTHORIZATION_FAILED") => {
                 (Exit::Denied, "An administrator can grant the permission with `ottla acl add`.")
             }
+            (_, ErrorKind::Auth) if is_expired_client(&error) => {
+                (Exit::Denied, "Replace the file of ssl.certificate.location or ssl.keystore.location.")
+            }
             (_, ErrorKind::Auth) => {
                 (Exit::Denied, "Check the settings for TLS and SASL in the profile, or set them with -X.")
             }
@@ -122,6 +146,6 @@ impl From<ottla_client::Error> for Failure {
             (_, ErrorKind::Config) => return Self::usage(error),
             _ => return Self::other(error),
         };
-        Self::new(exit, error).hint(hint)
+        Self::new(exit, in_words(&error)).hint(hint)
     }
 }

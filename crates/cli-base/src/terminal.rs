@@ -80,12 +80,17 @@ pub fn width() -> Option<u16> {
 
 /// Writes text that is already escaped to the standard output. A closed pipe does not stop the command.
 pub fn print(text: &str) -> Result {
-    clear_progress();
-    let mut out = io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match try_print(text) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::output(error)),
         _ => Ok(()),
     }
+}
+
+/// The same for text that must not get lost, so a closed pipe is an error too.
+pub fn try_print(text: &str) -> io::Result<()> {
+    clear_progress();
+    let mut out = io::stdout().lock();
+    out.write_all(text.as_bytes()).and_then(|()| out.flush())
 }
 
 /// Escapes a line, and writes it to the standard error.
@@ -140,6 +145,11 @@ pub struct Consent {
 }
 
 impl Consent {
+    /// Whether [`Consent::ask`] will succeed without a question.
+    pub fn is_given(&self) -> bool {
+        self.yes
+    }
+
     /// Succeeds if the flag was given, or if the user agrees at a terminal.
     pub fn ask(self, question: &str) -> Result {
         let refused = Failure::new(Exit::NeedsAttention, "nothing was changed");

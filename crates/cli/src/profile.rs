@@ -1,6 +1,9 @@
 //! `ottla profile`: named connections to clusters. These commands only use a file, and never connect.
 
-use std::path::{self, PathBuf};
+use std::{
+    fs,
+    path::{self, PathBuf},
+};
 
 use ottla_cli_base::profile_file::{self, ProfileFile};
 
@@ -89,7 +92,7 @@ fn list(file: &ProfileFile, format: Format) -> Result {
     let (mut table, current) = (Table::new(&["profile", "current", "brokers", "user"]), file.current()?);
     for name in file.names()? {
         let context = Context::new(&Options::one_of_two(None, Some(name.clone()), None, None, format))?;
-        let user = context.property("sasl.username").map(String::from);
+        let user = context.user();
         let is_current = current.as_ref() == Some(&name);
         table.push(row![name, is_current, context.seeds, user]);
     }
@@ -106,6 +109,13 @@ fn add(flags: AddFlags, path: &path::Path) -> Result<String> {
     let mut options = Options::one_of_two(bootstrap, None, properties, None, Format::Table);
     options.property = property;
     let mut context = Context::new(&options)?;
+    for (name, file) in context.properties().iter().filter(|(name, value)| is_path(name, value)) {
+        // The error does not repeat the value, because people paste keys there.
+        fs::metadata(file).map_err(|error| {
+            Failure::usage(format!("cannot use the file of {name}: {error}"))
+                .hint("A relative path starts at the current directory.")
+        })?;
+    }
     let has_password = ["sasl.password", "sasl.jaas.config"].iter().any(|it| context.property(it).is_some());
     let user = context.property("sasl.username").filter(|_| !has_password);
     let password = user.map(|user| password::read(&escaped(user))).transpose().map_err(Failure::usage)?;
@@ -113,7 +123,9 @@ fn add(flags: AddFlags, path: &path::Path) -> Result<String> {
     context.config(&[], &[])?;
     let mut properties = context.properties();
     // In a profile, a relative path would start at the directory of the profiles.
-    for (_, value) in properties.iter_mut().filter(|(name, value)| is_relative_path(name, value)) {
+    for (_, value) in
+        properties.iter_mut().filter(|(name, value)| is_path(name, value) && !value.starts_with(['/', '~']))
+    {
         *value = path::absolute(&value).map_err(Failure::other)?.display().to_string();
     }
     ProfileFile::edit(path, |file| {
@@ -126,6 +138,6 @@ fn add(flags: AddFlags, path: &path::Path) -> Result<String> {
     })
 }
 
-fn is_relative_path(name: &str, value: &str) -> bool {
-    name.ends_with(".location") && !["", "probe"].contains(&value) && !value.starts_with(['/', '~'])
+fn is_path(name: &str, value: &str) -> bool {
+    name.ends_with(".location") && !["", "probe"].contains(&value)
 }

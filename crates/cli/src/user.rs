@@ -95,7 +95,7 @@ impl ProgramFlags {
 }
 
 /// The result of a subcommand.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Outcome {
     /// This user is new.
     Added(String),
@@ -223,22 +223,33 @@ async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, con
     }
     // The password is printed before the permissions can fail, because nobody can read it later.
     let outcome = if exists { Outcome::Changed(name.clone()) } else { Outcome::Added(name.clone()) };
+    let done = outcome.clone().render(Format::Table).trim_end().to_owned();
     match config.as_ref().map(|config| config.render(&name, &password)) {
-        None => terminal::print(&outcome.render(context.format))?,
-        Some(text) if context.format == Format::Json => {
-            context
-                .print(&Table::of(&["user", "password", "config"], [row![name.clone(), password, text]]))?;
-        }
+        None => terminal::print(&outcome.render(context.format)).map_err(|failure| {
+            failure.hint(format!("{done}{}", if acls.is_some() { " It got no permissions." } else { "" }))
+        })?,
         Some(text) => {
+            let is_json = context.format == Format::Json;
+            let text = match is_json {
+                true => Table::of(&["user", "password", "config"], [row![name.clone(), password, text]])
+                    .render(Format::Json),
+                false => text,
+            };
             protect_output();
-            terminal::print(&text)?;
-            terminal::note(outcome.render(Format::Table).trim_end());
+            terminal::try_print(&text).map_err(|error| {
+                Failure::other(format!("cannot write the configuration: {error}"))
+                    .hint(format!("{done} To get its configuration, repeat the command with --yes."))
+            })?;
+            if !is_json {
+                terminal::note(&done);
+            }
         }
     }
     if let Some(acls) = acls {
-        for (_, created) in admin.create_acls(acls).await? {
-            created?;
-        }
+        let created = admin.create_acls(acls).await;
+        created.and_then(|all| all.into_iter().try_for_each(|(_, it)| it)).map_err(|error| {
+            Failure::from(error).within(&format!("{name} has its password, but not its permissions"))
+        })?;
         let groups =
             if groups.is_empty() { String::new() } else { format!(" in the group {}", groups.join(" or ")) };
         terminal::note(&format!("{name} may produce to {}, and consume{groups}.", topics.join(" and ")));

@@ -29,7 +29,7 @@ pub enum Status {
 /// A kind of fault.
 #[derive(Debug, Serialize)]
 pub struct Fault {
-    /// A stable name for scripts.
+    /// A stable name for scripts. Related faults can share it.
     pub code: &'static str,
     /// A warning or a problem.
     pub severity: Status,
@@ -115,11 +115,17 @@ impl Check {
         self.notes.push(note.into());
     }
 
+    /// Marks the check as failed because of a fault that another check reports.
+    pub fn fail_with(&mut self, note: String) {
+        self.status = Status::Problem;
+        self.notes.push(note);
+    }
+
     /// Adds a case of a fault.
     pub fn find(&mut self, fault: &'static Fault, subject: &str, detail: String, command: String) {
         self.status = self.status.max(fault.severity);
         let case = Case { subject: subject.into(), detail, command };
-        match self.findings.iter_mut().find(|it| it.fault.code == fault.code) {
+        match self.findings.iter_mut().find(|it| (it.fault.code, it.fault.what) == (fault.code, fault.what)) {
             Some(finding) => finding.cases.push(case),
             None => self.findings.push(Finding { fault, cases: vec![case] }),
         }

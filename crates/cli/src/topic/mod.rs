@@ -285,13 +285,13 @@ async fn delete_records(admin: &Admin, flags: DeleteRecords, context: &Context) 
 
 async fn delete(admin: &Admin, flags: Delete, context: &Context) -> Result {
     let names = lookup::distinct(&flags.topics);
-    let views = admin
-        .describe_named_configs(names.iter().copied().map(ConfigResource::topic), &[lookup::ORDER_VIEW])
-        .await;
-    let views =
-        views.into_iter().flatten().filter_map(|(_, it)| it.ok()?.get(lookup::ORDER_VIEW)?.value.clone());
-    let all = Vec::from_iter(flags.topics.iter().cloned().chain(views));
-    flags.consent.ask(&format!("Delete {} with all records?", lookup::distinct(&all).join(", ")))?;
+    if !flags.consent.is_given() {
+        let topics = names.iter().copied().map(ConfigResource::topic);
+        let views = admin.describe_named_configs(topics, &[lookup::ORDER_VIEW]).await.into_iter().flatten();
+        let views = views.filter_map(|(_, it)| it.ok()?.get(lookup::ORDER_VIEW)?.value.clone());
+        let all = Vec::from_iter(flags.topics.iter().cloned().chain(views));
+        flags.consent.ask(&format!("Delete {} with all records?", lookup::distinct(&all).join(", ")))?;
+    }
     let mut table = Table::new(&["topic"]);
     for (name, result) in admin.delete_topics(names).await? {
         match result {

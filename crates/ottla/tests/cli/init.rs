@@ -3,6 +3,7 @@
 use std::{fs, time::Duration};
 
 use ottla_server::authority::Authority;
+use rustls::pki_types::UnixTime;
 
 use super::shell::Shell;
 use crate::serve::process::Ottla;
@@ -29,7 +30,7 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
     shell.check("ottla init --secure 127.0.0.1 | grep serve", "  ottla serve --config ottla.toml");
     let secret = format!("ls -l ottla.toml tls/ca.key tls/broker.pem {PROFILES} | cut -c1-10 | uniq");
     shell.check(&secret, "-rw-------");
-    let _broker = start(&shell);
+    let broker = start(&shell);
     shell.check("ottla topic create orders", "Created topic orders.");
 
     shell.check(
@@ -59,13 +60,25 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
         "ottla user add device --client-config mqtt; ottla user list -o plain | cut -f1 | xargs",
         "ottla: the broker has no fixed port for MQTT\n  Add [..]\nadmin odd shop till",
     );
+    shell.check(
+        "mkfifo pipe; exec 3<>pipe 4>pipe 3<&-; ottla user add lost --client-config java >&4",
+        "ottla: cannot write the configuration: [..]\n  Added lost. To get its configuration, [..]\n[exit 1]",
+    );
+    shell.check(
+        "ottla profile add j -F java >/dev/null; ottla profile list -o plain | cut -f4",
+        "admin\nshop",
+    );
+    shell.check(
+        &format!("ottla topic list -b {}", broker.addresses[0]),
+        "ottla: [..]requires TLS[..]\n  The command did not use the profile [..] add --profile 127.0.0.1.\n[exit 7]",
+    );
 }
 
-#[test]
-fn a_broker_renews_an_expired_certificate_before_it_serves() {
+/// Runs `ottla init`, and replaces its certificates with some that are so many days old.
+fn init_days_ago(days: u32) -> Shell {
     let shell = shell();
     shell.check("ottla init --secure 127.0.0.1 >/dev/null", "");
-    let long_ago = Duration::from_secs(1_600_000_000);
+    let long_ago = Duration::from_secs(UnixTime::now().as_secs()) - Duration::from_secs(86_400) * days;
     let authority = Authority::generate(long_ago).unwrap();
     for (file, text) in [
         ("tls/ca.crt", authority.certificate_pem().into()),
@@ -75,8 +88,28 @@ fn a_broker_renews_an_expired_certificate_before_it_serves() {
     ] {
         fs::write(shell.dir.path().join(file), text).unwrap();
     }
+    shell
+}
+
+#[test]
+fn a_broker_renews_an_expired_certificate_before_it_serves() {
+    let shell = init_days_ago(1000);
     let _broker = start(&shell);
     shell.check("ottla user list -o plain | cut -f1; grep -c 'renewed the certificate' log", "admin\n1");
+}
+
+#[test]
+fn the_doctor_reports_a_failed_renewal_once() {
+    for (days, code) in [(280, "certificate-not-renewed"), (400, "certificate-expired")] {
+        let shell = init_days_ago(days);
+        shell.check("rm tls/ca.key", "");
+        let _broker = start(&shell);
+        shell.check(
+            "ottla doctor -o plain --timeout 50s | grep -v ^disks | grep finding | cut -f3
+             grep -c 'cannot renew.*ca.key' log",
+            &format!("{code}\n1"),
+        );
+    }
 }
 
 #[test]
@@ -122,6 +155,10 @@ fn editing_profiles_keeps_the_comments_and_the_other_profiles() {
     shell.check("ottla profile use kep", "ottla: [..] has no profile kep\n  Did you mean kept?\n[exit 8]");
     shell.check("ottla profile add kept", "ottla: [..] already has a profile kept\n  [..]\n[exit 1]");
     shell.check("ottla profile add typo -X sasl.usernam=u 2>/dev/null", "[exit 2]");
+    shell.check(
+        "ottla profile add lost -X ssl.ca.location=lost.crt",
+        "ottla: cannot use the file of ssl.ca.location: No such file [..]\n  [..]\n[exit 2]",
+    );
     shell.check("ottla profile remove old 2>/dev/null", "[exit 6]");
     shell.check("ottla profile remove old -y", "Removed the profile old.");
     shell.check(

@@ -119,3 +119,42 @@ fn the_expiry_shows_in_log_metrics_findings_and_doctor() {
     check(past, "expired on ", "error", "problem");
     assert!(ottla(&format!("health --listen SSL://{}", web.broker.addresses[1])).status.success());
 }
+
+#[test]
+fn a_refused_certificate_is_blamed_on_its_owner() {
+    let (dir, now) = (dir(), UnixTime::now().as_secs());
+    let save = |name: &str, text: String| {
+        fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name).display().to_string()
+    };
+    let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
+    params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
+    let key = KeyPair::generate().unwrap();
+    let unfit = save("unfit.pem", params.self_signed(&key).unwrap().pem() + &key.serialize_pem());
+    let (good, old) =
+        (save("good.pem", until(now + 99 * DAY_SECONDS)), save("old.pem", until(DAY_SECONDS * 9999)));
+    let args = "--data data --listen A://127.0.0.1:0 --listen B://127.0.0.1:0 \
+        --set listener.security.protocol.map=A:SSL,B:SSL --set ssl.keystore.location=good.pem \
+        --set listener.name.b.ssl.keystore.location=unfit.pem \
+        --set ssl.client.auth=required --set ssl.truststore.location=old.pem";
+    let broker = Ottla::start_on(dir.path(), &Vec::from_iter(args.split(' ')));
+    let run = |command: &str, listener: usize, trusted: &str| {
+        let Output { stdout, stderr, .. } = ottla(&format!(
+            "{command} -b {} --timeout 60s -X security.protocol=SSL -X ssl.ca.location={trusted} \
+             -X ssl.keystore.location={old}",
+            broker.addresses[listener]
+        ));
+        String::from_utf8([stdout, stderr].concat()).unwrap()
+    };
+    let expired = "the broker refuses the client's certificate, because it has expired";
+    let log = || fs::read_to_string(dir.path().join("log")).unwrap();
+    for (output, expected) in [
+        (run("topic list", 0, &good), expired),
+        (run("doctor", 0, &good), expired),
+        (run("doctor", 0, &good), "Fix: Set ssl.certificate.location"),
+        (run("doctor", 1, &unfit), "problem: The certificate of a broker is not valid."),
+    ] {
+        assert!(output.contains(expected) && !output.contains("CA.pem"), "{output}");
+    }
+    assert!(eventually(|| log().contains("\" expired on 1997-05-18 00:00 UTC")), "{}", log());
+}

@@ -1,7 +1,7 @@
-//! Certificates of brokers that have expired, or will soon.
+//! Certificates of brokers that have expired, will soon, or were not renewed in time.
 
 use ottla_client::admin::ConfigResource;
-use ottla_outbound::Expiry;
+use ottla_outbound::{Expiry, RENEWED_NAME};
 
 use super::Commands;
 use crate::doctor::{
@@ -23,6 +23,17 @@ const EXPIRES: Fault = Fault {
     why: "Clients will then refuse to connect to this listener.",
     fix: EXPIRED.fix,
 };
+const NOT_RENEWED: Fault = Fault {
+    code: "certificate-not-renewed",
+    severity: Status::Warning,
+    what: "A broker has failed to renew the certificate of `ottla init`.",
+    why: "Clients will refuse to connect once it has expired.",
+    fix: "Search the broker's log for \"cannot renew\", which names the cause. The broker needs ca.crt, ca.key and a \
+          valid names.txt beside broker.pem, and must be able to write there. It tries again each minute. Then \
+          check again:",
+};
+const EXPIRED_UNRENEWED: Fault =
+    Fault { what: "The certificate of `ottla init` has expired.", fix: NOT_RENEWED.fix, ..EXPIRED };
 
 /// Checks the expiry of each certificate. `None` if no certificate is known.
 pub fn expiry(facts: &Facts, ottla: Commands<'_>) -> Option<Check> {
@@ -36,8 +47,16 @@ pub fn expiry(facts: &Facts, ottla: Commands<'_>) -> Option<Check> {
     }
     let (first, now) = (all.iter().map(|(_, _, expiry)| *expiry).min()?, facts.certificates.now);
     let mut check = Check::new("certificate", format!("the earliest {}", first.describe(now)));
-    for (place, name, expiry) in all.into_iter().filter(|(_, _, expiry)| expiry.is_near(now)) {
-        let fault = if expiry.has_passed(now) { &EXPIRED } else { &EXPIRES };
+    let own_subject = format!("CN={RENEWED_NAME}");
+    for (place, name, expiry) in all {
+        let is_own = facts.certificates.presented.values().any(|it| it.0 == expiry && it.1 == own_subject);
+        let fault = match (is_own, expiry.has_passed(now)) {
+            (true, true) => &EXPIRED_UNRENEWED,
+            (false, true) => &EXPIRED,
+            (true, false) if expiry.is_renewal_late(now) => &NOT_RENEWED,
+            (false, false) if expiry.is_near(now) => &EXPIRES,
+            _ => continue,
+        };
         check.find(fault, &place, format!("{name} {}", expiry.describe(now)), ottla.run("doctor"));
     }
     Some(check.with_early_warnings())

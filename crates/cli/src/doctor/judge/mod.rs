@@ -19,8 +19,7 @@ const NO_CLUSTER: &str = "mend the addresses first";
 /// Runs all checks. `cluster_flags` go into the suggested commands.
 pub fn all(facts: &Facts, flags: &Flags, cluster_flags: &str) -> Report {
     let ottla = Commands { cluster_flags };
-    let mut checks =
-        vec![network::bootstrap(&facts.network, ottla), network::advertised(&facts.network, ottla)];
+    let mut checks = vec![network::bootstrap(facts, ottla), network::advertised(facts, ottla)];
     checks.extend(certificates::expiry(facts, ottla));
     let Some(cluster) = &facts.cluster else {
         let names =

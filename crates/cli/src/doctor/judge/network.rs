@@ -7,9 +7,10 @@ use ottla_client::{Error, ErrorKind, admin::ClusterDescription};
 use super::{Commands, NO_CLUSTER, brokers::OLD_VERSION};
 use crate::{
     doctor::{
-        facts::network::{Contact, Network},
+        facts::{Facts, network::Contact},
         report::{Check, Fault, Status, counted},
     },
+    failure,
     terminal::quoted,
 };
 
@@ -49,8 +50,20 @@ const TLS_FAILED: Fault = Fault {
     severity: Status::Problem,
     what: "The TLS handshake fails.",
     why: "No client with these settings can connect.",
-    fix: "Dial a name that the broker's certificate contains, and trust its authority. If the broker \
-          requires a client certificate, also set ssl.certificate.location and ssl.key.location:",
+    fix: "Dial a name that the broker's certificate contains, and trust its authority:",
+};
+const BROKER_CERTIFICATE_INVALID: Fault = Fault {
+    what: "The certificate of a broker is not valid.",
+    why: "Clients that verify it refuse to connect, whichever authority they trust.",
+    fix: "Follow the advice above. A new certificate replaces the file of ssl.keystore.location on the broker. \
+          Then check again:",
+    ..TLS_FAILED
+};
+const CLIENT_CERTIFICATE_REFUSED: Fault = Fault {
+    what: "The broker refuses the client's certificate, or requires one.",
+    fix: "Set ssl.certificate.location and ssl.key.location to a valid certificate from an authority that the \
+          broker trusts. The broker's log has details. Then check again:",
+    ..TLS_FAILED
 };
 const LOGIN_FAILED: Fault = Fault {
     code: "login-failed",
@@ -86,7 +99,8 @@ const ADVERTISED_ELSEWHERE: Fault = Fault {
 };
 
 /// Checks that each bootstrap address answers, and that all lead to one cluster.
-pub fn bootstrap(network: &Network, ottla: Commands<'_>) -> Check {
+pub fn bootstrap(facts: &Facts, ottla: Commands<'_>) -> Check {
+    let network = &facts.network;
     let reached = network.seeds.iter().filter(|it| !network.answers(it).is_empty()).count();
     let mut check = match &network.seeds[..] {
         [seed] if reached == 1 => Check::new("bootstrap", format!("reached {seed}")),
@@ -125,9 +139,10 @@ pub fn bootstrap(network: &Network, ottla: Commands<'_>) -> Check {
                         format!("nc -vz {} {}", ip.ip(), ip.port()),
                     );
                 }
+                Contact::Failed(error) if is_expiry(facts, seed, error) => check.fail_with(expired(&place)),
                 Contact::Failed(error) => {
                     let (fault, flags) = diagnose(error, &network.protocol);
-                    check.find(fault, &place, cause(error).to_string(), ottla.run("doctor") + &flags);
+                    check.find(fault, &place, failure::in_words(cause(error)), ottla.run("doctor") + &flags);
                 }
             }
         }
@@ -136,7 +151,8 @@ pub fn bootstrap(network: &Network, ottla: Commands<'_>) -> Check {
 }
 
 /// Checks that each advertised address leads to its broker.
-pub fn advertised(network: &Network, ottla: Commands<'_>) -> Check {
+pub fn advertised(facts: &Facts, ottla: Commands<'_>) -> Check {
+    let network = &facts.network;
     let Some(cluster) = network.cluster() else { return Check::skipped("advertised", NO_CLUSTER) };
     let is_ours = |other: &ClusterDescription| other.cluster_id == cluster.cluster_id;
     let reached =
@@ -179,9 +195,21 @@ pub fn advertised(network: &Network, ottla: Commands<'_>) -> Check {
                     command(),
                 ),
                 Contact::Closed(reason) => (&ADVERTISED_UNREACHABLE, reason.clone(), command()),
+                Contact::Failed(error) if is_expiry(facts, address, error) => {
+                    check.fail_with(expired(&place(address, *ip)));
+                    continue;
+                }
                 Contact::Failed(error) => match diagnose(error, &network.protocol) {
-                    (fault, flags) if fault.code == LOGIN_FAILED.code => {
-                        (fault, error.to_string(), ottla.run("doctor") + &flags)
+                    // Another address would not mend these faults.
+                    (fault, flags)
+                        if [
+                            LOGIN_FAILED.what,
+                            BROKER_CERTIFICATE_INVALID.what,
+                            CLIENT_CERTIFICATE_REFUSED.what,
+                        ]
+                        .contains(&fault.what) =>
+                    {
+                        (fault, failure::in_words(error), ottla.run("doctor") + &flags)
                     }
                     _ => (&ADVERTISED_UNREACHABLE, cause(error).to_string(), command()),
                 },
@@ -205,6 +233,16 @@ fn relevant(contacts: &[(SocketAddr, Contact)]) -> impl Iterator<Item = &(Socket
         contacts.iter().any(|(ip, it)| ip.is_ipv4() == v4 && !matches!(it, Contact::Closed(_)))
     };
     contacts.iter().filter(move |(ip, _)| is_open(ip.is_ipv4()) || !is_open(ip.is_ipv6()))
+}
+
+/// Whether a contact has failed because the broker's certificate has expired. The check of certificates reports that.
+fn is_expiry(Facts { certificates, .. }: &Facts, address: &str, error: &Error) -> bool {
+    certificates.presented.get(address).is_some_and(|(expiry, _)| expiry.has_passed(certificates.now))
+        && error.to_string().contains(" expired on ")
+}
+
+fn expired(place: &str) -> String {
+    format!("{place} has an expired certificate")
 }
 
 /// The fault behind a failed first contact, and the flags to try next.
@@ -235,6 +273,12 @@ fn diagnose(error: &Error, protocol: &str) -> (&'static Fault, String) {
             let mechanism = mechanism.unwrap_or("MECHANISM");
             (&SECURITY_MISMATCH, format!("{} -X sasl.mechanism={mechanism}{LOGIN}", switch(has_tls, true)))
         }
+        _ if text.contains("does not accept the broker's certificate")
+            && !text.contains("not valid for name") =>
+        {
+            (&BROKER_CERTIFICATE_INVALID, String::new())
+        }
+        _ if text.contains("require a client certificate") => (&CLIENT_CERTIFICATE_REFUSED, String::new()),
         _ if !has_sasl || text.contains("TLS") || text.contains("certificate") => {
             (&TLS_FAILED, " -X ssl.ca.location=CA.pem".into())
         }
