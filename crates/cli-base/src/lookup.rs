@@ -31,6 +31,8 @@ pub async fn topic(admin: &Admin, name: &str) -> Result<TopicDescription> {
 
 /// The setting that names the view of an ordered topic.
 pub const ORDER_VIEW: &str = "order.view";
+/// The setting that names the ordered topic of a view.
+pub const ORDER_TOPIC: &str = "order.topic";
 
 /// The name of a topic's view, if the topic is ordered.
 pub async fn view(admin: &Admin, name: &str) -> Result<Option<String>> {

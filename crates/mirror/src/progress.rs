@@ -4,10 +4,17 @@
 //! `1 TOPIC_ID ! CONFLICT`. The 1 is the version of the format, and the map an [`OffsetMap`]. If the target keeps offsets,
 //! the end of its partition replaces the map.
 
-use std::{collections::BTreeMap, ops::Range, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    rc::Rc,
+};
 
-use ottla_cli_base::{failure::Result, lookup::Partition};
-use ottla_client::admin::Commit;
+use ottla_cli_base::{
+    failure::Result,
+    lookup::{ORDER_TOPIC, ORDER_VIEW, Partition},
+};
+use ottla_client::admin::{Commit, ConfigResource};
 
 use super::{
     Mirror, OBJECTS_PER_REQUEST, compare, in_source, in_target,
@@ -127,6 +134,7 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
     }
     let targets = bounds(&mirror.target, &copies).await.map_err(in_target)?;
     let sources = bounds(&mirror.source, partitions).await.map_err(in_source)?;
+    let ordered = ordered_targets(mirror, &copies).await?;
 
     let mut all = Progresses::new();
     for ((partition, copy), (source, target)) in
@@ -146,13 +154,38 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
             saved_end: 0,
             conflict: None,
         };
-        progress.conflict = progress.restore(commits.get(copy), mirror.keeps_offsets).err().map(String::from);
+        let conflict = progress.restore(commits.get(copy), mirror.keeps_offsets).err();
+        progress.conflict = ordered.get(&*copy.0).copied().or(conflict).map(String::from);
         all.insert(partition.clone(), progress);
     }
     if mirror.keeps_offsets {
         compare::last_records(mirror, &mut all).await?;
     }
     Ok(all)
+}
+
+/// The topics of these partitions that are ordered topics or views, each with its conflict. They refuse every copied batch.
+async fn ordered_targets(mirror: &Mirror, copies: &[Partition]) -> Result<BTreeMap<String, &'static str>> {
+    const CONFLICTS: [(&str, &str); 2] = [
+        (ORDER_VIEW, "the target is an ordered topic, which cannot keep the offsets of the source"),
+        (ORDER_TOPIC, "the target is the read-only view of an ordered topic"),
+    ];
+    // Only Ottla has such topics.
+    let names = BTreeSet::from_iter(copies.iter().filter(|_| mirror.keeps_offsets).map(|it| &*it.0));
+    let (admin, mut found) = (mirror.target.admin(), BTreeMap::new());
+    for names in Vec::from_iter(names).chunks(OBJECTS_PER_REQUEST) {
+        let topics = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
+        let described = admin.describe_named_configs(topics, &[ORDER_VIEW, ORDER_TOPIC]).await;
+        for (name, (_, settings)) in names.iter().zip(described.map_err(in_target)?) {
+            // Copying the settings reports a topic that cannot be described.
+            let Ok(settings) = settings else { continue };
+            let is_set = |setting| {
+                settings.get(setting).and_then(|it| it.value.as_deref()).is_some_and(|it| !it.is_empty())
+            };
+            found.extend(CONFLICTS.into_iter().find(|it| is_set(it.0)).map(|it| (name.to_string(), it.1)));
+        }
+    }
+    Ok(found)
 }
 
 async fn bounds(kafka: &ottla_client::Kafka, partitions: &[Partition]) -> Result<Vec<Result<Range<i64>>>> {

@@ -62,7 +62,7 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
         settings.retain(|it| it.source == ConfigSource::DynamicTopicConfig);
         for setting in &settings {
             match (&*setting.name, &topic.name, &setting.value) {
-                (lookup::ORDER_VIEW, ordered, Some(view)) | ("order.topic", view, Some(ordered)) => {
+                (lookup::ORDER_VIEW, ordered, Some(view)) | (lookup::ORDER_TOPIC, view, Some(ordered)) => {
                     terminal::note(&format!(
                         "Topic {view} is a read-only view with all records of {ordered} in one order."
                     ));

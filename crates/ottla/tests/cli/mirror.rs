@@ -151,6 +151,17 @@ fn an_unrelated_topic_keeps_its_settings_partitions_and_permissions() {
 }
 
 #[test]
+fn an_ordered_topic_and_its_view_are_conflicts_in_the_target() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        "{ from topic create o v -p 1; to topic create o -p 1 --set order.view=v; } >out
+        for topic in t o v; do echo a | from produce $topic -q; done
+        mirror run --until-equal >log 2>&1; echo $?; grep ^problem log | sort -u; same t",
+        "6\nproblem: [..] is an ordered topic, [..]\nproblem: [..] is the read-only view [..]\n1",
+    );
+}
+
+#[test]
 fn missed_records_and_a_new_source_topic_are_noticed_after_a_restart() {
     let (_brokers, pair) = two_brokers(&[]);
     pair.check("seq 5 | from produce t -q; once; seq 5 | from produce t -q; from topic delete-records t --before 8 --yes >out
