@@ -12,7 +12,11 @@ use ottla_client::{Admin, admin::OffsetSpec};
 use crate::{
     failure::{Failure, Result},
     lookup::Partition,
+    units,
 };
+
+/// Longer durations could overflow a point in time.
+const DURATION_MAX: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
 
 /// Explains positions at the end of a command's help.
 pub const HELP: &str = "\
@@ -94,12 +98,12 @@ impl FromStr for Position {
     }
 }
 
-/// Parses a duration such as `90s`, `1h30m` or `PT15M`.
+/// Parses a duration such as `90s`, `1h30m`, `1y` or `PT15M`.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
     let signed = text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    signed
-        .and_then(Duration::try_from)
-        .map_err(|_| "write a number with a unit, such as 500ms, 30s, 15m, 2h or 7d")
+    (signed.and_then(Duration::try_from).ok())
+        .or_else(|| units::duration(text).filter(|it| *it <= DURATION_MAX))
+        .ok_or("write a number with a unit, such as 500ms, 30s, 15m, 2h or 7d")
 }
 
 /// The first offset and the end of each partition, in the same order. `None` for a partition that has no leader or
@@ -157,11 +161,13 @@ mod tests {
             ("@-1", Time(0)),
             ("1h30m", Time(NOON - 5_400_000)),
             ("-1d", Time(NOON - 86_400_000)),
+            ("1D", Time(NOON - 86_400_000)),
+            ("1y", Time(NOON - 31_557_600_000)),
             ("PT15M", Time(NOON - 900_000)),
         ] {
             assert_eq!(parse(text), Some(expected), "{text}");
         }
-        for text in ["", "soon", "1.5", "2026-02-30", "-9223372036854775808", "99999999999d", "@x"] {
+        for text in ["", "soon", "1.5", "1M", "2026-02-30", "-9223372036854775808", "99999999999d", "@x"] {
             assert_eq!(parse(text), None, "{text}");
         }
     }

@@ -86,7 +86,8 @@ fn serve(args: ServeArgs) -> ExitCode {
 
 fn show(config: &Config) -> ExitCode {
     let mut out = BufWriter::new(io::stdout().lock());
-    match config::show(config, &mut out).and_then(|()| out.flush()) {
+    let shown = config::show(config, &mut out).and_then(|()| show_registry_fault(config, &mut out));
+    match shown.and_then(|()| out.flush()) {
         // The reader of the output may have closed the pipe.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             eprintln!("ottla: cannot print the configuration: {error}");
@@ -94,4 +95,11 @@ fn show(config: &Config) -> ExitCode {
         }
         _ => ExitCode::SUCCESS,
     }
+}
+
+/// A start logs this warning when the HTTP server opens the registry. The configuration cannot check its address.
+fn show_registry_fault(config: &Config, out: &mut impl Write) -> io::Result<()> {
+    let url = config.settings.given("schema.registry.url");
+    let fault = url.and_then(|url| ottla_schema::Registry::new(&url.to_string(), Default::default()).err());
+    fault.map_or(Ok(()), |fault| writeln!(out, "# warning: schema.registry.url: {fault}"))
 }

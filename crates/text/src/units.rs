@@ -38,6 +38,12 @@ pub fn plain<'a>(setting: &str, value: &'a str) -> Result<Cow<'a, str>, String> 
     Ok(number.to_string().into())
 }
 
+/// Reads a time with a unit, such as `7d`, `1D` or `1y`. It refuses `M`, which people write for minutes and for months.
+pub fn duration(text: &str) -> Option<Duration> {
+    let has_clear_unit = text.contains(|it: char| it.is_alphabetic()) && !text.contains('M');
+    humantime::parse_duration(&text.to_ascii_lowercase()).ok().filter(|_| has_clear_unit)
+}
+
 fn time(text: &str, unit: Duration, unit_name: &str, is_retention: bool) -> Result<i64, String> {
     let invalid = || format!("must be a number of {unit_name}, or a time such as 2h or 7d");
     // People write M for minutes and for months, and a wrong guess could delete records.
@@ -46,7 +52,7 @@ fn time(text: &str, unit: Duration, unit_name: &str, is_retention: bool) -> Resu
     {
         return Err(format!("{}; write minutes as min, and months in days", invalid()));
     }
-    let nanos = humantime::parse_duration(&text.to_ascii_lowercase()).map_err(|_| invalid())?.as_nanos();
+    let nanos = duration(text).ok_or_else(invalid)?.as_nanos();
     if !nanos.is_multiple_of(unit.as_nanos()) {
         return Err(format!("must be a whole number of {unit_name}"));
     }

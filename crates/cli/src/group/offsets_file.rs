@@ -20,8 +20,8 @@ const OFFSET_HEADINGS: [&[&str]; 2] =
 /// A line's number, and its fault.
 type Fault = (usize, &'static str);
 
-/// Reads the file.
-pub fn read(path: &Path) -> Result<GroupOffsets> {
+/// Reads the file. Returns its offsets, and their group if a column names it.
+pub fn read(path: &Path) -> Result<(GroupOffsets, Option<String>)> {
     parse(&text::read_up_to(path, Fallback::Refuse, FILE_MIB_MAX)?).map_err(|(line, fault)| {
         Failure::usage(format!("{}:{line}: {fault}", path.display())).hint(
             "Each line has a topic, a partition and an offset, as in orders,0,1500. \
@@ -40,14 +40,21 @@ struct Columns {
     count: usize,
 }
 
+/// The kind of a line before the first offset.
+enum Line {
+    Headings(Columns),
+    /// It looks like headings, but has this fault. It may still be a title.
+    Incomplete(&'static str),
+    Other,
+}
+
 impl Columns {
     const USUAL: Self = Self { topic: 0, partition: 1, offset: 2, group: None, count: 3 };
 
-    /// `None` if these fields are not headings.
-    fn of_headings(fields: &[&str]) -> Result<Option<Self>, &'static str> {
+    fn of_headings(fields: &[&str]) -> Result<Line, &'static str> {
         // A topic can have the name of a heading, but its line also has numbers.
         if fields.iter().any(|it| it.parse::<i64>().is_ok()) {
-            return Ok(None);
+            return Ok(Line::Other);
         }
         let letters = |field: &&str| field.to_lowercase().replace(|it: char| !it.is_alphabetic(), "");
         let headings: Vec<String> = fields.iter().map(letters).collect();
@@ -64,13 +71,16 @@ impl Columns {
         let count = 1 + fields.iter().rposition(|it| !it.is_empty()).unwrap_or_default();
         Ok(match (topic, partition, offset) {
             (Some(topic), Some(partition), Some(offset)) => {
-                Some(Self { topic, partition, offset, group, count })
+                Line::Headings(Self { topic, partition, offset, group, count })
             }
             // The first two headings may be in another language.
             (None | Some(0), None | Some(1), Some(2)) if group.is_none() => {
-                Some(Self { count, ..Self::USUAL })
+                Line::Headings(Self { count, ..Self::USUAL })
             }
-            _ => None,
+            (None, None, None) if count < Self::USUAL.count => Line::Other,
+            (_, _, None) => Line::Incomplete("no heading names the offset; call that column offset"),
+            (None, ..) => Line::Incomplete("no heading names the topic; call that column topic"),
+            _ => Line::Incomplete("no heading names the partition; call that column partition"),
         })
     }
 
@@ -87,7 +97,7 @@ impl Columns {
     }
 }
 
-fn parse(text: &str) -> Result<GroupOffsets, Fault> {
+fn parse(text: &str) -> Result<(GroupOffsets, Option<String>), Fault> {
     let mut offsets = GroupOffsets::new();
     let (mut headed, mut first_group) = (None::<(Columns, char)>, None);
     // A line before the headings is a title. If no headings follow, its fault counts.
@@ -113,11 +123,18 @@ fn parse(text: &str) -> Result<GroupOffsets, Fault> {
         if fields.iter().all(|it| it.is_empty()) {
             continue;
         }
-        if offsets.is_empty()
-            && let Some(columns) = Columns::of_headings(&fields).map_err(|fault| (number, fault))?
-        {
-            (headed, title_fault) = (Some((columns, separator)), None);
-            continue;
+        if offsets.is_empty() {
+            match Columns::of_headings(&fields).map_err(|fault| (number, fault))? {
+                Line::Headings(columns) => {
+                    (headed, title_fault) = (Some((columns, separator)), None);
+                    continue;
+                }
+                Line::Incomplete(fault) if headed.is_none() => {
+                    title_fault = Some((number, fault));
+                    continue;
+                }
+                Line::Incomplete(_) | Line::Other => {}
+            }
         }
         let columns = headed.map_or(Columns::USUAL, |(columns, _)| columns);
         let (topic, partition, offset) = match columns.read(&fields, separator) {
@@ -137,7 +154,10 @@ fn parse(text: &str) -> Result<GroupOffsets, Fault> {
             return Err((number, "an earlier line gives this partition another offset"));
         }
     }
-    if offsets.is_empty() { Err(title_fault.unwrap_or((1, "the file has no offsets"))) } else { Ok(offsets) }
+    if offsets.is_empty() {
+        return Err(title_fault.unwrap_or((1, "the file has no offsets")));
+    }
+    Ok((offsets, first_group.filter(|it| !it.is_empty())))
 }
 
 /// Splits a row at the separators outside of quotes.
@@ -170,7 +190,7 @@ mod tests {
             "GROUP,TOPIC,PARTITION,CURRENT-OFFSET,LOG-END-OFFSET\ng,a,0,1500,1600\ng,b,2,7,9",
             "topic,partition,committed,new\na,0,1,1500\nb,2,1,7",
         ] {
-            assert_eq!(parse(text).as_ref(), Ok(&expected), "{text:?}");
+            assert_eq!(parse(text).map(|it| it.0).as_ref(), Ok(&expected), "{text:?}");
         }
     }
 
@@ -191,7 +211,10 @@ mod tests {
             ("topic,partition,offset,new offset\na,0,1,2", 1, "same meaning"),
             ("group,topic,partition,offset\ng,a,0,1\nh,b,0,1", 3, "another group"),
             ("topic,partition,offset,note\na,0,1,\"x\nb,0,1,y", 2, "no end"),
-            ("topic,partition,lag\na,0,1", 1, "not a whole number"),
+            ("topic,partition,lag\na,0,1", 1, "no heading names the offset"),
+            ("May\nThema,Teil,Stand\na,0,1", 2, "no heading names the offset"),
+            ("offset,name,partition\n1,a,0", 1, "no heading names the topic"),
+            ("offset,topic,shard\n1,a,0", 1, "no heading names the partition"),
             ("a,0,x\nb,0,1", 1, "not a whole number"),
         ] {
             let found = parse(text).unwrap_err();
@@ -203,7 +226,7 @@ mod tests {
         #[test]
         fn any_text_gives_offsets_or_a_line(text in "[a0-9,;\t\r\n\"# é-]{0,40}") {
             match parse(&text) {
-                Ok(offsets) => assert!(!offsets.is_empty() && offsets.values().all(|it| *it >= 0)),
+                Ok((offsets, _)) => assert!(!offsets.is_empty() && offsets.values().all(|it| *it >= 0)),
                 Err((line, _)) => assert!(line <= 1 + text.matches(['\r', '\n']).count()),
             }
         }

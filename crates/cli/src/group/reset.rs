@@ -112,7 +112,12 @@ pub async fn run(admin: &Admin, flags: Flags, context: &Context) -> Result {
 /// The offsets that the flags ask for. They may lie outside of their logs.
 async fn wanted(admin: &Admin, flags: &Flags, committed: &GroupOffsets) -> Result<GroupOffsets> {
     if let Some(path) = &flags.target.from_file {
-        let offsets = offsets_file::read(path)?;
+        let (offsets, group) = offsets_file::read(path)?;
+        // This is no error, because people copy the offsets of one group to another.
+        if let Some(other) = group.filter(|it| *it != flags.group) {
+            let (file, id) = (path.display(), &flags.group);
+            terminal::note(&format!("warning: {file} has the offsets of group {other}, not of group {id}."));
+        }
         // This names a topic or a partition that does not exist.
         selected(admin, &selections(&offsets)).await?;
         return Ok(offsets);

@@ -75,3 +75,25 @@ fn the_commands_of_the_start_block_reach_their_broker() {
     let script = commands.join("\n").replace(&address, &second.addresses[0].to_string());
     Shell::new("").check(&script, "Created topic greetings.\nWrote 1 record to greetings.\nhello");
 }
+
+#[test]
+fn the_shown_configuration_warns_of_the_address_of_a_registry() {
+    let show =
+        |url| format!("ottla serve --show-config --set schema.registry.url={url} | sed -n /^#.warning/p");
+    let shell = Shell::new("");
+    shell.check(
+        &show("user:secret@a:8081"),
+        "# warning: schema.registry.url: [..] write http://HOST:PORT [..]",
+    );
+    shell.check(&show("http://a:8081"), "");
+}
+
+#[test]
+fn the_offsets_of_another_group_give_a_warning() {
+    let broker = ottla_testing_internal::TestBroker::start(&[]);
+    Shell::new(broker.address()).check(
+        r"ottla topic create t >/dev/null; printf 'group,topic,partition,offset\na,t,0,0' > file
+          for group in a b; do ottla group reset-offsets $group --from-file file --dry-run; done 2>&1 | grep warning",
+        "warning: file has the offsets of group a, not of group b.",
+    );
+}

@@ -46,8 +46,8 @@ use layer::{Layer, Placed};
 use listeners::{advertised, default_listeners, listeners};
 
 const DEFAULT_DATA: &str = "ottla-data";
-/// The maximum size of the configuration file.
-const FILE_BYTES_MAX: usize = 16 << 20;
+/// The maximum size of the configuration file. A TOML parser can need a hundred times as much memory.
+const FILE_BYTES_MAX: usize = 1 << 20;
 /// If a listener has its own file, it ignores the broker's settings that give the same content in another form.
 const OTHER_FORMS: [(&str, &[&str]); 3] = [
     ("ssl.keystore.location", &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.key.location"]),
@@ -289,7 +289,9 @@ pub fn load_embedded(flags: &Flags) -> Result<Config, ConfigError> {
 fn read(path: &Path, machine: &impl Host) -> Result<Vec<u8>, ConfigError> {
     let fault = match machine.read(&home::expand(path), FILE_BYTES_MAX + 1) {
         Ok(bytes) if bytes.len() <= FILE_BYTES_MAX => return Ok(bytes),
-        Ok(_) => format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20),
+        Ok(_) => {
+            format!("it is larger than {} MiB, which is the limit for such a file", FILE_BYTES_MAX >> 20)
+        }
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => "it is a directory".into(),
         Err(error) => error.to_string(),
     };

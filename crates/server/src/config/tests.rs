@@ -452,7 +452,7 @@ fn a_file_that_cannot_be_read_is_refused_with_the_reason() {
     );
     assert_eq!(
         fault(vec![b'#'; FILE_BYTES_MAX + 1]),
-        "--config: cannot read ottla.toml: it is larger than 16 MiB"
+        "--config: cannot read ottla.toml: it is larger than 1 MiB, which is the limit for such a file"
     );
     let directory = load(&flags(|args| args.config = Some("src".into())), &Machine).unwrap_err();
     assert_eq!(directory.to_string(), "--config: cannot read src: it is a directory");
