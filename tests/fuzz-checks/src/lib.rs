@@ -10,6 +10,8 @@ pub mod connections;
 #[cfg(feature = "records")]
 pub mod conversions;
 pub mod corpus;
+#[cfg(feature = "keystores")]
+pub mod keystores;
 #[cfg(feature = "messages")]
 pub mod messages;
 #[cfg(feature = "mqtt")]

@@ -115,6 +115,19 @@ fn a_damaged_store_is_an_error() {
 }
 
 #[test]
+fn the_files_of_the_corpus_are_handled() {
+    assert!(crate::corpus::replay("keystores", crate::checks::check_keystore) >= 10, "the corpus is missing");
+}
+
+#[test]
+fn seeds_exist_for_every_format() {
+    let stores = ["keystore.jks", "truststore.jks", "keytool-java8.p12", "openssl-open.p12"];
+    for name in stores.into_iter().chain(["key-aes256.pem", "key-pkcs8.pem", "short-issuer.crt"]) {
+        crate::corpus::check_seed("keystores", name, &file(name));
+    }
+}
+
+#[test]
 fn a_file_cannot_demand_endless_work() {
     // An encrypted key with Triple DES and 2^31 - 1 iterations.
     let algorithm =

@@ -1,5 +1,9 @@
 //! The tests of outgoing connections.
 
+#[path = "../../../../tests/fuzz-checks/src/keystores.rs"]
+mod checks;
+#[path = "../../../../tests/fuzz-checks/src/corpus.rs"]
+mod corpus;
 mod http;
 mod keystore;
 mod tls;
