@@ -2,7 +2,11 @@
 //!
 //! The client still reads the files, so a mirror or a gateway notices when they change.
 
-use std::{fmt, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    sync::{Arc, Mutex},
+};
 
 use ottla_client::tls_extension::{Outcome, TlsExtension};
 use ottla_outbound::{Keystore, KeystoreError, Passwords, PemError, ServerVerifier};
@@ -12,7 +16,7 @@ use rustls::{
     sign::SigningKey,
 };
 
-use crate::context::Context;
+use crate::{context::Context, terminal};
 
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
@@ -49,7 +53,14 @@ impl TlsExtension for Stores {
     }
 
     fn chain(&self, bytes: &[u8], key: &dyn SigningKey) -> Outcome<Vec<CertificateDer<'static>>> {
-        read(bytes, |store| store.chain(key, self.keystore_password.as_deref()))
+        let password = self.keystore_password.as_deref();
+        read(bytes, |store| {
+            let chain = store.chain(key, password)?;
+            if let Some(warning) = store.warning(&chain, password) {
+                warn_once(&warning);
+            }
+            Ok(chain)
+        })
     }
 
     fn verifier(
@@ -64,6 +75,14 @@ impl TlsExtension for Stores {
 impl fmt::Debug for Stores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Stores").finish_non_exhaustive()
+    }
+}
+
+/// A command can have several clients, and each of them reads the keystore.
+fn warn_once(warning: &str) {
+    static SHOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if SHOWN.lock().is_ok_and(|mut shown| shown.insert(warning.into())) {
+        terminal::note(&format!("ottla: warning: {warning}"));
     }
 }
 

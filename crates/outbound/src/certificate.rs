@@ -18,6 +18,8 @@ pub(crate) const SUBJECT_ALT_NAME: &[u8] = &[6, 3, 0x55, 0x1d, 17];
 const KEY_USAGE: &[u8] = &[6, 3, 0x55, 0x1d, 15];
 const BASIC_CONSTRAINTS: &[u8] = &[6, 3, 0x55, 0x1d, 19];
 const EXTENDED_KEY_USAGE: &[u8] = &[6, 3, 0x55, 0x1d, 37];
+const CERTIFICATE_POLICIES: &[u8] = &[6, 3, 0x55, 0x1d, 32];
+pub(crate) const RSA_PSS: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 10];
 const COMMON_NAME: &[u8] = &[6, 3, 0x55, 4, 3];
 const RSA: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 
@@ -25,8 +27,8 @@ const RSA: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 const SIGNS_CERTIFICATES: u8 = 0x04;
 /// The most characters of a name in a message.
 const SHOWN_CHARS_MAX: usize = 200;
-/// The most certificates that [`linked`] returns.
-const CHAIN_MAX: usize = 16;
+/// The most certificates in a chain.
+pub(crate) const CHAIN_MAX: usize = 16;
 
 /// A certificate of version 1 or 3.
 pub(crate) struct Certificate<'a> {
@@ -76,6 +78,16 @@ impl<'a> Certificate<'a> {
         self.fields[5]
     }
 
+    /// The algorithm and the bits of its public key, both without tag and length.
+    pub(crate) fn key_parts(&self) -> Option<(&'a [u8], &'a [u8])> {
+        algorithm_and_bits(children(self.public_key())?.try_into().ok()?)
+    }
+
+    /// The same for its signature.
+    pub(crate) fn signature_parts(&self) -> Option<(&'a [u8], &'a [u8])> {
+        algorithm_and_bits(self.signature)
+    }
+
     pub(crate) fn is_self_issued(&self) -> bool {
         self.issuer() == self.subject()
     }
@@ -121,20 +133,30 @@ impl<'a> Certificate<'a> {
 
     /// Whether its extended key usage allows a purpose, which is an object identifier in DER.
     pub(crate) fn allows(&self, purpose: &[u8]) -> bool {
-        self.extension(EXTENDED_KEY_USAGE)
-            .is_none_or(|list| children(list).is_some_and(|it| it.contains(&purpose)))
+        self.purposes().is_none_or(|it| it.contains(&purpose))
+    }
+
+    /// The entries of its extended key usage, if it has that extension.
+    pub(crate) fn purposes(&self) -> Option<Vec<&'a [u8]>> {
+        self.extension(EXTENDED_KEY_USAGE).map(|list| children(list).unwrap_or_default())
     }
 
     /// Whether its key is for RSA and has fewer than 2048 bits.
     pub(crate) fn has_short_key(&self) -> bool {
         let modulus = || {
-            let [algorithm, key] = children(self.public_key())?[..] else { return None };
-            // The first byte of a bit string counts its unused bits.
-            let numbers =
-                children(content(key)?.get(1..)?).filter(|_| content(algorithm).is_some_and(is_rsa))?;
-            content(numbers.first()?)
+            let (_, key) = self.key_parts().filter(|(algorithm, _)| algorithm.starts_with(RSA))?;
+            content(children(key)?.first()?)
         };
         modulus().is_some_and(|it| it.len() < 2048 / 8)
+    }
+
+    pub(crate) fn has_pss_key(&self) -> bool {
+        self.key_parts().is_some_and(|(algorithm, _)| algorithm.starts_with(RSA_PSS))
+    }
+
+    pub(crate) fn has_critical_policies(&self) -> bool {
+        let mut extensions = self.extensions.iter().filter_map(|it| children(it));
+        extensions.any(|it| matches!(it[..], [CERTIFICATE_POLICIES, [1, 1, 1..=0xff], _]))
     }
 
     /// The value of an extension. A damaged value is empty, so that it does not count as a missing extension.
@@ -167,8 +189,9 @@ pub(crate) fn shown(text: &str) -> String {
     text.chars().take(SHOWN_CHARS_MAX).map(|it| if it.is_control() { '?' } else { it }).collect()
 }
 
-fn is_rsa(algorithm: &[u8]) -> bool {
-    algorithm.starts_with(RSA)
+fn algorithm_and_bits([algorithm, bits]: [&[u8]; 2]) -> Option<(&[u8], &[u8])> {
+    // The first byte of a bit string counts its unused bits.
+    Some((content(algorithm)?, content(bits)?.get(1..)?))
 }
 
 /// The bytes of an element after its tag and length.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_cert::der::DateTime;
 
-use crate::certificate::{Certificate, linked};
+use crate::{certificate::Certificate, chain::best_chain};
 
 /// The CN of the certificates that a broker renews by itself, after `ottla init`.
 pub const RENEWED_NAME: &str = "Ottla broker";
@@ -20,11 +20,11 @@ const WARNING_DAYS: i64 = 30;
 pub struct Expiry(pub i64);
 
 impl Expiry {
-    /// The earliest expiry of the first certificate and its issuers, with the subject of the certificate that has it.
+    /// The earliest expiry of the first certificate and its best issuers, with the subject of the certificate that has it.
     ///
     /// A root that has expired at `now` does not count. Clients use their own copy of it, which may have been renewed.
     pub fn of(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<(Self, String)> {
-        let chain = linked(Certificate::parse(chain.first()?)?, chain.iter().map(|it| &**it));
+        let chain = best_chain(Certificate::parse(chain.first()?)?, chain.iter().map(|it| &**it), now);
         let is_old_root = |it: &Certificate<'_>| {
             it.is_self_issued() && it.validity().is_some_and(|(_, end)| end < now.as_secs())
         };

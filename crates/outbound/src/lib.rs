@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `keystore`, `pem` | read certificates and keys, also those of the broker's listeners |
 //! | `certificate`, `expiry` | the fields of a certificate, and the warning before it expires |
+//! | `chain` | picks the certificates to present, if a file has old and new ones |
 //! | `verify` | verifies the certificates of Kafka's brokers and clients |
 //! | `presented` | reads the certificates of a server for a report |
 //! | `tls` | the trusted authorities, and the TLS configuration of a client |
@@ -12,6 +13,7 @@
 //! Kafka connections are not here. `ottla-client` is published, so it cannot depend on this crate.
 
 mod certificate;
+mod chain;
 mod expiry;
 mod http;
 mod keystore;

@@ -87,6 +87,11 @@ impl Pem {
         self.0.contains("PRIVATE KEY-----")
     }
 
+    /// The number of its private keys, which may be encrypted or damaged.
+    pub(crate) fn key_count(&self) -> usize {
+        self.0.lines().filter(|it| it.starts_with("-----BEGIN ") && it.ends_with("PRIVATE KEY-----")).count()
+    }
+
     /// The content of the first section with an encrypted key.
     pub(crate) fn encrypted_key(&self) -> Option<&str> {
         let mut pairs = self.0.lines().zip(self.0.lines().skip(1));

@@ -94,6 +94,9 @@ impl Certificates {
             KeystoreError::NoMatch | KeystoreError::UnusableKey => self.key.fault(error),
             error => self.chain.fault(error),
         })?;
+        if let Some(warning) = self.key.store.warning(&certified.cert, of_store.as_deref()) {
+            tracing::warn!("{}: {warning}", self.key.setting);
+        }
         let expiry = Expiry::of(&certified.cert, UnixTime::now());
         let provider = Arc::new(provider(settings)?);
         let verifier = match &self.authorities {

@@ -57,8 +57,7 @@ impl<'a> Reader<'a> {
             let (kind, _alias, _time) = (self.number()?, self.text()?, self.take(8)?);
             let certificates = match kind {
                 PRIVATE_KEY => {
-                    let key = self.bytes()?;
-                    entries.key.get_or_insert_with(|| key.to_vec());
+                    entries.keys.push(self.bytes()?.to_vec());
                     self.number()?
                 }
                 TRUSTED_CERTIFICATE => 1,

@@ -6,24 +6,27 @@ mod decrypt;
 mod jks;
 mod pkcs12;
 
-use std::path::Path;
+use std::{cmp::Reverse, path::Path};
 
 use rustls::{
     crypto::aws_lc_rs::sign::any_supported_type,
-    pki_types::{CertificateDer, PrivateKeyDer},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
     sign::{CertifiedKey, SigningKey},
 };
 use thiserror::Error;
 use x509_cert::der::{Decode, asn1::AnyRef};
 
 use crate::{
-    certificate::{Certificate, linked},
+    certificate::Certificate,
+    chain::{Rank, Standing, best_chain, best_of_key},
     pem::{self, Pem, PemError},
 };
 
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
 const KEY_PASSWORD: &str = "ssl.key.password";
+/// The most keys of a store that are compared. Each costs a decryption.
+const KEYS_MAX: usize = 8;
 
 /// The content of a file with keys and certificates. It is decrypted only when it is used.
 #[derive(PartialEq)]
@@ -64,7 +67,8 @@ pub enum KeystoreError {
     WrongPassword(&'static str),
     #[error(
         "it has an encoding or an encryption that Ottla cannot read: convert a store with `openssl pkcs12 -legacy \
-         -in OLD -nodes -out NEW.pem`, or a key with `openssl pkcs8 -topk8 -v2 aes256 -in OLD -out NEW`"
+         -in OLD -nodes -out NEW.pem`, or a key with `openssl pkcs8 -topk8 -v2 aes256 -provider legacy \
+         -provider default -in OLD -out NEW`"
     )]
     Unsupported,
     #[error(
@@ -96,8 +100,8 @@ struct Password<'a> {
 /// The entries of a store in JKS or PKCS #12.
 #[derive(Default)]
 struct Entries {
-    /// The first private key, in PKCS #8. It is usually encrypted.
-    key: Option<Vec<u8>>,
+    /// The private keys, in PKCS #8. They are usually encrypted.
+    keys: Vec<Vec<u8>>,
     /// Each certificate, and whether Java trusts it. Java does not trust the issuers in the chain of a key.
     certificates: Vec<(CertificateDer<'static>, bool)>,
 }
@@ -150,7 +154,7 @@ impl Keystore {
         }
     }
 
-    /// The first private key, decrypted.
+    /// The private key, decrypted. This is the first one in PEM, and the one with the best certificate in a store.
     pub fn private_key(&self, passwords: Passwords<'_>) -> Result<PrivateKeyDer<'static>> {
         let store = Password { setting: KEYSTORE_PASSWORD, value: passwords.store };
         let own = Password { setting: KEY_PASSWORD, value: passwords.key.or(passwords.store) };
@@ -164,18 +168,19 @@ impl Keystore {
             Format::Der(der) => decrypt::pkcs8_key(der, own)?,
             Format::Jks(bytes) => {
                 let own = if own.value.is_some() { own } else { store };
-                jks::decrypt_key(&jks::read(bytes, store)?.key.ok_or(KeystoreError::NoKey)?, own)?
+                jks::read(bytes, store)?.best_key(|key| jks::decrypt_key(key, own))?
             }
             Format::Pkcs12(bytes) => {
                 // keytool ignores -keypass for this format, and librdkafka reads only the store's password.
-                let key = pkcs12::read(bytes, store)?.key.ok_or(KeystoreError::NoKey)?;
-                decrypt::pkcs8_key(&key, store).or_else(|_| decrypt::pkcs8_key(&key, own))?
+                pkcs12::read(bytes, store)?.best_key(|key| {
+                    decrypt::pkcs8_key(key, store).or_else(|_| decrypt::pkcs8_key(key, own))
+                })?
             }
         };
         key.try_into().map_err(|_| KeystoreError::UnusableKey)
     }
 
-    /// The certificate of a key, followed by its issuers. `password` is the value of `ssl.keystore.password`.
+    /// The best certificate of a key, followed by its issuers. `password` is the value of `ssl.keystore.password`.
     pub fn chain(
         &self,
         key: &dyn SigningKey,
@@ -183,13 +188,42 @@ impl Keystore {
     ) -> Result<Vec<CertificateDer<'static>>> {
         let all = self.certificates(Password { setting: KEYSTORE_PASSWORD, value: password }, false)?;
         let public_key = key.public_key().ok_or(KeystoreError::UnusableKey)?;
-        let mut parsed = all.iter().filter_map(|it| Certificate::parse(it));
-        let own = parsed.find(|it| *it.public_key() == *public_key).ok_or(KeystoreError::NoMatch)?;
+        let (ders, now) = (|| all.iter().map(|it| &**it), UnixTime::now());
+        let own = best_of_key(&public_key, ders(), now).ok_or(KeystoreError::NoMatch)?;
         // A file that begins with the right certificate is a chain that somebody has put in order.
-        if !self.is_store() && *own.der == *all[0] {
-            return Ok(all.clone());
+        let is_in_order = !self.is_store() && *own.der == *all[0];
+        let chain = best_chain(own, ders(), now);
+        if !is_in_order {
+            return Ok(chain.iter().map(|it| it.der.to_vec().into()).collect());
         }
-        Ok(linked(own, all.iter().map(|it| &**it)).iter().map(|it| it.der.to_vec().into()).collect())
+        let is_replaced = |old: Certificate<'_>| {
+            Rank::of(&old, now).standing == Standing::Expired
+                && chain.iter().any(|it| it.subject() == old.subject())
+                && chain.iter().all(|it| it.der != old.der)
+        };
+        Ok(all.iter().filter(|it| !Certificate::parse(it).is_some_and(is_replaced)).cloned().collect())
+    }
+
+    /// A warning if it has several keys. `chain` is the one in use, and `password` the value of `ssl.keystore.password`.
+    pub fn warning(&self, chain: &[CertificateDer<'_>], password: Option<&str>) -> Option<String> {
+        let password = Password { setting: KEYSTORE_PASSWORD, value: password };
+        let count = match &self.0 {
+            Format::Pem(pem) => pem.key_count(),
+            Format::Der(_) => return None,
+            Format::Jks(bytes) => jks::read(bytes, password).ok()?.keys.len(),
+            Format::Pkcs12(bytes) => pkcs12::read(bytes, password).ok()?.keys.len(),
+        };
+        let subject = Certificate::parse(chain.first().filter(|_| count > 1)?)?.shown_subject();
+        let remedy = if self.is_store() {
+            "delete the others with `keytool -delete -keystore FILE -alias ALIAS`. `keytool -list -v -keystore FILE` \
+             shows the aliases"
+        } else {
+            "remove the others from the file"
+        };
+        Some(format!(
+            "the keystore has {count} private keys, and Ottla uses only the key of \"{subject}\". Keep the key that \
+             you need, and {remedy}"
+        ))
     }
 
     /// Joins a key and its chain from this keystore. Unlike rustls, it accepts a certificate of version 1.
@@ -214,6 +248,25 @@ impl Keystore {
         Some(Vec::from_iter(wanted.map(|(it, _)| it)))
             .filter(|it| !it.is_empty())
             .ok_or(KeystoreError::NoCertificate)
+    }
+}
+
+impl Entries {
+    /// Decrypts the key with the best certificate. The first one wins a tie. Keys with another password are skipped.
+    fn best_key(&self, decrypt: impl Fn(&[u8]) -> Result<Vec<u8>>) -> Result<Vec<u8>> {
+        if let [only] = &self.keys[..] {
+            return decrypt(only);
+        }
+        let now = UnixTime::now();
+        // The dates beyond the standing do not count, so that a renewal does not change the identity.
+        let rank = |key: &[u8]| {
+            let key = any_supported_type(&key.try_into().ok()?).ok()?;
+            let own = best_of_key(&key.public_key()?, self.certificates.iter().map(|(it, _)| &**it), now)?;
+            let Rank { standing, has_issuer, .. } = Rank::of(&own, now);
+            Some((standing, has_issuer))
+        };
+        let keys = self.keys.iter().take(KEYS_MAX).map(|it| decrypt(it));
+        keys.min_by_key(|key| Reverse(key.as_deref().ok().map(rank))).unwrap_or(Err(KeystoreError::NoKey))
     }
 }
 

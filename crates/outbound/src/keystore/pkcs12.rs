@@ -47,7 +47,7 @@ pub(super) fn read(bytes: &[u8], password: Password<'_>) -> Result<Entries> {
         bags(&part, password)?.iter().try_for_each(|bag| add(bag, &mut entries)).map_err(damaged)?;
     }
     // `openssl pkcs12 -export -nokeys` marks no certificate as trusted.
-    if entries.key.is_none() {
+    if entries.keys.is_empty() {
         entries.certificates.iter_mut().for_each(|(_, is_trusted)| *is_trusted = true);
     }
     Ok(entries)
@@ -69,9 +69,7 @@ fn bags(part: &ContentInfo, password: Password<'_>) -> Result<SafeContents> {
 fn add(bag: &SafeBag, entries: &mut Entries) -> der::Result<()> {
     let value = AnyRef::from_der(&bag.bag_value)?.value();
     match bag.bag_id {
-        PKCS_12_KEY_BAG_OID | PKCS_12_PKCS8_KEY_BAG_OID if entries.key.is_none() => {
-            entries.key = Some(value.into())
-        }
+        PKCS_12_KEY_BAG_OID | PKCS_12_PKCS8_KEY_BAG_OID => entries.keys.push(value.into()),
         PKCS_12_CERT_BAG_OID => {
             let mut attributes = bag.bag_attributes.iter().flat_map(|it| it.iter());
             let is_trusted = attributes.any(|it| [LOCAL_KEY_ID, TRUSTED_BY_JAVA].contains(&it.oid));

@@ -3,7 +3,7 @@
 //! Like Java and OpenSSL, and unlike webpki alone, these verifiers:
 //! - accept a peer's certificate of version 1 (see `restated`);
 //! - compare the host with the CN if the certificate has no subjectAltName (see `restated`);
-//! - accept a self-signed certificate, or an authority's own, if exactly this certificate is trusted;
+//! - accept a certificate without its issuer, if exactly this certificate is trusted;
 //! - do not let a trusted certificate sign others unless it is an authority.
 //!
 //! In every case the certificate must be valid now and for its purpose, and the peer must prove that it has the key.
@@ -136,8 +136,7 @@ impl Trust {
         let readable = restated.as_ref().map_or(der, |it| &it.der);
         let entity = EndEntityCert::try_from(readable).map_err(explain)?;
 
-        let is_own_anchor = certificate.is_self_issued() || certificate.is_authority();
-        if is_own_anchor && self.trusted.iter().any(|it| **it == **der) {
+        if self.trusted.iter().any(|it| **it == **der) {
             // The trusted copy vouches for every byte, so there is no chain and no issuer's signature to check.
             check_dates(&certificate, now).map_err(explain)?;
             if !certificate.allows(purpose) {

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::Peer;
 use crate::{
-    certificate::{Certificate, shown},
+    certificate::{Certificate, RSA_PSS, shown},
     expiry::date,
 };
 
@@ -17,6 +17,9 @@ const BROKEN_HASHES: [(&[u8], &str); 3] = [
     (&[0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 1], "SHA-1"),
     (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 4], "MD5"),
 ];
+
+/// The object identifier of anyExtendedKeyUsage, in DER.
+const ANY_PURPOSE: &[u8] = &[6, 4, 0x55, 0x1d, 37, 0];
 
 /// The most alternative names in a command.
 const NAMES_MAX: usize = 100;
@@ -71,11 +74,27 @@ pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Pee
         }
         CertNotValidForName(context) => {
             let host = context.expected.to_str();
-            let names = match own.filter(|it| !it.has_alternative_names()) {
-                Some(_) => "it has no subjectAltName, and a CN counts only for host names".into(),
-                None => format!("only its subjectAltName counts, which has {}", listed(&context.presented)),
+            let names = match own.filter(|it| it.has_alternative_names()) {
+                Some(own) => format!("only its subjectAltName counts, which has {}", listed(own)),
+                None => "it has no subjectAltName, and a CN counts only for host names".into(),
             };
             format!("{name} is not valid for name \"{host}\": {names}")
+        }
+        UnsupportedSignatureAlgorithmContext(_) | UnsupportedSignatureAlgorithmForPublicKeyContext(_)
+            if let Some(issuer) = chain.iter().skip(1).find(|it| it.has_pss_key()) =>
+        {
+            format!(
+                "{name} needs another authority, because \"{}\" has an RSA-PSS key, which Ottla does not support",
+                issuer.shown_subject()
+            )
+        }
+        UnsupportedSignatureAlgorithmContext(context)
+            if context.signature_algorithm_id.starts_with(RSA_PSS) =>
+        {
+            format!(
+                "{name} or its issuer is signed with RSA-PSS, which Ottla supports only with SHA-2 and a salt as \
+                 long as the hash"
+            )
         }
         UnsupportedSignatureAlgorithmContext(context) => {
             let is_used =
@@ -97,6 +116,14 @@ pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Pee
         NameConstraintViolation => {
             return refusal(format!("{name} has a name that its authority may not sign (nameConstraints)"));
         }
+        UnsupportedCriticalExtension
+            if let Some(strict) = chain.iter().find(|it| it.has_critical_policies()) =>
+        {
+            format!(
+                "\"{}\" marks certificatePolicies as critical, and Ottla does not check policies",
+                strict.shown_subject()
+            )
+        }
         UnsupportedCriticalExtension => format!("{name} or its issuer has an unknown critical extension"),
         other => format!("{name} or its chain breaks a rule of X.509 ({other})"),
     };
@@ -106,8 +133,10 @@ pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Pee
 /// The error for a certificate whose extended key usage excludes this peer. `name` begins the sentence.
 pub(super) fn wrong_purpose(name: &str, own: Option<&Certificate<'_>>, peer: Peer<'_>) -> rustls::Error {
     let purpose = if matches!(peer, Peer::Client) { "clientAuth" } else { "serverAuth" };
+    let has_any = own.is_some_and(|it| it.purposes().is_some_and(|it| it.contains(&ANY_PURPOSE)));
+    let note = if has_any { ", and anyExtendedKeyUsage does not count" } else { "" };
     refusal(with_command(
-        &format!("{name} or its issuer has an extendedKeyUsage without {purpose}"),
+        &format!("{name} or its issuer has an extendedKeyUsage without {purpose}{note}"),
         own,
         peer,
     ))
@@ -161,10 +190,16 @@ fn entry((tag, content): (u8, &[u8])) -> Option<String> {
         0x81 => format!("email:{}", shell_safe(content)?),
         0x82 => format!("DNS:{}", shell_safe(content)?),
         0x86 => format!("URI:{}", shell_safe(content)?),
-        0x87 if content.len() == 4 => format!("IP:{}", IpAddr::from(<[u8; 4]>::try_from(content).ok()?)),
-        0x87 => format!("IP:{}", IpAddr::from(<[u8; 16]>::try_from(content).ok()?)),
+        0x87 => format!("IP:{}", address(content)?),
         _ => return None,
     })
+}
+
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    <[u8; 4]>::try_from(bytes)
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
 }
 
 fn host_entry(host: &str) -> String {
@@ -188,10 +223,19 @@ impl From<Refusal> for rustls::Error {
     }
 }
 
-/// Lists the names that webpki writes as `DnsName("a")` and `IpAddress(10.0.0.1)`.
-fn listed(names: &[String]) -> String {
-    let bare = names.iter().filter_map(|it| Some(it.split_once('(')?.1.trim_matches(['"', ')'])));
-    Some(shown(&Vec::from_iter(bare).join(", ")))
+/// Lists the entries of its subjectAltName for a message.
+fn listed(certificate: &Certificate<'_>) -> String {
+    let names = certificate.alternative_names().into_iter().take(NAMES_MAX).map(|(tag, content)| {
+        let text = String::from_utf8_lossy(content);
+        match tag {
+            0x81 => format!("the email address {text}"),
+            0x82 => text.into_owned(),
+            0x86 => format!("the URI {text}"),
+            0x87 if let Some(address) = address(content) => address.to_string(),
+            _ => "a name that is not a host".into(),
+        }
+    });
+    Some(shown(&Vec::from_iter(names).join(", ")))
         .filter(|it| !it.is_empty())
         .unwrap_or_else(|| "no host".into())
 }

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use ottla_outbound::{ClientVerifier, Expiry, Keystore, ServerVerifier};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, GeneralSubtree,
-    IsCa, Issuer, KeyPair, NameConstraints, SanType, SigningKey, date_time_ymd,
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyPair, NameConstraints, SanType, SigningKey, date_time_ymd,
 };
 use rustls::{
     CertificateError, ClientConfig, ClientConnection, Connection, Error, ServerConfig, ServerConnection,
@@ -28,29 +28,29 @@ const UNTRUSTED: &str = "UnknownIssuer";
 const FORGED: &str = "BadSignature";
 
 /// The owner of a key and a certificate.
-struct Owner {
-    key: KeyPair,
-    params: CertificateParams,
+pub struct Owner {
+    pub key: KeyPair,
+    pub params: CertificateParams,
     /// Its certificate, and those that it sends with it.
-    chain: Vec<CertificateDer<'static>>,
+    pub chain: Vec<CertificateDer<'static>>,
 }
 
-type Change<'a> = &'a dyn Fn(&mut CertificateParams);
+pub type Change<'a> = &'a dyn Fn(&mut CertificateParams);
 
-fn authority(params: &mut CertificateParams) {
+pub fn authority(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 }
 
-fn expired(params: &mut CertificateParams) {
+pub fn expired(params: &mut CertificateParams) {
     params.not_after = date_time_ymd(2001, 1, 1);
 }
 
-fn early(params: &mut CertificateParams) {
+pub fn early(params: &mut CertificateParams) {
     params.not_before = date_time_ymd(3001, 1, 1);
 }
 
 /// A certificate of version 3 with only a CN. Without an issuer, it is self-signed.
-fn issue(name: &str, issuer: Option<&Owner>, changes: &[Change<'_>]) -> Owner {
+pub fn issue(name: &str, issuer: Option<&Owner>, changes: &[Change<'_>]) -> Owner {
     let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -201,7 +201,7 @@ fn the_cn_counts_only_without_a_subject_alt_name() {
         &root,
         &with(SanType::Rfc822Name("a@b.test".try_into().unwrap())),
         "localhost",
-        "not valid for name",
+        "which has the email address a@b.test.",
     );
     check_server(&root, &issue("127.0.0.1", Some(&root), &[]), "127.0.0.1", "subjectAltName=IP:127.0.0.1");
 
@@ -267,6 +267,59 @@ fn a_self_signed_certificate_works_only_if_it_is_trusted() {
         check_both(&old, &old, "expired");
         check_both(&new, &new, "not valid before");
     }
+}
+
+#[test]
+fn a_trusted_certificate_needs_no_issuer_but_gets_the_other_checks() {
+    let root = issue("root", None, &[&authority]);
+    for issue_leaf in [issue, issue_v1] {
+        let leaf = |changes| issue_leaf("localhost", Some(&root), changes);
+        let own = leaf(&[]);
+        check_both(&own, &own, OK);
+        check_server(&own, &own, "other", "not valid for name");
+        check_both(&own, &leaf(&[]), UNTRUSTED);
+        check_both(&own, &Owner { chain: own.chain.clone(), ..leaf(&[]) }, FORGED);
+        let (old, new) = (leaf(&[&expired]), leaf(&[&early]));
+        check_both(&old, &old, "expired");
+        check_both(&new, &new, "not valid before");
+    }
+    let only_server =
+        |it: &mut CertificateParams| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let server = issue("localhost", Some(&root), &[&only_server]);
+    check_client(&server, &server, "without clientAuth");
+}
+
+#[test]
+fn refusals_name_what_only_java_accepts() {
+    let root = issue("root", None, &[&authority]);
+    let leaf = |changes: &[Change<'_>]| issue("localhost", Some(&root), changes);
+    let any = |it: &mut CertificateParams| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
+    let mut policies = CustomExtension::from_oid_content(&[2, 5, 29, 32], vec![0x30, 5, 0x30, 3, 6, 1, 0x2a]);
+    policies.set_criticality(true);
+    let check = |trusted, peer, cause| {
+        check_both(trusted, &peer, &format!("{cause}. Its owner can issue a new certificate with `openssl"));
+    };
+    check(&root, leaf(&[&authority]), "it has basicConstraints=CA:TRUE");
+    check(&root, leaf(&[&any]), "anyExtendedKeyUsage does not count");
+    let strict = issue("localhost", Some(&root), &[&|it| it.custom_extensions = vec![policies.clone()]]);
+    check(&root, strict, "marks certificatePolicies as critical, and Ottla does not check policies");
+
+    // The algorithms are refused before a signature is checked, so a change of their identifiers is enough.
+    let pss = "1.2.840.113549.1.1.10".parse().unwrap();
+    let changed = |mut owner: Owner, change: &dyn Fn(&mut x509_cert::Certificate)| {
+        let mut it = x509_cert::Certificate::from_der(&owner.chain[0]).unwrap();
+        change(&mut it);
+        owner.chain[0] = it.to_der().unwrap().into();
+        owner
+    };
+    let signed =
+        changed(leaf(&[]), &|it| (it.signature_algorithm.oid, it.tbs_certificate.signature.oid) = (pss, pss));
+    check(&root, signed, "RSA-PSS, which Ottla supports only with SHA-2 and a salt as long as the hash");
+    let pss_root = changed(issue("root", None, &[&authority]), &|it| {
+        it.tbs_certificate.subject_public_key_info.algorithm.oid = pss;
+    });
+    let of_pss_root = issue("localhost", Some(&pss_root), &[]);
+    check(&pss_root, of_pss_root, "\"CN=root\" has an RSA-PSS key, which Ottla does not support");
 }
 
 #[test]
