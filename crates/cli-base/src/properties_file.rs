@@ -38,6 +38,9 @@ const OF_OTHER_PROGRAMS: [&str; 21] = [
     "application.id",
     "replication.factor",
 ];
+/// Properties about TLS that are safe to skip. The first is for brokers, and the second chooses a part of Java.
+const WITHOUT_EFFECT: [&str; 2] = ["ssl.client.auth", "ssl.provider"];
+const CIPHER_SUITES: &str = "ssl.cipher.suites";
 /// The most unknown names in one note.
 const NAMES_MAX: usize = 10;
 
@@ -60,8 +63,18 @@ pub fn read(path: &Path) -> Result<Vec<Pair>> {
             )
         }));
     }
-    let (unknown, known): (Vec<_>, Vec<_>) =
-        all.into_iter().filter(|it| !only_monitors(it)).partition(|it| is_unknown(&it.name));
+    if let Some(Property { line, .. }) =
+        all.iter().find(|it| it.name == CIPHER_SUITES && !it.value.is_empty())
+    {
+        terminal::note(&format!(
+            "warning: {file}:{line}: {CIPHER_SUITES} has no effect. ottla uses only its own modern suites, with AES-GCM \
+             and ChaCha20-Poly1305."
+        ));
+    }
+    let (unknown, known): (Vec<_>, Vec<_>) = all
+        .into_iter()
+        .filter(|it| !only_monitors(it) && it.name != CIPHER_SUITES)
+        .partition(|it| WITHOUT_EFFECT.contains(&it.name.as_str()) || is_unknown(&it.name));
     if !unknown.is_empty() {
         let names: Vec<_> = unknown.iter().take(NAMES_MAX).map(|it| it.name.as_str()).collect();
         let more = if unknown.len() > NAMES_MAX { ", and more" } else { "" };

@@ -16,6 +16,8 @@ use crate::{
     terminal::{self, Consent},
 };
 
+/// Permissions name MQTT topics with this prefix.
+pub(crate) const MQTT_PREFIX: &str = "mqtt:";
 const OPERATIONS: [(&str, AclOperation); 14] = [
     ("all", AclOperation::All),
     ("read", AclOperation::Read),
@@ -95,9 +97,7 @@ pub async fn run(command: Command, context: &Context) -> Result {
     match command {
         Command::Add(flags) => {
             let acls = flags.new_acls()?;
-            let is_filter = |name: &&String| {
-                name.starts_with("mqtt:") && (name.contains(['+', '#']) || name.contains("{client}"))
-            };
+            let is_filter = |name: &&String| name.starts_with(MQTT_PREFIX) && has_mqtt_wildcard(name);
             for name in flags.topic.iter().filter(is_filter) {
                 note(&format!(
                     "Warning: {name:?} has no wildcards. For a filter, write mqtt+: instead of mqtt:."
@@ -112,6 +112,11 @@ pub async fn run(command: Command, context: &Context) -> Result {
         }
         Command::Remove { flags, consent } => remove(&flags, consent, context).await,
     }
+}
+
+/// Whether an MQTT topic has a part that works only in the permission for a filter.
+pub(crate) fn has_mqtt_wildcard(topic: &str) -> bool {
+    topic.contains(['+', '#']) || topic.contains("{client}")
 }
 
 /// The permissions that let a user produce to these topics, and consume them in these groups.

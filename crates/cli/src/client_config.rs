@@ -112,6 +112,7 @@ impl ClientConfig {
              username={user} password={password};"
         ));
         if let Some(pem) = &self.authorities {
+            lines.push("# Certificates in PEM need Kafka's client 2.7 or later.".into());
             lines.push("ssl.truststore.type=PEM".into());
             lines.push(format!("ssl.truststore.certificates={}", pem.replace('\n', " \\\n  ")));
         }

@@ -12,6 +12,7 @@ mod client_config;
 mod cluster;
 mod config;
 pub mod doctor;
+mod grant;
 mod group;
 pub mod habits;
 mod mqtt;

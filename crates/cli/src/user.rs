@@ -14,10 +14,10 @@ use ottla_client::{
 use serde_json::json;
 
 use crate::{
-    acl,
     client_config::{ClientConfig, ClientKind},
     context::Context,
     failure::{Exit, Failure, Result},
+    grant::Grant,
     lookup, operator, password,
     table::{Format, Table, row},
     terminal,
@@ -77,7 +77,7 @@ pub struct ProgramFlags {
     /// With --client-config, ask for the password or read it, instead of generating it
     #[arg(long, requires = "client_config")]
     ask_password: bool,
-    /// Allow the user to create this topic, produce to it and consume it. Can be repeated
+    /// Allow the user to create this topic, produce to it and consume it. With --client-config mqtt, it is an MQTT topic or filter. Can be repeated
     #[arg(long, short)]
     topic: Vec<String>,
     /// Allow the user to consume those topics in this group. Can be repeated [default: the name of the user]
@@ -150,6 +150,16 @@ impl Outcome {
     }
 }
 
+/// Warns if the name of a new user has the prefix that only permissions and `super.users` need.
+pub fn warn_of_prefix(name: &str) {
+    if let Some(plain) = name.strip_prefix("User:") {
+        terminal::note(&format!(
+            "warning: User: becomes a part of the name, so this user is User:{name} in permissions. \
+             You probably want the name {plain}."
+        ));
+    }
+}
+
 /// Runs a subcommand.
 pub(crate) async fn run(command: Command, context: &Context) -> Result {
     let admin = &context.admin().await?;
@@ -196,12 +206,13 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
 }
 
 async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, context: &Context) -> Result {
-    let ProgramFlags { client_config, ask_password, topic: topics, group: mut groups, consent } = flags;
-    if groups.is_empty() && client_config != Some(ClientKind::Mqtt) {
-        groups.push(name.clone());
+    let ProgramFlags { client_config, ask_password, topic: topics, group: groups, consent } = flags;
+    let grant = (!topics.is_empty()).then(|| Grant::new(&name, client_config, topics, groups)).transpose()?;
+    let acls = grant.as_ref().map(Grant::acls).transpose()?;
+    if let Some(grant) = &grant {
+        grant.check_names(admin).await?;
     }
-    let acls =
-        (!topics.is_empty()).then(|| acl::for_program(&name, topics.clone(), groups.clone())).transpose()?;
+    warn_of_prefix(&name);
     let config = match client_config {
         Some(_) if name.contains(terminal::is_unsafe) => {
             return Err(Failure::usage("the name of a user must have no control characters"));
@@ -220,6 +231,12 @@ async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, con
     };
     for (mechanism, _) in MECHANISMS {
         apply(admin, UserChange::set_password(&name, mechanism, &password, ITERATIONS)?).await?;
+    }
+    if client_config == Some(ClientKind::Librdkafka) && password.trim_matches(' ') != password {
+        terminal::note(
+            "warning: the password begins or ends with a space, which programs drop when they read this file. \
+             Choose another password, or set sasl.password in the program.",
+        );
     }
     // The password is printed before the permissions can fail, because nobody can read it later.
     let outcome = if exists { Outcome::Changed(name.clone()) } else { Outcome::Added(name.clone()) };
@@ -250,9 +267,7 @@ async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, con
         created.and_then(|all| all.into_iter().try_for_each(|(_, it)| it)).map_err(|error| {
             Failure::from(error).within(&format!("{name} has its password, but not its permissions"))
         })?;
-        let groups =
-            if groups.is_empty() { String::new() } else { format!(" in the group {}", groups.join(" or ")) };
-        terminal::note(&format!("{name} may produce to {}, and consume{groups}.", topics.join(" and ")));
+        grant.iter().flat_map(Grant::sentences).for_each(|it| terminal::note(&it));
     } else if config.is_some() && !exists {
         terminal::note("A user needs permissions too: see `ottla acl add --help`.");
     }

@@ -75,10 +75,14 @@ fn serve(args: ServeArgs) -> ExitCode {
         return show(&config);
     }
     glibc::share_heap_if_small(config.settings.memory_budget);
+    let causes = config.provider_warnings();
     match serve::serve(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("ottla: {error}");
+            let message = error.to_string();
+            eprintln!("ottla: {message}");
+            // An error of the configuration has them already, but a refused login at the database does not.
+            causes.iter().filter(|it| !message.contains(it.as_str())).for_each(|it| eprintln!("  {it}"));
             ExitCode::from(error.exit_code())
         }
     }

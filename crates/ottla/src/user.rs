@@ -11,7 +11,7 @@ use std::{
 use ottla_cli::{
     Format,
     password::{self, PasswordError},
-    user::{Command, Outcome},
+    user::{Command, Outcome, warn_of_prefix},
 };
 use ottla_engine::{SECURITY_TEXT_MAX, USERS_MAX, rules::Mechanism, user_row};
 use ottla_server::credentials;
@@ -94,6 +94,7 @@ async fn add(name: &str, data: &Path) -> Result<Outcome, UserError> {
     if name.is_empty() || name.len() > SECURITY_TEXT_MAX || name.chars().any(char::is_control) {
         return Err(UserError::Name);
     }
+    warn_of_prefix(name);
     if !data.exists() {
         eprintln!("Creating the data directory {}.", data.display());
     }

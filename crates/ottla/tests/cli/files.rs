@@ -33,6 +33,14 @@ fn the_files_of_kcat_and_confluent_work_or_the_error_names_the_cause() {
     shell.check(list, "[]");
     save(&format!("{confluent}state.dir=/tmp"));
     shell.check(list, "[..]client has properties that ottla ignores: state.dir.\n[]");
+    save(&format!(
+        "ssl.cipher.suites=TLS_AES_256_GCM_SHA384\nssl.client.auth=none\nssl.provider=SunJSSE\n{confluent}"
+    ));
+    shell.check(
+        list,
+        "warning: [..]client:4: ssl.cipher.suites has no effect. [..]\n\
+         [..]client has properties that ottla ignores: ssl.client.auth, ssl.provider.\n[]",
+    );
     for line in [
         "lingr.ms=1",
         "kafka.ssl.ca.location=x",

@@ -56,9 +56,25 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
            grep -o 'password=.*' odd; ottla consume orders -n 1 -F odd"#,
         "password=\"\\u00e9\\\\\"\\\\\\\\x\";\ntea",
     );
+    shell.check("grep '^#' java", "# Certificates in PEM need Kafka's client 2.7 or later.");
+    for (arguments, fault) in [
+        ("'*' -t orders", "in a permission, the name * stands for all users"),
+        ("list -t a,b", "\"a,b\" cannot be the name of a Kafka topic"),
+    ] {
+        let command = format!("ottla user add {arguments} --client-config java");
+        shell.check(&command, &format!("ottla: {fault}\n  [..]\n[exit 2]"));
+    }
     shell.check(
         "ottla user add device --client-config mqtt; ottla user list -o plain | cut -f1 | xargs",
         "ottla: the broker has no fixed port for MQTT\n  Add [..]\nadmin odd shop till",
+    );
+    shell.check(
+        "echo 'secret ' | ottla user add User:x --client-config librdkafka --ask-password 2>&1 | grep ^warning",
+        "warning: [..] User:User:x in permissions. [..]\nwarning: the password begins or ends with a space, [..]",
+    );
+    shell.check(
+        "echo secret | ottla user add lamp -t 'mqtt:lamps/#'",
+        "Added lamp.\nlamp may publish and subscribe to the MQTT topics that match lamps/# (permission mqtt+:lamps/#).",
     );
     shell.check(
         "mkfifo pipe; exec 3<>pipe 4>pipe 3<&-; ottla user add lost --client-config java >&4",

@@ -16,6 +16,7 @@ use ottla_text::properties::{self, Property};
 use super::{
     ConfigError, Place,
     layer::{Layer, Placed, of_listener},
+    references::{REFERENCES_MAX, Reference},
 };
 
 /// The broker settings of Kafka 3.9 and 4.3, without those for TLS and SASL.
@@ -39,7 +40,10 @@ pub fn parse(path: &Path, text: &str) -> Result<Layer, ConfigError> {
     }
     let file = File { path, last };
     let counts = all.iter().filter(|property| file.last[&*property.name].line == property.line);
-    let mut layer = file.read(counts)?;
+    let references = counts.clone().filter_map(|it| Reference::find(&it.name, &it.value, file.place(it)));
+    let references = Vec::from_iter(references.take(REFERENCES_MAX));
+    let mut layer = file.read(counts).map_err(|error| error.with_references(&references))?;
+    layer.references = references;
     if !repeated.is_empty() {
         repeated.sort_unstable();
         repeated.dedup();

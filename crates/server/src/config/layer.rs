@@ -9,6 +9,7 @@ use ottla_engine::settings::{BROKER, BrokerSettings, Setting, SettingError, near
 use super::{
     ConfigError, Flags, Place,
     mqtt::{self, DeclaredRoute},
+    references::Reference,
     topics::DeclaredTopic,
 };
 
@@ -44,6 +45,8 @@ pub struct Layer {
     pub topics: Vec<DeclaredTopic>,
     /// The routes of MQTT.
     pub routes: Vec<DeclaredRoute>,
+    /// The values that refer to Kafka's config providers.
+    pub references: Vec<Reference>,
     /// Notes for the user.
     pub notes: Vec<String>,
     /// Settings that only one listener has: its name in lower case, the setting and the value.

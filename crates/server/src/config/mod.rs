@@ -12,7 +12,9 @@ mod kafka;
 mod layer;
 mod listeners;
 mod mqtt;
+mod references;
 mod show;
+mod subject;
 mod topics;
 mod values;
 mod variables;
@@ -25,6 +27,7 @@ use std::{
     fmt,
     fs::File,
     io::{self, Read},
+    mem,
     net::{IpAddr, SocketAddr, ToSocketAddrs},
     path::{Path, PathBuf},
 };
@@ -44,10 +47,11 @@ pub use values::apply;
 use crate::admin;
 use layer::{Layer, Placed};
 use listeners::{advertised, default_listeners, listeners};
+use references::Reference;
 
 const DEFAULT_DATA: &str = "ottla-data";
-/// The maximum size of the configuration file. A TOML parser can need a hundred times as much memory.
-const FILE_BYTES_MAX: usize = 1 << 20;
+/// The maximum size of the configuration file. It is far above the size of a file that declares tens of thousands of topics.
+const FILE_BYTES_MAX: usize = 64 << 20;
 /// If a listener has its own file, it ignores the broker's settings that give the same content in another form.
 const OTHER_FORMS: [(&str, &[&str]); 3] = [
     ("ssl.keystore.location", &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.key.location"]),
@@ -95,6 +99,8 @@ pub struct Config {
     notes: Vec<String>,
     /// Warnings about values that cannot mean anything.
     warnings: Vec<String>,
+    /// The values of the file that refer to Kafka's config providers.
+    references: Vec<Reference>,
     /// Where each value was given, by name. Defaults have no place.
     places: BTreeMap<&'static str, Place>,
 }
@@ -117,7 +123,7 @@ impl Config {
         }
         for (name, given) in self.overrides.get(&listener.to_lowercase()).into_iter().flatten() {
             let applied = apply(&mut settings, name, &given.value);
-            applied.map_err(|error| ConfigError::new(given.place.clone(), error))?;
+            applied.map_err(|error| self.error(given.place.clone(), error))?;
         }
         Ok(settings)
     }
@@ -142,7 +148,11 @@ impl Config {
             if has_it(&self.mqtt.listeners) && !has_it(&self.listeners) { mqtt::LISTEN } else { "listen" };
         let place = self.own_place(listener, name).or(self.places.get(name)).or(self.places.get(listen));
         let place = place.cloned().unwrap_or(Place::Flag("--set"));
-        ConfigError::new(place, format!("{name}: {fault}"))
+        self.error(place, format!("{name}: {fault}"))
+    }
+
+    fn error(&self, place: Place, fault: impl fmt::Display) -> ConfigError {
+        ConfigError::new(place, fault).with_references(&self.provider_warnings())
     }
 
     /// Where a setting was given. `None` if it has its default.
@@ -325,7 +335,14 @@ impl Layered {
     ///
     /// # Errors
     /// [`ConfigError`] if a value is invalid or a host is unknown.
-    fn resolve(self, machine: &impl Host) -> Result<Config, ConfigError> {
+    fn resolve(mut self, machine: &impl Host) -> Result<Config, ConfigError> {
+        let references = Vec::from_iter(self.layers.iter_mut().flat_map(|it| mem::take(&mut it.references)));
+        let config = self.merge(machine).map_err(|error| error.with_references(&references))?;
+        let config = Config { references, ..config };
+        Ok(Config { warnings: config.find_warnings(), ..config })
+    }
+
+    fn merge(self, machine: &impl Host) -> Result<Config, ConfigError> {
         let mut settings = BrokerSettings::default();
         let mut places = BTreeMap::new();
         let mut data = PathBuf::from(DEFAULT_DATA);
@@ -397,7 +414,7 @@ impl Layered {
             true => listeners.iter().map(|listener| listener.address.to_string()).collect(),
             false => listen.into_iter().map(|given| given.value).collect(),
         };
-        let config = Config {
+        Ok(Config {
             data,
             listeners,
             advertise,
@@ -409,9 +426,9 @@ impl Layered {
             listen,
             notes,
             warnings: Vec::new(),
+            references: Vec::new(),
             places,
-        };
-        Ok(Config { warnings: config.find_warnings(), ..config })
+        })
     }
 }
 

@@ -33,7 +33,7 @@ impl Fake {
 impl Host for Fake {
     fn read(&self, _: &Path, most: usize) -> io::Result<Vec<u8>> {
         let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        Ok(file.iter().take(most).copied().collect())
+        Ok(file[..most.min(file.len())].to_vec())
     }
 
     fn variables(&self) -> Vec<(OsString, OsString)> {
@@ -441,6 +441,12 @@ fn a_file_works_in_every_form_in_which_editors_save_it() {
 }
 
 #[test]
+fn a_file_may_be_larger_than_a_mebibyte() {
+    let file = format!("#{}\nnum.partitions = 3", " ".repeat(1 << 20));
+    assert_eq!(load_file(&file, |_| {}).unwrap().settings.num_partitions, 3);
+}
+
+#[test]
 fn a_file_that_cannot_be_read_is_refused_with_the_reason() {
     let fault = |content: Vec<u8>| {
         let args = flags(|args| args.config = Some("ottla.toml".into()));
@@ -452,7 +458,7 @@ fn a_file_that_cannot_be_read_is_refused_with_the_reason() {
     );
     assert_eq!(
         fault(vec![b'#'; FILE_BYTES_MAX + 1]),
-        "--config: cannot read ottla.toml: it is larger than 1 MiB, which is the limit for such a file"
+        "--config: cannot read ottla.toml: it is larger than 64 MiB, which is the limit for such a file"
     );
     let directory = load(&flags(|args| args.config = Some("src".into())), &Machine).unwrap_err();
     assert_eq!(directory.to_string(), "--config: cannot read src: it is a directory");
@@ -684,6 +690,12 @@ fn a_value_without_a_meaning_gives_a_warning_and_grants_nothing() {
         ("super.users = 'User:a,User:b'", "with semicolons"),
         ("super.users = 'a, b'", "with semicolons"),
         ("super.users = 'User:a;user: b'", "Write User:b"),
+        ("super.users = 'User:CN=a b, O=Shop, C=US'", "no certificate. Write User:CN=a b,O=Shop,C=US"),
+        ("super.users = 'User:CN = a,O = b'", "Write User:CN=a,O=b"),
+        (r#"super.users = 'User:CN=a, O="b, Inc"'"#, r"Write User:CN=a,O=b\, Inc. In a properties file"),
+        ("super.users = 'User:CN=a,O=b, Inc'", r"Write User:CN=a,O=b\, Inc."),
+        (r"super.users = 'User:CN=a,O=b\, Inc;User:CN=c, O=d'", "Write User:CN=c,O=d"),
+        ("super.users = 'User:EMAILADDRESS=a@b, CN=a'", "Write User:1.2.840.113549.1.9.1=#1603614062,CN=a"),
         ("super.users = 'User:*'", "no wildcard"),
         ("super.users = '\"User:a\"'", "has quotes"),
         ("broker.rack = 'a # the first'", "has a comment"),
@@ -705,5 +717,33 @@ fn a_value_without_a_meaning_gives_a_warning_and_grants_nothing() {
             "{file}: {:?}",
             config.warnings()
         );
+    }
+}
+
+#[test]
+fn a_reference_to_a_config_provider_is_named_in_warnings_and_errors() {
+    let args = flags(|args| args.config = Some("a.properties".into()));
+    let read = |file: &str, variables: &[(&str, &str)]| {
+        load(&args, &Fake { file: Some(file.into()), ..Fake::with_variables(variables) })
+    };
+    let (file, variable) = ("ssl.key.password=${file:secrets:key}", "OTTLA_SET_SSL_KEY_PASSWORD");
+    let warning = format!(
+        "a.properties:1: ssl.key.password: Ottla has no config providers, so it does not replace ${{...}} in this value. \
+         Write the value itself, or remove the line and set the variable {variable}"
+    );
+    let config = read(file, &[]).unwrap();
+    assert_eq!(config.warnings(), [warning.as_str()]);
+    let fault = config.fault("", "ssl.keystore.location", "wrong password").to_string();
+    assert!(fault.ends_with(&format!("wrong password\n  {warning}")), "{fault}");
+    assert_eq!(read(file, &[(variable, "secret")]).unwrap().warnings(), [""; 0]);
+
+    assert_eq!(read("broker.rack=${env:ZONE}", &[]).unwrap().warnings().len(), 1);
+    assert_eq!(
+        read("ssl.key.password=a${b}:c\nzookeeper.connect=${env:A}", &[]).unwrap().warnings(),
+        [""; 0]
+    );
+    for name in ["num.partitions", "listeners"] {
+        let fault = read(&format!("{name}=${{env:A}}"), &[]).unwrap_err().to_string();
+        assert!(fault.contains(&format!("{name}: Ottla has no config providers")), "{fault}");
     }
 }

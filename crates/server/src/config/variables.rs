@@ -8,6 +8,11 @@ const PREFIX: &str = "OTTLA_SET_";
 /// The short form of `OTTLA_SET_ADMIN_PASSWORD`.
 const ADMIN_PASSWORD: &str = "OTTLA_ADMIN_PASSWORD";
 
+/// The variable that stands for a setting.
+pub fn name_for(setting: &str) -> String {
+    format!("{PREFIX}{}", setting.replace('_', "__").replace('.', "_").to_ascii_uppercase())
+}
+
 /// Collects the variables with settings into a layer. All others are ignored.
 pub fn of_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Layer, ConfigError> {
     let is_ours =

@@ -9,7 +9,7 @@ use ottla_engine::settings::{
     BROKER, BrokerSettings, Brokers, Setting, SettingChange, SettingChanges, Value,
 };
 
-use super::{Config, Place, listeners::Protocol, values};
+use super::{Config, Place, listeners::Protocol, subject, values};
 
 /// The size of the header of a record batch.
 const BATCH_HEADER_BYTES: i64 = 61;
@@ -35,8 +35,14 @@ impl Config {
             let faults = faults(name, &value).into_iter().take(WARNINGS_MAX);
             faults.map(|fault| format!("{place}: {name}: {fault}")).collect::<Vec<_>>()
         };
-        let all = of_broker.chain(of_listeners).chain(of_topics).flat_map(placed);
-        all.chain(self.unused_tls()).chain(contradiction(&self.settings)).collect()
+        let all = of_broker.chain(of_listeners).chain(of_topics);
+        // A reference has a warning of its own.
+        let all =
+            all.filter(|(_, _, place)| self.references.iter().all(|it| it.place != **place)).flat_map(placed);
+        all.chain(self.provider_warnings())
+            .chain(self.unused_tls())
+            .chain(contradiction(&self.settings))
+            .collect()
     }
 
     fn unused_tls(&self) -> Option<String> {
@@ -149,7 +155,14 @@ fn of_super_user(element: &str) -> Option<String> {
     let advice = match name {
         _ if is_list => "Separate users with semicolons, as in User:admin;User:shop".into(),
         Some("*") => "Name each user, because * is no wildcard here".into(),
-        Some(name) if !name.is_empty() && name.trim() == name => return None,
+        Some(name) if !name.is_empty() && name.trim() == name => {
+            let right = subject::as_user_name(name).filter(|it| it != name)?;
+            let escapes =
+                if right.contains('\\') { ". In a properties file, write each backslash twice" } else { "" };
+            return Some(
+                format!("matches no certificate. Write User:{right}{escapes}").replace(char::is_control, " "),
+            );
+        }
         _ => {
             let name = element.split_once(':').filter(|(kind, _)| kind.trim().eq_ignore_ascii_case("user"));
             let name = name.map_or(element, |(_, name)| name.trim());
