@@ -108,15 +108,14 @@ fn a_forgotten_sync_of_the_whole_file_system_is_noticed() {
 
 #[test]
 fn a_checkpoint_renamed_before_it_is_synced_is_noticed() {
-    let mut noticed = 0;
-    for load in load(102, 4, 60) {
+    let noticed = load(102, 4, 60).into_iter().any(|load| {
         let (record, windows) = sync_after_rename(&load.record);
         let load = Load { record, ..load };
         // The bug shows only during the delayed sync.
-        let images = windows.iter().flat_map(|at| (0..40).map(move |choice| (*at, choice)));
-        noticed += images.filter(|(at, choice)| try_cut(&load, *at, *choice, NOTHING).is_err()).count();
-    }
-    assert!(noticed > 0, "it went unnoticed that checkpoints were renamed before they were synced");
+        let mut images = (0..40).flat_map(|choice| windows.iter().map(move |at| (*at, choice)));
+        images.any(|(at, choice)| try_cut(&load, at, choice, NOTHING).is_err())
+    });
+    assert!(noticed, "it went unnoticed that checkpoints were renamed before they were synced");
 }
 
 /// Returns the record with the syncs of new checkpoint files delayed until after their renames, and the
@@ -140,29 +139,31 @@ fn sync_after_rename(record: &Recording) -> (Recording, Vec<usize>) {
 
 #[test]
 fn a_deletion_that_is_not_synced_is_noticed() {
-    // Another sync may cover the deletion before the log's row is removed. So this tries several loads.
+    // A load may end before it has removed the row of a deleted log. So this tries several loads.
     let noticed = (103..123).flat_map(|seed| load(seed, 6, 240)).any(|load| {
-        let record = without_syncs_of_deletions(&load.record);
+        let (record, drops) = without_syncs_of_deletions(&load);
         let load = Load { record, ..load };
-        let is_drop = |op: &Op| matches!(op, Op::Mark(mark) if load.history.is_drop(*mark));
-        let drops = load.record.ops().iter().enumerate().filter(|(_, op)| is_drop(op));
-        let mut images = drops.flat_map(|(at, _)| (0..4).map(move |choice| (at + 1, choice)));
+        let mut images = drops.into_iter().flat_map(|at| (0..8).map(move |choice| (at, choice)));
         let wrong = |what: String| what.contains("of a log that is gone");
         images.any(|(at, choice)| try_cut(&load, at, choice, NOTHING).is_err_and(wrong))
     });
     assert!(noticed, "it went unnoticed that a deletion was not synced");
 }
 
-/// Returns the record without the syncs of `logs/` that follow the removal of a log's directory.
-fn without_syncs_of_deletions(record: &Recording) -> Recording {
-    let (mut ops, mut removed) = (Vec::new(), false);
-    for (op, path) in record.iter() {
-        if removed && is_sync_dir(op, path, "logs", true) {
-            removed = false;
-            continue;
+/// Returns the record with each removal of a log's directory delayed until a log's row is removed, and the positions
+/// of those moments. So neither the sync of the deletion nor that of a checkpoint covers the removal.
+fn without_syncs_of_deletions(load: &Load) -> (Recording, Vec<usize>) {
+    let (mut ops, mut delayed, mut drops) = (Vec::new(), Vec::new(), Vec::new());
+    for op in load.record.ops() {
+        match op {
+            Op::RemoveDir(_) => delayed.push(op.clone()),
+            Op::Mark(mark) if load.history.is_drop(*mark) && !delayed.is_empty() => {
+                ops.append(&mut delayed);
+                ops.push(op.clone());
+                drops.push(ops.len());
+            }
+            _ => ops.push(op.clone()),
         }
-        removed |= matches!(op, Op::RemoveDir(_));
-        ops.push(op.clone());
     }
-    Recording::new(record.base().clone(), ops)
+    (Recording::new(load.record.base().clone(), ops), drops)
 }
