@@ -4,6 +4,15 @@ export CARGO_TERM_COLOR=never
 results=$(mktemp -d)
 trap 'rm -rf "$results"' EXIT
 
+# Steps that run side by side install their tools one after the other, because a second `apt-get update` fails at once.
+mkdir "$results/bin"
+for installer in apt-get micromamba; do
+  command -v "$installer" >/dev/null && command -v flock >/dev/null || continue
+  printf '#!/bin/sh\nexec flock --close "%s" "%s" "$@"\n' "$results/installing" "$(command -v "$installer")" > "$results/bin/$installer"
+  chmod +x "$results/bin/$installer"
+done
+PATH=$results/bin:$PATH
+
 step() {  # NAME COMMAND…: code 77 means that the command could not get what it needs
   local name=$1 start=$SECONDS; shift
   printf '\n=== %s\n' "$name"
@@ -16,12 +25,12 @@ politely() (renice -n 19 -p $BASHPID >/dev/null; "$@")  # COMMAND…: runs it wi
 
 # The output of the second function comes last.
 side_by_side() {  # FUNCTION FUNCTION
-  rm -f "$results/finished"
-  ("$2"; touch "$results/finished") > "$results/output" 2>&1 &
+  ("$2"; touch "$results/$2.finished") > "$results/$2.output" 2>&1 &
+  local second=$!
   "$1"
-  wait $!
-  cat "$results/output"
-  [ -e "$results/finished" ] || echo "$2" >> "$results/failed"
+  wait "$second"
+  cat "$results/$2.output"
+  [ -e "$results/$2.finished" ] || echo "$2" >> "$results/failed"
 }
 
 # Prints the verdict. Returns 1 if a step has failed, or else 77 if one was skipped.
