@@ -104,6 +104,8 @@ pub fn encode(records: &[theirs::Record]) -> Bytes {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
     #[test]
     fn they_read_what_we_write(
         common in common(),

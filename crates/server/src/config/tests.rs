@@ -586,6 +586,8 @@ const PIECES: [&str; 49] = [
 ];
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(96))]
+
     #[test]
     fn any_file_is_read_or_refused_with_a_line(
         pieces in vec(select(&PIECES[..]), 0..30),

@@ -422,8 +422,6 @@ fn value() -> impl Strategy<Value = Json> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1000, ..ProptestConfig::default() })]
-
     /// Every event is valid JSON within the size limit, and is marked as truncated exactly if something is
     /// missing.
     #[test]

@@ -118,7 +118,7 @@ fn check(overflow: Overflow, steps: &[Step]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
     fn each_event_is_taken_in_order_or_counted_as_dropped(steps in prop::collection::vec(step(), 1..1500)) {

@@ -192,18 +192,19 @@ fn the_checker_catches_a_broken_database() {
     use Anomaly::{
         AbortedRead, Damage, Disagreement, FalseOutOfRange, Hanging, LostWrite, OpenRead, Unwritten,
     };
-    let expected: [(_, &[_]); _] = [
-        (Flaw::NoFence, &[LostWrite]),
-        (Flaw::EarlyAnswer, &[LostWrite, Disagreement, Unwritten, FalseOutOfRange]),
-        (Flaw::EarlyDeletion, &[Damage]),
-        (Flaw::MarkerTwice, &[AbortedRead, OpenRead]),
-        (Flaw::MarkerLate, &[AbortedRead]),
-        (Flaw::MarkerLost, &[Hanging]),
-        (Flaw::NoChecksum, &[Damage]),
+    // The search begins at a seed that is known to show the flaw soon. If a change moves it, the test only takes longer.
+    let expected: [(_, u64, &[_]); _] = [
+        (Flaw::NoFence, 49, &[LostWrite]),
+        (Flaw::EarlyAnswer, 14, &[LostWrite, Disagreement, Unwritten, FalseOutOfRange]),
+        (Flaw::EarlyDeletion, 0, &[Damage]),
+        (Flaw::MarkerTwice, 1, &[AbortedRead, OpenRead]),
+        (Flaw::MarkerLate, 0, &[AbortedRead]),
+        (Flaw::MarkerLost, 0, &[Hanging]),
+        (Flaw::NoChecksum, 1, &[Damage]),
     ];
-    for (flaw, anomalies) in expected {
+    for (flaw, first, anomalies) in expected {
         let mut found = BTreeSet::new();
-        let is_caught = (0..300).any(|seed| {
+        let is_caught = (first..first + 300).any(|seed| {
             found.extend(run(seed, Some(flaw)).anomalies.into_keys());
             anomalies.iter().all(|anomaly| found.contains(anomaly))
         });
