@@ -65,7 +65,7 @@ pub struct Context {
     pub cluster_flags: String,
     /// The profile of `ottla profile use`, if it applies.
     current_profile: Option<String>,
-    /// Whether only an address has turned that profile off.
+    /// Whether the command ignores that profile only because the user gave an address.
     has_only_address: bool,
     /// The user's properties by source. Later sources win.
     layers: Vec<BTreeMap<String, String>>,

@@ -86,7 +86,7 @@ pub fn print(text: &str) -> Result {
     }
 }
 
-/// The same for text that must not get lost, so a closed pipe is an error too.
+/// Prints text that must not get lost. A closed pipe counts as an error.
 pub fn try_print(text: &str) -> io::Result<()> {
     clear_progress();
     let mut out = io::stdout().lock();

@@ -74,7 +74,7 @@ pub(crate) fn best_chain<'a>(
     chain
 }
 
-/// False also if the algorithm is not supported.
+/// Returns `false` also if the algorithm is not supported.
 fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
     let (Some((key_kind, key)), Some((kind, signature))) =
         (issuer.key_parts(), certificate.signature_parts())

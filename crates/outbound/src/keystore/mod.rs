@@ -258,7 +258,7 @@ impl Entries {
             return decrypt(only);
         }
         let now = UnixTime::now();
-        // The dates beyond the standing do not count, so that a renewal does not change the identity.
+        // A later expiry does not make a key better. Otherwise a renewal could change the identity.
         let rank = |key: &[u8]| {
             let key = any_supported_type(&key.try_into().ok()?).ok()?;
             let own = best_of_key(&key.public_key()?, self.certificates.iter().map(|(it, _)| &**it), now)?;
