@@ -17,7 +17,7 @@ use std::{
 
 use ottla_bench_harness::failure::{Doing, Failure, Result};
 use rustix::{
-    event::{Timespec, epoll},
+    event::{PollFd, PollFlags, Timespec, epoll, poll},
     fd::OwnedFd,
 };
 
@@ -120,6 +120,19 @@ impl<'a> Calls<'a> {
         }
         self.events = events;
         Ok(answers)
+    }
+
+    /// The same, but not later than `until`. [`Calls::wait`] rounds its time up to a millisecond.
+    pub fn wait_exactly(&mut self, until: Instant) -> Result<Vec<Answer>> {
+        let slice = until.saturating_duration_since(Instant::now()).min(SLICE);
+        if !slice.is_zero() {
+            let slice = Timespec { tv_sec: 0, tv_nsec: slice.subsec_nanos().into() };
+            match poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&slice)) {
+                Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error).doing("wait for sockets"),
+            }
+        }
+        self.wait(Instant::now())
     }
 
     /// Writes as much as the socket accepts. Waits for writability only while something is left to write.

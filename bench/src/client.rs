@@ -20,6 +20,7 @@ use crate::{
     rows::Context,
 };
 
+const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 /// The maximum length of a response in bytes.
 const ANSWER_MAX: u32 = 64 << 20;
@@ -90,6 +91,11 @@ impl Topic {
         }
     }
 
+    /// The same with a name that no other user of this broker has.
+    pub fn on(broker: &Broker, name: &str, partitions: i32) -> Topic {
+        Topic::new(&broker.scoped(name), partitions)
+    }
+
     /// The CreateTopics frame, with the settings of this topic.
     pub fn create_frame(&self) -> Vec<u8> {
         let retention = self.retention_bytes.map_or(-1, |bytes| bytes / i64::from(self.partitions));
@@ -108,8 +114,23 @@ impl Topic {
 /// Apache Kafka acknowledges CreateTopics before the partitions can be written to, and a broker that has just
 /// started may refuse requests. So every step is repeated until it succeeds or the time is over.
 pub fn create_topic(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<()> {
+    if broker.is_borrowed() {
+        assert!(topic.name.starts_with(&broker.scoped("")), "{} may be another user's topic", topic.name);
+        context.delete_later(broker.addr(), &topic.name);
+    }
     let what = format!("did not create topic {}", topic.name);
     until_done(context, broker, &what, |addr| try_create(addr, topic))
+}
+
+/// Deletes a topic, if it exists.
+pub fn delete_topic(addr: SocketAddr, name: &str) -> Result<()> {
+    let what = format!("delete topic {name}");
+    let mut client = Client::connect(addr, TOPIC_TIMEOUT).doing(&what)?;
+    let answer = client.call(&frames::delete_topics(&[name.to_owned()])).doing(&what)?;
+    match frames::read_all_deleted(&answer, 1).doing(&what)? {
+        UNKNOWN_TOPIC_OR_PARTITION => Ok(()),
+        code => Ok(groups::expect_none(&what, code)?),
+    }
 }
 
 /// Waits until the broker coordinates every group. Apache Kafka creates its topic for groups on the first

@@ -1,7 +1,8 @@
-//! Compares Ottla with Apache Kafka under the same load, and prints a table.
+//! Compares Ottla with Apache Kafka under the same load, and prints tables.
 //!
-//! This file decides which row runs on which broker in which order, and where the results go. `rows/` has the
-//! rows, `generator.rs` the load, `harness/` the processes of the brokers, and `report.rs` the table.
+//! This file prepares the brokers and the directory, and decides where the results go. `runner.rs` has the order
+//! of the runs, `rows/` the rows, `generator.rs` the load, `harness/` the processes of the brokers, and `report/`
+//! the tables and plots.
 //!
 //! Invariants: only one broker runs at a time. However the benchmark ends, it leaves no broker and no data
 //! behind.
@@ -11,36 +12,40 @@ mod cgroup;
 mod client;
 mod frames;
 mod generator;
+mod journal;
 mod options;
 mod report;
 mod rows;
+mod runner;
 mod tls;
 mod trace;
 
 use std::{
     fs::{self, File},
-    io::Write,
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
 use ottla_bench_harness::{
     broker::{Installed, Kind},
-    disk::{self, Device, DiskSpeed},
+    disk::{self, Device},
     failure::{Doing, Failure, Result},
-    kafka::Kafka,
+    kafka::{self, Kafka},
     machine::Machine,
     ottla::Ottla,
+    process,
 };
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::{
     cgroup::WriteLimit,
+    client::Client,
+    journal::{Binary, Journal},
     options::{Command, Options},
     report::Results,
-    rows::Context,
+    rows::{Context, Row, Trait},
 };
 
 fn main() -> ExitCode {
@@ -51,12 +56,16 @@ fn main() -> ExitCode {
             print!("{}", options::HELP);
             return ExitCode::SUCCESS;
         }
+        Ok(Command::List) => {
+            rows::ALL.iter().for_each(|row| println!("{:18} {}", row.name, row.title));
+            return ExitCode::SUCCESS;
+        }
         Err(message) => {
             eprintln!("{message}");
             return ExitCode::from(2);
         }
     };
-    match run(options, &home) {
+    match run(options) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(failure) => {
@@ -67,7 +76,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs everything. Returns `true` if no run failed.
-fn run(options: Options, home: &Path) -> Result<bool> {
+fn run(options: Options) -> Result<bool> {
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         // The second signal ends the process at once. The kernel then kills the broker.
@@ -75,24 +84,10 @@ fn run(options: Options, home: &Path) -> Result<bool> {
             .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&interrupted)))
             .doing("watch for Ctrl-C")?;
     }
-    let kinds =
-        [Kind::Kafka, Kind::Ottla].into_iter().filter(|kind| options.only.is_none_or(|only| only == *kind));
-    let kinds: Vec<Kind> = kinds.collect();
-    // Whether Apache Kafka is measured in any row that is (or is not) for old clients.
-    let kafka_in = |old: bool| {
-        let mut ids = options.rows.iter().filter(|id| rows::measures(id, Kind::Kafka));
-        kinds.contains(&Kind::Kafka) && ids.any(|id| (id == rows::OLD_CLIENTS) == old)
-    };
-    let installed = Installed {
-        kafka: kafka_in(false).then(|| Kafka::install(&options.kafka_settings, home)).transpose()?,
-        ottla: kinds
-            .contains(&Kind::Ottla)
-            .then(|| Ottla::install(options.ottla.as_deref(), &options.memory, &options.ottla_settings, home))
-            .transpose()?,
-    };
-    let older_kafka = kafka_in(true)
-        .then(|| Kafka::install_version(rows::old_clients::KAFKA, &options.kafka_settings, home))
-        .transpose()?;
+    let chosen: Vec<&Row> = options.rows.iter().filter_map(|name| rows::find(name)).collect();
+    check_running(&options, &chosen)?;
+    let (installed, older_kafka) = install(&options, &chosen)?;
+    let binary = installed.ottla.as_ref().map(|ottla| Binary::identify(ottla.binary())).transpose()?;
     let scratch = Scratch::create(&options.dir)?;
     let options = Options { dir: scratch.dir.clone(), ..options };
     let device = Device::of(&options.dir).doing("find the disk")?;
@@ -103,70 +98,67 @@ fn run(options: Options, home: &Path) -> Result<bool> {
     let write_limit = write_limit.transpose().doing("--disk-limit (see README.md)")?;
     let limits = disk::limits(&options.dir, Duration::from_secs(1)).doing("measure the disk")?;
     let mut machine = Machine::describe(&options.dir, &limits).doing("describe the machine")?;
+    if let Some(version) = options.resume.then(kafka::java_version).flatten() {
+        machine.lines.push(("Apache Kafka", format!("{} on {version}", kafka::VERSION)));
+    }
     if let Some((limit, rate)) = write_limit.as_ref().zip(options.disk_limit_mb_per_s) {
         machine.lines.push(("limit on writes", format!("{rate} MB/s, by cgroup {:?}", limit.version)));
     }
+    machine.lines.extend(binary.as_ref().map(|binary| ("Ottla", binary.describe())));
     for (what, value) in &machine.lines {
         eprintln!("{what}: {value}");
     }
-    let context = Context { options, installed, older_kafka, device, interrupted };
-    let results = measure(&context, &kinds)?;
+    let mut results = Results::new(rows::mib(options.memory_bytes()));
+    let mut journal = Journal::open(&options, &machine, binary, &mut results)?;
+    let leftovers = Mutex::default();
+    let mut context =
+        Context { options, installed, older_kafka, device, interrupted, shared: None, leftovers };
+    runner::measure(&mut context, &chosen, &mut journal, &mut results)?;
 
-    let speed = if write_limit.is_some() { DiskSpeed::Slow } else { DiskSpeed::of(&limits) };
-    let table = results.table(rows::mib(context.options.memory_bytes()), speed);
-    let failures = results.failures();
-    print!("{table}");
-    if !failures.is_empty() {
-        print!("\n{failures}");
-    }
-    eprintln!("raw figures: {}", context.options.json.display());
-    if context.options.write_results {
-        let path = home.join("RESULTS.md");
-        fs::write(&path, report::page(&machine, &context.options.summary(), &table, &failures))
-            .doing("write RESULTS.md")?;
+    let options = &context.options;
+    print!("{}", report::tables(&results, &chosen, options.threads));
+    print!("{}", results.failures());
+    eprintln!("raw figures: {}", options.json.display());
+    if options.write_results {
+        report::write_page(&results, &machine, options)?;
     }
     Ok(!results.any_failed())
 }
 
-/// Runs each row on each broker. The order of the brokers changes from row to row and from pass to pass, so
-/// that a machine that becomes slower or faster favours neither.
-fn measure(context: &Context, kinds: &[Kind]) -> Result<Results> {
-    let options = &context.options;
-    if let Some(parent) = options.json.parent() {
-        fs::create_dir_all(parent).doing(format_args!("create {}", parent.display()))?;
-    }
-    let mut json = File::create(&options.json).doing(format_args!("create {}", options.json.display()))?;
-    let mut results = Results::default();
-    for pass in 0..options.passes {
-        let chosen = rows::ALL.iter().filter(|row| options.rows.iter().any(|id| id == row.id));
-        for (index, row) in chosen.enumerate() {
-            let mut order = kinds.to_vec();
-            order.retain(|kind| rows::measures(row.id, *kind));
-            if (index + pass as usize) % 2 == 1 {
-                order.reverse();
-            }
-            for kind in order {
-                eprintln!("row {} ({}): {}", row.id, row.title, kind.name());
-                let run = match row.run(context, kind) {
-                    Ok(figures) => Ok(figures),
-                    Err(Failure::Interrupted) => return Err(Failure::Interrupted),
-                    Err(Failure::Failed(message)) => {
-                        eprintln!("FAILED: {message}");
-                        Err(message)
-                    }
-                };
-                let line = report::raw(pass, row.id, kind, context.now_ms(), &run);
-                writeln!(json, "{line}").doing("write the raw figures")?;
-                results.add(row.id, kind, run);
-                // The next broker must not pay for writes that this one has left.
-                context.settle()?;
-            }
-            // Delete the data only after both brokers have run. After many deletions, ext4 without a journal
-            // creates files slowly for some minutes, and the second broker would be at a disadvantage.
-            context.clear()?;
+/// Fails if a broker of the user does not run, and says which rows cannot measure it.
+fn check_running(options: &Options, chosen: &[&Row]) -> Result<()> {
+    for running in &options.running {
+        let name = running.kind.name();
+        process::memory(running.pid).doing(format_args!("--broker {name}: find process {}", running.pid))?;
+        Client::connect(running.addr, Duration::from_secs(10))
+            .doing(format_args!("--broker {name}: connect to {}", running.addr))?;
+        let left_out =
+            Vec::from_iter(chosen.iter().filter(|row| !row.measures(running.kind)).map(|row| row.name));
+        if !left_out.is_empty() {
+            println!("Left out for {name}, because they must start the broker: {}.\n", left_out.join(", "));
         }
     }
-    Ok(results)
+    Ok(())
+}
+
+/// Downloads or builds what the rows need. Also returns the older Apache Kafka.
+fn install(options: &Options, chosen: &[&Row]) -> Result<(Installed, Option<Kafka>)> {
+    let (home, settings) = (&options.home, &options.kafka_settings);
+    let starts_kafka = |row: &Row| options.kinds.iter().any(|&kind| kind.is_kafka() && row.measures(kind));
+    let new = chosen.iter().any(|row| row.has(Trait::Java) || starts_kafka(row) && !row.has(Trait::OldKafka));
+    let old = chosen.iter().any(|row| starts_kafka(row) && row.has(Trait::OldKafka));
+    // Kept runs belong to a binary, even if this call does not start it.
+    let ottla = options.kinds.contains(&Kind::Ottla) || options.resume;
+    let installed = Installed {
+        kafka: new.then(|| Kafka::install(settings, home)).transpose()?,
+        ottla: ottla
+            .then(|| Ottla::install(options.ottla.as_deref(), &options.memory, &options.ottla_settings, home))
+            .transpose()?,
+    };
+    Ok((
+        installed,
+        old.then(|| Kafka::install_version(rows::old_clients::KAFKA, settings, home)).transpose()?,
+    ))
 }
 
 /// A directory of the benchmark, which is deleted at the end.

@@ -1,6 +1,9 @@
 //! Parses the command line.
 
-use std::path::PathBuf;
+use std::{
+    net::{SocketAddr, ToSocketAddrs},
+    path::PathBuf,
+};
 
 use ottla_bench_harness::broker::Kind;
 
@@ -10,15 +13,25 @@ use crate::rows;
 pub const HELP: &str = "\
 ottla-bench: compares Ottla with Apache Kafka under the same load
 
-  --rows a,b,…        only these rows (default: all; see README.md)
-  --only ottla|kafka  only this broker
-  --seconds N         length of a round (default 10; the measured round of row b takes 60)
-  --rounds N          rounds per row; all but the last are for warming up (default 3)
+  --rows NAME,…       only these rows (default: all)
+  --list              print the names of the rows
+  --only NAME,…       start only these brokers: ottla, kafka, kafka-flush
+  --broker NAME=HOST:PORT,PID
+                      measure a broker that runs on this machine, and start only those of --only; may be repeated
+  --write-results     write RESULTS.md and its plots; implies --resume and 3 passes
+  --output DIR        where they go (default: the directory of the benchmark)
+  --resume            keep finished runs, and skip those that were kept for this binary, machine and options
+  --threads           also print the CPU time of each thread of Ottla and of a --broker
+  --seconds N         length of every round (default 2.5, but 10 for a burst and 60 for a sustained row)
+  --long-seconds N    length of the measured round of a sustained row
+  --rounds N          rounds per row; all but the last are for warming up (default 2)
   --passes N          repeat everything and report medians (default 1)
-  --quick             rows a, c, d, f, h, k in short rounds: an overview in less than two minutes
-  --full              20 GB in row i and 8 GB in row g (default 2 GB each)
-  --kill-gb N         this many GB in row i
-  --groups N          this many groups in rows m and n (default 10000)
+  --fresh             start a new Apache Kafka for every row
+  --quick             six rows in short rounds: an overview in about two minutes
+  --full              20 GB in the row start, and 8 GB in cold-fetch and catch-up (default 2 GB each)
+  --kill-gb N         this many GB in the row start
+  --cold-gb N         this many GB in the rows cold-fetch and catch-up
+  --groups N          this many groups in the rows idle-groups and group-restart (default 10000)
   --ottla PATH        the broker to measure (default: built from this checkout)
   --memory SIZE       Ottla's memory budget (default 256MiB)
   --ottla-set K=V     an additional setting of Ottla; may be repeated
@@ -26,7 +39,6 @@ ottla-bench: compares Ottla with Apache Kafka under the same load
   --dir PATH          where data goes (default: .cache/run in the directory of the benchmark)
   --disk-limit N      limit writes to the disk of --dir to N MB/s, with a cgroup (needs root)
   --json PATH         where raw figures go, one JSON object per line (default: .cache/figures.jsonl)
-  --write-results     also write the table to RESULTS.md
   --verify            check the CRC of all fetched data (costs CPU time of the generator)
   --strace            an additional round under strace in each produce row; its counts are in the raw figures
 ";
@@ -34,25 +46,33 @@ ottla-bench: compares Ottla with Apache Kafka under the same load
 /// The options of a run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Options {
-    /// The ids of the rows, in the order of the table.
-    pub rows: Vec<String>,
-    /// The only broker to run. `None` runs both.
-    pub only: Option<Kind>,
+    /// The directory of the benchmark.
+    pub home: PathBuf,
+    /// The names of the rows, in the order of the results.
+    pub rows: Vec<&'static str>,
+    /// The brokers to measure.
+    pub kinds: Vec<Kind>,
+    /// The brokers that the user has started.
+    pub running: Vec<Running>,
     /// The length of a round in seconds.
     pub seconds: f64,
-    /// The length of the measured round of row b in seconds.
+    /// The length of the measured round of a burst in seconds.
+    pub burst_seconds: f64,
+    /// The length of the measured round of a sustained row in seconds.
     pub long_seconds: f64,
+    /// Whether every row gets a new Apache Kafka.
+    pub fresh: bool,
     /// The number of rounds per row. Only the last one counts.
     pub rounds: u32,
     /// How often to repeat everything.
     pub passes: u32,
-    /// The size of the data in row i, in bytes.
+    /// The size of the data before SIGKILL, in bytes.
     pub kill_bytes: u64,
-    /// The number of groups in rows m and n.
+    /// The number of groups in the rows with many groups.
     pub groups: usize,
-    /// The size of the data in rows f and p, in bytes. Each topic that row o fetches has a quarter of it.
+    /// The size of the hot data in bytes. Each topic that old clients fetch has a quarter of it.
     pub hot_bytes: u64,
-    /// The size of the data in row g, in bytes.
+    /// The size of the cold data in bytes.
     pub cold_bytes: u64,
     /// The Ottla binary. `None` builds it.
     pub ottla: Option<PathBuf>,
@@ -70,11 +90,32 @@ pub struct Options {
     pub json: PathBuf,
     /// Whether to write RESULTS.md.
     pub write_results: bool,
+    /// The directory for RESULTS.md and its plots.
+    pub output: PathBuf,
+    /// Whether to keep finished runs, and to use those of earlier calls.
+    pub resume: bool,
+    /// Whether to print the CPU time of threads.
+    pub threads: bool,
     /// Whether to check the CRCs of fetched batches.
     pub verify: bool,
     /// Whether to add a round under strace.
     pub strace: bool,
 }
+
+/// A broker that the user has started.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Running {
+    /// Its name.
+    pub kind: Kind,
+    /// Its listener without TLS.
+    pub addr: SocketAddr,
+    /// Its process id.
+    pub pid: u32,
+}
+
+/// The brokers that the benchmark can start.
+pub const STARTED: [Kind; 3] = [Kind::Kafka, Kind::KafkaFlush, Kind::Ottla];
+const QUICK_ROWS: &str = "burst,small-batches,one-in-flight,hot-fetch,delivery,commits";
 
 /// The command that the user gave.
 #[derive(Debug, PartialEq)]
@@ -83,16 +124,22 @@ pub enum Command {
     Run(Box<Options>),
     /// Print [`HELP`].
     Help,
+    /// Print the rows.
+    List,
 }
 
 /// Parses the arguments after the program's name. `home` is the directory of the benchmark.
 pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> Result<Command, String> {
     let mut options = Options {
-        rows: rows::ALL.iter().map(|row| row.id.to_owned()).collect(),
-        only: None,
-        seconds: 10.0,
+        home: home.to_owned(),
+        rows: rows::ALL.iter().map(|row| row.name).collect(),
+        kinds: Vec::new(),
+        running: Vec::new(),
+        seconds: 2.5,
+        burst_seconds: 10.0,
         long_seconds: 60.0,
-        rounds: 3,
+        fresh: false,
+        rounds: 2,
         passes: 1,
         kill_bytes: 2_000_000_000,
         groups: 10_000,
@@ -106,32 +153,36 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         disk_limit_mb_per_s: None,
         json: home.join(".cache/figures.jsonl"),
         write_results: false,
+        output: home.to_owned(),
+        resume: false,
+        threads: false,
         verify: false,
         strace: false,
     };
+    let (mut only, mut passes, mut long_seconds, mut quick) = (None, None, None, false);
+    let is_round = |seconds: f64| (0.2..=3600.0).contains(&seconds);
     let mut args = args.into_iter();
     while let Some(arg) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
         match arg.as_str() {
             "--help" | "-h" => return Ok(Command::Help),
-            "--rows" => options.rows = row_ids(&value()?)?,
-            "--only" => options.only = Some(kind(&value()?)?),
-            "--seconds" => {
-                options.seconds = number::<f64>(&arg, &value()?, |n| (0.2..=3600.0).contains(&n))?;
-                options.long_seconds = options.seconds;
-            }
+            "--list" => return Ok(Command::List),
+            "--rows" => options.rows = row_names(&value()?)?,
+            "--only" => only = Some(value()?.split(',').map(kind).collect::<Result<Vec<_>, _>>()?),
+            "--broker" => options.running.push(running(&value()?, &options.running)?),
+            "--seconds" => options.set_seconds(number(&arg, &value()?, is_round)?),
+            "--long-seconds" => long_seconds = Some(number(&arg, &value()?, is_round)?),
+            "--fresh" => options.fresh = true,
             "--rounds" => options.rounds = number(&arg, &value()?, |n| (1..=100).contains(&n))?,
-            "--passes" => options.passes = number(&arg, &value()?, |n| (1..=100).contains(&n))?,
+            "--passes" => passes = Some(number(&arg, &value()?, |n| (1..=100).contains(&n))?),
             "--quick" => {
-                options.rows = ["a", "c", "d", "f", "h", "k"].map(str::to_owned).to_vec();
-                (options.seconds, options.long_seconds, options.rounds) = (1.5, 1.5, 2);
+                (options.rows, options.rounds, quick) = (row_names(QUICK_ROWS)?, 2, true);
+                options.set_seconds(1.5);
                 options.hot_bytes = 256 << 20;
             }
             "--full" => (options.kill_bytes, options.cold_bytes) = (20_000_000_000, 8_000_000_000),
-            "--kill-gb" => {
-                let gigabytes = number::<f64>(&arg, &value()?, |n| (0.3..=1000.0).contains(&n))?;
-                options.kill_bytes = (gigabytes * 1e9) as u64;
-            }
+            "--kill-gb" => options.kill_bytes = gigabytes(&arg, &value()?)?,
+            "--cold-gb" => options.cold_bytes = gigabytes(&arg, &value()?)?,
             "--groups" => options.groups = number(&arg, &value()?, |n| (1..=99_999).contains(&n))?,
             "--ottla" => options.ottla = Some(value()?.into()),
             "--memory" => {
@@ -146,29 +197,54 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
                 options.disk_limit_mb_per_s = Some(number(&arg, &value()?, |n| (10..=100_000).contains(&n))?);
             }
             "--json" => options.json = value()?.into(),
-            "--write-results" => options.write_results = true,
+            "--write-results" => (options.write_results, options.resume) = (true, true),
+            "--output" => options.output = value()?.into(),
+            "--resume" => options.resume = true,
+            "--threads" => options.threads = true,
             "--verify" => options.verify = true,
             "--strace" => options.strace = true,
             _ => return Err(format!("unknown option {arg}; see --help")),
         }
     }
+    options.long_seconds = long_seconds.unwrap_or(options.long_seconds);
+    options.passes = passes.unwrap_or(if options.write_results { 3 } else { 1 });
+    let is_started = |kind: &Kind| match &only {
+        Some(only) => only.contains(kind),
+        None => options.running.is_empty() && !(quick && *kind == Kind::KafkaFlush),
+    };
+    let running = options.running.iter().map(|running| running.kind);
+    options.kinds = STARTED.into_iter().filter(is_started).chain(running).collect();
+    if options.disk_limit_mb_per_s.is_some() && !options.running.is_empty() {
+        return Err("--disk-limit cannot limit a --broker".to_owned());
+    }
     Ok(Command::Run(Box::new(options)))
 }
 
 impl Options {
-    /// Describes how the figures were measured, without any path.
+    /// Describes every option that changes the figures, without any path.
     pub fn summary(&self) -> String {
         let mut text = format!(
-            "Rounds of {} s ({} s in row b), {} per row, of which the last counts; {} pass(es); {:.1} GB in row i; \
-             {} groups in rows m and n; Ottla with `--memory {}`",
+            "Rounds of {} s, bursts of {} s, and sustained rounds of {} s; {} rounds per row, of which the last \
+             counts; {} MiB of hot data, {} GB of cold data, and {} GB before SIGKILL; {} groups; Ottla with \
+             `--memory {}`",
             self.seconds,
+            self.burst_seconds,
             self.long_seconds,
             self.rounds,
-            self.passes,
+            self.hot_bytes >> 20,
+            self.cold_bytes as f64 / 1e9,
             self.kill_bytes as f64 / 1e9,
             self.groups,
             self.memory
         );
+        for (is_set, flag) in [(self.fresh, "fresh"), (self.verify, "verify"), (self.strace, "strace")] {
+            if is_set {
+                text += &format!("; `--{flag}`");
+            }
+        }
+        if let Some(limit) = self.disk_limit_mb_per_s {
+            text += &format!("; `--disk-limit {limit}`");
+        }
         for (name, settings) in [("Ottla", &self.ottla_settings), ("Kafka", &self.kafka_settings)] {
             for setting in settings {
                 text += &format!("; {name} with `{setting}`");
@@ -180,6 +256,10 @@ impl Options {
     /// Ottla's memory budget in bytes.
     pub fn memory_bytes(&self) -> u64 {
         size(&self.memory).expect("parsed before")
+    }
+
+    fn set_seconds(&mut self, seconds: f64) {
+        (self.seconds, self.burst_seconds, self.long_seconds) = (seconds, seconds, seconds);
     }
 }
 
@@ -195,24 +275,43 @@ fn size(text: &str) -> Option<u64> {
     text[..digits].parse::<u64>().ok()?.checked_mul(unit)
 }
 
-fn row_ids(list: &str) -> Result<Vec<String>, String> {
-    let asked: Vec<&str> = list.split(',').map(str::trim).filter(|id| !id.is_empty()).collect();
-    let known: Vec<&str> = rows::ALL.iter().map(|row| row.id).collect();
-    if let Some(unknown) = asked.iter().find(|id| !known.contains(id)) {
-        return Err(format!("--rows: there is no row {unknown}; the rows are {}", known.join(",")));
+fn gigabytes(arg: &str, text: &str) -> Result<u64, String> {
+    Ok((number::<f64>(arg, text, |n| (0.3..=1000.0).contains(&n))? * 1e9) as u64)
+}
+
+fn row_names(list: &str) -> Result<Vec<&'static str>, String> {
+    let known = rows::ALL.iter().map(|row| row.name);
+    let hint = format!("the rows are {}", Vec::from_iter(known.clone()).join(", "));
+    let mut asked = Vec::new();
+    for name in list.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+        asked.push(rows::find(name).ok_or_else(|| format!("--rows: there is no row {name}; {hint}"))?.name);
     }
     if asked.is_empty() {
-        return Err(format!("--rows contains no row; the rows are {}", known.join(",")));
+        return Err(format!("--rows contains no row; {hint}"));
     }
-    Ok(known.into_iter().filter(|id| asked.contains(id)).map(str::to_owned).collect())
+    Ok(known.filter(|name| asked.contains(name)).collect())
 }
 
 fn kind(name: &str) -> Result<Kind, String> {
-    match name {
-        "ottla" => Ok(Kind::Ottla),
-        "kafka" => Ok(Kind::Kafka),
-        _ => Err(format!("--only {name}: it must be ottla or kafka")),
+    let found = STARTED.into_iter().find(|kind| kind.name() == name);
+    found.ok_or_else(|| format!("--only {name}: it must be ottla, kafka or kafka-flush"))
+}
+
+fn running(text: &str, others: &[Running]) -> Result<Running, String> {
+    let wrong = |what: &str| format!("--broker {text}: {what}");
+    let parts = text.split_once('=').and_then(|(name, rest)| Some((name, rest.rsplit_once(',')?)));
+    let (name, (addr, pid)) = parts.ok_or_else(|| wrong("it must have the form NAME=HOST:PORT,PID"))?;
+    if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
+        return Err(wrong("a name consists of letters, digits, dots, hyphens and underscores"));
     }
+    if kind(name).is_ok() || others.iter().any(|other| other.kind.name() == name) {
+        return Err(wrong("another column has this name"));
+    }
+    let pid = pid.parse().map_err(|_| wrong("the process id must be a number"))?;
+    let addrs = addr.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
+    // Most brokers listen only on the IPv4 address of a name such as localhost.
+    let addr = addrs.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| wrong("the host has no address"))?;
+    Ok(Running { kind: Kind::Running(name.to_owned().leak()), addr, pid })
 }
 
 fn setting(arg: &str, value: String) -> Result<String, String> {
@@ -237,13 +336,17 @@ mod tests {
         let args = line.split_whitespace().map(str::to_owned);
         match parse(args, std::path::Path::new("/bench"))? {
             Command::Run(options) => Ok(*options),
-            Command::Help => Err("help".to_owned()),
+            Command::Help | Command::List => Err("no run".to_owned()),
         }
     }
 
     #[test]
     fn rows_are_sorted_in_the_order_of_the_table() {
-        assert_eq!(check("--rows d,a").unwrap().rows, ["a", "d"]);
+        assert_eq!(
+            check("--rows hot-fetch,d,a,burst").unwrap().rows,
+            ["burst", "one-in-flight", "hot-fetch"]
+        );
+        assert!(('a'..='y').all(|letter| check(&format!("--rows {letter}")).is_ok()));
         assert!(check("--rows a,z").unwrap_err().contains("there is no row z"));
         assert!(check("--rows ,").unwrap_err().contains("contains no row"));
     }
@@ -251,6 +354,7 @@ mod tests {
     #[test]
     fn numbers_have_ranges() {
         assert_eq!(check("--seconds 3").unwrap().long_seconds, 3.0);
+        assert_eq!(check("--long-seconds 9 --seconds 3").unwrap().long_seconds, 9.0);
         assert_eq!(check("").unwrap().long_seconds, 60.0);
         for line in [
             "--seconds 0",
@@ -267,7 +371,7 @@ mod tests {
 
     #[test]
     fn errors_for_invalid_options_name_the_valid_values() {
-        assert!(check("--only both").unwrap_err().contains("ottla or kafka"));
+        assert!(check("--only both").unwrap_err().contains("ottla, kafka or kafka-flush"));
         assert!(check("--seconds").unwrap_err().contains("needs a value"));
         assert!(check("--fast").unwrap_err().contains("--help"));
         assert!(check("--kafka-set x").unwrap_err().contains("name=value"));
@@ -279,10 +383,28 @@ mod tests {
         let summary =
             check("--ottla a/secret --dir a/secret --kafka-set num.io.threads=2").unwrap().summary();
         assert!(
-            summary.contains("Kafka with `num.io.threads=2`") && summary.contains("Rounds of 10 s"),
+            summary.contains("Kafka with `num.io.threads=2`") && summary.contains("Rounds of 2.5 s"),
             "{summary}"
         );
         assert!(!summary.contains("secret"));
+    }
+
+    #[test]
+    fn a_running_broker_replaces_the_started_ones_unless_they_are_named() {
+        let broker = "--broker mine=127.0.0.1:9,77";
+        assert_eq!(check(broker).unwrap().kinds, [Kind::Running("mine")]);
+        assert_eq!(
+            check(&format!("{broker} --only ottla")).unwrap().kinds,
+            [Kind::Ottla, Kind::Running("mine")]
+        );
+        for (line, error) in [
+            ("--broker mine=127.0.0.1:9", "NAME=HOST:PORT,PID"),
+            ("--broker kafka=127.0.0.1:9,77", "another column"),
+            ("--broker a|b=127.0.0.1:9,77", "letters, digits"),
+            ("--broker mine=127.0.0.1:9,x", "must be a number"),
+        ] {
+            assert!(check(line).unwrap_err().contains(error), "{line}");
+        }
     }
 
     #[test]

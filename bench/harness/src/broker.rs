@@ -1,7 +1,7 @@
 //! The process of a broker: starting, watching, killing and cleaning up.
 //!
-//! Invariants: at most one broker runs at a time. Dropping a [`Broker`] kills its process by its id and
-//! deletes its data. The kernel also kills the process if the benchmark itself is killed.
+//! Invariants: dropping a [`Broker`] kills the process that it has started. The kernel also kills the process
+//! if the benchmark itself is killed. A borrowed [`Broker`] never sends a signal.
 
 use std::{
     fs::{self, File},
@@ -19,6 +19,7 @@ use crate::{
     kafka::Kafka,
     ottla::Ottla,
     process::{self, Memory, Sampler},
+    threads::Threads,
 };
 
 /// The file in a broker's directory that contains its key and certificate.
@@ -31,8 +32,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Kind {
     /// Apache Kafka.
     Kafka,
+    /// Apache Kafka with `log.flush.interval.messages=1`, which syncs a batch before it acknowledges it.
+    KafkaFlush,
     /// Ottla.
     Ottla,
+    /// A broker that the user has started, and its name.
+    Running(&'static str),
 }
 
 impl Kind {
@@ -40,8 +45,15 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Kind::Kafka => "kafka",
+            Kind::KafkaFlush => "kafka-flush",
             Kind::Ottla => "ottla",
+            Kind::Running(name) => name,
         }
+    }
+
+    /// Whether this is an Apache Kafka that the benchmark starts.
+    pub fn is_kafka(self) -> bool {
+        matches!(self, Kind::Kafka | Kind::KafkaFlush)
     }
 }
 
@@ -54,6 +66,7 @@ pub struct Installed {
 }
 
 /// A second listener of a broker, with TLS.
+#[derive(Clone)]
 pub struct TlsListener {
     /// The address.
     pub addr: SocketAddr,
@@ -76,10 +89,20 @@ pub struct Broker {
     dir: PathBuf,
     addr: SocketAddr,
     tls: Option<TlsListener>,
-    command: Command,
-    child: Child,
+    uses_tls: bool,
+    /// `None` if the process is borrowed.
+    owned: Option<Owned>,
+    pid: u32,
+    /// The start of the names of topics, groups and transactions. Empty unless the process is borrowed.
+    prefix: String,
     sampler: Sampler,
     started: Instant,
+}
+
+/// A process, and the command that starts it again.
+struct Owned {
+    command: Command,
+    child: Child,
 }
 
 impl Prepared {
@@ -97,6 +120,14 @@ impl Prepared {
     ) -> Result<Prepared> {
         match kind {
             Kind::Kafka => Prepared::kafka(installed.kafka.as_ref().expect("installed"), parent, keystore),
+            Kind::KafkaFlush => {
+                let kafka = installed.kafka.as_ref().expect("installed");
+                let prepared = Prepared::with(kind, parent, keystore, |dir, addr, tls| {
+                    kafka.prepare(dir, addr, tls, free_port()?)
+                })?;
+                Ok(prepared.with_args(&["--override", "log.flush.interval.messages=1"]))
+            }
+            Kind::Running(name) => Err(format!("the benchmark cannot start {name}").into()),
             Kind::Ottla => {
                 let ottla = installed.ottla.as_ref().expect("installed");
                 Prepared::with(kind, parent, keystore, |dir, addr, tls| Ok(ottla.prepare(dir, addr, tls)))
@@ -144,11 +175,41 @@ impl Prepared {
         let child = spawn(&mut self.command, &self.dir).doing(format_args!("start {}", self.kind.name()))?;
         let sampler = Sampler::start(child.id());
         let Prepared { kind, dir, addr, tls, command } = self;
-        Ok(Broker { kind, dir, addr, tls, command, child, sampler, started })
+        let (pid, uses_tls, owned) = (child.id(), tls.is_some(), Some(Owned { command, child }));
+        Ok(Broker { kind, dir, addr, tls, uses_tls, owned, pid, prefix: String::new(), sampler, started })
     }
 }
 
 impl Broker {
+    /// Borrows a process that already runs. `dir` is for files of the benchmark. See [`Broker::scoped`] for
+    /// `prefix`.
+    pub fn borrow(kind: Kind, addr: SocketAddr, pid: u32, dir: &Path, prefix: String) -> Broker {
+        let (dir, sampler, started) = (dir.to_owned(), Sampler::start(pid), Instant::now());
+        Broker { kind, dir, addr, tls: None, uses_tls: false, owned: None, pid, prefix, sampler, started }
+    }
+
+    /// Borrows the process of this broker. The result does not use TLS until [`Broker::use_tls`].
+    pub fn lend(&self, prefix: String) -> Broker {
+        let mut borrowed = Broker::borrow(self.kind, self.addr, self.pid, &self.dir, prefix);
+        borrowed.tls = self.tls.clone();
+        borrowed
+    }
+
+    /// Whether the process outlives this value.
+    pub fn is_borrowed(&self) -> bool {
+        self.owned.is_none()
+    }
+
+    /// The name for a topic, group or transaction. It differs from those of other users of the process.
+    pub fn scoped(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// Chooses whether [`Broker::tls`] returns the listener.
+    pub fn use_tls(&mut self, uses_tls: bool) {
+        self.uses_tls = uses_tls;
+    }
+
     /// Which broker this is.
     pub fn kind(&self) -> Kind {
         self.kind
@@ -159,9 +220,9 @@ impl Broker {
         self.addr
     }
 
-    /// Its listener with TLS, if it has one.
+    /// Its listener with TLS, if it has one and the load is to use it.
     pub fn tls(&self) -> Option<&TlsListener> {
-        self.tls.as_ref()
+        self.tls.as_ref().filter(|_| self.uses_tls)
     }
 
     /// The data directory.
@@ -176,7 +237,7 @@ impl Broker {
 
     /// The process id.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.pid
     }
 
     /// When the process was started.
@@ -189,6 +250,11 @@ impl Broker {
         process::cpu(self.pid()).doing(format_args!("read the CPU time of {}", self.kind.name()))
     }
 
+    /// The CPU time of each thread so far.
+    pub fn threads(&self) -> Result<Threads> {
+        Threads::of(self.pid).doing(format_args!("read the threads of {}", self.kind.name()))
+    }
+
     /// The current memory, and the peak of the anonymous memory, in bytes.
     pub fn memory(&self) -> Result<(Memory, u64)> {
         let memory =
@@ -198,30 +264,28 @@ impl Broker {
 
     /// Fails if the process has ended by itself. The error contains the end of the broker's log.
     pub fn check_alive(&mut self) -> Result<()> {
-        match self.child.try_wait().doing("wait for the broker")? {
-            None => Ok(()),
-            Some(status) => Err(format!(
-                "{} ended by itself ({status}); its log ends:\n{}",
-                self.kind.name(),
-                self.log_end()
-            )
-            .into()),
-        }
+        let status = match &mut self.owned {
+            Some(owned) => owned.child.try_wait().doing("wait for the broker")?.map(|it| it.to_string()),
+            None => process::memory(self.pid).err().map(|error| error.to_string()),
+        };
+        let Some(status) = status else { return Ok(()) };
+        Err(format!("{} ended by itself ({status}); its log ends:\n{}", self.kind.name(), self.log_end())
+            .into())
     }
 
     /// Kills the process with SIGKILL, and keeps its data.
     pub fn kill(&mut self) -> Result<()> {
-        self.child.kill().doing("kill the broker")?;
-        self.child.wait().doing("wait for the killed broker")?;
+        self.owned()?.child.kill().doing("kill the broker")?;
+        self.owned()?.child.wait().doing("wait for the killed broker")?;
         Ok(())
     }
 
     /// Sends SIGTERM, waits until the process has ended, and keeps its data.
     pub fn terminate(&mut self) -> Result<()> {
-        let pid = rustix::process::Pid::from_child(&self.child);
+        let pid = rustix::process::Pid::from_child(&self.owned()?.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).doing("stop the broker")?;
         let deadline = Instant::now() + STOP_TIMEOUT;
-        while self.child.try_wait().doing("wait for the broker")?.is_none() {
+        while self.owned()?.child.try_wait().doing("wait for the broker")?.is_none() {
             if Instant::now() >= deadline {
                 let (name, log) = (self.kind.name(), self.log_end());
                 let seconds = STOP_TIMEOUT.as_secs();
@@ -237,25 +301,39 @@ impl Broker {
     /// Starts the process again with the same data and port, after [`Broker::kill`] or [`Broker::terminate`].
     pub fn restart(&mut self) -> Result<()> {
         self.started = Instant::now();
-        self.child =
-            spawn(&mut self.command, &self.dir).doing(format_args!("restart {}", self.kind.name()))?;
-        self.sampler = Sampler::start(self.child.id());
+        let (dir, name) = (self.dir.clone(), self.kind.name());
+        let owned = self.owned()?;
+        owned.child = spawn(&mut owned.command, &dir).doing(format_args!("restart {name}"))?;
+        self.pid = owned.child.id();
+        self.sampler = Sampler::start(self.pid);
         Ok(())
     }
 
     /// The last lines of the broker's log.
     pub fn log_end(&self) -> String {
-        let text = fs::read(self.dir.join("log")).unwrap_or_default();
+        let Ok(text) = fs::read(self.dir.join("log")) else {
+            return "(the benchmark does not have this log)".to_owned();
+        };
         let text = String::from_utf8_lossy(&text[text.len().saturating_sub(4000)..]).into_owned();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(15)..].join("\n")
+    }
+
+    fn owned(&mut self) -> Result<&mut Owned> {
+        let name = self.kind.name();
+        Ok(self
+            .owned
+            .as_mut()
+            .ok_or_else(|| format!("this row has not started {name}, and may not stop it"))?)
     }
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        if let Some(owned) = &mut self.owned {
+            let _ = owned.child.kill();
+            let _ = owned.child.wait();
+        }
     }
 }
 

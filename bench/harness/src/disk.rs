@@ -1,8 +1,8 @@
 //! The disk with the data directory: its counters, its limits, and the page cache.
 //!
-//! Invariant: this module never writes to the files of a broker. It measures the limits with its own file,
-//! which is filled with zeros and then overwritten with O_DIRECT and O_DSYNC. If the file system does not
-//! support O_DIRECT, it only uses O_DSYNC, and the result says so.
+//! Invariant: this module never writes to the files of a broker. It measures the disk with files of its
+//! own, which it writes with O_DIRECT and O_DSYNC. If the file system does not support O_DIRECT, it only uses
+//! O_DSYNC, and [`Limits`] says so.
 
 use std::{
     fs::{self, File},
@@ -83,32 +83,34 @@ pub struct Limits {
     pub write_4k_p50: Duration,
     /// The 99th percentile of the duration of a durable write of 4 KiB.
     pub write_4k_p99: Duration,
-    /// Sequential durable writes of 1 MiB, in bytes per second.
+    /// Durable overwrites of 1 MiB, in bytes per second. A log grows instead: see [`append_rate`].
     pub sequential: f64,
     /// Whether the writes bypassed the page cache.
     pub direct: bool,
-}
-
-/// The kind of disk, which decides the requirements of rows a and b.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DiskSpeed {
-    /// Ottla is compared with Kafka.
-    Fast,
-    /// Ottla is compared with the disk, because no durable broker can be faster.
-    Slow,
-}
-
-impl DiskSpeed {
-    /// A disk is slow below 500 MB/s of durable sequential writes.
-    pub fn of(limits: &Limits) -> DiskSpeed {
-        if limits.sequential < 500e6 { DiskSpeed::Slow } else { DiskSpeed::Fast }
-    }
 }
 
 /// Measures the limits in `dir`. Each measurement takes about `time`.
 pub fn limits(dir: &Path, time: Duration) -> io::Result<Limits> {
     let path = dir.join("limits.tmp");
     let measured = limits_in(&path, time);
+    let _ = fs::remove_file(&path);
+    measured
+}
+
+/// The median and the 99th percentile of durable overwrites of 4 KiB in `dir`, over `time`.
+pub fn small_writes(dir: &Path, time: Duration) -> io::Result<(Duration, Duration)> {
+    const SIZE: usize = 16 * MIB;
+    let path = dir.join("limits.tmp");
+    let measured = zeroed(&path, SIZE).and_then(|(file, _)| overwrite_blocks(&file, SIZE, time));
+    let _ = fs::remove_file(&path);
+    measured
+}
+
+/// The rate of durable appends of 1 MiB to new files in `dir`, in bytes per second. It writes for `time`, or
+/// until `stop` returns true. The first third does not count, because a disk may allow a burst.
+pub fn append_rate(dir: &Path, time: Duration, stop: impl Fn() -> bool) -> io::Result<f64> {
+    let path = dir.join("appends.tmp");
+    let measured = append_to(&path, time, stop);
     let _ = fs::remove_file(&path);
     measured
 }
@@ -127,7 +129,12 @@ pub fn settle(dir: &Path) -> io::Result<()> {
 /// Removes the files below `dir` from the page cache. Dirty and mapped pages stay, so call [`settle`] first.
 pub fn evict(dir: &Path) -> io::Result<()> {
     for path in files(dir)? {
-        rustix::fs::fadvise(File::open(&path)?, 0, None, Advice::DontNeed)?;
+        match File::open(&path) {
+            Ok(file) => rustix::fs::fadvise(file, 0, None, Advice::DontNeed)?,
+            // A running broker has deleted or renamed the file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
     }
     Ok(())
 }
@@ -174,33 +181,9 @@ pub fn read_direct(paths: &[PathBuf], time: Duration) -> io::Result<(u64, Durati
 
 fn limits_in(path: &Path, time: Duration) -> io::Result<Limits> {
     const SIZE: usize = 64 * MIB;
-    let mut memory = Aligned::new(MIB);
-    let mut file = File::create(path)?;
-    for _ in 0..SIZE / MIB {
-        file.write_all(memory.bytes())?;
-    }
-    file.sync_all()?;
-    memory.bytes().fill(0x5a);
-
-    let direct = OFlags::DIRECT | OFlags::DSYNC;
-    let (file, direct) = match open(path, direct, true) {
-        Ok(file) => (file, true),
-        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::INVAL.raw_os_error()) => {
-            (open(path, OFlags::DSYNC, true)?, false)
-        }
-        Err(error) => return Err(error),
-    };
-    let mut small = Vec::new();
-    let started = Instant::now();
-    for block in (0..SIZE / ALIGNMENT).cycle() {
-        let before = Instant::now();
-        file.write_all_at(&memory.bytes()[..ALIGNMENT], (block * ALIGNMENT) as u64)?;
-        small.push(before.elapsed());
-        if started.elapsed() >= time {
-            break;
-        }
-    }
-    small.sort_unstable();
+    let (file, direct) = zeroed(path, SIZE)?;
+    let (write_4k_p50, write_4k_p99) = overwrite_blocks(&file, SIZE, time)?;
+    let mut memory = Aligned::noise(MIB);
 
     // A disk with a rate limit allows a burst at first, which must not count.
     for block in 0..SIZE / MIB {
@@ -216,11 +199,70 @@ fn limits_in(path: &Path, time: Duration) -> io::Result<Limits> {
         }
     }
     Ok(Limits {
-        write_4k_p50: small[small.len() / 2],
-        write_4k_p99: small[small.len() * 99 / 100],
+        write_4k_p50,
+        write_4k_p99,
         sequential: written as f64 / started.elapsed().as_secs_f64(),
         direct,
     })
+}
+
+fn append_to(path: &Path, time: Duration, stop: impl Fn() -> bool) -> io::Result<f64> {
+    // A new file begins at this length, which bounds the space on a fast disk.
+    const FILE_MAX: usize = 4096 * MIB;
+    let mut memory = Aligned::noise(MIB);
+    let (mut spent, mut counted, mut bytes) = (Duration::ZERO, Duration::ZERO, 0);
+    loop {
+        let (mut file, _) = zeroed(path, 0)?;
+        for _ in 0..FILE_MAX / MIB {
+            let before = Instant::now();
+            file.write_all(memory.bytes())?;
+            let took = before.elapsed();
+            spent += took;
+            if spent >= time / 3 {
+                counted += took;
+                bytes += MIB;
+            }
+            if spent >= time || stop() {
+                return Ok(bytes as f64 / counted.as_secs_f64());
+            }
+        }
+        fs::remove_file(path)?;
+    }
+}
+
+/// Creates a file with `size` bytes of zeros on the disk, and opens it for durable writes. Also returns whether
+/// they bypass the page cache.
+fn zeroed(path: &Path, size: usize) -> io::Result<(File, bool)> {
+    let mut file = File::create(path)?;
+    let zeros = vec![0; MIB];
+    for _ in 0..size / MIB {
+        file.write_all(&zeros)?;
+    }
+    file.sync_all()?;
+    match open(path, OFlags::DIRECT | OFlags::DSYNC, true) {
+        Ok(file) => Ok((file, true)),
+        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::INVAL.raw_os_error()) => {
+            Ok((open(path, OFlags::DSYNC, true)?, false))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Overwrites blocks of 4 KiB for `time`. Returns the median and the 99th percentile of their durations.
+fn overwrite_blocks(file: &File, size: usize, time: Duration) -> io::Result<(Duration, Duration)> {
+    let mut memory = Aligned::noise(ALIGNMENT);
+    let mut times = Vec::new();
+    let started = Instant::now();
+    for block in (0..size / ALIGNMENT).cycle() {
+        let before = Instant::now();
+        file.write_all_at(memory.bytes(), (block * ALIGNMENT) as u64)?;
+        times.push(before.elapsed());
+        if started.elapsed() >= time {
+            break;
+        }
+    }
+    times.sort_unstable();
+    Ok((times[times.len() / 2], times[times.len() * 99 / 100]))
 }
 
 fn open(path: &Path, flags: OFlags, write: bool) -> io::Result<File> {
@@ -257,6 +299,17 @@ impl Aligned {
         let memory = vec![0; len + ALIGNMENT];
         let start = memory.as_ptr().align_offset(ALIGNMENT);
         Aligned { memory, start, len }
+    }
+
+    /// Memory with bytes that a disk cannot compress.
+    fn noise(len: usize) -> Aligned {
+        let mut aligned = Aligned::new(len);
+        let mut state = 1_u64;
+        aligned.bytes().fill_with(|| {
+            state = state.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(1);
+            (state >> 56) as u8
+        });
+        aligned
     }
 
     fn bytes(&mut self) -> &mut [u8] {
@@ -298,9 +351,12 @@ mod tests {
         let files = files(&dir).unwrap();
         let read = read_direct(&files, Duration::from_secs(60));
         let limits = limits(&dir, Duration::from_millis(20));
+        let appends = append_rate(&dir, Duration::from_millis(20), || false);
+        let left = super::files(&dir).unwrap();
         let kept = fs::read(dir.join("inner/a")).unwrap();
         fs::remove_dir_all(&dir).unwrap();
-        assert_eq!(files.len(), 2);
+        assert_eq!((files.len(), left.len()), (2, 2));
+        assert!(appends.unwrap() > 0.0);
         if let Ok((bytes, _)) = read {
             assert_eq!(bytes, (3 * MIB + 105) as u64);
         }

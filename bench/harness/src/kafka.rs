@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The default version to measure.
-const VERSION: &str = "4.3.1";
+pub const VERSION: &str = "4.3.1";
 const CLUSTER_ID: &str = "b3R0bGEtYmVuY2gtcnVuMQ";
 const JVM: [&str; 8] = [
     "-Xms1G",
@@ -83,15 +83,24 @@ impl Kafka {
         Ok(command)
     }
 
+    /// The command that compiles and runs a Java source file with Kafka's client, and the JVM's defaults.
+    pub fn client(&self, source: &Path) -> Command {
+        let mut command = self.with_jars(&[]);
+        command.arg(source);
+        command
+    }
+
     fn java(&self, class: &str) -> Command {
-        let java = match std::env::var_os("JAVA_HOME") {
-            Some(home) => Path::new(&home).join("bin/java"),
-            None => PathBuf::from("java"),
-        };
-        let mut command = Command::new(java);
-        command.args(JVM);
+        let mut command = self.with_jars(&JVM);
+        command.arg(class);
+        command
+    }
+
+    fn with_jars(&self, options: &[&str]) -> Command {
+        let mut command = java();
+        command.args(options);
         command.arg(format!("-Dlog4j2.configurationFile={}", self.log4j.display()));
-        command.arg("-cp").arg(self.jars.join("*")).arg(class);
+        command.arg("-cp").arg(self.jars.join("*"));
         command
     }
 
@@ -131,6 +140,19 @@ impl Kafka {
             let _ = writeln!(text, "{setting}");
         }
         text
+    }
+}
+
+/// The first line of `java --version`, if Java runs.
+pub fn java_version() -> Option<String> {
+    let output = java().arg("--version").stdin(Stdio::null()).output().ok()?;
+    String::from_utf8_lossy(&output.stdout).lines().next().map(str::to_owned)
+}
+
+fn java() -> Command {
+    match std::env::var_os("JAVA_HOME") {
+        Some(home) => Command::new(Path::new(&home).join("bin/java")),
+        None => Command::new("java"),
     }
 }
 

@@ -7,3 +7,4 @@ pub mod kafka;
 pub mod machine;
 pub mod ottla;
 pub mod process;
+pub mod threads;

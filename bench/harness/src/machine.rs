@@ -40,7 +40,7 @@ impl Machine {
                     limits.write_4k_p99.as_secs_f64() * 1e3
                 ),
             ),
-            ("sequential durable writes of 1 MiB", format!("{:.0} MB/s", limits.sequential / 1e6)),
+            ("durable overwrites of 1 MiB", format!("{:.0} MB/s", limits.sequential / 1e6)),
         ];
         Ok(Machine { lines })
     }

@@ -40,6 +40,11 @@ impl Ottla {
         Ok(Ottla { binary, memory: memory.to_owned(), settings })
     }
 
+    /// The path of the binary.
+    pub fn binary(&self) -> &Path {
+        &self.binary
+    }
+
     /// The command that starts the broker at `addr`, and with TLS at `tls`. Its data is in `dir`/data.
     pub fn prepare(&self, dir: &Path, addr: SocketAddr, tls: Option<SocketAddr>) -> Command {
         let mut command = Command::new(&self.binary);

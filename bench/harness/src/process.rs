@@ -27,6 +27,13 @@ pub fn own_cpu() -> Duration {
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
+/// The time for which any core of the machine was busy. It includes the kernel's threads and interrupts.
+pub fn machine_cpu() -> io::Result<Duration> {
+    let ticks = busy_ticks(&fs::read_to_string("/proc/stat")?)
+        .ok_or_else(|| io::Error::other("/proc/stat has no CPU times"))?;
+    Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+}
+
 /// The memory of a process in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Memory {
@@ -96,6 +103,12 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
+fn busy_ticks(stat: &str) -> Option<u64> {
+    let fields: Vec<&str> = stat.lines().next()?.split_ascii_whitespace().collect();
+    // User, nice, system, interrupts and soft interrupts.
+    [1, 2, 3, 6, 7].into_iter().map(|at| fields.get(at)?.parse::<u64>().ok()).sum()
+}
+
 fn memory_of(status: &str) -> Option<Memory> {
     let bytes = |name: &str| -> Option<u64> {
         let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
@@ -114,6 +127,12 @@ mod tests {
         let stat = "42 (a) (b c) S 1 42 42 0 -1 4194560 900 0 1 0 130 70 0 0 20 0 33 0 1000 4096 25";
         assert_eq!(cpu_ticks(stat), Some(200));
         assert_eq!(cpu_ticks("42 (a) S 1"), None);
+    }
+
+    #[test]
+    fn idle_waiting_and_stolen_time_are_not_busy() {
+        assert_eq!(busy_ticks("cpu  1 2 4 100 200 8 16 400 0 0\ncpu0 1"), Some(31));
+        assert_eq!(busy_ticks("cpu  1 2"), None);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Row k: committing offsets, with and without being a member of the group.
+//! The row `commits`: committing offsets, with and without being a member of the group.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ const PARTITIONS: i32 = 64;
 /// that both brokers allow.
 const SESSION_TIMEOUT_MS: i32 = 1_800_000;
 
-/// Row k.
+/// The row `commits`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
-    let topic = Topic::new("commit", PARTITIONS);
+    let topic = Topic::on(&broker, "commit", PARTITIONS);
     create_topic(context, &mut broker, &topic)?;
     await_groups(context, &mut broker)?;
     let cases = [
@@ -38,7 +38,7 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
         rounds(context, &broker, &topic, &case, &mut figures)
             .map_err(|failure| blame(&mut broker, failure))?;
     }
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
@@ -57,7 +57,8 @@ fn rounds(
     case: &Case,
     figures: &mut Figures,
 ) -> Result<()> {
-    let names: Vec<String> = (0..case.connections).map(|n| format!("{}{n:03}", case.prefix)).collect();
+    let names: Vec<String> =
+        (0..case.connections).map(|n| broker.scoped(&format!("{}{n:03}", case.prefix))).collect();
     let mut templates = Vec::new();
     for group in &names {
         let (member, generation) =
@@ -65,11 +66,10 @@ fn rounds(
         let who = Who { group, member: &member, generation };
         templates.push(groups::offset_commit(&topic.name, who));
     }
-    for round_number in 1..=context.options.rounds {
-        let (outcome, used) = round(context, broker, topic, &names, &templates)?;
-        if round_number == context.options.rounds {
-            figures.set_round(case.prefix, &outcome, &used);
-        }
+    // The first case warms up the code for the others.
+    for time in context.rounds(broker, figures.0.is_empty()) {
+        let (outcome, used) = round(context, broker, topic, &names, &templates, time)?;
+        figures.set_round(case.prefix, &outcome, &used);
     }
     Ok(())
 }
@@ -80,12 +80,13 @@ fn round(
     topic: &Topic,
     names: &[String],
     templates: &[Template],
+    time: Duration,
 ) -> Result<(Outcome, Used)> {
     context.settle()?;
     let work = Commits { templates: templates.to_vec() };
     let mut generator = Generator::connect(broker.addr(), names.len(), 1, work, &context.interrupted)?;
     let before = Reading::take(context, broker)?;
-    let outcome = generator.run(Until::Elapsed(context.round()))?;
+    let outcome = generator.run(Until::Elapsed(time))?;
     let used = Reading::take(context, broker)?.since(before);
     generator.drain()?;
     for (connection, group) in names.iter().enumerate() {

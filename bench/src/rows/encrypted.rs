@@ -1,16 +1,44 @@
-//! Row p: the loads of rows a and f over TLS. Topics are created and filled in plaintext.
+//! The row `tls`: fetching and producing over TLS. Topics are created and filled in plaintext.
 
-use ottla_bench_harness::{broker::Kind, failure::Result};
+use ottla_bench_harness::{
+    broker::{Broker, Kind},
+    failure::Result,
+};
 
-use crate::rows::{Context, Figures, fetch, produce};
+use crate::{
+    client::{Topic, create_topic},
+    rows::{
+        Context, Figures, blame, fetch,
+        produce::{self, Case},
+    },
+};
 
-/// Row p.
+/// The row `tls`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start_with_tls(kind)?;
     let mut figures = Figures::default();
     // Fetch first, because a broker still writes and deletes segments after the produce load.
     fetch::measure_hot(context, &mut broker, &[(4, "fetch.")], &mut figures)?;
-    produce::measure(context, &mut broker, &produce::Case::of_row_a(context, "produce."), &mut figures)?;
-    figures.set_memory(&broker)?;
+    produce_both_ways(context, &mut broker, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
+    figures.set_totals(&broker)?;
     Ok(figures)
+}
+
+/// Produces over TLS between two rounds in plaintext, so that a disk that slows down favours neither.
+fn produce_both_ways(context: &Context, broker: &mut Broker, figures: &mut Figures) -> Result<()> {
+    let case = Case::usual(context, "");
+    let topic = Topic::on(broker, "rows", case.partitions);
+    create_topic(context, broker, &topic)?;
+    for time in context.warm_ups(broker, true) {
+        produce::round(context, broker, &topic, &case.lasting(time))?;
+    }
+    for (prefix, uses_tls) in [("plain_before.", false), ("produce.", true), ("plain_after.", false)] {
+        broker.use_tls(uses_tls);
+        let (outcome, used) = produce::round(context, broker, &topic, &case)?;
+        figures.set_round(prefix, &outcome, &used);
+    }
+    let plain = f64::midpoint(figures.0["plain_before.mb_per_s"], figures.0["plain_after.mb_per_s"]);
+    figures.set("plain.mb_per_s", plain);
+    figures.set_ratio("share_of_plain", "produce.mb_per_s", "plain.mb_per_s");
+    Ok(())
 }

@@ -1,6 +1,9 @@
-//! Rows f and g: fetching data from memory and from the disk.
+//! Fetching data from memory and from the disk, and the effect of a reader of old data on producers.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use ottla_bench_harness::{
     broker::{Broker, Kind},
@@ -9,10 +12,14 @@ use ottla_bench_harness::{
 };
 
 use crate::{
-    client::Topic,
+    client::{Topic, create_topic},
     frames::{self, Batch, Template},
     generator::{Outcome, Until, Work},
-    rows::{Context, Figures, Used, blame, load, produce},
+    rows::{
+        Context, Figures, Used, blame, load,
+        paced::{self, Disturbance},
+        produce,
+    },
 };
 
 const PARTITIONS: i32 = 4;
@@ -20,11 +27,13 @@ const BATCH: usize = 16 << 10;
 const FETCH_BYTES: i32 = 1 << 20;
 
 /// A topic whose partitions contain the same number of equal batches.
-struct Filled {
-    topic: Topic,
+pub struct Filled {
+    /// The topic.
+    pub topic: Topic,
     batch_bytes: usize,
     batch_records: i64,
-    end_offset: i64,
+    /// The number of records in each partition.
+    pub end_offset: i64,
 }
 
 /// Fetches in which each connection reads its own partitions one after the other.
@@ -136,12 +145,12 @@ impl Work for Reads {
     }
 }
 
-/// Row f.
+/// The row `hot-fetch`.
 pub fn hot(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
     measure_hot(context, &mut broker, &[(1, "1."), (4, "4.")], &mut figures)?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
@@ -158,13 +167,8 @@ pub fn measure_hot(
         context.settle()?;
         fetch(context, broker, Reads::new(&filled, 1, false, context.options.verify), Until::Done)?;
         for &(connections, prefix) in cases {
-            for _ in 1..context.options.rounds {
-                fetch(
-                    context,
-                    broker,
-                    endless(context, &filled, connections),
-                    Until::Elapsed(context.round()),
-                )?;
+            for time in context.warm_ups(broker, broker.tls().is_some()) {
+                fetch(context, broker, endless(context, &filled, connections), Until::Elapsed(time))?;
             }
             let reads = endless(context, &filled, connections);
             let (outcome, used) = fetch(context, broker, reads, Until::Elapsed(context.round()))?;
@@ -175,7 +179,7 @@ pub fn measure_hot(
     run().map_err(|failure| blame(broker, failure))
 }
 
-/// Row g.
+/// The row `cold-fetch`.
 pub fn cold(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
@@ -190,11 +194,41 @@ pub fn cold(context: &Context, kind: Kind) -> Result<Figures> {
             let reads = Reads::new(&filled, 1, false, context.options.verify);
             let (outcome, used) = fetch(context, &broker, reads, Until::Done)?;
             figures.set_round("", &outcome, &used);
+            figures.set_ratio("share_of_direct", "mb_per_s", "direct_mb_per_s");
         }
         Ok(())
     };
     run().map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
+    Ok(figures)
+}
+
+/// The row `catch-up`. It alternates between a quiet time and a consumer that reads a topic from the disk.
+pub fn catch_up(context: &Context, kind: Kind) -> Result<Figures> {
+    let mut broker = context.start(kind)?;
+    let mut figures = Figures::default();
+    let filled = fill(context, &mut broker, "cold", context.options.cold_bytes)?;
+    let paced = Topic::on(&broker, "paced", paced::PARTITIONS);
+    create_topic(context, &mut broker, &paced)?;
+    let mut run = || -> Result<()> {
+        // This warms up the producers' partitions, while the broker finishes its writes.
+        paced::during(context, broker.addr(), &paced, || context.pause(Duration::from_secs(2)))?;
+        let mut disturbance = Disturbance::new();
+        let end = Instant::now() + 3 * context.round();
+        while Instant::now() < end {
+            evict(context, &broker)?;
+            disturbance.turn(context, broker.addr(), &paced, context.round() / 2, || {
+                let reads = Reads::new(&filled, 1, false, context.options.verify);
+                let (outcome, used) = fetch(context, &broker, reads, Until::Done)?;
+                figures.set_round("consumer.", &outcome, &used);
+                Ok(outcome.elapsed)
+            })?;
+        }
+        disturbance.report("", &mut figures);
+        Ok(())
+    };
+    run().map_err(|failure| blame(&mut broker, failure))?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
@@ -203,12 +237,12 @@ fn endless(context: &Context, filled: &Filled, connections: i32) -> Reads {
 }
 
 /// Creates a topic with the same number of batches in each partition, `bytes` in total.
-fn fill(context: &Context, broker: &mut Broker, name: &str, bytes: u64) -> Result<Filled> {
+pub fn fill(context: &Context, broker: &mut Broker, name: &str, bytes: u64) -> Result<Filled> {
     let batch = Batch::filled(BATCH, 100, context.now_ms());
-    // The data of row g may exceed the retention of the other rows.
-    let topic = Topic { retention_bytes: None, ..Topic::new(name, PARTITIONS) };
+    // Cold data may exceed the retention of the other rows.
+    let topic = Topic { retention_bytes: None, ..Topic::on(broker, name, PARTITIONS) };
     let requests = bytes / BATCH as u64 / PARTITIONS as u64;
-    produce::fill(context, broker, &topic, frames::produce(name, &batch), requests)?;
+    produce::fill(context, broker, &topic, frames::produce(&topic.name, &batch), requests)?;
     let batch_records = i64::from(batch.records);
     Ok(Filled { topic, batch_bytes: BATCH, batch_records, end_offset: requests as i64 * batch_records })
 }
@@ -227,7 +261,8 @@ fn evict(context: &Context, broker: &Broker) -> Result<()> {
 fn direct(broker: &Broker) -> Result<f64> {
     let is_segment = |path: &std::path::PathBuf| {
         let large = fs::metadata(path).is_ok_and(|metadata| metadata.len() >= 1 << 20);
-        large && path.extension().is_some_and(|extension| extension == "log")
+        let of_this_row = path.to_string_lossy().contains(&broker.scoped(""));
+        large && of_this_row && path.extension().is_some_and(|extension| extension == "log")
     };
     let mut segments = disk::files(&broker.data()).doing("list the segments")?;
     segments.retain(is_segment);

@@ -1,4 +1,4 @@
-//! Row s: how time and memory grow with ten times as many topics, groups, connections, or bytes in a record.
+//! The row `growth`: how time and memory grow with ten times as many topics, groups, connections, or bytes in a record.
 //!
 //! Each size gets a new broker, so that it cannot reuse the memory of an earlier one.
 
@@ -28,7 +28,7 @@ type Costs = Vec<(&'static str, f64)>;
 /// Measures the costs of one size.
 type Measure = fn(&Context, &mut Broker, usize) -> Result<Costs>;
 
-/// Row s.
+/// The row `growth`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).doing("allow more open files")?;
@@ -41,7 +41,11 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut figures = Figures::default();
     for (case, size, measure) in cases {
         let usual = context.with_broker(kind, |broker| measure(context, broker, size))?;
-        let tenfold = context.with_broker(kind, |broker| measure(context, broker, 10 * size))?;
+        let tenfold = context.with_broker(kind, |broker| {
+            let costs = measure(context, broker, 10 * size)?;
+            figures.set_life(&format!("tenfold.{case}."), broker)?;
+            Ok(costs)
+        })?;
         for ((name, usual), (_, tenfold)) in usual.into_iter().zip(tenfold) {
             figures.set(format!("usual.{case}.{name}"), usual);
             figures.set(format!("tenfold.{case}.{name}"), tenfold);

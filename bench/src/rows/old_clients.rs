@@ -1,4 +1,4 @@
-//! Row o: clients from before Kafka 0.11. The broker converts their messages to record batches and back.
+//! Clients from before Kafka 0.11. The broker converts their messages to record batches and back.
 
 use ottla_bench_harness::{
     broker::{Broker, Kind},
@@ -37,7 +37,7 @@ struct Case<'a> {
     wrapped: Option<i64>,
 }
 
-/// Row o.
+/// The row `old-clients`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start_for_old_clients(kind)?;
     let mut figures = Figures::default();
@@ -55,7 +55,7 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     for case in [&plain, &gzip, &batches] {
         fetch(context, &mut broker, case, &mut figures)?;
     }
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
@@ -63,14 +63,15 @@ fn produce(context: &Context, broker: &mut Broker, case: &Case<'_>, figures: &mu
     let topic = Topic::new(&format!("produce-{}", case.name), PARTITIONS);
     create_topic(context, broker, &topic)?;
     let template = (case.produce)(&topic.name);
-    let mut round = || {
+    let times = context.rounds(broker, false);
+    let mut round = |time| {
         context.settle()?;
         let work = Writes::new(template.clone(), PARTITIONS as u64, CONNECTIONS as u64, Spread::Rotating);
-        let (outcome, used) = load(context, broker, CONNECTIONS, 5, work, Until::Elapsed(context.round()))?;
+        let (outcome, used) = load(context, broker, CONNECTIONS, 5, work, Until::Elapsed(time))?;
         figures.set_round(&format!("produce.{}.", case.name), &outcome, &used);
         Ok(())
     };
-    (0..context.options.rounds).try_for_each(|_| round()).map_err(|failure| blame(broker, failure))
+    times.into_iter().try_for_each(&mut round).map_err(|failure| blame(broker, failure))
 }
 
 fn fetch(context: &Context, broker: &mut Broker, case: &Case<'_>, figures: &mut Figures) -> Result<()> {
@@ -79,7 +80,8 @@ fn fetch(context: &Context, broker: &mut Broker, case: &Case<'_>, figures: &mut 
     let requests = context.options.hot_bytes / 4 / SET as u64 / PARTITIONS as u64;
     let end_offset = requests as i64 * MESSAGES;
     fill(context, broker, &topic, template, requests)?;
-    let mut round = || {
+    let times = context.rounds(broker, false);
+    let mut round = |time| {
         context.settle()?;
         let work = Reads {
             template: messages::fetch(&topic.name, FETCH_BYTES, 1000),
@@ -88,11 +90,11 @@ fn fetch(context: &Context, broker: &mut Broker, case: &Case<'_>, figures: &mut 
             verify: context.options.verify,
             offsets: [0; CONNECTIONS],
         };
-        let (outcome, used) = load(context, broker, CONNECTIONS, 1, work, Until::Elapsed(context.round()))?;
+        let (outcome, used) = load(context, broker, CONNECTIONS, 1, work, Until::Elapsed(time))?;
         figures.set_round(&format!("fetch.{}.", case.name), &outcome, &used);
         Ok(())
     };
-    (0..context.options.rounds).try_for_each(|_| round()).map_err(|failure| blame(broker, failure))
+    times.into_iter().try_for_each(&mut round).map_err(|failure| blame(broker, failure))
 }
 
 /// Fetches in which each connection repeatedly reads one partition from beginning to end.

@@ -1,4 +1,4 @@
-//! Rows x and y: what the view of an ordered topic costs, and what a group gains from its partitions.
+//! The cost of the view of an ordered topic, and the gain of a group from its partitions.
 
 use std::{
     fs,
@@ -21,7 +21,7 @@ use crate::{
         groups::{self, Who, expect_none},
     },
     rows::{
-        Context, Figures,
+        Context, Figures, THREAD,
         produce::{self, Case},
         rebalance::{self, Member},
     },
@@ -29,25 +29,25 @@ use crate::{
 
 const TOPIC: &str = "orders";
 const VIEW: &str = "all-orders";
-/// The two topics that row x compares: the prefix of their figures, and their view.
+/// The two topics that the row `ordered-costs` compares: the prefix of their figures, and their view.
 const SIDES: [(&str, Option<&str>); 2] = [("plain", None), ("view", Some(VIEW))];
 const GROUP: &str = "workers";
 const MEMBERS: usize = 12;
 const TIME_PER_RECORD: Duration = Duration::from_millis(1);
-/// The records in a batch of row y. This is the default of Java's `max.poll.records`.
+/// The records in a batch of the row `ordered-group`. This is the default of Java's `max.poll.records`.
 const POLL_RECORDS: i32 = 500;
 /// How long a response may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Row x.
+/// The row `ordered-costs`.
 pub fn costs(context: &Context, kind: Kind) -> Result<Figures> {
     // There is an odd number of cases, so the order also changes from pass to pass.
     static VIEW_FIRST: AtomicBool = AtomicBool::new(false);
     let mut figures = Figures::default();
     for (name, case) in [
-        ("one", Case::of_row_c(context).with_connections(1)),
-        ("100b", Case::of_row_c(context)),
-        ("16k", Case::of_row_a(context, "")),
+        ("one", Case::small(context).with_connections(1)),
+        ("100b", Case::small(context)),
+        ("16k", Case::usual(context, "")),
     ] {
         let mut sides = SIDES;
         if VIEW_FIRST.fetch_not(Ordering::Relaxed) {
@@ -72,7 +72,7 @@ pub fn costs(context: &Context, kind: Kind) -> Result<Figures> {
     }
     let names: Vec<String> =
         figures.0.keys().filter_map(|name| name.strip_prefix("view.")).map(str::to_owned).collect();
-    for name in names {
+    for name in names.iter().filter(|name| !name.contains(THREAD)) {
         figures.set_ratio(&format!("ratio.{name}"), &format!("view.{name}"), &format!("plain.{name}"));
     }
     Ok(figures)
@@ -101,11 +101,11 @@ fn check_view_end(broker: &Broker, topic: &Topic) -> Result<()> {
     if found == due { Ok(()) } else { Err(format!("the view has {found} of {due} records").into()) }
 }
 
-/// Row y.
+/// The row `ordered-group`.
 pub fn group(context: &Context, kind: Kind) -> Result<Figures> {
     let topic = match kind {
-        Kind::Kafka => Topic::new(TOPIC, 1),
         Kind::Ottla => Topic { view: Some(VIEW), ..Topic::new(TOPIC, MEMBERS as i32) },
+        _ => Topic::new(TOPIC, 1),
     };
     let topic = Topic { retention_bytes: None, ..topic };
     let batch = Batch::equal(POLL_RECORDS, 100, context.now_ms());
@@ -139,6 +139,7 @@ pub fn group(context: &Context, kind: Kind) -> Result<Figures> {
             (0..batches).try_for_each(|number| fetch(&mut client, view, 0, &batch, number))?;
             figures.set("view_records", (batches * i64::from(batch.records)) as f64);
         }
+        figures.set_totals(broker)?;
         Ok(figures)
     })
 }

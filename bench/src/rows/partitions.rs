@@ -1,4 +1,4 @@
-//! Row r: the cost of 10,000 and of 100,000 partitions, idle and under load.
+//! The row `scale`: the cost of 10,000 and of 100,000 partitions, idle and under load.
 
 use std::{
     ops::Range,
@@ -33,7 +33,7 @@ const SLOW_CONNECTIONS: usize = 16;
 /// How long the last responses may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Row r.
+/// The row `scale`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut figures = Figures::default();
     for (prefix, topics) in [("10k.", 1), ("100k.", 10)] {
@@ -74,7 +74,7 @@ fn idle(
 fn loaded(context: &Context, broker: &mut Broker, figures: &mut Figures) -> Result<()> {
     let wide = Topic::new("wide", WIDE);
     for (prefix, topic) in [("1k.", &Topic::new("narrow", 1000)), ("10k.", &wide)] {
-        let case = Case::of_row_e(context, prefix, topic.partitions);
+        let case = Case::wide(context, prefix, topic.partitions);
         create_topic(context, broker, topic)?;
         produce::touch(context, broker, topic, &case)?;
         produce::rounds(context, broker, topic, &case, figures)?;
@@ -94,7 +94,7 @@ fn loaded(context: &Context, broker: &mut Broker, figures: &mut Figures) -> Resu
     figures.set_round("busy.", &outcome, &used);
     figures.set("slow.p99_ms", slow.value_at_quantile(0.99) as f64 / 1e6);
     figures.set("slow.max_ms", slow.max() as f64 / 1e6);
-    figures.set_memory(broker)
+    figures.set_totals(broker)
 }
 
 /// Sends batches of 1 KiB to the partitions in turn for one round, and returns their latencies. It does not

@@ -1,17 +1,18 @@
-//! Rows a to e, and q: producing, and the cost of each acknowledgement.
+//! The rows that produce as fast as the broker allows, and the cost of each acknowledgement.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_bench_harness::{
     broker::{Broker, Kind, Prepared},
     failure::Result,
+    process,
 };
 
 use crate::{
     client::{Topic, create_topic},
     frames::{self, Batch, Template},
     generator::{Generator, Outcome, Until, Work},
-    rows::{Context, Figures, Used, blame, load},
+    rows::{Context, Figures, Reading, Used, blame, load},
     trace,
 };
 
@@ -88,6 +89,7 @@ impl Work for Writes {
 }
 
 /// A way to produce.
+#[derive(Clone)]
 pub struct Case {
     prefix: &'static str,
     /// The number of partitions that the topic needs.
@@ -96,20 +98,28 @@ pub struct Case {
     connections: usize,
     in_flight: usize,
     measured: Duration,
+    /// Whether a round ends only when the broker's data is on the disk.
+    synced: bool,
 }
 
 impl Case {
-    /// The load of row a. `prefix` comes before the name of each figure.
-    pub fn of_row_a(context: &Context, prefix: &'static str) -> Case {
+    /// Batches of 16 KiB to 16 partitions, 16 x 5. `prefix` comes before the name of each figure.
+    pub fn usual(context: &Context, prefix: &'static str) -> Case {
         let batch = Batch::filled(16 << 10, 100, context.now_ms());
         let measured = context.round();
-        Case { prefix, partitions: 16, batch, connections: 16, in_flight: 5, measured }
+        Case { prefix, partitions: 16, batch, connections: 16, in_flight: 5, measured, synced: false }
     }
 
-    /// The load of row c.
-    pub fn of_row_c(context: &Context) -> Case {
+    /// Batches of 1 MB to 4 partitions, 4 x 5.
+    pub fn large(context: &Context) -> Case {
+        let batch = Batch::filled(1_000_000, 1 << 10, context.now_ms());
+        Case { partitions: 4, batch, connections: 4, ..Case::usual(context, "") }
+    }
+
+    /// Single records of 100 B to 16 partitions, 64 x 1.
+    pub fn small(context: &Context) -> Case {
         let batch = Batch::single(100, context.now_ms());
-        Case { prefix: "", partitions: 16, batch, connections: 64, in_flight: 1, measured: context.round() }
+        Case { batch, connections: 64, in_flight: 1, ..Case::usual(context, "") }
     }
 
     /// The same load on this many connections.
@@ -117,69 +127,90 @@ impl Case {
         Case { connections, ..self }
     }
 
-    /// The load of row e on this many partitions.
-    pub fn of_row_e(context: &Context, prefix: &'static str, partitions: i32) -> Case {
+    /// Batches of 1 KiB to this many partitions, 16 x 5.
+    pub fn wide(context: &Context, prefix: &'static str, partitions: i32) -> Case {
         let batch = Batch::filled(1 << 10, 100, context.now_ms());
-        Case { prefix, partitions, batch, connections: 16, in_flight: 5, measured: context.round() }
+        Case { partitions, batch, ..Case::usual(context, prefix) }
     }
 
     /// One connection that keeps five of these batches in flight to one partition.
     pub fn of_one_partition(context: &Context, batch: Batch) -> Case {
-        Case { prefix: "", partitions: 1, batch, connections: 1, in_flight: 5, measured: context.round() }
+        Case { partitions: 1, batch, connections: 1, ..Case::usual(context, "") }
+    }
+
+    /// The same load for this long.
+    pub fn lasting(&self, measured: Duration) -> Case {
+        Case { measured, ..self.clone() }
+    }
+
+    fn sustained(self, context: &Context, kind: Kind) -> Case {
+        Case { measured: context.long_round(kind), synced: true, ..self }
     }
 }
 
-/// Row a.
-pub fn a(context: &Context, kind: Kind) -> Result<Figures> {
-    one(context, kind, Case::of_row_a(context, ""))
+/// The row `sustained`.
+pub fn sustained(context: &Context, kind: Kind) -> Result<Figures> {
+    one(context, kind, Case::usual(context, "").sustained(context, kind))
 }
 
-/// Row b.
-pub fn b(context: &Context, kind: Kind) -> Result<Figures> {
-    let batch = Batch::filled(1_000_000, 1 << 10, context.now_ms());
-    let measured = Duration::from_secs_f64(context.options.long_seconds);
-    one(context, kind, Case { prefix: "", partitions: 4, batch, connections: 4, in_flight: 5, measured })
+/// The row `sustained-wide`.
+pub fn sustained_wide(context: &Context, kind: Kind) -> Result<Figures> {
+    one(context, kind, Case { partitions: 256, ..Case::usual(context, "") }.sustained(context, kind))
 }
 
-/// Row c.
-pub fn c(context: &Context, kind: Kind) -> Result<Figures> {
-    one(context, kind, Case::of_row_c(context))
+/// The row `sustained-large`.
+pub fn sustained_large(context: &Context, kind: Kind) -> Result<Figures> {
+    one(context, kind, Case::large(context).sustained(context, kind))
 }
 
-/// Row d.
-pub fn d(context: &Context, kind: Kind) -> Result<Figures> {
+/// The row `burst`.
+pub fn burst(context: &Context, kind: Kind) -> Result<Figures> {
+    one(context, kind, Case::usual(context, "").lasting(context.burst()))
+}
+
+/// The row `burst-large`.
+pub fn burst_large(context: &Context, kind: Kind) -> Result<Figures> {
+    one(context, kind, Case::large(context).lasting(context.burst()))
+}
+
+/// The row `small-batches`.
+pub fn small_batches(context: &Context, kind: Kind) -> Result<Figures> {
+    one(context, kind, Case::small(context))
+}
+
+/// The row `one-in-flight`.
+pub fn one_in_flight(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
-    let measured = context.round();
     let sizes = [
         ("16k.", Batch::filled(16 << 10, 100, context.now_ms())),
         ("100b.", Batch::single(100, context.now_ms())),
     ];
     for (prefix, batch) in sizes {
-        let case = Case { prefix, partitions: 1, batch, connections: 1, in_flight: 1, measured };
-        let topic = Topic::new(&format!("{prefix}d"), case.partitions);
+        let case = Case { prefix, in_flight: 1, ..Case::of_one_partition(context, batch) };
+        let topic = Topic::on(&broker, &format!("{prefix}d"), case.partitions);
         create_topic(context, &mut broker, &topic)?;
         rounds(context, &mut broker, &topic, &case, &mut figures)
             .map_err(|failure| blame(&mut broker, failure))?;
     }
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
-/// Row e. The broker is warmed up on another topic, so that the first second shows the cost of the first
+/// The row `many-partitions`. The broker is warmed up on another topic, so that the first second shows the cost of the first
 /// write to each of 1,000 partitions, and not of a cold virtual machine.
-pub fn e(context: &Context, kind: Kind) -> Result<Figures> {
+pub fn many_partitions(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
     let measured = context.round();
-    let mut case = Case::of_row_e(context, "warm_up.", 16);
-    let warm_up = Topic::new("warm-up", case.partitions);
+    let mut case = Case::wide(context, "warm_up.", 16);
+    let warm_up = Topic::on(&broker, "warm-up", case.partitions);
     create_topic(context, &mut broker, &warm_up)?;
     rounds(context, &mut broker, &warm_up, &case, &mut figures)
         .map_err(|failure| blame(&mut broker, failure))?;
 
     case.partitions = 1000;
-    let topic = Topic::new("wide", case.partitions);
+    let topic = Topic::on(&broker, "wide", case.partitions);
     create_topic(context, &mut broker, &topic)?;
     let mut wide = || -> Result<()> {
         // The measured round takes at least two seconds, because the first second is a separate figure.
@@ -195,28 +226,28 @@ pub fn e(context: &Context, kind: Kind) -> Result<Figures> {
         Ok(())
     };
     wide().map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
-/// Row q. Both brokers acknowledge a record when the operating system has it.
-pub fn q(context: &Context, kind: Kind) -> Result<Figures> {
-    let args: &[&str] = match kind {
-        Kind::Kafka => &[],
-        Kind::Ottla => &["--set", "durability=os"],
+/// The row `not-durable`. Both brokers acknowledge a record when the operating system has it.
+pub fn not_durable(context: &Context, kind: Kind) -> Result<Figures> {
+    let mut broker = match kind {
+        Kind::Ottla => Prepared::new(&context.installed, kind, &context.options.dir)?
+            .with_args(&["--set", "durability=os"])
+            .start()?,
+        _ => context.start(kind)?,
     };
-    let mut broker =
-        Prepared::new(&context.installed, kind, &context.options.dir)?.with_args(args).start()?;
     let case = Case { in_flight: 1, ..Case::of_one_partition(context, Batch::single(100, context.now_ms())) };
     let mut figures = Figures::default();
     measure(context, &mut broker, &case, &mut figures)?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
 /// Creates a topic, and runs all rounds of a case on it.
 pub fn measure(context: &Context, broker: &mut Broker, case: &Case, figures: &mut Figures) -> Result<()> {
-    let topic = Topic::new("rows", case.partitions);
+    let topic = Topic::on(broker, "rows", case.partitions);
     create_topic(context, broker, &topic)?;
     rounds(context, broker, &topic, case, figures).map_err(|failure| blame(broker, failure))
 }
@@ -225,7 +256,7 @@ fn one(context: &Context, kind: Kind, case: Case) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
     measure(context, &mut broker, &case, &mut figures)?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
@@ -237,13 +268,8 @@ pub fn rounds(
     case: &Case,
     figures: &mut Figures,
 ) -> Result<()> {
-    for _ in 1..context.options.rounds {
-        round(
-            context,
-            broker,
-            topic,
-            &Case { measured: context.round(), batch: case.batch.clone(), ..*case },
-        )?;
+    for time in context.warm_ups(broker, broker.tls().is_some()) {
+        round(context, broker, topic, &case.lasting(time))?;
     }
     let (outcome, used) = round(context, broker, topic, case)?;
     figures.set_round(case.prefix, &outcome, &used);
@@ -258,9 +284,23 @@ pub fn rounds(
     Ok(())
 }
 
-fn round(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> Result<(Outcome, Used)> {
+/// Sends the load of a case for one round, which starts without dirty pages.
+pub fn round(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> Result<(Outcome, Used)> {
     context.settle()?;
-    send(context, broker, topic, case)
+    if !case.synced {
+        return send(context, broker, topic, case);
+    }
+    let (before, started) = (Reading::take(context, broker)?, Instant::now());
+    let (mut outcome, _) = send(context, broker, topic, case)?;
+    let (sync_started, cpu_before) = (Instant::now(), process::own_cpu());
+    context.settle()?;
+    let sync_cpu = process::own_cpu() - cpu_before;
+    outcome.elapsed = started.elapsed();
+    let final_sync = Some(sync_started.elapsed());
+    let used = Reading::take(context, broker)?.since(before);
+    // The sync does work that the broker has left.
+    let (broker_cpu, own_cpu) = (used.broker_cpu + sync_cpu, used.own_cpu - sync_cpu);
+    Ok((outcome, Used { broker_cpu, own_cpu, final_sync, ..used }))
 }
 
 /// Sends the load of a case for one round.

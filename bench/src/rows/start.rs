@@ -1,4 +1,4 @@
-//! Rows i and j: the time until a broker acknowledges its first record, after a start on an empty directory
+//! The time until a broker acknowledges its first record, after a start on an empty directory
 //! and after SIGKILL, and the memory of an idle broker.
 
 use std::{
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// The pause between two attempts to connect or to send a record.
 const RETRY: Duration = Duration::from_millis(1);
 
-/// Row i.
+/// The row `start`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut figures = Figures::default();
     empty(context, kind, &mut figures)?;
@@ -37,7 +37,7 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     Ok(figures)
 }
 
-/// Row j.
+/// The row `idle`.
 pub fn idle(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     first_answer(context, &mut broker)?;
@@ -50,7 +50,7 @@ pub fn idle(context: &Context, kind: Kind) -> Result<Figures> {
     figures.set("idle_resident_mib", mib(memory.resident));
     figures.set("idle_anonymous_mib", mib(memory.anonymous));
     figures.set("idle_cores", (broker.cpu()? - before).as_secs_f64() / time.as_secs_f64());
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
@@ -91,7 +91,7 @@ fn killed(context: &Context, kind: Kind, figures: &mut Figures) -> Result<()> {
     figures.set("killed.first_answer_ms", answered.as_secs_f64() * 1e3);
     figures.set("killed.cpu_ms", broker.cpu()?.as_secs_f64() * 1e3);
     figures.set("killed.data_gb", acknowledged_before.bytes as f64 / 1e9);
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     let ready = check_nothing_lost(context, &mut broker, &topic, &acknowledged_before)?;
     figures.set("killed.all_partitions_ms", ready.as_secs_f64() * 1e3);
     Ok(())

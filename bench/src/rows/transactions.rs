@@ -1,4 +1,4 @@
-//! Rows t and u: transactions of 16 producers, each with three partitions of its own.
+//! Transactions of 16 producers, each with three partitions of its own.
 //!
 //! A transaction writes one record to each partition and commits. The next one starts immediately.
 
@@ -26,44 +26,46 @@ use crate::{
 
 const PRODUCERS: usize = 16;
 const PARTITIONS_EACH: usize = 3;
-const TOPIC: &str = "transactions";
 /// The wait after CONCURRENT_TRANSACTIONS. Without one, the retries take the CPU that the broker needs to end
 /// the previous transaction.
 const BACKOFF: Duration = Duration::from_millis(1);
 /// How long to wait for a broker that makes no progress.
 const STALL: Duration = Duration::from_secs(60);
 
-/// Row t.
+/// The row `transactions`.
 pub fn new_protocol(context: &Context, kind: Kind) -> Result<Figures> {
     context.with_broker(kind, |broker| run(context, broker, Protocol::New))
 }
 
-/// Row u.
+/// The row `old-transactions`.
 pub fn old_protocol(context: &Context, kind: Kind) -> Result<Figures> {
     context.with_broker(kind, |broker| run(context, broker, Protocol::Old))
 }
 
 fn run(context: &Context, broker: &mut Broker, protocol: Protocol) -> Result<Figures> {
-    let topic = Topic { retention_bytes: None, ..Topic::new(TOPIC, (PRODUCERS * PARTITIONS_EACH) as i32) };
+    let topic = Topic {
+        retention_bytes: None,
+        ..Topic::on(broker, "transactions", (PRODUCERS * PARTITIONS_EACH) as i32)
+    };
     create_topic(context, broker, &topic)?;
     let mut producers = (0..PRODUCERS)
-        .map(|index| Producer::start(context, broker, protocol, index))
+        .map(|index| Producer::start(context, broker, protocol, &topic, index))
         .collect::<Result<Vec<_>>>()?;
     let mut calls = Calls::connect(broker.addr(), PRODUCERS, &context.interrupted)?;
     let mut figures = Figures::default();
-    for _ in 0..context.options.rounds {
+    for time in context.rounds(broker, true) {
         context.settle()?;
         let before = Reading::take(context, broker)?;
-        let (outcome, retries) = round(&mut calls, &mut producers, context.round())?;
+        let (outcome, retries) = round(&mut calls, &mut producers, time)?;
         figures.set_round("", &outcome, &Reading::take(context, broker)?.since(before));
         figures.set("retries_per_transaction", retries as f64 / outcome.requests as f64);
     }
-    figures.set_memory(broker)?;
+    figures.set_totals(broker)?;
     let mut client = Client::connect(broker.addr(), STALL).doing("connect")?;
     for producer in &producers {
         for partition in producer.partitions {
             context.check_interrupted()?;
-            check_committed(&mut client, partition, producer.committed)
+            check_committed(&mut client, &topic.name, partition, producer.committed)
                 .doing(format_args!("partition {partition}"))?;
         }
     }
@@ -114,9 +116,9 @@ fn round(calls: &mut Calls<'_>, producers: &mut [Producer], time: Duration) -> R
 }
 
 /// Reads a partition with `read_committed`. It must contain exactly this many committed transactions.
-fn check_committed(client: &mut Client, partition: i32, committed: u64) -> Result<()> {
+fn check_committed(client: &mut Client, topic: &str, partition: i32, committed: u64) -> Result<()> {
     // The fetch may have to wait, because Apache Kafka writes markers after it has answered EndTxn.
-    let template = frames::fetch_committed(TOPIC, 1 << 20, 10_000);
+    let template = frames::fetch_committed(topic, 1 << 20, 10_000);
     let mut frame = template.head.clone();
     template.patch(&mut frame, 0, partition);
     let (mut offset, end) = (0, 2 * committed as i64);
@@ -140,6 +142,7 @@ fn check_committed(client: &mut Client, partition: i32, committed: u64) -> Resul
 struct Producer {
     protocol: Protocol,
     name: String,
+    topic: String,
     identity: Identity,
     partitions: [i32; PARTITIONS_EACH],
     batch: Batch,
@@ -173,12 +176,19 @@ impl Step {
 }
 
 impl Producer {
-    fn start(context: &Context, broker: &mut Broker, protocol: Protocol, index: usize) -> Result<Producer> {
-        let name = format!("producer-{index}");
+    fn start(
+        context: &Context,
+        broker: &mut Broker,
+        protocol: Protocol,
+        topic: &Topic,
+        index: usize,
+    ) -> Result<Producer> {
+        let name = broker.scoped(&format!("producer-{index}"));
         Ok(Producer {
             protocol,
             identity: init_producer(context, broker, &name)?,
             name,
+            topic: topic.name.clone(),
             partitions: std::array::from_fn(|n| (index * PARTITIONS_EACH + n) as i32),
             batch: Batch::single(100, context.now_ms()),
             sequence: 0,
@@ -190,11 +200,11 @@ impl Producer {
     fn request(&mut self) -> Vec<u8> {
         match self.step {
             Step::AddPartitions => {
-                transactions::add_partitions(&self.name, self.identity, TOPIC, &self.partitions)
+                transactions::add_partitions(&self.name, self.identity, &self.topic, &self.partitions)
             }
             Step::Produce => {
                 transactions::stamp(&mut self.batch, self.identity, self.sequence, self.committed);
-                transactions::produce(self.protocol, &self.name, TOPIC, &self.partitions, &self.batch)
+                transactions::produce(self.protocol, &self.name, &self.topic, &self.partitions, &self.batch)
             }
             Step::Commit => transactions::commit(self.protocol, &self.name, self.identity),
         }

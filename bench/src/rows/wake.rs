@@ -1,4 +1,4 @@
-//! Row h: sends one record while a consumer's fetch waits on another connection.
+//! The row `delivery`: sends one record while a consumer's fetch waits on another connection.
 
 use std::{
     io::{self, Read, Write},
@@ -22,34 +22,31 @@ use crate::{
 /// The time for the consumer's fetch to reach the broker before the record is sent.
 const SETTLE: Duration = Duration::from_millis(1);
 
-/// Row h.
+/// The row `delivery`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
-    let topic = Topic::new("wake", 1);
+    let topic = Topic::on(&broker, "wake", 1);
     create_topic(context, &mut broker, &topic)?;
     rounds(context, &broker, &topic, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
 fn rounds(context: &Context, broker: &Broker, topic: &Topic, figures: &mut Figures) -> Result<()> {
     let mut pair = Pair::connect(broker, topic, context.now_ms()).doing("connect")?;
-    for round in 1..=context.options.rounds {
+    for time in context.rounds(broker, false) {
         context.settle()?;
         let before = Reading::take(context, broker)?;
         let (mut acknowledged, mut delivered) = (latencies(), latencies());
         let started = Instant::now();
-        while started.elapsed() < context.round() {
+        while started.elapsed() < time {
             context.check_interrupted()?;
             let (to_ack, to_record) = pair.exchange()?;
             acknowledged.saturating_record(to_ack.as_nanos() as u64);
             delivered.saturating_record(to_record.as_nanos() as u64);
         }
         let used = Reading::take(context, broker)?.since(before);
-        if round < context.options.rounds {
-            continue;
-        }
         let records = delivered.len() as f64;
         for (prefix, histogram) in [("delivered_", &delivered), ("ack_", &acknowledged)] {
             for (name, quantile) in [("p50_ms", 0.5), ("p99_ms", 0.99), ("p999_ms", 0.999)] {
@@ -57,6 +54,7 @@ fn rounds(context: &Context, broker: &Broker, topic: &Topic, figures: &mut Figur
             }
         }
         figures.set("records", records);
+        figures.set_threads("", &used, time.as_secs_f64(), records, 0.0);
         figures.set("broker_cpu_us_per_request", used.broker_cpu.as_secs_f64() * 1e6 / records);
         figures.set("generator_cpu_us_per_request", used.own_cpu.as_secs_f64() * 1e6 / records);
     }

@@ -25,7 +25,8 @@ pub fn round(kind: Kind, log: &str, topic: &str) -> Option<Round> {
                 seconds: number_after(line, " ms=")? / 1e3,
             })
         }
-        Kind::Kafka => {
+        Kind::Running(_) => None,
+        Kind::Kafka | Kind::KafkaFlush => {
             // Kafka's "MB" are MiB. Its rate has more digits than its time.
             let (_, text) = log.split_once(&format!("cleaned log {topic}-0 "))?;
             let (mib, before) = (f64::from(1 << 20), number_after(text, "Start size: ")?);

@@ -1,9 +1,8 @@
-//! Rows v and w: the speed of compaction, and its effect on producers.
+//! The speed of compaction, and its effect on producers.
 //!
 //! Each round fills a new topic, and only then turns compaction on. So both brokers clean the same segments.
 
 mod logged;
-mod paced;
 
 use std::{
     fs,
@@ -22,8 +21,11 @@ use crate::{
         compaction::{self, Keyed},
         groups::expect_none,
     },
-    generator::{Until, Work, latencies},
-    rows::{Context, Figures, blame, load},
+    generator::{Until, Work},
+    rows::{
+        Context, Figures, Reading, blame, load,
+        paced::{self, Disturbance},
+    },
 };
 
 /// The length of the closed segments that a round cleans.
@@ -34,15 +36,17 @@ const VERSIONS: u64 = 4;
 const CASES: [(&str, usize); 2] = [("100b.", 100), ("1k.", 1 << 10)];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Row v.
+/// The row `compaction`.
 pub fn speed(context: &Context, kind: Kind) -> Result<Figures> {
     with_cleaner(context, kind, |broker, figures| {
         for number in 0..context.options.rounds {
             for (prefix, value_len) in CASES {
                 let topic = prepare(context, broker, number, value_len)?;
-                let cpu_before = broker.cpu()?;
+                let before = Reading::take(context, broker)?;
                 let round = clean_all(context, broker, &topic)?;
-                let (cpu, megabytes) = (broker.cpu()? - cpu_before, round.bytes_before / 1e6);
+                let used = Reading::take(context, broker)?.since(before);
+                let (cpu, megabytes) = (used.broker_cpu, round.bytes_before / 1e6);
+                figures.set_threads(prefix, &used, round.seconds, 0.0, round.bytes_before);
                 let mut set = |name: &str, value| figures.set(format!("{prefix}{name}"), value);
                 set(&format!("round_{number}.mb_per_s"), megabytes / round.seconds);
                 set("mb_per_s", megabytes / round.seconds);
@@ -54,59 +58,28 @@ pub fn speed(context: &Context, kind: Kind) -> Result<Figures> {
     })
 }
 
-/// Row w.
+/// The row `during-compaction`.
 pub fn disturbance(context: &Context, kind: Kind) -> Result<Figures> {
     with_cleaner(context, kind, |broker, figures| {
-        let paced = Topic::new("paced", 8);
+        let paced = Topic::new("paced", paced::PARTITIONS);
         create_topic(context, broker, &paced)?;
-        turn(context, broker, &paced, 0, CASES[0].1)?;
+        let mut turn = |disturbance: &mut Disturbance, number, value_len| {
+            let topic = prepare(context, broker, number, value_len)?;
+            disturbance.turn(context, broker.addr(), &paced, Duration::from_secs(1), || {
+                Ok(Duration::from_secs_f64(clean_all(context, broker, &topic)?.seconds))
+            })
+        };
+        turn(&mut Disturbance::new(), 0, CASES[0].1)?;
         for (prefix, value_len) in CASES {
-            let mut totals = [latencies(), latencies()];
-            let end = Instant::now() + context.round();
+            let mut disturbance = Disturbance::new();
+            let end = Instant::now() + 2 * context.round();
             for number in (1..).take_while(|_| Instant::now() < end) {
-                for (total, times) in totals.iter_mut().zip(turn(context, broker, &paced, number, value_len)?)
-                {
-                    times.iter().for_each(|time| total.saturating_record(time.as_nanos() as u64));
-                }
+                turn(&mut disturbance, number, value_len)?;
             }
-            for (phase, total) in ["idle", "cleaning"].into_iter().zip(&totals) {
-                figures.set(format!("{prefix}{phase}.requests"), total.len() as f64);
-                for (name, quantile) in [("p50_ms", 0.5), ("p90_ms", 0.9), ("p99_ms", 0.99), ("max_ms", 1.0)]
-                {
-                    figures.set(
-                        format!("{prefix}{phase}.{name}"),
-                        total.value_at_quantile(quantile) as f64 / 1e6,
-                    );
-                }
-            }
-            let [idle, cleaning] = totals.map(|total| total.value_at_quantile(0.99) as f64);
-            figures.set(format!("{prefix}p99_ratio"), cleaning / idle);
+            disturbance.report(prefix, figures);
         }
         Ok(())
     })
-}
-
-/// The latencies of producers during a second without cleaning, and then during one round.
-fn turn(
-    context: &Context,
-    broker: &mut Broker,
-    paced: &Topic,
-    number: u32,
-    value_len: usize,
-) -> Result<[Vec<Duration>; 2]> {
-    let topic = prepare(context, broker, number, value_len)?;
-    let (phases, samples) = paced::during(context, broker.addr(), paced, || {
-        context.pause(Duration::from_millis(300))?;
-        let start = Instant::now();
-        context.pause(Duration::from_secs(1))?;
-        let idle = start..Instant::now();
-        let round = clean_all(context, broker, &topic)?;
-        let end = Instant::now();
-        // Requests that the end of the round has delayed must still be sent.
-        context.pause(Duration::from_millis(100))?;
-        Ok([idle, end - Duration::from_secs_f64(round.seconds)..end])
-    })?;
-    Ok(phases.map(|phase| samples.iter().filter(|it| phase.contains(&it.0)).map(|it| it.1).collect()))
 }
 
 /// Runs `work` with a new broker whose cleaner looks for work often.
@@ -115,12 +88,12 @@ fn with_cleaner(
     kind: Kind,
     work: impl FnOnce(&mut Broker, &mut Figures) -> Result<()>,
 ) -> Result<Figures> {
-    let option = if kind == Kind::Kafka { "--override" } else { "--set" };
+    let option = if kind.is_kafka() { "--override" } else { "--set" };
     let prepared = Prepared::new(&context.installed, kind, &context.options.dir)?;
     let mut broker = prepared.with_args(&[option, "log.cleaner.backoff.ms=100"]).start()?;
     let mut figures = Figures::default();
     work(&mut broker, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 

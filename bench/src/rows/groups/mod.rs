@@ -1,4 +1,4 @@
-//! Rows m and n: the cost of many small idle groups, and whether a restart loses any of them.
+//! The cost of many small idle groups, and whether a restart loses any of them.
 
 mod create;
 
@@ -35,16 +35,16 @@ const WINDOW: usize = 256;
 /// How long a broker may take to accept all members after a restart.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Row m.
+/// The row `idle-groups`.
 pub fn idle(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = start(context, kind)?;
     let mut figures = Figures::default();
     idle_in(context, &broker, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 
-/// Row n.
+/// The row `group-restart`.
 pub fn restart(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = start(context, kind)?;
     let mut figures = Figures::default();
@@ -62,7 +62,7 @@ pub fn restart(context: &Context, kind: Kind) -> Result<Figures> {
         figures.set(format!("{prefix}cpu_ms"), broker.cpu()?.as_secs_f64() * 1e3);
     }
     figures.set("groups", context.options.groups as f64);
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 

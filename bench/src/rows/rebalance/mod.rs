@@ -1,4 +1,4 @@
-//! Row l: how long a large group takes to settle, at first and after one more member has joined. Measured
+//! The row `rebalance`: how long a large group takes to settle, at first and after one more member has joined. Measured
 //! with both group protocols.
 //!
 //! Each member is a separate client with its own connection, and behaves like Java's consumer. It has one
@@ -66,28 +66,30 @@ enum Next {
     Wait,
 }
 
-/// Row l.
+/// The row `rebalance`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = context.start(kind)?;
     let mut figures = Figures::default();
-    let topic = Topic::new("shared", PARTITIONS);
+    let topic = Topic::on(&broker, "shared", PARTITIONS);
     create_topic(context, &mut broker, &topic)?;
     await_groups(context, &mut broker)?;
+    // A round waits 26 s for heartbeats, and Ottla has no code to warm up.
+    let rounds = if kind == Kind::Ottla { 1 } else { context.options.rounds };
     let mut both = || -> Result<()> {
-        for round in 1..=context.options.rounds {
-            let group = format!("classic-{round}");
+        for round in 1..=rounds {
+            let group = broker.scoped(&format!("classic-{round}"));
             let clients = classic::Members::new(group, &topic, MEMBERS + 1);
             one_round(context, &broker, clients, "classic.", &mut figures)?;
         }
-        for round in 1..=context.options.rounds {
-            let group = format!("consumer-{round}");
+        for round in 1..=rounds {
+            let group = broker.scoped(&format!("consumer-{round}"));
             let clients = consumer::Members::new(group, &topic, MEMBERS + 1);
             one_round(context, &broker, clients, "consumer.", &mut figures)?;
         }
         Ok(())
     };
     both().map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_memory(&broker)?;
+    figures.set_totals(&broker)?;
     Ok(figures)
 }
 

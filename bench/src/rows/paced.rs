@@ -7,19 +7,75 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hdrhistogram::Histogram;
 use ottla_bench_harness::failure::{Doing, Result};
 
 use crate::{
     client::{Client, Topic},
     frames::{self, Batch, Template, groups::expect_none},
-    rows::Context,
+    generator::latencies,
+    rows::{Context, Figures},
 };
 
+/// The number of partitions, and of producers.
+pub const PARTITIONS: i32 = 8;
 /// The time between two requests of a producer.
 const INTERVAL: Duration = Duration::from_millis(8);
 
 /// The start and the latency of each request.
 pub type Samples = Vec<(Instant, Duration)>;
+
+/// The latencies of the producers while the broker is quiet, and while it is busy with other work.
+pub struct Disturbance {
+    quiet: Histogram<u64>,
+    busy: Histogram<u64>,
+}
+
+impl Disturbance {
+    /// No latencies yet.
+    pub fn new() -> Disturbance {
+        Disturbance { quiet: latencies(), busy: latencies() }
+    }
+
+    /// Produces during a `quiet` time, and then during `work`. That returns for how long before its end the
+    /// broker was busy.
+    pub fn turn(
+        &mut self,
+        context: &Context,
+        addr: SocketAddr,
+        topic: &Topic,
+        quiet: Duration,
+        work: impl FnOnce() -> Result<Duration>,
+    ) -> Result<()> {
+        let (phases, samples) = during(context, addr, topic, || {
+            context.pause(Duration::from_millis(300))?;
+            let start = Instant::now();
+            context.pause(quiet)?;
+            let quiet = start..Instant::now();
+            let busy = work()?;
+            let end = Instant::now();
+            // Requests that the end of the work has delayed must still be sent.
+            context.pause(Duration::from_millis(100))?;
+            Ok([quiet, end - busy..end])
+        })?;
+        for (phase, total) in phases.iter().zip([&mut self.quiet, &mut self.busy]) {
+            for (_, time) in samples.iter().filter(|(start, _)| phase.contains(start)) {
+                total.saturating_record(time.as_nanos() as u64);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the figures of all turns. `prefix` comes before each name.
+    pub fn report(&self, prefix: &str, figures: &mut Figures) {
+        for (phase, total) in [("quiet", &self.quiet), ("busy", &self.busy)] {
+            figures.set(format!("{prefix}{phase}.requests"), total.len() as f64);
+            figures.set_latencies(&format!("{prefix}{phase}."), total);
+        }
+        let [quiet, busy] = [&self.quiet, &self.busy].map(|total| total.value_at_quantile(0.99) as f64);
+        figures.set(format!("{prefix}p99_ratio"), busy / quiet);
+    }
+}
 
 /// Produces to each partition of the topic while `work` runs.
 pub fn during<T>(

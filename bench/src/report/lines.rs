@@ -1,0 +1,372 @@
+//! The lines of each row's table, with their requirements and aims. The raw figures have more.
+
+use super::{
+    Results,
+    numbers::digits,
+    verdict::Required::{
+        self, AtLeast, AtMost, BelowP50, Budget, Durable, Floor, Limit, OfSteadyRate, OrDurable,
+    },
+};
+use crate::rows::latency;
+
+/// From this rate of appending, in MB/s, bursts are compared with Kafka's. A slower disk limits a durable broker.
+const FAST_DISK: f64 = 500.0;
+
+/// What a line shows, the name of its figure, and its unit.
+type Shown = (&'static str, &'static str, &'static str);
+
+const THROUGHPUT: Shown = ("throughput", "mb_per_s", "MB/s");
+const REQUESTS: Shown = ("requests", "requests_per_s", "/s");
+const P50: Shown = ("p50", "p50_ms", "ms");
+const P99: Shown = ("p99", "p99_ms", "ms");
+const P999: Shown = ("p99.9", "p999_ms", "ms");
+const CPU_PER_GB: Shown = ("broker CPU per GB", "broker_cpu_ms_per_gb", "ms");
+const CPU_PER_REQUEST: Shown = ("broker CPU per request", "broker_cpu_us_per_request", "us");
+const GENERATOR: Shown = ("generator cores", "generator_cores", "");
+const PER_FLUSH: Shown = ("acknowledgements per device flush", "acks_per_flush", "");
+const DURABLE_WRITE: Shown = ("durable 4 KiB write by itself, p50", "durable_4k_p50_ms", "ms");
+const SHARE_OF_DISK: Shown = ("share of the disk", "share_of_disk", "");
+
+/// A line of a table.
+pub struct Line {
+    /// The text of its first column.
+    pub what: String,
+    /// The name of the figure.
+    pub figure: String,
+    /// The unit.
+    pub unit: &'static str,
+    /// What Ottla must reach.
+    pub required: Option<Required>,
+    /// What Ottla should reach.
+    pub aim: Option<Required>,
+}
+
+/// The lines of a row.
+pub fn lines(results: &Results, row: &str) -> Vec<Line> {
+    let mut t = Lines::default();
+    let is_fast = results.append_rate().is_some_and(|rate| rate.median >= FAST_DISK);
+    match row {
+        "sustained" | "sustained-wide" | "sustained-large" | "burst" | "burst-large" => {
+            bulk(&mut t, row, is_fast)
+        }
+        "small-batches" => {
+            small(&mut t);
+            t.require(REQUESTS, AtLeast(2.0)).aim = Some(AtLeast(3.0));
+            t.require(CPU_PER_REQUEST, AtMost(0.6));
+        }
+        "one-in-flight" => {
+            t.show(&[DURABLE_WRITE]);
+            t.case("16 KiB", "16k.").show(&[THROUGHPUT, P50, P99, P999, CPU_PER_REQUEST]);
+            t.require(P50, Durable(0.08)).aim = Some(AtMost(1.0));
+            t.case("100 B", "100b.").show(&[REQUESTS, P50, P99, P999, CPU_PER_REQUEST]);
+            t.require(P50, Durable(0.12));
+        }
+        "not-durable" => {
+            small(&mut t);
+            t.require(P50, AtMost(1.0));
+        }
+        "many-partitions" => {
+            small(&mut t);
+            t.require(REQUESTS, AtLeast(1.5));
+            t.require(("rate in the first second", "first_second_requests_per_s", "/s"), OfSteadyRate(1.5));
+        }
+        "latency" => {
+            t.show(&[("highest rate that was kept up", "highest_rate_per_s", "/s")]);
+            for rate in latency::RATES {
+                t.case(&format!("{} /s", digits(rate.into())), &format!("{rate}.")).show(&[P50, P99]);
+            }
+        }
+        "delivery" => {
+            t.show(&[DURABLE_WRITE, CPU_PER_REQUEST]);
+            t.case("to the consumer", "delivered_").show(&[P50, P99]).require(P50, OrDurable(1.3, 0.15));
+            t.case("acknowledgement", "ack_").show(&[P50, P99]);
+        }
+        "java-producer" | "java-consumer" => {
+            t.show(&[
+                ("records", "records_per_s", "/s"),
+                THROUGHPUT,
+                CPU_PER_GB,
+                ("client cores", "client_cores", ""),
+            ]);
+        }
+        "hot-fetch" => {
+            t.case("1 connection", "1.").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
+            t.case("4 connections", "4.").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
+            t.require(THROUGHPUT, AtLeast(1.2));
+            t.require(CPU_PER_GB, AtMost(0.55)).aim = Some(AtMost(0.4));
+        }
+        "cold-fetch" => {
+            t.show(&[THROUGHPUT, ("O_DIRECT reads of the same files", "direct_mb_per_s", "MB/s")]);
+            t.require(("share of that rate", "share_of_direct", ""), Floor(0.8)).aim = Some(Floor(0.95));
+            t.show(&[("read from the device meanwhile", "disk_read_mb", "MB"), CPU_PER_GB]);
+        }
+        "catch-up" => {
+            disturbance(&mut t);
+            t.case("consumer", "consumer.").show(&[THROUGHPUT]);
+        }
+        "tls" => encrypted(&mut t),
+        "commits" => commits(&mut t),
+        "transactions" | "old-transactions" => {
+            t.require(("transactions", "requests_per_s", "/s"), AtLeast(2.0));
+            t.show(&[
+                P50,
+                P99,
+                ("retries per transaction", "retries_per_transaction", ""),
+                ("broker CPU per transaction", "broker_cpu_us_per_request", "us"),
+                ("transactions per device flush", "acks_per_flush", ""),
+            ]);
+        }
+        "compaction" | "during-compaction" => compaction(&mut t, row),
+        "start" => start(&mut t),
+        "idle" => {
+            t.require(("resident memory", "idle_resident_mib", "MiB"), Limit(16.0));
+            t.show(&[("anonymous memory", "idle_anonymous_mib", "MiB"), ("cores", "idle_cores", "")]);
+            return t.all;
+        }
+        "rebalance" => rebalance(&mut t),
+        "idle-groups" => idle_groups(&mut t),
+        "group-restart" => group_restart(&mut t),
+        "old-clients" => old_clients(&mut t),
+        "ordered-costs" => ordered_costs(&mut t),
+        "ordered-group" => {
+            t.require(("records processed by the group", "records_per_s", "/s"), AtLeast(10.0));
+            t.show(&[
+                ("members with a partition", "busy_members", ""),
+                ("records read back from the view", "view_records", ""),
+            ]);
+        }
+        "scale" => scale(&mut t),
+        "growth" => growth(&mut t),
+        _ => return Vec::new(),
+    }
+    t.case("", "").require(("peak resident memory", "resident_peak_mib", "MiB"), Budget(64.0));
+    t.show(&[("peak anonymous memory", "anonymous_peak_mib", "MiB")]);
+    t.all
+}
+
+/// The lines so far, and the case to which further ones belong.
+#[derive(Default)]
+struct Lines {
+    all: Vec<Line>,
+    case: String,
+    prefix: String,
+}
+
+impl Lines {
+    /// Begins a case. `prefix` comes before the names of its figures.
+    fn case(&mut self, what: &str, prefix: &str) -> &mut Lines {
+        self.case = if what.is_empty() { String::new() } else { format!("{what}: ") };
+        self.prefix = prefix.to_owned();
+        self
+    }
+
+    fn show(&mut self, shown: &[Shown]) -> &mut Lines {
+        for &one in shown {
+            self.line(one);
+        }
+        self
+    }
+
+    fn require(&mut self, shown: Shown, required: Required) -> &mut Line {
+        let line = self.line(shown);
+        line.required = Some(required);
+        line
+    }
+
+    /// The line of a figure of the current case. It is added if it is new.
+    fn line(&mut self, (what, figure, unit): Shown) -> &mut Line {
+        let (what, figure) = (format!("{}{what}", self.case), format!("{}{figure}", self.prefix));
+        let index = self.all.iter().position(|line| line.figure == figure).unwrap_or_else(|| {
+            self.all.push(Line { what, figure, unit, required: None, aim: None });
+            self.all.len() - 1
+        });
+        &mut self.all[index]
+    }
+}
+
+fn bulk(t: &mut Lines, row: &str, is_fast: bool) {
+    t.show(&[
+        THROUGHPUT,
+        ("the disk: durable appends by themselves", "append_mb_per_s", "MB/s"),
+        SHARE_OF_DISK,
+        ("final sync", "final_sync_s", "s"),
+        P50,
+        P99,
+        P999,
+        CPU_PER_GB,
+        ("CPU per GB with the kernel's threads", "machine_cpu_ms_per_gb", "ms"),
+        ("bytes written to the device per byte produced", "disk_bytes_per_byte", ""),
+    ]);
+    match row {
+        "sustained" => {
+            t.require(SHARE_OF_DISK, Floor(0.75)).aim = Some(Floor(0.95));
+            t.require(CPU_PER_GB, Limit(2500.0)).aim = Some(Limit(1200.0));
+        }
+        "sustained-wide" => t.require(SHARE_OF_DISK, Floor(0.55)).aim = Some(Floor(0.9)),
+        "sustained-large" => {
+            t.require(SHARE_OF_DISK, Floor(0.85));
+        }
+        "burst" if is_fast => {
+            t.require(THROUGHPUT, AtLeast(3.0));
+            t.require(P99, BelowP50);
+        }
+        "burst-large" if is_fast => {
+            t.require(THROUGHPUT, AtLeast(1.0));
+            t.require(CPU_PER_GB, AtMost(0.5));
+        }
+        _ => {}
+    }
+}
+
+fn small(t: &mut Lines) {
+    t.show(&[REQUESTS, P50, P99, P999, CPU_PER_REQUEST, GENERATOR, PER_FLUSH]);
+}
+
+fn disturbance(t: &mut Lines) {
+    t.show(&[("producers' p99, quiet", "quiet.p99_ms", "ms"), ("producers' p99, busy", "busy.p99_ms", "ms")]);
+    t.require(("p99 busy / quiet", "p99_ratio", ""), Limit(1.3)).aim = Some(Limit(1.1));
+    t.show(&[("requests while busy", "busy.requests", "")]);
+}
+
+fn encrypted(t: &mut Lines) {
+    t.case("produce without TLS", "plain.").show(&[THROUGHPUT]);
+    t.case("produce", "produce.").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
+    t.require(CPU_PER_GB, AtMost(0.5));
+    t.case("produce", "").require(("share of the rate without TLS", "share_of_plain", ""), Floor(0.9));
+    t.case("fetch", "fetch.").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
+    t.require(THROUGHPUT, AtLeast(1.5));
+    t.require(CPU_PER_GB, AtMost(0.5));
+}
+
+fn commits(t: &mut Lines) {
+    t.show(&[DURABLE_WRITE]);
+    for (what, prefix, shown, required) in [
+        ("no members, 64 connections", "simple.", REQUESTS, AtLeast(1.2)),
+        ("members, 64 connections", "member.", REQUESTS, AtLeast(1.2)),
+        ("no member, 1 connection", "one.", P50, AtMost(1.5)),
+    ] {
+        t.case(what, prefix).show(&[REQUESTS, P50, P99, CPU_PER_REQUEST, PER_FLUSH]).require(shown, required);
+    }
+}
+
+fn compaction(t: &mut Lines, row: &str) {
+    for (what, prefix) in [("values of 100 B", "100b."), ("values of 1 KiB", "1k.")] {
+        t.case(what, prefix);
+        if row == "compaction" {
+            t.require(("cleaning", "mb_per_s", "MB/s"), AtLeast(2.0));
+            t.show(&[("share that stays", "surviving_share", ""), CPU_PER_GB]);
+        } else {
+            disturbance(t);
+        }
+    }
+}
+
+fn start(t: &mut Lines) {
+    let first = ("first acknowledgement", "first_ack_ms", "ms");
+    t.case("empty", "empty.").show(&[first, ("CPU", "cpu_ms", "ms")]).require(first, AtMost(0.033));
+    t.case("after SIGKILL, evicted, 1,000 partitions", "killed.").require(first, AtMost(0.1));
+    t.case("after SIGKILL", "killed.");
+    t.show(&[("until all partitions answer", "all_partitions_ms", "ms"), ("data", "data_gb", "GB")]);
+}
+
+fn rebalance(t: &mut Lines) {
+    let classic: &[Shown] = &[("of that, after the last JoinGroup was sent", "join_rest_ms", "ms")];
+    let consumer: &[Shown] = &[
+        ("of that, until the one has its first answer", "join_answer_ms", "ms"),
+        ("of that, after its last heartbeat was due", "join_rest_ms", "ms"),
+    ];
+    for (what, prefix, parts) in [("classic", "classic.", classic), ("KIP-848", "consumer.", consumer)] {
+        t.case(what, prefix).show(&[
+            ("500 join, until settled", "first_ms", "ms"),
+            ("500 join, until settled: broker CPU", "first_cpu_ms", "ms"),
+            ("broker CPU of 500 that idle", "steady_cpu_percent", "% of a core"),
+        ]);
+        t.require(("one more joins, until settled", "join_ms", "ms"), AtMost(1.0));
+        t.show(parts).show(&[("one more joins, until settled: broker CPU", "join_cpu_ms", "ms")]);
+    }
+}
+
+fn idle_groups(t: &mut Lines) {
+    t.show(&[("groups", "groups", ""), ("groups created", "groups_per_s", "/s")]);
+    t.require(("broker CPU without heartbeats", "silent_cpu_percent", "% of a core"), Limit(10.0));
+    t.require(("broker CPU with heartbeats", "heartbeat_cpu_percent", "% of a core"), Limit(10.0));
+    t.show(&[
+        ("heartbeats", "heartbeats_per_s", "/s"),
+        ("broker CPU per heartbeat", "heartbeat_cpu_us", "us"),
+        ("heartbeat, p50", "heartbeat_p50_ms", "ms"),
+        ("heartbeat, p99", "heartbeat_p99_ms", "ms"),
+    ]);
+    t.require(("resident memory per group", "resident_kib_per_group", "KiB"), Limit(8.0));
+    t.show(&[("anonymous memory per group", "anonymous_kib_per_group", "KiB")]);
+}
+
+fn group_restart(t: &mut Lines) {
+    t.show(&[("groups", "groups", "")]);
+    for (what, prefix) in [("start after SIGTERM", "term."), ("start after SIGKILL", "kill.")] {
+        t.case(what, prefix).require(("first heartbeat accepted", "first_heartbeat_ms", "ms"), Limit(1000.0));
+        t.show(&[
+            ("every member's heartbeat accepted", "all_heartbeats_ms", "ms"),
+            ("broker CPU until then", "cpu_ms", "ms"),
+        ]);
+    }
+}
+
+fn old_clients(t: &mut Lines) {
+    for (what, prefix) in [
+        ("produce messages", "produce.plain."),
+        ("produce messages in gzip", "produce.gzip."),
+        ("fetch messages", "fetch.plain."),
+        ("fetch messages in gzip", "fetch.gzip."),
+        ("fetch record batches as messages", "fetch.batches."),
+    ] {
+        t.case(what, prefix).show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
+    }
+}
+
+fn ordered_costs(t: &mut Lines) {
+    for (what, figure, unit, required) in [
+        ("100 B, 1 x 1, p50", "one.p50_ms", "ms", Some(Limit(1.1))),
+        ("100 B, 64 x 1, requests", "100b.requests_per_s", "/s", Some(Floor(0.7))),
+        ("16 KiB, 16 x 5, throughput", "16k.mb_per_s", "MB/s", None),
+        ("16 KiB, bytes written to the device per byte produced", "16k.disk_bytes_per_byte", "", None),
+        ("16 KiB, bytes in segments per byte produced", "stored_per_byte", "", None),
+    ] {
+        t.case(what, "plain.").line(("without a view", figure, unit));
+        t.case(what, "view.").line(("with a view", figure, unit));
+        t.case(what, "ratio.").line(("with / without", figure, "")).required = required;
+    }
+}
+
+fn scale(t: &mut Lines) {
+    for (what, prefix) in [("10,000 partitions", "10k."), ("100,000 partitions", "100k.")] {
+        t.case(what, prefix).require(("creation", "create_s", "s"), Limit(10.0));
+        t.require(("idle memory per partition", "resident_kib_per_partition", "KiB"), Limit(2.0));
+        t.show(&[("restart", "restart_s", "s")]);
+    }
+    t.case("1 KiB over 1,000 partitions", "1k.").show(&[REQUESTS, P99]);
+    t.case("1 KiB over 10,000 partitions", "10k.").show(&[REQUESTS, P99]);
+    t.case("1 KiB", "")
+        .require(("rate over 10,000 divided by rate over 1,000", "rate_10k_to_1k", ""), Floor(0.8));
+    for (what, prefix) in [("one busy partition", "busy."), ("9,999 slow partitions beside it", "slow.")] {
+        t.case(what, prefix).show(&[THROUGHPUT, P99]).require(("maximum", "max_ms", "ms"), Limit(1000.0));
+    }
+}
+
+fn growth(t: &mut Lines) {
+    let (thousands, hundreds, megabytes) = (["1,000", "10,000"], ["500", "5,000"], ["1 MB", "10 MB"]);
+    for (what, [usual, tenfold], figure, unit) in [
+        ("create topics", thousands, "topics.time_ms", "ms"),
+        ("delete topics", thousands, "topics.delete_ms", "ms"),
+        ("memory of topics", thousands, "topics.memory_mib", "MiB"),
+        ("create groups", thousands, "groups.time_ms", "ms"),
+        ("memory of groups", thousands, "groups.memory_mib", "MiB"),
+        ("open connections", hundreds, "connections.time_ms", "ms"),
+        ("memory of connections", hundreds, "connections.memory_mib", "MiB"),
+        ("time per record", megabytes, "record.time_ms", "ms"),
+        ("peak memory for records", megabytes, "record.memory_mib", "MiB"),
+    ] {
+        t.case(what, "usual.").line((usual, figure, unit));
+        t.case(what, "tenfold.").line((tenfold, figure, unit));
+        t.case(what, "growth.").require(("growth", figure, "times"), Limit(10.0));
+    }
+}

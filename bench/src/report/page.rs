@@ -1,0 +1,113 @@
+//! Writes RESULTS.md and its plots.
+
+use std::{fs, path::Path};
+
+use ottla_bench_harness::{
+    failure::{Doing, Result},
+    machine::Machine,
+};
+
+use super::{
+    Results, plots, summary,
+    table::{markdown, tables},
+    threads,
+};
+use crate::{
+    options::{Options, STARTED},
+    rows::{self, Row, Trait},
+    runner,
+};
+
+/// Replaces the page and the plots in the output directory.
+pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Result<()> {
+    let dir = &options.output;
+    fs::create_dir_all(dir.join("plots")).doing(format_args!("create {}/plots", dir.display()))?;
+    let overview = image(dir, "summary", "Ottla against Kafka in the main rows", plots::summary(results))?;
+    let throughput = image(dir, "throughput", "Throughput of producing", plots::throughput(results))?;
+    let latency = image(dir, "latency", "Latency at a fixed load", plots::latency(results))?;
+    let all = Vec::from_iter(&rows::ALL);
+    let mut text = format!(
+        "# Results\n\n\
+         `ottla-bench --write-results` wrote this page from one binary. [README.md](README.md) describes the rows and the method.\n\
+         [ANALYSIS.md](ANALYSIS.md) explains the figures that miss their requirements.\n\n\
+         {missing}\
+         ## Summary\n\n\
+         Ottla acknowledges a record when it is on the disk. Apache Kafka with its defaults does so earlier. *Kafka with flush* has\n\
+         `log.flush.interval.messages=1`, and is as durable as Ottla. The table has the main rows, and every other row in whose main\n\
+         figure Ottla loses.\n\n\
+         {overview}{summary}\n\
+         ## Setup\n\n{setup}\n\
+         ## Requirements\n\n{verdicts}\n\
+         ## Ceilings\n\n\
+         A serial thread is the only one of its name, so more cores do not help it. Its ceiling is the rate at which it would fill a\n\
+         core of this machine's speed. The lowest ceiling of a load limits that load, however many cores and disks there are. A thread\n\
+         that handles requests in groups gets cheaper per request as the load grows, so its ceiling is a cautious estimate. Bold\n\
+         ceilings are below 5 GB/s or two million a second. Numbered threads and short-lived helpers are left out.\n\
+         [The overview](../docs/internals/overview.md) says what each thread does.\n\n\
+         {ceilings}\n\
+         ## Rows\n\n\
+         *C x F* means C connections with F requests in flight on each. A requirement such as ≥ 2x refers to Kafka with its defaults.\n\n\
+         {throughput}{latency}{tables}",
+        missing = missing(results, &all, options.passes),
+        summary = summary::table(results),
+        setup = setup(results, machine, options),
+        verdicts = summary::verdicts(results),
+        ceilings = threads::ceilings(results),
+        tables = tables(results, &all, false),
+    );
+    if results.any_failed() {
+        let failures = results.failures().replace(&*options.dir.to_string_lossy(), "DIR");
+        text += &format!("## Failures\n\n```\n{}\n```\n", failures.trim_end());
+    }
+    let path = dir.join("RESULTS.md");
+    fs::write(&path, text.trim_end().to_owned() + "\n").doing(format_args!("write {}", path.display()))?;
+    eprintln!("wrote {}", path.display());
+    Ok(())
+}
+
+/// Writes a plot, and returns its paragraph. Without a plot, it removes that of an earlier page.
+fn image(dir: &Path, name: &str, description: &str, svg: Option<String>) -> Result<String> {
+    let path = dir.join(format!("plots/{name}.svg"));
+    let Some(svg) = svg else {
+        let _ = fs::remove_file(path);
+        return Ok(String::new());
+    };
+    fs::write(&path, svg).doing(format_args!("write {}", path.display()))?;
+    Ok(format!("![{description}](plots/{name}.svg)\n\n"))
+}
+
+/// A paragraph that names the rows which lack a run, if there are any.
+fn missing(results: &Results, all: &[&'static Row], passes: u32) -> String {
+    let lacks_run = |row: &Row| {
+        runner::plan(all, &STARTED, passes).iter().any(|it| it.row.name == row.name && !results.has(it))
+    };
+    let names = names(lacks_run);
+    if names.is_empty() {
+        names
+    } else {
+        format!("**This page is incomplete.** These rows lack runs: {names}.\n\n")
+    }
+}
+
+fn setup(results: &Results, machine: &Machine, options: &Options) -> String {
+    let mut lines =
+        Vec::from_iter(machine.lines.iter().map(|(what, value)| vec![(*what).to_owned(), value.clone()]));
+    lines.extend(
+        results
+            .append_rate()
+            .map(|rate| vec!["*the disk*: durable appends of 1 MiB".to_owned(), rate.text("MB/s")]),
+    );
+    let passes = match options.passes {
+        1 => "There was one pass.".to_owned(),
+        passes => format!(
+            "Each figure is the median of {passes} passes, with the lowest and the highest in parentheses. Apache Kafka ran once in\n\
+             these rows: {}.",
+            names(|row| row.has(Trait::KafkaOnce))
+        ),
+    };
+    format!("{}\n{}\n\n{passes}\n", markdown(&["", ""], &lines), options.summary())
+}
+
+fn names(filter: impl Fn(&Row) -> bool) -> String {
+    Vec::from_iter(rows::ALL.iter().filter(|row| filter(row)).map(|row| row.name)).join(", ")
+}

@@ -1,0 +1,162 @@
+//! The main figures for the project's README, and the list of missed requirements.
+
+use ottla_bench_harness::broker::Kind;
+
+use super::{
+    Results, label,
+    lines::lines,
+    numbers::{digits, with_unit},
+    table::{cell, markdown},
+};
+use crate::{options::STARTED, rows};
+
+/// The row, the figure and the description of the figures that the summary always has.
+const ALWAYS: [(&str, &str, &str); 11] = [
+    ("sustained", "mb_per_s", "batches of 16 KiB, sustained"),
+    ("sustained-wide", "mb_per_s", "the same to 256 partitions"),
+    ("sustained-large", "mb_per_s", "batches of 1 MB, sustained"),
+    ("small-batches", "requests_per_s", "requests of 100 B"),
+    ("one-in-flight", "16k.p50_ms", "one request of 16 KiB at a time, p50"),
+    ("java-producer", "mb_per_s", "Java's producer"),
+    ("java-consumer", "mb_per_s", "Java's consumer"),
+    ("hot-fetch", "4.mb_per_s", "fetches from memory"),
+    ("transactions", "requests_per_s", "transactions"),
+    ("start", "empty.first_ack_ms", "start, until the first record"),
+    ("idle", "idle_resident_mib", "memory when idle"),
+];
+/// The main figures of the other rows that measure Kafka. The summary has those in which Ottla loses.
+const IF_LOST: [(&str, &str, &str); 25] = [
+    ("burst", "mb_per_s", "batches of 16 KiB, in a burst"),
+    ("burst-large", "mb_per_s", "batches of 1 MB, in a burst"),
+    ("one-in-flight", "100b.p50_ms", "one request of 100 B at a time, p50"),
+    ("not-durable", "p50_ms", "one request without durability, p50"),
+    ("latency", "10000.p99_ms", "p99 at 10,000 requests a second"),
+    ("delivery", "delivered_p50_ms", "from producer to consumer, p50"),
+    ("cold-fetch", "mb_per_s", "fetches from the disk"),
+    ("catch-up", "busy.p99_ms", "p99 while a consumer catches up"),
+    ("tls", "produce.mb_per_s", "producing over TLS"),
+    ("tls", "fetch.mb_per_s", "fetching over TLS"),
+    ("commits", "member.requests_per_s", "commits of offsets"),
+    ("commits", "one.p50_ms", "one commit at a time, p50"),
+    ("old-transactions", "requests_per_s", "transactions, older protocol"),
+    ("many-partitions", "requests_per_s", "requests to 1,000 partitions"),
+    ("compaction", "100b.mb_per_s", "compaction, values of 100 B"),
+    ("compaction", "1k.mb_per_s", "compaction, values of 1 KiB"),
+    ("during-compaction", "100b.busy.p99_ms", "p99 during compaction"),
+    ("start", "killed.first_ack_ms", "start after SIGKILL"),
+    ("rebalance", "classic.first_ms", "500 members join a group"),
+    ("idle-groups", "heartbeat_cpu_us", "CPU time per heartbeat"),
+    ("group-restart", "kill.all_heartbeats_ms", "restart with many groups"),
+    ("old-clients", "produce.plain.mb_per_s", "old producers"),
+    ("old-clients", "produce.gzip.mb_per_s", "old producers with gzip"),
+    ("old-clients", "fetch.plain.mb_per_s", "old consumers"),
+    ("ordered-group", "records_per_s", "a group on a topic with one order"),
+];
+
+/// A figure of the summary.
+pub struct Headline {
+    row: &'static str,
+    figure: &'static str,
+    /// The description.
+    pub what: &'static str,
+}
+
+impl Headline {
+    /// How many times better Ottla is than another broker. Below 1, Ottla loses.
+    pub fn advantage(&self, results: &Results, over: Kind) -> Option<f64> {
+        let median = |kind| results.median(self.row, kind, self.figure);
+        let ratio = median(Kind::Ottla)? / median(over)?;
+        Some(if self.figure.ends_with("_per_s") { ratio } else { 1.0 / ratio }).filter(|it| it.is_normal())
+    }
+}
+
+/// The figures of the summary that were measured.
+pub fn headlines(results: &Results) -> Vec<Headline> {
+    let headline = |(row, figure, what)| Headline { row, figure, what };
+    let is_lost = |headline: &Headline| {
+        // An overloaded broker has no figure.
+        let has = |kind| results.median(headline.row, kind, headline.figure).is_some();
+        let overloaded = results.kinds(headline.row).contains(&Kind::Ottla) && !has(Kind::Ottla);
+        let loses_to =
+            |kind| headline.advantage(results, kind).map_or(overloaded && has(kind), |it| it < 1.0);
+        loses_to(Kind::Kafka) || loses_to(Kind::KafkaFlush)
+    };
+    let always = ALWAYS.map(headline).into_iter().filter(|it| !results.kinds(it.row).is_empty());
+    always.chain(IF_LOST.map(headline).into_iter().filter(is_lost)).collect()
+}
+
+/// The short table. It has no links, so that it can be copied.
+pub fn table(results: &Results) -> String {
+    let mut body = Vec::new();
+    for headline in headlines(results) {
+        let line = lines(results, headline.row).into_iter().find(|line| line.figure == headline.figure);
+        let unit = line.expect("a headline has a line").unit;
+        let median = |kind| results.median(headline.row, kind, headline.figure);
+        let mut cells = vec![headline.what.to_owned()];
+        cells.extend(STARTED.map(|kind| median(kind).map_or("–".to_owned(), |value| with_unit(value, unit))));
+        cells.push(match headline.advantage(results, Kind::Kafka) {
+            Some(times) if times < 1.0 => format!("**{}x worse**", digits(1.0 / times)),
+            Some(times) => format!("{}x better", digits(times)),
+            None => "–".to_owned(),
+        });
+        body.push(cells);
+    }
+    markdown(&[&[""][..], &STARTED.map(label), &["Ottla against Kafka"]].concat(), &body)
+}
+
+/// How many requirements are met, and a table of the others.
+pub fn verdicts(results: &Results) -> String {
+    let (mut met, mut missed) = (0, Vec::new());
+    for row in rows::ALL.iter().map(|row| row.name) {
+        for line in lines(results, row) {
+            let Some(verdict) = line.required.map(|required| required.judge(results, row, &line)) else {
+                continue;
+            };
+            match verdict.met {
+                Some(true) => met += 1,
+                Some(false) => {
+                    let [kafka, ottla] =
+                        [Kind::Kafka, Kind::Ottla].map(|kind| cell(results, row, kind, &line));
+                    missed.push(vec![format!("[{row}](#{row})"), line.what, kafka, ottla, verdict.words]);
+                }
+                None => {}
+            }
+        }
+    }
+    let count = format!("Ottla meets {met} of {} requirements.", met + missed.len());
+    if missed.is_empty() {
+        return count + "\n";
+    }
+    format!("{count} It misses these:\n\n{}", markdown(&["row", "", "Kafka", "Ottla", "required"], &missed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_row_with_kafka_has_a_headline_and_every_headline_a_line() {
+        let all = [&ALWAYS[..], &IF_LOST].concat();
+        for row in rows::ALL.iter().filter(|row| row.measures(Kind::Kafka)) {
+            assert!(all.iter().any(|(name, ..)| *name == row.name), "{}", row.name);
+        }
+        for (row, figure, _) in all {
+            assert!(
+                lines(&Results::new(256.0), row).iter().any(|line| line.figure == figure),
+                "{row} {figure}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_minor_row_is_in_the_summary_if_ottla_loses() {
+        let summary = |row, figure, ottla| {
+            let results = Results::new(256.0).with(row, Kind::Kafka, &[(figure, 2.0)]);
+            table(&results.with(row, Kind::Ottla, &[(figure, ottla)])).lines().nth(2).map(str::to_owned)
+        };
+        assert!(summary("burst", "mb_per_s", 1.0).unwrap().contains("2.00x worse"));
+        assert_eq!(summary("burst", "mb_per_s", 4.0), None);
+        assert!(summary("not-durable", "p50_ms", 4.0).unwrap().contains("2.00x worse"));
+        assert_eq!(summary("not-durable", "p50_ms", 1.0), None);
+    }
+}

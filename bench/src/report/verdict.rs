@@ -1,0 +1,85 @@
+//! Requirements, and whether Ottla's medians meet them.
+
+use ottla_bench_harness::broker::Kind;
+
+use super::{
+    Results,
+    lines::Line,
+    numbers::{digits, with_unit},
+};
+
+/// A requirement or an aim for Ottla's figure.
+#[derive(Debug, Clone, Copy)]
+pub enum Required {
+    /// At least Kafka's figure multiplied by this factor.
+    AtLeast(f64),
+    /// At most Kafka's figure multiplied by this factor.
+    AtMost(f64),
+    /// At least Kafka's steady rate of requests multiplied by this factor.
+    OfSteadyRate(f64),
+    /// Less than Kafka's p50.
+    BelowP50,
+    /// At most the larger of two values: Kafka's figure multiplied by the first number, or the duration of a
+    /// durable 4 KiB write plus the second number in milliseconds.
+    OrDurable(f64, f64),
+    /// At most the duration of a durable 4 KiB write plus this many milliseconds.
+    Durable(f64),
+    /// At least this value.
+    Floor(f64),
+    /// At most this value, in the unit of the line.
+    Limit(f64),
+    /// At most the memory budget plus this many MiB.
+    Budget(f64),
+}
+
+/// The result of a comparison with a requirement.
+pub struct Verdict {
+    /// The requirement in words.
+    pub words: String,
+    /// `None` if a figure is missing.
+    pub met: Option<bool>,
+}
+
+impl Verdict {
+    /// The words, and whether they are met.
+    pub fn text(&self) -> String {
+        match self.met {
+            Some(true) => format!("{}: yes", self.words),
+            Some(false) => format!("{}: **no**", self.words),
+            None => self.words.clone(),
+        }
+    }
+}
+
+impl Required {
+    /// Judges a line of a row. A failed run meets no requirement.
+    pub fn judge(self, results: &Results, row: &str, line: &Line) -> Verdict {
+        let kafka = |times: f64, figure| results.median(row, Kind::Kafka, figure).map(|kafka| times * kafka);
+        let durable = |plus| results.median(row, Kind::Ottla, "durable_4k_p50_ms").map(|write| write + plus);
+        let in_ms = |limit: Option<f64>| limit.map(|ms| format!(" = {} ms", digits(ms))).unwrap_or_default();
+        let (words, at_least, limit) = match self {
+            Required::AtLeast(times) => (format!("≥ {times}x"), true, kafka(times, &line.figure)),
+            Required::AtMost(times) => (format!("≤ {times}x"), false, kafka(times, &line.figure)),
+            Required::OfSteadyRate(times) => {
+                (format!("≥ {times}x Kafka's steady rate"), true, kafka(times, "requests_per_s"))
+            }
+            Required::BelowP50 => ("< Kafka's p50".to_owned(), false, kafka(1.0, "p50_ms")),
+            Required::OrDurable(times, plus) => {
+                let limit = kafka(times, &line.figure).zip(durable(plus)).map(|(a, b)| a.max(b));
+                (format!("≤ max({times}x, durable write + {plus} ms){}", in_ms(limit)), false, limit)
+            }
+            Required::Durable(plus) => {
+                (format!("≤ durable write + {plus} ms{}", in_ms(durable(plus))), false, durable(plus))
+            }
+            Required::Floor(floor) => (format!("≥ {floor}"), true, Some(floor)),
+            Required::Limit(limit) => (format!("≤ {}", with_unit(limit, line.unit)), false, Some(limit)),
+            Required::Budget(plus) => {
+                let limit = results.budget_mib + plus;
+                (format!("≤ {} MiB", digits(limit)), false, Some(limit))
+            }
+        };
+        let compared = results.median(row, Kind::Ottla, &line.figure).zip(limit);
+        let met = compared.map(|(ottla, limit)| if at_least { ottla >= limit } else { ottla <= limit });
+        Verdict { words, met: if results.failed(row, Kind::Ottla) { Some(false) } else { met } }
+    }
+}

@@ -1,0 +1,145 @@
+//! The names of the rows, and the brokers that each of them measures.
+
+use ottla_bench_harness::{broker::Kind, failure::Result};
+
+use self::Trait::{Disk, Flush, Java, KafkaOnce, OldKafka, OnlyOttla, Shared, Starts};
+use crate::rows::{
+    Context, Figures, commit, compaction, encrypted, fetch, groups, growth, java, latency, old_clients,
+    ordered, partitions, produce, rebalance, start, transactions, wake,
+};
+
+/// One load, and its figures.
+#[derive(Debug)]
+pub struct Row {
+    /// The name.
+    pub name: &'static str,
+    /// Another name for `--rows`.
+    letter: Option<char>,
+    /// A short description.
+    pub title: &'static str,
+    traits: &'static [Trait],
+    /// Runs the row with one broker.
+    pub run: fn(&Context, Kind) -> Result<Figures>,
+}
+
+/// A property of a row that decides how it is run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trait {
+    /// It can use an Apache Kafka that other rows have used.
+    Shared,
+    /// It also measures Apache Kafka with a sync for each batch.
+    Flush,
+    /// It compares the throughput with the disk's rate of appending.
+    Disk,
+    /// It must start the broker, because it restarts it, or needs its settings, its files or a new process.
+    Starts,
+    /// It compares Ottla with itself.
+    OnlyOttla,
+    /// Apache Kafka runs only in the first pass, because it takes long.
+    KafkaOnce,
+    /// It needs an older version of Apache Kafka.
+    OldKafka,
+    /// It runs Java's client.
+    Java,
+}
+
+/// All rows, in the order of the results.
+#[rustfmt::skip]
+pub static ALL: [Row; 32] = [
+    row("sustained", None, produce::sustained, &[Shared, Flush, Disk],
+        "Batches of 16 KiB to 16 partitions, 16 x 5, until they are on the disk"),
+    row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk],
+        "Batches of 16 KiB to 256 partitions, 16 x 5, until they are on the disk"),
+    row("sustained-large", None, produce::sustained_large, &[Shared, Flush, Disk],
+        "Batches of 1 MB to 4 partitions, 4 x 5, until they are on the disk"),
+    row("burst", Some('a'), produce::burst, &[Shared, Flush, Disk],
+        "A burst of batches of 16 KiB to 16 partitions, 16 x 5"),
+    row("burst-large", Some('b'), produce::burst_large, &[Shared, Flush, Disk],
+        "A burst of batches of 1 MB to 4 partitions, 4 x 5"),
+    row("small-batches", Some('c'), produce::small_batches, &[Shared, Flush],
+        "One record of 100 B per request to 16 partitions, 64 x 1"),
+    row("one-in-flight", Some('d'), produce::one_in_flight, &[Shared, Flush],
+        "One produce request at a time"),
+    row("not-durable", Some('q'), produce::not_durable, &[Shared, Starts],
+        "One record of 100 B at a time, and Ottla with `durability=os`"),
+    row("latency", None, latency::run, &[Shared, Flush],
+        "Batches of 1 KiB to 16 partitions at fixed rates, timed from when they were due"),
+    row("delivery", Some('h'), wake::run, &[Shared, Flush],
+        "One record to a consumer whose fetch waits"),
+    row("java-producer", None, java::producer, &[Shared, Flush, Java],
+        "Java's producer with its defaults: values of 1,000 B to 16 partitions"),
+    row("java-consumer", None, java::consumer, &[Shared, Java],
+        "Java's consumer with its defaults: values of 100 B from 4 partitions"),
+    row("hot-fetch", Some('f'), fetch::hot, &[Shared],
+        "Fetches of 1 MiB from the page cache"),
+    row("cold-fetch", Some('g'), fetch::cold, &[Shared, Starts],
+        "Fetches of 1 MiB from the disk, 1 x 1"),
+    row("catch-up", None, fetch::catch_up, &[Shared, Starts],
+        "1,000 batches of 16 KiB a second, while a consumer reads from the disk"),
+    row("tls", Some('p'), encrypted::run, &[Shared, Starts],
+        "TLS 1.3: batches of 16 KiB, 16 x 5, and fetches of 1 MiB, 4 x 1"),
+    row("commits", Some('k'), commit::run, &[Shared],
+        "Commits of one offset, 64 x 1 and 1 x 1"),
+    row("transactions", Some('t'), transactions::new_protocol, &[Shared],
+        "Transactions of 16 producers with 3 partitions each"),
+    row("old-transactions", Some('u'), transactions::old_protocol, &[Shared],
+        "The same with the protocol from before Kafka 4.0"),
+    row("many-partitions", Some('e'), produce::many_partitions, &[Shared, Flush],
+        "Batches of 1 KiB to 1,000 partitions, 16 x 5"),
+    row("compaction", Some('v'), compaction::speed, &[Starts],
+        "Compaction of 256 MiB, of which a quarter stays"),
+    row("during-compaction", Some('w'), compaction::disturbance, &[Starts, KafkaOnce],
+        "1,000 batches of 16 KiB a second, while the broker compacts"),
+    row("start", Some('i'), start::run, &[Starts, KafkaOnce],
+        "From the start of the process to the first acknowledged record"),
+    row("idle", Some('j'), start::idle, &[Starts, KafkaOnce],
+        "The memory of an idle broker"),
+    row("rebalance", Some('l'), rebalance::run, &[KafkaOnce],
+        "500 members join a group with 5,000 partitions, and then one more"),
+    row("idle-groups", Some('m'), groups::idle, &[Starts, KafkaOnce],
+        "Many idle groups of two members"),
+    row("group-restart", Some('n'), groups::restart, &[Starts, KafkaOnce],
+        "A restart with many groups"),
+    row("old-clients", Some('o'), old_clients::run, &[Starts, KafkaOnce, OldKafka],
+        "Clients from before Kafka 0.11, beside Apache Kafka 3.9.1"),
+    row("ordered-costs", Some('x'), ordered::costs, &[Starts, OnlyOttla],
+        "An ordered topic with a view, beside a topic without one"),
+    row("ordered-group", Some('y'), ordered::group, &[Starts, KafkaOnce],
+        "A topic with one order, and 12 consumers that need 1 ms for a record"),
+    row("scale", Some('r'), partitions::run, &[Starts, OnlyOttla],
+        "10,000 and 100,000 partitions"),
+    row("growth", Some('s'), growth::run, &[Starts, OnlyOttla],
+        "Ten times the topics, groups, connections and bytes in a record"),
+];
+
+/// The row with this name or letter.
+pub fn find(name: &str) -> Option<&'static Row> {
+    ALL.iter().find(|row| row.name == name || row.letter.is_some_and(|letter| name.chars().eq([letter])))
+}
+
+impl Row {
+    /// Whether the row has this property.
+    pub fn has(&self, wanted: Trait) -> bool {
+        self.traits.contains(&wanted)
+    }
+
+    /// Whether the row measures this broker.
+    pub fn measures(&self, kind: Kind) -> bool {
+        match kind {
+            Kind::Ottla => true,
+            Kind::Kafka => !self.has(OnlyOttla),
+            Kind::KafkaFlush => self.has(Flush),
+            Kind::Running(_) => !self.has(Starts),
+        }
+    }
+}
+
+const fn row(
+    name: &'static str,
+    letter: Option<char>,
+    run: fn(&Context, Kind) -> Result<Figures>,
+    traits: &'static [Trait],
+    title: &'static str,
+) -> Row {
+    Row { name, letter, title, traits, run }
+}

@@ -1,0 +1,168 @@
+//! Decides which row runs on which broker in which order.
+//!
+//! A pass measures one broker after the other, so that an Apache Kafka can serve many rows once it is warm. The
+//! order of the brokers changes from pass to pass, so that a machine that becomes slower or faster favours none.
+
+use std::time::{Duration, Instant};
+
+use ottla_bench_harness::{
+    broker::Kind,
+    disk,
+    failure::{Doing, Failure, Result},
+};
+
+use crate::{
+    journal::Journal,
+    report::Results,
+    rows::{self, Context, Figures, Row, Trait},
+};
+
+/// How long durable small writes are measured before and after each run.
+const PROBE: Duration = Duration::from_millis(200);
+
+/// One row on one broker in one pass.
+#[derive(Debug, Clone, Copy)]
+pub struct Step {
+    /// The pass, from 0.
+    pub pass: u32,
+    /// The row.
+    pub row: &'static Row,
+    /// The broker.
+    pub kind: Kind,
+}
+
+/// Runs the steps that `results` does not have yet.
+pub fn measure(
+    context: &mut Context,
+    chosen: &[&'static Row],
+    journal: &mut Journal,
+    results: &mut Results,
+) -> Result<()> {
+    let mut steps = plan(chosen, &context.options.kinds, context.options.passes);
+    steps.retain(|step| !results.has(step));
+    let (mut number, started) = (0, Instant::now());
+    for turn in steps.chunk_by(|a, b| (a.pass, a.kind) == (b.pass, b.kind)) {
+        let needs_rate = turn.iter().any(|step| step.row.has(Trait::Disk));
+        let append_rate = needs_rate.then(|| append_rate(context, turn[0].kind)).transpose()?;
+        for step in turn {
+            number += 1;
+            let (minutes, row, kind) =
+                (started.elapsed().as_secs_f64() / 60.0, step.row.name, step.kind.name());
+            eprintln!("[{number}/{}, {minutes:.1} min] pass {}: {row}, {kind}", steps.len(), step.pass + 1);
+            let run = match run(context, step, append_rate) {
+                Ok(figures) => Ok(figures),
+                Err(Failure::Interrupted) => return Err(Failure::Interrupted),
+                Err(Failure::Failed(message)) => {
+                    // Ctrl-C also reaches the broker, whose end may be noticed first.
+                    context.check_interrupted()?;
+                    eprintln!("FAILED: {message}");
+                    context.end_shared()?;
+                    Err(message)
+                }
+            };
+            journal.record(step, context.now_ms(), &run)?;
+            results.add(*step, run);
+        }
+        context.end_shared()?;
+    }
+    Ok(())
+}
+
+/// All steps, in the order in which they run.
+pub fn plan(chosen: &[&'static Row], kinds: &[Kind], passes: u32) -> Vec<Step> {
+    let mut rows = chosen.to_vec();
+    rows.sort_by_key(|row| !row.has(Trait::Shared));
+    let mut steps = Vec::new();
+    for pass in 0..passes {
+        for &kind in kinds.iter().cycle().skip(pass as usize).take(kinds.len()) {
+            let repeats = |row: &Row| !(kind.is_kafka() && row.has(Trait::KafkaOnce));
+            let due = rows.iter().filter(|row| row.measures(kind) && (pass == 0 || repeats(row)));
+            steps.extend(due.map(|row| Step { pass, row, kind }));
+        }
+    }
+    steps
+}
+
+/// The disk's rate of durable appends in bytes per second.
+fn append_rate(context: &Context, kind: Kind) -> Result<f64> {
+    context.settle()?;
+    // A cgroup grants bytes in slices of up to 100 ms, which would distort a short measurement.
+    let time = (context.long_round(kind) / 3).max(Duration::from_secs(1));
+    let rate = disk::append_rate(&context.options.dir, time, || context.check_interrupted().is_err());
+    context.check_interrupted()?;
+    let rate = rate.doing("measure the disk")?;
+    eprintln!("the disk appends {:.0} MB/s", rate / 1e6);
+    Ok(rate)
+}
+
+/// Runs a step, and measures durable small writes before and after it.
+///
+/// A disk may be slower after a row with much load, for example a virtual disk with a rate limit. Requirements
+/// that refer to the durable write use the faster of the two results, which is the stricter limit.
+fn run(context: &mut Context, step: &Step, append_rate: Option<f64>) -> Result<Figures> {
+    let started = Instant::now();
+    if !(step.kind.is_kafka() && step.row.has(Trait::Shared)) || context.options.fresh {
+        context.end_shared()?;
+    } else if context.shared.is_none() {
+        context.shared = Some(context.start_with_tls(step.kind)?);
+        if context.options.rounds > 1 {
+            rows::warm_up(context, step.kind)?;
+            context.clear(step.kind)?;
+        }
+    }
+    let small_writes = || {
+        context.settle()?;
+        disk::small_writes(&context.options.dir, PROBE).doing("measure the disk")
+    };
+    let before = small_writes()?;
+    let run = (step.row.run)(context, step.kind);
+    let cleared = context.clear(step.kind);
+    if let (Err(_), Err(failure), Kind::Running(_)) = (&run, &cleared, step.kind) {
+        eprintln!("topics remain: {failure}");
+    }
+    let mut figures = run?;
+    cleared?;
+    let after = small_writes()?;
+    for (when, (p50, p99)) in [("before", before), ("after", after)] {
+        figures.set(format!("disk_{when}.durable_4k_p50_ms"), p50.as_secs_f64() * 1e3);
+        figures.set(format!("disk_{when}.durable_4k_p99_ms"), p99.as_secs_f64() * 1e3);
+    }
+    figures.set("durable_4k_p50_ms", before.0.min(after.0).as_secs_f64() * 1e3);
+    if let Some(rate) = append_rate.filter(|_| step.row.has(Trait::Disk)) {
+        figures.set("append_mb_per_s", rate / 1e6);
+        figures.set_ratio("share_of_disk", "mb_per_s", "append_mb_per_s");
+    }
+    figures.set("run_seconds", started.elapsed().as_secs_f64());
+    Ok(figures)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(names: &[&str], kinds: &[Kind], passes: u32) -> Vec<String> {
+        let chosen = Vec::from_iter(names.iter().map(|name| rows::find(name).unwrap()));
+        let text = |step: &Step| format!("{} {} {}", step.pass, step.kind.name(), step.row.name);
+        plan(&chosen, kinds, passes).iter().map(text).collect()
+    }
+
+    #[test]
+    fn brokers_take_turns_to_be_first_and_shared_rows_stay_together() {
+        let expected = [
+            "0 kafka burst",
+            "0 kafka start",
+            "0 ottla burst",
+            "0 ottla start",
+            "1 ottla burst",
+            "1 ottla start",
+            "1 kafka burst",
+        ];
+        assert_eq!(check(&["start", "burst"], &[Kind::Kafka, Kind::Ottla], 2), expected);
+    }
+
+    #[test]
+    fn a_broker_gets_only_the_rows_that_can_measure_it() {
+        let steps = check(&["burst", "hot-fetch", "start"], &[Kind::KafkaFlush, Kind::Running("mine")], 1);
+        assert_eq!(steps, ["0 kafka-flush burst", "0 mine burst", "0 mine hot-fetch"]);
+    }
+}
