@@ -25,11 +25,12 @@ const ALWAYS: [(&str, &str, &str); 11] = [
     ("idle", "idle_resident_mib", "memory when idle"),
 ];
 /// The main figures of the other rows that measure Kafka. The summary has those in which Ottla loses.
-const IF_LOST: [(&str, &str, &str); 25] = [
+const IF_LOST: [(&str, &str, &str); 26] = [
     ("burst", "mb_per_s", "batches of 16 KiB, in a burst"),
     ("burst-large", "mb_per_s", "batches of 1 MB, in a burst"),
     ("one-in-flight", "100b.p50_ms", "one request of 100 B at a time, p50"),
     ("not-durable", "p50_ms", "one request without durability, p50"),
+    ("latency", "10000.p50_ms", "p50 at 10,000 requests a second"),
     ("latency", "10000.p99_ms", "p99 at 10,000 requests a second"),
     ("delivery", "delivered_p50_ms", "from producer to consumer, p50"),
     ("cold-fetch", "mb_per_s", "fetches from the disk"),

@@ -45,10 +45,18 @@ use crate::{
 /// Produces and fetches for about eight rounds, so that a JVM compiles the code that most rows need.
 pub fn warm_up(context: &Context, kind: Kind) -> Result<()> {
     context.with_broker(kind, |broker| {
-        let topic = Topic::on(broker, "warm-up", 16);
-        create_topic(context, broker, &topic)?;
-        for (case, rounds) in [(Case::small(context), 3), (Case::usual(context, ""), 3)] {
-            produce::send(context, broker, &topic, &case.lasting(context.round() * rounds))?;
+        // A JVM compiles code after a number of calls. With a flush for each batch, these would take too long.
+        let unflushed = Topic { flush_messages: Some(i64::MAX), ..Topic::on(broker, "warm-up", 16) };
+        let usual = Topic::on(broker, "usual", 16);
+        create_topic(context, broker, &unflushed)?;
+        create_topic(context, broker, &usual)?;
+        for (topic, case, rounds) in [
+            (&usual, Case::small(context), 1),
+            (&unflushed, Case::small(context), 2),
+            (&unflushed, Case::usual(context, ""), 2),
+            (&usual, Case::usual(context, ""), 1),
+        ] {
+            produce::send(context, broker, topic, &case.lasting(context.round() * rounds))?;
         }
         if kind == Kind::KafkaFlush {
             // Its rows only produce.
