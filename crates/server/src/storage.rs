@@ -109,6 +109,9 @@ fn options(config: &Config, files: usize) -> Options {
         retention_disk_percent: settings.retention_disk_percent,
         producer_expiration: settings.producer_id_expiration,
         max_open_files: NonZeroUsize::new(OPEN_FILES_MAX.min(files / 2)).unwrap_or(NonZeroUsize::MIN),
+        readers: settings.disk_threads.readers,
+        writers: settings.disk_threads.writers,
+        cleaners: settings.disk_threads.cleaners,
         max_batch: shares.large_frames,
         ..Options::default()
     }

@@ -20,11 +20,15 @@ use std::{
 };
 
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
+use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, SyncError};
 use parking_lot::Mutex;
 
 use crate::{
-    arena::Piece, descriptors::with_descriptor, full_disk::is_full, space::RESERVE_FILE, system::system,
+    arena::Piece,
+    descriptors::with_descriptor,
+    full_disk::is_full,
+    space::RESERVE_FILE,
+    system::{FileRequest, system},
 };
 
 /// The host's file systems.
@@ -169,12 +173,32 @@ impl Disk for RealDisk {
         system().sync_file_system(&place).map_err(SyncError::new)
     }
 
+    fn sync_together(&self, files: &[&dyn DiskFile]) -> Result<(), SyncError> {
+        let results = run_together(files.iter().map_while(|file| file.as_fd().map(FileRequest::Sync)));
+        let others = files[results.len()..].iter().map(|file| file.sync());
+        let synced = results.into_iter().map(|result| result.map(drop).map_err(SyncError::new));
+        synced.chain(others).fold(Ok(()), Result::and)
+    }
+
+    fn try_write_together(&self, writes: &[FileWrite<'_>]) -> bool {
+        let results = run_together(writes.iter().map_while(|&FileWrite { file, bytes, at }| {
+            Some(FileRequest::Write { file: file.as_fd()?, bytes, at })
+        }));
+        results.into_iter().map(Result::ok).eq(writes.iter().map(|write| Some(write.bytes.len())))
+    }
+
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         let stat = rustix::fs::statvfs(path)?;
         // Some blocks are reserved for root. Like `df`, this does not count them.
         let size = stat.f_blocks - stat.f_bfree + stat.f_bavail;
         Ok((stat.f_bavail * stat.f_frsize, size * stat.f_frsize))
     }
+}
+
+/// The results of those requests that have run together. A single one is quicker on the calling thread.
+fn run_together<'a>(requests: impl Iterator<Item = FileRequest<'a>>) -> Vec<io::Result<usize>> {
+    let requests = Vec::from_iter(requests);
+    if requests.len() > 1 { system().run_together(&requests) } else { Vec::new() }
 }
 
 #[derive(Debug)]
@@ -280,6 +304,8 @@ fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::OwnedFd;
+
     use super::*;
 
     #[test]
@@ -302,6 +328,42 @@ mod tests {
         file.sync().unwrap();
         assert_eq!(disk.sync_fs(dir.path()).unwrap(), system().direct_flag().is_some());
         assert_eq!(disk.file_len(&path).unwrap(), 10_003);
+    }
+
+    /// There are more requests than the system takes at a time.
+    #[test]
+    fn many_files_are_written_and_synced_together() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::probe(dir.path()).unwrap();
+        let path = |number: usize| dir.path().join(number.to_string());
+        let open = |number, access| disk.open(&path(number), access, FileKind::Direct).unwrap();
+        let (files, mut buffer) =
+            ([0, 1, 2].map(|number| open(number, Access::CreateNew)), Piece::standalone(300 * BLOCK));
+        buffer
+            .as_mut_slice()
+            .chunks_mut(BLOCK)
+            .zip((1..=250).cycle())
+            .for_each(|(block, byte)| block.fill(byte));
+        let blocks = Vec::from_iter(buffer.as_slice().chunks(BLOCK));
+        let mut writes = Vec::from_iter(blocks.iter().enumerate().map(|(number, bytes)| FileWrite {
+            file: files[number / 100].as_ref(),
+            bytes,
+            at: (number % 100 * BLOCK) as u64,
+        }));
+        let can_run_together =
+            !run_together(files.iter().filter_map(|it| it.as_fd().map(FileRequest::Sync))).is_empty();
+        assert_eq!(disk.try_write_together(&writes), can_run_together);
+        disk.sync_together(&Vec::from_iter(writes.iter().map(|write| write.file))).unwrap();
+        let found = [0, 1, 2].map(|number| fs::read(path(number)).unwrap()).concat();
+        assert!(found == if can_run_together { buffer.as_slice() } else { &[] });
+
+        let read_only = open(0, Access::Read);
+        writes[270].file = read_only.as_ref();
+        assert!(!disk.try_write_together(&writes));
+        let no_file = RealFile { file: File::from(OwnedFd::from(io::pipe().unwrap().1)), sync_each: false };
+        for unsynced in [[&no_file, files[0].as_ref()], [files[0].as_ref(), &no_file]] {
+            disk.sync_together(&unsynced).unwrap_err();
+        }
     }
 
     /// If a probe finds no room to write, it reads one of these files instead.

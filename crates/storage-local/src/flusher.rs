@@ -20,8 +20,8 @@ use std::{
 };
 
 use ottla_records::{LogId, Offset};
-use ottla_storage::Log;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use ottla_storage::{Clock, Log};
+use parking_lot::{Condvar, Mutex};
 
 use crate::{
     arena::Arena,
@@ -35,7 +35,7 @@ use crate::{
 
 /// The flusher wakes when this many runs' worth of new bytes wait.
 const WAKE_RUNS: usize = 2;
-/// How long the flusher sleeps if nothing wakes it.
+/// How long the flusher sleeps if nothing wakes it. It looks for padding that is no longer needed this often.
 const IDLE: Duration = Duration::from_millis(500);
 
 /// The flusher's work queue, which the other threads fill.
@@ -182,6 +182,7 @@ pub(crate) struct Flusher {
     pub(crate) arena: Arena,
     pub(crate) ring: Arc<Ring>,
     pub(crate) faults: Faults,
+    pub(crate) clock: Arc<dyn Clock>,
     /// How long the flusher pauses when the disk is full.
     pub(crate) full_disk_pause: Duration,
     /// A log with this many unflushed bytes is flushed at once.
@@ -206,7 +207,12 @@ impl Flusher {
             }
         });
         let mut unflushed: HashMap<LogId, Arc<LocalLog>> = HashMap::new();
+        let mut trimmed_at = self.clock.monotonic();
         while let Some(before) = self.wait(&mut unflushed) {
+            if self.clock.monotonic() >= trimmed_at + IDLE {
+                self.trim_padded(false);
+                trimmed_at = self.clock.monotonic();
+            }
             self.leave_segments();
             match self.flush(&mut unflushed, before) {
                 Ok(()) => self.done(before),
@@ -221,11 +227,11 @@ impl Flusher {
                 }
             }
         }
-        self.trim_files(&unflushed);
+        self.trim_padded(true);
     }
 
-    fn trim_files(&self, unflushed: &HashMap<LogId, Arc<LocalLog>>) {
-        unflushed.values().for_each(|log| self.writers[0].trim(log, false));
+    fn trim_padded(&self, all: bool) {
+        self.writers.iter().take(1).for_each(|writer| writer.trim_padded(all));
     }
 
     /// Waits for work. `None` when the flusher must stop.
@@ -236,11 +242,7 @@ impl Flusher {
         let for_logs = (unflushed.len() << 10).min(self.arena.limit() / 8);
         state.wake_bytes = (WAKE_RUNS * self.run_bytes).max(for_logs);
         if !state.is_due() {
-            let idle = flush_queue.wake.wait_for(&mut state, IDLE).timed_out();
-            if idle {
-                // No write follows soon, so end the files with whole batches for outside readers.
-                MutexGuard::unlocked(&mut state, || self.trim_files(unflushed));
-            }
+            flush_queue.wake.wait_for(&mut state, IDLE);
         }
         (state.new_bytes, state.check_now) = (0, false);
         for log in state.logs.drain(..) {
@@ -384,7 +386,7 @@ mod tests {
             Readers,
             view::{LogView, TailEntry},
         },
-        segment::{files::SegmentFiles, writer::SegmentWriter},
+        segment::{files::SegmentFiles, padding::PaddedLogs, writer::SegmentWriter},
         wal::{format::FileHeader, ring::WalFile},
     };
 
@@ -412,7 +414,7 @@ mod tests {
         });
         let readers = Arc::new(Readers::new(files.clone()));
         let log = Arc::new(LocalLog::new(id, view, LogSettings::default(), readers));
-        let writer = SegmentWriter::new(files.clone(), u64::MAX);
+        let writer = SegmentWriter::new(files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
         (log, RunWriter { flush_queue: Arc::default(), files, writer, run_bytes: 1 })
     }
 

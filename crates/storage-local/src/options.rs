@@ -22,7 +22,7 @@ pub struct Options {
     pub checkpoint_interval: Duration,
     /// A log with this many bytes outside of segments is flushed at once.
     pub run_bytes: usize,
-    /// Only runs of at least this many bytes are written past the page cache.
+    /// Only runs of at least this many bytes are written past the page cache, unless several logs share a round.
     pub direct_min_bytes: usize,
     /// If this many bytes wait for one log, they bypass the WAL (`wal.bypass.bytes`). Tests use less than a block:
     /// then every batch of that size does, even a single one. `None` adapts to the disk.
@@ -48,6 +48,10 @@ pub struct Options {
     pub max_open_files: NonZeroUsize,
     /// Number of threads that read what is not in memory.
     pub readers: usize,
+    /// Number of threads that flush logs into segments. Twice as many write the runs that bypass the WAL.
+    pub writers: usize,
+    /// Number of threads that compact logs. They share `cleaner_bytes`.
+    pub cleaners: usize,
     /// The largest batch that may be appended, in bytes.
     pub max_batch: usize,
 }
@@ -60,7 +64,7 @@ impl Default for Options {
             wal_file_bytes: FILE_LEN,
             checkpoint_interval: Duration::from_secs(1),
             run_bytes: 1 << 20,
-            direct_min_bytes: 512 << 10,
+            direct_min_bytes: 128 << 10,
             bypass_bytes: None,
             is_buffered: false,
             full_disk_pause: Duration::from_secs(1),
@@ -71,6 +75,9 @@ impl Default for Options {
             cleaner_bytes: 32 << 20,
             max_open_files: NonZeroUsize::new(1024).unwrap_or(NonZeroUsize::MIN),
             readers: 2,
+            // While one copies bytes, the disk writes those of the other.
+            writers: 2,
+            cleaners: 1,
             max_batch: 64 << 20,
         }
     }

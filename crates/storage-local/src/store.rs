@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 use crate::{
     arena::{Arena, Piece},
     checkpoint::LogCheckpoint,
-    cleaner::{Cleaner, Pacer},
+    cleaner::{Cleaner, CleanerTeam, Pacer},
     faults::{FaultHandler, Faults},
     flusher::{Dirty, FlushQueue, Flusher},
     keeper::{
@@ -39,6 +39,7 @@ use crate::{
     segment::{
         files::SegmentFiles,
         freeing::Freeing,
+        padding::PaddedLogs,
         remover::{Removals, Remover},
         run_writer::RunWriter,
         writer::SegmentWriter,
@@ -53,9 +54,6 @@ use crate::{
         writer::WalThread,
     },
 };
-
-/// Number of parallel writers. While one copies bytes, the disk writes those of the other.
-const RUN_WRITERS: usize = 2;
 
 /// The environment of a store, which tests can replace.
 #[derive(Clone)]
@@ -104,7 +102,7 @@ struct Threads {
     keeper: Option<JoinHandle<()>>,
     retention: Option<JoinHandle<()>>,
     remover: Option<JoinHandle<()>>,
-    cleaner: Option<JoinHandle<()>>,
+    cleaners: Vec<JoinHandle<()>>,
     readers: Vec<JoinHandle<()>>,
 }
 
@@ -217,14 +215,17 @@ impl LogStore {
         let run_writer = {
             let (flush_queue, files, &Options { run_bytes, direct_min_bytes, .. }) =
                 (flush_queue.clone(), files.clone(), options);
+            let padded = Arc::new(PaddedLogs::new(files.direct_max()));
             move || RunWriter {
                 flush_queue: flush_queue.clone(),
                 files: files.clone(),
-                writer: SegmentWriter::new(files.clone(), direct_min_bytes as u64),
+                writer: SegmentWriter::new(files.clone(), padded.clone(), direct_min_bytes as u64),
                 run_bytes,
             }
         };
-        let bypass_threads = BypassThreads::new(run_writer.clone(), inbox.doorbell.clone());
+        let writers = options.writers.max(1);
+        // These threads also wait for syncs, so the disk needs more of them.
+        let bypass_threads = BypassThreads::new(2 * writers, run_writer.clone(), inbox.doorbell.clone());
         let (markers, marker_intake) = inbox.add_intake(|number| {
             let (appender, intake, _) = LocalAppender::new(number, arena.clone(), &inbox, usize::MAX);
             (intake.clone(), (appender, intake))
@@ -254,10 +255,11 @@ impl LogStore {
             arena: arena.clone(),
             ring: ring.clone(),
             faults: faults.clone(),
+            clock: clock.clone(),
             full_disk_pause: options.full_disk_pause,
             retention: retention_queue.clone(),
             run_bytes: options.run_bytes,
-            writers: (0..RUN_WRITERS).map(|_| run_writer()).collect(),
+            writers: (0..writers).map(|_| run_writer()).collect(),
         };
         let remover = Remover {
             disk: disk.clone(),
@@ -277,7 +279,10 @@ impl LogStore {
         let producer_max_age_ms = Arc::new(AtomicI64::new(millis(options.producer_expiration)));
         let wall_clock = WallClock::new(clock.clone(), "retention by time");
         let pacer = Arc::new(Pacer::new(clock.clone()));
-        let cleaner = Cleaner {
+        let team = Arc::new(CleanerTeam::new(options.cleaners, options.cleaner_bytes));
+        let cleaners = Vec::from_iter((0..team.size).map(|number| Cleaner {
+            number,
+            team: team.clone(),
             metrics: metrics.clone(),
             logs: logs.clone(),
             files: files.clone(),
@@ -287,12 +292,11 @@ impl LogStore {
             retention: retention_queue.clone(),
             arena: arena.clone(),
             closed_at: HashMap::new(),
-            map_bytes: options.cleaner_bytes,
             pacer: pacer.clone(),
             clock: clock.clone(),
-            random,
+            random: random.clone(),
             faults: faults.clone(),
-        };
+        }));
         let keeper = Keeper {
             ring: ring.clone(),
             inbox: inbox.clone(),
@@ -350,9 +354,11 @@ impl LogStore {
             keeper: spawn("keeper", Box::new(move || keeper.run()))?,
             retention: spawn("retention", Box::new(move || retention.run()))?,
             remover: spawn("remover", Box::new(move || remover.run()))?,
-            cleaner: spawn("cleaner", Box::new(move || cleaner.run()))?,
-            readers: Vec::new(),
+            ..Threads::default()
         };
+        for cleaner in cleaners {
+            threads.cleaners.extend(spawn("cleaner", Box::new(move || cleaner.run()))?);
+        }
         for number in 0..options.readers.max(1) {
             let reader = readers.spawn(number, &faults);
             threads
@@ -528,7 +534,7 @@ impl LogStore {
     pub fn close(&self) {
         let mut threads = self.threads.lock();
         self.pacer.stop();
-        join(threads.cleaner.take());
+        join(threads.cleaners.drain(..));
         self.inbox.send(Control::Stop);
         join(threads.wal.take());
         self.retention.stop();
@@ -541,9 +547,7 @@ impl LogStore {
         self.removals.stop();
         join(threads.remover.take());
         self.readers.stop();
-        for reader in threads.readers.drain(..) {
-            join(Some(reader));
-        }
+        join(threads.readers.drain(..));
     }
 
     /// The fault that stopped the store, if there was one.
@@ -573,8 +577,8 @@ fn default_wal_max(disk: &dyn Disk, wal_dir: &Path) -> io::Result<u64> {
     Ok((size / 20).clamp(32 << 20, 1 << 30))
 }
 
-fn join(thread: Option<JoinHandle<()>>) {
-    if let Some(thread) = thread {
+fn join(threads: impl IntoIterator<Item = JoinHandle<()>>) {
+    for thread in threads {
         // A thread that panicked has already reported that.
         let _ = thread.join();
     }

@@ -19,7 +19,7 @@ use std::{
 };
 
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError};
+use ottla_storage::{Access, Disk, DiskFile, FileKind, FileWrite, SyncError};
 
 use crate::{
     full_disk::is_full,
@@ -169,6 +169,14 @@ impl Disk for WatchedDisk {
 
     fn sync_fs(&self, path: &Path) -> Result<bool, SyncError> {
         self.inner.sync_fs(path)
+    }
+
+    fn sync_together(&self, files: &[&dyn DiskFile]) -> Result<(), SyncError> {
+        self.inner.sync_together(files)
+    }
+
+    fn try_write_together(&self, writes: &[FileWrite<'_>]) -> bool {
+        self.watch.check_growth(Role::Segment).is_ok() && self.inner.try_write_together(writes)
     }
 
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {

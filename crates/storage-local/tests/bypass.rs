@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeMap,
     fs,
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use ottla_records::{LogId, Offset, TopicId};
-use ottla_storage::{AppendError, Disk, Log, NewTopic, Storage};
+use ottla_storage::{AppendError, BLOCK, Disk, Log, ManualClock, NewTopic, Storage};
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_storage_tools::{inspect, repair::Repair};
 use ottla_testing_internal::{Data, FailingDisk, Failure, Op, PATIENCE, SimDisk, within};
@@ -61,6 +62,119 @@ async fn large_batches_are_written_once_and_hold_up_only_their_own_log() {
     let written: usize = disk.record().ops().iter().map(bytes).sum();
     assert!((2_400_000..2_500_000).contains(&written), "{written}");
     store.close();
+}
+
+/// Appends one batch to each log, while a commit holds up the WAL thread. So it finds all of them at once.
+async fn append_together(disk: &SimDisk, store: &mut Store, logs: Range<u64>, value: &str) {
+    let other = store.log(1000);
+    store.append(&other, batch("first", 1)).await.unwrap();
+    disk.hold_writes(&active_wal(disk));
+    let mut tickets = vec![store.start(&other, batch("second", 1))];
+    assert!(within(PATIENCE, async || disk.holds_a_write()).await);
+    tickets.extend(logs.map(|id| store.start(&store.log(id), batch(value, 1))));
+    disk.release_writes();
+    for ticket in tickets {
+        store.finish(ticket).await.unwrap();
+    }
+}
+
+fn with_short_runs() -> Options {
+    Options {
+        bypass_bytes: Some(12 << 10),
+        checkpoint_interval: Duration::from_secs(3600),
+        ..Options::default()
+    }
+}
+
+fn first_segment(id: u64) -> PathBuf {
+    format!("/data/logs/{id}/00000000000000000000.log").into()
+}
+
+#[tokio::test]
+async fn short_runs_of_many_logs_are_written_together_and_once() {
+    let disk = SimDisk::recording(Path::new("/data"));
+    let options = with_short_runs();
+    let mut store = open(&disk, &options);
+    let values = ["a", "b"].map(|letter| letter.repeat(15_000));
+    for value in &values {
+        append_together(&disk, &mut store, 1..21, value).await;
+    }
+    let record = disk.record();
+    // W is a write of records, S a sync of a segment, and R a record of the WAL.
+    let steps = record.iter().filter_map(|(op, path)| match (op, path.extension()?.to_str()?) {
+        (Op::Write { .. }, "log") => Some('W'),
+        (Op::Sync { .. }, "log") => Some('S'),
+        (Op::Write { data: Data::Bytes(bytes), .. }, "wal") if bytes.starts_with(b"OTTLAREC") => {
+            assert_eq!(bytes.len(), 2 * BLOCK, "all headers share one block");
+            Some('R')
+        }
+        _ => None,
+    });
+    assert_eq!(String::from_iter(steps), format!("RR{}{}R", "W".repeat(20), "S".repeat(20)).repeat(2));
+
+    let known = KnownLogs { live: (1..21).chain([1000]).map(LogId).collect(), ..KnownLogs::default() };
+    let killed = Store::on(Arc::new(SimDisk::from_image(disk.image())), Path::new("/data"), &known, &options);
+    for store in [killed.unwrap(), store] {
+        for id in 1..21 {
+            assert!(store.read_all(&store.log(id)).await.iter().map(|(_, value, _)| value).eq(&values));
+        }
+        store.close();
+    }
+}
+
+#[tokio::test]
+async fn the_padding_of_a_segment_goes_after_its_last_write_and_at_the_stop() {
+    let (disk, clock) = (SimDisk::recording(Path::new("/data")), Arc::new(ManualClock::at(0)));
+    let options = with_short_runs();
+    let (root, known) = (Path::new("/data"), KnownLogs::default());
+    let mut store =
+        Store::beside(Arc::new(disk.clone()), clock.clone(), root, &known, &options, Box::new(drop)).unwrap();
+    let value = "a".repeat(15_000);
+    let (len, lens) =
+        (batch(&value, 1).len() as u64, || [1, 2].map(|id| disk.file_len(&first_segment(id)).unwrap()));
+    append_together(&disk, &mut store, 1..3, &value).await;
+    assert_eq!(lens(), [1 << 20; 2]);
+    let is_trimmed = async || {
+        clock.advance(Duration::from_secs(1));
+        lens() == [len; 2]
+    };
+    assert!(within(PATIENCE, is_trimmed).await);
+
+    append_together(&disk, &mut store, 1..3, &value).await;
+    assert_eq!(lens(), [1 << 20; 2]);
+    assert!(store.read_all(&store.log(1)).await == [(0, value.clone(), 1), (1, value.clone(), 1)]);
+    store.close();
+    assert_eq!(lens(), [2 * len; 2]);
+}
+
+#[tokio::test]
+async fn a_round_that_finds_the_disk_full_takes_the_wal() {
+    // The disk fills up at each step of the round in turn.
+    for steps in 0..14 {
+        let disk = SimDisk::recording(Path::new("/data"));
+        let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Full(1), u64::MAX)
+            .only_below(Path::new("/data/logs"));
+        let options = with_short_runs();
+        let mut store =
+            Store::on(Arc::new(failing.clone()), Path::new("/data"), &KnownLogs::default(), &options)
+                .unwrap();
+        let values = ["a", "b", "c"].map(|letter| letter.repeat(15_000));
+        append_together(&disk, &mut store, 1..5, &values[0]).await;
+        failing.fail_after(steps);
+        append_together(&disk, &mut store, 1..5, &values[1]).await;
+        failing.mend();
+        append_together(&disk, &mut store, 1..5, &values[2]).await;
+        store.close();
+        let known = KnownLogs { live: (1..5).chain([1000]).map(LogId).collect(), ..KnownLogs::default() };
+        let store = Store::on(Arc::new(disk), Path::new("/data"), &known, &options).unwrap();
+        for id in 1..5 {
+            assert!(
+                store.read_all(&store.log(id)).await.iter().map(|(_, value, _)| value).eq(&values),
+                "{steps}"
+            );
+        }
+        store.close();
+    }
 }
 
 #[tokio::test]
@@ -126,8 +240,7 @@ async fn a_run_whose_commit_finds_the_disk_full_leaves_nothing() {
     assert_eq!(store.append(&log, batch("refused", 5)).await, Err(AppendError::DiskFull));
     failing.mend();
     store.append(&log, batch("second", 1)).await.unwrap();
-    let segment = Path::new("/data/logs/1/00000000000000000000.log");
-    assert_eq!(disk.file_len(segment).unwrap(), batch("first", 1).len() as u64);
+    assert_eq!(disk.file_len(&first_segment(1)).unwrap(), batch("first", 1).len() as u64);
     assert_eq!(store.read_all(&log).await, [(0, "first".into(), 1), (1, "second".into(), 1)]);
     store.close();
 }

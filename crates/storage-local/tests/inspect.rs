@@ -111,6 +111,18 @@ async fn a_killed_broker_has_a_whole_directory() {
     store.close().await.unwrap();
 }
 
+#[test]
+fn zeros_at_the_end_of_a_segment_are_shown_as_such() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("00000000000000000000.log");
+    let batch = crate::harness::batch("value", 1);
+    for (last, shown) in [(0, "zeros"), (1, "damaged")] {
+        fs::write(&path, [&batch[..], &[0; 9999], &[last]].concat()).unwrap();
+        let line = format!("  {shown} position={} size=10000: ", batch.len());
+        assert!(dumped(&path).lines().last().unwrap().starts_with(&line));
+    }
+}
+
 #[tokio::test]
 async fn what_people_and_systems_put_there_is_no_problem() {
     let dir = tempfile::tempdir().unwrap();

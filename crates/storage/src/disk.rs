@@ -74,6 +74,16 @@ impl From<SyncError> for io::Error {
     }
 }
 
+/// One of the writes of [`Disk::try_write_together`].
+#[derive(Clone, Copy, Debug)]
+pub struct FileWrite<'a> {
+    /// A file of the kind [`FileKind::Direct`].
+    pub file: &'a dyn DiskFile,
+    pub bytes: &'a [u8],
+    /// The position in the file.
+    pub at: u64,
+}
+
 /// A real or simulated file system.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Opens or creates a file.
@@ -108,6 +118,17 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Makes everything on the file system of `path` durable. Returns `false` and does nothing if the system
     /// has no such call.
     fn sync_fs(&self, path: &Path) -> Result<bool, SyncError>;
+
+    /// Syncs several files, at the same time if the system can. It tries all of them, and returns the first error.
+    fn sync_together(&self, files: &[&dyn DiskFile]) -> Result<(), SyncError> {
+        files.iter().map(|file| file.sync()).fold(Ok(()), Result::and)
+    }
+
+    /// Tries to do several writes at the same time. After `false`, any of them may be incomplete. The caller then
+    /// repeats each with [`DiskFile::write_all_at`], which reports the cause.
+    fn try_write_together(&self, _writes: &[FileWrite<'_>]) -> bool {
+        false
+    }
 
     /// The number of free bytes, and the size in bytes of the file system that contains `path`. Neither includes
     /// what only root can use.

@@ -41,7 +41,7 @@ pub use cluster::{
 };
 pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;
-pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
+pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{
     AppendError, Appended, Appender, BoxFuture, DataDir, Delivery, DeliveryReceiver, EpochEnd, FileRange,

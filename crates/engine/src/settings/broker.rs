@@ -9,7 +9,7 @@ use ottla_coordinator::assignor::Assignor;
 use ottla_storage::CleanerPace;
 
 use super::{
-    ClusterSettings, HttpSettings, MqttSettings,
+    ClusterSettings, DiskThreads, HttpSettings, MqttSettings,
     change::{Given, SettingChange, SettingChanges, to_stored},
     describe::Source,
     error::{Scope, SettingError},
@@ -55,6 +55,8 @@ pub struct BrokerSettings {
     pub default_replication_factor: i16,
     /// `delete.topic.enable`.
     pub delete_topics: bool,
+    /// The threads of a data directory.
+    pub disk_threads: DiskThreads,
     pub durability: Durability,
     /// `connection.failed.authentication.delay.ms`.
     pub failed_authentication_delay: Duration,
@@ -382,6 +384,7 @@ impl BrokerSettings {
             },
             default_replication_factor: values.number("default.replication.factor"),
             delete_topics: values.boolean("delete.topic.enable"),
+            disk_threads: DiskThreads::of(&values),
             durability: match values.value("durability") {
                 Some(value) if value.to_string() == "os" => Durability::Os,
                 _ => Durability::Fsync,

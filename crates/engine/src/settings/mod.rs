@@ -14,6 +14,7 @@ mod change;
 mod client_metrics;
 mod cluster;
 mod describe;
+mod disk_threads;
 mod error;
 mod group;
 mod http;
@@ -34,6 +35,7 @@ pub use describe::{
     Described, Source, Synonym, describe_all_brokers, describe_broker, describe_client_metrics,
     describe_group, describe_topic,
 };
+pub use disk_threads::DiskThreads;
 pub use error::{Scope, SettingError, nearest};
 pub use group::OwnGroupSettings;
 pub use http::HttpSettings;

@@ -5,6 +5,7 @@
 //! | `plan` | closes the segments that are due, and hands the closed ones to the planner |
 //! | `round` | one round: maps the keys of the new records, then rewrites the segments in order |
 //! | `source`, `output` | read the old segments, and write a new one |
+//! | `team` | divides the logs and the memory among several threads |
 //! | `pacer` | pauses, the limit of bytes per second, and the stop |
 //!
 //! [`ottla_storage::compaction`] decides when a round is due, and which records and markers stay.
@@ -17,6 +18,7 @@ mod pacer;
 mod plan;
 mod round;
 mod source;
+mod team;
 
 use std::{
     collections::HashMap,
@@ -29,7 +31,8 @@ use ottla_records::{LogId, TimestampMs};
 use ottla_storage::{Clock, Log, Random, StorageMetrics, WallClock, compaction::CompactionNeed};
 use parking_lot::Mutex;
 
-pub(crate) use self::pacer::Pacer;
+use self::team::Failure;
+pub(crate) use self::{pacer::Pacer, team::CleanerTeam};
 use crate::{
     arena::Arena,
     faults::Faults,
@@ -42,8 +45,11 @@ use crate::{
 /// The longest pause while a log waits for a checkpoint.
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The cleaner thread.
+/// A cleaner thread.
 pub(crate) struct Cleaner {
+    /// Its number in the team.
+    pub(crate) number: usize,
+    pub(crate) team: Arc<CleanerTeam>,
     pub(crate) logs: Logs,
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) readers: Arc<Readers>,
@@ -53,8 +59,6 @@ pub(crate) struct Cleaner {
     pub(crate) retention: Arc<RetentionQueue>,
     /// Lends the memory of a round.
     pub(crate) arena: Arena,
-    /// The most memory for keys.
-    pub(crate) map_bytes: usize,
     /// When `max.compaction.lag.ms` last closed a segment of each log.
     pub(crate) closed_at: HashMap<LogId, Duration>,
     pub(crate) pacer: Arc<Pacer>,
@@ -64,27 +68,24 @@ pub(crate) struct Cleaner {
     pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
 }
 
-/// The error of the latest visit to a log.
-struct Failure {
-    at: Duration,
-    why: Arc<str>,
-}
-
 impl Cleaner {
-    /// Runs until it is told to stop, or until the store fails. Each pass gives every log one round.
+    /// Runs until it is told to stop, or until the store fails. Each pass gives each of its logs one round.
     pub(crate) fn run(mut self) {
         system().lower_priority();
         let mut wall_clock = WallClock::new(self.clock.clone(), "compaction by time");
-        let (mut pause, mut failed) = (Duration::MAX, HashMap::<LogId, Failure>::new());
+        let (mut pause, team) = (Duration::MAX, self.team.clone());
         while let Some(pace) = self.pacer.pause(pause) {
             pause = Duration::MAX;
             let mut logs =
                 Vec::from_iter(self.logs.lock().values().filter(|log| log.is_compacted()).cloned());
-            failed = logs.iter().filter_map(|log| failed.remove_entry(&log.id())).collect();
-            let wait = pace.pause_after_error();
+            let mut failed = team.failed.lock();
+            *failed = logs.iter().filter_map(|log| failed.remove_entry(&log.id())).collect();
+            let is_recent =
+                |failure: &Failure| self.clock.monotonic() - failure.at < pace.pause_after_error();
             logs.retain(|log| {
-                failed.get(&log.id()).is_none_or(|failure| self.clock.monotonic() - failure.at >= wait)
+                team.cleaner_of(log.id()) == self.number && !failed.get(&log.id()).is_some_and(is_recent)
             });
+            drop(failed);
             self.closed_at = logs.iter().filter_map(|log| self.closed_at.remove_entry(&log.id())).collect();
             for log in logs {
                 if self.pacer.is_stopped() || self.faults.first().is_some() {
@@ -92,8 +93,10 @@ impl Cleaner {
                 }
                 let first_segment = || log.with(|view| view.segments.first().map(|first| first.base()));
                 let first_before = first_segment();
+                let visited = self.visit(&log, wall_clock.now());
+                let mut failed = team.failed.lock();
                 failed.remove(&log.id());
-                match self.visit(&log, wall_clock.now()) {
+                match visited {
                     Ok(until_next) => pause = pause.min(until_next),
                     Err(error) if error.kind() == ErrorKind::Interrupted || log.is_deleted() => {}
                     // Retention has removed a segment. The log start may have moved long before that.
@@ -105,6 +108,7 @@ impl Cleaner {
                     }
                 }
             }
+            let failed = team.failed.lock();
             let latest = failed.values().max_by_key(|failure| failure.at).map(|failure| failure.why.clone());
             let mut metrics = self.metrics.lock();
             (metrics.compaction_failing, metrics.compaction_failure) = (failed.len(), latest);

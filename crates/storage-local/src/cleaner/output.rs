@@ -116,7 +116,7 @@ impl<'a> Output<'a> {
         let files = [&self.batches, &self.offsets, &self.times];
         self.cleaner
             .removals
-            .set_copy_bytes(files.iter().map(|it| it.written + it.pending.len() as u64).sum());
+            .set_copy_bytes(self.log, files.iter().map(|it| it.written + it.pending.len() as u64).sum());
     }
 
     /// Sends a piece to the disk as soon as the previous one has arrived.

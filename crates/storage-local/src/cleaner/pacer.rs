@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use ottla_storage::{CleanerPace, Clock};
 use parking_lot::{Condvar, Mutex};
 
-/// The cleaner waits here. A new pace or the stop wakes it.
+/// The cleaners wait here. A new pace or the stop wakes them.
 pub(crate) struct Pacer {
     state: Mutex<PacerState>,
     changed: Condvar,
@@ -16,7 +16,7 @@ pub(crate) struct Pacer {
 struct PacerState {
     pace: Option<CleanerPace>,
     is_stopped: bool,
-    /// When the last read or write was allowed.
+    /// When the latest read or write is allowed. All cleaners share the limit.
     last: Duration,
 }
 
@@ -27,15 +27,17 @@ impl Pacer {
     }
 
     pub(crate) fn set(&self, pace: CleanerPace) {
-        if self.state.lock().pace.replace(pace) != Some(pace) {
-            self.changed.notify_one();
+        let mut state = self.state.lock();
+        if state.pace.replace(pace) != Some(pace) {
+            state.last = state.last.min(self.clock.monotonic());
+            self.changed.notify_all();
         }
     }
 
     /// Ends the cleaner's work.
     pub(crate) fn stop(&self) {
         self.state.lock().is_stopped = true;
-        self.changed.notify_one();
+        self.changed.notify_all();
     }
 
     pub(super) fn is_stopped(&self) -> bool {
@@ -62,11 +64,12 @@ impl Pacer {
     pub(super) fn allow(&self, bytes: usize) -> io::Result<()> {
         let mut state = self.state.lock();
         let pace = state.pace.filter(|_| !state.is_stopped).ok_or(io::ErrorKind::Interrupted)?;
-        let wait = (state.last + pace.time_for(bytes)).saturating_sub(self.clock.monotonic());
+        let now = self.clock.monotonic();
+        state.last = now.max(state.last + pace.time_for(bytes));
+        let wait = state.last - now;
         if !wait.is_zero() {
             self.changed.wait_for(&mut state, wait);
         }
-        state.last = self.clock.monotonic();
         Ok(())
     }
 }

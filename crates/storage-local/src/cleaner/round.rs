@@ -31,7 +31,7 @@ use crate::{
 /// The most segments that become one. Their files are open during the swap.
 const MERGED_MAX: usize = 8;
 /// The usual memory for buffers and codecs.
-const BUFFER_BYTES: usize = 4 << 20;
+pub(super) const BUFFER_BYTES: usize = 4 << 20;
 
 /// The second half of a round.
 struct Rewrite<'a> {
@@ -54,13 +54,15 @@ impl Cleaner {
         now: Option<TimestampMs>,
     ) -> io::Result<bool> {
         let began = self.clock.monotonic();
-        let mut keys = KeyMap::new(&dirty, self.map_bytes, &self.random.next_16());
+        let mut keys = KeyMap::new(&dirty, self.team.map_bytes_each(), &self.random.next_16());
         let loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
-        let arena = self.arena.clone();
+        let (arena, turn) = (self.arena.clone(), self.team.large_loan.clone());
         // A producer's batch was checked within the same limit.
-        let mut filter = RecordFilter::new(BUFFER_BYTES, self.map_bytes + 2 * BUFFER_BYTES, move |bytes| {
-            arena.loan(bytes)
-        });
+        let mut filter =
+            RecordFilter::new(BUFFER_BYTES, self.team.map_bytes + 2 * BUFFER_BYTES, move |bytes| {
+                let turn = turn.clone().blocking_lock_owned();
+                (arena.loan(bytes), turn)
+            });
         for closed in &plan.segments {
             let (start, base) = (dirty.start, closed.segment.base());
             if keys.wants(base..closed.end)
@@ -90,7 +92,7 @@ impl Cleaner {
             Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
             let replaced = rewrite.replace_next(base);
-            self.removals.set_copy_bytes(0);
+            self.removals.set_copy_bytes(log.id(), 0);
             bytes_after += replaced?;
         }
         {

@@ -232,6 +232,7 @@ mod tests {
             (vec![in_use(1), in_use(2)], Vec::new()),
         ));
         let flusher = Flusher {
+            clock: Arc::new(ManualClock::at(0)),
             flush_queue: keeper.checkpoint_writer.flush_queue.clone(),
             arena: Arena::new(1 << 20),
             ring: keeper.ring.clone(),

@@ -67,7 +67,7 @@ impl SegmentSync {
                 let done = match self.files.get(*log, *base, *part) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                     Err(error) => Err(error),
-                    Ok(file) => self.files.writeback().run(*log, || act(file.as_ref())),
+                    Ok(file) => self.files.writeback().run(&[*log], || act(file.as_ref())),
                 };
                 result = result.and(done);
             }
@@ -86,8 +86,10 @@ mod tests {
 
     use super::*;
     use crate::{
+        log::{LocalLog, Readers, view::LogView},
         segment::{
             ActiveSegment,
+            padding::PaddedLogs,
             rolling::UnflushedBatch,
             writer::{SegmentWriter, WriteMode},
         },
@@ -114,7 +116,9 @@ mod tests {
         sync.files.create(log, base).unwrap();
         let dirty = Dirty { segments: HashSet::from([(log, base)]), ..Dirty::default() };
         sync.sync(&dirty).unwrap();
-        let mut writer = SegmentWriter::new(sync.files.clone(), u64::MAX);
+        let mut writer = SegmentWriter::new(sync.files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
+        let readers = Arc::new(Readers::new(sync.files.clone()));
+        let written = Arc::new(LocalLog::new(log, LogView::empty(base), LogSettings::default(), readers));
         // Large enough that the writer waits for write-back.
         let bytes = &vec![0; 9 << 20];
         let batch = UnflushedBatch {
@@ -124,11 +128,11 @@ mod tests {
             appended_at: TimestampMs(1),
             bytes,
         };
-        let (active, mode) = (ActiveSegment::empty(base), WriteMode { direct: false, whole: true });
+        let (active, mode) = (ActiveSegment::empty(base), WriteMode { is_awaited: true, is_shared: false });
         // The first call starts the write-back, the second one waits for it.
         failing.fail_after(1);
         writer
-            .append(log, &active, &LogSettings::default(), &[batch], mode, &mut Default::default())
+            .append(&written, &active, &LogSettings::default(), &[batch], mode, &mut Default::default())
             .unwrap_err();
         sync.files.get(log, base, Part::Log).unwrap().sync().expect("the system reports it once");
         sync.sync(&dirty).unwrap_err();

@@ -29,7 +29,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::view::{LogView, TAIL_ENTRY_COST};
 pub(crate) use self::{read::Readers, tail::read_batch};
-use crate::segment::writer::WriteProgress;
+use crate::segment::padding::Padding;
 
 /// After a read of its segments, a log counts as recently read until it was flushed this many times.
 const RECENT_RUNS: u32 = 64;
@@ -55,7 +55,7 @@ pub struct LocalLog {
     /// For how many more flushes the log counts as recently read.
     recent_reads: AtomicU32,
     /// Held while a thread writes segments, and while a deletion removes them.
-    files: Mutex<WriteProgress>,
+    files: Mutex<Option<Padding>>,
     readers: Arc<Readers>,
     traffic: LogTraffic,
 }
@@ -110,8 +110,13 @@ impl LocalLog {
 
     /// Waits until no other thread writes the log's files. The caller must then check whether the
     /// log is deleted: nothing would ever remove files that are written after the deletion.
-    pub(crate) fn lock_files(&self) -> MutexGuard<'_, WriteProgress> {
+    pub(crate) fn lock_files(&self) -> MutexGuard<'_, Option<Padding>> {
         self.files.lock()
+    }
+
+    /// Like [`lock_files`](Self::lock_files), if that needs no wait.
+    pub(crate) fn try_lock_files(&self) -> Option<MutexGuard<'_, Option<Padding>>> {
+        self.files.try_lock()
     }
 
     /// Whether a run is on its way past the WAL. Until it is published, the active segment must stay.

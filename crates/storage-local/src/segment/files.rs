@@ -61,8 +61,9 @@ pub struct SegmentFiles {
     writeback: Writeback,
 }
 
-/// The most files to keep open for writing past the page cache. Only files with many writes need this.
-const DIRECT_FILES: NonZeroUsize = NonZeroUsize::new(64).unwrap();
+/// The least and the most files to keep open for writing past the page cache. Only files with many writes need this.
+const DIRECT_FILES_MIN: usize = 64;
+const DIRECT_FILES_MAX: usize = 512;
 
 type Key = (LogId, Offset, Part);
 
@@ -109,8 +110,10 @@ impl OpenFiles {
 impl SegmentFiles {
     /// Creates a cache for the files below `root` that keeps at most `max_open` of them open.
     pub fn new(disk: Arc<dyn Disk>, root: PathBuf, max_open: NonZeroUsize) -> Self {
+        let direct_max = (max_open.get() / 8).clamp(DIRECT_FILES_MIN, DIRECT_FILES_MAX);
+        let at_least_one = |count| NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
         let open = OpenFiles {
-            kept: LruCache::new(max_open),
+            kept: LruCache::new(at_least_one(max_open.get() - (direct_max - DIRECT_FILES_MIN))),
             in_use: HashMap::new(),
             in_use_limit: 64,
             removals: 0,
@@ -119,7 +122,7 @@ impl SegmentFiles {
             disk,
             root,
             open: Mutex::new(open),
-            direct: Mutex::new(LruCache::new(DIRECT_FILES)),
+            direct: Mutex::new(LruCache::new(at_least_one(direct_max))),
             writeback: Writeback::default(),
         }
     }
@@ -181,19 +184,20 @@ impl SegmentFiles {
         self.open.lock().find(&(log, base, part))
     }
 
-    /// Opens the `.log` file of a segment for writing past the page cache. `None` if the disk does not
-    /// support that.
-    pub(crate) fn direct(&self, log: LogId, base: Offset) -> io::Result<Option<Arc<dyn DiskFile>>> {
-        if !self.disk.writes_direct() {
-            return Ok(None);
-        }
+    /// How many files stay open for writing past the page cache.
+    pub(crate) fn direct_max(&self) -> usize {
+        self.direct.lock().cap().get()
+    }
+
+    /// Opens the `.log` file of a segment for writing past the page cache.
+    pub(crate) fn direct(&self, log: LogId, base: Offset) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = self.direct.lock().get(&(log, base)) {
-            return Ok(Some(file.clone()));
+            return Ok(file.clone());
         }
         let file = self.disk.open(&self.path(log, base, Part::Log), Access::Write, FileKind::Direct)?;
         let evicted = self.direct.lock().push((log, base), file.clone());
         drop(evicted);
-        Ok(Some(file))
+        Ok(file)
     }
 
     /// Like [`get`](Self::get), but creates the file if it is missing.

@@ -7,15 +7,18 @@
 
 mod checked;
 pub(crate) mod cleaned;
+mod direct;
 pub(crate) mod files;
 pub(crate) mod freeing;
 pub(crate) mod headers;
 pub(crate) mod index;
 pub(crate) mod index_writer;
+pub(crate) mod padding;
 mod read_ahead_range;
 pub(crate) mod rebuild;
 pub(crate) mod remover;
 pub(crate) mod rolling;
+pub(crate) mod round;
 pub(crate) mod run_writer;
 pub(crate) mod swap;
 pub(crate) mod txn_index;

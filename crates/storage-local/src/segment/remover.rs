@@ -47,8 +47,8 @@ struct RemovalsState {
     segments: VecDeque<Arc<Segment>>,
     /// Files that have lost their names, with their lengths.
     files: Vec<(Arc<dyn DiskFile>, u64)>,
-    /// The length of the segment that the cleaner is writing. It will replace at least as many bytes, or be discarded.
-    copy_bytes: u64,
+    /// For each log, the length of the segment that a cleaner is writing. It will replace at least as many bytes, or be discarded.
+    copy_bytes: HashMap<LogId, u64>,
     /// The length of the queued segments and files in bytes.
     queued_bytes: u64,
     /// Bytes of removed files that still occupy disk space.
@@ -83,15 +83,19 @@ impl Removals {
         self.wake.notify_one();
     }
 
-    /// Sets the length of the segment that the cleaner is writing.
-    pub(crate) fn set_copy_bytes(&self, bytes: u64) {
-        self.state.lock().copy_bytes = bytes;
+    /// Sets the length of the segment that a cleaner is writing for a log.
+    pub(crate) fn set_copy_bytes(&self, log: LogId, bytes: u64) {
+        let copies = &mut self.state.lock().copy_bytes;
+        match bytes {
+            0 => copies.remove(&log),
+            _ => copies.insert(log, bytes),
+        };
     }
 
     /// How many of the used bytes of the disk will soon be free: removed segments, and the cleaner's copy.
     pub(crate) fn temporary_bytes(&self) -> u64 {
         let state = self.state.lock();
-        state.queued_bytes + state.unfreed_bytes + state.copy_bytes
+        state.queued_bytes + state.unfreed_bytes + state.copy_bytes.values().sum::<u64>()
     }
 
     /// Whether the disk has enough free bytes. If only removed files are in the way, hurries the remover, and waits for at

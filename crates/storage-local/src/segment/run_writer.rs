@@ -2,19 +2,17 @@
 //!
 //! Several threads have such a writer. Each holds the lock of a log's files while it writes a run.
 
-use std::{
-    io::{self, ErrorKind},
-    sync::Arc,
-};
+use std::{io, mem, sync::Arc};
 
 use ottla_records::Offset;
-use ottla_storage::{Log, LogSettings};
+use ottla_storage::{DiskFile, Log, LogSettings};
 
 use super::{
     ActiveSegment, Segment,
     files::{Part, SegmentFiles},
+    padding::Padding,
     rolling::{UnflushedBatch, needs_new_segment},
-    writer::{SegmentWriter, WriteMode, WriteProgress},
+    writer::{SegmentWriter, WriteMode},
 };
 use crate::{
     flusher::FlushQueue,
@@ -42,12 +40,12 @@ impl RunWriter {
 
     /// Flushes a log until fewer than `keep` bytes wait. If `keep` is 0, it flushes all that wait now.
     pub(crate) fn flush_log(&mut self, log: &Arc<LocalLog>, keep: usize) -> io::Result<()> {
-        let mode = WriteMode { direct: !log.is_recently_read(), whole: keep == 0 };
-        let run_bytes = if mode.direct { self.run_bytes * DIRECT_RUNS } else { self.run_bytes };
+        let mode = WriteMode { is_awaited: log.is_recently_read(), is_shared: false };
+        let run_bytes = if mode.is_awaited { self.run_bytes } else { self.run_bytes * DIRECT_RUNS };
         // Later batches wait for the next call. Otherwise a busy log would keep the others waiting.
         let end = log.bounds().high_watermark;
         loop {
-            let mut progress = log.lock_files();
+            let mut padding = log.lock_files();
             if log.is_deleted() {
                 let dropped = log.with(|view| view.flushed(usize::MAX));
                 drop(dropped);
@@ -70,40 +68,17 @@ impl RunWriter {
                 appended_at,
                 bytes,
             }));
-            self.write_run(log, &batches, mode, &mut progress)?;
+            self.write_run(log, &batches, mode, &mut padding)?;
             self.index_aborted(log)?;
         }
     }
 
-    /// Writes the log's tail, and then as many of these new batches as fit into one segment. All records of the log
-    /// are durable in segments afterwards. Returns the number of new batches and the segment after them, which the
-    /// caller publishes; `None` if the log is deleted.
-    pub(crate) fn write_durably(
-        &mut self,
-        log: &Arc<LocalLog>,
-        batches: &[UnflushedBatch<'_>],
-    ) -> io::Result<Option<(usize, ActiveSegment)>> {
-        self.flush_log(log, 0)?;
-        let mut progress = log.lock_files();
-        let Some(first) = batches.first().filter(|_| !log.is_deleted()) else { return Ok(None) };
-        let settings = log.settings();
-        let active = self.segment_for(log, &settings, first, &mut progress)?;
-        // These batches never enter the tail, so waiting consumers need them in the page cache.
-        let mode = WriteMode { direct: !log.is_recently_read() && log.watchers() == 0, whole: true };
-        let (count, reached) =
-            self.writer.append(log.id(), &active, &settings, batches, mode, &mut progress)?;
-        self.flush_queue.mark_written(log.id(), active.base);
-        self.sync(log, active.base)?;
-        self.flush_queue.add_bypassed(reached.len - active.len);
-        Ok(Some((count, reached)))
-    }
-
     /// Closes the active segment, so that its records can be compacted. Returns `false` if it is empty or busy.
     pub(crate) fn close_segment(&mut self, log: &Arc<LocalLog>) -> io::Result<bool> {
-        let mut progress = log.lock_files();
+        let mut padding = log.lock_files();
         let (active, end) = log.with(|view| (view.active, view.flushed_end));
         if active.is_some_and(|active| active.len > 0) && !log.is_bypassing() && !log.is_deleted() {
-            progress.written = 0;
+            *padding = None;
             return self.roll(log, active, end).map(|_| true);
         }
         Ok(false)
@@ -112,17 +87,18 @@ impl RunWriter {
     /// Drops the deleted records of a log that are in no segment yet. If all others are deleted too, the next
     /// ones go into a new segment.
     pub(crate) fn leave_segment(&self, log: &Arc<LocalLog>) {
-        let mut progress = log.lock_files();
+        let mut padding = log.lock_files();
         if log.is_bypassing() {
             return;
         }
+        self.trim(log, &mut padding);
         let dropped = log.with(|view| {
             let deleted = view.tail.iter().take_while(|entry| entry.next <= view.log_start).count();
             let dropped = view.flushed(deleted);
             // The next segment must not get the name of one that is being removed.
             let is_next = view.active.is_some_and(|active| active.base == view.flushed_end);
             if view.flushed_end <= view.log_start && !is_next {
-                (view.active, progress.written) = (None, 0);
+                view.active = None;
             }
             dropped
         });
@@ -130,48 +106,41 @@ impl RunWriter {
         self.flush_queue.mark_changed(log);
     }
 
-    /// Cuts the active segment to its published length, if a part of a batch or a `refused` run follows. If that fails,
-    /// the next start does it.
-    pub(crate) fn trim(&self, log: &LocalLog, refused: bool) {
-        let mut progress = log.lock_files();
-        if (std::mem::take(&mut progress.written) > 0 || refused)
-            && let Some(active) = log.with(|view| view.active)
-            && let Err(error) =
-                self.files.get(log.id(), active.base, Part::Log).and_then(|it| it.set_len(active.len))
-        {
-            tracing::debug!(log = log.id().0, "cannot cut a segment to its last complete batch: {error}");
+    /// Cuts the padding off the active segments. Unless `all` is set, it skips those that were written since the last call.
+    pub(crate) fn trim_padded(&self, all: bool) {
+        for log in self.writer.padded.all() {
+            let Some(mut padding) = (if all { Some(log.lock_files()) } else { log.try_lock_files() }) else {
+                continue;
+            };
+            if padding.as_mut().is_some_and(|padding| mem::take(&mut padding.is_in_use)) && !all {
+                continue;
+            }
+            self.trim(&log, &mut padding);
+            self.writer.padded.remove(log.id());
         }
     }
 
-    /// Syncs all that a start needs to find the log's records. That excludes the indexes of the active segment.
-    fn sync(&self, log: &LocalLog, active: Offset) -> io::Result<()> {
-        let (id, files) = (log.id(), &self.files);
-        let sync =
-            |base, part| files.get(id, base, part).and_then(|file| files.writeback().run(id, || file.sync()));
-        sync(active, Part::Log)?;
-        let (synced, closed) = log.with(|view| {
-            let closed = view.segments.iter().rev().skip(1).map(|segment| segment.base());
-            (
-                view.synced_segment,
-                Vec::from_iter(closed.take_while(|base| Some(*base) >= view.synced_segment)),
-            )
-        });
-        for (base, part) in closed.into_iter().flat_map(|base| Part::ALWAYS.map(|part| (base, part))) {
-            match sync(base, part) {
-                // Retention has removed it.
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                done => done?,
-            }
+    fn trim(&self, log: &LocalLog, padding: &mut Option<Padding>) {
+        if let Some(Padding { start, .. }) = padding.take() {
+            self.cut(log, start);
         }
-        if synced < Some(active) {
-            files.disk().sync_dir(&files.dir(id))?;
+    }
+
+    /// Removes the bytes of a run that will not be committed. Otherwise a repair could take them for records.
+    pub(crate) fn discard_run(&self, log: &LocalLog) {
+        let mut padding = log.lock_files();
+        *padding = None;
+        self.cut(log, 0);
+    }
+
+    /// Shortens the active segment to `len`, but not below its published length. If that fails, the next start does it.
+    fn cut(&self, log: &LocalLog, len: u64) {
+        let Some(active) = log.with(|view| view.active).filter(|_| !log.is_deleted()) else { return };
+        let len = len.max(active.len);
+        let cut = |file: Arc<dyn DiskFile>| if file.len()? > len { file.set_len(len) } else { Ok(()) };
+        if let Err(error) = self.files.get(log.id(), active.base, Part::Log).and_then(cut) {
+            tracing::debug!(log = log.id().0, "cannot cut a segment to its last complete batch: {error}");
         }
-        if synced.is_none() {
-            files.disk().sync_dir(files.root())?;
-        }
-        files.writeback().check_log(id)?;
-        log.with(|view| view.synced_segment = Some(active));
-        Ok(())
     }
 
     /// Writes a run of the tail into as many segments as it needs.
@@ -180,13 +149,12 @@ impl RunWriter {
         log: &Arc<LocalLog>,
         mut batches: &[UnflushedBatch<'_>],
         mode: WriteMode,
-        progress: &mut WriteProgress,
+        padding: &mut Option<Padding>,
     ) -> io::Result<()> {
         let settings = log.settings();
         while let Some(first) = batches.first() {
-            let active = self.segment_for(log, &settings, first, progress)?;
-            let (written, reached) =
-                self.writer.append(log.id(), &active, &settings, batches, mode, progress)?;
+            let active = self.segment_for(log, &settings, first, padding)?;
+            let (written, reached) = self.writer.append(log, &active, &settings, batches, mode, padding)?;
             self.flush_queue.mark_written(log.id(), active.base);
             let flushed = log.with(|view| {
                 view.publish(reached);
@@ -196,10 +164,6 @@ impl RunWriter {
             });
             drop(flushed);
             batches = &batches[written..];
-            if !mode.whole && written > 0 && batches.len() <= 1 {
-                // The rest follows with the next run.
-                break;
-            }
         }
         Ok(())
     }
@@ -220,17 +184,17 @@ impl RunWriter {
     }
 
     /// The active segment, or a new one if the batch does not fit.
-    fn segment_for(
+    pub(super) fn segment_for(
         &mut self,
         log: &Arc<LocalLog>,
         settings: &LogSettings,
         batch: &UnflushedBatch<'_>,
-        progress: &mut WriteProgress,
+        padding: &mut Option<Padding>,
     ) -> io::Result<ActiveSegment> {
         match log.with(|view| view.active) {
             Some(active) if !needs_new_segment(&active, settings, batch) => Ok(active),
             active => {
-                progress.written = 0;
+                *padding = None;
                 self.roll(log, active, batch.base)
             }
         }

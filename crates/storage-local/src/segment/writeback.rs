@@ -4,89 +4,112 @@
 //! open files. If the flusher gets the report, a later sync of the file succeeds although bytes are lost. So
 //! a checkpoint calls [`Writeback::check`] after its syncs, and treats nothing as durable if that fails.
 
-use std::{io, sync::OnceLock};
+use std::{collections::BTreeMap, io};
 
 use ottla_records::LogId;
 use ottla_storage::SyncError;
-use parking_lot::RwLock;
+use parking_lot::{Condvar, Mutex};
 
 /// Whether a write-back has failed.
 #[derive(Debug, Default)]
 pub(crate) struct Writeback {
-    /// Read-locked from before the system reports a failure until `failed` is set. Logs are spread over the
-    /// locks, so that they rarely wait for each other.
-    running: [RwLock<()>; 32],
-    failed: OnceLock<String>,
+    state: Mutex<State>,
+    ended: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The logs of each operation that runs, by its number.
+    running: BTreeMap<u64, Vec<LogId>>,
+    next_number: u64,
+    failed: Option<String>,
+}
+
+/// An operation that runs until this is dropped.
+struct Running<'a> {
+    writeback: &'a Writeback,
+    number: u64,
 }
 
 impl Writeback {
-    /// Runs an operation on a segment file through which the system may report a failed write-back.
+    /// Runs an operation on segment files of these logs, through which the system may report a failed write-back.
     pub(crate) fn run(
         &self,
-        log: LogId,
+        logs: &[LogId],
         operation: impl FnOnce() -> Result<(), SyncError>,
     ) -> io::Result<()> {
-        let _running = self.lock_of(log).read();
+        let _running = self.begin(logs);
         operation().map_err(|error| {
-            let error = io::Error::from(error);
-            let _ = self.failed.set(error.to_string());
-            error
+            self.state.lock().failed.get_or_insert_with(|| error.to_string());
+            error.into()
         })
     }
 
-    /// Fails if any write-back has failed. Waits for running operations.
+    /// Fails if any write-back has failed. Waits for the operations that run now.
     pub(crate) fn check(&self) -> io::Result<()> {
-        self.running.iter().for_each(|lock| drop(lock.write()));
-        self.outcome()
+        self.check_after(|_| true)
     }
 
-    /// Like [`check`](Self::check), but waits only for the operations on one log.
-    pub(crate) fn check_log(&self, log: LogId) -> io::Result<()> {
-        drop(self.lock_of(log).write());
-        self.outcome()
+    /// Like [`check`](Self::check), but waits only for the operations on these logs.
+    pub(crate) fn check_logs(&self, logs: &[LogId]) -> io::Result<()> {
+        self.check_after(|log| logs.contains(log))
     }
 
-    fn lock_of(&self, log: LogId) -> &RwLock<()> {
-        &self.running[log.0 as usize % self.running.len()]
+    fn begin(&self, logs: &[LogId]) -> Running<'_> {
+        let mut state = self.state.lock();
+        let number = state.next_number;
+        state.next_number += 1;
+        state.running.insert(number, logs.to_vec());
+        Running { writeback: self, number }
     }
 
-    fn outcome(&self) -> io::Result<()> {
-        self.failed.get().map_or(Ok(()), |why| Err(io::Error::other(why.clone())))
+    fn check_after(&self, matters: impl Fn(&LogId) -> bool) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let begun = ..state.next_number;
+        self.ended.wait_while(&mut state, |state| {
+            state.running.range(begun).flat_map(|(_, logs)| logs).any(&matters)
+        });
+        state.failed.clone().map_or(Ok(()), |why| Err(io::Error::other(why)))
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.writeback.state.lock().running.remove(&self.number);
+        self.writeback.ended.notify_all();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        sync::{
-            atomic::{AtomicBool, Ordering},
-            mpsc,
-        },
-        thread,
-    };
+    use std::{sync::mpsc, thread, time::Duration};
 
     use super::*;
 
-    /// The flusher got the report but has not recorded it yet. The check must wait for that.
+    /// The flusher got the report but has not recorded it yet. A check of its log must wait for that, and no other.
     #[test]
     fn a_check_waits_for_an_operation_that_is_about_to_fail() {
-        let (writeback, is_checked) = (Writeback::default(), AtomicBool::new(false));
-        let (begun, begins) = mpsc::channel();
+        let writeback = &Writeback::default();
+        let ((begun, begins), (checked, checks)) = (mpsc::channel(), mpsc::channel());
         thread::scope(|scope| {
-            scope.spawn(|| {
-                writeback.run(LogId(0), || {
+            scope.spawn(move || {
+                writeback.run(&[LogId(1), LogId(2)], || {
                     begun.send(()).unwrap();
-                    // Until the check waits for the lock, or has returned without waiting.
-                    while writeback.running[0].try_read().is_some() && !is_checked.load(Ordering::SeqCst) {
-                        thread::yield_now();
-                    }
+                    // A check that does not wait returns meanwhile, and finds no failure.
+                    checks.recv().unwrap();
+                    let _ = checks.recv_timeout(Duration::from_millis(100));
                     Err(SyncError::new(io::ErrorKind::StorageFull.into()))
                 })
             });
             begins.recv().unwrap();
-            let checked = writeback.check();
-            is_checked.store(true, Ordering::SeqCst);
-            assert_eq!(checked.unwrap_err().kind(), io::ErrorKind::Other);
+            writeback.check_logs(&[LogId(3)]).unwrap();
+            checked.send(()).unwrap();
+            let of_all = scope.spawn(|| writeback.check());
+            let of_log = writeback.check_logs(&[LogId(3), LogId(2)]);
+            let _ = checked.send(());
+            for failed in [of_log, of_all.join().unwrap()] {
+                assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::Other);
+            }
         });
     }
 }

@@ -13,7 +13,7 @@ use rustix::{
     io::{Errno, ReadWriteFlags, preadv2, retry_on_intr},
 };
 
-use super::System;
+use super::{FileRequest, System, aio};
 
 /// The file systems whose `syncfs` is known to sync: ext2 to ext4, XFS, btrfs, F2FS, and tmpfs, which has no disk. FUSE and
 /// some versions of ZFS return without syncing, and an overlay may lie on anything.
@@ -34,6 +34,10 @@ impl System for Linux {
             Err(Errno::NOSYS | Errno::PERM) => Ok(false),
             synced => Ok(synced.map(|()| true)?),
         }
+    }
+
+    fn run_together(&self, requests: &[FileRequest<'_>]) -> Vec<io::Result<usize>> {
+        aio::run_together(requests)
     }
 
     fn read_cached(&self, file: &File, buf: &mut [u8], at: u64) -> io::Result<usize> {

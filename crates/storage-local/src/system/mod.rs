@@ -3,6 +3,8 @@
 //! Syncs of single files need nothing here: the standard library uses `fdatasync` on Linux and `F_FULLFSYNC` on macOS.
 
 #[cfg(target_os = "linux")]
+mod aio;
+#[cfg(target_os = "linux")]
 mod linux;
 pub(crate) mod mapped_pages;
 
@@ -27,6 +29,15 @@ pub fn mount_id(path: &Path) -> Option<u64> {
     system().mount_id(path)
 }
 
+/// A request of [`System::run_together`].
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux runs requests together"))]
+pub(crate) enum FileRequest<'a> {
+    /// Syncs the data of a file.
+    Sync(BorrowedFd<'a>),
+    /// Writes aligned bytes to a file that bypasses the page cache.
+    Write { file: BorrowedFd<'a>, bytes: &'a [u8], at: u64 },
+}
+
 /// Each call only makes storage faster or more precise. The default methods do without it.
 pub(crate) trait System {
     /// The flag of `open` that bypasses the page cache. With `O_DSYNC`, such writes must be durable.
@@ -37,6 +48,12 @@ pub(crate) trait System {
     /// Syncs the file system of a file. After `false`, the caller syncs each file.
     fn sync_file_system(&self, _file: &File) -> io::Result<bool> {
         Ok(false)
+    }
+
+    /// Runs the first requests at the same time, as many as it can, and returns their results: the number of bytes written, or
+    /// an error. The caller does the others one by one.
+    fn run_together(&self, _requests: &[FileRequest<'_>]) -> Vec<io::Result<usize>> {
+        Vec::new()
     }
 
     /// Reads bytes that are in the page cache. After `WouldBlock`, a reader thread reads them.

@@ -4,10 +4,10 @@
 //! the append, both under the intake's lock. When the WAL thread begins a commit, it takes everything from
 //! all intakes. A piece with its appends is a [`Parcel`].
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
-use ottla_records::{BatchHeader, BatchMut};
+use ottla_records::{BatchHeader, BatchMut, LogId};
 use ottla_storage::{
     AppendError, Appended, Appender, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Refusals, Sender,
     Stamp, Ticket, TicketSender,
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use crate::{
     arena::{ARENA_BLOCK, Arena, Piece},
     log::LocalLog,
-    segment::ActiveSegment,
+    segment::{ActiveSegment, SegmentEnd},
     space::Space,
     wal::inbox::WalInbox,
     wal::{doorbell::Doorbell, sequencer::Placed},
@@ -49,8 +49,41 @@ pub(crate) struct Parcel {
     /// Only the used part, rounded up to whole blocks.
     pub(crate) piece: Piece,
     pub(crate) appends: Vec<Append>,
-    /// Set if the batches are already durable at the end of this segment. The piece then holds only their headers.
-    pub(crate) bypassed: Option<ActiveSegment>,
+    /// If the batches are already durable in segments: for each of their logs, the segment that ends with them. The piece then
+    /// holds only their headers, one log after the other.
+    pub(crate) bypassed: BTreeMap<LogId, ActiveSegment>,
+}
+
+impl Parcel {
+    /// Creates a parcel of whole batches.
+    pub(crate) fn new(piece: Piece, appends: Vec<Append>) -> Self {
+        Self { piece, appends, bypassed: BTreeMap::new() }
+    }
+
+    /// Whether it holds only the headers of batches that have bypassed the WAL.
+    pub(crate) fn is_headers(&self) -> bool {
+        !self.bypassed.is_empty()
+    }
+
+    /// The batches that have bypassed the WAL, log by log.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = &[Append]> {
+        let appends = if self.is_headers() { &self.appends[..] } else { &[] };
+        appends.chunk_by(|one, other| one.log.id() == other.log.id())
+    }
+
+    /// Where each batch that has bypassed the WAL ends in its segment.
+    pub(crate) fn segment_ends(&self) -> Vec<SegmentEnd> {
+        let mut ends = Vec::new();
+        for run in self.runs() {
+            let ActiveSegment { base, mut len, .. } = self.bypassed[&run[0].log.id()];
+            len -= run.iter().map(|append| append.header.length as u64).sum::<u64>();
+            for append in run {
+                len += append.header.length as u64;
+                ends.push(SegmentEnd { base, len });
+            }
+        }
+        ends
+    }
 }
 
 impl Append {
@@ -141,7 +174,7 @@ impl Intake {
         }
         buffer.used = 0;
         let appends = std::mem::take(&mut buffer.appends);
-        buffer.full.push(Parcel { piece, appends, bypassed: None });
+        buffer.full.push(Parcel::new(piece, appends));
     }
 }
 
@@ -209,15 +242,15 @@ impl Appender for LocalAppender {
             self.refusals.lock().note(log.id(), Sender::of(&batch.header), &AppendError::DiskFull);
             Some(AppendError::DiskFull)
         } else {
-            self.leave(log.downcast(), batch, sender).err()
-        };
-        match refused {
-            None => {
+            let log: Arc<LocalLog> = log.downcast();
+            let left = self.leave(log.clone(), batch, sender);
+            // A batch behind a run must wait for its end, and that wakes the WAL thread anyway.
+            if !log.is_bypassing() {
                 self.doorbell.ring();
-                ticket
             }
-            Some(error) => Ticket::done(Err(error)),
-        }
+            left.err()
+        };
+        refused.map_or(ticket, |error| Ticket::done(Err(error)))
     }
 }
 

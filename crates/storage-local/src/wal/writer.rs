@@ -136,7 +136,7 @@ impl WalThread {
                 Ok(()) | Err(NoRoom::DiskFull) => {
                     let (parcels, log_starts) =
                         (Vec::from_iter(backlog.drain(..count)), mem::take(log_starts));
-                    let runs = parcels.iter().filter_map(|it| it.bypassed.and(it.appends.first()));
+                    let runs = parcels.iter().flat_map(Parcel::runs).map(|run| &run[0]);
                     let runs =
                         Vec::from_iter(runs.map(|append| (append.log.clone(), append.header.base_offset)));
                     match room {
@@ -316,25 +316,21 @@ impl WalThread {
         let now = self.clock.wall();
         let mut placements = Vec::with_capacity(parcels.iter().map(|parcel| parcel.appends.len()).sum());
         for (index, parcel) in parcels.iter_mut().enumerate() {
-            let mut end = parcel.bypassed.map(|segment| {
-                let bytes: usize = parcel.appends.iter().map(|append| append.header.length).sum();
-                SegmentEnd { base: segment.base, len: segment.len - bytes as u64 }
-            });
+            let mut ends = parcel.segment_ends().into_iter();
             let through_wal =
                 |append, placed| Placement { parcel: index, append, placed, position: 0, bypassed: None };
             let mut appends = mem::take(&mut parcel.appends).into_iter();
             while let Some(mut append) = appends.next() {
-                let twin = if append.has_twin { appends.next() } else { None };
+                let (twin, end) = (if append.has_twin { appends.next() } else { None }, ends.next());
                 if append.log.is_deleted() || twin.as_ref().is_some_and(|twin| twin.log.is_deleted()) {
                     append.answer(Err(AppendError::Deleted), deliveries);
                     continue;
                 }
                 let stamp = append.stamp.append_time();
-                if let Some(end) = &mut end {
-                    end.len += append.header.length as u64;
+                if end.is_some() {
                     let placed = self.sequencer.place(append.log.id(), &append.header, stamp, now);
                     assert_eq!(placed.base, append.header.base_offset, "no append passes a run");
-                    placements.push(Placement { bypassed: Some(*end), ..through_wal(append, placed) });
+                    placements.push(Placement { bypassed: end, ..through_wal(append, placed) });
                     continue;
                 }
                 match self.sequencer.append(append.log.id(), &append.header, append.stamp, now) {
@@ -404,8 +400,10 @@ impl WalThread {
         let parcels =
             Vec::from_iter(parcels.into_iter().map(|parcel| (parcel.piece.freeze(), parcel.bypassed)));
         let (mut new_bytes, now) = (0, self.clock.wall());
-        for run in placements.chunk_by(|one, other| one.parcel == other.parcel) {
-            let (log, (_, Some(segment))) = (&run[0].append.log, &parcels[run[0].parcel]) else { continue };
+        let source = |it: &Placement| (it.parcel, it.bypassed.map(|_| it.append.log.id()));
+        for run in placements.chunk_by(|one, other| source(one) == source(other)) {
+            let log = &run[0].append.log;
+            let Some(segment) = parcels[run[0].parcel].1.get(&log.id()) else { continue };
             // A checkpoint must see the segment's length and its last offset together.
             log.with(|view| {
                 // The batches were checked when they arrived, so a waiting consumer needs no reader thread.

@@ -73,6 +73,32 @@ async fn the_last_value_of_each_key_stays() {
 }
 
 #[tokio::test]
+async fn several_cleaners_clean_all_logs_and_one_does_not_hold_up_the_others() {
+    let disk = SimDisk::recording(Path::new(ROOT));
+    let mut it =
+        Running::with_cleaners(disk.clone(), &Arc::new(ManualClock::at(1_700_000_000_000)), 3, 32 << 20);
+    let mut models = [1, 2, 3].map(|id| (id, Model::new(id)));
+    for (id, model) in &mut models {
+        it.turn_to(*id);
+        model.write(&mut it, 40).await;
+    }
+    // The cleaner of the first log waits for the disk.
+    disk.hold_writes(Path::new("/data/logs/1/00000000000000000000.log.new"));
+    it.turn_to(1);
+    it.compact(EAGER);
+    assert!(within(PATIENCE, async || disk.holds_a_write()).await);
+    for (id, model) in models.iter().rev() {
+        if *id == 1 {
+            disk.release_writes();
+        }
+        it.turn_to(*id);
+        it.compact(EAGER);
+        it.reach(model, &last(&model.committed)).await;
+    }
+    it.store.close();
+}
+
+#[tokio::test]
 async fn a_power_cut_or_a_kill_at_any_step_loses_no_value_and_revives_none() {
     for seed in seeds(1) {
         let (disk, it, mut model) = written(seed, 18).await;

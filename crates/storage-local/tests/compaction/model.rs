@@ -43,9 +43,19 @@ pub struct Running {
 impl Running {
     /// The cleaner has room for a dozen keys, and does not work yet.
     pub fn open(disk: impl Disk, clock: &Arc<ManualClock>) -> Self {
+        Self::with_cleaners(disk, clock, 1, 300)
+    }
+
+    pub fn with_cleaners(
+        disk: impl Disk,
+        clock: &Arc<ManualClock>,
+        cleaners: usize,
+        cleaner_bytes: usize,
+    ) -> Self {
         let known = KnownLogs { live: [LogId(1)].into(), ..KnownLogs::default() };
         let options = Options {
-            cleaner_bytes: 300,
+            cleaners,
+            cleaner_bytes,
             wal_file_bytes: 64 << 10,
             wal_max: Some(256 << 10),
             run_bytes: 500,
@@ -59,6 +69,11 @@ impl Running {
                 .unwrap();
         store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
         Self { log: store.store.open_log(LogId(1), settings(None)), store, clock: clock.clone() }
+    }
+
+    /// Goes on with another log.
+    pub fn turn_to(&mut self, id: u64) {
+        self.log = self.store.store.open_log(LogId(id), settings(None));
     }
 
     pub fn compact(&self, compaction: Compaction) {

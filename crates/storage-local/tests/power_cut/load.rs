@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, LogId, NewRecord, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use ottla_storage::{AppendError, Log, LogSettings, Random, SeededRandom, SystemClock};
+use ottla_storage::{AppendError, Log, LogSettings, Random, SeededRandom, SystemClock, Ticket};
 use ottla_storage_local::{LocalLog, Options};
 use ottla_testing_internal::{Image, NOTHING, Op, PowerCut, Recording, SimDisk};
 
@@ -47,15 +47,20 @@ pub fn bypassing() -> Options {
     Options { bypass_bytes: Some(2600), ..options() }
 }
 
+/// Most batches bypass the WAL. They go past the page cache only if they share a round with those of other logs.
+pub fn in_rounds() -> Options {
+    Options { bypass_bytes: Some(300), direct_min_bytes: usize::MAX, ..options() }
+}
+
 /// Acknowledges from the page cache.
 pub fn buffered() -> Options {
     Options { is_buffered: true, bypass_bytes: Some(4000), ..options() }
 }
 
 /// Appends without any checkpoint, so that only the runs themselves sync segments.
-pub fn load_without_checkpoints() -> Load {
+pub fn load_without_checkpoints(options: Options) -> Load {
     let options =
-        Options { wal_max: Some(8 << 20), checkpoint_interval: Duration::from_secs(3600), ..bypassing() };
+        Options { wal_max: Some(8 << 20), checkpoint_interval: Duration::from_secs(3600), ..options };
     let rows = (1..=3).map(|id| (id, Row::Live)).collect();
     let disk = SimDisk::recording(Path::new(ROOT));
     let recorder = Recorder::new(&disk, Promised { ids: 3, rows, ..Promised::default() });
@@ -69,7 +74,13 @@ pub fn load_without_checkpoints() -> Load {
         is_buffered: false,
     };
     (1..=3).for_each(|id| user.open(&store, id));
-    (0..40).for_each(|_| super::block_on(user.append_some(&mut store)));
+    for _ in 0..40 {
+        // While one round waits for the disk, the batches for the next one gather.
+        disk.hold_writes(&Path::new(ROOT).join("logs"));
+        let tickets = user.start_some(&store);
+        disk.release_writes();
+        super::block_on(user.finish(&mut store, tickets));
+    }
     let load = Load { record: disk.record(), history: recorder.history(), from: 0 };
     store.close();
     load
@@ -248,6 +259,12 @@ impl User<'_> {
     }
 
     async fn append_some(&mut self, store: &mut Store) {
+        let tickets = self.start_some(store);
+        self.finish(store, tickets).await;
+    }
+
+    /// Starts a few appends. Returns each with its log, and the number of batches that the log has with it.
+    fn start_some(&mut self, store: &Store) -> Vec<(u64, u64, Ticket)> {
         let mut tickets = Vec::new();
         for _ in 0..=self.random.next_u64() % 6 {
             let id = self.pick();
@@ -255,6 +272,10 @@ impl User<'_> {
             tickets.push((id, *next + 1, store.start(log, batch(id, *next))));
             *next += 1;
         }
+        tickets
+    }
+
+    async fn finish(&self, store: &mut Store, tickets: Vec<(u64, u64, Ticket)>) {
         for (id, count, ticket) in tickets {
             store.finish(ticket).await.unwrap();
             self.acknowledged(id, count);

@@ -70,6 +70,11 @@ fn a_power_cut_loses_nothing_that_has_bypassed_the_wal() {
 }
 
 #[test]
+fn a_power_cut_loses_nothing_that_has_shared_a_round() {
+    cut_at_random(&load::in_rounds(), 200);
+}
+
+#[test]
 fn a_power_cut_only_shortens_a_buffered_log() {
     cut_at_random(&load::buffered(), 200);
 }

@@ -6,7 +6,7 @@ use ottla_testing_internal::{Forgets, NOTHING, Op, Recording};
 
 use super::{
     ROOT,
-    load::{Load, buffered, load, load_with, load_without_checkpoints},
+    load::{Load, buffered, bypassing, in_rounds, load, load_with, load_without_checkpoints},
     try_images,
     verify::try_cut,
 };
@@ -61,13 +61,27 @@ fn each_forgotten_sync_is_noticed() {
 
 #[test]
 fn each_forgotten_sync_of_a_run_is_noticed() {
-    let loads = [load_without_checkpoints()];
+    let loads = [load_without_checkpoints(bypassing())];
     assert_eq!(try_images(&loads, 200, 7, NOTHING, true), [""; 0]);
     let of_runs = ["segment", "index", "of a log", "a record"];
     for (what, forgets) in PLANTED.iter().filter(|(what, _)| of_runs.iter().any(|it| what.contains(it))) {
         let failures = try_images(&loads, IMAGES, 7, forgets, true);
         assert!(!failures.is_empty(), "it went unnoticed that a run did not sync {what}");
     }
+}
+
+#[test]
+fn a_round_that_syncs_only_one_of_its_files_is_noticed() {
+    let load = load_without_checkpoints(in_rounds());
+    let is_sync = Vec::from_iter(load.record.iter().map(|(op, path)| is_sync_of(op, path, "log")));
+    let is_further_sync = |at: usize| at > 0 && is_sync[at - 1] && is_sync[at];
+    let ops = load.record.ops().iter().enumerate().filter(|(at, _)| !is_further_sync(*at));
+    let record = Recording::new(load.record.base().clone(), ops.map(|(_, op)| op.clone()).collect());
+    assert!(record.ops().len() < is_sync.len(), "the load has no round of several runs");
+    let mut loads = [load];
+    assert_eq!(try_images(&loads, 100, 7, NOTHING, true), [""; 0]);
+    loads[0].record = record;
+    assert!(!try_images(&loads, IMAGES, 7, NOTHING, true).is_empty());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_records::{Offset, Outcome};
-use ottla_storage::{Access, BLOCK, Disk, FileKind};
+use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 use ottla_storage_local::{
     STATE_FILE,
     formats::{
@@ -85,6 +85,18 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
         Some(b"SQLite f") => Some(Kind::State),
         _ => None,
     })
+}
+
+/// Whether a range of a file has only zeros, as far as the file still goes.
+fn is_zero(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<bool> {
+    let mut bytes = [0; BLOCK];
+    for at in (from..to).step_by(BLOCK) {
+        let read = file.read_at(&mut bytes[..BLOCK.min((to - at) as usize)], at)?;
+        if bytes[..read].iter().any(|byte| *byte != 0) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 struct Dump<'a> {
@@ -229,6 +241,12 @@ impl Dump<'_> {
                         "  batch position={at} {batch}{outcome} {}",
                         show::BatchFault(fault)
                     ))?;
+                }
+                Found::Gap { at, until, .. }
+                    if until == len && is_zero(file.as_ref(), at, len).map_err(unreadable(path))? =>
+                {
+                    let what = "padding if this is the active segment, and otherwise damage";
+                    self.line(format_args!("  zeros position={at} size={}: {what}", len - at))?;
                 }
                 Found::Gap { at, until, what } => {
                     self.line(format_args!("  damaged position={at} size={}: {what}", until - at))?;

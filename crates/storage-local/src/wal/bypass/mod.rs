@@ -1,7 +1,8 @@
-//! Large runs of one log bypass the WAL, so that their bytes are written once.
+//! Runs of batches bypass the WAL, so that their bytes are written once.
 //!
-//! 1. The WAL thread looks up the offsets that the batches will get, and holds back the log's later appends.
-//! 2. A thread of [`threads`] writes the log's tail and the run to the segment, and syncs it.
+//! 1. The WAL thread holds back the log's appends. When a thread is free, it looks up the offsets that they will get.
+//! 2. That thread of [`threads`] writes the log's tail and the run to the segment, and syncs it. Short runs of several logs
+//!    share such a [round](crate::segment::round).
 //! 3. An ordinary commit takes the offsets, and records each batch's header and its place in the segment.
 //! 4. That commit publishes and acknowledges the batches. The later appends go on.
 //!
@@ -22,12 +23,12 @@ use ottla_records::LogId;
 use ottla_storage::{BLOCK, Clock, Log};
 
 use self::{
-    threads::{BypassThreads, Run},
+    threads::{BypassThreads, Outcome, Round, Run},
     trial::Trial,
 };
 use super::{
     intake::{Append, Parcel},
-    sequencer::{Placed, Sequencer},
+    sequencer::Sequencer,
 };
 use crate::{
     arena::{Arena, Piece},
@@ -40,10 +41,12 @@ use crate::{
 const LONG_RUN_BYTES: usize = 256 << 10;
 /// The same, while the [`Trial`] allows short runs. A full batch of Java's producer is enough.
 const SHORT_RUN_BYTES: usize = 12 << 10;
-/// About how many bytes go into one run. More would delay its first batches.
+/// About how many bytes go into one run, or into a round of short runs. More would delay its first batches.
 const RUN_BYTES: usize = 8 << 20;
-/// The most logs with a run at a time. Others use the WAL.
-const RUNS_MAX: usize = 64;
+/// The most runs in a round.
+const ROUND_RUNS: usize = 256;
+/// The most logs that have a run or wait for one. Others use the WAL.
+const LOGS_MAX: usize = 1024;
 /// How long all batches use the WAL after a run has found the disk full.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
@@ -55,8 +58,12 @@ pub(crate) struct Bypass {
     threads: BypassThreads,
     arena: Arena,
     clock: Arc<dyn Clock>,
-    /// For each log with a run: its later appends.
+    /// For each log that has a run or waits for one: its appends that are in no run.
     held: HashMap<LogId, Vec<Parcel>>,
+    /// The logs that wait for a round, oldest first.
+    waiting: VecDeque<Arc<LocalLog>>,
+    /// Whether a round of short runs is being written.
+    is_sharing: bool,
     /// Logs whose last run was not committed. A record that found the disk full may still be valid. So their bytes stay,
     /// and no run starts, until the next record has replaced it.
     refused: Vec<Arc<LocalLog>>,
@@ -83,6 +90,8 @@ impl Bypass {
             arena,
             clock,
             held,
+            waiting: VecDeque::new(),
+            is_sharing: false,
             refused: Vec::new(),
             spare: None,
             is_behind: false,
@@ -90,17 +99,17 @@ impl Bypass {
         }
     }
 
-    /// Whether no log has a run.
+    /// Whether no log has a run or waits for one.
     pub(super) fn is_idle(&self) -> bool {
         self.held.is_empty()
     }
 
-    /// Whether [`advance`](Self::advance) has written runs to collect.
+    /// Whether [`advance`](Self::advance) has written rounds to collect.
     pub(super) fn has_written(&self) -> bool {
         !self.is_idle() && self.threads.has_written()
     }
 
-    /// Adds the headers of written runs to the backlog, and starts new runs. Afterwards, the backlog has no other
+    /// Adds the headers of written rounds to the backlog, and starts new rounds. Afterwards, the backlog has no other
     /// appends for a log with a run.
     ///
     /// # Errors
@@ -110,19 +119,10 @@ impl Bypass {
         backlog: &mut VecDeque<Parcel>,
         sequencer: &mut Sequencer,
     ) -> io::Result<()> {
-        while let Some((Run { log, parcels, .. }, outcome)) = self.threads.take_written() {
-            self.held.entry(log.id()).or_default().splice(..0, parcels);
-            match outcome {
-                Ok(Some(headers)) => backlog.push_front(headers),
-                Ok(None) => self.end_run(&log, false, backlog),
-                Err(error) if is_full(&error) => {
-                    self.paused_until = self.clock.monotonic() + FULL_DISK_PAUSE;
-                    self.end_run(&log, false, backlog);
-                }
-                Err(error) => return Err(error),
-            }
+        while let Some((round, outcome)) = self.threads.take_written() {
+            self.end_round(round, outcome, backlog)?;
         }
-        let new = self.choose(backlog, sequencer);
+        self.choose(backlog);
         if self.is_idle() {
             self.spare = None;
             return Ok(());
@@ -130,10 +130,34 @@ impl Bypass {
         for parcel in mem::take(backlog) {
             self.route(parcel, backlog);
         }
-        for (log, places) in new {
-            let parcels = mem::take(self.held.entry(log.id()).or_default());
-            self.threads.write(Run { log, parcels, places });
+        self.start_rounds(backlog, sequencer);
+        Ok(())
+    }
+
+    /// Adds the headers of a written round to the backlog. If it found the disk full, its batches use the WAL.
+    fn end_round(
+        &mut self,
+        round: Round,
+        outcome: Outcome,
+        backlog: &mut VecDeque<Parcel>,
+    ) -> io::Result<()> {
+        self.is_sharing &= !round.is_shared;
+        let mut logs = Vec::with_capacity(round.runs.len());
+        for Run { log, parcels, .. } in round.runs {
+            self.held.entry(log.id()).or_default().splice(..0, parcels);
+            logs.push(log);
         }
+        let headers = match outcome {
+            Ok(headers) => Some(headers).filter(Parcel::is_headers),
+            Err(error) if is_full(&error) => {
+                self.paused_until = self.clock.monotonic() + FULL_DISK_PAUSE;
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        logs.retain(|log| headers.as_ref().is_none_or(|it| !it.bypassed.contains_key(&log.id())));
+        logs.iter().for_each(|log| self.end_run(log, false, backlog));
+        headers.into_iter().for_each(|headers| backlog.push_front(headers));
         Ok(())
     }
 
@@ -143,7 +167,7 @@ impl Bypass {
         self.trial.committed(bytes, start, self.clock.monotonic());
     }
 
-    /// Lets the appends of a log go on, after its run was committed or refused.
+    /// Lets the appends of a log go on, after its run was committed or refused. A run that has not begun counts as committed.
     pub(super) fn end_run(
         &mut self,
         log: &Arc<LocalLog>,
@@ -164,66 +188,96 @@ impl Bypass {
     pub(super) fn stop(mut self) -> Vec<Parcel> {
         self.threads.stop();
         let mut parcels = Vec::from_iter(self.held.into_values().flatten());
-        while let Some((run, outcome)) = self.threads.take_written() {
-            parcels.extend(run.parcels.into_iter().chain(outcome.ok().flatten()));
+        while let Some((round, outcome)) = self.threads.take_written() {
+            parcels.extend(round.runs.into_iter().flat_map(|run| run.parcels));
+            parcels.extend(outcome);
         }
         parcels
     }
 
-    /// Marks the logs that get a new run, and returns them with the places of its batches.
-    fn choose(
-        &mut self,
-        backlog: &VecDeque<Parcel>,
-        sequencer: &mut Sequencer,
-    ) -> Vec<(Arc<LocalLog>, Vec<Placed>)> {
+    /// Marks the logs whose appends will bypass the WAL, and lets them wait for a round.
+    fn choose(&mut self, backlog: &VecDeque<Parcel>) {
         let default = if self.trial.allows_short_runs() { SHORT_RUN_BYTES } else { LONG_RUN_BYTES };
         let least = self.run_bytes_min.unwrap_or(default);
-        let waiting = || backlog.iter().flat_map(|parcel| &parcel.appends);
+        let appends = || backlog.iter().flat_map(|parcel| &parcel.appends);
         // A run needs two syncs. So a single batch is acknowledged sooner through the WAL.
         let is_busy =
-            mem::take(&mut self.is_behind) || !self.is_idle() || waiting().nth(1).is_some() || least < BLOCK;
+            mem::take(&mut self.is_behind) || !self.is_idle() || appends().nth(1).is_some() || least < BLOCK;
         if !is_busy
-            || !self.refused.is_empty()
             || backlog.iter().map(|parcel| parcel.piece.len()).sum::<usize>() < least
+            || self.is_paused()
         {
-            return Vec::new();
+            return;
         }
         // Small batches do not count, because their headers fill the WAL anyway.
         let mut sizes: BTreeMap<LogId, (&Arc<LocalLog>, usize)> = BTreeMap::new();
         let counts =
             |it: &&Append| it.header.length >= BLOCK.min(least) && !it.is_paired() && !it.log.is_bypassing();
-        for append in waiting().filter(counts) {
+        for append in appends().filter(counts) {
             sizes.entry(append.log.id()).or_insert((&append.log, 0)).1 += append.header.length;
         }
         let large = sizes.into_values().filter(|(log, bytes)| *bytes >= least && !log.is_deleted());
-        let mut new = Vec::new();
-        for (log, _) in large.take(RUNS_MAX - self.held.len()) {
-            let mut bytes = 0;
-            let headers = waiting()
-                .filter(|it| Arc::ptr_eq(&it.log, log))
-                .map(|it| (&it.header, it.stamp))
-                .take(RUN_BATCHES);
-            // Replay reads the outcome of a marker from the WAL, so a marker ends the run.
-            let headers = headers.take_while(|(header, _)| {
-                bytes += header.length;
-                bytes - header.length < RUN_BYTES && !header.is_control()
-            });
-            let places = sequencer.preview(log.id(), headers);
-            if !places.is_empty()
-                && self.clock.monotonic() >= self.paused_until
-                && self.threads.grow(self.held.len() + 1)
-            {
-                log.set_bypassing(true);
-                self.held.insert(log.id(), Vec::new());
-                new.push((log.clone(), places));
+        for (log, _) in large.take(LOGS_MAX - self.held.len()) {
+            log.set_bypassing(true);
+            self.held.insert(log.id(), Vec::new());
+            self.waiting.push_back(log.clone());
+        }
+    }
+
+    /// Whether all batches must use the WAL now.
+    fn is_paused(&self) -> bool {
+        !self.refused.is_empty() || self.clock.monotonic() < self.paused_until
+    }
+
+    /// Gives the waiting logs to the idle threads. A long run is a round by itself, and the short ones share one. While that is
+    /// written, the next short runs wait and grow. That needs fewer writes and syncs than two such rounds at a time.
+    fn start_rounds(&mut self, backlog: &mut VecDeque<Parcel>, sequencer: &mut Sequencer) {
+        let (mut shared, mut shared_bytes) = (Vec::new(), 0);
+        for log in mem::take(&mut self.waiting) {
+            let bytes: usize = self.held[&log.id()].iter().map(|parcel| parcel.piece.len()).sum();
+            let is_long = bytes >= LONG_RUN_BYTES;
+            let must_wait = match (is_long, shared.is_empty()) {
+                (true, is_empty) => self.threads.idle() <= usize::from(!is_empty),
+                (false, true) => self.threads.idle() == 0 || self.is_sharing,
+                (false, false) => shared.len() == ROUND_RUNS || shared_bytes >= RUN_BYTES,
+            };
+            if must_wait {
+                self.waiting.push_back(log);
+            } else if let Some(run) = self.run_of(&log, sequencer) {
+                if is_long {
+                    self.threads.write(Round { runs: vec![run], is_shared: false });
+                } else {
+                    shared.push(run);
+                    shared_bytes += bytes;
+                }
+            } else {
+                self.end_run(&log, true, backlog);
             }
         }
-        new
+        if !shared.is_empty() {
+            self.is_sharing = true;
+            self.threads.write(Round { runs: shared, is_shared: true });
+        }
+    }
+
+    /// Takes the appends of a waiting log. `None` if the first of them must use the WAL.
+    fn run_of(&mut self, log: &Arc<LocalLog>, sequencer: &mut Sequencer) -> Option<Run> {
+        if log.is_deleted() || self.is_paused() || !self.threads.grow() {
+            return None;
+        }
+        let (parcels, mut bytes) = (self.held.get_mut(&log.id())?, 0);
+        // Replay reads the outcome of a marker from the WAL, so a marker ends the run.
+        let appends = parcels.iter().flat_map(|parcel| &parcel.appends).take(RUN_BATCHES).take_while(|it| {
+            bytes += it.header.length;
+            bytes - it.header.length < RUN_BYTES && !it.header.is_control()
+        });
+        let places = sequencer.preview(log.id(), appends.map(|it| (&it.header, it.stamp)));
+        (!places.is_empty()).then(|| Run { log: log.clone(), parcels: mem::take(parcels), places })
     }
 
     /// Holds back the appends of logs that have a run, and adds the others to the backlog.
     fn route(&mut self, parcel: Parcel, backlog: &mut VecDeque<Parcel>) {
-        let is_headers = parcel.bypassed.is_some();
+        let is_headers = parcel.is_headers();
         let holder = |append: &Append| (append.log.is_bypassing() && !is_headers).then(|| append.log.id());
         let first = parcel.appends.first().and_then(holder);
         if parcel.appends.iter().all(|append| holder(append) == first) {
@@ -253,6 +307,6 @@ impl Bypass {
             at += batch.len();
         }
         piece.as_mut_slice()[at..].fill(0);
-        Parcel { piece, appends, bypassed: None }
+        Parcel::new(piece, appends)
     }
 }

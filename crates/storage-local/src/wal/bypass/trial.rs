@@ -1,8 +1,8 @@
 //! Finds out whether short runs should bypass the WAL too.
 //!
-//! They halve the bytes, but multiply the syncs. That doubles the throughput of a disk with little bandwidth, and
-//! lowers that of a fast disk, or of one with slow syncs. So the store tries short runs while the disk limits the WAL,
-//! and keeps them as long as they are faster. There is no I/O here.
+//! They halve the bytes, but multiply the writes and syncs. That nearly doubles the throughput of a disk with little bandwidth,
+//! and halves that of a disk with few operations per second. So while the disk is the limit, the store tries the other way
+//! from time to time, and keeps the faster one. There is no I/O here.
 
 use std::{mem, time::Duration};
 
@@ -12,17 +12,34 @@ const WINDOW: Duration = Duration::from_millis(500);
 const SLOW_COMMIT: Duration = Duration::from_millis(1);
 /// With smaller commits, the time goes to the syncs, not to the bytes.
 const LARGE_COMMIT_BYTES: usize = 128 << 10;
-/// The longest time between two comparisons.
+/// The time until the next trial, after the way has changed. It grows fourfold with each trial that changes nothing.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Short runs need one more sync and more CPU time. So they must be this many times as fast as the WAL.
+const ADVANTAGE_MIN: f64 = 1.1;
+/// A trial ends early if it reaches only this share of the other way's rate.
+const HOPELESS: f64 = 0.7;
 
 /// The measurements, and the present choice.
 #[derive(Debug, Default)]
 pub(super) struct Trial {
     window: Window,
-    short_runs: Option<ShortRuns>,
-    /// It doubles with each trial that fails.
+    uses_short_runs: bool,
+    phase: Phase,
+    /// The recent bytes per second of the way in use, and the last ones of the other way.
+    rate: f64,
+    other_rate: f64,
     pause: Duration,
     next_trial: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Phase {
+    #[default]
+    Keeping,
+    /// The first window of a trial. It is distorted, because the flusher's work begins or ends later than that of the WAL.
+    Settling,
+    Comparing,
 }
 
 #[derive(Debug, Default)]
@@ -33,19 +50,10 @@ struct Window {
     writing: Duration,
 }
 
-#[derive(Debug)]
-struct ShortRuns {
-    since: Duration,
-    /// The bytes per second without them.
-    rate_before: f64,
-    /// Whether the last window was faster. One slow window does not end them.
-    was_faster: bool,
-}
-
 impl Trial {
     /// Whether short runs bypass the WAL now.
     pub(super) fn allows_short_runs(&self) -> bool {
-        self.short_runs.is_some()
+        self.uses_short_runs
     }
 
     /// Counts a commit of batches with these bytes, whichever way they took.
@@ -59,27 +67,53 @@ impl Trial {
         }
         let window = mem::replace(&mut self.window, Window { start: now, ..Window::default() });
         let rate = window.bytes as f64 / elapsed.as_secs_f64();
-        let is_limited = window.writing > elapsed * 3 / 4
-            && window.writing > SLOW_COMMIT * window.commits
-            && window.bytes > LARGE_COMMIT_BYTES * window.commits as usize;
-        self.short_runs = match self.short_runs.take() {
-            None if is_limited && now >= self.next_trial => {
-                Some(ShortRuns { since: now, rate_before: rate, was_faster: false })
+        // A single window can be slow by chance, or because the load has only just begun.
+        self.rate =
+            if matches!(self.phase, Phase::Keeping) { rate.max(rate.midpoint(self.rate)) } else { rate };
+        match self.phase {
+            Phase::Keeping => {
+                let is_due = match self.uses_short_runs {
+                    true => now >= self.next_trial || !self.is_better(),
+                    false => now >= self.next_trial && window.waits_for_bandwidth(elapsed),
+                };
+                if is_due {
+                    self.change_way();
+                    self.phase = Phase::Settling;
+                }
             }
-            None => None,
-            // The disk may have been slow only for a moment, so compare again.
-            Some(runs) if now >= runs.since + PAUSE_MAX => None,
-            Some(runs) if rate > runs.rate_before * 1.1 => {
-                self.pause = Duration::ZERO;
-                Some(ShortRuns { was_faster: true, ..runs })
+            Phase::Settling if rate > self.other_rate * HOPELESS => self.phase = Phase::Comparing,
+            Phase::Settling | Phase::Comparing => {
+                if self.is_better() {
+                    self.pause = PAUSE_MIN;
+                } else {
+                    self.pause = (self.pause.max(PAUSE_MIN) * 4).min(PAUSE_MAX);
+                    self.change_way();
+                }
+                (self.phase, self.next_trial) = (Phase::Keeping, now + self.pause);
             }
-            Some(runs) if runs.was_faster => Some(ShortRuns { was_faster: false, ..runs }),
-            Some(_) => {
-                self.next_trial = now + self.pause;
-                self.pause = (self.pause * 2).clamp(2 * WINDOW, PAUSE_MAX);
-                None
-            }
-        };
+        }
+    }
+
+    /// Whether the way in use is the better one.
+    fn is_better(&self) -> bool {
+        match self.uses_short_runs {
+            true => self.rate > self.other_rate * ADVANTAGE_MIN,
+            false => self.rate * ADVANTAGE_MIN >= self.other_rate,
+        }
+    }
+
+    fn change_way(&mut self) {
+        self.uses_short_runs = !self.uses_short_runs;
+        mem::swap(&mut self.rate, &mut self.other_rate);
+    }
+}
+
+impl Window {
+    /// Whether the WAL has spent most of the time on large, slow commits.
+    fn waits_for_bandwidth(&self, elapsed: Duration) -> bool {
+        self.writing > elapsed * 3 / 4
+            && self.writing > SLOW_COMMIT * self.commits
+            && self.bytes > LARGE_COMMIT_BYTES * self.commits as usize
     }
 }
 
@@ -87,39 +121,49 @@ impl Trial {
 mod tests {
     use super::*;
 
-    /// The percentage of ten minutes with short runs. `bytes` gives a commit's batches from the second and the choice.
-    fn percent_short(commit_us: u64, idle_us: u64, bytes: impl Fn(u64, bool) -> usize) -> u64 {
+    /// The seconds of ten minutes with short runs. `batches` gives those of a commit from the second and the choice.
+    fn seconds_short(commit_us: u64, idle_us: u64, batches: impl Fn(u64, bool) -> usize) -> u64 {
         let (mut trial, mut short) = (Trial::default(), 0);
         let commits = 600_000_000 / (commit_us + idle_us);
         for start in (0..commits).map(|number| Duration::from_micros(number * (commit_us + idle_us))) {
             let is_short = trial.allows_short_runs();
             short += u64::from(is_short);
-            trial.committed(
-                bytes(start.as_secs(), is_short) << 14,
-                start,
-                start + Duration::from_micros(commit_us),
-            );
+            let end = start + Duration::from_micros(commit_us);
+            trial.committed(batches(start.as_secs(), is_short) << 14, start, end);
         }
-        short * 100 / commits
+        short * 600 / commits
     }
 
     #[test]
     fn short_runs_stay_only_where_they_are_faster() {
-        let doubled = |_, is_short| if is_short { 200 } else { 100 };
-        assert_eq!(percent_short(5000, 0, doubled), 99);
-        assert_eq!(percent_short(5000, 0, |_, is_short| if is_short { 50 } else { 100 }), 1);
-        assert_eq!(percent_short(5000, 0, |_, _| 4), 0, "slow syncs and a light load");
-        assert_eq!(percent_short(500, 0, doubled), 0, "a fast disk");
-        assert_eq!(percent_short(5000, 5000, doubled), 0, "a disk that keeps up");
+        let with = |short, through_wal| move |_, is_short| if is_short { short } else { through_wal };
+        assert!(seconds_short(5000, 0, with(200, 100)) >= 590);
+        assert!(seconds_short(5000, 0, with(50, 100)) <= 6);
+        assert!(seconds_short(5000, 0, with(105, 100)) <= 12, "too little advantage");
+        assert_eq!(seconds_short(5000, 0, with(8, 4)), 0, "slow syncs and a light load");
+        assert_eq!(seconds_short(500, 0, with(200, 100)), 0, "a fast disk");
+        assert_eq!(seconds_short(5000, 5000, with(200, 100)), 0, "a disk that keeps up");
     }
 
     #[test]
-    fn a_slow_moment_misleads_for_one_minute() {
-        let bytes = |second, is_short| match (second, is_short) {
-            (_, true) => 50,
-            (0, false) => 10,
+    fn a_slow_moment_misleads_for_three_seconds() {
+        let with_first_second = |slow| {
+            seconds_short(5000, 0, |second, is_short| match (second, is_short) {
+                (_, true) => 50,
+                (0, false) => slow,
+                (_, false) => 100,
+            })
+        };
+        assert!(with_first_second(10) <= with_first_second(100) + 3);
+    }
+
+    #[test]
+    fn short_runs_end_soon_after_the_load_has_fallen() {
+        let batches = |second, is_short| match (second, is_short) {
+            (100.., _) => 2,
+            (_, true) => 200,
             (_, false) => 100,
         };
-        assert_eq!(percent_short(5000, 0, bytes), 11);
+        assert!((95..=105).contains(&seconds_short(5000, 0, batches)));
     }
 }
