@@ -21,17 +21,22 @@ def stream(broker: Broker, version: int, qos: int, topic: str) -> None:
     received: list[str] = []
     acknowledged = 0
     killed = threading.Semaphore(0)
+    is_up = threading.Event()
+    is_up.set()
 
     def on_acknowledgement(*_: object) -> None:
         # The kill comes from the publisher's own thread, so it always finds messages in flight.
         nonlocal acknowledged
         acknowledged += 1
         if acknowledged % MESSAGES_PER_KILL == MESSAGES_PER_KILL // 2:
+            is_up.clear()
             broker.kill()
             killed.release()
 
     publisher, subscriber = new_client(topic + "pub", version, keep=True), new_client(topic + "sub", version, keep=True)
     publisher.on_publish = on_acknowledgement
+    # After a failed attempt to connect, paho forgets which messages it has released, and publishes them as new ones.
+    publisher.on_pre_connect = lambda *_: is_up.wait(30)
     subscriber.on_message = lambda _client, _data, message: received.append(message.payload.decode())
     try:
         for client, filters in ((subscriber, [topic]), (publisher, [])):
@@ -42,6 +47,7 @@ def stream(broker: Broker, version: int, qos: int, topic: str) -> None:
                 publisher.publish(topic, payload, qos)
             assert killed.acquire(timeout=30), f"the stream stopped after {acknowledged} acknowledgements"
             broker.start()
+            is_up.set()
             # Between its CONNECT and the answer, paho sends a new message at once, ahead of those that it must send again.
             wait(lambda: acknowledged == offset + MESSAGES_PER_KILL, "the acknowledgements after a restart")
         publisher.publish(topic, "end", qos)
