@@ -85,8 +85,7 @@ type Key = (LogId, ProducerId);
 #[derive(Clone, Debug)]
 pub struct Producers {
     known: BTreeMap<Key, Box<Producer>>,
-    /// The same producers, each under the number of one of its writes. Pinned ones may be missing. A producer moves to its last
-    /// write only when it has become the first, so that a write need not change this list.
+    /// The same producers in the order of their last writes. Writes are numbered. Pinned ones may be missing.
     by_last_write: BTreeMap<u64, Key>,
     pinned: BTreeSet<Key>,
     evicted: EvictedBatches,
@@ -99,6 +98,7 @@ pub struct Producers {
 #[must_use = "an apply that is not undone stays"]
 pub struct UndoProducer {
     key: Key,
+    written: u64,
     before: Option<Producer>,
 }
 
@@ -108,8 +108,6 @@ struct Producer {
     last_timestamp: TimestampMs,
     /// The number of its last write.
     written: u64,
-    /// Its place in `by_last_write`.
-    listed: u64,
     /// The first `count` entries are used, the oldest first.
     batches: [ProducerBatch; REMEMBERED_BATCHES],
     count: usize,
@@ -156,12 +154,13 @@ impl Producers {
         let mut entries: Vec<_> = entries.into_iter().collect();
         entries.sort_by_key(|(_, entry)| entry.last_timestamp);
         for (log, entry) in entries {
-            let mut producer = Producer::new(entry.producer_epoch, self.next_write);
+            let mut producer = Producer::new(entry.producer_epoch);
             producer.last_timestamp = entry.last_timestamp;
+            producer.written = self.next_write;
             entry.batches.into_iter().for_each(|batch| producer.remember(batch));
             let key = (log, entry.producer_id);
             if let Some(same) = self.known.insert(key, Box::new(producer)) {
-                self.by_last_write.remove(&same.listed);
+                self.by_last_write.remove(&same.written);
             }
             self.by_last_write.insert(self.next_write, key);
             self.next_write += 1;
@@ -273,15 +272,13 @@ impl Producers {
             Entry::Occupied(known) => {
                 let producer = known.into_mut();
                 let before = **producer;
+                self.by_last_write.remove(&before.written);
                 (producer, Some(before))
             }
-            Entry::Vacant(new) => {
-                self.by_last_write.insert(written, key);
-                (new.insert(Box::new(Producer::new(header.producer_epoch, written))), None)
-            }
+            Entry::Vacant(new) => (new.insert(Box::new(Producer::new(header.producer_epoch))), None),
         };
         if producer.epoch != header.producer_epoch {
-            **producer = Producer::new(header.producer_epoch, producer.listed);
+            **producer = Producer::new(header.producer_epoch);
         }
         producer.last_timestamp = now;
         producer.written = written;
@@ -291,7 +288,8 @@ impl Producers {
             base_offset,
             append_time,
         });
-        UndoProducer { key, before }
+        self.by_last_write.insert(written, key);
+        UndoProducer { key, written, before }
     }
 
     /// Remembers a batch that is already in the log, unless a later batch of its producer is known. So it
@@ -317,7 +315,7 @@ impl Producers {
         if header.is_control() {
             self.pinned.remove(&key);
             if let Some(producer) = self.known.get_mut(&key) {
-                self.by_last_write.insert(producer.listed, key);
+                self.by_last_write.insert(producer.written, key);
                 if header.producer_epoch > producer.epoch {
                     (producer.epoch, producer.count) = (header.producer_epoch, 0);
                 }
@@ -329,10 +327,15 @@ impl Producers {
 
     /// Undoes an [`apply`](Self::apply). The last one must be undone first.
     pub fn undo(&mut self, undo: UndoProducer) {
-        if let Some(before) = undo.before {
-            self.known.insert(undo.key, Box::new(before));
-        } else if let Some(new) = self.known.remove(&undo.key) {
-            self.by_last_write.remove(&new.listed);
+        self.by_last_write.remove(&undo.written);
+        match undo.before {
+            Some(before) => {
+                self.by_last_write.insert(before.written, undo.key);
+                self.known.insert(undo.key, Box::new(before));
+            }
+            None => {
+                self.known.remove(&undo.key);
+            }
         }
     }
 
@@ -342,9 +345,8 @@ impl Producers {
     pub fn forget_excess(&mut self) -> usize {
         let mut forgotten = 0;
         while self.by_last_write.len() > self.max
-            && let Some(key) = self.longest_inactive()
+            && let Some((_, key)) = self.by_last_write.pop_first()
         {
-            self.by_last_write.pop_first();
             if !self.pinned.contains(&key)
                 && let Some(producer) = self.known.remove(&key)
             {
@@ -358,28 +360,15 @@ impl Producers {
 
     /// Drops the producers that have been inactive for longer than `max_age_ms` milliseconds.
     pub fn expire(&mut self, now: TimestampMs, max_age_ms: i64) {
-        while let Some(key) = self.longest_inactive() {
-            let last_write = self.known.get(&key).map(|producer| producer.last_timestamp);
+        while let Some(oldest) = self.by_last_write.first_entry() {
+            let last_write = self.known.get(oldest.get()).map(|producer| producer.last_timestamp);
             if last_write.is_some_and(|last| now.0.saturating_sub(last.0) <= max_age_ms) {
                 return;
             }
-            self.by_last_write.pop_first();
+            let key = oldest.remove();
             if !self.pinned.contains(&key) {
                 self.known.remove(&key);
             }
-        }
-    }
-
-    /// Puts the producer that has been inactive longest first in `by_last_write`, and returns it.
-    fn longest_inactive(&mut self) -> Option<Key> {
-        loop {
-            let first = self.by_last_write.first_entry()?;
-            let Some(producer) = self.known.get_mut(first.get()).filter(|it| it.listed != it.written) else {
-                return Some(*first.get());
-            };
-            let key = first.remove();
-            producer.listed = producer.written;
-            self.by_last_write.insert(producer.listed, key);
         }
     }
 
@@ -389,21 +378,20 @@ impl Producers {
         self.evicted.forget_log(log);
         self.pinned.extract_if(all.clone(), |_| true).for_each(drop);
         let gone: Vec<(Key, u64)> =
-            self.known.range(all).map(|(key, producer)| (*key, producer.listed)).collect();
-        for (key, listed) in gone {
+            self.known.range(all).map(|(key, producer)| (*key, producer.written)).collect();
+        for (key, written) in gone {
             self.known.remove(&key);
-            self.by_last_write.remove(&listed);
+            self.by_last_write.remove(&written);
         }
     }
 }
 
 impl Producer {
-    fn new(epoch: ProducerEpoch, listed: u64) -> Self {
+    fn new(epoch: ProducerEpoch) -> Self {
         Self {
             epoch,
             last_timestamp: TimestampMs::NONE,
-            written: listed,
-            listed,
+            written: 0,
             batches: [NO_BATCH; REMEMBERED_BATCHES],
             count: 0,
         }
@@ -415,7 +403,7 @@ impl Producer {
 
     fn remember(&mut self, batch: ProducerBatch) {
         if self.count == REMEMBERED_BATCHES {
-            self.batches.copy_within(1.., 0);
+            self.batches.rotate_left(1);
             self.count -= 1;
         }
         self.batches[self.count] = batch;
