@@ -53,8 +53,10 @@ impl Cleaner {
         dirty: Range<Offset>,
         now: Option<TimestampMs>,
     ) -> io::Result<bool> {
+        let mut share = self.team.share();
         let began = self.clock.monotonic();
-        let mut keys = KeyMap::new(&dirty, self.team.map_bytes_each(), &self.random.next_16());
+        let mut keys = KeyMap::new(&dirty, share.map_bytes(), &self.random.next_16());
+        share.keep(keys.bytes());
         let loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
         let (arena, turn) = (self.arena.clone(), self.team.large_loan.clone());
         // A producer's batch was checked within the same limit.
@@ -69,7 +71,7 @@ impl Cleaner {
                 && let Err(error) = self.map_keys(log, closed, &mut keys, &mut filter)
             {
                 // The segments before an unreadable one can still be cleaned.
-                drop((keys, loan, filter));
+                drop((keys, loan, filter, share));
                 if start < base && error.kind() == ErrorKind::InvalidData {
                     self.clean(log, plan, start..base, now)?;
                 }
