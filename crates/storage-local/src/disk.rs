@@ -350,8 +350,8 @@ mod tests {
             bytes,
             at: (number % 100 * BLOCK) as u64,
         }));
-        let can_run_together =
-            !run_together(files.iter().filter_map(|it| it.as_fd().map(FileRequest::Sync))).is_empty();
+        let first = || FileRequest::Write { file: files[0].as_fd().unwrap(), bytes: blocks[0], at: 0 };
+        let can_run_together = !run_together([first(), first()].into_iter()).is_empty();
         assert_eq!(disk.try_write_together(&writes), can_run_together);
         disk.sync_together(&Vec::from_iter(writes.iter().map(|write| write.file))).unwrap();
         let found = [0, 1, 2].map(|number| fs::read(path(number)).unwrap()).concat();

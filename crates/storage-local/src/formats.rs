@@ -50,6 +50,7 @@ pub mod segment {
         files::{Part, SegmentFiles, file_name, parse_dir_name, parse_name},
         index::{OFFSET_ENTRY, TIME_ENTRY, read_offset_entry, read_time_entry},
         index_writer::{IndexedBatch, add_batch, add_time_entry},
+        padding::is_padding,
         rebuild::{IndexEntries, read_entries, rebuild, write_entries},
         walk::{Fault, Found, Walk},
     };

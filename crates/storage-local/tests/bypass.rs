@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs,
+    num::NonZeroUsize,
     ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
@@ -10,7 +11,7 @@ use std::{
 };
 
 use ottla_records::{LogId, Offset, TopicId};
-use ottla_storage::{AppendError, BLOCK, Disk, Log, ManualClock, NewTopic, Storage};
+use ottla_storage::{AppendError, BLOCK, Disk, Log, LogSettings, ManualClock, NewTopic, Storage};
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_storage_tools::{inspect, repair::Repair};
 use ottla_testing_internal::{Data, FailingDisk, Failure, Op, PATIENCE, SimDisk, within};
@@ -145,6 +146,26 @@ async fn the_padding_of_a_segment_goes_after_its_last_write_and_at_the_stop() {
     assert!(store.read_all(&store.log(1)).await == [(0, value.clone(), 1), (1, value.clone(), 1)]);
     store.close();
     assert_eq!(lens(), [2 * len; 2]);
+}
+
+/// Syncing all of them at once would need more descriptors than the process may have.
+#[tokio::test]
+async fn a_run_after_many_unsynced_segments_opens_only_a_few_at_a_time() {
+    let disk = SimDisk::recording(Path::new("/data"));
+    let options = Options {
+        max_open_files: NonZeroUsize::new(16).unwrap(),
+        bypass_bytes: Some(2000),
+        ..with_short_runs()
+    };
+    let mut store = open(&disk, &options);
+    let log = store.store.open_log(LogId(1), LogSettings { segment_bytes: 100, ..LogSettings::default() });
+    for _ in 0..100 {
+        store.append(&log, batch("small", 1)).await.unwrap();
+    }
+    store.append(&log, batch(&"x".repeat(3000), 1)).await.unwrap();
+    assert!(disk.record().ops().iter().filter(|op| matches!(op, Op::Sync { .. })).count() > 300);
+    assert!(disk.most_open_files() < 32, "{}", disk.most_open_files());
+    store.close();
 }
 
 #[tokio::test]

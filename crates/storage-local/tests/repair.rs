@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     ops::Range,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -386,6 +387,28 @@ async fn a_damaged_checkpoint_loses_no_record() {
         NOTHING
     };
     killed.check("no checkpoint", damage).await;
+}
+
+#[tokio::test]
+async fn the_padding_of_the_last_segment_is_no_damage_without_a_checkpoint() {
+    let (killed, dir) = (Killed::new().await, tempfile::tempdir().unwrap());
+    let damage = |dir: &Path| {
+        let last = files_of(dir, FIRST, "log").pop().unwrap();
+        change(&last, |bytes| bytes.extend([0; 5000]));
+        fs::remove_dir_all(dir.join("checkpoint")).unwrap();
+        last
+    };
+    copy(killed.dir.path(), dir.path());
+    let last = damage(dir.path());
+    inspect::check(dir.path(), &mut |problem| assert!(problem.path != last, "{problem}")).unwrap();
+    let inode = fs::metadata(&last).unwrap().ino();
+    Repair::plan(dir.path()).unwrap().apply().unwrap();
+    assert_eq!(fs::metadata(&last).unwrap().ino(), inode, "the segment was copied");
+    let loses_nothing = |dir: &Path| {
+        damage(dir);
+        NOTHING
+    };
+    killed.check("padding", loses_nothing).await;
 }
 
 #[tokio::test]

@@ -128,6 +128,9 @@ struct State {
     discarded: Option<&'static str>,
     /// The real directory for copies of `.log` files.
     copies: Option<PathBuf>,
+    /// Each open file has a clone of it.
+    handles: Arc<()>,
+    most_open: usize,
     /// Returns the marks to set before the next operation.
     probe: Option<Box<dyn FnMut() -> Vec<u64> + Send>>,
 }
@@ -192,6 +195,8 @@ impl SimDisk {
             modified: TimestampMs(i64::MAX),
             discarded: None,
             copies: None,
+            handles: Arc::default(),
+            most_open: 0,
             probe: None,
         };
         Self { state: Arc::new(Mutex::new(state)), released: Arc::default() }
@@ -287,6 +292,11 @@ impl SimDisk {
             None => (state.image.clone(), Vec::new()),
         };
         Recording::new(base, ops)
+    }
+
+    /// The most files that were open at the same time.
+    pub fn most_open_files(&self) -> usize {
+        self.state.lock().most_open
     }
 
     /// The current contents of the disk.
@@ -430,7 +440,15 @@ impl Disk for SimDisk {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let discards = state.discarded.is_some_and(|prefix| name.starts_with(prefix));
         let copy = state.copies.clone().filter(|_| name.ends_with(".log")).map(|dir| (dir, OnceLock::new()));
-        Ok(Arc::new(SimFile { disk: self.clone(), inode, kind, discards, copy }))
+        state.most_open = state.most_open.max(Arc::strong_count(&state.handles));
+        Ok(Arc::new(SimFile {
+            disk: self.clone(),
+            inode,
+            kind,
+            discards,
+            copy,
+            _handle: state.handles.clone(),
+        }))
     }
 
     fn writes_direct(&self) -> bool {
@@ -539,6 +557,7 @@ struct SimFile {
     discards: bool,
     /// The directory for a real copy, and the copy once it is needed.
     copy: Option<(PathBuf, OnceLock<File>)>,
+    _handle: Arc<()>,
 }
 
 impl DiskFile for SimFile {

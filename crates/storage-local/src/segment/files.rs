@@ -64,6 +64,8 @@ pub struct SegmentFiles {
 /// The least and the most files to keep open for writing past the page cache. Only files with many writes need this.
 const DIRECT_FILES_MIN: usize = 64;
 const DIRECT_FILES_MAX: usize = 512;
+/// The most files that one thread uses at a time.
+const AT_ONCE_MAX: usize = 256;
 
 type Key = (LogId, Offset, Part);
 
@@ -182,6 +184,11 @@ impl SegmentFiles {
     /// Returns a file if it is already open. Never waits for the disk.
     fn opened(&self, log: LogId, base: Offset, part: Part) -> Option<Arc<dyn DiskFile>> {
         self.open.lock().find(&(log, base, part))
+    }
+
+    /// How many files one thread may use at a time. The cache cannot close those, so they must be a small part of it.
+    pub(crate) fn at_once_max(&self) -> usize {
+        self.open.lock().kept.cap().get().div_ceil(8).min(AT_ONCE_MAX)
     }
 
     /// How many files stay open for writing past the page cache.

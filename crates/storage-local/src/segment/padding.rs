@@ -2,10 +2,10 @@
 //!
 //! The flusher cuts them off soon after the last such write, so that other programs find only whole batches.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, io, sync::Arc};
 
 use ottla_records::LogId;
-use ottla_storage::Log;
+use ottla_storage::{BLOCK, DiskFile, Log};
 use parking_lot::Mutex;
 
 use crate::log::LocalLog;
@@ -53,4 +53,16 @@ impl PaddedLogs {
     pub(super) fn all(&self) -> Vec<Arc<LocalLog>> {
         self.logs.lock().values().cloned().collect()
     }
+}
+
+/// Whether a file of this length has only zeros from a position on.
+pub fn is_padding(file: &dyn DiskFile, from: u64, len: u64) -> io::Result<bool> {
+    let mut bytes = [0; BLOCK];
+    for at in (from..len).step_by(BLOCK) {
+        let read = file.read_at(&mut bytes[..(len - at).min(BLOCK as u64) as usize], at)?;
+        if bytes[..read].iter().any(|byte| *byte != 0) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -67,7 +67,7 @@ impl RunWriter {
         let (files, disk) = (&self.files, self.files.disk());
         let (mut unsynced, mut new_entries, mut has_new_log) = (Vec::new(), Vec::new(), false);
         for &(log, active) in logs {
-            unsynced.push(files.get(log.id(), active, Part::Log)?);
+            unsynced.push((log.id(), active, Part::Log));
             let (synced, closed) = log.with(|view| {
                 let closed = view.segments.iter().rev().skip(1).map(|segment| segment.base());
                 (
@@ -75,19 +75,25 @@ impl RunWriter {
                     Vec::from_iter(closed.take_while(|base| Some(*base) >= view.synced_segment)),
                 )
             });
-            for (base, part) in closed.into_iter().flat_map(|base| Part::ALWAYS.map(|part| (base, part))) {
-                match files.get(log.id(), base, part) {
-                    // Retention has removed it.
-                    Err(error) if error.kind() == ErrorKind::NotFound => {}
-                    file => unsynced.push(file?),
-                }
-            }
+            unsynced
+                .extend(closed.into_iter().flat_map(|base| Part::ALWAYS.map(|part| (log.id(), base, part))));
             new_entries.extend((synced < Some(active)).then(|| files.dir(log.id())));
             has_new_log |= synced.is_none();
         }
         let ids = Vec::from_iter(logs.iter().map(|(log, _)| log.id()));
-        let unsynced: Vec<&dyn DiskFile> = unsynced.iter().map(AsRef::as_ref).collect();
-        files.writeback().run(&ids, || disk.sync_together(&unsynced))?;
+        for some in unsynced.chunks(files.at_once_max()) {
+            let mut open = Vec::with_capacity(some.len());
+            for &(log, base, part) in some {
+                let is_closed = || !logs.iter().any(|(it, active)| (it.id(), *active) == (log, base));
+                match files.get(log, base, part) {
+                    // Retention has removed it.
+                    Err(error) if error.kind() == ErrorKind::NotFound && is_closed() => {}
+                    file => open.push(file?),
+                }
+            }
+            let open: Vec<&dyn DiskFile> = open.iter().map(AsRef::as_ref).collect();
+            files.writeback().run(&ids, || disk.sync_together(&open))?;
+        }
         new_entries.iter().try_for_each(|dir| disk.sync_dir(dir))?;
         if has_new_log {
             disk.sync_dir(files.root())?;

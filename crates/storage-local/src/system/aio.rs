@@ -6,6 +6,7 @@ use std::{
     io,
     os::fd::{AsRawFd, BorrowedFd},
     ptr,
+    sync::Once,
 };
 
 use parking_lot::Mutex;
@@ -78,8 +79,18 @@ impl Context {
     fn new() -> Option<Self> {
         let mut handle: libc::c_ulong = 0;
         // SAFETY: the kernel writes one `c_ulong` to the pointer.
-        (unsafe { libc::syscall(libc::SYS_io_setup, REQUESTS_MAX, &raw mut handle) } == 0)
-            .then_some(Self(handle))
+        if unsafe { libc::syscall(libc::SYS_io_setup, REQUESTS_MAX, &raw mut handle) } == 0 {
+            return Some(Self(handle));
+        }
+        let error = io::Error::last_os_error();
+        static TOLD: Once = Once::new();
+        TOLD.call_once(|| {
+            tracing::info!(
+                "the system refuses asynchronous I/O, so busy partitions are written one after the other: {error}. \
+                 Check fs.aio-max-nr, and whether a sandbox allows io_setup"
+            );
+        });
+        None
     }
 
     /// Starts the requests up to the first one that the kernel refuses, and waits for their results. An error closes the context.

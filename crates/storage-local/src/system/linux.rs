@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io::{self, IoSliceMut},
     num::NonZeroU64,
-    os::fd::{AsRawFd, BorrowedFd},
+    os::fd::{AsFd, AsRawFd, BorrowedFd},
     path::Path,
 };
 
@@ -19,7 +19,15 @@ use super::{FileRequest, System, aio};
 /// some versions of ZFS return without syncing, and an overlay may lie on anything.
 const SYNCING_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x0102_1994];
 
+/// The file systems that are known to drop cached pages after an asynchronous write: all of those but tmpfs. FUSE keeps them, so
+/// readers would get old bytes.
+const COHERENT_FILE_SYSTEMS: &[u32] = SYNCING_FILE_SYSTEMS.split_at(4).0;
+
 pub(super) struct Linux;
+
+fn is_on(file: impl AsFd, file_systems: &[u32]) -> bool {
+    fstatfs(file).is_ok_and(|found| file_systems.contains(&(found.f_type as u32)))
+}
 
 impl System for Linux {
     fn direct_flag(&self) -> Option<i32> {
@@ -27,7 +35,7 @@ impl System for Linux {
     }
 
     fn sync_file_system(&self, file: &File) -> io::Result<bool> {
-        if !fstatfs(file).is_ok_and(|found| SYNCING_FILE_SYSTEMS.contains(&(found.f_type as u32))) {
+        if !is_on(file, &SYNCING_FILE_SYSTEMS) {
             return Ok(false);
         }
         match syncfs(file) {
@@ -37,7 +45,10 @@ impl System for Linux {
     }
 
     fn run_together(&self, requests: &[FileRequest<'_>]) -> Vec<io::Result<usize>> {
-        aio::run_together(requests)
+        match requests.first() {
+            Some(FileRequest::Write { file, .. }) if !is_on(file, COHERENT_FILE_SYSTEMS) => Vec::new(),
+            _ => aio::run_together(requests),
+        }
     }
 
     fn read_cached(&self, file: &File, buf: &mut [u8], at: u64) -> io::Result<usize> {

@@ -51,7 +51,7 @@ pub(crate) trait System {
     }
 
     /// Runs the first requests at the same time, as many as it can, and returns their results: the number of bytes written, or
-    /// an error. The caller does the others one by one.
+    /// an error. The caller does the others one by one. All are of one kind, and for one file system.
     fn run_together(&self, _requests: &[FileRequest<'_>]) -> Vec<io::Result<usize>> {
         Vec::new()
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_records::{Offset, Outcome};
-use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
+use ottla_storage::{Access, BLOCK, Disk, FileKind};
 use ottla_storage_local::{
     STATE_FILE,
     formats::{
@@ -15,7 +15,7 @@ use ottla_storage_local::{
         directory::LOCK_FILE,
         directory::RESERVE_FILE,
         segment::{
-            Cleaned, Found, OFFSET_ENTRY, Part, TIME_ENTRY, Walk, parse_name, read_offset_entry,
+            Cleaned, Found, OFFSET_ENTRY, Part, TIME_ENTRY, Walk, is_padding, parse_name, read_offset_entry,
             read_time_entry, swap,
         },
         state::{GroupPart, ReadOnlyStateDb},
@@ -85,18 +85,6 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
         Some(b"SQLite f") => Some(Kind::State),
         _ => None,
     })
-}
-
-/// Whether a range of a file has only zeros, as far as the file still goes.
-fn is_zero(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<bool> {
-    let mut bytes = [0; BLOCK];
-    for at in (from..to).step_by(BLOCK) {
-        let read = file.read_at(&mut bytes[..BLOCK.min((to - at) as usize)], at)?;
-        if bytes[..read].iter().any(|byte| *byte != 0) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 struct Dump<'a> {
@@ -242,9 +230,7 @@ impl Dump<'_> {
                         show::BatchFault(fault)
                     ))?;
                 }
-                Found::Gap { at, until, .. }
-                    if until == len && is_zero(file.as_ref(), at, len).map_err(unreadable(path))? =>
-                {
+                Found::Gap { at, .. } if is_padding(file.as_ref(), at, len).map_err(unreadable(path))? => {
                     let what = "padding if this is the active segment, and otherwise damage";
                     self.line(format_args!("  zeros position={at} size={}: {what}", len - at))?;
                 }

@@ -8,7 +8,8 @@ use std::{
 use ottla_records::{BatchHeader, Offset};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 use ottla_storage_local::formats::segment::{
-    Fault, Found, OFFSET_ENTRY, Part, TIME_ENTRY, Walk, has_gap, read_offset_entry, read_time_entry,
+    Fault, Found, OFFSET_ENTRY, Part, TIME_ENTRY, Walk, has_gap, is_padding, read_offset_entry,
+    read_time_entry,
 };
 
 use super::{
@@ -109,6 +110,10 @@ pub(super) fn check(
             );
         }
         match found {
+            // Without a checkpoint, nothing says where the last segment ends.
+            Found::Gap { at, .. }
+                if segment.end.is_none()
+                    && is_padding(log_file.as_ref(), at, log_len).map_err(unreadable(log))? => {}
             Found::Gap { at, until, what } => {
                 let what = format!("{what}; {} bytes after offset {} are lost", until - at, next.0 - 1);
                 report(Problem::new(log, Some(at), what, Impact::Unreadable));

@@ -4,7 +4,9 @@ use std::{io, ops::Range, path::Path};
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{Access, DiskFile, FileKind};
-use ottla_storage_local::formats::segment::{Cleaned, Fault, Found, Part, SegmentFiles, Walk, has_gap, swap};
+use ottla_storage_local::formats::segment::{
+    Cleaned, Fault, Found, Part, SegmentFiles, Walk, has_gap, is_padding, swap,
+};
 
 use super::error::{RepairError, failed};
 
@@ -38,7 +40,7 @@ impl Run {
 #[derive(Debug)]
 pub(super) struct FoundSegment {
     pub(super) base: Offset,
-    /// Length of the `.log` file in bytes. `None` if it is missing.
+    /// Length of the `.log` file in bytes, without the padding of the last segment. `None` if it is missing.
     pub(super) len: Option<u64>,
     /// The intact parts of the file.
     pub(super) runs: Vec<Run>,
@@ -135,6 +137,11 @@ fn read_batches(
     segment.len = Some(len);
     if !segment.is_cleaned {
         (segment.runs, segment.matches_record) = runs(file, len, base, mark, &mut each)?;
+        if let (None, Some(last)) = (end, segment.runs.last())
+            && is_padding(file, last.end, len)?
+        {
+            segment.len = Some(last.end);
+        }
         if let Some(end) = end.filter(|_| segment.whole().is_none()) {
             segment.is_cleaned = has_gap(file, base, end)?;
         }
