@@ -88,7 +88,16 @@ async fn a_running_broker_is_shown_and_not_checked() {
     assert!(matches!(&refused, InspectError::InUse { .. }), "{refused}");
     let shown = dumped(dir.path());
     assert!(shown.contains("in use by a broker") && shown.contains("topic name=\"orders\""), "{shown}");
+
+    let segments = files_of(dir.path(), FIRST, "log");
+    let with_part_of_a_batch = |path: &Path| {
+        fs::write(path, [fs::read(path).unwrap(), vec![1; 100]].concat()).unwrap();
+        dumped(path).lines().last().unwrap().split_whitespace().next().unwrap().to_owned()
+    };
+    assert_eq!(with_part_of_a_batch(&segments[0]), "damaged");
+    assert_eq!(with_part_of_a_batch(segments.last().unwrap()), "unfinished");
     store.close().await.unwrap();
+    assert_eq!(with_part_of_a_batch(segments.last().unwrap()), "damaged");
 }
 
 #[tokio::test]

@@ -61,8 +61,7 @@ pub struct SegmentFiles {
     writeback: Writeback,
 }
 
-/// The least and the most files to keep open for writing past the page cache. Only files with many writes need this.
-const DIRECT_FILES_MIN: usize = 64;
+/// The most files to keep open for writing past the page cache. Only files with many writes need this.
 const DIRECT_FILES_MAX: usize = 512;
 /// The most files that one thread uses at a time.
 const AT_ONCE_MAX: usize = 256;
@@ -112,10 +111,10 @@ impl OpenFiles {
 impl SegmentFiles {
     /// Creates a cache for the files below `root` that keeps at most `max_open` of them open.
     pub fn new(disk: Arc<dyn Disk>, root: PathBuf, max_open: NonZeroUsize) -> Self {
-        let direct_max = (max_open.get() / 8).clamp(DIRECT_FILES_MIN, DIRECT_FILES_MAX);
+        let direct_max = (max_open.get() / 8).min(DIRECT_FILES_MAX);
         let at_least_one = |count| NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
         let open = OpenFiles {
-            kept: LruCache::new(at_least_one(max_open.get() - (direct_max - DIRECT_FILES_MIN))),
+            kept: LruCache::new(at_least_one(max_open.get() - direct_max)),
             in_use: HashMap::new(),
             in_use_limit: 64,
             removals: 0,

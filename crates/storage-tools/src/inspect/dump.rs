@@ -1,6 +1,7 @@
 //! Prints the content of files, one line for each item.
 
 use std::{
+    cell::LazyCell,
     fs::{self, File},
     io::{self, Read, Write},
     path::{Path, PathBuf},
@@ -85,6 +86,18 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
         Some(b"SQLite f") => Some(Kind::State),
         _ => None,
     })
+}
+
+/// Whether a `.log` file is the last one of its log, in a data directory that a broker uses.
+fn is_active_in_broker(path: &Path) -> bool {
+    let Ok(path) = path.canonicalize() else { return false };
+    let is_last = |dir| {
+        let is_log = |it: &&PathBuf| it.extension().is_some_and(|it| it == Part::Log.suffix());
+        sorted(dir).is_ok_and(|paths| paths.iter().rfind(is_log) == Some(&path))
+    };
+    let is_in_use =
+        |root| is_data_dir(root) && matches!(data_dir::lock(root), Err(InspectError::InUse { .. }));
+    path.parent().is_some_and(is_last) && path.ancestors().nth(3).is_some_and(is_in_use)
 }
 
 struct Dump<'a> {
@@ -211,7 +224,8 @@ impl Dump<'_> {
 
     fn log(&mut self, path: &Path) -> Result<(), InspectError> {
         let file = self.disk.open(path, Access::Read, FileKind::Cached).map_err(unreadable(path))?;
-        let len = file.len().map_err(unreadable(path))?;
+        let (is_active, len) =
+            (LazyCell::new(|| is_active_in_broker(path)), file.len().map_err(unreadable(path))?);
         self.line(format_args!("{}: segment, {len} bytes", path.display()))?;
         let is_cleaned = path.extension().is_some_and(|it| it == "new")
             || ["swap", Part::Cleaned.suffix()].iter().any(|it| path.with_extension(it).exists());
@@ -233,6 +247,10 @@ impl Dump<'_> {
                 Found::Gap { at, .. } if is_padding(file.as_ref(), at, len).map_err(unreadable(path))? => {
                     let what = "padding if this is the active segment, and otherwise damage";
                     self.line(format_args!("  zeros position={at} size={}: {what}", len - at))?;
+                }
+                Found::Gap { at, until, .. } if *is_active => {
+                    let what = "the broker may be writing here; after its stop, `ottla storage check` tells";
+                    self.line(format_args!("  unfinished position={at} size={}: {what}", until - at))?;
                 }
                 Found::Gap { at, until, what } => {
                     self.line(format_args!("  damaged position={at} size={}: {what}", until - at))?;

@@ -487,16 +487,17 @@ pub static BROKER: &[Setting] = &[
     ),
     Setting::new("compaction.threads", Kind::Int, None).valid(Valid::Between(1, 64)).doc(
         "The number of threads that compact partitions. They share the memory for keys. The default is one for every four cores, \
-         but at most one for every 256 MiB of `memory.budget`. A cluster does not use it.",
+         but at most one for every 256 MiB of `memory.budget`. The broker starts fewer than you set if each would have less than 8 MiB \
+         of that memory, which is an eighth of the budget. A cluster does not use it.",
     ),
     Setting::new("disk.read.threads", Kind::Int, None).valid(Valid::Between(1, 256)).doc(
         "The number of threads that read records which are not in memory. The default is the number of cores and at least two, \
-         but at most one for every 32 MiB of `memory.budget`. A cluster does not use it.",
+         but at most one for every 32 MiB of `memory.budget`. Each may take 1 MiB beyond the budget. A cluster does not use it.",
     ),
     Setting::new("disk.write.threads", Kind::Int, None).valid(Valid::Between(1, 64)).doc(
         "The number of threads that move records from the write-ahead log into segments. Twice as many write the records that \
          bypass it. The default is half the number of cores and at least two, but at most one for every 128 MiB of \
-         `memory.budget`. A cluster does not use it.",
+         `memory.budget`. Each of all these threads may take 1 MiB beyond the budget. A cluster does not use it.",
     ),
     broker("durability", Kind::String, "fsync").valid(Valid::OneOf(&["fsync", "os"])).doc(
         "When a record is acknowledged. `fsync`: when it is on disk, so that it survives a power failure. `os`: \
