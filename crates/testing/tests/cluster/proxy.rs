@@ -1,7 +1,7 @@
 //! Tests the proxy in front of an echo server.
 
 use std::{
-    io::{ErrorKind, Read, Write},
+    io::{BufReader, ErrorKind, Read, Write},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
     thread,
     time::{Duration, Instant},
@@ -172,23 +172,18 @@ fn a_proxy_closes_one_direction() {
 #[test]
 fn writes_are_chopped() {
     let proxy = Proxy::to(serve(|mut stream| {
-        // Reports the size of each read.
-        let mut buffer = [0; 4096];
-        let mut reads = Vec::new();
+        // A late read gets several writes at once. But without chopping, none would ever get a single byte.
+        let mut buffer = [0; 8192];
         while let Ok(bytes @ 1..) = stream.read(&mut buffer) {
-            reads.push(u8::try_from(bytes).unwrap_or(u8::MAX));
+            let _ = stream.write_all(&[u8::from(bytes == 1)]);
         }
-        let _ = stream.write_all(&reads);
     }));
     proxy.chop(Direction::ToServer, Some(1));
     proxy.limit(Direction::ToServer, Some(1000));
     let mut stream = TcpStream::connect(proxy.address()).unwrap();
-    stream.write_all(&[1; 20]).unwrap();
+    stream.write_all(&[1; 8000]).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
-    let mut reads = Vec::new();
-    stream.read_to_end(&mut reads).unwrap();
-    assert_eq!(reads.iter().map(|bytes| u32::from(*bytes)).sum::<u32>(), 20);
-    assert!(reads.len() > 10, "{reads:?}");
+    assert!(BufReader::new(stream).bytes().any(|is_single| is_single.unwrap() == 1));
 }
 
 #[test]
