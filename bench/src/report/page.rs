@@ -43,7 +43,9 @@ pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Re
          core of this machine's speed. The lowest ceiling of a load limits that load, however many cores and disks there are. A thread\n\
          that handles requests in groups gets cheaper per request as the load grows, so its ceiling is a cautious estimate. Bold\n\
          ceilings are below 5 GB/s or two million a second. Numbered threads and short-lived helpers are left out.\n\
-         [The overview](../docs/internals/overview.md) says what each thread does.\n\n\
+         A larger machine has several threads named `flusher`, `bypass` and `cleaner`, so their ceilings hold only for one partition.\n\
+         [The analysis](ANALYSIS.md#ceilings) has the others at full load, and [the overview](../docs/internals/overview.md) says what\n\
+         each thread does.\n\n\
          {ceilings}\n\
          ## Rows\n\n\
          *C x F* means C connections with F requests in flight on each. A requirement such as ≥ 2x refers to Kafka with its defaults.\n\n\
