@@ -15,7 +15,7 @@ use std::{
 };
 
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Random};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
     arena::Piece,
@@ -84,6 +84,8 @@ struct RingState {
     /// Files that a checkpoint has freed but that readers may still use.
     freed: Vec<Arc<WalFile>>,
     spares: Vec<Spare>,
+    /// How many freed files are being removed.
+    removing: usize,
     /// Length of all files in bytes.
     bytes: u64,
     next_number: u64,
@@ -135,6 +137,7 @@ impl Ring {
             live: live.into(),
             freed: Vec::new(),
             spares,
+            removing: 0,
             bytes,
             next_number,
             wanted: false,
@@ -249,7 +252,7 @@ impl Ring {
         {
             self.remove(&mut state, spare.number, spare.len);
         }
-        if state.bytes + len > self.max_bytes && state.live.len() > 1 {
+        if state.bytes + len > self.max_bytes && (state.live.len() > 1 || state.removing > 0) {
             let why = self.wait_for_keeper(&mut state);
             state.older_wanted = matches!(why, NoRoom::Later);
             return Err(why);
@@ -293,7 +296,7 @@ impl Ring {
     /// # Errors
     /// If the disk fails. A full disk is not an error here; the WAL thread is told about it.
     pub(crate) fn grow(&self) -> io::Result<()> {
-        self.reuse_freed();
+        self.reuse_freed(self.state.lock());
         {
             let state = self.state.lock();
             let ahead = if state.live.len() > 1 { 2 } else { 1 };
@@ -326,8 +329,7 @@ impl Ring {
             let file = state.live.pop_front();
             state.freed.extend(file);
         }
-        drop(state);
-        self.reuse_freed();
+        self.reuse_freed(state);
         let mut state = self.state.lock();
         if state.older_wanted {
             self.satisfied(&mut state);
@@ -335,9 +337,8 @@ impl Ring {
     }
 
     /// Turns freed files without readers into spares. Removes those of unusual length.
-    fn reuse_freed(&self) {
+    fn reuse_freed(&self, mut state: MutexGuard<'_, RingState>) {
         let (mut still_read, mut unusual) = (Vec::new(), Vec::new());
-        let mut state = self.state.lock();
         for file in std::mem::take(&mut state.freed) {
             match Arc::try_unwrap(file) {
                 Ok(file) if file.header.file_len == self.file_len => {
@@ -349,13 +350,19 @@ impl Ring {
             }
         }
         state.freed = still_read;
+        state.removing += unusual.len();
         drop(state);
         // Remove large files without the lock: that takes long, and the WAL thread needs the lock.
         for file in unusual {
             let (number, len) = (file.number, file.header.file_len);
             self.remove_file(number);
             drop(file);
-            self.state.lock().bytes -= len;
+            let mut state = self.state.lock();
+            state.bytes -= len;
+            state.removing -= 1;
+            if state.older_wanted {
+                self.satisfied(&mut state);
+            }
         }
     }
 
