@@ -12,7 +12,7 @@ use crate::rows::latency;
 /// From this rate of appending, in MB/s, bursts are compared with Kafka's. A slower disk limits a durable broker.
 const FAST_DISK: f64 = 500.0;
 
-/// What a line shows, the name of its figure, and its unit.
+/// The label of a line, the name of its figure, and its unit.
 type Shown = (&'static str, &'static str, &'static str);
 
 const THROUGHPUT: Shown = ("throughput", "mb_per_s", "MB/s");

@@ -35,7 +35,7 @@ use crate::{
 
 /// The flusher wakes when this many runs' worth of new bytes wait.
 const WAKE_RUNS: usize = 2;
-/// How long the flusher sleeps if nothing wakes it. It looks for padding that is no longer needed this often.
+/// How long the flusher sleeps if nothing wakes it. This is also the interval at which it trims padding.
 const IDLE: Duration = Duration::from_millis(500);
 
 /// The flusher's work queue, which the other threads fill.

@@ -1,4 +1,4 @@
-//! How many threads work on a data directory. Unless the settings say it, that follows the cores and the memory budget.
+//! The numbers of threads that work on a data directory. By default, they depend on the cores and the memory budget.
 
 use std::{num::NonZeroUsize, sync::LazyLock, thread::available_parallelism};
 

@@ -1,4 +1,4 @@
-//! What the cleaner threads share: the division of logs and memory, and the logs whose compaction fails.
+//! Divides logs and memory among the cleaner threads, and remembers the logs whose compaction has failed.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ struct Usage {
     bytes: usize,
 }
 
-/// The memory of one round: that for its keys, and its buffers.
+/// The memory for the keys and the buffers of one round.
 pub(super) struct MemoryShare<'a> {
     team: &'a CleanerTeam,
     bytes: usize,
@@ -42,7 +42,7 @@ pub(super) struct Failure {
 }
 
 impl CleanerTeam {
-    /// Has fewer threads than wanted if their buffers would take more than half of the memory.
+    /// The team gets fewer threads than wanted if their buffers would take more than half of the memory.
     pub(crate) fn new(wanted: usize, map_bytes: usize) -> Self {
         let size = wanted.min(map_bytes / (2 * BUFFER_BYTES)).max(1);
         Self {
@@ -80,7 +80,7 @@ impl MemoryShare<'_> {
         self.bytes - BUFFER_BYTES
     }
 
-    /// Returns the memory for keys beyond this many bytes.
+    /// Keeps this many bytes for keys, and gives the rest back to the team.
     pub(super) fn keep(&mut self, map_bytes: usize) {
         self.give_back(self.map_bytes().saturating_sub(map_bytes), 0);
     }

@@ -1,7 +1,7 @@
 //! Writes past the page cache. They consist of whole blocks, so they begin with the bytes that the segment's last block has
 //! already, and end with zeros.
 //!
-//! A torn write leaves each sector old or new, and both have those bytes. So it cannot damage earlier records.
+//! A torn write cannot damage earlier records, because the old and the new version of each sector both contain them.
 
 use std::{
     io::{self, IoSlice},
@@ -38,8 +38,8 @@ impl DirectWrites {
         Self { disk, buffer: None, pending: Vec::new() }
     }
 
-    /// Adds a write of these parts, which begins at a block. It is complete after [`finish`](Self::finish). Returns the
-    /// bytes in its last block, if they do not fill that.
+    /// Adds a write of these parts at `at`, which must be the start of a block. [`finish`](Self::finish) completes the write.
+    /// Returns the bytes after its last whole block.
     pub(super) fn add<'a>(
         &mut self,
         file: &Arc<dyn DiskFile>,

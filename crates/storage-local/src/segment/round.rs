@@ -27,14 +27,14 @@ impl RunWriter {
     /// durable in segments afterwards. The caller publishes the new batches.
     pub(crate) fn write_round(&mut self, runs: &[NewBatches<'_>]) -> io::Result<Vec<Written>> {
         let written = self.try_round(runs);
-        // An error may leave writes behind, which the next round must not do.
+        // After an error, some writes may still be pending. The next round must not carry them out.
         self.writer.direct.cancel();
         written
     }
 
     fn try_round(&mut self, runs: &[NewBatches<'_>]) -> io::Result<Vec<Written>> {
         runs.iter().try_for_each(|run| self.flush_log(run.log, 0))?;
-        // A log is in one round at a time, and other threads take one such lock at a time. So none of them can wait in a circle.
+        // A log is in one round at a time, and other threads take one such lock at a time. So this cannot deadlock.
         let mut locks = Vec::from_iter(runs.iter().map(|run| run.log.lock_files()));
         let (mut written, mut segments, mut bytes) = (Vec::with_capacity(runs.len()), Vec::new(), 0);
         for (NewBatches { log, batches }, padding) in runs.iter().zip(&mut locks) {

@@ -31,8 +31,8 @@ use crate::{
 const UNWRITTEN_BYTES: u64 = 8 << 20;
 /// The system is told at once to write runs of this length.
 const WRITEBACK_BYTES: u64 = 64 << 10;
-/// The files of a round grow in steps of this length before they are written. Linux would do writes that extend their
-/// files one after the other.
+/// The files of a round grow in steps of this length before they are written. If the writes extended the files,
+/// Linux would run them one at a time.
 const GROWTH_BYTES: u64 = 1 << 20;
 
 /// How to write a run.
@@ -48,7 +48,7 @@ pub(crate) struct WriteMode {
 pub(crate) struct SegmentWriter {
     files: Arc<SegmentFiles>,
     pub(super) padded: Arc<PaddedLogs>,
-    /// By themselves, only runs of at least this many bytes go past the page cache.
+    /// Outside a shared round, only runs of at least this many bytes go past the page cache.
     direct_min: u64,
     pub(super) direct: DirectWrites,
     /// Ranges on their way to the disk: log, segment, position, length. This holds no open files, because

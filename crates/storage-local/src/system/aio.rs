@@ -1,6 +1,6 @@
 //! Linux's asynchronous I/O: one call starts many writes or syncs, and the disk works on all of them at once.
 //!
-//! Unlike io_uring, containers allow it by default. It can sync files since Linux 4.18.
+//! Containers allow it by default, whereas many block io_uring. It can sync files since Linux 4.18.
 
 use std::{
     io,

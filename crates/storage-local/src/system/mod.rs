@@ -50,7 +50,7 @@ pub(crate) trait System {
         Ok(false)
     }
 
-    /// Runs the first requests at the same time, as many as it can, and returns their results: the number of bytes written, or
+    /// Runs as many of the first requests as it can at the same time, and returns their results: the number of bytes written, or
     /// an error. The caller does the others one by one. All are of one kind, and for one file system.
     fn run_together(&self, _requests: &[FileRequest<'_>]) -> Vec<io::Result<usize>> {
         Vec::new()
