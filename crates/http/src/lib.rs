@@ -10,6 +10,7 @@
 //! | `observe` | metrics, memory, history, findings and connections |
 //! | `api`, `lag` | topics, records, groups and settings; the lag of all groups |
 //! | `console`, `bootstrap` | the files of the console; the address in the commands that it suggests |
+//! | `front` | the address of a temporary server with faults, in front of its brokers |
 //!
 //! Architecture invariants: everything runs on one thread of its own, so no request holds up a network thread. This crate calls
 //! the engine, and knows no Kafka requests.
@@ -19,6 +20,7 @@ mod bootstrap;
 mod connection;
 mod console;
 mod endpoints;
+mod front;
 mod guard;
 mod lag;
 mod login;
@@ -32,5 +34,6 @@ mod socket;
 mod status;
 
 pub use bootstrap::Bootstrap;
+pub use front::{FaultCall, FaultRoutes, Front};
 pub use guard::{Access, RemoteAccess};
 pub use server::{CertificateSource, HttpConfig, HttpServer};

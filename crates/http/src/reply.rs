@@ -1,7 +1,6 @@
 //! The result of a handler: a whole response, a stream of JSON lines, or an error.
 
 use std::{
-    convert::Infallible,
     fmt::Display,
     pin::Pin,
     task::{Context, Poll},
@@ -10,8 +9,8 @@ use std::{
 use bytes::Bytes;
 use hyper::{
     Response, StatusCode,
-    body::{Frame, SizeHint},
-    header,
+    body::{Frame, Incoming, SizeHint},
+    header::{self, HeaderValue},
 };
 use ottla_engine::metrics::Listed;
 use ottla_storage::Reservation;
@@ -27,13 +26,21 @@ pub(crate) type Answer = Result<Reply, Error>;
 /// A response.
 pub(crate) struct Reply {
     pub(crate) status: StatusCode,
-    content_type: &'static str,
+    content_type: HeaderValue,
     body: Body,
 }
 
 impl Reply {
     pub(crate) fn text(content_type: &'static str, bytes: impl Into<Bytes>) -> Self {
+        let content_type = HeaderValue::from_static(content_type);
         Self { status: StatusCode::OK, content_type, body: Body::Whole(Some(bytes.into())) }
+    }
+
+    /// The response of another server of ours. Its other headers are the same as here.
+    pub(crate) fn forwarded(response: Response<Incoming>) -> Self {
+        let content_type = response.headers().get(header::CONTENT_TYPE).cloned();
+        let content_type = content_type.unwrap_or(HeaderValue::from_static("text/plain"));
+        Self { status: response.status(), content_type, body: Body::Forwarded(response.into_body()) }
     }
 
     pub(crate) fn json(value: &Value) -> Self {
@@ -45,7 +52,7 @@ impl Reply {
         let (sender, lines) = mpsc::channel(1);
         Self {
             status: StatusCode::OK,
-            content_type: "application/jsonl",
+            content_type: HeaderValue::from_static("application/jsonl"),
             body: Body::Lines(Some(Box::pin(write(Lines(sender)))), lines),
         }
     }
@@ -87,8 +94,8 @@ impl Reply {
     pub(crate) fn into_response(self) -> Response<Body> {
         let mut response = Response::new(self.body);
         *response.status_mut() = self.status;
+        response.headers_mut().insert(header::CONTENT_TYPE, self.content_type);
         let always = [
-            (header::CONTENT_TYPE, self.content_type),
             (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::CACHE_CONTROL, "no-store"),
@@ -96,7 +103,7 @@ impl Reply {
         let challenge = (self.status == StatusCode::UNAUTHORIZED)
             .then_some((header::WWW_AUTHENTICATE, r#"Basic realm="Ottla", charset="UTF-8""#));
         for (name, value) in always.into_iter().chain(challenge) {
-            response.headers_mut().insert(name, header::HeaderValue::from_static(value));
+            response.headers_mut().insert(name, HeaderValue::from_static(value));
         }
         response
     }
@@ -175,22 +182,24 @@ pub(crate) enum Body {
     Whole(Option<Bytes>),
     /// The writer until it has finished, and its lines.
     Lines(Option<Pin<Box<dyn Future<Output = ()>>>>, mpsc::Receiver<Bytes>),
+    Forwarded(Incoming),
 }
 
 impl hyper::body::Body for Body {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = hyper::Error;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let next = match self.get_mut() {
             Self::Whole(bytes) => Poll::Ready(bytes.take()),
             Self::Lines(writer, lines) => {
                 writer.take_if(|writer| writer.as_mut().poll(context).is_ready());
                 lines.poll_recv(context)
             }
+            Self::Forwarded(body) => return Pin::new(body).poll_frame(context),
         };
         next.map(|bytes| bytes.map(|bytes| Ok(Frame::data(bytes))))
     }
@@ -199,6 +208,7 @@ impl hyper::body::Body for Body {
         match self {
             Self::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
             Self::Lines(..) => SizeHint::new(),
+            Self::Forwarded(body) => body.size_hint(),
         }
     }
 }

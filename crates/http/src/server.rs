@@ -12,7 +12,12 @@ use std::{
 
 use ottla_engine::{Broker, groups::Groups};
 use ottla_network::Passwords;
-use tokio::{runtime::Builder, sync::mpsc, task::LocalSet, time::timeout};
+use tokio::{
+    runtime::{Builder, Runtime},
+    sync::mpsc,
+    task::LocalSet,
+    time::timeout,
+};
 
 use crate::{
     bootstrap::Bootstrap,
@@ -53,12 +58,7 @@ pub struct HttpServer {
 impl HttpServer {
     /// Serves a bound listener. Until [`ready`](Self::ready), only `/healthz` succeeds.
     pub fn start(listener: TcpListener, config: HttpConfig) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_all().thread_name("http-worker").build()?;
-        listener.set_nonblocking(true)?;
-        let listener = {
-            let _inside = runtime.enter();
-            tokio::net::TcpListener::from_std(listener)?
-        };
+        let (runtime, listener) = listening_runtime(listener)?;
         let (phases, changes) = mpsc::unbounded_channel();
         let thread = thread::Builder::new().name("http".into()).spawn(move || {
             let idle = LocalSet::new().block_on(&runtime, run(listener, config, changes));
@@ -87,6 +87,17 @@ impl HttpServer {
         // A thread that panicked has already reported that.
         let _ = self.thread.join();
     }
+}
+
+/// A runtime for an HTTP thread, and the listener in it.
+pub(crate) fn listening_runtime(listener: TcpListener) -> io::Result<(Runtime, tokio::net::TcpListener)> {
+    let runtime = Builder::new_current_thread().enable_all().thread_name("http-worker").build()?;
+    listener.set_nonblocking(true)?;
+    let listener = {
+        let _inside = runtime.enter();
+        tokio::net::TcpListener::from_std(listener)?
+    };
+    Ok((runtime, listener))
 }
 
 /// Serves until the shutdown. Returns [`Services::idle`] if the broker has started.

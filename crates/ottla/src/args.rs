@@ -72,7 +72,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
     /// Also take MQTT clients, at this address. SASL_SSL://HOST:PORT has TLS and passwords [default: 127.0.0.1:1883]
-    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:1883")]
+    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = NO_ADDRESS)]
     pub mqtt: Vec<String>,
     /// Memory budget, at least 32MiB [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
@@ -95,7 +95,22 @@ pub struct ServeArgs {
     /// Print every setting, its value and where it was given, and exit
     #[arg(long)]
     pub show_config: bool,
+    /// Run a broker for a test: on free ports, with data that is deleted at the end. Prints its addresses as a line of JSON, and
+    /// ends when a pipe on standard input closes
+    #[arg(long, conflicts_with_all = NOT_TEMPORARY)]
+    pub temporary: bool,
+    /// With --temporary: run a cluster of this many brokers, with its data in memory [default: 1]
+    #[arg(long, value_name = "COUNT", requires = "temporary", conflicts_with_all = NOT_TEMPORARY)]
+    pub brokers: Option<usize>,
+    /// With --temporary: add HTTP routes that kill brokers, fail requests, fill the disk and force rebalances
+    #[arg(long, requires = "temporary", conflicts_with_all = NOT_TEMPORARY)]
+    pub faults: bool,
 }
+
+/// The flags that do not go with `--temporary`. Those that require it name them too, because clap drops a requirement that conflicts.
+const NOT_TEMPORARY: [&str; 4] = ["data", "cluster", "bucket", "show_config"];
+/// The value of `--mqtt` without an address. No argument can contain it.
+const NO_ADDRESS: &str = "\0";
 
 impl From<ServeArgs> for Flags {
     fn from(args: ServeArgs) -> Self {
@@ -111,8 +126,11 @@ impl From<ServeArgs> for Flags {
             node_id,
             zone,
             set,
+            temporary,
             ..
         } = args;
+        let default = if temporary { "127.0.0.1:0" } else { "127.0.0.1:1883" };
+        let mqtt = mqtt.into_iter().map(|it| if it == NO_ADDRESS { default.into() } else { it }).collect();
         Self { config, data, listen, advertise, mqtt, memory, cluster, bucket, node_id, zone, set }
     }
 }
@@ -350,6 +368,10 @@ mod tests {
             ("ottla serv", ErrorKind::InvalidSubcommand, 2),
             ("ottla serve --lisen a:1", ErrorKind::UnknownArgument, 2),
             ("ottla serve --memory", ErrorKind::InvalidValue, 2),
+            ("ottla serve --faults", ErrorKind::MissingRequiredArgument, 2),
+            ("ottla serve --brokers 3", ErrorKind::MissingRequiredArgument, 2),
+            ("ottla serve --temporary --data d", ErrorKind::ArgumentConflict, 2),
+            ("ottla serve --faults --data d", ErrorKind::ArgumentConflict, 2),
             ("ottla storage check", ErrorKind::MissingRequiredArgument, 2),
             ("ottla storage backup", ErrorKind::MissingRequiredArgument, 2),
             ("ottla --version", ErrorKind::DisplayVersion, 0),

@@ -27,10 +27,11 @@ const DEFAULT: &str = "info";
 const WITHOUT_AUDIT: &str = "ottla_audit=off";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The names of Ottla's crates in directives. A name also selects the crates whose names begin with it.
-const PARTS: [&str; 10] = [
+const PARTS: [&str; 11] = [
     "ottla",
     AUDIT,
     "ottla_engine",
+    "ottla_faults",
     "ottla_gateway",
     "ottla_http",
     "ottla_kafka",

@@ -19,6 +19,7 @@ mod repair;
 mod serve;
 mod start_output;
 mod storage;
+mod temporary;
 mod user;
 
 use std::{
@@ -63,6 +64,9 @@ fn main() -> ExitCode {
 
 fn serve(args: ServeArgs) -> ExitCode {
     glibc::release_large_buffers();
+    if args.temporary {
+        return temporary::run(args);
+    }
     let shows_config = args.show_config;
     let config = match config::load(&args.into(), &Machine) {
         Ok(config) => config,

@@ -6,6 +6,7 @@ mod cluster_import;
 mod history;
 mod http;
 mod kill;
+mod manual_example;
 mod serve;
 mod simulated_cluster;
 mod storage_commands;

@@ -5,7 +5,7 @@ use std::{fmt::Display, path::PathBuf};
 use ottla_storage::Storage;
 
 use crate::{
-    Error, Parts, Server, cluster,
+    Error, Parts, Server, TemporaryBuilder, cluster,
     config::{self, Config, Flags},
 };
 
@@ -74,6 +74,11 @@ impl Builder {
     pub fn config_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.flags.config = Some(path.into());
         self
+    }
+
+    /// Makes the server temporary, with data of its own. It then has HTTP on a free port, and a [`storage`](Self::storage) is not used.
+    pub fn temporary(self) -> TemporaryBuilder {
+        self.flags.into()
     }
 
     /// Starts the server. It serves clients when this returns.

@@ -8,6 +8,7 @@ use ottla_storage_cluster::{
     ClusterStorage, Environment, JoinError, Options, Postgres, S3, S3Options, meta::Database,
     objects::IncarnationId,
 };
+use ottla_storage_sim::SimHost;
 use tokio::runtime::Handle;
 
 use crate::{
@@ -108,21 +109,11 @@ pub(crate) async fn open(
     faults: Arc<dyn Fn(&str) + Send + Sync>,
 ) -> Result<(ClusterStorage, String), Error> {
     let (reader, objects) = (database(config, None)?, Arc::new(bucket(config)?));
-    let settings = &config.settings;
-    let mut options = Options {
-        memory_bytes: settings.memory_shares().arena,
-        upload_interval: settings.cluster.upload_interval,
-        inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
-        deletion_delay: settings.cluster.deletion_delay,
-        retention_interval: settings.retention_check_interval,
-        // The stored settings may keep producers for longer than the configured ones.
-        producer_expiration: Duration::MAX,
-        ..Options::new(node)
-    };
+    let mut options = options(config, node);
     let spawn = Arc::new(move |task| drop(spawn(&thread, task)));
     let environment =
         Environment { database: Arc::new(reader.clone()), objects, clock, random, spawn, faults };
-    let needs_id = settings.given(NODE_ID).is_none();
+    let needs_id = config.settings.given(NODE_ID).is_none();
     loop {
         if needs_id {
             options.node.id = free_node_id(&reader, options.node.id).await;
@@ -140,6 +131,33 @@ pub(crate) async fn open(
                 return Ok((opened?, reader.to_string()));
             }
         }
+    }
+}
+
+/// Joins a cluster whose database and bucket are in memory.
+pub(crate) async fn open_in_memory(
+    config: &Config,
+    node: Node,
+    host: &SimHost,
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Random>,
+    faults: Arc<dyn Fn(&str) + Send + Sync>,
+) -> Result<ClusterStorage, JoinError> {
+    let environment = Environment { clock, random, faults, ..host.environment() };
+    ClusterStorage::open(environment, Box::new(host.stores()), options(config, node)).await
+}
+
+fn options(config: &Config, node: Node) -> Options {
+    let settings = &config.settings;
+    Options {
+        memory_bytes: settings.memory_shares().arena,
+        upload_interval: settings.cluster.upload_interval,
+        inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
+        deletion_delay: settings.cluster.deletion_delay,
+        retention_interval: settings.retention_check_interval,
+        // The stored settings may keep producers for longer than the configured ones.
+        producer_expiration: Duration::MAX,
+        ..Options::new(node)
     }
 }
 

@@ -28,6 +28,15 @@ pub enum Error {
         "cannot listen for MQTT on {0}: {1}; stop the program that uses it, such as Mosquitto, or give --mqtt another address"
     )]
     ListenMqtt(SocketAddr, io::Error),
+    /// The same for the HTTP address of a temporary server. Other servers run without HTTP then.
+    #[error("cannot listen for HTTP on {0}: {1}; without http.listen, a temporary broker takes a free port")]
+    ListenHttp(SocketAddr, io::Error),
+    /// A temporary broker gets no directory.
+    #[error("cannot create a directory in {}: {error}; set TMPDIR to a directory that this user can write to", parent.display())]
+    TemporaryDirectory { parent: PathBuf, error: io::Error },
+    /// The brokers of a temporary server do not react.
+    #[error("{0}")]
+    Stalled(String),
     /// The state of MQTT cannot be loaded.
     #[error("{0}")]
     Mqtt(#[from] ottla_mqtt::StartError),
@@ -74,8 +83,9 @@ impl Error {
         match self {
             Self::Declared(error) if !error.is_of_storage() => config::EXIT_CODE,
             Self::Config(_) | Self::NoStorage => config::EXIT_CODE,
-            Self::Listen(..) | Self::ListenMqtt(..) => 3,
+            Self::Listen(..) | Self::ListenMqtt(..) | Self::ListenHttp(..) => 3,
             Self::Data { .. }
+            | Self::TemporaryDirectory { .. }
             | Self::Open(_)
             | Self::Join(_)
             | Self::Start(_)
@@ -84,7 +94,7 @@ impl Error {
             | Self::Mqtt(_)
             | Self::Groups(_) => 4,
             Self::Fault(_) | Self::Expelled(_) => 5,
-            Self::System(_) => 1,
+            Self::System(_) | Self::Stalled(_) => 1,
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The Ottla broker as a library. It is the same broker as `ottla serve`, and speaks Kafka's protocol, MQTT and HTTP.
 //!
-//! This starts a broker in a temporary directory on a free port, uses it, and shuts it down. Any Kafka client works in place
-//! of `ottla-client`.
+//! This starts a broker for a test, with a directory of its own and a free port. Any Kafka client works in place of `ottla-client`.
 //!
 //! ```
 //! use ottla_client::{Kafka, Record, consumer::StartAt};
@@ -9,22 +8,20 @@
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let dir = tempfile::tempdir()?;
-//! let server = Server::builder().data(dir.path()).start().await?;
+//! let broker = Server::temporary().await?;
 //!
-//! let kafka = Kafka::builder([server.address().to_string()]).allow_auto_create_topics(true).build()?;
+//! let kafka = Kafka::builder(broker.bootstrap().split(',')).allow_auto_create_topics(true).build()?;
 //! kafka.producer().build()?.send(Record::new("orders").value("one tea")).await?;
 //!
 //! let mut consumer = kafka.consumer().build()?;
 //! consumer.assign_topic("orders", StartAt::Earliest).await?;
 //! assert_eq!(consumer.recv().await?.value().unwrap(), "one tea".as_bytes());
-//!
-//! server.shutdown().await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! [`Builder`] has the other options. A program can run several servers. Each has its own threads, and its own memory budget
+//! [`Builder`] configures a server that keeps its data, or a temporary cluster with [`Faults`].
+//! A program can run several servers. Each has its own threads, and its own memory budget
 //! (`memory.budget`, 256 MiB by default).
 //!
 //! # The process belongs to the program
@@ -63,6 +60,7 @@ pub mod renewal;
 mod running;
 mod server;
 mod storage;
+mod temporary;
 mod tokens;
 
 #[doc(hidden)]
@@ -72,8 +70,10 @@ pub use error::Error;
 pub use http::Http;
 pub use listener_security::Secured;
 pub use mqtt::MqttAddress;
+pub use ottla_faults::{InvalidRule, Rule, RuleState};
 pub use ottla_storage_local::handle_bus_errors;
 pub use parts::{Listeners, Parts};
 pub use running::Description;
 pub use server::Server;
 pub use storage::Kept;
+pub use temporary::{FaultError, Faults, Temporary, TemporaryBuilder};

@@ -17,12 +17,17 @@ pub struct MqttAddress {
     pub authenticates: bool,
 }
 
-/// Binds the addresses, and reads their certificates.
-pub(crate) fn bind(config: &Config) -> Result<Vec<(Listener, MqttAddress)>, Error> {
-    let bound = listen::listen(&config.mqtt.listeners).map_err(|error| match error {
+/// Gives an error of binding the advice for MQTT.
+pub(crate) fn own_error(error: Error) -> Error {
+    match error {
         Error::Listen(address, error) => Error::ListenMqtt(address, error),
         other => other,
-    })?;
+    }
+}
+
+/// Binds the addresses, and reads their certificates.
+pub(crate) fn bind(config: &Config) -> Result<Vec<(Listener, MqttAddress)>, Error> {
+    let bound = listen::listen(&config.mqtt.listeners).map_err(own_error)?;
     let mut listeners = Vec::new();
     for (index, socket) in bound {
         let wanted = &config.mqtt.listeners[index];

@@ -6,6 +6,7 @@ use ottla_engine::LogLevels;
 use ottla_kafka::Patience;
 use ottla_mqtt::MqttConfig;
 use ottla_storage::{Clock, Random, Storage};
+use ottla_storage_sim::SimHost;
 
 use crate::{Error, MqttAddress, Secured, config::Config, listen, listener_security, mqtt};
 
@@ -28,6 +29,9 @@ pub struct Parts {
     pub patience: Patience,
     /// Replaces the configured routes of MQTT.
     pub mqtt: Option<MqttConfig>,
+    /// Replaces the data directory with a process in a cluster in memory.
+    #[doc(hidden)]
+    pub host: Option<SimHost>,
 }
 
 /// Bound sockets, with their security.

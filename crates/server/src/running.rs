@@ -87,8 +87,10 @@ impl Running {
             listeners.kafka.iter().map(described).collect::<Result<Vec<_>, _>>().map_err(Error::System)?;
         let authenticates =
             kafka.iter().any(|it| it.1.authenticates) || mqtt.iter().any(|it| it.authenticates);
-        let wanted =
-            parts.storage.map_or_else(|| Wanted::of(&config, &kafka), |given| Ok(Wanted::Given(given)))?;
+        let wanted = match parts.storage {
+            Some(given) => Wanted::Given(given),
+            None => Wanted::of(&config, &kafka, parts.host)?,
+        };
 
         // HTTP answers probes while the storage recovers.
         let files =

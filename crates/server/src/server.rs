@@ -14,7 +14,9 @@ use tokio::{
     sync::{oneshot, watch},
 };
 
-use crate::{Builder, Description, Error, Parts, config::Config, listen::dialled, running::Running};
+use crate::{
+    Builder, Description, Error, Parts, Temporary, config::Config, listen::dialled, running::Running,
+};
 
 /// A running broker. It has its own threads, so it works with any executor, and without one.
 ///
@@ -44,6 +46,14 @@ impl Server {
     /// Begins the configuration of a server. It needs at least a place for the [data](Builder::data).
     pub fn builder() -> Builder {
         Builder::default()
+    }
+
+    /// Starts a broker for a test, with a directory of its own and free ports. [`Builder::temporary`] has more options.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn temporary() -> Result<Temporary, Error> {
+        Self::builder().temporary().start().await
     }
 
     /// Starts a server from a loaded configuration. Most programs use [`builder`](Self::builder) instead.
@@ -118,7 +128,13 @@ impl Server {
     /// Waits until the storage fails, or the cluster expels this broker. The server then stops serving by itself, and
     /// [`shutdown`](Self::shutdown) returns the reason.
     pub async fn failed(&self) {
-        let _ = self.fault.clone().wait_for(Option::is_some).await;
+        self.failure().await;
+    }
+
+    /// Like [`failed`](Self::failed), but the future does not borrow the server.
+    pub(crate) fn failure(&self) -> impl Future<Output = ()> + use<> {
+        let mut fault = self.fault.clone();
+        async move { drop(fault.wait_for(Option::is_some).await) }
     }
 
     /// Answers pending requests, closes the connections and the storage, and ends all threads.

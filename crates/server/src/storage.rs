@@ -6,6 +6,7 @@ use ottla_engine::settings::Durability;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Node, Random, Storage};
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
+use ottla_storage_sim::SimHost;
 
 use crate::{Error, Secured, cluster, config::Config};
 
@@ -36,6 +37,7 @@ pub enum Kept {
 pub(crate) enum Wanted {
     Directory,
     Cluster(Node),
+    ClusterInMemory(Node, SimHost),
     Given(Box<dyn Storage>),
 }
 
@@ -50,8 +52,14 @@ pub(crate) struct Opened {
 
 impl Wanted {
     /// Checks the configuration, before the server creates anything.
-    pub(crate) fn of(config: &Config, listeners: &[(SocketAddr, Secured)]) -> Result<Self, Error> {
-        Ok(if cluster::is_configured(config)? {
+    pub(crate) fn of(
+        config: &Config,
+        listeners: &[(SocketAddr, Secured)],
+        host: Option<SimHost>,
+    ) -> Result<Self, Error> {
+        Ok(if let Some(host) = host {
+            Self::ClusterInMemory(cluster::node(config, listeners)?, host)
+        } else if cluster::is_configured(config)? {
             Self::Cluster(cluster::node(config, listeners)?)
         } else {
             Self::Directory
@@ -75,6 +83,11 @@ impl Wanted {
                     cluster::open(config, node, thread.handle().clone(), clock, random, faults).await?;
                 let (kept, files) = (Kept::InCluster { database }, CLUSTER_FILES.min(files / 2));
                 Opened { storage: Box::new(storage), kept, files, thread: Some(thread) }
+            }
+            Self::ClusterInMemory(node, host) => {
+                let storage = cluster::open_in_memory(config, node, &host, clock, random, faults).await?;
+                let kept = Kept::InCluster { database: "memory".into() };
+                Opened { storage: Box::new(storage), kept, files: 0, thread: None }
             }
             Self::Directory => {
                 let unusable = |error| Error::Data { dir: config.data.clone(), error };

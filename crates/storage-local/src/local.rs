@@ -226,6 +226,10 @@ impl Storage for LocalStorage {
         StorageMetrics { is_disk_full: self.space.is_full(), ..self.logs.metrics() }
     }
 
+    fn simulate_full_disk(&self, is_full: bool) {
+        self.space.simulate_full(is_full);
+    }
+
     fn data_dir(&self) -> io::Result<DataDir> {
         self.space.data_dir()
     }

@@ -85,6 +85,8 @@ struct Reserve {
     reported: bool,
     /// How often a mapped page has failed lately although the disk had room, and since when.
     faults_with_room: Option<(Duration, u32)>,
+    /// Whether the disk counts as full whatever room it has.
+    is_simulated_full: bool,
     stopped: bool,
 }
 
@@ -175,6 +177,15 @@ impl Space {
         }
     }
 
+    /// Makes the disk count as full whatever room it has, or ends that.
+    pub(crate) fn simulate_full(&self, is_full: bool) {
+        self.reserve.lock().is_simulated_full = is_full;
+        if is_full {
+            self.ran_out();
+        }
+        self.changed.notify_all();
+    }
+
     /// Releases a part of the reserve, if one is left for this purpose. Returns whether the failed write may
     /// be tried again.
     pub(crate) fn release_reserve(&self, purpose: Purpose) -> bool {
@@ -230,7 +241,7 @@ impl Space {
             }
             self.report(&mut reserve);
             self.changed.wait_for(&mut reserve, PAUSE);
-            if !reserve.stopped && matches!(self.fill(&mut reserve), Ok(true)) {
+            if !reserve.stopped && !reserve.is_simulated_full && matches!(self.fill(&mut reserve), Ok(true)) {
                 self.full.store(false, Ordering::SeqCst);
                 if std::mem::take(&mut reserve.reported) {
                     tracing::info!(data = %self.root.display(), "the disk has room again: producers can write");

@@ -612,6 +612,10 @@ pub trait Storage: Any + Send + Sync {
     /// Its state and its counters. This does not wait for the disk.
     fn metrics(&self) -> StorageMetrics;
 
+    /// Behaves as if its disk were full, for the faults of a temporary server. [`metrics`](Self::metrics) tells when that has ended.
+    /// A storage without a disk does nothing.
+    fn simulate_full_disk(&self, _is_full: bool) {}
+
     /// Creates an appender for the calling thread, with the receiver of its results. There can be at most 63.
     fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver);
 

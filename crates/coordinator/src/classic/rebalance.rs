@@ -43,6 +43,8 @@ pub enum Cause {
     OverCapacity,
     /// The last member that used the protocol of KIP-848 left, and classic members remain.
     ProtocolChanged,
+    /// A test asked for it.
+    Forced,
 }
 
 impl Rebalance {
@@ -74,6 +76,15 @@ pub(super) struct InitialDelay {
 }
 
 impl ClassicGroup {
+    /// Makes all members join again, unless they are joining already.
+    pub fn force_rebalance(&mut self, now: Duration) -> ClassicEffects {
+        let mut effects = ClassicEffects::default();
+        if matches!(self.phase, Phase::Completing { .. } | Phase::Stable { .. }) {
+            self.prepare_rebalance(Rebalance::new(Cause::Forced, None), now, &mut effects);
+        }
+        effects
+    }
+
     /// Begins a rebalance. If one is in progress, completes it if all members have joined.
     pub(super) fn rebalance_or_complete(
         &mut self,

@@ -40,6 +40,8 @@ pub struct ConsumerGroup {
     pub(super) held: HashSet<TopicPartition>,
     /// How many members have reached their target assignments.
     reconciled: usize,
+    /// Whether the next target assignment waits until all members have reached the current one. A restart ends the wait.
+    awaits_revocations: bool,
     pub(super) deadlines: Deadlines,
     pub(super) dead: bool,
 }
@@ -76,6 +78,7 @@ impl ConsumerGroup {
             classic_members: 0,
             held: HashSet::new(),
             reconciled: 0,
+            awaits_revocations: false,
             deadlines: Deadlines::default(),
             dead: false,
         }
@@ -175,6 +178,20 @@ impl ConsumerGroup {
         effects
     }
 
+    /// Makes all members revoke their partitions, and then assigns them again. A new epoch alone would move no partition,
+    /// because the assignors keep what they can.
+    pub fn force_rebalance(&mut self, topics: &dyn Topics) -> Effects<Change, Answer> {
+        let mut effects = Effects::default();
+        if !self.members.is_empty() {
+            let nothing = self.members.keys().map(|id| (id.clone(), Assignment::default())).collect();
+            self.bump(topics, &mut effects.changes);
+            self.set_targets(nothing, &mut effects.changes);
+            self.bump(topics, &mut effects.changes);
+            self.awaits_revocations = true;
+        }
+        effects
+    }
+
     /// The earliest time at which [`tick`](Self::tick) has something to do.
     pub fn next_deadline(&self) -> Option<Duration> {
         [self.deadlines.first(), self.assignment_due()].into_iter().flatten().min()
@@ -257,7 +274,8 @@ impl ConsumerGroup {
 
     /// When the next target assignment is due, if one is needed.
     fn assignment_due(&self) -> Option<Duration> {
-        let needed = self.row.epoch > self.assignment_epoch && !self.members.is_empty();
+        let waits = self.awaits_revocations && self.reconciled < self.members.len();
+        let needed = self.row.epoch > self.assignment_epoch && !self.members.is_empty() && !waits;
         let after = |at: Duration| at.saturating_add(self.settings.assignment_interval);
         needed.then(|| self.assigned_at.map_or(Duration::ZERO, after))
     }
@@ -275,7 +293,13 @@ impl ConsumerGroup {
         let mut ids: Vec<_> = self.members.keys().cloned().collect();
         ids.sort_unstable();
         let targets = self.assignor().assign(&self.to_assign(&ids, topics));
-        for (id, target) in ids.into_iter().zip(targets) {
+        self.awaits_revocations = false;
+        self.set_targets(ids.into_iter().zip(targets).collect(), changes);
+    }
+
+    /// Makes these the target assignments of the group's epoch.
+    fn set_targets(&mut self, targets: Vec<(MemberId, Assignment)>, changes: &mut Vec<Change>) {
+        for (id, target) in targets {
             let Some(member) = self.members.get_mut(&id) else { continue };
             if member.target != target {
                 member.target = target;

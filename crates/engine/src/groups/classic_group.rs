@@ -214,6 +214,10 @@ impl StateMachine for ClassicGroup {
         record(self.tick(step.now), step);
     }
 
+    fn force_rebalance(&mut self, step: &mut Step<'_>) {
+        record(self.force_rebalance(step.now), step);
+    }
+
     fn may_commit(&mut self, claim: &CommitClaim, _: &[OffsetRow], now: Duration) -> Result<(), GroupError> {
         let sender = Claim {
             member_id: claim.member_id.as_str(),

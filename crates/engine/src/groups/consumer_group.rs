@@ -251,6 +251,11 @@ impl StateMachine for Consumers {
             .try_for_each(|row| commits.check(TopicPartition::new(row.key.topic, row.key.partition)))?)
     }
 
+    fn force_rebalance(&mut self, step: &mut Step<'_>) {
+        let effects = self.group.force_rebalance(&step.topics());
+        self.record_rows(&effects.changes, step);
+    }
+
     fn may_fetch_offsets(&self, claim: &FetchClaim) -> Result<(), GroupError> {
         Ok(self.group.may_fetch_offsets(claim.member_id.as_ref(), claim.epoch)?)
     }

@@ -114,6 +114,9 @@ pub(super) trait StateMachine: Any + Send {
     /// Handles all timeouts that are due.
     fn tick(&mut self, step: &mut Step<'_>);
 
+    /// Makes all members give up their partitions, and assigns them again.
+    fn force_rebalance(&mut self, step: &mut Step<'_>);
+
     /// Refuses a commit if its sender is an unknown member, or its generation or epoch is stale.
     fn may_commit(
         &mut self,

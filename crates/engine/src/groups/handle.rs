@@ -92,6 +92,15 @@ impl Groups {
         .await
     }
 
+    /// Makes all members of a group give up their partitions, and assigns them again. Returns whether it has members.
+    pub async fn force_rebalance(&self, group: &str) -> Result<bool, GroupError> {
+        self.run(group, |group, step| {
+            group.machine.force_rebalance(step);
+            Ok(group.has_members())
+        })
+        .await
+    }
+
     /// Waits until the owner has answered. Returns `false` if it has ended.
     pub async fn ping(&self) -> bool {
         let (ping, answer) = oneshot::channel();

@@ -14,6 +14,7 @@ mod released_data;
 mod renewal;
 mod restore;
 mod security;
+mod temporary;
 
 use std::{
     fs,

@@ -15,6 +15,7 @@ mod mqtt;
 mod references;
 mod show;
 mod subject;
+pub(crate) mod temporary;
 mod topics;
 mod values;
 mod variables;

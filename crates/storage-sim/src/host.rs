@@ -113,6 +113,16 @@ impl SimHost {
         opened.inspect(|connections| connections.close(is_noticed));
     }
 
+    /// Looks like [`kill`](Self::kill) to the rest of the cluster, but the tasks go on, so that the storage can still close.
+    pub fn disconnect(&self) {
+        let mut state = self.state.lock();
+        (state.lacks_database, state.lacks_bucket) = (true, true);
+        let opened = state.opened.take();
+        drop(state);
+        opened.inspect(|connections| connections.close(true));
+        self.set_frozen(false);
+    }
+
     /// Stops or continues all tasks. The connections stay open.
     pub fn set_frozen(&self, is_frozen: bool) {
         let mut state = self.state.lock();

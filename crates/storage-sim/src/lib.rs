@@ -1,4 +1,4 @@
-//! A cluster's database, bucket and hosts in memory. Only tests use this crate.
+//! A cluster's database, bucket and hosts in memory. Tests use this crate, and so does `ottla serve --temporary --brokers N`.
 //!
 //! [`SimCluster::open`] starts the storage of a broker on the current tokio runtime. Calls take no time and never fail,
 //! until a test sets [`Faults`] or uses the broker's [`SimHost`]. On a paused runtime, a seed repeats its run.

@@ -1,0 +1,285 @@
+//! Requests with an error for each topic or partition. The broker gets the topics that a rule does not select.
+
+use bytes::Bytes;
+use ottla_protocol::{
+    ErrorCode, Request, RequestFrame, Uuid,
+    messages::{
+        add_partitions_to_txn::{
+            AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
+            AddPartitionsToTxnTopicResult,
+        },
+        create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic, CreatePartitionsTopicResult},
+        create_topics::{CreatableTopic, CreatableTopicResult, CreateTopicsRequest},
+        fetch::{FetchPartition, FetchRequest, FetchTopic, FetchableTopicResponse, PartitionData},
+        list_offsets::{
+            ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
+            ListOffsetsTopicResponse,
+        },
+        metadata::MetadataRequest,
+        offset_commit::{
+            OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+            OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+        },
+        txn_offset_commit::{
+            TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+            TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+        },
+    },
+};
+
+use super::Selection;
+use crate::plan::{Plan, Unreadable};
+
+/// A request that lists topics, and whose response lists them again.
+pub(super) trait ByTopic: Request<Response: Default> + 'static {
+    type Asked;
+    type Answered: Send + 'static;
+
+    fn asked(&mut self) -> &mut Vec<Self::Asked>;
+
+    fn answered(response: &mut Self::Response) -> &mut Vec<Self::Answered>;
+
+    fn name_and_id(topic: &Self::Asked) -> (&str, Uuid);
+
+    fn refusal(topic: Self::Asked, error_code: ErrorCode) -> Self::Answered;
+
+    /// Makes the broker answer the rest at once, as it does when a part fails.
+    fn stop_waiting(&mut self) {}
+}
+
+pub(super) fn names_any<R: ByTopic>(frame: &RequestFrame, selection: &Selection) -> Result<bool, Unreadable> {
+    Ok(frame.request::<R>()?.asked().iter().any(|topic| selection.has(R::name_and_id(topic))))
+}
+
+pub(super) fn refuse<R: ByTopic>(
+    frame: &RequestFrame,
+    selection: &Selection,
+    code: ErrorCode,
+) -> Result<Plan, Unreadable> {
+    let mut request = frame.request::<R>()?;
+    let selected = request.asked().extract_if(.., |topic| selection.has(R::name_and_id(topic)));
+    let refused = Vec::from_iter(selected.map(|topic| R::refusal(topic, code)));
+    if request.asked().is_empty() {
+        let mut response = <R::Response>::default();
+        *R::answered(&mut response) = refused;
+        return Plan::respond(&frame.header, &response);
+    }
+    request.stop_waiting();
+    Plan::edit(&frame.header, &request, move |response| R::answered(response).extend(refused))
+}
+
+/// A request without a list asks for all topics. In version 0, an empty list does so.
+pub(super) fn metadata_names_any(frame: &RequestFrame, selection: &Selection) -> Result<bool, Unreadable> {
+    Ok(frame.request::<MetadataRequest>()?.topics.is_none_or(|topics| {
+        (topics.is_empty() && frame.header.api_version == 0)
+            || topics.iter().any(|it| selection.has((it.name.as_deref().unwrap_or_default(), it.topic_id)))
+    }))
+}
+
+/// The broker gets the whole request, because the response also needs its list of brokers.
+pub(super) fn refuse_metadata(
+    frame: &RequestFrame,
+    selection: &Selection,
+    code: ErrorCode,
+) -> Result<Plan, Unreadable> {
+    let selection = selection.clone();
+    Plan::edit(&frame.header, &frame.request::<MetadataRequest>()?, move |response| {
+        for topic in &mut response.topics {
+            if selection.has((topic.name.as_deref().unwrap_or_default(), topic.topic_id)) {
+                (topic.error_code, topic.partitions) = (code, Vec::new());
+            }
+        }
+    })
+}
+
+impl ByTopic for FetchRequest {
+    type Asked = FetchTopic;
+    type Answered = FetchableTopicResponse;
+
+    fn asked(&mut self) -> &mut Vec<Self::Asked> {
+        &mut self.topics
+    }
+
+    fn answered(response: &mut Self::Response) -> &mut Vec<Self::Answered> {
+        &mut response.responses
+    }
+
+    fn name_and_id(topic: &Self::Asked) -> (&str, Uuid) {
+        (&topic.topic, topic.topic_id)
+    }
+
+    fn refusal(
+        FetchTopic { topic, topic_id, partitions, .. }: FetchTopic,
+        error_code: ErrorCode,
+    ) -> Self::Answered {
+        let refuse = |asked: &FetchPartition| PartitionData {
+            partition_index: asked.partition,
+            error_code,
+            high_watermark: -1,
+            records: Bytes::new().into(),
+            ..Default::default()
+        };
+        let partitions = partitions.iter().map(refuse).collect();
+        FetchableTopicResponse { topic, topic_id, partitions, ..Default::default() }
+    }
+
+    fn stop_waiting(&mut self) {
+        self.max_wait_ms = 0;
+    }
+}
+
+impl ByTopic for ListOffsetsRequest {
+    type Asked = ListOffsetsTopic;
+    type Answered = ListOffsetsTopicResponse;
+
+    fn asked(&mut self) -> &mut Vec<Self::Asked> {
+        &mut self.topics
+    }
+
+    fn answered(response: &mut Self::Response) -> &mut Vec<Self::Answered> {
+        &mut response.topics
+    }
+
+    fn name_and_id(topic: &Self::Asked) -> (&str, Uuid) {
+        (&topic.name, Uuid::default())
+    }
+
+    fn refusal(topic: Self::Asked, error_code: ErrorCode) -> Self::Answered {
+        let refuse = |asked: &ListOffsetsPartition| ListOffsetsPartitionResponse {
+            partition_index: asked.partition_index,
+            error_code,
+            ..Default::default()
+        };
+        let partitions = topic.partitions.iter().map(refuse).collect();
+        ListOffsetsTopicResponse { name: topic.name, partitions, ..Default::default() }
+    }
+}
+
+impl ByTopic for OffsetCommitRequest {
+    type Asked = OffsetCommitRequestTopic;
+    type Answered = OffsetCommitResponseTopic;
+
+    fn asked(&mut self) -> &mut Vec<Self::Asked> {
+        &mut self.topics
+    }
+
+    fn answered(response: &mut Self::Response) -> &mut Vec<Self::Answered> {
+        &mut response.topics
+    }
+
+    fn name_and_id(topic: &Self::Asked) -> (&str, Uuid) {
+        (&topic.name, topic.topic_id)
+    }
+
+    fn refusal(topic: Self::Asked, error_code: ErrorCode) -> Self::Answered {
+        let refuse = |asked: &OffsetCommitRequestPartition| OffsetCommitResponsePartition {
+            partition_index: asked.partition_index,
+            error_code,
+            ..Default::default()
+        };
+        let partitions = topic.partitions.iter().map(refuse).collect();
+        OffsetCommitResponseTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions,
+            ..Default::default()
+        }
+    }
+}
+
+impl ByTopic for TxnOffsetCommitRequest {
+    type Asked = TxnOffsetCommitRequestTopic;
+    type Answered = TxnOffsetCommitResponseTopic;
+
+    fn asked(&mut self) -> &mut Vec<Self::Asked> {
+        &mut self.topics
+    }
+
+    fn answered(response: &mut Self::Response) -> &mut Vec<Self::Answered> {
+        &mut response.topics
+    }
+
+    fn name_and_id(topic: &Self::Asked) -> (&str, Uuid) {
+        (&topic.name, Uuid::default())
+    }
+
+    fn refusal(topic: Self::Asked, error_code: ErrorCode) -> Self::Answered {
+        let refuse = |asked: &TxnOffsetCommitRequestPartition| TxnOffsetCommitResponsePartition {
+            partition_index: asked.partition_index,
+            error_code,
+            ..Default::default()
+        };
+        let partitions = topic.partitions.iter().map(refuse).collect();
+        TxnOffsetCommitResponseTopic { name: topic.name, partitions, ..Default::default() }
+    }
+}
+
+/// Only brokers send the versions from 4 on.
+impl ByTopic for AddPartitionsToTxnRequest {
+    type Asked = AddPartitionsToTxnTopic;
+    type Answered = AddPartitionsToTxnTopicResult;
+
+    fn asked(&mut self) -> &mut Vec<Self::Asked> {
+        &mut self.v3_and_below_topics
+    }
+
+    fn answered(response: &mut Self::Response) -> &mut Vec<Self::Answered> {
+        &mut response.results_by_topic_v3_and_below
+    }
+
+    fn name_and_id(topic: &Self::Asked) -> (&str, Uuid) {
+        (&topic.name, Uuid::default())
+    }
+
+    fn refusal(topic: Self::Asked, partition_error_code: ErrorCode) -> Self::Answered {
+        let refuse = |partition_index| AddPartitionsToTxnPartitionResult {
+            partition_index,
+            partition_error_code,
+            ..Default::default()
+        };
+        let results_by_partition = topic.partitions.into_iter().map(refuse).collect();
+        AddPartitionsToTxnTopicResult { name: topic.name, results_by_partition, ..Default::default() }
+    }
+}
+
+impl ByTopic for CreateTopicsRequest {
+    type Asked = CreatableTopic;
+    type Answered = CreatableTopicResult;
+
+    fn asked(&mut self) -> &mut Vec<Self::Asked> {
+        &mut self.topics
+    }
+
+    fn answered(response: &mut Self::Response) -> &mut Vec<Self::Answered> {
+        &mut response.topics
+    }
+
+    fn name_and_id(topic: &Self::Asked) -> (&str, Uuid) {
+        (&topic.name, Uuid::default())
+    }
+
+    fn refusal(topic: Self::Asked, error_code: ErrorCode) -> Self::Answered {
+        CreatableTopicResult { name: topic.name, error_code, ..Default::default() }
+    }
+}
+
+impl ByTopic for CreatePartitionsRequest {
+    type Asked = CreatePartitionsTopic;
+    type Answered = CreatePartitionsTopicResult;
+
+    fn asked(&mut self) -> &mut Vec<Self::Asked> {
+        &mut self.topics
+    }
+
+    fn answered(response: &mut Self::Response) -> &mut Vec<Self::Answered> {
+        &mut response.results
+    }
+
+    fn name_and_id(topic: &Self::Asked) -> (&str, Uuid) {
+        (&topic.name, Uuid::default())
+    }
+
+    fn refusal(topic: Self::Asked, error_code: ErrorCode) -> Self::Answered {
+        CreatePartitionsTopicResult { name: topic.name, error_code, ..Default::default() }
+    }
+}

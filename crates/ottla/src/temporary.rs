@@ -1,0 +1,85 @@
+//! `ottla serve --temporary`: runs a [`Temporary`] until a signal comes, or the test that has started it is gone.
+
+use std::{
+    future::pending,
+    io::{self, Write},
+    process::ExitCode,
+    thread,
+};
+
+use ottla_network::runtime::block_on;
+use ottla_server::{Error, Temporary, TemporaryBuilder};
+use rustix::fs::{FileType, fstat};
+use serde_json::{Value, json};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::oneshot,
+};
+
+use crate::{args::ServeArgs, log, serve::raise_file_limit};
+
+pub fn run(args: ServeArgs) -> ExitCode {
+    log::start();
+    raise_file_limit();
+    let (brokers, has_faults) = (args.brokers.unwrap_or(1), args.faults);
+    let builder =
+        TemporaryBuilder::from(ottla_server::config::Flags::from(args)).brokers(brokers).faults(has_faults);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::System);
+    match runtime.and_then(|runtime| block_on(&runtime, serve(builder))) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let _ = writeln!(io::stderr(), "ottla: {error}");
+            ExitCode::from(error.exit_code())
+        }
+    }
+}
+
+async fn serve(builder: TemporaryBuilder) -> Result<(), Error> {
+    // The handlers come first, so that no signal leaves the directory behind.
+    let signals = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()].map(signal);
+    let [terminate, interrupt, hangup] = signals.map(|it| it.map_err(Error::System));
+    let (mut terminate, mut interrupt, mut hangup) = (terminate?, interrupt?, hangup?);
+    let started = builder.start().await;
+    let line = started.as_ref().map_or_else(|error| json!({ "error": error.to_string() }), addresses);
+    // Nobody may be left to read the line.
+    let _ = writeln!(io::stdout(), "{line}");
+    let temporary = started?;
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+        _ = hangup.recv() => {}
+        () = temporary.failed() => {}
+        closed = input_closed() => {
+            closed.map_err(Error::System)?;
+            tracing::info!("the pipe on standard input has closed; to run without it, add </dev/null");
+        }
+    }
+    temporary.shutdown().await
+}
+
+fn addresses(temporary: &Temporary) -> Value {
+    let brokers = temporary.brokers().iter().map(|(id, address)| json!({ "id": id, "address": address }));
+    json!({
+        "bootstrap": temporary.bootstrap(),
+        "brokers": Value::from_iter(brokers),
+        "http": temporary.http_address().map(|address| format!("http://{address}")),
+        "mqtt": temporary.mqtt_address(),
+    })
+}
+
+/// Waits for the end of standard input, if that is a pipe. Node.js makes its pipes of sockets.
+async fn input_closed() -> io::Result<()> {
+    let kind = fstat(io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
+    if !matches!(kind, Ok(FileType::Fifo | FileType::Socket)) {
+        return pending().await;
+    }
+    let (open, closed) = oneshot::channel::<()>();
+    thread::Builder::new().name("input".into()).spawn(move || {
+        // Whoever made the pipe may have made it non-blocking.
+        let _ = rustix::io::ioctl_fionbio(io::stdin(), false);
+        let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
+        drop(open);
+    })?;
+    let _ = closed.await;
+    Ok(())
+}
