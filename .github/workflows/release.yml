@@ -80,9 +80,39 @@ jobs:
           path: target/assets
           if-no-files-found: error
 
+  packages:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/assets
+          merge-multiple: true
+      - name: Build the packages for tests from the tested binaries
+        run: |
+          for archive in target/assets/ottla-*.tar.gz; do
+            tar -xzf "$archive" -C target
+            files=target/$(basename "$archive" .tar.gz)
+            cp "$files/share/doc/ottla/third-party-notices" "$files/bin"
+          done
+          packaging/packages target/packages target/ottla-*/bin/ottla
+      - name: Try to publish them
+        run: |
+          pipx install twine
+          packaging/publish-packages --dry-run target/packages "file://$RUNNER_TEMP/maven"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: target/packages
+          if-no-files-found: error
+
   publish:
     if: github.event_name == 'push'
-    needs: build
+    needs: [build, packages]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -141,3 +171,21 @@ jobs:
           sha256sum ottla* >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$PRERELEASE" \
             --notes "See the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)." ./*
+      # The registries come last, so that a missing token or an outage there does not hold back the release.
+      - uses: actions/setup-node@v5
+        with:
+          registry-url: https://registry.npmjs.org
+          package-manager-cache: false
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 17
+      - name: Publish the packages for tests
+        env:
+          TWINE_USERNAME: __token__
+          TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}
+          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}
+          GITHUB_TOKEN: ${{ github.token }}
+        run: |
+          pipx install twine
+          packaging/publish-packages target/assets "https://maven.pkg.github.com/$GITHUB_REPOSITORY"

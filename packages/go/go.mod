@@ -1,0 +1,3 @@
+module ottla.example/ottlatest
+
+go 1.21
