@@ -4,6 +4,9 @@ import { useLayoutEffect, useState } from "./preact.js";
 
 /** @typedef {Record<string, string | undefined>} RouteQuery */
 
+/** `replaceState` fires no event, so `useQueryState` fires the second one. */
+const EVENTS = ["hashchange", "querychange"];
+
 /**
  * Opens a page.
  * @param {string} fragment
@@ -17,14 +20,60 @@ export function go(fragment) {
  * @returns {{parts: string[], query: RouteQuery}}
  */
 export function useRoute() {
-  const [fragment, setFragment] = useState(location.hash);
+  const [, setFragment] = useState(location.hash);
   useLayoutEffect(() => {
     const update = () => setFragment(location.hash);
-    addEventListener("hashchange", update);
-    return () => removeEventListener("hashchange", update);
+    for (const event of EVENTS) addEventListener(event, update);
+    return () => {
+      for (const event of EVENTS) removeEventListener(event, update);
+    };
   }, []);
-  const [place = "", query] = fragment.slice(2).split(/\?(.*)/);
-  return { parts: place.split("/").map(decode), query: Object.fromEntries(new URLSearchParams(query)) };
+  const { place, query } = current();
+  return { parts: place.slice(2).split("/").map(decode), query: Object.fromEntries(query) };
+}
+
+/**
+ * Like `useState`, but the value is a parameter of the URL, so that links, reloads and Back keep it.
+ * A change replaces the entry in the browser's history. The URL leaves out a value that equals `fallback`.
+ * @param {string} name
+ * @param {string} fallback
+ * @returns {[string, (value: string) => void]}
+ */
+export function useQueryState(name, fallback) {
+  const route = useRoute();
+  /** @param {string} value */
+  function setValue(value) {
+    const { place, query } = current();
+    if (value === fallback) query.delete(name);
+    else query.set(name, value);
+    const fragment = `${place || "#/"}${query.size ? `?${query}` : ""}`;
+    if (fragment === location.hash) return;
+    try {
+      history.replaceState(null, "", fragment);
+    } catch {
+      // Some browsers limit the calls per second, which a held key can exceed.
+      location.replace(fragment);
+    }
+    dispatchEvent(new Event("querychange"));
+  }
+  return [route.query[name] ?? fallback, setValue];
+}
+
+/**
+ * A `useQueryState` for one of some words. The first is the default, also for an unknown word in the URL.
+ * @param {string} name
+ * @param {string[]} choices
+ * @returns {[string, (value: string) => void]}
+ */
+export function useQueryChoice(name, choices) {
+  const [first = ""] = choices;
+  const [value, setValue] = useQueryState(name, first);
+  return [choices.includes(value) ? value : first, setValue];
+}
+
+function current() {
+  const [place = "", query] = location.hash.split(/\?(.*)/);
+  return { place, query: new URLSearchParams(query) };
 }
 
 /** @param {string} part */
