@@ -68,6 +68,8 @@ pub(crate) struct LagSnapshot {
     pub(crate) is_incomplete: bool,
     /// Why there are no groups, if the store has failed.
     pub(crate) error: Option<GroupError>,
+    /// When it was begun, on the monotonic clock.
+    pub(crate) taken: Duration,
     lifetime: Duration,
 }
 
@@ -84,9 +86,11 @@ pub(crate) struct GroupLag {
 pub(crate) struct TopicLag {
     pub(crate) name: Arc<str>,
     /// The sum over the partitions that this broker leads.
-    led: i64,
-    /// Whether the group has offsets in partitions of this broker, and in those of others.
-    has_own: bool,
+    pub(crate) led: i64,
+    /// The sum of the offsets in those partitions, and their number.
+    pub(crate) committed: u64,
+    pub(crate) own_partitions: u32,
+    /// Whether the group has offsets in partitions of other brokers.
     has_others: bool,
 }
 
@@ -139,14 +143,18 @@ impl Lag {
 impl LagSnapshot {
     /// Each group with each of its topics, and the lag in records on this broker's partitions.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str, i64)> {
+        self.own_pairs().map(|(group, topic)| (&*group.id, &*topic.name, topic.led))
+    }
+
+    /// The same pairs with all that is known of them.
+    pub(crate) fn own_pairs(&self) -> impl Iterator<Item = (&GroupOverview, &TopicLag)> {
         self.groups.iter().flat_map(|group| {
-            group.topics.iter().filter(|it| it.has_own).map(|it| (&*group.overview.id, &*it.name, it.led))
+            group.topics.iter().filter(|it| it.own_partitions > 0).map(|it| (&group.overview, it))
         })
     }
 
-    pub(crate) fn has_members(&self, group: &str) -> bool {
-        let found = self.groups.binary_search_by(|it| (*it.overview.id).cmp(group));
-        found.is_ok_and(|at| self.groups[at].overview.members > 0)
+    pub(crate) fn has(&self, group: &str) -> bool {
+        self.groups.binary_search_by(|it| (*it.overview.id).cmp(group)).is_ok()
     }
 }
 
@@ -192,17 +200,22 @@ pub(crate) async fn positions(broker: &Broker, group: &str) -> Result<Vec<Positi
 /// Adds up the lag of each topic.
 pub(crate) fn by_topic(positions: &[Position]) -> Vec<TopicLag> {
     let topics = positions.chunk_by(|one, other| one.topic == other.topic);
-    let lag = |positions: &[Position]| TopicLag {
-        name: positions[0].topic.clone(),
-        led: positions.iter().filter_map(Position::lag).sum(),
-        has_own: positions.iter().any(|it| it.end.is_some()),
-        has_others: positions.iter().any(|it| it.end.is_none()),
+    let lag = |positions: &[Position]| {
+        let own = || positions.iter().filter(|it| it.end.is_some());
+        TopicLag {
+            name: positions[0].topic.clone(),
+            led: own().filter_map(Position::lag).sum(),
+            // A client can commit any number.
+            committed: own().fold(0, |sum: u64, it| sum.saturating_add_signed(it.offset.0)),
+            own_partitions: own().count() as u32,
+            has_others: positions.iter().any(|it| it.end.is_none()),
+        }
     };
     topics.map(lag).collect()
 }
 
 async fn measure(broker: Arc<Broker>, groups: Groups) -> Result<LagSnapshot, GroupError> {
-    let mut room = broker.settings().memory_shares().stored;
+    let (mut room, taken) = (broker.settings().memory_shares().stored, broker.clock().monotonic());
     let (stored, is_incomplete) = first_stored(&broker, room).await?;
     let (own, others): (Vec<_>, Vec<_>) = stored.into_iter().partition(|it| broker.coordinates(&it.id));
     let own = if is_incomplete {
@@ -219,7 +232,7 @@ async fn measure(broker: Arc<Broker>, groups: Groups) -> Result<LagSnapshot, Gro
     for overview in own {
         overviews.insert(overview.id.clone(), (overview, true));
     }
-    let mut snapshot = LagSnapshot { is_incomplete, ..LagSnapshot::default() };
+    let mut snapshot = LagSnapshot { is_incomplete, taken, ..LagSnapshot::default() };
     for (overview, is_own) in overviews.into_values() {
         let positions = positions(&broker, &overview.id).await?;
         let topics = by_topic(&positions);

@@ -69,11 +69,15 @@ fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Answer 
         true => Counts::of(group.overview.members, &group.topics, sees),
         false => Counts::of(0, &[], sees),
     };
+    let has_members = query.value::<bool>("has_members")?;
     let found = snapshot
         .groups
         .iter()
         .enumerate()
-        .filter(|(_, it)| it.is_own && query.finds(&it.overview.id) && (sees_all || is_visible(it)));
+        .filter(|(_, it)| it.is_own && query.finds(&it.overview.id) && (sees_all || is_visible(it)))
+        .filter(|(_, it)| {
+            has_members.is_none_or(|wanted| is_visible(it) && wanted == (it.overview.members > 0))
+        });
     let ranks = found.map(|(at, group)| match sort {
         "state" => (0, group.overview.state, at),
         "members" => (counts(group).members as i64, "", at),

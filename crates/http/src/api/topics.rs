@@ -111,7 +111,7 @@ pub(crate) async fn delete(request: Request) -> Answer {
 }
 
 /// A topic on which the user has this permission.
-pub(super) fn find(request: &Request, operation: Operation, name: &str) -> Result<Arc<Topic>, Error> {
+pub(crate) fn find(request: &Request, operation: Operation, name: &str) -> Result<Arc<Topic>, Error> {
     request.check(operation, ResourceKind::Topic, name)?;
     request.broker().topics().named(name).cloned().ok_or_else(|| unknown(name))
 }

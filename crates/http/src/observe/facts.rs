@@ -50,6 +50,7 @@ pub(super) struct Facts<'a> {
     pub(super) disk: Option<DataDir>,
     pub(super) transactions: TransactionMetrics,
     pub(super) group_bytes: usize,
+    pub(super) history_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
     pub(super) share: Share,
 }
@@ -91,6 +92,8 @@ impl<'a> Facts<'a> {
             disk: broker.storage().data_dir().ok(),
             transactions: broker.transaction_metrics(),
             group_bytes: services.groups.memory_bytes(),
+            history_bytes: services.observed.history.borrow().bytes()
+                + services.observed.trends.borrow().bytes(),
             gauges: Gauges::of(services),
         }
     }

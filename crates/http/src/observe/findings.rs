@@ -1,23 +1,21 @@
 //! Finds problems for the operator. Each comes with a command that fixes it or narrows it down. The limits are those of `ottla doctor`.
 
-use std::collections::{BTreeSet, BinaryHeap, HashMap};
+use std::collections::{BTreeSet, BinaryHeap};
 
 use ottla_engine::{rules::ResourceKind, settings::Durability};
 use ottla_outbound::Expiry;
 use ottla_storage::BucketMetrics;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::{Visible, facts::Facts, history::History, memory, process};
+use super::{Visible, disk, facts::Facts, history::History, memory, process};
 use crate::{bootstrap::quoted, lag::LagSnapshot, reply::Reply};
 
 const LAG_MAX: i64 = 10_000;
 const TRANSACTION_SECONDS_MAX: f64 = 300.0;
-/// How many groups get a finding.
-const GROUPS_MAX: usize = 5;
-/// How many clients do.
-const CLIENTS_MAX: usize = 5;
+/// How many findings of one kind are listed. The report counts the rest.
+const KIND_ITEMS_MAX: usize = 5;
 
-/// The findings, the most severe first.
+/// The findings: errors, then the lag of running groups, then other warnings, then notes.
 pub(super) fn report(
     facts: &Facts<'_>,
     history: &History,
@@ -25,9 +23,13 @@ pub(super) fn report(
     visible: Visible<'_>,
     command_flags: &str,
 ) -> Reply {
-    let mut findings = Findings { items: Vec::new(), visible, command_flags };
+    let mut findings = Findings { items: Vec::new(), folds: Map::new(), visible, command_flags };
+    let scope = if facts.share.moves { " on this broker's partitions" } else { "" };
+    if let Some(lag) = lag {
+        findings.lagging(lag, true, scope);
+    }
     match &facts.gauges.storage.bucket {
-        _ if facts.share.brokers.is_none() => findings.add(
+        _ if facts.share.brokers.is_none() => findings.add("out_of_touch", 
             "error",
             "This broker is out of touch with its cluster",
             "It serves no partitions and no groups until it has caught up with the database again. Its log has the reason.",
@@ -41,24 +43,37 @@ pub(super) fn report(
     findings.limits(facts, history);
     findings.transactions(facts);
     if let Some(lag) = lag {
-        findings.groups(lag, if facts.share.moves { " on this broker's partitions" } else { "" });
+        findings.group_limit(lag);
+        findings.lagging(lag, false, scope);
     }
     findings.full_windows(facts);
     findings.notes(facts, history);
     findings.items.sort_by_key(|it| it["severity"] != "error");
-    Reply::json(&json!({ "items": findings.items }))
+    Reply::json(
+        &json!({ "items": findings.items, "folds": findings.folds, "disk": disk::report(facts, history) }),
+    )
 }
 
 struct Findings<'a> {
     items: Vec<Value>,
+    /// A summary of each kind that has several findings.
+    folds: Map<String, Value>,
     visible: Visible<'a>,
     command_flags: &'a str,
 }
 
 impl Findings<'_> {
-    fn add(&mut self, severity: &str, title: &str, detail: &str, command: Option<String>) {
+    fn add(&mut self, kind: &str, severity: &str, title: &str, detail: &str, command: Option<String>) {
         self.items
-            .push(json!({ "severity": severity, "title": title, "detail": detail, "command": command }));
+            .push(json!({ "kind": kind, "severity": severity, "title": title, "detail": detail, "command": command }));
+    }
+
+    /// Notes how many findings a kind has. `words` follow that number in the title.
+    fn fold(&mut self, kind: &str, count: usize, words: &str) {
+        if count > 1 {
+            let more = count.saturating_sub(KIND_ITEMS_MAX);
+            self.folds.insert(kind.into(), json!({ "title": format!("{count} {words}"), "more": more }));
+        }
     }
 
     /// The words of a command that connects to the broker, with the broker's address.
@@ -75,11 +90,17 @@ impl Findings<'_> {
             .map(|it| self.here(&format!("ottla config set --topic={} retention.ms=MILLISECONDS", it.name)));
         let advice = "Enlarge the disk, or shorten the retention of the largest topic, which deletes its older records.";
         if storage.is_disk_full {
-            self.add("error", "The disk is full", &format!("Producers get errors. {advice}"), command);
+            self.add(
+                "disk_full",
+                "error",
+                "The disk is full",
+                &format!("Producers get errors. {advice}"),
+                command,
+            );
         } else if let Some(disk) = facts.disk.as_ref().filter(|it| it.free_bytes < it.total_bytes / 10) {
             let detail =
                 format!("{} of {} MiB are free. {advice}", disk.free_bytes >> 20, disk.total_bytes >> 20);
-            self.add("warning", "The disk is almost full", &detail, command);
+            self.add("disk_almost_full", "warning", "The disk is almost full", &detail, command);
         }
     }
 
@@ -87,23 +108,25 @@ impl Findings<'_> {
         let command = Some(self.here("ottla doctor --cluster URL --bucket URL"));
         if bucket.is_failing {
             let detail = "Large batches are refused, and older records cannot be read. Small batches go on. The broker's log has the error.";
-            self.add("error", "The bucket fails", detail, command);
+            self.add("bucket_fails", "error", "The bucket fails", detail, command);
         } else if bucket.runs > bucket.runs_max / 10 * 9 {
             let detail = "Producers wait when its index is full. Look for a slow bucket, or restart the broker with a larger budget.";
-            self.add("warning", "Merging does not keep up", detail, command);
+            self.add("merging_behind", "warning", "Merging does not keep up", detail, command);
         }
     }
 
     fn certificates(&mut self, facts: &Facts<'_>) {
         let now = facts.now.0 / 1000;
-        for certificate in facts.gauges.counters.listener_certificates() {
+        let mut certificates = facts.gauges.counters.listener_certificates();
+        certificates
+            .retain(|it| Expiry(it.expiry_seconds).has_passed(now) || Expiry(it.expiry_seconds).is_near(now));
+        certificates.sort_by_key(|it| it.expiry_seconds);
+        self.fold("certificate", certificates.len(), "listeners need a new certificate");
+        for certificate in certificates.iter().take(KIND_ITEMS_MAX) {
             let expiry = Expiry(certificate.expiry_seconds);
             let (severity, state, effect) = match expiry.has_passed(now) {
                 true => ("error", "has expired", "Clients refuse to connect."),
-                false if expiry.is_near(now) => {
-                    ("warning", "expires soon", "Clients will then refuse to connect.")
-                }
-                false => continue,
+                false => ("warning", "expires soon", "Clients will then refuse to connect."),
             };
             let detail = format!(
                 "{} {}. {effect} Replace the file of ssl.keystore.location; the broker needs no restart.",
@@ -111,6 +134,7 @@ impl Findings<'_> {
                 expiry.describe(now)
             );
             self.add(
+                "certificate",
                 severity,
                 &format!("The certificate of listener {} {state}", certificate.listener),
                 &detail,
@@ -125,8 +149,9 @@ impl Findings<'_> {
             BTreeSet::from_iter(limited.map(|it| {
                 (it.names.lock().client_id.as_deref().unwrap_or_default().to_owned(), it.peer.ip())
             }));
-        for (client, ip) in clients.into_iter().take(CLIENTS_MAX) {
-            self.add(
+        self.fold("limited_producer", clients.len(), "producers are limited by their own settings");
+        for (client, ip) in clients.into_iter().take(KIND_ITEMS_MAX) {
+            self.add("limited_producer", 
                 "note",
                 &format!("Producer {client:?} at {ip} is limited by its own settings"),
                 "It sends five requests with small batches, and then waits for an answer. For more throughput, give it batch.size=1048576 and linger.ms=100.",
@@ -152,7 +177,7 @@ impl Findings<'_> {
             "Partitions that keep growing: {}. The latest error: {failure}. {advice}",
             storage.compaction_failing
         );
-        self.add("warning", "Compaction fails", &detail, command);
+        self.add("compaction_fails", "warning", "Compaction fails", &detail, command);
     }
 
     fn limits(&mut self, facts: &Facts<'_>, history: &History) {
@@ -163,6 +188,7 @@ impl Findings<'_> {
             .any(|it| it.name == "groups" && it.limit.is_some_and(|limit| it.bytes > limit / 10 * 9))
         {
             self.add(
+                "group_memory",
                 "warning",
                 "Groups have almost used up their memory",
                 "At the limit, new members cannot join. Restart the broker with a larger budget.",
@@ -173,13 +199,19 @@ impl Findings<'_> {
             let detail = format!(
                 "The broker forgot {count} in the last ten minutes, so their retries can be written twice. Reuse producers, or restart the broker with a larger budget."
             );
-            self.add("warning", "There are too many idempotent producers", &detail, more_memory());
+            self.add(
+                "too_many_producers",
+                "warning",
+                "There are too many idempotent producers",
+                &detail,
+                more_memory(),
+            );
         }
         if let count @ 1.. = history.recent("long_memory_waits") {
             let detail = format!(
                 "Waits of more than 5 s in the last ten minutes: {count}. The broker's log names who held the memory. Fix slow clients or slow storage, or restart the broker with a larger budget."
             );
-            self.add("warning", "Clients wait for memory", &detail, more_memory());
+            self.add("memory_waits", "warning", "Clients wait for memory", &detail, more_memory());
         }
         if let count @ 1.. = history.recent("refused_connections") {
             let detail = format!(
@@ -187,7 +219,13 @@ impl Findings<'_> {
             );
             let command =
                 format!("ottla config set --broker {} max.connections=NUMBER", facts.settings.node_id);
-            self.add("warning", "Connections are refused", &detail, Some(self.here(&command)));
+            self.add(
+                "refused_connections",
+                "warning",
+                "Connections are refused",
+                &detail,
+                Some(self.here(&command)),
+            );
         }
         if let Some((open, most)) = process::open_files().zip(process::files_max())
             && open > most / 10 * 9
@@ -195,7 +233,7 @@ impl Findings<'_> {
             let detail = format!(
                 "{open} of {most} are open. Raise the hard limit (ulimit -Hn, or LimitNOFILE), and restart the broker."
             );
-            self.add("warning", "The broker is running out of files", &detail, None);
+            self.add("open_files", "warning", "The broker is running out of files", &detail, None);
         }
     }
 
@@ -206,62 +244,77 @@ impl Findings<'_> {
             && (self.visible)(ResourceKind::TransactionalId, id)
         {
             let title = format!("Transaction {id:?} has been open for {} minutes", seconds as u64 / 60);
+            let others = match facts.transactions.open {
+                0 | 1 => String::new(),
+                open => format!(" It is the oldest, with {} more open.", open - 1),
+            };
             self.add(
+                "long_transaction",
                 "warning",
                 &title,
-                "Consumers of committed records wait for it. An abort discards its records.",
+                &format!(
+                    "Consumers of committed records wait for it. An abort discards its records.{others}"
+                ),
                 about(&self.here("transaction abort"), id),
             );
         }
     }
 
-    fn groups(&mut self, lag: &LagSnapshot, scope: &str) {
+    fn group_limit(&mut self, lag: &LagSnapshot) {
         if lag.is_incomplete {
             let detail = format!(
                 "Lists and metrics cover only the first {} groups. Delete unused groups, or restart the broker with a larger budget.",
                 lag.groups.len()
             );
             self.add(
+                "too_many_groups",
                 "warning",
                 "There are too many groups to show",
                 &detail,
                 Some(self.here("ottla group list")),
             );
         }
-        let mut sums = HashMap::<&str, i64>::new();
-        for (group, _, more) in lag.pairs().filter(|(_, topic, _)| (self.visible)(ResourceKind::Topic, topic))
-        {
-            let sum = sums.entry(group).or_default();
-            *sum = sum.saturating_add(more);
-        }
-        let behind = sums
-            .into_iter()
-            .filter(|(group, sum)| *sum > LAG_MAX && (self.visible)(ResourceKind::Group, group));
-        let mut behind = BinaryHeap::from_iter(behind.map(|(group, sum)| (sum, group)));
-        for (sum, group) in (0..GROUPS_MAX).map_while(|_| behind.pop()) {
-            let (detail, words) = match lag.has_members(group) {
-                true => ("If the lag keeps growing, add consumers or make them faster.", "group describe"),
-                false => (
-                    "It has no members. Start its consumers, or delete it with its offsets if nobody needs it.",
-                    "group delete",
-                ),
-            };
-            self.add(
-                "warning",
-                &format!("Group {group:?} is {sum} records behind{scope}"),
-                detail,
-                about(&self.here(words), group),
-            );
+    }
+
+    /// The groups with members, or those without, that are furthest behind.
+    fn lagging(&mut self, lag: &LagSnapshot, has_members: bool, scope: &str) {
+        let (kind, state, detail, words) = match has_members {
+            true => (
+                "live_lag",
+                "running",
+                "If the lag keeps growing, add consumers or make them faster.",
+                "group describe",
+            ),
+            false => (
+                "stopped_lag",
+                "stopped",
+                "It has no members. Start its consumers, or delete it with its offsets if nobody needs it.",
+                "group delete",
+            ),
+        };
+        let visible = self.visible;
+        let sums = lag.groups.iter().filter(|it| has_members == (it.overview.members > 0)).map(|group| {
+            let topics = group.topics.iter().filter(|it| visible(ResourceKind::Topic, &it.name));
+            (topics.fold(0, |sum: i64, it| sum.saturating_add(it.led)), &*group.overview.id)
+        });
+        let mut behind = BinaryHeap::from_iter(
+            sums.filter(|(sum, group)| *sum > LAG_MAX && visible(ResourceKind::Group, group)),
+        );
+        self.fold(kind, behind.len(), &format!("{state} groups are behind{scope}"));
+        for (sum, group) in (0..KIND_ITEMS_MAX).map_while(|_| behind.pop()) {
+            let title = format!("Group {group:?} is {sum} records behind{scope}");
+            self.add(kind, "warning", &title, detail, about(&self.here(words), group));
         }
     }
 
     fn notes(&mut self, facts: &Facts<'_>, history: &History) {
         if let count @ 1.. = history.recent("failed_logins") {
             let detail = format!("{count} failed in the last ten minutes. The broker's log has addresses.");
-            self.add("note", "Logins fail", &detail, Some(self.here("ottla user list")));
+            self.add("failed_logins", "note", "Logins fail", &detail, Some(self.here("ottla user list")));
         }
         if facts.settings.durability == Durability::Os && facts.gauges.storage.bucket.is_none() {
             self.add(
+                "durability",
                 "note",
                 "A power failure can lose acknowledged records",
                 "The broker answers producers before their records are on the disk.",

@@ -7,12 +7,8 @@ use std::collections::VecDeque;
 use ottla_storage::{Clock, Histogram};
 use serde_json::{Map, Value, json};
 
-use super::{facts::Gauges, memory, process, rates::Traffic};
-use crate::{
-    lag::LagSnapshot,
-    reply::{Answer, Reply},
-    request::Query,
-};
+use super::{facts::Gauges, memory, process, rates::Traffic, tracks::Span};
+use crate::{lag::LagSnapshot, reply::Reply};
 
 /// The series that show the growth of a counter per second.
 const RATES: [&str; 9] = [
@@ -27,7 +23,11 @@ const RATES: [&str; 9] = [
     "long_memory_waits",
 ];
 /// The series that show the greatest value in a step.
-const LEVELS: [&str; 4] = ["lag", "connections", "resident", "memory_used"];
+const LEVELS: [&str; 5] = ["lag", "connections", "resident", "memory_used", "stored_bytes"];
+/// The place of `stored_bytes` in a point.
+const STORED: usize = RATES.len() + LEVELS.len() - 1;
+/// The growth of the topics is unknown until it has been measured for this many seconds.
+const GROWTH_SECONDS_MIN: u64 = 10;
 /// The series of the time for a produce request.
 const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
 
@@ -47,6 +47,7 @@ impl Sample {
         gauges: &Gauges<'_>,
         [bytes_in, bytes_out, records_in]: Traffic,
         lag: Option<&LagSnapshot>,
+        stored_bytes: u64,
     ) -> Self {
         let mut apis = gauges.counters.requests();
         Self {
@@ -66,6 +67,7 @@ impl Sample {
                 Some(gauges.connections.len() as u64),
                 process::resident().map(|resident| resident.total as u64),
                 Some(memory::of_budget(gauges) as u64),
+                Some(stored_bytes),
             ],
             produce: apis.of("Produce").times.clone(),
         }
@@ -102,17 +104,31 @@ impl History {
         RATES.iter().position(|name| *name == series).map_or(0, sum)
     }
 
-    pub(super) fn report(&mut self, query: &Query, clock: &dyn Clock) -> Answer {
-        let now = clock.monotonic();
-        self.wake(now.as_secs());
-        let (steps, step_ms) = match query.choice("range", &["10m", "24h"])? {
-            "10m" => (&self.seconds, 1000),
-            _ => (&self.minutes, 60_000),
+    /// By how many bytes the topics have grown, and in how many seconds: since the start, or in the last day.
+    pub(super) fn growth(&self) -> Option<(f64, u64)> {
+        let (seconds, minutes) = (&self.seconds, &self.minutes);
+        let (oldest, age) = if seconds.points.len() as u64 == seconds.end {
+            (seconds.points.front()?, seconds.end - 1)
+        } else {
+            (minutes.points.front()?, seconds.end - 60 * (minutes.end + 1 - minutes.points.len() as u64))
         };
-        let end = clock.wall().0 - now.as_millis() as i64 + steps.end as i64 * step_ms;
+        let grown = seconds.points.back()?[STORED] - oldest[STORED];
+        (age >= GROWTH_SECONDS_MIN).then_some((grown, age))
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        (self.seconds.points.capacity() + self.minutes.points.capacity()) * size_of::<Point>()
+    }
+
+    pub(super) fn report(&mut self, span: Span, clock: &dyn Clock) -> Reply {
+        self.wake(clock.monotonic().as_secs());
+        let (steps, step_ms) = match span {
+            Span::Short => (&self.seconds, 1000),
+            Span::Long => (&self.minutes, 60_000),
+        };
+        let end = date_of_start(clock) + steps.end as i64 * step_ms;
         let time = Value::from_iter((0..steps.points.len() as i64).rev().map(|back| end - back * step_ms));
-        let values =
-            |at: usize| Value::from_iter(steps.points.iter().map(|point| (point[at] * 1e3).round() / 1e3));
+        let values = |at: usize| Value::from_iter(steps.points.iter().map(|point| rounded(point[at])));
         let names = RATES.into_iter().chain(LEVELS).chain(QUANTILES.map(|(name, _)| name));
         let mut report = json!({ "step_ms": step_ms, "time": time });
         let mut series = Map::new();
@@ -120,8 +136,18 @@ impl History {
             series.insert(name.into(), values(at));
         }
         report["series"] = series.into();
-        Ok(Reply::json(&report))
+        Reply::json(&report)
     }
+}
+
+/// The date at which the monotonic clock was zero, in milliseconds.
+pub(super) fn date_of_start(clock: &dyn Clock) -> i64 {
+    clock.wall().0 - clock.monotonic().as_millis() as i64
+}
+
+/// A value as a report has it.
+pub(super) fn rounded(value: f64) -> f64 {
+    (value * 1e3).round() / 1e3
 }
 
 /// Points at equal distances.
@@ -186,6 +212,19 @@ mod tests {
         history.wake(40 * 24 * 3600);
         let (seconds, minutes) = (&history.seconds.points, &history.minutes.points);
         assert_eq!((seconds.len(), minutes.len(), history.recent("errors")), (600, 1440, 0));
-        assert!((seconds.capacity() + minutes.capacity()) * size_of::<Point>() < 400 << 10);
+        assert!(history.bytes() < 400 << 10);
+    }
+
+    #[test]
+    fn growth_is_measured_over_a_day_at_most() {
+        let mut history = History::default();
+        let mut seen = Vec::new();
+        for second in 1..=100_000 {
+            history.record(second, sample(0, 5000 + 3 * second), false);
+            if [10, 11, 601, 100_000].contains(&second) {
+                seen.push(history.growth());
+            }
+        }
+        assert_eq!(seen, [None, Some((30.0, 10)), Some((1623.0, 541)), Some((259_140.0, 86_380))]);
     }
 }

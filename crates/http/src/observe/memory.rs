@@ -81,6 +81,8 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
         outside("fetch_sessions", adapter.fetch_sessions, "the partitions that consumers follow (estimated)"),
         outside("topics", topics, "topics, partitions and lists of segments (estimated)"),
         outside("connections", connections, "connections without their buffers (estimated)"),
+        // It has no `limit`, because alarms would fire at it, and a full history does no harm.
+        outside("history", facts.history_bytes, "the plots of the broker, its topics and its groups"),
     ];
     uses.extend((shares.mqtt > 0).then_some(mqtt));
     uses

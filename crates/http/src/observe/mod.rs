@@ -5,10 +5,12 @@
 //! | `facts`, `process` | read the state of the broker and of its process |
 //! | `sampler` | reads the counters each second, and sleeps while the broker is idle |
 //! | `rates`, `history` | what the sampler keeps |
+//! | `trends`, `tracks` | the history of each topic and group, and the table that limits its memory |
 //! | `metrics`, `exposition` | the list of metrics, and Prometheus's format |
-//! | `memory`, `findings`, `connections` | one report each |
+//! | `memory`, `findings`, `disk`, `connections` | one report each |
 
 mod connections;
+mod disk;
 mod exposition;
 mod facts;
 mod findings;
@@ -18,14 +20,23 @@ mod metrics;
 mod process;
 mod rates;
 mod sampler;
+mod tracks;
+mod trends;
 
 use std::cell::RefCell;
 
 use ottla_engine::rules::{Operation, ResourceKind};
 
-use self::{facts::Facts, history::History, metrics::LagSeries};
+use self::{
+    facts::Facts,
+    history::History,
+    metrics::LagSeries,
+    tracks::Span,
+    trends::{Subject, Trends},
+};
 pub(crate) use self::{rates::Rates, sampler::sample};
 use crate::{
+    api::topics,
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Request},
     services::Services,
@@ -35,6 +46,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Observed {
     history: RefCell<History>,
+    trends: RefCell<Trends>,
     lag_series: RefCell<LagSeries>,
 }
 
@@ -52,8 +64,20 @@ pub(crate) async fn memory(request: Request) -> Answer {
 }
 
 pub(crate) async fn history(request: Request) -> Answer {
-    let (services, clock) = (admit(&request, Operation::Describe)?, request.broker().clock());
-    services.observed.history.borrow_mut().report(&request.query, &**clock)
+    let (services, broker, query) = (&request.services, request.broker(), &request.query);
+    let span = if query.choice("range", &["10m", "24h"])? == "10m" { Span::Short } else { Span::Long };
+    let (topic, group) = (query.text("topic"), query.text("group"));
+    if topic.is_none() && group.is_none() {
+        admit(&request, Operation::Describe)?;
+        return Ok(services.observed.history.borrow_mut().report(span, &**broker.clock()));
+    }
+    group.map_or(Ok(()), |id| request.check(Operation::Describe, ResourceKind::Group, id))?;
+    let topic = topic.map(|name| topics::find(&request, Operation::Describe, name)).transpose()?;
+    broker.metrics().note_activity();
+    let lag = facts::lag(services).await;
+    let subject = Subject { topic: topic.as_deref(), group, visible: &|kind, name| request.sees(kind, name) };
+    let mut trends = services.observed.trends.borrow_mut();
+    Ok(trends.report(&subject, span, &broker.topics(), lag.as_deref(), &**broker.clock()))
 }
 
 pub(crate) async fn findings(request: Request) -> Answer {

@@ -4,7 +4,7 @@
 
 use std::{cell::RefCell, collections::HashMap, mem, sync::Arc};
 
-use ottla_engine::metrics::Connection;
+use ottla_engine::{Topic, metrics::Connection};
 use ottla_records::TopicId;
 
 /// How many topics have series of their own.
@@ -16,6 +16,13 @@ const WINDOW: usize = 5;
 
 /// Bytes in, bytes out, and records in.
 pub(super) type Traffic = [u64; 3];
+
+/// The counters of a topic.
+pub(super) fn traffic(topic: &Topic) -> Traffic {
+    topic.partitions.iter().map(|log| log.traffic()).fold([0; 3], |sum, log| {
+        [sum[0] + log.bytes_in.get(), sum[1] + log.bytes_out.get(), sum[2] + log.records_in.get()]
+    })
+}
 
 /// The traffic of topics and connections.
 #[derive(Default)]

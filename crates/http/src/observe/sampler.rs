@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::{
     facts::{self, Gauges},
     history::Sample,
+    rates::traffic,
 };
 use crate::services::Services;
 
@@ -30,6 +31,7 @@ pub(crate) async fn sample(services: Weak<Services>) {
             last = Duration::from_secs(clock.monotonic().as_secs());
             if let Some(running) = services.upgrade() {
                 running.observed.history.borrow_mut().wake(last.as_secs());
+                running.observed.trends.borrow_mut().wake(last);
             }
         }
     }
@@ -42,7 +44,10 @@ async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
     let (gauges, now) = (Gauges::of(&services), services.broker().clock().monotonic());
     let is_busy = services.rates.advance((now - *last).as_secs_f64(), &gauges.connections);
     *last = now;
-    let sample = Sample::of(&gauges, services.rates.total(), lag.as_deref());
+    let (topics, room) = (services.broker().topics(), services.broker().settings().memory_shares().stored);
+    services.observed.trends.borrow_mut().record(now, room, &topics, &services.rates, lag.as_deref());
+    let stored = topics.all().flat_map(|topic| &topic.partitions).map(|log| log.size()).sum();
+    let sample = Sample::of(&gauges, services.rates.total(), lag.as_deref(), stored);
     services.observed.history.borrow_mut().record(now.as_secs(), sample, !is_busy);
     is_busy
 }
@@ -50,10 +55,5 @@ async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
 /// Brings the series of the topics up to date.
 pub(super) fn count_topics(services: &Services) {
     let topics = services.broker().topics();
-    services.rates.count(&Vec::from_iter(topics.all().map(|topic| {
-        let traffic = topic.partitions.iter().map(|log| log.traffic()).fold([0; 3], |sum, log| {
-            [sum[0] + log.bytes_in.get(), sum[1] + log.bytes_out.get(), sum[2] + log.records_in.get()]
-        });
-        (topic.id, &topic.name, traffic)
-    })));
+    services.rates.count(&Vec::from_iter(topics.all().map(|topic| (topic.id, &topic.name, traffic(topic)))));
 }

@@ -1,5 +1,7 @@
 //! Metrics, history, findings and connections.
 
+mod overview;
+
 use std::{env, fs, os::unix::fs::FileExt, path::Path, process::Command};
 
 use ottla_protocol::messages::{

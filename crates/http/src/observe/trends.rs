@@ -1,0 +1,184 @@
+//! The history of each topic and each group.
+//!
+//! The lag is kept for each pair of a group and a topic, so that a report adds up only what its user may see.
+
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, RandomState},
+    time::Duration,
+};
+
+use ottla_engine::{Topic, Topics, rules::ResourceKind};
+use ottla_storage::Clock;
+use serde_json::{Value, json};
+
+use super::{
+    Visible,
+    history::{date_of_start, rounded},
+    rates::{Rates, traffic},
+    tracks::{Measure, Need, Reading, STEP_SECONDS, Span, Tracks},
+};
+use crate::{lag::LagSnapshot, reply::Reply};
+
+/// How long a topic or group counts as watched after a request.
+const WATCH_TIME: Duration = Duration::from_secs(120);
+/// Watched tracks may take this fraction of the number of pairs, so that requests cannot push out all others.
+const WATCHED_SHARE: usize = 4;
+
+/// What a request asks about. With both, it is the group in that topic.
+pub(super) struct Subject<'a> {
+    pub(super) topic: Option<&'a Topic>,
+    pub(super) group: Option<&'a str>,
+    pub(super) visible: Visible<'a>,
+}
+
+pub(super) struct Trends {
+    /// Bytes in, bytes out and records in. A topic that never had traffic needs no track.
+    topics: Tracks<3>,
+    /// The committed offsets, and the lag.
+    pairs: Tracks<2>,
+    /// The keys that requests have asked for, and when.
+    watched: HashMap<u64, Duration>,
+    /// Keys are hashes, because the id of a group can have 32 KiB.
+    hasher: RandomState,
+    watched_max: usize,
+}
+
+impl Default for Trends {
+    fn default() -> Self {
+        Self {
+            topics: Tracks::new([Measure::Rate; 3]),
+            pairs: Tracks::new([Measure::Rate, Measure::Level]),
+            watched: HashMap::new(),
+            hasher: RandomState::new(),
+            watched_max: 0,
+        }
+    }
+}
+
+impl Trends {
+    pub(super) fn bytes(&self) -> usize {
+        self.topics.bytes() + self.pairs.bytes()
+    }
+
+    /// Takes a sample. The tracks of topics get a third of `room` bytes, and those of pairs the rest.
+    pub(super) fn record(
+        &mut self,
+        now: Duration,
+        room: usize,
+        topics: &Topics,
+        rates: &Rates,
+        lag: Option<&LagSnapshot>,
+    ) {
+        let (topics_max, pairs_max) =
+            (room / 3 / Tracks::<3>::TRACK_BYTES, room / 3 * 2 / Tracks::<2>::TRACK_BYTES);
+        self.watched_max = pairs_max / WATCHED_SHARE;
+        self.watched.retain(|_, asked| now < *asked + WATCH_TIME);
+        let (watched, hasher) = (&self.watched, &self.hasher);
+        let need = |key: u64, is_active: bool| match is_active {
+            _ if watched.contains_key(&key) => Need::Watched,
+            true => Need::Active,
+            false => Need::Idle,
+        };
+        let mut readings =
+            topics.all().map(|it| (it.id, traffic(it))).filter(|(_, values)| *values != [0; 3]).map(
+                |(id, values)| {
+                    let key = hasher.hash_one(id);
+                    Reading { key, need: need(key, rates.of_topic(id) != (0.0, 0.0)), basis: 0, values }
+                },
+            );
+        self.topics.record(now, topics_max, &mut readings);
+
+        let Some(lag) = lag else { return };
+        let mut readings = lag.own_pairs().map(|(group, topic)| {
+            let key = hasher.hash_one((&*group.id, &*topic.name));
+            let values = [topic.committed, topic.led as u64];
+            Reading { key, need: need(key, group.members > 0), basis: topic.own_partitions, values }
+        });
+        self.pairs.record(lag.taken, pairs_max, &mut readings);
+    }
+
+    /// Fills the time for which the sampler has slept.
+    pub(super) fn wake(&mut self, now: Duration) {
+        self.topics.rest(now);
+        self.pairs.rest(now);
+    }
+
+    pub(super) fn report(
+        &mut self,
+        subject: &Subject<'_>,
+        span: Span,
+        topics: &Topics,
+        lag: Option<&LagSnapshot>,
+        clock: &dyn Clock,
+    ) -> Reply {
+        let (mut pair_keys, mut read) = (Vec::new(), Vec::from_iter(subject.topic));
+        for (group, topic) in lag.into_iter().flat_map(LagSnapshot::own_pairs) {
+            if subject.includes(&group.id, &topic.name) {
+                pair_keys.push(self.hasher.hash_one((&*group.id, &*topic.name)));
+                read.extend(topics.named(&topic.name).filter(|_| subject.topic.is_none()).map(|it| &**it));
+            }
+        }
+        read.retain(|topic| traffic(topic) != [0; 3]);
+        let topic_keys = Vec::from_iter(read.iter().map(|topic| self.hasher.hash_one(topic.id)));
+        self.watch(&topic_keys, clock.monotonic());
+        self.watch(&pair_keys, clock.monotonic());
+
+        let is_cut_off =
+            lag.is_none_or(|lag| lag.is_incomplete && !subject.group.is_some_and(|id| lag.has(id)));
+        let is_incomplete = is_cut_off
+            || topic_keys.iter().any(|key| self.topics.lacks(*key))
+            || pair_keys.iter().any(|key| self.pairs.lacks(*key));
+        let (end, start) = (self.topics.end(), date_of_start(clock));
+        let last_of = |step: u64| ((step + 1) * span.stride() - 1).min(end);
+        let time = span.steps(end).map(|step| start + (last_of(step) * STEP_SECONDS * 1000) as i64);
+        let of_topics =
+            |at| sums(span, end, &topic_keys, 0.0, &|key, step| self.topics.value(key, at, span, step));
+        let of_pairs =
+            |at| sums(span, end, &pair_keys, f64::NAN, &|key, step| self.pairs.value(key, at, span, step));
+        Reply::json(&json!({
+            "step_ms": span.stride() * STEP_SECONDS * 1000,
+            "time": Value::from_iter(time),
+            "series": {
+                "bytes_in": of_topics(0),
+                "bytes_out": of_topics(1),
+                "records_in": of_topics(2),
+                "records_committed": of_pairs(0),
+                "lag": of_pairs(1),
+            },
+            "incomplete": is_incomplete,
+        }))
+    }
+
+    /// Gives these keys tracks from the next step on. A sum needs all of them, so it is all or none.
+    fn watch(&mut self, keys: &[u64], now: Duration) {
+        let new = keys.iter().filter(|key| !self.watched.contains_key(key)).count();
+        if self.watched.len() + new <= self.watched_max {
+            self.watched.extend(keys.iter().map(|key| (*key, now)));
+        }
+    }
+}
+
+impl Subject<'_> {
+    fn includes(&self, group: &str, topic: &str) -> bool {
+        self.group.is_none_or(|it| it == group)
+            && self.topic.is_none_or(|it| &*it.name == topic)
+            && (self.visible)(ResourceKind::Group, group)
+            && (self.visible)(ResourceKind::Topic, topic)
+    }
+}
+
+/// The sum over the keys in each step. It is `empty` if none has a value, and null if one is unknown.
+fn sums(span: Span, end: u64, keys: &[u64], empty: f64, value: &dyn Fn(u64, u64) -> Option<f32>) -> Value {
+    let sum = |step| {
+        let mut sum = None;
+        for value in keys.iter().filter_map(|key| value(*key, step)) {
+            if value.is_nan() {
+                return f64::NAN;
+            }
+            *sum.get_or_insert(0.0) += f64::from(value);
+        }
+        sum.unwrap_or(empty)
+    };
+    span.steps(end).map(sum).map(rounded).collect()
+}
