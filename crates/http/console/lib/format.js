@@ -1,4 +1,4 @@
-// Numbers and times for people. An unknown value is a dash.
+// Numbers, times and names for people. An unknown value is a dash.
 
 /** @typedef {number | null | undefined} Figure */
 
@@ -63,3 +63,10 @@ export function dateTime(ms) {
   const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
   return Number.isNaN(local.getTime()) ? String(ms) : local.toISOString().replace("T", " ").slice(0, -1);
 }
+
+/**
+ * "photo[U+202E]gpj.exe". These invisible characters change the direction of text, so one name could look like another.
+ * @param {string} text
+ */
+export const undisguised = (text) =>
+  text.replace(/\p{Bidi_Control}/gu, (it) => `[U+${it.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}]`);

@@ -20,9 +20,9 @@ export function go(fragment) {
  * @returns {{parts: string[], query: RouteQuery}}
  */
 export function useRoute() {
-  const [, setFragment] = useState(location.hash);
+  const [, redraw] = useState({});
   useLayoutEffect(() => {
-    const update = () => setFragment(location.hash);
+    const update = () => redraw({});
     for (const event of EVENTS) addEventListener(event, update);
     return () => {
       for (const event of EVENTS) removeEventListener(event, update);

@@ -1,12 +1,13 @@
-// One consumer group: its offsets, lag and members.
+// One consumer group: its offsets, lag, history and members.
 
 import { call, path } from "../lib/api.js";
-import { count, duration } from "../lib/format.js";
+import { count, duration, short } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { go } from "../lib/route.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { figures, Heading, loaded } from "../widgets/page.js";
+import { Plots } from "../widgets/plot.js";
 import { PagedTable, Table } from "../widgets/table.js";
 import { ResetOffsets } from "./reset.js";
 import { topicLink } from "./topics.js";
@@ -43,6 +44,12 @@ const MEMBERS = {
   ],
 };
 
+/** @type {import("../widgets/plot.js").PlotLayout[]} */
+const PLOTS = [
+  { title: "Lag", lines: { lag: "Messages" }, format: short },
+  { title: "Messages per second", lines: { records_committed: "Committed", records_in: "Written" }, format: short },
+];
+
 /** @param {{id: string}} props */
 export function GroupPage({ id }) {
   const url = path`groups/${id}`;
@@ -59,6 +66,7 @@ export function GroupPage({ id }) {
   const view = ({ lag, state, members, type, member_list }) => html`
     ${figures({ Lag: count(lag), State: state, Members: count(members), Type: type })}
     ${locked && html`<p class="notice">To reset or delete this group, stop its consumers first.</p>`}
+    ${h(Plots, { plots: PLOTS, subject: { group: id } })}
     <h2>Offsets</h2>
     <${PagedTable} url="${url}/offsets" layout=${OFFSETS} searchLabel="Search topics">
       <p class="card empty">The group has not committed an offset yet.</p>

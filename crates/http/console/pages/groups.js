@@ -3,15 +3,15 @@
 import { call, path } from "../lib/api.js";
 import { count } from "../lib/format.js";
 import { h, html } from "../lib/preact.js";
-import { go } from "../lib/route.js";
+import { go, useQueryChoice, useQueryState } from "../lib/route.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { select, useFields } from "../widgets/form.js";
-import { Empty, Heading } from "../widgets/page.js";
+import { Empty, Heading, switcher } from "../widgets/page.js";
 import { PagedTable } from "../widgets/table.js";
 import { ENDS, TopicField } from "./reset.js";
 
 /** @type {import("../widgets/table.js").Layout<Group>} */
-const GROUPS = {
+export const GROUPS = {
   label: "Groups",
   key: (it) => it.id,
   columns: [
@@ -33,14 +33,25 @@ const GROUPS = {
   ],
 };
 
+/** @type {Record<string, import("../lib/api.js").Query>} */
+const FILTERS = { All: {}, Running: { has_members: "true" }, Stopped: { has_members: "false" } };
+
 /** @param {{broker?: Broker}} props */
 export function GroupsPage({ broker }) {
   const dialog = useDialog();
+  const [show, setShow] = useQueryChoice("show", Object.keys(FILTERS));
+  const [, setPage] = useQueryState("page", "1");
+  /** @param {string} choice */
+  function choose(choice) {
+    setShow(choice);
+    setPage("1");
+  }
+  const filter = { query: FILTERS[show], control: switcher("Show", Object.keys(FILTERS), show, choose) };
   const create = () => dialog.open("New group", h(CreateGroup, {}));
   return html`
     <${Heading} title="Groups"><button onClick=${create}>Create group</button><//>
     ${broker?.brokers !== undefined && html`<p class="notice">Only the groups that this broker coordinates are listed.</p>`}
-    <${PagedTable} url="groups" layout=${GROUPS} searchLabel="Search groups">
+    <${PagedTable} url="groups" layout=${GROUPS} searchLabel="Search groups" filter=${filter}>
       <${Empty} title="No groups yet">
         <p>A group remembers how far its consumers have read. It appears when a consumer joins it.
           You can also create one now, and choose where it starts.</p>
@@ -49,6 +60,14 @@ export function GroupsPage({ broker }) {
     <//>
     ${dialog.view}`;
 }
+
+/**
+ * Says how many groups a short list leaves out, and leads to all of them.
+ * @param {number} more
+ * @param {"Running" | "Stopped"} show
+ */
+export const moreGroups = (more, show) =>
+  html`<a href="#/groups?show=${show}&sort=lag&order=desc">${`${count(more)} more`}</a>`;
 
 function CreateGroup() {
   const { values, bind } = useFields({ group: "", topic: "", to: "earliest" });

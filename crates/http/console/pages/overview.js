@@ -1,13 +1,20 @@
-// The start page: findings first, then the load.
+// The start page: errors and the lag of running groups first, then other findings, the disk and the load.
 
-import { sentence } from "../lib/api.js";
-import { count, duration, rate, short } from "../lib/format.js";
+import { count, duration, rate, short, size } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { useDialog } from "../widgets/dialog.js";
-import { command, figures, Heading, loaded } from "../widgets/page.js";
+import { Findings } from "../widgets/findings.js";
+import { figures, Heading, loaded } from "../widgets/page.js";
 import { Plots } from "../widgets/plot.js";
+import { Table } from "../widgets/table.js";
+import { GROUPS, moreGroups } from "./groups.js";
 import { noTopics } from "./topics.js";
+
+/**
+ * @typedef {{total_bytes: number, free_bytes: number, stored_bytes: number, growth_bytes_per_day: number | null,
+ *   growth_measured_ms: number | null, days_left: number | null}} Disk
+ */
 
 /** @type {import("../widgets/plot.js").PlotLayout[]} */
 const PLOTS = [
@@ -19,19 +26,47 @@ const PLOTS = [
   { title: "Connections", lines: { connections: "Open" }, format: short },
 ];
 
+/** @type {import("../widgets/table.js").Layout<Group>} */
+const RUNNING = { ...GROUPS, label: "Running groups", columns: GROUPS.columns.map(({ sort, ...column }) => column) };
+const RUNNING_ROWS = 5;
+/** A longer forecast says nothing. */
+const DAYS_MAX = 1000;
+
 /** @param {{broker?: Broker}} props */
 export function OverviewPage({ broker }) {
-  /** @type {import("../lib/poll.js").Polled<{items: Finding[]}>} */
+  /** @type {import("../lib/poll.js").Polled<import("../widgets/findings.js").Report & {disk: Disk | null}>} */
   const findings = usePoll("findings", 5000);
+  /** @type {import("../lib/poll.js").Polled<List<Group>>} */
+  const running = usePoll(`groups?has_members=true&sort=lag&order=desc&limit=${RUNNING_ROWS}`);
   const dialog = useDialog();
+  const { data, error } = findings;
+  const denial = !data && error?.includes("lacks the permission") && error;
+  /** @param {boolean} areErrors */
+  function list(areErrors) {
+    const items = data?.items.filter((it) => areErrors === (it.severity === "error"));
+    return data && items && h(Findings, { items, folds: data.folds, more });
+  }
   const well = html`<p class="notice good"><b>All is well.</b> The broker has found no problems.</p>`;
   return html`
     <${Heading} title="Overview" />
     ${broker?.brokers !== undefined && share(broker)}
-    ${loaded(findings, ({ items }) => (items.length ? items.map(finding) : !findings.error && well))}
+    ${list(true)}
+    ${running.data && runningGroups(running.data)}
+    ${denial ? restricted(denial) : loaded(findings, ({ items }) => (items.length ? list(false) : !error && well))}
     ${broker && (broker.topics ? summary(broker) : noTopics(dialog))}
-    ${h(Plots, { plots: PLOTS })}
+    ${data?.disk && diskUse(data.disk)}
+    ${!denial && (data || error) && h(Plots, { plots: PLOTS })}
     ${dialog.view}`;
+}
+
+/**
+ * Stands for the findings of a kind that the broker has only counted.
+ * @param {string} kind
+ * @param {number} number
+ */
+function more(kind, number) {
+  if (kind === "live_lag") return moreGroups(number, "Running");
+  return kind === "stopped_lag" ? moreGroups(number, "Stopped") : `${count(number)} more`;
 }
 
 /** @param {Broker} broker */
@@ -48,10 +83,48 @@ const share = (broker) => html`
   <p class="notice"><b>This is broker ${broker.node_id}, one of ${broker.brokers ?? "several"}.</b> Findings, plots,
     groups and messages cover its share of the cluster. A dash stands for a figure that needs other brokers.</p>`;
 
-/** @param {Finding} it */
-const finding = (it) => html`
-  <div class="notice ${it.severity}">
-    <p><b><span class="severity">${it.severity}:</span> ${sentence(it.title)}</b></p>
-    <p>${it.detail}</p>
-    ${it.command && command(it.command)}
-  </div>`;
+/**
+ * A user without permissions on the cluster still gets an overview of topics and groups.
+ * @param {string} reason
+ */
+const restricted = (reason) => html`
+  <p class="notice"><b>Findings, disk use and plots of the whole broker are not shown.</b> ${reason}.</p>`;
+
+/** @param {List<Group>} list */
+const runningGroups = ({ total, items }) =>
+  total > 0 &&
+  html`
+    <h2>Lag of running groups</h2>
+    <${Table} layout=${RUNNING} rows=${items} />
+    ${total > items.length && html`<p>${moreGroups(total - items.length, "Running")}</p>`}`;
+
+/** @param {Disk} disk */
+function diskUse({ total_bytes, free_bytes, stored_bytes, growth_bytes_per_day, growth_measured_ms, days_left }) {
+  const used = total_bytes - free_bytes;
+  const measured = growth_measured_ms !== null;
+  return html`
+    <h2>Disk</h2>
+    <section class="card stack" aria-label="Disk">
+      ${figures({
+        Used: `${size(used)} of ${size(total_bytes)}`,
+        Free: size(free_bytes),
+        "In topics": size(stored_bytes),
+        "Growth per day": size(growth_bytes_per_day),
+        "Days left": measured ? daysLeft(days_left) : "–",
+      })}
+      <div class="meter" role="img" aria-label="${size(used)} of ${size(total_bytes)} used">
+        <i style=${{ width: `${(100 * used) / total_bytes}%` }} />
+      </div>
+      <small>
+        ${measured && `The forecast assumes that the topics keep growing as in the last ${duration(growth_measured_ms)}.`}
+        ${!measured && "The broker is still measuring the growth."}
+      </small>
+    </section>`;
+}
+
+/** @param {number | null} days */
+function daysLeft(days) {
+  if (days === null) return "Not filling up";
+  if (days < 1) return `Less than 1 (${duration(days * 86_400_000)})`;
+  return days > DAYS_MAX ? `Over ${count(DAYS_MAX)}` : count(Math.floor(days));
+}

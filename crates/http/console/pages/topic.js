@@ -1,20 +1,34 @@
-// One topic: its figures, its tabs, and the dialog that deletes it.
+// One topic: its figures, its tabs, and the dialogs that empty and delete it.
 
 import { call, path } from "../lib/api.js";
-import { count, plural, rate, size } from "../lib/format.js";
-import { usePoll } from "../lib/poll.js";
-import { h, html } from "../lib/preact.js";
+import { count, plural, rate, short, size } from "../lib/format.js";
+import { refresh, usePoll } from "../lib/poll.js";
+import { h, html, useState } from "../lib/preact.js";
 import { go } from "../lib/route.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { useFields } from "../widgets/form.js";
 import { figures, Heading, loaded } from "../widgets/page.js";
+import { Plots } from "../widgets/plot.js";
 import { SettingsTable } from "../widgets/settings.js";
 import { MessagesTab } from "./messages.js";
 import { PartitionsTab } from "./partitions.js";
 import { ProduceTab } from "./produce.js";
 import { groupLinks, topicLink } from "./topics.js";
 
-const TABS = { messages: "Messages", produce: "Produce", partitions: "Partitions", settings: "Settings" };
+const TABS = {
+  messages: "Messages",
+  produce: "Produce",
+  partitions: "Partitions",
+  history: "History",
+  settings: "Settings",
+};
+
+/** @type {import("../widgets/plot.js").PlotLayout[]} */
+const PLOTS = [
+  { title: "Throughput", lines: { bytes_in: "In", bytes_out: "Out" }, format: rate, binary: true },
+  { title: "Messages per second", lines: { records_in: "In" }, format: short },
+  { title: "Lag of all groups", lines: { lag: "Messages" }, format: short },
+];
 
 /** @param {{name: string, tab?: string, query: import("../lib/route.js").RouteQuery}} props */
 export function TopicPage({ name, tab = "messages", query }) {
@@ -23,7 +37,17 @@ export function TopicPage({ name, tab = "messages", query }) {
   const polled = usePoll(url);
   const dialog = useDialog();
   const remove = () => dialog.open(`Delete ${name}?`, h(DeleteTopic, { name, view: polled.data?.view }));
+  // Each emptying starts the list of messages anew.
+  const [emptyings, setEmptyings] = useState(0);
+  function onChange() {
+    setEmptyings((last) => last + 1);
+    refresh();
+  }
+  const empty = () => dialog.open(`Empty ${name}?`, h(EmptyTopic, { name, view: polled.data?.view, onChange }));
   const viewed = polled.data?.view_of;
+  const buttons = html`
+    <button onClick=${empty}>Empty topic</button>
+    ${!viewed && html`<button onClick=${remove}>Delete topic</button>`}`;
   const links = Object.entries(TABS)
     .filter(([it]) => !(viewed && it === "produce"))
     .map(([it, title]) => html`<a href="#/${url}/${it}" aria-current=${it === tab && "page"}>${title}</a>`);
@@ -31,12 +55,13 @@ export function TopicPage({ name, tab = "messages", query }) {
   const view = (topic) => html`
     ${summary(topic)}
     <nav class="tabs" aria-label="Topic">${links}</nav>
-    ${tab === "messages" && h(MessagesTab, { topic, query })}
+    ${tab === "messages" && h(MessagesTab, { key: emptyings, topic, query })}
     ${tab === "produce" && h(ProduceTab, { key: JSON.stringify(query), topic, query })}
     ${tab === "partitions" && h(PartitionsTab, { topic })}
+    ${tab === "history" && h(Plots, { plots: PLOTS, subject: { topic: name } })}
     ${tab === "settings" && h(SettingsTable, { settings: topic.settings, url })}`;
   return html`
-    <${Heading} title=${name}>${polled.data && !viewed && html`<button onClick=${remove}>Delete topic</button>`}<//>
+    <${Heading} title=${name}>${polled.data && buttons}<//>
     ${loaded(polled, view)}
     ${dialog.view}`;
 }
@@ -60,15 +85,38 @@ const share = (led) => `${plural(led.partitions, "partition")}, ${plural(led.rec
 
 /** @param {{name: string, view?: string}} props */
 function DeleteTopic({ name, view }) {
+  const action = () => call("DELETE", path`topics/${name}`).then(() => go("#/topics"));
+  return html`
+    <${ConfirmedForm} name=${name} submit="Delete" action=${action}>
+      <p>This deletes the topic${view && `, its view ${view},`} and all its messages. You cannot undo it.</p>
+    <//>`;
+}
+
+/** @param {{name: string, view?: string, onChange: () => void}} props */
+function EmptyTopic({ name, view, onChange }) {
+  // A request that fails may have emptied some partitions.
+  const action = () => call("DELETE", path`topics/${name}/records`).finally(onChange);
+  return html`
+    <${ConfirmedForm} name=${name} submit="Empty" action=${action}>
+      <p>This deletes all messages of the topic, also those that no group has read. You cannot undo it.</p>
+      <p>The topic keeps its partitions and settings, and its offsets continue.</p>
+      ${view && html`<p class="notice warning">Its view ${view} keeps the messages. To erase them, empty the view too.</p>`}
+    <//>`;
+}
+
+/**
+ * Runs `action` only after the user has typed the topic's name.
+ * @param {{name: string, submit: string, action: () => Promise<unknown>, children: Children}} props
+ */
+function ConfirmedForm({ name, submit, action, children }) {
   const { values, bind } = useFields({ confirmation: "" });
-  async function remove() {
-    if (values.confirmation.trim() !== name) throw new Error(`Type ${name} to delete the topic.`);
-    await call("DELETE", path`topics/${name}`);
-    go("#/topics");
+  async function confirm() {
+    if (values.confirmation.trim() !== name) throw new Error(`Type ${name} to ${submit.toLowerCase()} the topic.`);
+    await action();
   }
   return html`
-    <${DialogForm} submit="Delete" danger action=${remove}>
-      <p>This deletes the topic${view && `, its view ${view},`} and all its messages. You cannot undo it.</p>
+    <${DialogForm} submit=${submit} danger action=${confirm}>
+      ${children}
       <label>Type the topic's name<input required ...${bind("confirmation")} /></label>
     <//>`;
 }

@@ -1,6 +1,7 @@
 // The small parts that most pages have.
 
 import { UNREACHABLE } from "../lib/api.js";
+import { undisguised } from "../lib/format.js";
 import { html, useEffect, useState } from "../lib/preact.js";
 
 /**
@@ -9,7 +10,7 @@ import { html, useEffect, useState } from "../lib/preact.js";
  */
 export function Heading({ title, children }) {
   useEffect(() => {
-    document.title = `${title} · Ottla`;
+    document.title = `${undisguised(title)} · Ottla`;
   }, [title]);
   return html`<div class="heading"><h1>${title}</h1>${children}</div>`;
 }
@@ -77,11 +78,12 @@ export const command = (text) => html`<div class="command"><code>${text}</code><
  * @param {string[]} choices
  * @param {string} chosen
  * @param {(it: string) => void} choose
+ * @param {Record<string, string>} [texts] By choice, if a button does not show the choice itself.
  */
-export function switcher(label, choices, chosen, choose) {
+export function switcher(label, choices, chosen, choose, texts) {
   const buttons = choices.map(
     (it) => html`
-      <button type="button" aria-pressed=${it === chosen} onClick=${() => choose(it)}>${it}</button>`,
+      <button type="button" aria-pressed=${it === chosen} onClick=${() => choose(it)}>${texts?.[it] ?? it}</button>`,
   );
   return html`<div class="switcher" role="group" aria-label=${label}>${buttons}</div>`;
 }

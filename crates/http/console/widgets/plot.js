@@ -1,8 +1,10 @@
-// Plots of the broker's history.
+// Plots of the history of the broker, a topic or a group.
 
+import { withQuery } from "../lib/api.js";
 import { dateTime } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { html, useState } from "../lib/preact.js";
+import { useQueryChoice } from "../lib/route.js";
 import { loaded, switcher } from "./page.js";
 
 /**
@@ -12,18 +14,25 @@ import { loaded, switcher } from "./page.js";
  */
 
 /** @type {Record<string, string>} */
-const RANGES = { "10 minutes": "10m", "24 hours": "24h" };
+const RANGES = { "10m": "10 minutes", "24h": "24 hours" };
 
 /**
- * Plots with one choice of range.
- * @param {{plots: PlotLayout[]}} props
+ * Plots with one choice of range. Without a `subject`, they show the whole broker.
+ * @param {{plots: PlotLayout[], subject?: {topic: string} | {group: string}}} props
  */
-export function Plots({ plots }) {
-  const [range, setRange] = useState("10 minutes");
-  /** @type {import("../lib/poll.js").Polled<MetricHistory>} */
-  const history = usePoll(`history?range=${RANGES[range]}`, range === "24 hours" ? 30_000 : 2000);
+export function Plots({ plots, subject }) {
+  const [range, setRange] = useQueryChoice("range", Object.keys(RANGES));
+  /** @type {import("../lib/poll.js").Polled<MetricHistory & {incomplete?: boolean}>} */
+  const history = usePoll(withQuery("history", { ...subject, range }), range === "24h" ? 30_000 : 2000);
+  const gaps = html`
+    <p class="notice">These plots have gaps, because the broker cannot keep the history of all topics and groups.
+      It prefers those that are active or on display.</p>`;
   return html`
-    <div class="heading"><h2>History</h2>${switcher("Range", Object.keys(RANGES), range, setRange)}</div>
+    <div class="heading">
+      <h2>History</h2>
+      ${switcher("Range", Object.keys(RANGES), range, setRange, RANGES)}
+    </div>
+    ${history.data?.incomplete && gaps}
     <div class="columns">
       ${loaded(history, (data) => plots.map((plot) => html`<${Plot} ...${plot} history=${data} />`))}
     </div>`;

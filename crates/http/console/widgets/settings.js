@@ -4,6 +4,7 @@ import { call } from "../lib/api.js";
 import { duration, size } from "../lib/format.js";
 import { refresh } from "../lib/poll.js";
 import { h, html, useState } from "../lib/preact.js";
+import { useQueryChoice, useQueryState } from "../lib/route.js";
 import { DialogForm, useDialog } from "./dialog.js";
 import { useFields } from "./form.js";
 import { problem, switcher } from "./page.js";
@@ -17,8 +18,8 @@ const FILTERS = { All: () => true, Changed: (it) => it.source !== "default", Edi
  * @param {{settings: Setting[], url: string}} props
  */
 export function SettingsTable({ settings, url }) {
-  const [search, setSearch] = useState("");
-  const [filter, setFilter] = useState("All");
+  const [search, setSearch] = useQueryState("search", "");
+  const [filter, setFilter] = useQueryChoice("show", Object.keys(FILTERS));
   const dialog = useDialog();
   // The broker leaves out the settings of a topic if the user may not see them.
   if (!settings.length) return problem("You need the permission DESCRIBE_CONFIGS to see these settings.");

@@ -3,7 +3,8 @@
 import { withQuery } from "../lib/api.js";
 import { count } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
-import { html, useEffect, useLayoutEffect, useState } from "../lib/preact.js";
+import { html, useEffect, useLayoutEffect, useRef } from "../lib/preact.js";
+import { useQueryChoice, useQueryState } from "../lib/route.js";
 import { loaded } from "./page.js";
 
 const PAGE_ROWS = 50;
@@ -17,7 +18,7 @@ const PAGE_ROWS = 50;
  * @template T
  * @typedef {{label: string, key: (row: T) => string | number, columns: Column<T>[]}} Layout
  */
-/** @typedef {{sort?: string, order?: "asc" | "desc"}} Sorting */
+/** @typedef {{sort: string, order: string}} Sorting */
 
 /**
  * @template T
@@ -64,30 +65,49 @@ export const searchBox = (label, text, set) => html`
     onInput=${(/** @type {import("./form.js").Edit} */ event) => set(event.currentTarget.value)} />`;
 
 /**
- * The children show while the list is empty. Without `searchLabel` there is no search.
+ * The children show while the list is empty. Without `searchLabel` there is no search. `filter` narrows the list with
+ * further parameters, and has the control for them.
+ * The search, the order and the page are part of the URL. A second table on a page needs a `prefix` for their names.
  * @template T
- * @param {{url: string, layout: Layout<T>, searchLabel?: string, children?: Children}} props
+ * @param {{url: string, layout: Layout<T>, searchLabel?: string, prefix?: string, children?: Children,
+ *   filter?: {query: import("../lib/api.js").Query, control: Children}}} props
  */
-export function PagedTable({ url, layout, searchLabel, children }) {
-  const [sorting, setSorting] = useState(/** @type {Sorting} */ ({ sort: layout.columns[0]?.sort, order: "asc" }));
-  // Null until the first input. From then on the field stays, even above an empty list.
-  const [search, setSearch] = useState(/** @type {string | null} */ (null));
-  const [offset, setOffset] = useState(0);
+export function PagedTable({ url, layout, searchLabel, prefix = "", filter, children }) {
+  const sorts = layout.columns.flatMap((it) => it.sort ?? []);
+  const [sort, setSort] = useQueryChoice(`${prefix}sort`, [layout.columns[0]?.sort ?? "", ...sorts]);
+  const [order, setOrder] = useQueryChoice(`${prefix}order`, ["asc", "desc"]);
+  const [search, setSearch] = useQueryState(`${prefix}search`, "");
+  const [page, setPage] = useQueryState(`${prefix}page`, "1");
+  const offset = /^[1-9]\d{0,6}$/.test(page) ? (Number(page) - 1) * PAGE_ROWS : 0;
   /** @type {import("../lib/poll.js").Polled<List<T>>} */
-  const list = usePoll(withQuery(url, { search, ...sorting, offset, limit: PAGE_ROWS }));
+  const list = usePoll(withQuery(url, { ...filter?.query, search, sort, order, offset, limit: PAGE_ROWS }));
   const total = list.data?.total ?? 0;
-  useLayoutEffect(() => setOffset(0), [search, sorting]);
+  // Once the list has been narrowed, the controls stay, even above an empty list.
+  const narrowed = useRef(false);
+  narrowed.current ||= Boolean(search) || Object.values(filter?.query ?? {}).some(Boolean);
   useEffect(() => {
-    if (offset >= total) setOffset(0);
-  }, [offset, total]);
+    if (list.data && offset >= total) setPage("1");
+  }, [list.data]);
 
+  /** @param {Sorting} next */
+  function onSort(next) {
+    setSort(next.sort);
+    setOrder(next.order);
+    setPage("1");
+  }
+  /** @param {string} text */
+  function onSearch(text) {
+    setSearch(text);
+    setPage("1");
+  }
   /**
    * @param {string} label
    * @param {number} to
    */
   function turn(label, to) {
     const exists = to >= 0 && to < total;
-    return html`<button aria-disabled=${!exists} onClick=${() => exists && setOffset(to)}>${label}</button>`;
+    const open = () => exists && setPage(String(to / PAGE_ROWS + 1));
+    return html`<button aria-disabled=${!exists} onClick=${open}>${label}</button>`;
   }
   const pager = html`
     <span class="muted push">
@@ -96,11 +116,12 @@ export function PagedTable({ url, layout, searchLabel, children }) {
     ${turn("Previous", offset - PAGE_ROWS)}
     ${turn("Next", offset + PAGE_ROWS)}`;
   return loaded(list, ({ items }) => {
-    if (!total && search === null) return children;
-    const table = html`<${Table} layout=${layout} rows=${items} sorting=${sorting} onSort=${setSorting} />`;
+    if (!total && !narrowed.current) return children;
+    const table = html`<${Table} layout=${layout} rows=${items} sorting=${{ sort, order }} onSort=${onSort} />`;
     return html`
       <div class="row">
-        ${searchLabel && searchBox(searchLabel, search ?? "", setSearch)}
+        ${searchLabel && searchBox(searchLabel, search, onSearch)}
+        ${filter?.control}
         ${total > PAGE_ROWS && pager}
       </div>
       ${total ? table : html`<p class="card empty">Nothing matches.</p>`}`;

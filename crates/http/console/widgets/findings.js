@@ -1,0 +1,49 @@
+// The broker's findings. Those of one kind share one line until the user opens it.
+
+import { sentence } from "../lib/api.js";
+import { html } from "../lib/preact.js";
+import { useQueryState } from "../lib/route.js";
+import { command } from "./page.js";
+
+/** @typedef {{items: (Finding & {kind: string})[], folds: Record<string, {title: string, more: number}>}} Report */
+
+/**
+ * `more` stands for the findings of a kind that the report leaves out.
+ * @param {Report & {more: (kind: string, number: number) => Children}} props
+ */
+export function Findings({ items, folds, more }) {
+  const [text, setText] = useQueryState("open", "");
+  const opened = text.split(" ").filter(Boolean);
+  return [...new Set(items.map((it) => it.kind))].map((kind) => {
+    const [fold, alike] = [folds[kind], items.filter((it) => it.kind === kind)];
+    const [first] = alike;
+    if (!first || !fold || alike.length === 1) {
+      return alike.map((it) => html`<div class="notice ${it.severity}">${finding(it, headline(it))}</div>`);
+    }
+    const isOpen = opened.includes(kind);
+    /** @param {Event} event */
+    function toggle(event) {
+      event.preventDefault();
+      setText((isOpen ? opened.filter((it) => it !== kind) : [...opened, kind]).join(" "));
+    }
+    return html`
+      <details key=${kind} class="notice ${first.severity}" open=${isOpen}>
+        <summary onClick=${toggle}>${headline({ ...first, title: fold.title })}</summary>
+        ${alike.map((it, i) => html`<div>${finding(it, html`<b>${sentence(it.title)}</b>`, alike[i - 1])}</div>`)}
+        ${fold.more > 0 && html`<p>${more(kind, fold.more)}</p>`}
+      </details>`;
+  });
+}
+
+/** @param {Finding} it */
+const headline = (it) => html`<b><span class="severity">${it.severity}:</span> ${sentence(it.title)}</b>`;
+
+/**
+ * @param {Finding} it
+ * @param {Children} title
+ * @param {Finding} [previous] Its advice is not repeated.
+ */
+const finding = (it, title, previous) => html`
+  <p>${title}</p>
+  ${it.detail !== previous?.detail && html`<p>${it.detail}</p>`}
+  ${it.command && command(it.command)}`;
