@@ -29,6 +29,8 @@ scenario("the overview starts with live lag, and folds the stopped groups", asyn
   }
   await user.opens("");
   await user.sees("2 more");
+  // The growth of the disk starts at the first measurement.
+  await user.page.waitForSelector("path.line-0[d*=L]");
   stuck.kill("SIGSTOP");
   for (const first of [0, 6000]) await broker.api("topics/orders/records", { records: orders(6000, first) });
   await user.page.reload();
