@@ -75,7 +75,7 @@ func (b *Broker) AddRule(rule Rule) AddedRule {
 	body := struct {
 		Rule
 		DelayMS int64 `json:"delay_ms,omitempty"`
-	}{rule, rule.Delay.Milliseconds()}
+	}{rule, milliseconds(rule.Delay)}
 	return AddedRule{b, fmt.Sprintf("rules/%d", b.call(http.MethodPost, "rules", body).ID)}
 }
 

@@ -5,11 +5,13 @@ package ottlatest
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -47,10 +49,19 @@ func WithBrokers(count int) Option { return WithArgs(fmt.Sprintf("--brokers=%d",
 // WithFaults turns on the methods of [Broker].
 func WithFaults() Option { return Option{hasFaults: true} }
 
-// WithSetting sets a broker setting, such as num.partitions.
+// WithSetting sets a broker setting, such as num.partitions. A [time.Duration] counts in milliseconds.
 func WithSetting(name string, value any) Option {
+	switch number := value.(type) {
+	case time.Duration:
+		value = milliseconds(number)
+	case float64:
+		value = strconv.FormatFloat(number, 'f', -1, 64)
+	}
 	return WithArgs(fmt.Sprintf("--set=%s=%v", name, value))
 }
+
+// milliseconds rounds up, so that a short time does not become none.
+func milliseconds(length time.Duration) int64 { return (length + time.Millisecond - 1).Milliseconds() }
 
 // WithArgs adds flags of ottla serve.
 func WithArgs(args ...string) Option { return Option{args: args} }
@@ -80,6 +91,13 @@ func Start(t testing.TB, options ...Option) *Broker {
 	return &Broker{Bootstrap: ready.Bootstrap, Brokers: brokers, HTTP: ready.HTTP, MQTT: ready.MQTT, t: t, hasFaults: hasFaults}
 }
 
+// With returns the same broker for a subtest or a fuzz target, whose test its methods then fail.
+func (b *Broker) With(t testing.TB) *Broker {
+	same := *b
+	same.t = t
+	return &same
+}
+
 // run starts the command, and returns the first line of its output.
 func run(t testing.TB, args []string) ([]byte, error) {
 	binary := os.Getenv("OTTLA_BINARY")
@@ -92,7 +110,9 @@ func run(t testing.TB, args []string) ([]byte, error) {
 	command.Cancel = func() error { return command.Process.Signal(syscall.SIGTERM) }
 	command.WaitDelay = patience
 	command.Env = append([]string{"OTTLA_LOG=warn"}, os.Environ()...)
-	command.Stderr = testLog{t}
+	// A fuzz test may not log while its target runs, so the log waits for the end.
+	var log bytes.Buffer
+	command.Stderr = &log
 	// The broker ends when its input closes, so it cannot outlive this process. The command keeps the pipe open until Wait.
 	if _, err := command.StdinPipe(); err != nil {
 		return nil, err
@@ -107,6 +127,9 @@ func run(t testing.TB, args []string) ([]byte, error) {
 	t.Cleanup(func() {
 		stop()
 		_ = command.Wait() // The broker logs its own failures.
+		if log.Len() > 0 {
+			t.Log(strings.TrimSpace(log.String()))
+		}
 	})
 	defer time.AfterFunc(patience, func() { _ = command.Process.Kill() }).Stop()
 	line, err := bufio.NewReader(output).ReadBytes('\n')
@@ -114,11 +137,4 @@ func run(t testing.TB, args []string) ([]byte, error) {
 		return nil, fmt.Errorf("%s did not start, and this log has the reason; it must have version 0.3 or later", command.Path)
 	}
 	return line, nil
-}
-
-type testLog struct{ t testing.TB }
-
-func (log testLog) Write(text []byte) (int, error) {
-	log.t.Log(strings.TrimSpace(string(text)))
-	return len(text), nil
 }

@@ -65,10 +65,21 @@ func TestEveryFaultReachesTheBroker(t *testing.T) {
 	expectAnswer(t, kafka, "faults/rules", "[]")
 }
 
+func FuzzTargetsShareABroker(f *testing.F) {
+	kafka := Start(f, WithFaults(), WithSetting("log.retention.ms", time.Hour), WithSetting("log.segment.bytes", 1e8))
+	f.Add(0)
+	f.Fuzz(func(t *testing.T, _ int) {
+		kafka.With(t).FillDisk()
+		kafka.With(t).AddRule(Rule{Delay: time.Microsecond})
+		expectAnswer(t, kafka, "faults/rules", `"delay_ms":1,`)
+	})
+}
+
 func TestErrorsSayWhatToDo(t *testing.T) {
 	expectFailure(t, "faults are off", func(t testing.TB) { Start(t).Kill(0) })
 	expectFailure(t, `"a/b c" has no members`, func(t testing.TB) { Start(t, WithFaults()).Rebalance("a/b c") })
 	expectFailure(t, "did you mean num.partitions", func(t testing.TB) { Start(t, WithSetting("num.partition", 3)) })
+	expectFailure(t, "'--mqt'", func(t testing.TB) { Start(t, WithArgs("--mqt")) })
 	t.Setenv("OTTLA_BINARY", "")
 	t.Setenv("PATH", t.TempDir())
 	expectFailure(t, "or set OTTLA_BINARY", func(t testing.TB) { Start(t) })

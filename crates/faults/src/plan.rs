@@ -5,19 +5,32 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::{
     DecodeError, EncodeError, Encoder, Piece, Request, RequestHeader, Response, decode_response,
-    encode_request, encode_response,
+    encode_request, encode_response, messages::fetch::FetchResponse,
 };
 use thiserror::Error;
+use tokio::{sync::watch, time::timeout};
 
 /// The size of a frame's length field.
 pub(crate) const LENGTH_BYTES: usize = 4;
 
 pub(crate) struct Plan {
-    /// How long the request waits before anything else happens.
-    pub(crate) delay: Duration,
+    /// The request waits for this before anything else happens.
+    pub(crate) delay: Option<Delay>,
     /// The request that the broker gets, if any.
     pub(crate) forward: Option<Bytes>,
     pub(crate) answer: Answer,
+}
+
+pub(crate) struct Delay {
+    pub(crate) time: Duration,
+    /// Closes when the rule is removed.
+    pub(crate) rule: watch::Receiver<()>,
+}
+
+impl Delay {
+    pub(crate) async fn wait(mut self) {
+        let _ = timeout(self.time, self.rule.changed()).await;
+    }
 }
 
 /// What the client gets for a request.
@@ -51,7 +64,7 @@ impl Plan {
 
     /// Keeps a request from the broker.
     pub(crate) fn answer(answer: Answer) -> Self {
-        Self { delay: Duration::ZERO, forward: None, answer }
+        Self { delay: None, forward: None, answer }
     }
 
     /// Answers with this response, and keeps the request from the broker.
@@ -73,6 +86,32 @@ impl Plan {
             response_frame(correlation_id, version, &response)
         };
         Ok(Self::pass(joined(out), Answer::Edited(Box::new(edit))))
+    }
+
+    /// Takes the records out of the broker's answer to a Fetch, if the condition holds by then. The client asks for them again.
+    pub(crate) fn without_records_if(
+        self,
+        header: &RequestHeader,
+        condition: impl FnOnce() -> bool + Send + 'static,
+    ) -> Self {
+        let (correlation_id, version) = (header.correlation_id, header.api_version);
+        let earlier = match self.answer {
+            Answer::FromBroker => Box::new(Ok),
+            Answer::Edited(edit) => edit,
+            answer => return Self { answer, ..self },
+        };
+        let edit = move |frame: Bytes| {
+            let frame = earlier(frame)?;
+            if !condition() {
+                return Ok(frame);
+            }
+            let (_, mut response) = decode_response::<FetchResponse>(&frame.slice(LENGTH_BYTES..), version)?;
+            for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                partition.records = Bytes::new().into();
+            }
+            response_frame(correlation_id, version, &response)
+        };
+        Self { answer: Answer::Edited(Box::new(edit)), ..self }
     }
 
     /// Closes the connection instead of answering, once the request has taken effect.

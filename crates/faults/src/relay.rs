@@ -10,7 +10,6 @@ use tokio::{
         tcp::{ReadHalf, WriteHalf},
     },
     sync::mpsc,
-    time::sleep,
 };
 
 use crate::{
@@ -52,8 +51,8 @@ async fn pass_requests(
     while !client.fill_buf().await?.is_empty() {
         let frame = read_frame(&mut client).await?;
         let Plan { delay, forward, answer } = broker.plan(&frame);
-        if !delay.is_zero() {
-            sleep(delay).await;
+        if let Some(delay) = delay {
+            delay.wait().await;
         }
         let is_last = matches!(answer, Answer::Close | Answer::CloseAfterBroker);
         let Ok(place) = expect.reserve().await else { return Ok(()) };

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use ottla_protocol::{ApiKey, ErrorCode};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use thiserror::Error;
+use tokio::sync::watch;
 
 use crate::refusals::Kind;
 
@@ -21,6 +22,7 @@ pub struct Rule {
     client: Option<String>,
     broker: Option<i32>,
     count: Option<u64>,
+    #[serde(default, deserialize_with = "milliseconds")]
     delay_ms: Option<u64>,
     error: Option<Code>,
     drop: Option<Moment>,
@@ -62,12 +64,14 @@ pub(crate) struct Checked {
     pub(crate) broker: Option<i32>,
     pub(crate) count: Option<u64>,
     pub(crate) action: Action,
+    /// Dropping this ends the delays that the rule has begun.
+    pub(crate) in_force: watch::Sender<()>,
 }
 
 impl Rule {
     /// Holds a request back for this time, and then lets it take effect. Later requests on its connection wait behind it.
     pub fn delay(time: Duration) -> Self {
-        Self { delay_ms: Some(time.as_millis().try_into().unwrap_or(u64::MAX)), ..Self::default() }
+        Self { delay_ms: Some(time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)), ..Self::default() }
     }
 
     /// Answers with this error, such as `NOT_ENOUGH_REPLICAS`. The request has no effect. The rule needs a [`request`](Self::request).
@@ -124,7 +128,7 @@ impl Rule {
             "count must be at least 1; without a count, a rule applies until it is removed".into()
         } else {
             let Self { topic, client, broker, count, .. } = self.clone();
-            return Ok(Checked { request, topic, client, broker, count, action });
+            return Ok(Checked { request, topic, client, broker, count, action, in_force: watch::Sender::new(()) });
         };
         Err(InvalidRule(fault))
     }
@@ -143,7 +147,12 @@ impl Rule {
 impl Code {
     fn find(&self) -> Result<ErrorCode, InvalidRule> {
         let code = match self {
+            // Clients give their own errors negative numbers, which no broker sends.
+            Self::Number(number @ ..-1) => return Err(InvalidRule(format!("Kafka has no error {number}"))),
             Self::Number(number) => ErrorCode(*number),
+            Self::Name(name) if is_same_name(Some("NOT_LEADER_FOR_PARTITION"), name) => {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            }
             Self::Name(name) => {
                 let found = ErrorCode::ALL.iter().find(|code| is_same_name(code.name(), name));
                 *found.ok_or_else(|| {
@@ -154,6 +163,15 @@ impl Code {
             }
         };
         if code.is_none() { Err(InvalidRule("NONE is not an error".into())) } else { Ok(code) }
+    }
+}
+
+/// Takes fractions too, because a test may compute the number.
+fn milliseconds<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
+    match Option::<f64>::deserialize(input) {
+        Ok(None) => Ok(None),
+        Ok(Some(ms @ 0.0..)) => Ok(Some(ms.ceil() as u64)),
+        _ => Err(de::Error::custom("delay_ms must be a number from 0 on")),
     }
 }
 

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use ottla_protocol::{ApiKey, ErrorCode, RequestFrame};
 use parking_lot::Mutex;
 use serde::Serialize;
+use tokio::sync::watch;
 
 use crate::{
     InvalidRule, Rule,
-    plan::{Answer, LENGTH_BYTES, Plan, Unreadable},
+    plan::{Answer, Delay, LENGTH_BYTES, Plan, Unreadable},
     refusals::{self, FirstBatches, Kind, Selection},
     rule::{Action, Checked, Moment},
 };
@@ -48,6 +49,13 @@ pub struct KafkaBroker {
     pub rules: Rules,
     /// Finds the id of a topic, because newer requests do not have its name.
     pub topic_id: Arc<TopicIdOf>,
+}
+
+/// What a rule does to a request that it fits.
+struct Hit {
+    action: Action,
+    selection: Selection,
+    rule: watch::Receiver<()>,
 }
 
 type TopicIdOf = dyn Fn(&str) -> Option<[u8; 16]> + Send + Sync;
@@ -107,25 +115,31 @@ impl KafkaBroker {
         let request = RequestFrame::decode(&frame.slice(LENGTH_BYTES..))?;
         let key = request.header.api_key;
         let mut state = self.rules.0.lock();
-        let (action, selection) = self.hit(&mut state, &request).unzip();
-        let refusal = match (action, selection) {
-            (Some(Action::Refuse(code)), Some(selection)) => Some((code, selection)),
+        let hit = self.hit(&mut state, &request);
+        let refusal = match &hit {
+            Some(Hit { action: Action::Refuse(code), selection, .. }) => Some((*code, selection.clone())),
             _ if state.is_disk_full && key == ApiKey::PRODUCE => {
                 Some((ErrorCode::KAFKA_STORAGE_ERROR, Selection::All))
             }
             _ => None,
         };
         let plan = || refusals::plan(frame, &request, refusal, &mut state.first_batches);
-        match action {
-            Some(Action::Drop(Moment::Before)) => Ok(Plan::answer(Answer::Close)),
-            Some(Action::Drop(Moment::After)) => plan().map(Plan::without_answer),
-            Some(Action::Delay(delay)) => Ok(Plan { delay, ..plan()? }),
-            Some(Action::Refuse(_)) | None => plan(),
+        let plan = match hit.map(|hit| (hit.action, hit.rule)) {
+            Some((Action::Drop(Moment::Before), _)) => Plan::answer(Answer::Close),
+            Some((Action::Drop(Moment::After), _)) => plan()?.without_answer(),
+            Some((Action::Delay(time), rule)) => Plan { delay: Some(Delay { time, rule }), ..plan()? },
+            Some((Action::Refuse(_), _)) | None => plan()?,
+        };
+        if key != ApiKey::FETCH {
+            return Ok(plan);
         }
+        // A Fetch may wait at the broker while a test adds a rule, and must not carry records past that rule.
+        let (rules, last_id) = (self.rules.clone(), state.last_id);
+        Ok(plan.without_records_if(&request.header, move || rules.0.lock().last_id != last_id))
     }
 
-    /// Counts the request at the first rule that fits it and is not used up. Returns its action and its topics.
-    fn hit(&self, state: &mut State, request: &RequestFrame) -> Option<(Action, Selection)> {
+    /// Counts the request at the first rule that fits it and is not used up.
+    fn hit(&self, state: &mut State, request: &RequestFrame) -> Option<Hit> {
         let (key, client) = (request.header.api_key, request.header.client_id.as_deref().unwrap_or_default());
         state.rules.iter_mut().find_map(|(RuleState { id, hits, .. }, rule)| {
             let fits = rule.count.is_none_or(|count| *hits < count)
@@ -138,7 +152,7 @@ impl KafkaBroker {
             }
             *hits += 1;
             tracing::debug!(rule = *id, broker = self.id, request = %key, ?client, "a rule applies");
-            Some((rule.action, selection))
+            Some(Hit { action: rule.action, selection, rule: rule.in_force.subscribe() })
         })
     }
 

@@ -38,6 +38,7 @@ fn main() -> ExitCode {
     ottla_storage_local::handle_bus_errors();
     let matches = args::with_home_paths(Args::command())
         .try_get_matches()
+        .inspect_err(temporary::report_wrong_flags)
         .unwrap_or_else(|error| ottla_cli::habits::explain(error).exit());
     if let Some(command) = cluster::find_command(&matches) {
         return cluster::run(command);

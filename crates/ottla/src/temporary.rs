@@ -1,6 +1,7 @@
 //! `ottla serve --temporary`: runs a [`Temporary`] until a signal comes, or the test that has started it is gone.
 
 use std::{
+    env,
     future::pending,
     io::{self, Write},
     process::ExitCode,
@@ -19,6 +20,10 @@ use tokio::{
 use crate::{args::ServeArgs, log, serve::raise_file_limit};
 
 pub fn run(args: ServeArgs) -> ExitCode {
+    if has_input_pipe() {
+        // Ctrl-C then reaches only the test, which may need its broker in a debugger, or while it cleans up.
+        let _ = rustix::process::setsid();
+    }
     log::start();
     raise_file_limit();
     let (brokers, has_faults) = (args.brokers.unwrap_or(1), args.faults);
@@ -31,6 +36,15 @@ pub fn run(args: ServeArgs) -> ExitCode {
             let _ = writeln!(io::stderr(), "ottla: {error}");
             ExitCode::from(error.exit_code())
         }
+    }
+}
+
+/// Gives a fault of the flags to the test, which reads only standard output.
+pub fn report_wrong_flags(error: &clap::Error) {
+    if error.use_stderr() && env::args_os().any(|it| it == "--temporary") {
+        let text = error.to_string();
+        let cause = text.trim_start_matches("error: ").split("\n\nUsage:").next().unwrap_or_default();
+        let _ = writeln!(io::stdout(), "{}", json!({ "error": cause.split("\n\nFor more").next() }));
     }
 }
 
@@ -67,10 +81,15 @@ fn addresses(temporary: &Temporary) -> Value {
     })
 }
 
-/// Waits for the end of standard input, if that is a pipe. Node.js makes its pipes of sockets.
-async fn input_closed() -> io::Result<()> {
+/// Node.js makes its pipes of sockets.
+fn has_input_pipe() -> bool {
     let kind = fstat(io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
-    if !matches!(kind, Ok(FileType::Fifo | FileType::Socket)) {
+    matches!(kind, Ok(FileType::Fifo | FileType::Socket))
+}
+
+/// Waits for the end of standard input, if that is a pipe.
+async fn input_closed() -> io::Result<()> {
+    if !has_input_pipe() {
         return pending().await;
     }
     let (open, closed) = oneshot::channel::<()>();

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 
 import ottla.junit.Faults;
@@ -21,7 +20,7 @@ import java.time.Duration;
 /**
  * What the manual's example leaves out. .ci/check-test-packages runs this against the built jar.
  */
-@OttlaTest
+@OttlaTest(args = "--mqtt")
 class PackageTest {
     private static Ottla shared;
 
@@ -41,14 +40,14 @@ class PackageTest {
         assertTrue(message.contains(cause), message);
     }
 
-    @Test
+    @OttlaTest
     void testsShareTheBrokerOfTheirClass(Ottla kafka) {
         assertSame(shared, kafka);
         assertFails("faults are off", kafka::faults);
         assertFails("did you mean num.partitions", () -> Ottla.start("--set=num.partition=3"));
     }
 
-    @OttlaTest(faults = true, settings = "node.id=4", args = "--mqtt")
+    @OttlaTest(faults = true, settings = "node.id=4")
     void everyFaultReachesTheBroker(Ottla kafka) throws IOException {
         assertNotSame(shared, kafka);
         assertTrue(kafka.mqtt().startsWith("127.0.0.1:"));

@@ -16,6 +16,17 @@ from ._binary import OttlaError, find_binary
 
 # Only a broker that hangs takes this many seconds.
 _PATIENCE = 60
+_running: set[subprocess.Popen[bytes]] = set()
+
+
+def _close_inputs() -> None:
+    """A forked child must not keep a broker alive after the test has been killed."""
+    while _running:
+        if pipe := _running.pop().stdin:
+            pipe.close()
+
+
+os.register_at_fork(after_in_child=_close_inputs)
 
 
 def start(
@@ -26,13 +37,14 @@ def start(
     args: Sequence[str | os.PathLike[str]] = (),
 ) -> Broker:
     """Starts a broker, or a cluster of `brokers`. `args` are further flags of `ottla serve`, such as `["--mqtt"]`."""
+    if isinstance(args, str):
+        raise TypeError(f"args must be a list, such as {args.split()}")
     command = [find_binary(), "serve", "--temporary", f"--brokers={brokers}", *(["--faults"] if faults else [])]
     command += [f"--set={name}={value}" for name, value in (settings or {}).items()]
     pipe, variables = subprocess.PIPE, {"OTTLA_LOG": "warn", **os.environ}
     try:
         # The broker ends when its input closes, so it cannot outlive this process.
-        # Its own session keeps Ctrl-C from ending it in a debugger, or before the fixtures have closed their clients.
-        process = subprocess.Popen([*command, *args], stdin=pipe, stdout=pipe, env=variables, start_new_session=True)
+        process = subprocess.Popen([*command, *args], stdin=pipe, stdout=pipe, env=variables)
     except OSError as error:
         raise OttlaError(f"cannot run {command[0]}: {error}; OTTLA_BINARY can name another binary") from None
     try:
@@ -58,7 +70,6 @@ def _read_addresses(process: subprocess.Popen[bytes]) -> dict[str, Any]:
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:
-    # Closing the input is not enough, because a forked child of the test has the pipe too.
     process.terminate()
     try:
         process.communicate(timeout=_PATIENCE)
@@ -80,7 +91,9 @@ class Broker:
     """The address for MQTT clients. It is empty without `--mqtt`."""
 
     def __init__(self, process: subprocess.Popen[bytes], addresses: Mapping[str, Any], has_faults: bool) -> None:
-        self._process, self._has_faults = process, has_faults
+        self._process: subprocess.Popen[bytes] | None = process
+        self._owner, self._has_faults = os.getpid(), has_faults
+        _running.add(process)
         self.bootstrap, self.http, self.mqtt = addresses["bootstrap"], addresses["http"] or "", addresses["mqtt"] or ""
         self.brokers = {broker["id"]: broker["address"] for broker in addresses["brokers"]}
 
@@ -93,9 +106,14 @@ class Broker:
     def __repr__(self) -> str:
         return f"<ottla.Broker {self.bootstrap}>"
 
+    def __getstate__(self) -> dict[str, Any]:
+        """A copy for another process has the addresses and the faults."""
+        return {**self.__dict__, "_process": None}
+
     def stop(self) -> None:
-        """Ends the process, which deletes the data."""
-        if self._process.returncode is None:
+        """Ends the process, which deletes the data. It does nothing in a child process of the test."""
+        if self._process and self._owner == os.getpid() and self._process in _running:
+            _running.remove(self._process)
             _stop(self._process)
 
     def kill(self, broker: int = 0) -> None:
@@ -146,6 +164,8 @@ class Broker:
     def _call(self, method: str, path: str, body: Mapping[str, object] | None = None) -> dict[str, Any]:
         if not self._has_faults:
             raise OttlaError("faults are off: add @pytest.mark.ottla(faults=True), or call start(faults=True)")
+        if self._process and self._process.poll() is not None and self._owner == os.getpid():
+            raise OttlaError("the broker has ended")
         # Unlike urllib, this ignores the proxies that the environment names.
         with closing(HTTPConnection(urlsplit(self.http).netloc, timeout=_PATIENCE)) as connection:
             connection.request(method, f"/api/v1/faults/{path}", None if body is None else json.dumps(body))

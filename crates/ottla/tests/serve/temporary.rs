@@ -77,6 +77,7 @@ fn its_line_has_all_addresses_or_the_error() {
     let mut refused = Process::spawn(&mut temporary(dir.path(), &["--set", "num.partition=3"])).unwrap();
     assert!(read_line(&mut refused)["error"].as_str().unwrap().contains("did you mean num.partitions?"));
     assert_eq!(refused.wait().unwrap().code(), Some(2));
+    assert!(line(&["--mqt"])["error"].as_str().unwrap().starts_with("unexpected argument '--mqt'"));
 }
 
 #[test]

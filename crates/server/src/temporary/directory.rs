@@ -1,6 +1,6 @@
 //! The directory of a temporary broker.
 //!
-//! A process that gets SIGKILL cannot delete its directory, so later ones do. They know such a directory by a file that only a
+//! A process that gets SIGKILL cannot delete its directory, so later single brokers do. They know such a directory by a file that only a
 //! temporary broker writes, and that it keeps locked while it lives.
 
 use std::{
@@ -27,16 +27,12 @@ pub(super) struct Directory {
 impl Directory {
     /// Creates one in the system's directory for temporary files.
     pub(super) fn create() -> Result<Self, Error> {
-        let parent = env::temp_dir();
+        let parent = parent();
         Self::create_in(&parent).map_err(|error| Error::TemporaryDirectory { parent, error })
     }
 
     fn create_in(parent: &Path) -> io::Result<Self> {
-        // The directories of others are no reason to fail.
-        let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
-            let _ = remove_if_abandoned(&entry.path());
-        }
+        remove_abandoned_in(parent);
         let private = Permissions::from_mode(0o700);
         let dir = tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(parent)?;
         // The file gets its name only when it is locked. Where locks do not work, nobody else deletes the directory.
@@ -50,6 +46,19 @@ impl Directory {
 
     pub(super) fn data(&self) -> PathBuf {
         self.dir.path().join("data")
+    }
+}
+
+/// An empty `TMPDIR` would mean the working directory.
+fn parent() -> PathBuf {
+    Some(env::temp_dir()).filter(|it| !it.as_os_str().is_empty()).unwrap_or_else(|| "/tmp".into())
+}
+
+fn remove_abandoned_in(parent: &Path) {
+    // The directories of others are no reason to fail.
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
+        let _ = remove_if_abandoned(&entry.path());
     }
 }
 

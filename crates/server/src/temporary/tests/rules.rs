@@ -81,10 +81,29 @@ fn a_delayed_request_holds_up_its_connection_but_no_other() {
     assert!(clock.monotonic() >= Duration::from_millis(200));
 
     let rule = faults.add_rule(Rule::delay(Duration::from_secs(3600)).request("produce")).unwrap();
-    let _ = (slow.send(9, &produce(&["a"], 0)), slow.send(6, &list_end("b", 0)));
+    let (delayed, _) = (slow.send(9, &produce(&["a"], 0)), slow.send(6, &list_end("b", 0)));
     assert!(ottla_testing_internal::eventually(|| faults.rule(rule.id).unwrap().hits == 1));
     assert_eq!(end_offset(&mut client(&temporary, 0), "a", 0), 1);
     assert!(!slow.has_answer());
+    http(&temporary, "DELETE", "faults/rules", &[], "");
+    assert_eq!(slow.receive(delayed).responses[0].partition_responses[0].base_offset, 1);
+}
+
+#[test]
+fn a_fetch_that_waits_carries_no_records_past_a_new_rule() {
+    let (temporary, mut consumer) = start();
+    let (faults, request) = (temporary.faults(), fetch(&metadata(&mut consumer, &["a"])));
+    let request = FetchRequest { min_bytes: 1, ..request };
+    let counter = faults.add_rule(Rule::delay(Duration::ZERO).request("Fetch").count(1)).unwrap();
+    let waiting = consumer.send(17, &request);
+    assert!(ottla_testing_internal::eventually(|| faults.rule(counter.id).unwrap().hits == 1));
+
+    faults.add_rule(refusal("Fetch").count(1)).unwrap();
+    assert_eq!(try_produce(&mut client(&temporary, 0), "a", 0), ErrorCode::NONE);
+    let answers = [consumer.receive(waiting), consumer.call(17, &request), consumer.call(17, &request)];
+    let seen = answers.map(|it| it.responses[0].partitions[0].clone());
+    let expected = [(ErrorCode::NONE, true), (CODE, true), (ErrorCode::NONE, false)];
+    assert_eq!(seen.map(|it| (it.error_code, it.records.is_empty())), expected);
 }
 
 #[test]

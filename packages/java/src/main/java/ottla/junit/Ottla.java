@@ -104,12 +104,8 @@ public final class Ottla implements AutoCloseable {
     @Override
     public void close() {
         process.toHandle().destroy();
-        try {
-            process.waitFor(PATIENCE, TimeUnit.SECONDS);
-        } catch (InterruptedException interrupted) {
-            Thread.currentThread().interrupt();
-        } finally {
-            process.destroyForcibly();
-        }
+        // This also waits on an interrupted thread, such as that of a test that has timed out.
+        process.onExit().completeOnTimeout(process, PATIENCE, TimeUnit.SECONDS).join();
+        process.destroyForcibly();
     }
 }

@@ -2,13 +2,11 @@ package ottla.junit;
 
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ParameterContext;
-import org.junit.jupiter.api.extension.ParameterResolutionException;
 import org.junit.jupiter.api.extension.ParameterResolver;
 import org.junit.platform.commons.support.AnnotationSupport;
 
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Optional;
 
 /** Starts a broker when a test asks for it, and leaves its end to JUnit's store. */
 final class OttlaExtension implements ParameterResolver {
@@ -22,16 +20,31 @@ final class OttlaExtension implements ParameterResolver {
 
     @Override
     public Object resolveParameter(ParameterContext parameter, ExtensionContext context) {
+        List<String> flags = new ArrayList<>();
+        int brokers = addFlags(context, flags);
+        flags.add("--brokers=" + brokers);
         return context.getStore(NAMESPACE)
-                .getOrComputeIfAbsent(nearestOptions(context), Stored::new, Stored.class)
+                .getOrComputeIfAbsent(flags, Stored::new, Stored.class)
                 .broker;
     }
 
-    private static OttlaTest nearestOptions(ExtensionContext context) {
-        Optional<OttlaTest> own =
-                AnnotationSupport.findAnnotation(context.getElement(), OttlaTest.class);
-        return own.or(() -> context.getParent().map(OttlaExtension::nearestOptions))
-                .orElseThrow(() -> new ParameterResolutionException("the test lacks @OttlaTest"));
+    /** A test has the options of its classes, and then its own. Returns the number of brokers. */
+    private static int addFlags(ExtensionContext context, List<String> flags) {
+        int brokers = context.getParent().map(parent -> addFlags(parent, flags)).orElse(1);
+        OttlaTest own =
+                AnnotationSupport.findAnnotation(context.getElement(), OttlaTest.class)
+                        .orElse(null);
+        if (own == null) {
+            return brokers;
+        }
+        for (String setting : own.settings()) {
+            flags.add("--set=" + setting);
+        }
+        flags.addAll(List.of(own.args()));
+        if (own.faults() && !flags.contains("--faults")) {
+            flags.add("--faults");
+        }
+        return own.brokers() == 0 ? brokers : own.brokers();
     }
 
     /** Before version 5.13, JUnit closes only a {@code CloseableResource}. */
@@ -40,16 +53,8 @@ final class OttlaExtension implements ParameterResolver {
             implements AutoCloseable, ExtensionContext.Store.CloseableResource {
         private final Ottla broker;
 
-        Stored(OttlaTest options) {
-            List<String> args = new ArrayList<>(List.of("--brokers=" + options.brokers()));
-            if (options.faults()) {
-                args.add("--faults");
-            }
-            for (String setting : options.settings()) {
-                args.add("--set=" + setting);
-            }
-            args.addAll(List.of(options.args()));
-            broker = Ottla.start(args.toArray(new String[0]));
+        Stored(List<String> flags) {
+            broker = Ottla.start(flags.toArray(new String[0]));
         }
 
         @Override

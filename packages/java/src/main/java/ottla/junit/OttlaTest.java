@@ -15,7 +15,8 @@ import java.lang.annotation.Target;
  *
  * <p>On a method, it replaces {@code @Test}. On a class, it applies to all its tests. Each test
  * gets a broker of its own, unless the constructor or a {@code @BeforeAll} method takes one: the
- * tests then share it.
+ * tests then share it. Options on a method add to those of its class, and give the test a broker of
+ * its own.
  */
 @Documented
 @Inherited
@@ -24,8 +25,8 @@ import java.lang.annotation.Target;
 @ExtendWith(OttlaExtension.class)
 @Test
 public @interface OttlaTest {
-    /** Runs a cluster of this many brokers. */
-    int brokers() default 1;
+    /** Runs a cluster of this many brokers. The default is the number of the class, or else 1. */
+    int brokers() default 0;
 
     /** Turns on the methods for faults. */
     boolean faults() default false;
