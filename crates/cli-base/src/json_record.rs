@@ -1,38 +1,12 @@
-//! A record as one line of JSON: `consume -o json` writes it, and `produce --json` reads it.
-//!
-//! A key or value is a string if it is UTF-8. Otherwise, or if it was decoded, a field whose name ends in `_base64`
-//! has its bytes. That field wins when the line is read, so a copy is always exact.
+//! Reads the lines of `produce --json`. [`ottla_search::export`] writes and describes them.
 
-use std::{io::Write, sync::Arc};
+use std::sync::Arc;
 
-use base64::{Engine, display::Base64Display, prelude::BASE64_STANDARD};
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use ottla_client::{Record, consumer, producer::Header};
-use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
+use ottla_client::{Record, producer::Header};
+use serde::{Deserialize, Deserializer, de::IgnoredAny};
 use serde_json::value::RawValue;
-
-/// The key and the value of a record as JSON, if they were decoded.
-pub struct Decoded {
-    pub key: Option<String>,
-    pub value: Option<String>,
-}
-
-/// Appends a record and a newline.
-pub fn write(out: &mut Vec<u8>, record: &consumer::Record, decoded: &Decoded) {
-    write_after(out, "{\"topic\":", record.topic());
-    write_after(out, ",\"partition\":", record.partition());
-    write_after(out, ",\"offset\":", record.offset());
-    write_after(out, ",\"timestamp\":", record.timestamp());
-    write_bytes(out, "key", record.key(), decoded.key.as_deref());
-    write_bytes(out, "value", record.value(), decoded.value.as_deref());
-    out.extend_from_slice(b",\"headers\":[");
-    for (index, header) in record.headers().enumerate() {
-        write_after(out, if index == 0 { "{\"name\":" } else { ",{\"name\":" }, &header.name);
-        write_bytes(out, "value", header.value, None);
-        out.push(b'}');
-    }
-    out.extend_from_slice(b"]}\n");
-}
 
 /// Reads a line as a record for `topic`.
 pub fn read(line: &[u8], topic: Arc<str>) -> Result<Record, String> {
@@ -107,23 +81,4 @@ fn read_bytes(json: Option<&RawValue>, base64: Option<String>) -> Result<Option<
 /// The parser sees one line, so its own line number would mislead.
 fn explained(error: serde_json::Error) -> String {
     error.to_string().replace(" at line 1 column ", " at column ")
-}
-
-fn write_after(out: &mut Vec<u8>, prefix: &str, value: impl Serialize) {
-    out.extend_from_slice(prefix.as_bytes());
-    serde_json::to_writer(out, &value).expect("strings and numbers can be written to memory");
-}
-
-fn write_bytes(out: &mut Vec<u8>, name: &str, bytes: Option<&[u8]>, decoded: Option<&str>) {
-    if let Some(json) = decoded {
-        let _ = write!(out, ",\"{name}\":{json}");
-    } else if let Ok(text) = bytes.map(str::from_utf8).transpose() {
-        let _ = write!(out, ",\"{name}\"");
-        return write_after(out, ":", text);
-    }
-    let _ = write!(
-        out,
-        ",\"{name}_base64\":\"{}\"",
-        Base64Display::new(bytes.unwrap_or_default(), &BASE64_STANDARD)
-    );
 }

@@ -55,7 +55,7 @@ pub fn quoted(word: &str) -> Cow<'_, str> {
 pub enum Style {
     /// A heading.
     Bold = 1,
-    /// A problem.
+    /// A problem, or a match of a search.
     Red = 31,
     /// A success.
     Green = 32,

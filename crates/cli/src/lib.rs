@@ -45,6 +45,8 @@ pub enum Command {
     Produce(Single<produce::Flags>),
     /// Print the records of topics
     Consume(Single<consume::Flags>),
+    /// Print the last value of a key
+    Get(Single<consume::get::Flags>),
     /// Show consumer groups and their lag, move their offsets, or delete them
     Group(Family<group::Command>),
     /// List, describe or abort transactions
@@ -96,6 +98,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Topic(it) => execute(&it.options, it.command, topic::run),
         Command::Produce(it) => execute(&it.options, it.flags, produce::run),
         Command::Consume(it) => execute(&it.options, it.flags, consume::run),
+        Command::Get(it) => execute(&it.options, it.flags, consume::get::run),
         Command::Group(it) => execute(&it.options, it.command, group::run),
         Command::Transaction(it) => execute(&it.options, it.command, transaction::run),
         Command::Config(it) => execute(&it.options, it.command, config::run),

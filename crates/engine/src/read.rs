@@ -91,6 +91,12 @@ pub async fn read_stored(
     Ok((read, Some(aborted)))
 }
 
+/// Whether a batch belongs to an aborted transaction. It must lie before the last stable offset.
+pub async fn is_aborted(log: &Arc<dyn Log>, batch: &BatchHeader) -> Result<bool, ReadError> {
+    let offsets = batch.base_offset..batch.next_offset();
+    Ok(!AbortedList::find(log, offsets, ABORTED_MAX).await?.is_visible(batch))
+}
+
 /// Reads about `max_bytes` from the start of `offsets`, which must not be empty and not go beyond [`Isolation::end`].
 ///
 /// # Errors

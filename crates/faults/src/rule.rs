@@ -71,7 +71,10 @@ pub(crate) struct Checked {
 impl Rule {
     /// Holds a request back for this time, and then lets it take effect. Later requests on its connection wait behind it.
     pub fn delay(time: Duration) -> Self {
-        Self { delay_ms: Some(time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)), ..Self::default() }
+        Self {
+            delay_ms: Some(time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)),
+            ..Self::default()
+        }
     }
 
     /// Answers with this error, such as `NOT_ENOUGH_REPLICAS`. The request has no effect. The rule needs a [`request`](Self::request).
@@ -128,7 +131,15 @@ impl Rule {
             "count must be at least 1; without a count, a rule applies until it is removed".into()
         } else {
             let Self { topic, client, broker, count, .. } = self.clone();
-            return Ok(Checked { request, topic, client, broker, count, action, in_force: watch::Sender::new(()) });
+            return Ok(Checked {
+                request,
+                topic,
+                client,
+                broker,
+                count,
+                action,
+                in_force: watch::Sender::new(()),
+            });
         };
         Err(InvalidRule(fault))
     }

@@ -48,6 +48,8 @@ impl Endpoint {
         GET "/api/v1/topics/{topic}/partitions" => topics::partitions, "lists partitions with their offsets";
         GET "/api/v1/topics/{topic}/records" => records::read, "reads, searches or follows records";
         POST "/api/v1/topics/{topic}/records" => produce::native, "appends records";
+        GET "/api/v1/topics/{topic}/last" => records::last_value, "finds the last record of a key";
+        GET "/api/v1/topics/{topic}/analysis" => records::analyze, "counts sizes, keys and the skew between partitions";
         POST "/topics/{topic}" => produce::confluent, "appends records in the format of Confluent's REST Proxy";
         GET "/api/v1/groups" => groups::list, "lists groups with their lag";
         GET "/api/v1/groups/{group}" => groups::get, "a group with its members";

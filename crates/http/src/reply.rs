@@ -43,6 +43,10 @@ impl Reply {
         Self { status: response.status(), content_type, body: Body::Forwarded(response.into_body()) }
     }
 
+    pub(crate) fn with_type(self, content_type: &'static str) -> Self {
+        Self { content_type: HeaderValue::from_static(content_type), ..self }
+    }
+
     pub(crate) fn json(value: &Value) -> Self {
         Self::text("application/json", format!("{value}\n"))
     }

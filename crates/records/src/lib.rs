@@ -15,6 +15,7 @@
 //! | `by_time` | [`find_by_time`] and [`greatest_timestamp`] |
 //! | [`control`] | [`ControlRecord`]: the markers that end a transaction |
 //! | [`crc`] | CRC-32C |
+//! | [`key_hash`] | the hashes by which producers choose partitions |
 //!
 //! Architecture invariants: this crate does no I/O and reads no clock. Lengths and counts from clients or
 //! files never determine an allocation or cause a panic: each is checked against the bytes that are present.
@@ -31,6 +32,7 @@ pub mod convert;
 pub mod copied;
 pub mod crc;
 pub mod ids;
+pub mod key_hash;
 mod memory;
 pub mod patch;
 pub mod produced;

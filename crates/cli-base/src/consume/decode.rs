@@ -1,14 +1,14 @@
 //! Makes binary keys and values readable, by a type that the user names or through a schema registry.
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ottla_client::consumer::Record;
 use ottla_schema::{Options, Registry};
+use ottla_search::{Encoding, export::Decoded};
 
 use super::{Flags, template::Template};
 use crate::{
     context::Context,
     failure::{Failure, Result},
-    json_record::Decoded,
     table::Format,
     terminal,
 };
@@ -16,18 +16,7 @@ use crate::{
 /// How many undecodable keys and values are reported.
 const REPORTS_MAX: u64 = 10;
 
-/// The types of `--key-as` and `--value-as`.
-#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
-pub enum Encoding {
-    Raw,
-    Hex,
-    Base64,
-    Int,
-    Uint,
-    Float,
-}
-
-/// Decodes the parts of records that are printed.
+/// Decodes the parts of records that are printed or searched.
 pub struct Decoder<'a> {
     context: &'a Context,
     registry: Option<Registry>,
@@ -83,11 +72,11 @@ impl<'a> Decoder<'a> {
         let fault = match (bytes, encoding, &mut self.registry) {
             (None, ..) | (_, Some(Encoding::Raw), _) | (_, None, None) => return Ok(None),
             (Some(bytes), Some(encoding), _) => match encoding.show(bytes) {
-                Some((text, false)) if self.context.format == Format::Json => {
+                Ok((text, false)) if self.context.format == Format::Json => {
                     return Ok(Some(format!("\"{text}\"")));
                 }
-                Some((text, _)) => return Ok(Some(text)),
-                None => format!("no such number has {} bytes", bytes.len()),
+                Ok((text, _)) => return Ok(Some(text)),
+                Err(fault) => fault,
             },
             (Some(bytes), None, Some(registry)) => match registry.decode(bytes) {
                 Err(error) if error.is_about_record() => error.to_string(),
@@ -111,27 +100,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-impl Encoding {
-    /// The text, and whether JSON can have it as a number. `None` if the size is wrong.
-    fn show(self, bytes: &[u8]) -> Option<(String, bool)> {
-        let integer = |sign: i128| bytes.iter().fold(sign, |number, byte| (number << 8) | i128::from(*byte));
-        Some(match (self, bytes.len()) {
-            (Self::Hex, _) => {
-                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-                (digits.filter_map(|it| char::from_digit(it.into(), 16)).collect(), false)
-            }
-            (Self::Base64, _) => (BASE64_STANDARD.encode(bytes), false),
-            (Self::Int, 1 | 2 | 4 | 8) => (integer(if bytes[0] < 0x80 { 0 } else { -1 }).to_string(), true),
-            (Self::Uint, 1 | 2 | 4 | 8) => (integer(0).to_string(), true),
-            (Self::Float, 4) => {
-                let number = f32::from_be_bytes(bytes.try_into().ok()?);
-                (format!("{number:?}"), number.is_finite())
-            }
-            (Self::Float, 8) => {
-                let number = f64::from_be_bytes(bytes.try_into().ok()?);
-                (format!("{number:?}"), number.is_finite())
-            }
-            _ => return None,
-        })
-    }
+/// Reads the types of `--key-as` and `--value-as`, and lists them in the help.
+pub fn encodings() -> impl TypedValueParser<Value = Encoding> {
+    PossibleValuesParser::new(Encoding::ALL.map(|it| it.0)).try_map(|word| word.parse())
 }

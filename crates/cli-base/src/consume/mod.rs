@@ -1,6 +1,10 @@
-//! `ottla consume`: `source` reads the chosen records, `decode` and `template` shape them, and `output` writes them.
+//! `ottla consume`: `source` reads the chosen records, `matching` filters them, `decode` and `template` shape them, and
+//! `output` writes them. [`get`] and [`analyze`] read in the same way.
 
+pub mod analyze;
 mod decode;
+pub mod get;
+mod matching;
 mod output;
 mod range;
 mod source;
@@ -17,7 +21,9 @@ use ottla_client::{
     consumer::{Event, Record},
 };
 
-use self::{decode::Encoding, output::Output, source::Source, template::Template};
+use ottla_search::Encoding;
+
+use self::{output::Output, source::Source, template::Template};
 use crate::{
     context::Context,
     escapes::Separator,
@@ -34,7 +40,7 @@ const TICK: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The flags of `ottla consume`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[command(after_help = format!("{}\n\n{}", position::HELP, template::HELP))]
 pub struct Flags {
     /// The topics to read
@@ -67,6 +73,8 @@ pub struct Flags {
     /// Skip aborted transactions, and wait for open ones
     #[arg(long)]
     read_committed: bool,
+    #[command(flatten)]
+    matching: matching::Flags,
     /// How to print a record [default: '%s\n']
     #[arg(long, short, value_name = "TEMPLATE", allow_hyphen_values = true)]
     format: Option<Template>,
@@ -77,10 +85,10 @@ pub struct Flags {
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
     /// How to show keys. Numbers are big-endian
-    #[arg(long, value_name = "TYPE")]
+    #[arg(long, value_name = "TYPE", value_parser = decode::encodings())]
     key_as: Option<Encoding>,
     /// How to show values
-    #[arg(long, value_name = "TYPE")]
+    #[arg(long, value_name = "TYPE", value_parser = decode::encodings())]
     value_as: Option<Encoding>,
     /// Decode Avro, Protobuf and JSON Schema [default: the property schema.registry.url]
     #[arg(long, value_name = "URL")]
@@ -88,6 +96,33 @@ pub struct Flags {
     /// Print no progress and no final count
     #[arg(long, short)]
     quiet: bool,
+}
+
+/// Where the records go.
+trait Sink {
+    fn take(&mut self, record: Record) -> Result;
+
+    fn flush(&mut self) -> Result {
+        Ok(())
+    }
+
+    /// The number of records that count for `--count`.
+    fn count(&self) -> u64 {
+        0
+    }
+
+    /// Whether the reader has closed the pipe.
+    fn is_closed(&self) -> bool {
+        false
+    }
+
+    /// Says in the progress line why nothing is printed.
+    fn show_waiting(&mut self, _awaited: &str) {}
+}
+
+/// Gives a sink all records up to `--until`.
+async fn read_all(flags: &Flags, sink: &mut dyn Sink, interrupt: &Interrupt, context: &Context) -> Result {
+    copy(&mut Source::open(flags, context).await?, sink, interrupt, flags, context).await
 }
 
 /// Prints records until a limit, a signal or a failure. Then it flushes, commits and leaves the group.
@@ -103,7 +138,7 @@ pub async fn run(mut flags: Flags, context: &Context) -> Result {
     context.check(output.flush());
     let closed = source.close().await;
     // A member that could not join repeats its error, and has nothing to commit.
-    if output.count() > 0 || context.exit() == Exit::Success {
+    if output.has_read() || context.exit() == Exit::Success {
         context.check(closed);
     }
     if interrupt.has_arrived() && !flags.quiet {
@@ -126,7 +161,7 @@ async fn view(topics: &[String], context: &Context) -> Result<String> {
 
 async fn copy(
     source: &mut Source,
-    output: &mut Output<'_>,
+    output: &mut dyn Sink,
     interrupt: &Interrupt,
     flags: &Flags,
     context: &Context,
@@ -162,7 +197,7 @@ async fn copy(
 /// no record, `None` if the command should end, or `Pending` if it would have to wait.
 fn print_arrived(
     source: &mut Source,
-    output: &mut Output<'_>,
+    output: &mut dyn Sink,
     interrupt: &Interrupt,
     flags: &Flags,
 ) -> Result<Poll<Option<Result<Event, Error>>>> {
@@ -176,18 +211,18 @@ fn print_arrived(
     Ok(Poll::Ready(None))
 }
 
-fn print(record: Record, source: &mut Source, output: &mut Output<'_>) -> Result {
-    if source.admit(&record)? { output.print(record) } else { Ok(()) }
+fn print(record: Record, source: &mut Source, output: &mut dyn Sink) -> Result {
+    if source.admit(&record)? { output.take(record) } else { Ok(()) }
 }
 
-fn is_done(source: &Source, output: &Output<'_>, flags: &Flags) -> bool {
+fn is_done(source: &Source, output: &dyn Sink, flags: &Flags) -> bool {
     source.has_ended() || flags.count == Some(output.count())
 }
 
 /// Flushes, and waits for an event. Returns `None` if the command should end instead.
 async fn wait(
     source: &mut Source,
-    output: &mut Output<'_>,
+    output: &mut dyn Sink,
     interrupt: &Interrupt,
     flags: &Flags,
     context: &Context,

@@ -10,22 +10,25 @@ use std::{
 };
 
 use ottla_client::consumer::Record;
+use ottla_search::{Query, export};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
-    Flags,
+    Flags, Sink,
     decode::Decoder,
+    matching,
     template::{Appearance, Template},
 };
 use crate::{
     context::Context,
     failure::{Failure, Result},
-    json_record,
     table::Format,
     terminal,
 };
 
 const FLUSH_BYTES: usize = 128 << 10;
+/// A search flushes after this many records, so that a rare match appears soon.
+const FLUSH_RECORDS: u64 = 1 << 14;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The standard output.
@@ -33,12 +36,15 @@ pub struct Output<'a> {
     /// Not `Stdout`, which would search the bytes for newlines.
     file: File,
     buffer: Vec<u8>,
-    /// The last record in the buffer. All are from one partition, so its acknowledgement covers them.
+    /// The last record since the last flush. All are from one partition, so its acknowledgement covers them.
     last: Option<Record>,
     decoder: Decoder<'a>,
     /// `None` for JSON.
     template: Option<Template>,
     appearance: Appearance<'a>,
+    query: Query,
+    /// How many records were read, and how many printed.
+    read: u64,
     count: u64,
     /// `None` if there is no progress line.
     shown_at: Option<Instant>,
@@ -57,6 +63,7 @@ impl<'a> Output<'a> {
         }
         let template = (!is_json)
             .then(|| flags.format.clone().unwrap_or_else(|| Template::line(flags.key_separator.as_ref())));
+        let query = flags.matching.query()?;
         let file = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(Failure::output)?);
         // A larger pipe needs fewer context switches. But a group commits what is in the pipe, even if nobody reads it.
         #[cfg(target_os = "linux")]
@@ -70,75 +77,26 @@ impl<'a> Output<'a> {
             file,
             buffer: Vec::new(),
             last: None,
-            decoder: Decoder::new(flags, template.as_ref(), context)?,
+            decoder: Decoder::new(flags, template.as_ref().filter(|_| query.is_empty()), context)?,
             template,
             appearance: Appearance { null: flags.null.as_deref().unwrap_or_default(), is_terminal },
+            query,
+            read: 0,
             count: 0,
             shown_at: has_progress.then(Instant::now),
             is_at_line_start: true,
         })
     }
 
-    /// Adds a record, and flushes if the buffer is full.
-    pub fn print(&mut self, record: Record) -> Result {
-        if self
-            .last
-            .as_ref()
-            .is_some_and(|it| it.partition() != record.partition() || it.topic() != record.topic())
-        {
-            self.flush()?;
-        }
-        let decoded = self.decoder.decode(&record)?;
-        match &self.template {
-            Some(template) => template.write(&mut self.buffer, &record, &decoded, self.appearance),
-            None => json_record::write(&mut self.buffer, &record, &decoded),
-        }
-        self.last = Some(record);
-        self.count += 1;
-        if self.buffer.len() >= FLUSH_BYTES { self.flush() } else { Ok(()) }
-    }
-
-    /// Writes the buffer, and acknowledges its records. After a failure, print no more.
-    pub fn flush(&mut self) -> Result {
-        let Some(last) = self.last.take() else { return Ok(()) };
-        if self.appearance.is_terminal {
-            terminal::clear_progress();
-            self.is_at_line_start = self.buffer.ends_with(b"\n");
-            if self.template.is_none() {
-                self.buffer =
-                    terminal::escaped_json(&String::from_utf8_lossy(&self.buffer)).into_owned().into();
-            }
-        } else if self.progress_is_due() {
-            terminal::progress(&self.summary());
-        }
-        self.file.write_all(&self.buffer).map_err(Failure::output)?;
-        self.buffer.clear();
-        last.ack();
-        Ok(())
-    }
-
-    /// The number of records so far.
-    pub fn count(&self) -> u64 {
-        self.count
+    /// Whether it has read any record, also one that does not match.
+    pub fn has_read(&self) -> bool {
+        self.read > 0
     }
 
     /// The count, for people.
     pub fn summary(&self) -> String {
-        format!("Read {} record{}", self.count, if self.count == 1 { "" } else { "s" })
-    }
-
-    /// Whether the reader has closed the pipe.
-    pub fn is_closed(&self) -> bool {
-        let mut files = [PollFd::new(&self.file, PollFlags::OUT)];
-        poll(&mut files, Some(&Timespec::default())).is_ok()
-            && files[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
-    }
-
-    /// Says in the progress line why nothing is printed.
-    pub fn show_waiting(&mut self, awaited: &str) {
-        if self.is_at_line_start && self.progress_is_due() {
-            terminal::progress(&format!("{}. Waiting for {awaited}; Ctrl-C stops.", self.summary()));
-        }
+        let read = format!("Read {} record{}", self.read, if self.read == 1 { "" } else { "s" });
+        if self.query.is_empty() { read } else { format!("{read}, and found {}", self.count) }
     }
 
     fn progress_is_due(&mut self) -> bool {
@@ -147,5 +105,72 @@ impl<'a> Output<'a> {
             self.shown_at = Some(Instant::now());
         }
         is_due
+    }
+}
+
+impl Sink for Output<'_> {
+    /// Adds a record if it matches, and flushes if the buffer is full.
+    fn take(&mut self, record: Record) -> Result {
+        if self
+            .last
+            .as_ref()
+            .is_some_and(|it| it.partition() != record.partition() || it.topic() != record.topic())
+        {
+            self.flush()?;
+        }
+        let decoded = self.decoder.decode(&record)?;
+        if matching::matches(&mut self.query, &record, &decoded) {
+            let out = &mut self.buffer;
+            match &self.template {
+                Some(template) => template.write(out, &record, &decoded, self.appearance, &mut self.query),
+                None => export::json(out, record.topic(), &matching::view(&record), &decoded)
+                    .map_err(Failure::output)?,
+            }
+            self.count += 1;
+        }
+        self.last = Some(record);
+        self.read += 1;
+        if self.buffer.len() >= FLUSH_BYTES
+            || self.read > self.count && self.read.is_multiple_of(FLUSH_RECORDS)
+        {
+            self.flush()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Writes the buffer, and acknowledges its records. After a failure, print no more.
+    fn flush(&mut self) -> Result {
+        let Some(last) = self.last.take() else { return Ok(()) };
+        if self.appearance.is_terminal && !self.buffer.is_empty() {
+            terminal::clear_progress();
+            self.is_at_line_start = self.buffer.ends_with(b"\n");
+            if self.template.is_none() {
+                self.buffer =
+                    terminal::escaped_json(&String::from_utf8_lossy(&self.buffer)).into_owned().into();
+            }
+        } else if self.is_at_line_start && self.progress_is_due() {
+            terminal::progress(&self.summary());
+        }
+        self.file.write_all(&self.buffer).map_err(Failure::output)?;
+        self.buffer.clear();
+        last.ack();
+        Ok(())
+    }
+
+    fn count(&self) -> u64 {
+        self.count
+    }
+
+    fn is_closed(&self) -> bool {
+        let mut files = [PollFd::new(&self.file, PollFlags::OUT)];
+        poll(&mut files, Some(&Timespec::default())).is_ok()
+            && files[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+    }
+
+    fn show_waiting(&mut self, awaited: &str) {
+        if self.is_at_line_start && self.progress_is_due() {
+            terminal::progress(&format!("{}. Waiting for {awaited}; Ctrl-C stops.", self.summary()));
+        }
     }
 }

@@ -4,11 +4,12 @@ use std::{io::Write, str::FromStr};
 
 use jiff::Timestamp;
 use ottla_client::consumer::Record;
+use ottla_search::{Place, Query, export::Decoded};
 
+use super::matching;
 use crate::{
     escapes::{Separator, unescaped},
-    json_record::Decoded,
-    terminal,
+    terminal::{self, Style},
 };
 
 /// Explains templates at the end of the help.
@@ -66,21 +67,28 @@ impl Template {
     }
 
     /// Appends a record.
-    pub fn write(&self, out: &mut Vec<u8>, record: &Record, decoded: &Decoded, appearance: Appearance<'_>) {
+    pub fn write(
+        &self,
+        out: &mut Vec<u8>,
+        record: &Record,
+        decoded: &Decoded,
+        appearance: Appearance<'_>,
+        query: &mut Query,
+    ) {
         let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |it| it.len() as i32);
         let key = || decoded.key.as_deref().map(str::as_bytes).or(record.key());
         let value = decoded.value.as_deref().map(str::as_bytes).or(record.value());
         for part in &self.0 {
             match part {
                 Part::Text(text) => out.extend_from_slice(text),
-                Part::Value => appearance.write(out, value),
-                Part::Key => appearance.write(out, key()),
+                Part::Value => appearance.write_matches(out, value, Place::Value, query),
+                Part::Key => appearance.write_matches(out, key(), Place::Key, query),
                 Part::Headers => {
                     for (index, header) in record.headers().enumerate() {
                         out.extend((index > 0).then_some(b','));
-                        appearance.write(out, Some(header.name.as_bytes()));
+                        appearance.write_matches(out, Some(header.name.as_bytes()), Place::Header, query);
                         out.push(b'=');
-                        appearance.write(out, header.value);
+                        appearance.write_matches(out, header.value, Place::Header, query);
                     }
                 }
                 Part::Topic => appearance.write(out, Some(record.topic().as_bytes())),
@@ -134,6 +142,20 @@ impl FromStr for Template {
 }
 
 impl Appearance<'_> {
+    /// Highlights the matches on a terminal.
+    fn write_matches(self, out: &mut Vec<u8>, bytes: Option<&[u8]>, place: Place, query: &mut Query) {
+        let Some(bytes) = bytes.filter(|_| self.is_terminal) else { return self.write(out, bytes) };
+        let mut written = 0;
+        for range in matching::highlights(query, place, bytes) {
+            let mut found = Vec::new();
+            self.write(out, Some(&bytes[written..range.start]));
+            written = range.end;
+            self.write(&mut found, Some(&bytes[range]));
+            out.extend(terminal::styled(Style::Red, &String::from_utf8_lossy(&found)).bytes());
+        }
+        self.write(out, Some(&bytes[written..]));
+    }
+
     fn write(self, out: &mut Vec<u8>, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) if self.is_terminal => {

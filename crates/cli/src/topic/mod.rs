@@ -6,6 +6,7 @@ mod show;
 use std::time::Duration;
 
 use clap::value_parser;
+use ottla_cli_base::consume::analyze;
 use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigResource, NewPartitions, NewTopic, RecordsToDelete, TopicDescription},
@@ -38,6 +39,8 @@ pub enum Command {
         #[arg(value_name = "TOPIC")]
         topics: Vec<String>,
     },
+    /// Read a topic, and show the sizes of its records, its keys, and the skew between its partitions
+    Analyze(analyze::Flags),
     /// Change the settings, partitions or replicas of a topic
     Alter(Alter),
     /// Add partitions. New records with a key may then go to another partition than before
@@ -142,6 +145,7 @@ pub async fn run(command: Command, context: &Context) -> Result {
         Command::Create(flags) => create(admin, flags, context).await,
         Command::List { internal } => show::list(admin, internal, context).await,
         Command::Describe { topics } => show::describe(admin, topics, context).await,
+        Command::Analyze(flags) => analyze::run(flags, context).await,
         Command::Alter(flags) => alter(admin, flags, context).await,
         Command::AddPartitions { topic, count } => {
             let topic = lookup::topic(admin, &topic).await?;

@@ -1,5 +1,7 @@
 //! Partitioners that hash the key, compatible with other libraries.
 
+use ottla_records::key_hash;
+
 use super::{Choice, Keyless, Partitioner, Partitioning};
 
 /// A hash function for keys. The partition is the hash modulo the number of partitions.
@@ -18,9 +20,9 @@ impl KeyHash {
     /// The hash of a key.
     pub fn of(self, key: &[u8]) -> u32 {
         match self {
-            Self::Murmur2 => murmur2(key) & 0x7fff_ffff,
-            Self::Fnv1a => (fnv1a(key) as i32).unsigned_abs(),
-            Self::Crc32 => crc32fast::hash(key),
+            Self::Murmur2 => key_hash::murmur2(key),
+            Self::Fnv1a => key_hash::fnv1a(key),
+            Self::Crc32 => key_hash::crc32(key),
         }
     }
 }
@@ -62,32 +64,4 @@ impl Partitioner for Keyed {
             keyless.batch_completed(partition);
         }
     }
-}
-
-/// MurmurHash2 by Austin Appleby, with the seed that Kafka chose.
-fn murmur2(key: &[u8]) -> u32 {
-    const SEED: u32 = 0x9747_b28c;
-    const MULTIPLIER: u32 = 0x5bd1_e995;
-    let (words, rest) = key.split_at(key.len() - key.len() % 4);
-    let mut hash = SEED ^ key.len() as u32;
-    for word in words.chunks_exact(4) {
-        let mixed = word_of(word).wrapping_mul(MULTIPLIER);
-        let mixed = (mixed ^ (mixed >> 24)).wrapping_mul(MULTIPLIER);
-        hash = hash.wrapping_mul(MULTIPLIER) ^ mixed;
-    }
-    if !rest.is_empty() {
-        hash = (hash ^ word_of(rest)).wrapping_mul(MULTIPLIER);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(MULTIPLIER);
-    hash ^ (hash >> 15)
-}
-
-/// Up to four bytes as a little-endian number.
-fn word_of(bytes: &[u8]) -> u32 {
-    bytes.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte))
-}
-
-/// 32-bit FNV-1a, by Glenn Fowler, Landon Curt Noll and Kiem-Phong Vo.
-fn fnv1a(key: &[u8]) -> u32 {
-    key.iter().fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }

@@ -1,13 +1,17 @@
-//! A record as a line of JSON.
+//! A record as a line of the answer.
 
 use std::io::{self, Write};
 
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use ottla_records::Record;
+use ottla_search::{Place, export};
 use ottla_storage::{Budget, Reservation};
 
-use super::decoder::Decoder;
+use super::{
+    judge::{self, Judge},
+    options::Format,
+};
 use crate::{api::reserve, reply::Error};
 
 /// Longer data is cut, unless the client wants all of it.
@@ -15,10 +19,22 @@ const DATA_BYTES_MAX: usize = 16 << 10;
 /// About the length of a line without its data.
 const FRAME_BYTES: usize = 256;
 
+/// A record to send.
+pub(super) struct Found<'a> {
+    pub(super) topic: &'a str,
+    pub(super) partition: usize,
+    pub(super) record: &'a Record<'a>,
+    /// Why a consumer of committed records does not get it.
+    pub(super) transaction: Option<&'static str>,
+}
+
+fn data_max(format: Format) -> usize {
+    if format == (Format::Stream { full: false }) { DATA_BYTES_MAX } else { usize::MAX }
+}
+
 /// About the length of a record's line.
-pub(super) fn expected_len(record: &Record<'_>, full: bool) -> usize {
-    let len =
-        |data: Option<&[u8]>| data.map_or(0, <[u8]>::len).min(if full { usize::MAX } else { DATA_BYTES_MAX });
+pub(super) fn expected_len(record: &Record<'_>, format: Format) -> usize {
+    let len = |data: Option<&[u8]>| data.map_or(0, <[u8]>::len).min(data_max(format));
     let headers: usize =
         record.headers.clone().map(|it| FRAME_BYTES / 8 + it.key.len() + len(it.value)).sum();
     FRAME_BYTES + len(record.key) + len(record.value) + headers
@@ -26,16 +42,26 @@ pub(super) fn expected_len(record: &Record<'_>, full: bool) -> usize {
 
 /// The line of a record. It counts against `memory` until it is dropped.
 pub(super) fn of(
-    partition: usize,
-    record: &Record<'_>,
-    full: bool,
-    decoder: &mut Decoder,
+    found: &Found<'_>,
+    format: Format,
+    judge: &mut Judge,
     memory: &Budget,
 ) -> Result<Bytes, Error> {
-    let held = reserve(memory, expected_len(record, full))?;
-    let data_max = if full { usize::MAX } else { DATA_BYTES_MAX };
+    let (held, data_max) = (reserve(memory, expected_len(found.record, format))?, data_max(format));
     let mut line = Line { bytes: Vec::with_capacity(held.bytes()), held, memory: memory.clone(), data_max };
-    line.record(partition, record, decoder).map_err(Error::unavailable)?;
+    let view = judge::view(found.partition, found.record);
+    let mut decoded = |place, bytes: Option<&[u8]>| {
+        let it = judge.decoder.shown(place, bytes?)?.ok()?;
+        Some(if it.is_json || format == Format::Csv { it.text } else { format!("\"{}\"", it.text) })
+    };
+    let mut decoded =
+        || export::Decoded { key: decoded(Place::Key, view.key), value: decoded(Place::Value, view.value) };
+    let written = match format {
+        Format::JsonLines => export::json(&mut line, found.topic, &view, &decoded()),
+        Format::Csv => export::csv(&mut line, &view, &decoded()),
+        Format::Stream { .. } => line.record(found, judge),
+    };
+    written.map_err(Error::unavailable)?;
     Ok(Bytes::from_owner(line))
 }
 
@@ -48,40 +74,61 @@ struct Line {
 }
 
 impl Line {
-    fn record(&mut self, partition: usize, record: &Record<'_>, decoder: &mut Decoder) -> io::Result<()> {
+    fn record(&mut self, found: &Found<'_>, judge: &mut Judge) -> io::Result<()> {
+        let Found { partition, record, .. } = found;
         let (offset, time) = (record.offset.0, record.timestamp.0);
         write!(self, r#"{{"type":"record","partition":{partition},"offset":{offset},"time":{time}"#)?;
-        self.data("key", record.key, Some(decoder))?;
-        self.data("value", record.value, Some(decoder))?;
+        if let Some(word) = found.transaction {
+            self.text("transaction", word)?;
+        }
+        self.data("key", Place::Key, record.key, judge)?;
+        self.data("value", Place::Value, record.value, judge)?;
         write!(self, r#","headers":["#)?;
         for (index, header) in record.headers.clone().enumerate() {
+            let name = String::from_utf8_lossy(header.key);
             write!(self, r#"{}{{"name":"#, if index > 0 { "," } else { "" })?;
-            serde_json::to_writer(&mut *self, &*String::from_utf8_lossy(header.key))?;
-            self.data("value", header.value, None)?;
+            serde_json::to_writer(&mut *self, &*name)?;
+            self.matches(Place::Header, &name, judge)?;
+            self.data("value", Place::Header, header.value, judge)?;
             write!(self, "}}")?;
         }
         writeln!(self, "]}}")
     }
 
-    fn data(&mut self, name: &str, data: Option<&[u8]>, decoder: Option<&mut Decoder>) -> io::Result<()> {
+    fn data(&mut self, name: &str, place: Place, data: Option<&[u8]>, judge: &mut Judge) -> io::Result<()> {
         let Some(bytes) = data else { return write!(self, r#","{name}":null"#) };
         write!(self, r#","{name}":{{"size":{}"#, bytes.len())?;
-        let shown = &bytes[..bytes.len().min(self.data_max)];
-        match str::from_utf8(bytes) {
+        let (shown, text) = (&bytes[..bytes.len().min(self.data_max)], str::from_utf8(bytes));
+        match text {
             Ok(text) => self.text("text", text)?,
             Err(_) => write!(self, r#","base64":"{}""#, Base64Display::new(shown, &STANDARD))?,
         }
         let mut is_cut = bytes.len() > self.data_max;
-        match decoder.and_then(|it| it.decode(bytes)) {
+        match (place != Place::Header).then(|| judge.decoder.shown(place, bytes)).flatten() {
             Some(Ok(decoded)) => {
-                is_cut |= decoded.json.len() > self.data_max;
-                self.text("decoded", &decoded.json)?;
-                write!(self, r#","schema":{{"id":{},"format":"{}"}}"#, decoded.id, decoded.format)?;
+                is_cut |= decoded.text.len() > self.data_max;
+                self.text("decoded", &decoded.text)?;
+                self.matches(place, &decoded.text, judge)?;
+                if let Some((id, format)) = decoded.schema {
+                    write!(self, r#","schema":{{"id":{id},"format":"{format}"}}"#)?;
+                }
             }
-            Some(Err(error)) => self.text("decode_error", &error.to_string())?,
-            None => {}
+            failed => {
+                failed.and_then(Result::err).map_or(Ok(()), |error| self.text("decode_error", &error))?;
+                text.map_or(Ok(()), |text| self.matches(place, text, judge))?;
+            }
         }
         write!(self, "{}}}", if is_cut { r#","cut":true"# } else { "" })
+    }
+
+    /// Writes the ranges of bytes that match in a text.
+    fn matches(&mut self, place: Place, text: &str, judge: &mut Judge) -> io::Result<()> {
+        let ranges = judge.query.highlights(place, text.as_bytes(), &mut judge.decoder);
+        if !ranges.is_empty() {
+            write!(self, r#","matches":"#)?;
+            serde_json::to_writer(self, &Vec::from_iter(ranges.iter().map(|it| [it.start, it.end])))?;
+        }
+        Ok(())
     }
 
     fn text(&mut self, name: &str, text: &str) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Reads, searches and follows the records of a topic, as JSON lines.
+//! Reads, searches, follows, exports and analyses the records of a topic. The answers are streams of lines.
 //!
 //! | module | contents |
 //! |---|---|
@@ -6,23 +6,26 @@
 //! | `search` | merges the matches of all partitions by time |
 //! | `scan` | finds the next matches in one partition, in either direction |
 //! | `reader` | the visible records in a range of offsets |
-//! | `filter`, `decoder`, `line` | whether a record matches, its schema, and its JSON |
+//! | `judge`, `decoder`, `line` | whether a record matches, its decoding, and its line. The rules are in `ottla-search` |
+//! | `sender` | the lines of progress, and the last line |
 //!
 //! A search runs in short steps on other threads. Between steps it holds no thread and no records, only offsets. So a slow
 //! client delays nobody, and a search ends with its connection.
 
 mod decoder;
-mod filter;
+mod judge;
 mod line;
 mod options;
 mod reader;
 mod scan;
 mod search;
+mod sender;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{Topic, rules::Operation, settings::BrokerSettings};
+use ottla_search::Analysis;
 use ottla_storage::Budget;
 use serde_json::Value;
 use tokio::{
@@ -32,13 +35,15 @@ use tokio::{
 };
 
 use self::{
-    decoder::Decoder,
-    options::Options,
+    decoder::{Decoder, Schemas},
+    judge::Judge,
+    options::{Format, Options, Purpose},
     search::{Search, Status},
+    sender::Sender,
 };
 use super::{partitions, peers::Peers, topics};
 use crate::{
-    reply::{Answer, Error, Lines, Reply},
+    reply::{Answer, Error, Reply},
     request::Request,
 };
 
@@ -58,23 +63,45 @@ pub(crate) struct Searches {
     places: Arc<Semaphore>,
     /// Searches take turns, so that together they use one core and the buffers of one step.
     turn: Arc<Semaphore>,
-    decoder: Decoder,
+    schemas: Schemas,
     memory: Budget,
 }
 
 pub(crate) async fn read(request: Request) -> Answer {
+    answer(request, Purpose::Search)
+}
+
+pub(crate) async fn last_value(request: Request) -> Answer {
+    answer(request, Purpose::LastValue)
+}
+
+pub(crate) async fn analyze(request: Request) -> Answer {
+    answer(request, Purpose::Analysis)
+}
+
+fn answer(request: Request, purpose: Purpose) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
-    let (searches, mut options) =
-        (request.services.searches.clone(), Options::parse(&request.query, &topic)?);
-    let selected = partitions::select(&topic, options.partition)?;
+    let searches = request.services.searches.clone();
+    let (mut options, query) = Options::parse(&request.query, &topic, purpose)?;
+    let selected = options.partitions(&topic)?;
     let foreign = foreign_among(&topic, &selected);
-    if foreign.len() == selected.len() {
-        return Err(Peers::of(request.broker()).not_leader(&topic, selected.start));
+    // A file has no place for a warning. And the first candidate for a key decides before the others.
+    let is_needed = |partition: &&usize| {
+        foreign.len() == selected.len()
+            || options.format.is_file()
+            || purpose == Purpose::LastValue && **partition == selected[0]
+    };
+    if let Some(partition) = foreign.first().filter(is_needed) {
+        return Err(Peers::of(request.broker()).not_leader(&topic, *partition));
     }
     options.warning = (!foreign.is_empty()).then(|| {
         let (led, all) = (selected.len() - foreign.len(), selected.len());
         format!("this broker leads {led} of the {all} partitions, and searches only those")
     });
+    let led = selected.iter().filter(|it| foreign.binary_search(it).is_err()).map(|it| *it as i32);
+    let decoder =
+        Decoder::new(searches.schemas.clone(), options::encodings(&request.query)?, searches.memory.clone());
+    let judge = Judge::new(query, decoder, (purpose == Purpose::Analysis).then(|| Analysis::new(led)));
     let find = move || {
         let topic = topics::find(&request, Operation::Read, &request.names[0])?;
         // A search that went on would silently miss records, or follow a partition from its start.
@@ -83,19 +110,19 @@ pub(crate) async fn read(request: Request) -> Answer {
         }
         Ok(topic)
     };
-    searches.start(options, Box::new(find))
+    searches.start(options, judge, Box::new(find))
 }
 
 /// The selected partitions that other brokers lead.
-fn foreign_among(topic: &Topic, selected: &Range<usize>) -> Vec<usize> {
-    let existing = selected.start..selected.end.min(topic.partitions.len());
+fn foreign_among(topic: &Topic, selected: &[usize]) -> Vec<usize> {
+    let existing = selected.iter().copied().filter(|partition| *partition < topic.partitions.len());
     existing.filter(|partition| partitions::led_bounds(topic, *partition).is_none()).collect()
 }
 
 impl Searches {
     pub(crate) fn new(settings: &BrokerSettings, memory: &Budget) -> Self {
         let (places, turn) = (Arc::new(Semaphore::new(SEARCHES_MAX)), Arc::new(Semaphore::new(1)));
-        Self { places, turn, decoder: Decoder::new(settings), memory: memory.clone() }
+        Self { places, turn, schemas: Schemas::new(settings), memory: memory.clone() }
     }
 
     /// Waits until no step of a search runs.
@@ -103,25 +130,26 @@ impl Searches {
         let _ = self.turn.acquire().await;
     }
 
-    fn start(self, options: Options, find: FindTopic) -> Answer {
+    fn start(self, options: Options, judge: Judge, find: FindTopic) -> Answer {
         let place = self.places.clone().try_acquire_owned().map_err(|_| {
             Error::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 format!("{SEARCHES_MAX} searches are running; stop one, or try again later"),
             )
         })?;
-        let search = Search::new(options, &*find()?, self.decoder.clone(), self.memory.clone())?;
-        Ok(Reply::lines(async move |lines| {
-            let mut last = search.progress();
-            match self.run(search, &find, &lines, &mut last).await {
-                Ok(Status::Limit) => last["reason"] = "limit".into(),
-                Ok(_) => (last["reason"], last["cursor"]) = ("complete".into(), Value::Null),
-                Err(error) => (last["reason"], last["error"]) = ("error".into(), error.message.into()),
+        let format = options.format;
+        let search = Search::new(options, &*find()?, judge, self.memory.clone())?;
+        let reply = Reply::lines(async move |lines| {
+            let (sender, mut last) = (Sender { lines, format }, search.progress());
+            sender.begin().await;
+            if let Err(error) = self.run(search, &find, &sender, &mut last).await {
+                (last["reason"], last["error"]) = ("error".into(), error.message.into());
             }
             last["type"] = "end".into();
             drop(place);
-            lines.send(&last).await;
-        }))
+            sender.end(&last).await;
+        });
+        Ok(if format == Format::Csv { reply.with_type("text/csv; charset=utf-8") } else { reply })
     }
 
     /// Runs steps until the search ends. `progress` always belongs to the records that were sent.
@@ -129,9 +157,9 @@ impl Searches {
         &self,
         mut search: Search,
         find: &FindTopic,
-        lines: &Lines,
+        sender: &Sender,
         progress: &mut Value,
-    ) -> Result<Status, Error> {
+    ) -> Result<(), Error> {
         loop {
             let (topic, turn) = (find()?, self.turn.clone());
             // A task, because a client that does not read must not keep its turn. The set ends it if the client leaves.
@@ -148,21 +176,29 @@ impl Searches {
             (found, search) = loop {
                 match timeout(PROGRESS_INTERVAL, step.join_next()).await {
                     Ok(Some(done)) => break done??,
-                    _ => lines.send(progress).await,
+                    _ => sender.progress(progress).await,
                 }
             };
             let (records, status) = found?;
             for record in records {
-                lines.send_bytes(record).await;
+                sender.lines.send_bytes(record).await;
             }
             *progress = search.progress();
             match status? {
-                Status::Searching => lines.send(progress).await,
+                Status::Searching => sender.progress(progress).await,
                 Status::Waiting => {
-                    lines.send(progress).await;
+                    sender.progress(progress).await;
                     sleep(FOLLOW_INTERVAL).await;
                 }
-                status @ (Status::Limit | Status::Complete) => return Ok(status),
+                status @ (Status::Limit | Status::Complete) => {
+                    progress["reason"] =
+                        if matches!(status, Status::Limit) { "limit" } else { "complete" }.into();
+                    if matches!(status, Status::Complete) {
+                        progress["cursor"] = Value::Null;
+                    }
+                    search.conclude(progress);
+                    return Ok(());
+                }
             }
         }
     }

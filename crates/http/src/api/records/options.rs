@@ -1,11 +1,11 @@
 //! The parameters of a search, and its cursor.
 
-use std::fmt::Write;
+use std::{fmt::Write, str::FromStr};
 
 use ottla_engine::{Topic, read::Isolation};
 use ottla_records::{TimestampMs, TopicId};
+use ottla_search::{Case, Encoding, Key, Pattern, Place};
 
-use super::filter::Filter;
 use crate::{api::partitions, reply::Error, request::Query};
 
 const USUAL_LIMIT: usize = 50;
@@ -14,16 +14,36 @@ const USUAL_LIMIT: usize = 50;
 pub(super) struct Options {
     pub(super) topic: TopicId,
     pub(super) partition: Option<usize>,
+    /// For the last value of a key: the partitions to search, one after the other.
+    pub(super) candidates: Option<Vec<usize>>,
     pub(super) start: Start,
     pub(super) newest_first: bool,
     pub(super) follows: bool,
     pub(super) isolation: Isolation,
-    /// Whether long data stays whole.
-    pub(super) full: bool,
+    pub(super) format: Format,
     pub(super) limit: usize,
-    pub(super) filter: Filter,
-    /// Says which partitions are left out, because other brokers lead them.
+    /// Says which partitions are left out.
     pub(super) warning: Option<String>,
+}
+
+/// What a request is for.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Purpose {
+    Search,
+    LastValue,
+    Analysis,
+}
+
+/// The lines of the answer.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Format {
+    /// Records and progress. `full` says whether long data stays whole.
+    Stream {
+        full: bool,
+    },
+    /// A file of records alone.
+    JsonLines,
+    Csv,
 }
 
 /// Where a search starts.
@@ -36,36 +56,69 @@ pub(super) enum Start {
 }
 
 impl Options {
-    pub(super) fn parse(query: &Query, topic: &Topic) -> Result<Self, Error> {
+    /// Also returns what the records must match.
+    pub(super) fn parse(
+        query: &Query,
+        topic: &Topic,
+        purpose: Purpose,
+    ) -> Result<(Self, ottla_search::Query), Error> {
         // With a misspelt filter, every record would seem to match.
-        query.allow_only(&[
-            "key",
-            "value",
-            "header",
-            "any",
-            "partition",
-            "offset",
-            "time",
-            "cursor",
-            "order",
-            "limit",
-            "follow",
-            "uncommitted",
-            "full",
-        ])?;
+        query.allow_only(match purpose {
+            Purpose::Search => &[
+                "text",
+                "grep",
+                "in",
+                "case",
+                "filter",
+                "key",
+                "value",
+                "header",
+                "any",
+                "key_as",
+                "value_as",
+                "partition",
+                "offset",
+                "time",
+                "cursor",
+                "order",
+                "limit",
+                "follow",
+                "uncommitted",
+                "full",
+                "format",
+            ],
+            Purpose::LastValue => &["key", "key_as", "value_as", "partition", "uncommitted", "full"],
+            Purpose::Analysis => &["key_as", "partition", "time"],
+        })?;
         let flag = |name| query.value::<bool>(name).map(Option::unwrap_or_default);
         let (follows, partition) = (flag("follow")?, query.value("partition")?);
         let partitions = partitions::select(topic, partition)?.len();
+        let format = match query.choice("format", &["stream", "jsonl", "csv"])? {
+            "jsonl" => Format::JsonLines,
+            "csv" => Format::Csv,
+            _ => Format::Stream { full: flag("full")? },
+        };
+        let takes_all = purpose == Purpose::Analysis || format.is_file();
+        let orders = if takes_all { ["oldest", "newest"] } else { ["newest", "oldest"] };
+        let wanted = if purpose == Purpose::LastValue { with_key(query)? } else { conditions(query)? };
         let mut options = Self {
             topic: topic.id,
             partition,
+            candidates: wanted
+                .key
+                .as_ref()
+                .filter(|_| partition.is_none())
+                .map(|key| key.partitions(partitions)),
             start: Start::End,
-            newest_first: query.choice("order", &["newest", "oldest"])? == "newest" && !follows,
+            newest_first: query.choice("order", &orders)? == "newest" && !follows,
             follows,
             isolation: if flag("uncommitted")? { Isolation::Uncommitted } else { Isolation::Committed },
-            full: flag("full")?,
-            limit: if follows { usize::MAX } else { query.value("limit")?.unwrap_or(USUAL_LIMIT) },
-            filter: Filter::parse(query),
+            format,
+            limit: match purpose {
+                Purpose::LastValue => 1,
+                _ if follows => usize::MAX,
+                _ => query.value("limit")?.unwrap_or(if takes_all { usize::MAX } else { USUAL_LIMIT }),
+            },
             warning: None,
         };
         // The record at the start belongs to the result in both orders.
@@ -81,7 +134,13 @@ impl Options {
             _ if options.newest_first || follows => Start::End,
             _ => Start::Offsets(Vec::new()),
         };
-        Ok(options)
+        Ok((options, wanted))
+    }
+
+    /// The partitions to search.
+    pub(super) fn partitions(&self, topic: &Topic) -> Result<Vec<usize>, Error> {
+        let selected = partitions::select(topic, self.partition)?;
+        Ok(self.candidates.clone().unwrap_or_else(|| selected.collect()))
     }
 
     /// The cursor for [`Start::Offsets`]. Each offset is relative to the previous one, which keeps URLs short.
@@ -100,4 +159,44 @@ impl Options {
         let differences = cursor.strip_prefix(&self.cursor(&[]))?.strip_prefix('.')?.split('.');
         differences.map(|it| offset.checked_add(it.parse().ok()?).inspect(|next| offset = *next)).collect()
     }
+}
+
+impl Format {
+    pub(super) fn is_file(self) -> bool {
+        !matches!(self, Self::Stream { .. })
+    }
+}
+
+/// The types of keys and of values.
+pub(super) fn encodings(query: &Query) -> Result<[Option<Encoding>; 2], Error> {
+    Ok([parsed(query, "key_as")?, parsed(query, "value_as")?])
+}
+
+fn with_key(query: &Query) -> Result<ottla_search::Query, Error> {
+    let text = query.text("key").ok_or_else(|| Error::invalid("the parameter key is missing"))?;
+    let key = Key::parse(text, parsed(query, "key_as")?.unwrap_or(Encoding::Raw)).map_err(Error::invalid)?;
+    Ok(ottla_search::Query { key: Some(key), ..Default::default() })
+}
+
+fn conditions(query: &Query) -> Result<ottla_search::Query, Error> {
+    let (place, case) =
+        (parsed(query, "in")?.unwrap_or_default(), parsed(query, "case")?.unwrap_or_default());
+    let exact =
+        [("key", Place::Key), ("header", Place::Header), ("value", Place::Value), ("any", Place::Any)];
+    let exact =
+        exact.map(|(name, place)| (place, query.text(name).map(|it| Pattern::text(it, Case::Sensitive))));
+    let smart = [
+        (place, query.text("text").map(|it| Pattern::text(it, case))),
+        (place, query.text("grep").map(|it| Pattern::regex(it, case))),
+    ];
+    let given =
+        exact.into_iter().chain(smart).filter_map(|(place, pattern)| Some(pattern?.map(|it| (place, it))));
+    let patterns = given.collect::<Result<_, _>>().map_err(Error::invalid)?;
+    let filter = query.text("filter").map(str::parse).transpose().map_err(Error::invalid)?;
+    Ok(ottla_search::Query { key: None, patterns, filter })
+}
+
+fn parsed<T: FromStr<Err = String>>(query: &Query, name: &str) -> Result<Option<T>, Error> {
+    let wrong = |cause| Error::invalid(format!("the parameter {name} is wrong; {cause}"));
+    query.text(name).map(str::parse).transpose().map_err(wrong)
 }

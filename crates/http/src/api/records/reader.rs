@@ -5,9 +5,9 @@ use std::ops::Range;
 use hyper::StatusCode;
 use ottla_engine::{
     Topic,
-    read::{Isolation, read_visible},
+    read::{Isolation, is_aborted, read_visible},
 };
-use ottla_records::{ConvertError, Offset, Record, RecordBatch, convert::BatchFilter};
+use ottla_records::{BatchHeader, ConvertError, Offset, Record, RecordBatch, convert::BatchFilter};
 use ottla_storage::{Budget, Reservation};
 use tokio::runtime::Handle;
 
@@ -46,12 +46,12 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads some batches from the start of `wanted`, and calls `each` with all their records.
+    /// Reads some batches from the start of `wanted`, and calls `each` with all their records and batches.
     pub(super) fn read(
         &mut self,
         partition: usize,
         wanted: Range<i64>,
-        each: &mut dyn FnMut(&Record<'_>),
+        each: &mut dyn FnMut(&Record<'_>, &BatchHeader),
     ) -> Result<Covered, Error> {
         let log = &self.topic.partitions[partition];
         let bounds = log.bounds();
@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
         &mut self,
         partition: usize,
         batch: &RecordBatch,
-        each: &mut dyn FnMut(&Record<'_>),
+        each: &mut dyn FnMut(&Record<'_>, &BatchHeader),
     ) -> Result<(), Error> {
         let mut next = batch.header().base_offset.0;
         loop {
@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
             let read = self.codecs.for_each(batch, &mut |record| {
                 if record.offset.0 >= next {
                     next = record.offset.0 + 1;
-                    each(record);
+                    each(record, batch.header());
                 }
             });
             if read != Err(ConvertError::Memory) || self.codec_memory.bytes() > self.memory.total() / 4 {
@@ -93,6 +93,22 @@ impl<'a> Reader<'a> {
             self.codecs = BatchFilter::new(self.codec_memory.bytes());
         }
     }
+}
+
+/// A word for a batch that a consumer of committed records does not get.
+pub(super) fn transaction_mark(
+    topic: &Topic,
+    partition: usize,
+    batch: &BatchHeader,
+) -> Result<Option<&'static str>, Error> {
+    let log = &topic.partitions[partition];
+    Ok(if !batch.is_transactional() {
+        None
+    } else if batch.base_offset >= log.bounds().last_stable {
+        Some("pending")
+    } else {
+        Handle::current().block_on(is_aborted(log, batch))?.then_some("aborted")
+    })
 }
 
 fn unreadable(partition: usize, offset: i64, error: &ConvertError) -> Error {

@@ -7,7 +7,7 @@ use std::{collections::VecDeque, ops::Range};
 
 use ottla_records::Record;
 
-use super::{decoder::Decoder, line, options::Options, reader::Reader};
+use super::{judge::Judge, line, options::Options, reader::Reader};
 use crate::reply::Error;
 
 /// Windows grow until they have this many bytes.
@@ -80,10 +80,10 @@ impl Scan {
         &mut self,
         reader: &mut Reader<'_>,
         options: &Options,
-        decoder: &mut Decoder,
+        judge: &mut Judge,
         hits_max: usize,
     ) -> Result<(), Error> {
-        let mut window = self.read(reader, options, decoder, hits_max)?;
+        let mut window = self.read(reader, options, judge, hits_max)?;
         let (before, len) = (self.rest.end - self.rest.start, window.offsets.end - window.offsets.start);
         if options.newest_first {
             if window.offsets.end < self.rest.end {
@@ -119,7 +119,7 @@ impl Scan {
         &self,
         reader: &mut Reader<'_>,
         options: &Options,
-        decoder: &mut Decoder,
+        judge: &mut Judge,
         hits_max: usize,
     ) -> Result<Window, Error> {
         let (Range { start, end }, span) =
@@ -127,13 +127,15 @@ impl Scan {
         let wanted = if options.newest_first { end - span..end } else { start..start + span };
         let (mut window, mut next) =
             (Window { offsets: wanted.start..wanted.start, ..Window::default() }, start);
+        judge.begin_window();
         loop {
-            let covered = reader.read(self.partition, window.offsets.end..wanted.end, &mut |record| {
+            let covered = reader.read(self.partition, window.offsets.end..wanted.end, &mut |record, _| {
                 if record.offset.0 >= next && record.offset.0 < end {
                     next = record.offset.0 + 1;
-                    window.add(record, options, decoder, hits_max);
+                    window.add(record, judge.matches(self.partition, record), options, hits_max);
                 }
             })?;
+            judge.check_time()?;
             // The window grows to whole batches, so that none is decompressed twice.
             window.offsets =
                 window.offsets.start.min(covered.offsets.start).max(start)..covered.offsets.end.max(next);
@@ -146,11 +148,11 @@ impl Scan {
 }
 
 impl Window {
-    fn add(&mut self, record: &Record<'_>, options: &Options, decoder: &mut Decoder, hits_max: usize) {
+    fn add(&mut self, record: &Record<'_>, matches: bool, options: &Options, hits_max: usize) {
         let time = record.timestamp.0;
         self.records += 1;
         self.times = Some((self.times.map_or(time, |it| it.0), time));
-        if !options.filter.matches(record, decoder) {
+        if !matches {
             return;
         }
         if self.hits.len() == hits_max {
@@ -163,7 +165,7 @@ impl Window {
         self.hits.push_back(Hit {
             offset: record.offset.0,
             time,
-            len: line::expected_len(record, options.full),
+            len: line::expected_len(record, options.format),
         });
     }
 }

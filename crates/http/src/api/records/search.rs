@@ -6,16 +6,16 @@
 use std::{collections::BinaryHeap, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use ottla_engine::Topic;
+use ottla_engine::{Topic, read::Isolation};
 use ottla_storage::{Budget, Reservation, TimeQuery};
 use serde_json::{Value, json};
 use tokio::{runtime::Handle, time::Instant};
 
 use super::{
-    decoder::Decoder,
-    line,
+    judge::Judge,
+    line::{self, Found},
     options::{Options, Start},
-    reader::Reader,
+    reader::{Reader, transaction_mark},
     scan::{Hit, Scan},
 };
 use crate::{
@@ -42,7 +42,7 @@ pub(super) enum Status {
 /// The state of a search between its steps.
 pub(super) struct Search {
     options: Options,
-    decoder: Decoder,
+    judge: Judge,
     scans: Vec<Scan>,
     /// The number of scans at the front that have yet to look up [`Start::Time`].
     unplaced: usize,
@@ -50,7 +50,9 @@ pub(super) struct Search {
     offsets: i64,
     sent: usize,
     memory: Budget,
-    /// For `scans`.
+    /// The offsets that open transactions hide, and the first partition that has some.
+    hidden: (i64, usize),
+    /// For `scans` and `judge`.
     held: Option<Reservation>,
 }
 
@@ -58,14 +60,9 @@ pub(super) struct Search {
 type Selected = (usize, i64, usize);
 
 impl Search {
-    pub(super) fn new(
-        options: Options,
-        topic: &Topic,
-        decoder: Decoder,
-        memory: Budget,
-    ) -> Result<Self, Error> {
+    pub(super) fn new(options: Options, topic: &Topic, judge: Judge, memory: Budget) -> Result<Self, Error> {
         let (mut scans, mut offsets) = (Vec::new(), 0);
-        for (at, partition) in partitions::select(topic, options.partition)?.enumerate() {
+        for (at, partition) in options.partitions(topic)?.into_iter().enumerate() {
             let all = readable(topic, partition, &options);
             offsets += all.end - all.start;
             scans.push(Scan::new(
@@ -80,7 +77,10 @@ impl Search {
             ));
         }
         let unplaced = if matches!(options.start, Start::Time(_)) { scans.len() } else { 0 };
-        Ok(Self { options, decoder, scans, unplaced, offsets, sent: 0, memory, held: None })
+        let mut search =
+            Self { options, judge, scans, unplaced, offsets, sent: 0, memory, hidden: (0, 0), held: None };
+        search.count_hidden(topic);
+        Ok(search)
     }
 
     /// Searches for a moment, and returns the lines of the next records. This blocks. After the outer error, the previous
@@ -95,21 +95,28 @@ impl Search {
         }
         if self.options.follows {
             self.catch_up(topic);
+            self.count_hidden(topic);
             // An idle search takes no buffers.
             if self.held.is_some() && self.scans.iter().all(|it| it.unsent(false).is_empty()) {
                 return Ok((Vec::new(), Ok(Status::Waiting)));
             }
         }
         // The lists of hits may have twice the capacity that they need.
-        let state_bytes = self.scans.len() * (size_of::<Scan>() + 2 * self.hits_max() * size_of::<Hit>());
+        let state_bytes = self.judge.memory()
+            + self.scans.len() * (size_of::<Scan>() + 2 * self.hits_max() * size_of::<Hit>());
         if self.held.as_ref().is_none_or(|it| it.bytes() < state_bytes) {
             self.held = Some(reserve(&self.memory, state_bytes)?);
         }
         let (memory, mut selected) = (self.memory.clone(), Vec::new());
-        let _decoding = reserve(&memory, self.decoder.memory())?;
+        let _decoding = self.judge.decoder.reserve()?;
         let mut reader = Reader::new(topic, self.options.isolation, &memory)?;
         let status = self.select(&mut reader, deadline, &mut selected);
-        Ok((self.lines(&mut reader, selected)?, status))
+        // A line tells by itself why it is not decoded, and that hides no match.
+        let failure = self.judge.decoder.failure.take();
+        let lines = self.lines(topic, &mut reader, selected);
+        self.judge.decoder.failure = failure;
+        self.judge.decoder.release();
+        Ok((lines?, status))
     }
 
     /// The line that tells how far the search has come.
@@ -125,14 +132,47 @@ impl Search {
             "fraction": 1.0 - left as f64 / self.offsets.max(1) as f64,
             "cursor": (self.unplaced == 0).then(|| self.options.cursor(&starts)),
         });
-        let failure = self.decoder.failure.as_ref();
-        let failure =
-            failure.map(|error| format!("some records were searched without their schema: {error}"));
-        let warnings = Vec::from_iter(self.options.warning.iter().chain(&failure).map(String::as_str));
+        let (hidden, partition) = self.hidden;
+        if hidden > 0 {
+            line["hidden"] = hidden.into();
+        }
+        // A search that follows gets those records as soon as the transaction ends.
+        let hides = (hidden > 0 && !self.options.follows).then(|| {
+            format!("open transactions hide up to {hidden} of the newest records, the first in partition {partition}")
+        });
+        let warnings = [&self.options.warning, &hides, &self.judge.decoder.failure];
+        let warnings = Vec::from_iter(warnings.into_iter().flatten().map(String::as_str));
         if !warnings.is_empty() {
             line["warning"] = warnings.join("; ").into();
         }
         line
+    }
+
+    /// Adds to the last line what is known only at the end.
+    pub(super) fn conclude(&self, line: &mut Value) {
+        if let Some(analysis) = &self.judge.analysis {
+            line["analysis"] = json!(analysis.report(self.judge.decoder.key_as));
+        }
+        if let Some(failure) = self.judge.decoder.failure.as_deref().filter(|_| self.options.format.is_file())
+        {
+            line["error"] = failure.into();
+        }
+        if self.judge.query.key.is_some() {
+            line["reason"] = "complete".into();
+            line["cursor"] = Value::Null;
+            line["partitions"] = self.scans.iter().map(|it| it.partition).collect();
+        }
+    }
+
+    fn count_hidden(&mut self, topic: &Topic) {
+        self.hidden = (0, 0);
+        for scan in self.scans.iter().rev() {
+            if let Some(bounds) = partitions::led_bounds(topic, scan.partition)
+                && let hidden @ 1.. = bounds.high_watermark.0 - self.options.isolation.end(bounds).0
+            {
+                self.hidden = (self.hidden.0 + hidden, scan.partition);
+            }
+        }
     }
 
     /// Looks up the start time in each partition. Returns whether that is complete.
@@ -177,7 +217,11 @@ impl Search {
         selected: &mut Vec<Selected>,
     ) -> Result<Status, Error> {
         let (newest_first, hits_max, mut bytes) = (self.options.newest_first, self.hits_max(), 0);
-        let entry = |(at, scan): (usize, &Scan)| Some((scan.priority(newest_first)?, at));
+        let is_in_turn = self.options.candidates.is_some();
+        let entry = |(at, scan): (usize, &Scan)| {
+            let (urgency, has_hit) = scan.priority(newest_first)?;
+            Some(((if is_in_turn { -(at as i64) } else { urgency }, has_hit), at))
+        };
         let mut queue = BinaryHeap::from_iter(self.scans.iter().enumerate().filter_map(entry));
         let mut is_late = false;
         while let Some((_, at)) = queue.pop() {
@@ -190,7 +234,7 @@ impl Search {
                 selected.push((scan.partition, hit.offset, selected.len()));
                 (self.sent, bytes) = (self.sent + 1, bytes + hit.len);
             } else {
-                scan.advance(reader, &self.options, &mut self.decoder, hits_max)?;
+                scan.advance(reader, &self.options, &mut self.judge, hits_max)?;
                 is_late = Instant::now() >= deadline;
             }
             queue.extend(entry((at, scan)));
@@ -198,12 +242,17 @@ impl Search {
         if !self.options.follows {
             return Ok(Status::Complete);
         }
-        self.decoder.renew_patience();
+        self.judge.decoder.renew_patience();
         Ok(Status::Waiting)
     }
 
     /// Reads the selected records. Retention or compaction may have removed some since they were found.
-    fn lines(&mut self, reader: &mut Reader<'_>, mut selected: Vec<Selected>) -> Result<Vec<Bytes>, Error> {
+    fn lines(
+        &mut self,
+        topic: &Topic,
+        reader: &mut Reader<'_>,
+        mut selected: Vec<Selected>,
+    ) -> Result<Vec<Bytes>, Error> {
         /// Records that are at most this many offsets apart are read together.
         const NEAR: i64 = 16;
         let mut lines = Ok(vec![None; selected.len()]);
@@ -212,12 +261,23 @@ impl Search {
             while let Some(&(partition, first, _)) = rest.first() {
                 let near = rest.windows(2).take_while(|pair| pair[1].1 - pair[0].1 <= NEAR).count();
                 let mut next = first;
-                let covered = reader.read(partition, first..rest[near].1 + 1, &mut |record| {
+                let covered = reader.read(partition, first..rest[near].1 + 1, &mut |record, batch| {
                     next = record.offset.0 + 1;
                     if let (Ok(all), Ok(at)) =
                         (&mut lines, rest.binary_search_by_key(&record.offset.0, |it| it.1))
                     {
-                        match line::of(partition, record, self.options.full, &mut self.decoder, &self.memory)
+                        let mark = match self.options.isolation {
+                            Isolation::Uncommitted => transaction_mark(topic, partition, batch),
+                            Isolation::Committed => Ok(None),
+                        };
+                        let found = mark.map(|transaction| Found {
+                            topic: &topic.name,
+                            partition,
+                            record,
+                            transaction,
+                        });
+                        match found
+                            .and_then(|it| line::of(&it, self.options.format, &mut self.judge, &self.memory))
                         {
                             Ok(line) => all[rest[at].2] = Some(line),
                             Err(error) => lines = Err(error),

@@ -1,0 +1,79 @@
+//! `--grep`, `--text` and `--filter`.
+
+use std::ops::Range;
+
+use ottla_client::consumer::Record;
+use ottla_search::{Case, Headers, Host, Pattern, Place, Query, export::Decoded};
+
+use crate::failure::{Failure, Result};
+
+/// The flags that choose records by their contents.
+#[derive(Debug, Default, clap::Args)]
+#[group(skip)]
+pub struct Flags {
+    /// Print only records in which this regular expression matches. Can be repeated, and all must match
+    #[arg(long, value_name = "REGEX", allow_hyphen_values = true)]
+    grep: Vec<String>,
+    /// The same for a plain text
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    text: Vec<String>,
+    /// Where --grep and --text look: key, value or header [default: any]
+    #[arg(long = "in", value_name = "PART")]
+    place: Option<Place>,
+    /// Whether case counts for them: sensitive, insensitive, or smart, where it counts if they have a capital [default: smart]
+    #[arg(long, value_name = "RULE")]
+    case: Option<Case>,
+    /// Print only records that meet this condition in JMESPath, such as "value.amount > 10 && headers.source == 'web'"
+    #[arg(long, value_name = "CONDITION")]
+    filter: Option<String>,
+}
+
+impl Flags {
+    pub fn query(&self) -> Result<Query> {
+        let (place, case) = (self.place.unwrap_or_default(), self.case.unwrap_or_default());
+        let mut query = Query::default();
+        for source in &self.grep {
+            let wrong = |error| Failure::usage(error).hint("--text finds a plain text.");
+            query.patterns.push((place, Pattern::regex(source, case).map_err(wrong)?));
+        }
+        for text in &self.text {
+            query.patterns.push((place, Pattern::text(text, case).map_err(Failure::usage)?));
+        }
+        if query.patterns.is_empty() && (self.place.is_some() || self.case.is_some()) {
+            return Err(Failure::usage("--in and --case need --grep or --text"));
+        }
+        query.filter = self.filter.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
+        Ok(query)
+    }
+}
+
+pub fn view(record: &Record) -> ottla_search::Record<'_, impl Headers<'_>> {
+    ottla_search::Record {
+        partition: record.partition(),
+        offset: record.offset(),
+        timestamp: record.timestamp(),
+        key: record.key(),
+        value: record.value(),
+        headers: record.headers().map(|it| (it.name, it.value)),
+    }
+}
+
+pub fn matches(query: &mut Query, record: &Record, decoded: &Decoded) -> bool {
+    query.is_empty() || query.matches(&view(record), &mut AlreadyDecoded(decoded))
+}
+
+pub fn highlights(query: &mut Query, place: Place, shown: &[u8]) -> Vec<Range<usize>> {
+    query.highlights(place, shown, &mut AlreadyDecoded(&Decoded::default()))
+}
+
+struct AlreadyDecoded<'a>(&'a Decoded);
+
+impl Host for AlreadyDecoded<'_> {
+    fn decode(&mut self, place: Place, _: &[u8]) -> Option<String> {
+        if place == Place::Key { self.0.key.clone() } else { self.0.value.clone() }
+    }
+
+    fn has_room(&mut self, _: usize) -> bool {
+        true
+    }
+}

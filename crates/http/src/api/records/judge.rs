@@ -1,0 +1,76 @@
+//! Decides what a search does with each record that it reads.
+
+use std::time::Duration;
+
+use ottla_records::Record;
+use ottla_search::{Analysis, Headers, Query};
+use tokio::time::Instant;
+
+use super::decoder::Decoder;
+use crate::reply::Error;
+
+/// The longest time for one window of records. Other searches wait meanwhile.
+const WINDOW_TIME_MAX: Duration = Duration::from_secs(10);
+/// The clock is read after this many bytes.
+const CHECK_BYTES: usize = 16 << 10;
+
+pub(super) struct Judge {
+    pub(super) query: Query,
+    pub(super) decoder: Decoder,
+    /// It gets the records in place of the client.
+    pub(super) analysis: Option<Analysis>,
+    deadline: Instant,
+    unchecked_bytes: usize,
+    is_late: bool,
+}
+
+impl Judge {
+    pub(super) fn new(query: Query, decoder: Decoder, analysis: Option<Analysis>) -> Self {
+        Self { query, decoder, analysis, deadline: Instant::now(), unchecked_bytes: 0, is_late: false }
+    }
+
+    /// The most memory that it holds between steps.
+    pub(super) fn memory(&self) -> usize {
+        self.query.memory() + self.analysis.as_ref().map_or(0, Analysis::memory)
+    }
+
+    pub(super) fn begin_window(&mut self) {
+        self.deadline = Instant::now() + WINDOW_TIME_MAX;
+    }
+
+    /// Whether the client gets the record. The answers count only if [`check_time`](Self::check_time) succeeds afterwards.
+    pub(super) fn matches(&mut self, partition: usize, record: &Record<'_>) -> bool {
+        let view = view(partition, record);
+        self.unchecked_bytes += 16 + view.key.map_or(0, <[u8]>::len) + view.value.map_or(0, <[u8]>::len);
+        if self.unchecked_bytes > CHECK_BYTES {
+            (self.unchecked_bytes, self.is_late) = (0, Instant::now() > self.deadline);
+        }
+        if self.is_late || !self.query.matches(&view, &mut self.decoder) {
+            return false;
+        }
+        self.analysis.as_mut().map(|analysis| analysis.add(&view)).is_none()
+    }
+
+    pub(super) fn check_time(&self) -> Result<(), Error> {
+        if self.is_late {
+            return Err(Error::invalid(
+                "the search is too slow for these records; simplify the pattern or the filter",
+            ));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn view<'a>(
+    partition: usize,
+    record: &Record<'a>,
+) -> ottla_search::Record<'a, impl Headers<'a> + use<'a>> {
+    ottla_search::Record {
+        partition: partition as i32,
+        offset: record.offset.0,
+        timestamp: record.timestamp.0,
+        key: record.key,
+        value: record.value,
+        headers: record.headers.clone().map(|it| (String::from_utf8_lossy(it.key), it.value)),
+    }
+}

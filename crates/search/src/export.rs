@@ -1,0 +1,132 @@
+//! A record as a line of a file.
+//!
+//! In JSON, a key or value is a string if it is UTF-8. Otherwise, or if it was decoded, a field whose name ends in `_base64`
+//! has its bytes. `ottla produce --json` prefers that field, so a copy is always exact.
+
+use std::io::{self, Write};
+
+use base64::{display::Base64Display, prelude::BASE64_STANDARD};
+use serde::Serialize;
+
+use crate::{Headers, Record};
+
+/// The first line of a CSV file. Its byte-order mark tells spreadsheets that the file is UTF-8.
+pub const CSV_HEAD: &str = "\u{feff}partition,offset,timestamp,key,value,headers\r\n";
+
+/// The key and the value of a record, if they were decoded. For [`json`], they must be JSON.
+#[derive(Debug, Default)]
+pub struct Decoded {
+    pub key: Option<String>,
+    pub value: Option<String>,
+}
+
+pub fn json<'a>(
+    out: &mut impl Write,
+    topic: &str,
+    record: &Record<'a, impl Headers<'a>>,
+    decoded: &Decoded,
+) -> io::Result<()> {
+    write_after(out, "{\"topic\":", topic)?;
+    write_after(out, ",\"partition\":", record.partition)?;
+    write_after(out, ",\"offset\":", record.offset)?;
+    write_after(out, ",\"timestamp\":", record.timestamp)?;
+    write_bytes(out, "key", record.key, decoded.key.as_deref())?;
+    write_bytes(out, "value", record.value, decoded.value.as_deref())?;
+    out.write_all(b",\"headers\":")?;
+    write_headers(out, record.headers.clone())?;
+    out.write_all(b"}\n")
+}
+
+/// Bytes that are not UTF-8 become Base64, and the headers are JSON.
+pub fn csv<'a>(
+    out: &mut impl Write,
+    record: &Record<'a, impl Headers<'a>>,
+    decoded: &Decoded,
+) -> io::Result<()> {
+    write!(out, "{},{},{}", record.partition, record.offset, record.timestamp)?;
+    for (bytes, decoded) in [(record.key, &decoded.key), (record.value, &decoded.value)] {
+        out.write_all(b",")?;
+        match decoded.as_deref().map(str::as_bytes).or(bytes).map(|it| (it, str::from_utf8(it))) {
+            Some((_, Ok(text))) => csv_cell(out, text)?,
+            Some((bytes, Err(_))) => write!(out, "base64:{}", Base64Display::new(bytes, &BASE64_STANDARD))?,
+            None => {}
+        }
+    }
+    out.write_all(b",\"")?;
+    write_headers(&mut Cell::new(out), record.headers.clone())?;
+    out.write_all(b"\"\r\n")
+}
+
+/// Writes a text in quotes.
+pub fn csv_cell(out: &mut impl Write, text: &str) -> io::Result<()> {
+    out.write_all(b"\"")?;
+    Cell::new(out).write_all(text.as_bytes())?;
+    out.write_all(b"\"")
+}
+
+/// Doubles each quote, and puts an apostrophe before what a spreadsheet could take for a formula.
+///
+/// In some languages, spreadsheets split lines at semicolons, and then ignore these quotes. So a formula could start there too.
+struct Cell<'a, W> {
+    out: &'a mut W,
+    could_start_formula: bool,
+}
+
+impl<'a, W> Cell<'a, W> {
+    fn new(out: &'a mut W) -> Self {
+        Self { out, could_start_formula: true }
+    }
+}
+
+impl<W: Write> Write for Cell<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let (text, mut written) = (str::from_utf8(bytes).map_err(io::Error::other)?, 0);
+        for (at, letter) in text.char_indices() {
+            let is_formula = self.could_start_formula && "=+-@＝＋－＠".contains(letter);
+            if is_formula || letter == '"' {
+                self.out.write_all(&bytes[written..at])?;
+                self.out.write_all(if is_formula { b"'" } else { b"\"" })?;
+                written = at;
+            }
+            let is_skipped =
+                || letter.is_whitespace() || letter.is_control() || "\"\u{feff}".contains(letter);
+            self.could_start_formula =
+                matches!(letter, ';' | '\t' | '\r' | '\n') || self.could_start_formula && is_skipped();
+        }
+        self.out.write_all(&bytes[written..]).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn write_headers<'a>(out: &mut impl Write, headers: impl Headers<'a>) -> io::Result<()> {
+    out.write_all(b"[")?;
+    for (index, (name, value)) in headers.enumerate() {
+        write_after(out, if index == 0 { "{\"name\":" } else { ",{\"name\":" }, &*name)?;
+        write_bytes(out, "value", value, None)?;
+        out.write_all(b"}")?;
+    }
+    out.write_all(b"]")
+}
+
+fn write_after(out: &mut impl Write, prefix: &str, value: impl Serialize) -> io::Result<()> {
+    out.write_all(prefix.as_bytes())?;
+    Ok(serde_json::to_writer(out, &value)?)
+}
+
+fn write_bytes(
+    out: &mut impl Write,
+    name: &str,
+    bytes: Option<&[u8]>,
+    decoded: Option<&str>,
+) -> io::Result<()> {
+    if let Some(json) = decoded {
+        write!(out, ",\"{name}\":{json}")?;
+    } else if let Ok(text) = bytes.map(str::from_utf8).transpose() {
+        write!(out, ",\"{name}\"")?;
+        return write_after(out, ":", text);
+    }
+    write!(out, ",\"{name}_base64\":\"{}\"", Base64Display::new(bytes.unwrap_or_default(), &BASE64_STANDARD))
+}

@@ -1,0 +1,175 @@
+//! Checks a parsed filter, and gives it its functions.
+//!
+//! Nothing that is allowed here builds a value that is larger than its input. So the work for a record is at most its size times
+//! the size of the filter.
+
+use std::ops::RangeInclusive;
+
+use jmespath::{Context, DEFAULT_RUNTIME, Rcvar, Runtime, Variable, ast::Ast};
+
+use super::{
+    FIELDS, Filter, VALUE_BYTES,
+    compare::{compare, is_equal},
+    source,
+};
+use crate::{choose, pattern};
+
+const DEPTH_MAX: usize = 128;
+const REGEXES_MAX: usize = 8;
+
+/// The functions, with their numbers of arguments.
+const FUNCTIONS: [(&str, RangeInclusive<usize>); 17] = [
+    ("abs", 1..=1),
+    ("avg", 1..=1),
+    ("ceil", 1..=1),
+    ("contains", 2..=2),
+    ("ends_with", 2..=2),
+    ("floor", 1..=1),
+    ("keys", 1..=1),
+    ("length", 1..=1),
+    ("matches", 2..=2),
+    ("max", 1..=1),
+    ("min", 1..=1),
+    ("not_null", 1..=usize::MAX),
+    ("starts_with", 2..=2),
+    ("sum", 1..=1),
+    ("to_number", 1..=1),
+    ("type", 1..=1),
+    ("values", 1..=1),
+];
+
+pub(super) fn checked(mut condition: Ast) -> Result<Filter, String> {
+    let (runtime, memory) = (Runtime::new(), source::BYTES_MAX * VALUE_BYTES);
+    let filter = Filter { condition: Ast::Identity { offset: 0 }, runtime, fields: Vec::new(), memory };
+    let mut checker = Checker { filter, functions: 0, regexes: 0 };
+    checker.check(&mut condition, true, 0)?;
+    Ok(Filter { condition, ..checker.filter })
+}
+
+struct Checker {
+    filter: Filter,
+    functions: usize,
+    regexes: usize,
+}
+
+impl Checker {
+    /// `is_of_record` says whether the node applies to the record itself, and not to a part of it.
+    fn check(&mut self, node: &mut Ast, is_of_record: bool, depth: usize) -> Result<(), String> {
+        if depth > DEPTH_MAX {
+            return Err(format!(
+                "a filter may have {DEPTH_MAX} levels; contains(['a', 'b'], key) tests many values"
+            ));
+        }
+        let depth = depth + 1;
+        match node {
+            Ast::Field { name, .. } if is_of_record => {
+                let field = choose(&FIELDS, name).map_err(|words| {
+                    format!("a record has no field {name:?}; write value.{name}, or '{name}' for a text, or {words}")
+                })?;
+                self.filter.fields.push(field);
+            }
+            Ast::Identity { .. } if is_of_record => return Err("start with a field, such as value".into()),
+            Ast::Field { .. } | Ast::Identity { .. } | Ast::Index { .. } => {}
+            Ast::Literal { value, .. } if !value.is_array() && !value.is_object() => {}
+            Ast::Not { node, .. } | Ast::Flatten { node, .. } | Ast::ObjectValues { node, .. } => {
+                self.check(node, is_of_record, depth)?;
+            }
+            Ast::And { lhs, rhs, .. }
+            | Ast::Or { lhs, rhs, .. }
+            | Ast::Condition { predicate: lhs, then: rhs, .. } => {
+                self.check(lhs, is_of_record, depth)?;
+                self.check(rhs, is_of_record, depth)?;
+            }
+            Ast::Subexpr { lhs, rhs, .. } | Ast::Projection { lhs, rhs, .. } => {
+                self.check(lhs, is_of_record, depth)?;
+                self.check(rhs, false, depth)?;
+            }
+            Ast::Comparison { comparator, lhs, rhs, offset } => {
+                self.check_operand(lhs, is_of_record, depth)?;
+                self.check_operand(rhs, is_of_record, depth)?;
+                let comparator = comparator.clone();
+                let name = self.add(move |args, _| compare(&args[0], &comparator, &args[1]).map(truth));
+                *node = Ast::Function { offset: *offset, name, args: vec![(**lhs).clone(), (**rhs).clone()] };
+            }
+            Ast::Function { name, args, .. } => {
+                let check = if name == "contains" { Self::check_operand } else { Self::check };
+                args.iter_mut().try_for_each(|it| check(self, it, is_of_record, depth))?;
+                *name = self.function(name, args)?;
+            }
+            Ast::Literal { .. }
+            | Ast::MultiList { .. }
+            | Ast::MultiHash { .. }
+            | Ast::Expref { .. }
+            | Ast::Slice { .. } => {
+                return Err(
+                    "a filter cannot build lists, objects or slices, except constants that it compares"
+                        .into(),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Only here may a constant be a list or an object. Elsewhere, loops over constants could multiply the work.
+    fn check_operand(&mut self, node: &mut Ast, is_of_record: bool, depth: usize) -> Result<(), String> {
+        if let Ast::MultiList { offset, elements } = node
+            && let Some(values) = elements.iter().map(|it| constant(it).cloned()).collect()
+        {
+            *node = Ast::Literal { offset: *offset, value: Variable::Array(values).into() };
+        }
+        if constant(node).is_some() { Ok(()) } else { self.check(node, is_of_record, depth) }
+    }
+
+    /// Adds the function for a call, and returns its new name.
+    fn function(&mut self, name: &str, args: &[Ast]) -> Result<String, String> {
+        let Some((name, counts)) = FUNCTIONS.iter().find(|it| it.0 == name).cloned() else {
+            return Err(format!(
+                "a filter has no function {name}, but {}",
+                FUNCTIONS.map(|it| it.0).join(", ")
+            ));
+        };
+        if !counts.contains(&args.len()) {
+            return Err(format!("the function {name} cannot take {} arguments", args.len()));
+        }
+        Ok(match name {
+            "matches" => {
+                self.regexes += 1;
+                let source =
+                    constant(&args[1]).and_then(|it| it.as_string()).filter(|_| self.regexes <= REGEXES_MAX);
+                let source =
+                    source.ok_or(format!("write matches(FIELD, 'REGEX'), at most {REGEXES_MAX} times"))?;
+                let regex = pattern::compile(source, false)?;
+                self.filter.memory += pattern::memory_of(&regex);
+                self.add(move |args, _| Some(truth(regex.is_match(args[0].as_string()?.as_str()))))
+            }
+            "contains" => self.add(|args, _| match &*args[0] {
+                Variable::Array(items) => Some(truth(items.iter().any(|it| is_equal(it, &args[1])))),
+                text => Some(truth(text.as_string()?.contains(args[1].as_string()?.as_str()))),
+            }),
+            _ => self
+                .add(move |args, context| DEFAULT_RUNTIME.get_function(name)?.evaluate(args, context).ok()),
+        })
+    }
+
+    /// Records differ in their fields. So an argument of the wrong type gives null, and the rest of the filter still counts.
+    fn add(
+        &mut self,
+        function: impl Fn(&[Rcvar], &mut Context<'_>) -> Option<Rcvar> + Send + Sync + 'static,
+    ) -> String {
+        self.functions += 1;
+        let name = self.functions.to_string();
+        let or_null = move |args: &[Rcvar], context: &mut Context<'_>| {
+            Ok(function(args, context).unwrap_or_else(|| Variable::Null.into()))
+        };
+        self.filter.runtime.register_function(&name, Box::new(or_null));
+        name
+    }
+}
+
+fn constant(node: &Ast) -> Option<&Rcvar> {
+    if let Ast::Literal { value, .. } = node { Some(value) } else { None }
+}
+
+fn truth(value: bool) -> Rcvar {
+    Variable::Bool(value).into()
+}

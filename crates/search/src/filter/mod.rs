@@ -1,0 +1,135 @@
+//! A condition on the fields of a record, in JMESPath. The library parses and evaluates it.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `source` | lets people write numbers and truth values without backticks |
+//! | `check` | refuses what could take more than linear time or memory, and mistakes that would match nothing |
+//! | `compare` | compares exactly, and numbers with their texts |
+
+mod check;
+mod compare;
+mod source;
+
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+use jmespath::{Context, Rcvar, Runtime, Variable, ast::Ast, interpret};
+
+use crate::{Headers, Host, Place, Record, looks_like_json, without_mark};
+
+/// The most memory that a value and an object take in a tree, with the lists that an evaluation makes of them.
+const VALUE_BYTES: usize = 224;
+const OBJECT_BYTES: usize = 512;
+
+/// It sees a record as an object with `key`, `value`, `headers`, `partition`, `offset` and `timestamp`.
+pub struct Filter {
+    condition: Ast,
+    runtime: Runtime,
+    /// The fields of the record that the condition names.
+    fields: Vec<Field>,
+    memory: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Field {
+    Key,
+    Value,
+    Headers,
+    Partition,
+    Offset,
+    Timestamp,
+}
+
+const FIELDS: [(&str, Field); 6] = [
+    ("key", Field::Key),
+    ("value", Field::Value),
+    ("headers", Field::Headers),
+    ("partition", Field::Partition),
+    ("offset", Field::Offset),
+    ("timestamp", Field::Timestamp),
+];
+
+impl FromStr for Filter {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parsed = jmespath::parse(&source::standard(text)?).map_err(|error| {
+            format!(
+                "the filter is not JMESPath such as value.status == 'FAILED' && value.amount > 10: {}",
+                error.reason
+            )
+        })?;
+        check::checked(parsed)
+    }
+}
+
+impl Filter {
+    pub(crate) fn memory(&self) -> usize {
+        self.memory
+    }
+
+    pub(crate) fn matches<'a>(&self, record: &Record<'a, impl Headers<'a>>, host: &mut impl Host) -> bool {
+        let mut tree = Tree { host, bytes: 0 };
+        let used = FIELDS.iter().filter(|(_, field)| self.fields.contains(field));
+        let fields = used.map(|(name, field)| Some(((*name).into(), tree.field(*field, record)?.into())));
+        fields.collect::<Option<_>>().is_some_and(|fields| {
+            let (root, mut context) = (Rcvar::new(Variable::Object(fields)), Context::new("", &self.runtime));
+            interpret(&root, &self.condition, &mut context).is_ok_and(|it| it.is_truthy())
+        })
+    }
+}
+
+/// Builds the fields of one record. Each method returns `None` if there is no room.
+struct Tree<'a, H> {
+    host: &'a mut H,
+    bytes: usize,
+}
+
+impl<H: Host> Tree<'_, H> {
+    fn field<'a>(&mut self, field: Field, record: &Record<'a, impl Headers<'a>>) -> Option<Variable> {
+        let number = |number: i64| Some(Variable::Number(number.into()));
+        match field {
+            Field::Key => self.data(Place::Key, record.key),
+            Field::Value => self.data(Place::Value, record.value),
+            Field::Headers => {
+                let mut headers = BTreeMap::new();
+                for (name, value) in record.headers.clone() {
+                    self.take(VALUE_BYTES + name.len())?;
+                    headers.insert(name.into(), self.data(Place::Header, value)?.into());
+                }
+                Some(Variable::Object(headers))
+            }
+            Field::Partition => number(record.partition.into()),
+            Field::Offset => number(record.offset),
+            Field::Timestamp => number(record.timestamp),
+        }
+    }
+
+    /// Objects, arrays and strings of JSON are parsed. Anything else is a text.
+    fn data(&mut self, place: Place, bytes: Option<&[u8]>) -> Option<Variable> {
+        let Some(bytes) = bytes else { return Some(Variable::Null) };
+        let decoded = (place != Place::Header).then(|| self.host.decode(place, bytes)).flatten();
+        let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
+        self.take(4 * bytes.len())?;
+        if looks_like_json(bytes) {
+            let count = |wanted| memchr::memchr_iter(wanted, bytes).count();
+            self.take(
+                VALUE_BYTES * (count(b',') + count(b'[')) + (VALUE_BYTES + OBJECT_BYTES) * count(b'{'),
+            )?;
+            if let Ok(json) = serde_json::from_slice(without_mark(bytes)) {
+                return Some(json);
+            }
+        }
+        Some(Variable::String(String::from_utf8_lossy(bytes).into()))
+    }
+
+    fn take(&mut self, bytes: usize) -> Option<()> {
+        self.bytes += bytes;
+        self.host.has_room(self.bytes).then_some(())
+    }
+}
+
+impl fmt::Debug for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Filter").field("condition", &self.condition).finish_non_exhaustive()
+    }
+}

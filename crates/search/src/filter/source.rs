@@ -1,0 +1,55 @@
+//! Prepares the text of a filter for the parser.
+//!
+//! JMESPath wants backticks around `10` and `true`. People forget them, shells interpret them, and a bare `true` would silently
+//! name a field. So they are added here.
+
+/// The longest filter, in bytes.
+pub(super) const BYTES_MAX: usize = 4096;
+/// The most characters at which the parser calls itself. This bounds its stack.
+const OPENERS_MAX: usize = 100;
+
+pub(super) fn standard(text: &str) -> Result<String, String> {
+    let too_long =
+        || format!("a filter may have {BYTES_MAX} bytes, and {OPENERS_MAX} of the signs ( [ {{ ! & * .");
+    if text.len() > BYTES_MAX {
+        return Err(too_long());
+    }
+    let (mut standard, mut rest, mut openers) = (String::new(), text, 0);
+    while let Some(first) = rest.chars().next() {
+        let (token, after) = rest.split_at(token_len(first, rest));
+        let before = standard.trim_end();
+        let is_index =
+            before.ends_with(':') || before.ends_with('[') && after.trim_start().starts_with([']', ':']);
+        let is_number = (first == '-' || first.is_ascii_digit()) && !is_index;
+        if (is_number || matches!(token, "true" | "false" | "null")) && !before.ends_with('.') {
+            standard.extend(["`", token, "`"]);
+        } else {
+            standard.push_str(token);
+        }
+        (rest, openers) = (after, openers + usize::from("([{!&*.".contains(first)));
+    }
+    if openers > OPENERS_MAX { Err(too_long()) } else { Ok(standard) }
+}
+
+/// The length of a quoted text, a number, a name, or else one character.
+fn token_len(first: char, text: &str) -> usize {
+    let mut is_escaped = false;
+    let mut rest = text.char_indices().skip(1);
+    let end = match first {
+        '\'' | '"' | '`' => rest
+            .find(|(_, letter)| {
+                let is_end = *letter == first && !is_escaped;
+                is_escaped = *letter == '\\' && !is_escaped;
+                is_end
+            })
+            .map(|(at, _)| at + 1),
+        '-' | '0'..='9' => {
+            rest.find(|(_, it)| !matches!(it, '0'..='9' | '.' | 'e' | 'E' | '+' | '-')).map(|it| it.0)
+        }
+        'a'..='z' | 'A'..='Z' | '_' => {
+            rest.find(|(_, it)| !it.is_ascii_alphanumeric() && *it != '_').map(|it| it.0)
+        }
+        _ => Some(first.len_utf8()),
+    };
+    end.unwrap_or(text.len())
+}

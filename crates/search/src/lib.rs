@@ -1,0 +1,75 @@
+//! Finds, decodes, exports and counts records. The console, the HTTP API and the command line share it. It reads no log itself.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `query` | whether a record matches |
+//! | `pattern`, `unescaped` | a text or a regular expression, which also finds what JSON has escaped |
+//! | `filter` | a condition in JMESPath |
+//! | `encoding`, `transcode` | numbers, hex, MessagePack and CBOR as text |
+//! | `key` | the partitions in which a key can be |
+//! | `export` | a record as a line of JSON or CSV |
+//! | `analysis` | sizes, keys and skew of a topic |
+
+mod analysis;
+mod encoding;
+pub mod export;
+mod filter;
+mod key;
+mod pattern;
+mod query;
+#[cfg(test)]
+mod tests;
+mod transcode;
+mod unescaped;
+
+use std::borrow::Cow;
+
+pub use self::{
+    analysis::{Analysis, Report},
+    encoding::Encoding,
+    filter::Filter,
+    key::Key,
+    pattern::{Case, Pattern},
+    query::{Place, Query},
+};
+
+/// A record, wherever it was read.
+#[derive(Clone, Debug)]
+pub struct Record<'a, H> {
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: H,
+}
+
+/// The names and the values of a record's headers.
+pub trait Headers<'a>: Iterator<Item = (Cow<'a, str>, Option<&'a [u8]>)> + Clone {}
+
+impl<'a, H: Iterator<Item = (Cow<'a, str>, Option<&'a [u8]>)> + Clone> Headers<'a> for H {}
+
+/// What a search needs from the program that runs it.
+pub trait Host {
+    /// The key or the value as the user sees it, unless that is the bytes themselves.
+    fn decode(&mut self, place: Place, bytes: &[u8]) -> Option<String>;
+
+    /// Whether the search may use this much memory for one record. If not, it may miss the record, and the host must say so.
+    fn has_room(&mut self, bytes: usize) -> bool;
+}
+
+/// Whether the bytes start like an object, an array or a string of JSON.
+fn looks_like_json(bytes: &[u8]) -> bool {
+    matches!(without_mark(bytes).trim_ascii_start().first(), Some(b'{' | b'[' | b'"'))
+}
+
+/// The bytes without a byte-order mark.
+fn without_mark(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+}
+
+/// Finds a choice by the word that users write.
+fn choose<T: Copy>(choices: &[(&str, T)], word: &str) -> Result<T, String> {
+    let found = choices.iter().find(|(name, _)| *name == word).map(|(_, choice)| *choice);
+    found.ok_or_else(|| format!("write one of: {}", Vec::from_iter(choices.iter().map(|it| it.0)).join(", ")))
+}

@@ -1,0 +1,94 @@
+//! Decides whether a record matches. This is the inner loop of a search.
+
+use std::{ops::Range, str::FromStr};
+
+use crate::{Filter, Headers, Host, Key, Pattern, Record, choose};
+
+/// The part of a record in which a pattern is sought.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Place {
+    #[default]
+    Any,
+    Key,
+    Value,
+    /// The names and the values of the headers.
+    Header,
+}
+
+/// The conditions that a record must all meet.
+#[derive(Debug, Default)]
+pub struct Query {
+    pub key: Option<Key>,
+    pub patterns: Vec<(Place, Pattern)>,
+    pub filter: Option<Filter>,
+}
+
+impl Query {
+    /// Whether every record matches.
+    pub fn is_empty(&self) -> bool {
+        self.key.is_none() && self.patterns.is_empty() && self.filter.is_none()
+    }
+
+    /// The most memory that it holds between records.
+    pub fn memory(&self) -> usize {
+        let patterns: usize = self.patterns.iter().map(|(_, pattern)| pattern.memory()).sum();
+        patterns + self.filter.as_ref().map_or(0, Filter::memory)
+    }
+
+    pub fn matches<'a>(&mut self, record: &Record<'a, impl Headers<'a>>, host: &mut impl Host) -> bool {
+        self.key.as_ref().is_none_or(|key| record.key.is_some_and(|bytes| key.is(bytes)))
+            && self.patterns.iter_mut().all(|(place, pattern)| is_in_record(pattern, *place, record, host))
+            && self.filter.as_ref().is_none_or(|filter| filter.matches(record, host))
+    }
+
+    /// The ranges to highlight in a key, a value or a header. They are in order, and do not overlap.
+    pub fn highlights(&mut self, place: Place, shown: &[u8], host: &mut impl Host) -> Vec<Range<usize>> {
+        let patterns = self.patterns.iter_mut().filter(|(wanted, _)| wanted.includes(place));
+        let mut ranges = Vec::from_iter(patterns.flat_map(|(_, pattern)| pattern.matches(shown, host)));
+        ranges.sort_by_key(|it| it.start);
+        ranges.dedup_by(|next, kept| {
+            let overlaps = next.start < kept.end;
+            kept.end = if overlaps { kept.end.max(next.end) } else { kept.end };
+            overlaps
+        });
+        ranges
+    }
+}
+
+fn is_in_record<'a>(
+    pattern: &mut Pattern,
+    wanted: Place,
+    record: &Record<'a, impl Headers<'a>>,
+    host: &mut impl Host,
+) -> bool {
+    for (place, data) in [(Place::Key, record.key), (Place::Value, record.value)] {
+        if wanted.includes(place)
+            && let Some(bytes) = data
+            && (pattern.is_in(bytes, host)
+                || host.decode(place, bytes).is_some_and(|text| pattern.is_in(text.as_bytes(), host)))
+        {
+            return true;
+        }
+    }
+    wanted.includes(Place::Header)
+        && record.headers.clone().any(|(name, value)| {
+            pattern.is_in(name.as_bytes(), host) || value.is_some_and(|it| pattern.is_in(it, host))
+        })
+}
+
+impl Place {
+    fn includes(self, other: Self) -> bool {
+        self == Self::Any || self == other
+    }
+}
+
+impl FromStr for Place {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Self, String> {
+        choose(
+            &[("any", Self::Any), ("key", Self::Key), ("value", Self::Value), ("header", Self::Header)],
+            word,
+        )
+    }
+}

@@ -1,0 +1,211 @@
+use proptest::prelude::*;
+
+use super::*;
+
+/// Decodes values with an encoding, and has this much memory.
+struct TestHost(Option<Encoding>, usize);
+
+impl Host for TestHost {
+    fn decode(&mut self, place: Place, bytes: &[u8]) -> Option<String> {
+        Some(self.0.filter(|_| place == Place::Value)?.show(bytes).ok()?.0)
+    }
+
+    fn has_room(&mut self, bytes: usize) -> bool {
+        bytes <= self.1
+    }
+}
+
+fn host() -> TestHost {
+    TestHost(None, usize::MAX)
+}
+
+fn record<'a>(key: &'a str, value: &'a [u8]) -> Record<'a, impl Headers<'a>> {
+    let headers = [("retries".into(), Some(&b"4"[..])), ("trace-id".into(), None)].into_iter();
+    Record { partition: 1, offset: 2, timestamp: 3, key: Some(key.as_bytes()), value: Some(value), headers }
+}
+
+/// The highlighted parts of a value.
+fn found(pattern: Result<Pattern, String>, value: &str) -> Vec<&str> {
+    let mut query = Query { patterns: vec![(Place::Value, pattern.unwrap())], ..Query::default() };
+    let ranges = query.highlights(Place::Value, value.as_bytes(), &mut host());
+    assert_eq!(query.matches(&record("", value.as_bytes()), &mut host()), !ranges.is_empty(), "{value}");
+    ranges.into_iter().map(|it| &value[it]).collect()
+}
+
+#[test]
+fn a_text_matches_what_people_see() {
+    let cases: [(&str, &str, &[&str]); 13] = [
+        ("müller", r#"{"name":"M\u00fcller","also":"MÜLLER"}"#, &[r"M\u00fcller", "MÜLLER"]),
+        ("Müller", r#"{"name":"m\u00FCller"}"#, &[]),
+        ("😀", r#"["a\ud83d\ude00b"]"#, &[r"\ud83d\ude00"]),
+        ("a/b<", r#"{"url":"a\/b\u003c"}"#, &[r"a\/b\u003c"]),
+        (r"\u00fc", r#"{"name":"M\u00fcller"}"#, &[r"\u00fc"]),
+        (r#""status": "FAILED""#, r#"{"status":"FAILED"}"#, &[r#""status":"FAILED""#]),
+        (r#""status":"FAILED""#, r#"{ "status" : "FAILED" }"#, &[r#""status" : "FAILED""#]),
+        (r#""status": "FAILED""#, r#"{"inner":"{\"status\":\"FAILED\"}"}"#, &[r#"\"status\":\"FAILED\""#]),
+        (r#""a": 1,   "b": [  2"#, "\u{feff}{\"a\":1,\"b\":[2]}", &[r#""a":1,"b":[2"#]),
+        (r#""a": 1"#, r#"no JSON "a":1"#, &[]),
+        ("12: 30", r#"{"at":"12:30"}"#, &[]),
+        ("ü", r"no JSON \u00fc", &[]),
+        ("a.c", "abc a.c", &["a.c"]),
+    ];
+    for (text, value, expected) in cases {
+        assert_eq!(found(Pattern::text(text, Case::Smart), value), expected, "{text}");
+    }
+    assert_eq!(found(Pattern::text("a", Case::Sensitive), "Aa"), ["a"]);
+    assert_eq!(found(Pattern::text("A", Case::Insensitive), "Aa"), ["A", "a"]);
+}
+
+#[test]
+fn a_regular_expression_has_smart_case_and_limits() {
+    let regex = |source| Pattern::regex(source, Case::Smart);
+    assert_eq!(found(regex(r"error\W\p{Nd}+"), "ERROR 42"), ["ERROR 42"]);
+    assert_eq!(found(regex(r"Error \d"), "ERROR 42"), [""; 0]);
+    assert_eq!(found(regex("m.ller"), r#"["M\u00fcller"]"#), [r"M\u00fcller"]);
+    assert_eq!(found(regex(r#""n": \d+, "t": "a:b""#), r#"{"n":7,"t":"a:b"}"#), [r#""n":7,"t":"a:b""#]);
+    assert_eq!(found(regex(r"^\w{32}$"), &"é".repeat(32)).len(), 1);
+    assert_eq!(regex("(a").unwrap_err(), "the regular expression is wrong: unclosed group");
+    assert!(regex("(a{100}){100}").unwrap_err().contains("too large"));
+    assert!(regex(r"\w{1000}").unwrap_err().contains("too large"));
+    assert!(Pattern::text(&"\"a\":".repeat(5000), Case::Sensitive).is_ok());
+}
+
+fn passes(filter: &str, value: &[u8], mut host: TestHost) -> bool {
+    let filter = filter.parse().unwrap_or_else(|error| panic!("{filter}: {error}"));
+    Query { filter: Some(filter), ..Query::default() }.matches(&record("123", value), &mut host)
+}
+
+#[test]
+fn a_filter_sees_all_parts_of_a_record() {
+    let value =
+        br#"{"id":9007199254740993,"paid":false,"at":"2026-01-02","items":[{"n":1},{"n":-2.5}],"true":0}"#;
+    let fitting = [
+        "key == '123' && key == 123 && starts_with(key, '12') && contains([5, 123], key)",
+        "headers.retries > 3 && headers.\"trace-id\" == null && contains(keys(headers), 'trace-id')",
+        "partition == 1 && offset == `2` && timestamp <= 3",
+        "value.id == 9007199254740993 && value.paid == false && value.true == 0",
+        "value.at > '2026-01-01' && matches(value.at, '^\\d{4}-01')",
+        "value.items[?n < -2] && value.items[-1].n == -2.5 && sum(value.items[*].n) == -1.5",
+        "length(value.missing) > 0 || !value.paid",
+    ];
+    for filter in fitting {
+        assert!(passes(filter, value, host()), "{filter}");
+    }
+    for filter in
+        ["value.id == 9007199254740992", "value.missing == false", "value.missing < 1", "key == 'x'"]
+    {
+        assert!(!passes(filter, value, host()), "{filter}");
+    }
+    assert!(passes("value == '{broken'", b"{broken", host()));
+    assert!(passes("value.a == 1", b"\x81\xa1a\x01", TestHost(Some(Encoding::MessagePack), usize::MAX)));
+    assert!(!passes("value.at", value, TestHost(None, 1000)));
+}
+
+#[test]
+fn a_filter_that_is_wrong_or_costly_is_refused() {
+    let cases = [
+        ("status == 'a'", "write value.status"),
+        ("value.status == \"FAILED\"", "or 'FAILED' for a text"),
+        ("value.a = 1", "not JMESPath"),
+        ("value | [@, @] | [@, @]", "cannot build"),
+        ("`[1,2]`[?`[1,2]`[?@]]", "cannot build"),
+        ("to_string(value)", "no function to_string"),
+        ("length(key, key)", "cannot take 2"),
+        ("matches(key, key)", "write matches"),
+        ("matches(key, '(')", "unclosed group"),
+        (&"!".repeat(4000), "may have 4096 bytes"),
+        (&format!("key{}", "||key".repeat(800)), "128 levels"),
+    ];
+    for (filter, cause) in cases {
+        let error = filter.parse::<Filter>().unwrap_err();
+        assert!(error.contains(cause), "{filter}: {error}");
+    }
+    assert!(passes(&format!("{}key{}", "(".repeat(100), ")".repeat(100)), b"", host()));
+}
+
+#[test]
+fn message_pack_and_cbor_become_json() {
+    let show =
+        |encoding: Encoding, hex: &str| encoding.show(&Encoding::Hex.read(hex).unwrap()[0]).map(|it| it.0);
+    let packed = "83 a161 93 c0 c3 ca3dcccccd 07 c402ffff a174 d6ff00000001";
+    assert_eq!(
+        show(Encoding::MessagePack, packed).unwrap(),
+        r#"{"a":[null,true,0.1],"7":"//8=","t":[-1,"AAAAAQ=="]}"#
+    );
+    let cbor = "a3 6161 9f f6 f5 f97e00 ff 20 42ffff 6174 c11a00000001";
+    assert_eq!(show(Encoding::Cbor, cbor).unwrap(), r#"{"a":[null,true,"NaN"],"-1":"//8=","t":[1,1]}"#);
+    for wrong in ["7b7d", "dbffffffff", "ddffffffff", "819000", &"91".repeat(100_000)] {
+        assert!(show(Encoding::MessagePack, wrong).is_err());
+    }
+    for wrong in ["0101", "7bffffffffffffffff", "9bffffffffffffffff", &"c1".repeat(100_000)] {
+        assert!(show(Encoding::Cbor, wrong).is_err());
+    }
+}
+
+#[test]
+fn a_key_is_sought_where_the_usual_producers_put_it() {
+    // The three hashes of "foobar" are 1357151166, 2666930069 and 1080231576.
+    assert_eq!(Key::parse("foobar", Encoding::Raw).unwrap().partitions(100), [66, 69, 76]);
+    let number = Key::parse("-2", Encoding::Int).unwrap();
+    assert!(number.is(&(-2_i32).to_be_bytes()) && number.is(&(-2_i64).to_be_bytes()) && !number.is(b"-2"));
+    assert!(Key::parse("abc", Encoding::Hex).is_err());
+}
+
+#[test]
+fn no_cell_becomes_a_formula() {
+    let line = |key, value| {
+        let mut out = Vec::new();
+        export::csv(&mut out, &record(key, value), &export::Decoded::default()).unwrap();
+        String::from_utf8(out).unwrap().split(",\"[{").next().unwrap().to_owned()
+    };
+    assert_eq!(line("=1+1", b"\xff"), "1,2,3,\"'=1+1\",base64:/w==");
+    assert_eq!(line("\t@a", b"a-b \"c\";+1\n-2"), "1,2,3,\"\t'@a\",\"a-b \"\"c\"\";'+1\n'-2\"");
+}
+
+#[test]
+fn an_analysis_is_exact_for_few_keys_and_close_for_many() {
+    let mut analysis = Analysis::new([0, 1]);
+    for (key, len) in [("a", 10), ("b", 20), ("a", 1001)] {
+        analysis.add(&record(key, &vec![0; len]));
+    }
+    analysis.add(&Record { key: None, value: None, ..record("", b"") });
+    let expected = serde_json::json!({
+        "records": 4, "bytes": 1034, "without_key": 1, "tombstones": 1, "keys": 2, "keys_exact": true, "skew": 2.0,
+        "key_size": { "min": 1, "median": 1, "p99": 1, "max": 1 },
+        "value_size": { "min": 10, "median": 20, "p99": 1000, "max": 1001 },
+        "top_keys": [{ "key": "a", "records": 2 }, { "key": "b", "records": 1 }], "top_keys_exact": true,
+        "partitions": [{ "partition": 0, "records": 0, "bytes": 0 }, { "partition": 1, "records": 4, "bytes": 1034 }],
+    });
+    assert_eq!(serde_json::to_value(analysis.report(None)).unwrap(), expected);
+
+    for number in 0..50_000 {
+        analysis.add(&record(&if number % 5 == 0 { "hot".into() } else { number.to_string() }, b""));
+    }
+    let report = analysis.report(None);
+    assert!((38_000..42_000).contains(&report.keys) && !report.keys_exact, "{}", report.keys);
+    assert!(report.top_keys[0].key == "hot" && (9950..=10_000).contains(&report.top_keys[0].records));
+}
+
+proptest! {
+    #[test]
+    fn unescaping_agrees_with_a_json_parser(text in any::<String>()) {
+        let units: String = text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
+        for json in [serde_json::to_string(&text).unwrap(), format!("\"{units}\"")] {
+            prop_assert_eq!(unescaped::of(json.as_bytes(), true), format!("\"{text}\"").into_bytes());
+        }
+    }
+
+    #[test]
+    fn highlights_lie_between_characters(json in r#"\[([a é":,\\]|\\u00e9|\\ud83d){0,20}"#, text in r#"[a é":,\\]{1,3}"#) {
+        found(Pattern::text(&text, Case::Smart), &json);
+    }
+
+    #[test]
+    fn any_bytes_become_json_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..4)) {
+        for encoding in [Encoding::MessagePack, Encoding::Cbor] {
+            if let Ok((json, _)) = encoding.show(&bytes) {
+                prop_assert!(serde_json::from_str::<serde_json::Value>(&json).is_ok(), "{}", json);
+            }
+        }
+    }
+}
