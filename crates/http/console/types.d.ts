@@ -55,6 +55,8 @@ type Partition = {
 };
 
 /** A key, a value, or the value of a header. */
+/** Ranges of UTF-8 bytes in `decoded`, or else in the text. */
+type Matches = [number, number][];
 type Data = {
   size: number;
   text?: string;
@@ -63,6 +65,7 @@ type Data = {
   decoded?: string;
   schema?: { id: number; format: string };
   decode_error?: string;
+  matches?: Matches;
 };
 type Message = {
   type: "record";
@@ -71,9 +74,35 @@ type Message = {
   time: number;
   key: Data | null;
   value: Data | null;
-  headers: { name: string; value: Data | null }[];
+  transaction?: "aborted" | "pending";
+  headers: { name: string; matches?: Matches; value: Data | null }[];
 };
-type Progress = { records: number; bytes: number; fraction: number; cursor: string | null; warning?: string };
+type Sizes = { min: number; median: number; p99: number; max: number };
+type Analysis = {
+  records: number;
+  bytes: number;
+  without_key: number;
+  tombstones: number;
+  keys: number;
+  keys_exact: boolean;
+  key_size: Sizes | null;
+  value_size: Sizes | null;
+  skew: number | null;
+  top_keys: { key: string; records: number }[];
+  top_keys_exact: boolean;
+  partitions: { partition: number; records: number; bytes: number }[];
+};
+type Progress = {
+  records: number;
+  bytes: number;
+  fraction: number;
+  cursor: string | null;
+  warning?: string;
+  hidden?: number;
+  /** Only at the end: the partitions in which a key was sought, or an analysis. */
+  partitions?: number[];
+  analysis?: Analysis;
+};
 type SearchLine =
   | Message
   | (Progress & { type: "progress" })

@@ -46,7 +46,7 @@ impl Endpoint {
         PATCH "/api/v1/topics/{topic}" => topics::change, "changes settings, or adds partitions";
         DELETE "/api/v1/topics/{topic}" => topics::delete, "deletes a topic";
         GET "/api/v1/topics/{topic}/partitions" => topics::partitions, "lists partitions with their offsets";
-        GET "/api/v1/topics/{topic}/records" => records::read, "reads, searches or follows records";
+        GET "/api/v1/topics/{topic}/records" => records::read, "reads, searches, follows or downloads records";
         POST "/api/v1/topics/{topic}/records" => produce::native, "appends records";
         GET "/api/v1/topics/{topic}/last" => records::last_value, "finds the last record of a key";
         GET "/api/v1/topics/{topic}/analysis" => records::analyze, "counts sizes, keys and the skew between partitions";

@@ -45,13 +45,13 @@ export async function call(method, url, body, signal) {
 
 /**
  * Yields the lines of a search, as many at a time as have arrived.
- * @param {string} topic
+ * @param {string} url
  * @param {Query} query
  * @param {AbortSignal} [signal]
  * @returns {AsyncGenerator<SearchLine[]>}
  */
-export async function* search(topic, query, signal) {
-  const response = await send(withQuery(path`topics/${topic}/records`, query), { signal });
+export async function* search(url, query, signal) {
+  const response = await send(withQuery(url, query), { signal });
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   let unfinished = "";
   while (reader) {
@@ -66,11 +66,12 @@ export async function* search(topic, query, signal) {
 /**
  * Reads one message in full. Open and aborted transactions are hidden unless `uncommitted` is set.
  * @param {string} topic
- * @param {{partition: number, offset: number, uncommitted: boolean}} place
+ * @param {Query & {partition: number, offset: number, uncommitted: boolean}} place
  */
-export async function readMessage(topic, { partition, offset, uncommitted }) {
-  const query = { partition, offset, uncommitted, order: "oldest", limit: 1, full: true };
-  for await (const lines of search(topic, query)) {
+export async function readMessage(topic, place) {
+  const { partition, offset, uncommitted } = place;
+  const query = { ...place, order: "oldest", limit: 1, full: true };
+  for await (const lines of search(path`topics/${topic}/records`, query)) {
     for (const line of lines) {
       if (line.type === "record" && line.offset === offset) return line;
       if (line.type === "end" && line.error) throw new Error(sentence(line.error));

@@ -1,8 +1,4 @@
-// Keys and values as text, indented JSON and hex.
-
-const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[[{]\s*[\]}]|[[\]{},:]|\s+/g;
-/** Without a limit, the output would grow with the square of the nesting. */
-const INDENT_MAX = 20;
+// Keys and values as text and hex.
 
 /**
  * The text, unless it has control characters: binary data is often valid UTF-8.
@@ -46,29 +42,4 @@ export function hexToBase64(text) {
     throw new Error("Hex needs two digits for each byte, such as 00 ff 7a.");
   }
   return btoa(digits.replace(/../g, (pair) => String.fromCharCode(Number.parseInt(pair, 16))));
-}
-
-/**
- * Returns undefined unless the text is JSON. Only white space changes: printing the parsed value would
- * round large numbers, and reorder or drop keys.
- * @param {string} text
- */
-export function indentJson(text) {
-  try {
-    JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-  let depth = 0;
-  const newLine = (step = 0) => {
-    depth += step;
-    return `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`;
-  };
-  return text.replace(JSON_TOKEN, (token) => {
-    if (token === "{" || token === "[") return token + newLine(1);
-    if (token === "}" || token === "]") return newLine(-1) + token;
-    if (token === ",") return token + newLine();
-    if (token === ":") return ": ";
-    return token.startsWith('"') ? token : token.replace(/\s/g, "");
-  });
 }

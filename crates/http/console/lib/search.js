@@ -22,10 +22,10 @@ export const placeOf = (message) => `${message.partition}/${message.offset}`;
 
 /**
  * Starts a search whenever the query changes.
- * @param {string} topic
+ * @param {string} url
  * @param {import("./api.js").Query} query
  */
-export function useSearch(topic, query) {
+export function useSearch(url, query) {
   const [shown, show] = useState(START);
   const request = useRef(new AbortController());
 
@@ -40,7 +40,7 @@ export function useSearch(topic, query) {
     // A busy topic sends lines far more often than the page can be drawn.
     const timer = setInterval(() => signal.aborted || document.hidden || show(now), 100);
     try {
-      for await (const lines of search(topic, { ...query, cursor: before.cursor }, signal)) {
+      for await (const lines of search(url, { ...query, cursor: before.cursor }, signal)) {
         now = advance(now, lines, before);
       }
       if (now.phase === "running") throw new Error(UNREACHABLE);
@@ -55,7 +55,7 @@ export function useSearch(topic, query) {
   useLayoutEffect(() => {
     run(START);
     return stop;
-  }, [topic, JSON.stringify(query)]);
+  }, [url, JSON.stringify(query)]);
   return { ...shown, stop, resume: () => run(shown), restart: () => run(START) };
 }
 
@@ -75,10 +75,13 @@ function advance(last, lines, before) {
     next.records = before.records + line.records;
     next.bytes = before.bytes + line.bytes;
     next.fraction = line.fraction;
+    next.hidden = line.hidden;
     next.warning = line.warning ?? next.warning;
     next.cursor = line.cursor ?? next.cursor;
     if (line.type === "end") {
       next.phase = line.reason;
+      next.partitions = line.partitions;
+      next.analysis = line.analysis;
       next.error = line.error && sentence(line.error);
     }
   }

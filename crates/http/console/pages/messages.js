@@ -2,18 +2,16 @@
 
 import { path, withQuery } from "../lib/api.js";
 import { count, dateTime, plural, size } from "../lib/format.js";
-import { h, html, useLayoutEffect } from "../lib/preact.js";
-import { go } from "../lib/route.js";
+import { h, html } from "../lib/preact.js";
+import { go, useQueryState } from "../lib/route.js";
 import { MESSAGES_MAX, placeOf, useSearch } from "../lib/search.js";
-import { useDialog } from "../widgets/dialog.js";
-import { select, timeField, useFields } from "../widgets/form.js";
 import { Empty, problem } from "../widgets/page.js";
 import { Table } from "../widgets/table.js";
-import { MessageDetail, preview } from "./message.js";
+import { MessageDialog, preview, transactionBadge } from "./message.js";
+import { SearchForm } from "./search-form.js";
 
 /** @import { RouteQuery } from "../lib/route.js" */
 
-const FIELDS = { "": "Everything", key: "Key", value: "Value", header: "Headers" };
 const PHASES = {
   running: "Searching…",
   stopped: "Stopped.",
@@ -23,10 +21,17 @@ const PHASES = {
 };
 
 /** @param {{topic: Topic, query: RouteQuery}} props */
-export function MessagesTab({ topic, query }) {
-  const { text, field, ...range } = query;
-  const search = useSearch(topic.name, { ...range, [field || "any"]: text });
-  const dialog = useDialog();
+export function MessagesTab({ topic, query: { message: _, ...query } }) {
+  const { text, mode, field, ...rest } = query;
+  const { key_as, value_as, partition } = query;
+  const reading = { key_as, value_as, uncommitted: query.uncommitted };
+  const isLast = mode === "last";
+  const url = path`topics/${topic.name}/${isLast ? "last" : "records"}`;
+  const wanted = isLast
+    ? { ...reading, partition, key: text }
+    : { ...rest, in: field, [mode === "regex" ? "grep" : "text"]: text };
+  const search = useSearch(url, wanted);
+  const [opened, setOpened] = useQueryState("message", "");
   const uncommitted = query.uncommitted === "true";
   const here = path`#/topics/${topic.name}/messages`;
   /** @param {RouteQuery} next */
@@ -37,7 +42,7 @@ export function MessagesTab({ topic, query }) {
   /** @param {Message} message */
   function opener(message) {
     const title = `Partition ${message.partition}, offset ${message.offset}`;
-    const open = () => dialog.open(title, h(MessageDetail, { topic: topic.name, message, uncommitted }));
+    const open = () => setOpened(placeOf(message));
     return html`<button class="opener" title=${title} onClick=${open}>${dateTime(message.time)}</button>`;
   }
   /** @type {import("../widgets/table.js").Layout<Message>} */
@@ -49,89 +54,92 @@ export function MessagesTab({ topic, query }) {
       { title: "Partition", kind: "number", cell: (it) => it.partition },
       { title: "Offset", kind: "number", cell: (it) => it.offset },
       { title: "Key", kind: "clipped", cell: (it) => preview(it.key, "none") },
-      { title: "Value", kind: "clipped rest", cell: (it) => preview(it.value, "tombstone") },
+      { title: "Value", kind: "clipped rest", cell: (it) => [transactionBadge(it), preview(it.value, "tombstone")] },
     ],
   };
   const rows = query.follow ? search.messages.toReversed() : search.messages;
-  const filtered = Boolean(text || query.partition || query.offset || query.time);
+  const filtered = Boolean(text || query.filter || partition || query.offset || query.time);
   const unfiltered = topic.records && !uncommitted ? noCommitted(here) : noMessages(topic);
+  const empty = isLast ? noKey(topic, search.partitions ?? [], query) : noMatch(here);
+  const found = rows.find((it) => placeOf(it) === opened);
+  // With the search's pattern, the whole message has its matches too. But a link may name a message that does not match.
+  const pattern = found && !isLast && { [mode === "regex" ? "grep" : "text"]: text, in: field, case: query.case };
+  const dialog = { topic: topic.name, place: opened, found, query: { ...reading, ...pattern } };
+  const all = html` <a href=${withQuery(here, { ...query, uncommitted: true })}>Include them</a>`;
   return html`
     ${h(SearchForm, { topic, query, onSearch })}
-    ${progress(search, query)}
+    ${progress(search, query, rows.length > 0 && !isLast && !query.follow && downloads(topic.name, url, wanted))}
     ${problem(search.error)}
-    ${search.warning && html`<p class="notice warning" role="alert">Warning: ${search.warning}</p>`}
+    ${search.warning && html`<p class="notice warning" role="alert">Warning: ${search.warning}.${search.hidden && all}</p>`}
     ${rows.length > 0 && html`<${Table} layout=${layout} rows=${rows} />`}
-    ${!rows.length && search.phase === "complete" && (filtered || topic.records === null ? noMatch(here) : unfiltered)}
-    ${dialog.view}`;
+    ${!rows.length && search.phase === "complete" && (filtered || topic.records === null ? empty : unfiltered)}
+    ${opened && h(MessageDialog, { key: opened, ...dialog, onClose: () => setOpened("") })}`;
 }
 
-/** @param {{topic: Topic, query: RouteQuery, onSearch: (query: RouteQuery) => void}} props */
-function SearchForm({ topic, query, onSearch }) {
-  const { values, bind, setValues } = useFields(fieldsOf(query));
-  useLayoutEffect(() => setValues(fieldsOf(query)), [JSON.stringify(query)]);
-  const { text, field, partition, uncommitted, order, start } = values;
-  const filter = { text, field, partition, uncommitted };
-  /** @param {Event} event */
-  function submit(event) {
-    event.preventDefault();
-    const time = start === "time" ? String(Date.parse(values.time)) : "";
-    onSearch({ ...filter, order, time, offset: start === "offset" ? values.offset : "" });
-  }
-  const starts = { "": order ? "The beginning" : "The end", time: "A time", offset: "An offset" };
-  return html`
-    <form class="row fields" role="search" onSubmit=${submit}>
-      <label class="grow">Find<input type="search" placeholder="Any text" ...${bind("text")} /></label>
-      ${select("In", bind("field"), FIELDS)}
-      <label>
-        Partition
-        <input type="number" min="0" max=${topic.partitions - 1} placeholder="All"
-          required=${start === "offset" && topic.partitions > 1} ...${bind("partition")} />
-      </label>
-      ${select("Order", bind("order"), { "": "Newest first", oldest: "Oldest first" })}
-      ${select("Start at", bind("start"), starts)}
-      ${start === "offset" && html`<label>Offset<input type="number" min="0" required ...${bind("offset")} /></label>`}
-      ${start === "time" && timeField(bind("time"))}
-      ${select("Transactions", bind("uncommitted"), { "": "Committed", true: "All" })}
-      <button class="primary">Search</button>
-      <button type="button" onClick=${() => onSearch({ ...filter, follow: "true" })}>Follow live</button>
-    </form>`;
-}
-
-/** @param {RouteQuery} query */
-function fieldsOf({ text = "", field = "", partition = "", uncommitted = "", order = "", offset = "", time }) {
-  const start = time ? "time" : offset && "offset";
-  const local = dateTime(time ? Number(time) : Date.now()).slice(0, 19);
-  return { text, field, partition, uncommitted, order, offset, start, time: local.replace(" ", "T") };
+/**
+ * Links to all matches. A file has the oldest first, unless the search goes back from a start.
+ * @param {string} name
+ * @param {string} url
+ * @param {import("../lib/api.js").Query} query
+ */
+function downloads(name, url, query) {
+  const order = query.order || (query.time || query.offset ? "newest" : "oldest");
+  return Object.entries({ jsonl: "JSON Lines", csv: "CSV" }).map(
+    ([format, title]) => html`
+      <a class="button small" download="${name}.${format}" title="Download all matches as ${title}"
+        href=${withQuery(`api/v1/${url}`, { ...query, order, format })}>↓ ${title}</a>`,
+  );
 }
 
 /**
  * Says how far the search has come, and why it ended.
  * @param {ReturnType<typeof useSearch>} search
  * @param {RouteQuery} query
+ * @param {Children} links
  */
-function progress({ phase, found, records, bytes, fraction, stop, resume }, { follow: live, text }) {
+function progress({ phase, found, records, bytes, fraction, hidden, stop, resume, restart }, query, links) {
+  const { follow: live, text, filter, mode } = query;
   const running = phase === "running";
-  const label = running ? "Stop" : phase === "limit" ? "Load more" : "Continue";
+  const label = running ? "Stop" : phase === "limit" ? "Load more" : mode === "last" ? "Try again" : "Continue";
+  const action = running ? stop : mode === "last" ? restart : resume;
   const read = `${plural(Math.max(records, found), "message")} read (${size(bytes)})`;
   const bar = html`<progress aria-label="Searched" value=${fraction} /><span>${Math.floor(fraction * 100)} %</span>`;
   return html`
     <div class="row progress">
       <b role="status">${live && running ? "Following new messages…" : PHASES[phase]}</b>
       <span class="grow">
-        Found ${text ? `${count(found)} in ${read}` : plural(found, "message")}.
+        Found ${text || filter ? `${count(found)} in ${read}` : plural(found, "message")}.
         ${found > MESSAGES_MAX && ` Showing the last ${MESSAGES_MAX}.`}
+        ${live && hidden && ` Open transactions hide up to ${count(hidden)}.`}
       </span>
-      ${!live && bar}
-      ${phase !== "complete" && html`<button class="small" onClick=${running ? stop : resume}>${label}</button>`}
+      ${links}
+      ${!live && phase !== "complete" && bar}
+      ${phase !== "complete" && html`<button class="small" onClick=${action}>${label}</button>`}
     </div>`;
 }
 
 /** @param {string} all */
 const noMatch = (all) => html`
   <${Empty} title="No message matches">
-    <p>The search distinguishes upper and lower case.</p>
+    <p>With a capital letter, the search distinguishes upper and lower case.</p>
     <a class="button" href=${all}>Show all messages</a>
   <//>`;
+
+/**
+ * @param {Topic} topic
+ * @param {number[]} searched
+ * @param {RouteQuery} query
+ */
+function noKey({ name, partitions }, searched, { text, key_as, value_as }) {
+  const elsewhere = html`
+    <p>
+      It is not in partition ${searched.join(" or ")}. If the topic has grown, or a producer chooses partitions itself, it may be in another.
+    </p>
+    <a class="button" href=${withQuery(path`#/topics/${name}/messages`, { text, field: "key", key_as, value_as })}>
+      Search all partitions
+    </a>`;
+  return html`<${Empty} title="No message has this key">${searched.length < partitions && elsewhere}<//>`;
+}
 
 /** @param {string} all */
 const noCommitted = (all) => html`

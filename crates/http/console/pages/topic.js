@@ -10,6 +10,7 @@ import { useFields } from "../widgets/form.js";
 import { figures, Heading, loaded } from "../widgets/page.js";
 import { Plots } from "../widgets/plot.js";
 import { SettingsTable } from "../widgets/settings.js";
+import { AnalysisTab } from "./analysis.js";
 import { MessagesTab } from "./messages.js";
 import { PartitionsTab } from "./partitions.js";
 import { ProduceTab } from "./produce.js";
@@ -19,6 +20,7 @@ const TABS = {
   messages: "Messages",
   produce: "Produce",
   partitions: "Partitions",
+  analysis: "Analysis",
   history: "History",
   settings: "Settings",
 };
@@ -58,6 +60,7 @@ export function TopicPage({ name, tab = "messages", query }) {
     ${tab === "messages" && h(MessagesTab, { key: emptyings, topic, query })}
     ${tab === "produce" && h(ProduceTab, { key: JSON.stringify(query), topic, query })}
     ${tab === "partitions" && h(PartitionsTab, { topic })}
+    ${tab === "analysis" && h(AnalysisTab, { topic })}
     ${tab === "history" && h(Plots, { plots: PLOTS, subject: { topic: name } })}
     ${tab === "settings" && h(SettingsTable, { settings: topic.settings, url })}`;
   return html`

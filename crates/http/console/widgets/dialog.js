@@ -52,7 +52,7 @@ export function DialogForm({ submit, danger, action, children }) {
 }
 
 /** @param {{title: string, onClose: () => void, children: Children}} props */
-function Dialog({ title, onClose, children }) {
+export function Dialog({ title, onClose, children }) {
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const id = useId();
   useLayoutEffect(() => dialog.current?.showModal(), []);

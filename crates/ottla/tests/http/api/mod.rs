@@ -6,6 +6,7 @@ mod permissions;
 mod produce;
 mod records;
 mod schemas;
+mod search;
 mod topics;
 
 use std::{

@@ -133,6 +133,15 @@ fn only_committed_records_show() {
     }
     check(&web, "", "time", [12, 20, 21, 22, 32]);
     check(&web, "uncommitted=true", "time", (10..43).filter(|it| it % 10 < 3));
+
+    let end = read(&web, "t", "value=42").1;
+    assert!(
+        end["hidden"] == 3 && end["warning"].as_str().unwrap().contains("open transactions hide"),
+        "{end}"
+    );
+    let (records, end) = read(&web, "t", "uncommitted=true&order=oldest&grep=[12]$");
+    let marks = json!(["aborted", null, null, null, "aborted", null, "pending", null]);
+    assert_eq!((column(&records, "/transaction"), &end["warning"]), (marks, &Value::Null));
 }
 
 #[test]

@@ -1,0 +1,71 @@
+// Patterns, filters, decodings, last values, downloads and analyses.
+
+import assert from "node:assert/strict";
+import { orders } from "./support/shop.js";
+import { setUp } from "./support/user.js";
+
+const { broker, scenario } = setUp();
+
+scenario("a search finds and marks what the page shows", async (user) => {
+  const value = `{"note":"${"é😀".repeat(200)}","name":"M\\u00fcller","status":"FAILED","amount":12}`;
+  await broker.topic("payments", [...orders(20), { key: "p1", value }]);
+  await user.opens("topics/payments");
+  await user.fills({ Find: "müller" });
+  await user.clicks("Search");
+  await user.sees("Found 1 in 21");
+  assert.deepEqual(await user.texts("td mark"), ["Müller"]);
+  await user.clicks("Filter and decode");
+  await user.fills({ Find: '"status": "F\\w+"', As: "regex", Filter: "value.amount > 10" });
+  await user.clicks("Search");
+  await user.page.waitForFunction(() => document.querySelector("mark")?.textContent === '"status": "FAILED"');
+  await user.inspects("search");
+  await user.tabsTo("Partition 0, offset 20");
+  await user.sees('"name": "Müller"');
+  await user.inspects("search-message");
+  await user.page.reload();
+  await user.sees("local time");
+  await user.clicks("Close");
+  const files = await user.page.$$eval("a[download]", (links) =>
+    Promise.all(links.map(async (it) => (await fetch(it.href)).text())),
+  );
+  assert.equal(JSON.parse(files[0] ?? "").value, value);
+  assert.match(files[1] ?? "", /^partition,offset,timestamp,key,value,headers\r\n0,20,\d+,"p1",.*\r\n$/);
+  await user.fills({ Filter: "status == 1" });
+  await user.clicks("Search");
+  await user.sees("write value.status");
+  user.expectedErrors(/400/);
+});
+
+scenario("the last value of a key is decoded, and a topic is analysed", async (user) => {
+  /** @param {number} stock The record of the key 7, with {"stock": stock} in MessagePack. */
+  const record = (stock) => ({
+    key: { base64: "AAAABw==" },
+    value: { base64: Buffer.from([0x81, 0xa5, ...Buffer.from("stock"), stock]).toString("base64") },
+  });
+  await broker.topic("stock", [record(1), record(2), record(3), { key: { base64: "AAAACA==" }, value: null }], 12);
+  await user.opens("topics/stock");
+  await user.clicks("Filter and decode");
+  await user.fills({ Find: "7", As: "last", "Keys as": "int", "Values as": "msgpack" });
+  await user.clicks("Search");
+  await user.sees('7 {"stock": 3}');
+  await user.sees("Found 1 in");
+  await user.fills({ Find: "9" });
+  await user.clicks("Search");
+  await user.sees("No message has this key");
+  await user.clicks("Analysis");
+  await user.sees("Different keys 2 Without a key 0 Tombstones 1");
+  await user.fills({ "Keys as": "int" });
+  await user.sees("7 3 75.0 %");
+  await user.inspects("analysis");
+});
+
+scenario("a search says what an open transaction hides", async (user) => {
+  await broker.topic("hidden");
+  broker.client("produce", "hidden", "--transactional-id", "open").stdin.write("unpaid\n");
+  await user.opens("topics/hidden/history");
+  await user.sees("Messages 1 Size");
+  await user.clicks("Messages");
+  await user.sees("open transactions hide up to 1 of the newest records");
+  await user.clicks("Include them");
+  await user.sees("pending unpaid");
+});

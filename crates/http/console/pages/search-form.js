@@ -1,0 +1,92 @@
+// The form above the messages of a topic.
+
+import { dateTime } from "../lib/format.js";
+import { html, useLayoutEffect, useState } from "../lib/preact.js";
+import { select, timeField, useFields } from "../widgets/form.js";
+
+/** @import { RouteQuery } from "../lib/route.js" */
+
+const MODES = { "": "Text", regex: "Regular expression", last: "Last value of a key" };
+const PLACES = { "": "Everything", key: "Key", value: "Value", header: "Headers" };
+const CASES = { "": "Smart", sensitive: "Match", insensitive: "Ignore" };
+/** The types of keys and values. */
+export const ENCODINGS = {
+  "": "Text, JSON or schema",
+  raw: "Text or JSON",
+  int: "Integer",
+  uint: "Unsigned integer",
+  float: "Float",
+  hex: "Hex",
+  base64: "Base64",
+  msgpack: "MessagePack",
+  cbor: "CBOR",
+};
+
+/** @param {{topic: Topic, query: RouteQuery, onSearch: (query: RouteQuery) => void}} props */
+export function SearchForm({ topic, query, onSearch }) {
+  const { values, bind, setValues } = useFields(fieldsOf(query));
+  useLayoutEffect(() => setValues(fieldsOf(query)), [JSON.stringify(query)]);
+  const { order, start, offset, time, ...conditions } = values;
+  const isLast = values.mode === "last";
+  const [wantsMore, setWantsMore] = useState(false);
+  const hasMore = wantsMore || Boolean(values.filter || values.case || values.key_as || values.value_as);
+  /** @param {Event} event */
+  function submit(event) {
+    event.preventDefault();
+    const from = { time: start === "time" ? String(Date.parse(time)) : "", offset: start === "offset" ? offset : "" };
+    onSearch({ ...conditions, order, ...from });
+  }
+  const starts = { "": order ? "The beginning" : "The end", time: "A time", offset: "An offset" };
+  const range = html`
+    ${select("Order", bind("order"), { "": "Newest first", oldest: "Oldest first" })}
+    ${select("Start at", bind("start"), starts)}
+    ${start === "offset" && html`<label>Offset<input type="number" min="0" required ...${bind("offset")} /></label>`}
+    ${start === "time" && timeField(bind("time"))}`;
+  const filter = html`
+    <label class="grow">
+      Filter
+      <input type="search" placeholder="value.status == 'FAILED' && value.amount > 10" ...${bind("filter")} />
+    </label>
+    ${select("Case", bind("case"), CASES)}`;
+  const more = html`
+    <div class="row fields" onFocusIn=${() => setWantsMore(true)}>
+      ${!isLast && filter}
+      ${select("Keys as", bind("key_as"), ENCODINGS)}
+      ${select("Values as", bind("value_as"), ENCODINGS)}
+    </div>`;
+  const follow = () => onSearch({ ...conditions, follow: "true" });
+  return html`
+    <form class="search" role="search" onSubmit=${submit}>
+      <div class="row fields">
+        <label class="grow">
+          Find
+          <input type="search" placeholder=${isLast ? "The whole key" : "Any text"} required=${isLast} ...${bind("text")} />
+        </label>
+        ${select("As", bind("mode"), MODES)}
+        ${!isLast && select("In", bind("field"), PLACES)}
+        <button class="primary">Search</button>
+        ${!isLast && html`<button type="button" onClick=${follow}>Follow live</button>`}
+      </div>
+      <div class="row fields">
+        <label>
+          Partition
+          <input type="number" min="0" max=${topic.partitions - 1} placeholder=${isLast ? "By key" : "All"}
+            required=${!isLast && start === "offset" && topic.partitions > 1} ...${bind("partition")} />
+        </label>
+        ${!isLast && range}
+        ${select("Transactions", bind("uncommitted"), { "": "Committed", true: "All" })}
+        <button type="button" aria-expanded=${hasMore} onClick=${() => setWantsMore(!hasMore)}>Filter and decode</button>
+      </div>
+      ${hasMore && more}
+    </form>`;
+}
+
+/** @param {RouteQuery} query */
+function fieldsOf(query) {
+  const { text = "", mode = "", field = "", filter = "", key_as = "", value_as = "", time } = query;
+  const { partition = "", uncommitted = "", order = "", offset = "" } = query;
+  const start = time ? "time" : offset && "offset";
+  const local = dateTime(time ? Number(time) : Date.now()).slice(0, 19);
+  const conditions = { text, mode, field, case: query.case ?? "", filter, key_as, value_as, partition, uncommitted };
+  return { ...conditions, order, offset, start, time: local.replace(" ", "T") };
+}

@@ -1,0 +1,123 @@
+//! Patterns, filters, decodings, last values, downloads and analyses.
+
+use super::*;
+
+const PAID: &str = r#"{"name":"M\u00fcller","status":"PAID","amount":12}"#;
+
+fn start() -> Web {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({}));
+    let records = json!([
+        {"key": "a", "value": PAID, "headers": [{"name": "source", "value": "web"}]},
+        {"key": "=b", "value": r#"{"name": "Meyer", "status": "FAILED", "amount": 7}"#},
+        {"key": {"base64": "AAAABw=="}, "value": {"base64": "gaZhbW91bnQJ"}},
+    ]);
+    send(&web, "t", records);
+    web
+}
+
+fn text(web: &Web, path: &str) -> String {
+    web.request("GET", &format!("{TOPICS}/{path}"), &[], &[]).into_body().read_to_string().unwrap()
+}
+
+/// The lines of a route that are no progress.
+fn results(web: &Web, path: &str) -> Vec<Value> {
+    text(web, path)
+        .lines()
+        .map(|it| it.parse::<Value>().unwrap())
+        .filter(|it| it["type"] != "progress")
+        .collect()
+}
+
+#[test]
+fn a_search_matches_what_people_see() {
+    let web = start();
+    let cases = [
+        ("text=m%C3%BCller", json!([0])),
+        ("any=M%C3%BCller", json!([0])),
+        ("any=m%C3%BCller", json!([])),
+        ("value=%22status%22:+%22PAID%22", json!([0])),
+        ("text=paid&case=sensitive", json!([])),
+        ("grep=paid%7Cfailed", json!([1, 0])),
+        ("text=web&in=value", json!([])),
+        ("filter=value.amount+%3E+8", json!([0])),
+        ("filter=value.amount+%3E+8&value_as=msgpack", json!([2, 0])),
+        ("filter=headers.source+==+%27web%27&text=meyer", json!([])),
+        ("text=7&in=key&key_as=int", json!([2])),
+    ];
+    for (query, offsets) in cases {
+        assert_eq!(column(&read(&web, "t", query).0, "/offset"), offsets, "{query}");
+    }
+    let found = &read(&web, "t", "text=m%C3%BCller&header=our").0[0];
+    assert_eq!(
+        json!([found["value"]["matches"], found["headers"][0]["matches"]]),
+        json!([[[9, 20]], [[1, 4]]])
+    );
+    for wrong in ["grep=(", "filter=amount", "in=body", "key_as=long", "format=xml"] {
+        assert_eq!(web.status(&format!("{TOPICS}/t/records?{wrong}")), 400, "{wrong}");
+    }
+}
+
+#[test]
+fn a_record_that_is_too_large_for_a_filter_is_reported() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({}));
+    send(&web, "t", json!([{"value": format!("[{}0]", "0,".repeat(100_000))}]));
+    let (found, end) = read(&web, "t", "filter=value");
+    assert!(found == json!([]) && end["warning"].as_str().unwrap().contains("memory.budget"), "{end}");
+    assert!(text(&web, "t/records?filter=value&format=jsonl").contains("the file is incomplete"));
+}
+
+#[test]
+fn a_download_has_only_records() {
+    let web = start();
+    let lines = results(&web, "t/records?format=jsonl&value_as=hex");
+    assert_eq!(column(&lines.clone().into(), "/offset"), json!([0, 1, 2]));
+    let fields = ["topic", "key", "value", "value_base64"].map(|it| &lines[2][it]);
+    assert_eq!(json!(fields), json!(["t", "\0\0\0\u{7}", "81a6616d6f756e7409", "gaZhbW91bnQJ"]));
+
+    let (time, value) =
+        (&lines[1]["timestamp"], r#"{""name"": ""Meyer"", ""status"": ""FAILED"", ""amount"": 7}"#);
+    let expected = format!(
+        "\u{feff}partition,offset,timestamp,key,value,headers\r\n0,1,{time},\"'=b\",\"{value}\",\"[]\"\r\n"
+    );
+    assert_eq!(text(&web, "t/records?format=csv&text=meyer"), expected);
+}
+
+#[test]
+fn the_last_value_of_a_key_needs_only_its_partition() {
+    let web = Web::start(&[]);
+    create(&web, "t", 100, json!({}));
+    // Java's client sends this key to partition 66, and librdkafka to 69.
+    let record =
+        |partition: i32, key: &str, value: &str| json!({"partition": partition, "key": key, "value": value});
+    send(&web, "t", json!([record(69, "foobar", "by librdkafka"), record(3, "foobar", "elsewhere")]));
+    let last = |query: &str| {
+        let mut lines = results(&web, &format!("t/last?{query}"));
+        let end = lines.pop().unwrap();
+        json!([column(&lines.into(), "/value/text"), end["records"], end["reason"]])
+    };
+    assert_eq!(last("key=foobar"), json!([["by librdkafka"], 1, "complete"]));
+    for value in ["old", "new"] {
+        send(&web, "t", json!([{"key": "foobar", "value": value}]));
+    }
+    send(&web, "t", json!([record(66, "foobar2", "longer key")]));
+    assert_eq!(last("key=foobar")[0], json!(["new"]));
+    assert_eq!(last("key=foobar&partition=3"), json!([["elsewhere"], 1, "complete"]));
+    assert_eq!(last("key=foobar&partition=4"), json!([[], 0, "complete"]));
+    assert_eq!(results(&web, "t/last?key=foobar")[1]["partitions"], json!([66, 69, 76]));
+}
+
+#[test]
+fn an_analysis_counts_every_record_once() {
+    let web = Web::start(&[]);
+    create(&web, "t", 3, json!({}));
+    for batch in 0..10 {
+        let record = |it: i32| json!({"partition": batch % 5 / 4, "key": (it % 7).to_string(), "value": "x".repeat(9)});
+        send(&web, "t", (0..70).map(record).collect());
+    }
+    let analysis = &results(&web, "t/analysis")[0]["analysis"];
+    let figures = ["records", "bytes", "keys", "skew"].map(|it| &analysis[it]);
+    assert_eq!(json!(figures), json!([700, 7000, 7, 2.4]));
+    assert_eq!(column(&analysis["partitions"], "/records"), json!([560, 140, 0]));
+}
