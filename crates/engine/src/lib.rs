@@ -45,10 +45,10 @@ pub use log_levels::{AUDIT, LogLevel, LogLevels};
 pub use memory_waits::MemoryFor;
 /// The rules of users and permissions.
 pub use ottla_security as rules;
-pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, user_row};
+pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, credentials, user_row};
 
 pub use names::{InvalidName, NAME_LEN_MAX, collides, metric_name, validate};
 pub use notices::Notices;
 pub use partitioner::partition_for;
 pub use topic_batches::{TOPICS_PER_BATCH, TopicBatch, TopicOutcome};
-pub use topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics};
+pub use topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics, TrimError};

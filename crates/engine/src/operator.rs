@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ottla_security::{Operation, ResourceKind};
+use ottla_security::{CLUSTER, Operation, ResourceKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -89,7 +89,7 @@ pub type MqttCall = (OperatorCall, oneshot::Sender<Result<Value, OperatorError>>
 impl OperatorCall {
     /// The permission that it needs.
     pub fn permission(&self) -> (Operation, ResourceKind, &'static str) {
-        let on_cluster = |operation| (operation, ResourceKind::Cluster, "kafka-cluster");
+        let on_cluster = |operation| (operation, ResourceKind::Cluster, CLUSTER);
         match self {
             Self::Sessions(..) | Self::Session(..) => on_cluster(Operation::Describe),
             Self::DisconnectUser(_) | Self::Kick(_) | Self::DeleteSession(_) => on_cluster(Operation::Alter),
@@ -115,6 +115,11 @@ impl Broker {
         let (sender, calls) = mpsc::channel(1);
         let _ = self.mqtt_calls.set(sender);
         calls
+    }
+
+    /// Whether an MQTT server answers calls.
+    pub fn serves_mqtt(&self) -> bool {
+        self.mqtt_calls.get().is_some()
     }
 
     /// Makes a call. The caller must check its [permission](OperatorCall::permission).

@@ -14,7 +14,8 @@ use std::{
 };
 
 use ottla_security::{
-    Acl, AclFilter, Acls, Client, Credential, Mechanism, Operation, Pattern, Permission, Policy, ResourceKind,
+    Acl, AclFilter, Acls, Client, Credential, ITERATIONS_DEFAULT, Mechanism, Operation, Pattern, Permission,
+    Policy, Reason, ResourceKind, text_salt,
 };
 use ottla_storage::{AclRow, Random, SecurityChange, SecurityRows, StateStoreError, Storage, UserRow};
 use parking_lot::RwLock;
@@ -189,7 +190,25 @@ impl Broker {
         allows(name) && self.also_affected(operation, kind, name).is_none_or(|other| allows(&other))
     }
 
-    /// The same for a resource that has several names, of which the first is Kafka's. See [`Acls::allows_by_any_name`].
+    /// The reason for the decision of [`allows`](Self::allows), with the name that it is about. That is another topic if
+    /// the operation [affects](Self::also_affected) it too, and is denied there. `None` if permissions are not checked.
+    pub fn explain(
+        &self,
+        client: Client<'_>,
+        operation: Operation,
+        kind: ResourceKind,
+        name: &str,
+    ) -> Option<(Reason, String)> {
+        let policy = self.checks_permissions().then(|| self.security.policy.read().clone())?;
+        let explain = |name: &str| {
+            (self.security.acls.read().explain(&policy, client, operation, kind, name), name.to_owned())
+        };
+        let own = explain(name);
+        let other = self.also_affected(operation, kind, name).map(|other| explain(&other));
+        Some(other.filter(|other| own.0.allows() && !other.0.allows()).unwrap_or(own))
+    }
+
+    /// Like [`allows`](Self::allows), for a resource that has several names, of which the first is Kafka's. See [`Acls::allows_by_any_name`].
     pub fn allows_by_any_name(
         &self,
         client: Client<'_>,
@@ -406,6 +425,18 @@ impl Broker {
         self.check_growth("passwords", bytes_before, bytes).map_err(SecurityError::Limit)?;
         Ok(changed)
     }
+}
+
+/// The stored form of a password: one credential for each mechanism. This takes a few milliseconds.
+pub fn credentials(password: &str, random: &dyn Random) -> [Credential; 2] {
+    Mechanism::ALL.map(|it| {
+        Credential::new(
+            it,
+            password,
+            text_salt(&[random.next_16(), random.next_16()].concat()),
+            ITERATIONS_DEFAULT,
+        )
+    })
 }
 
 /// The row of a user with this password.

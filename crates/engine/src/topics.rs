@@ -39,6 +39,15 @@ pub(crate) fn fresh_id(random: &dyn Random) -> TopicId {
     }
 }
 
+/// The reasons why clients cannot delete the oldest records of a topic.
+#[derive(Debug, Error)]
+pub enum TrimError {
+    #[error("the records of an internal topic cannot be deleted")]
+    Internal,
+    #[error("records can be deleted only if the topic's cleanup.policy includes delete")]
+    OnlyCompacted,
+}
+
 pub struct Topic {
     pub id: TopicId,
     pub name: Arc<str>,
@@ -57,6 +66,20 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// Checks that clients can delete its oldest records.
+    ///
+    /// # Errors
+    /// See [`TrimError`].
+    pub fn check_trimmable(&self) -> Result<(), TrimError> {
+        if self.is_internal {
+            Err(TrimError::Internal)
+        } else if self.settings.deletes_old_records {
+            Ok(())
+        } else {
+            Err(TrimError::OnlyCompacted)
+        }
+    }
+
     /// Opens a stored topic. `given` are its own settings.
     pub(crate) fn open(
         storage: &dyn Storage,

@@ -6,7 +6,10 @@ use hyper::StatusCode;
 use percent_encoding::percent_decode_str;
 
 use crate::{
-    api::{groups, offsets, operator, produce, records, settings, topics},
+    api::{
+        empty, groups, offsets, open_transactions, operator, permissions, produce, quotas, records, settings,
+        topics, transactions, users,
+    },
     observe,
     reply::{Answer, Error},
     request::Request,
@@ -48,15 +51,31 @@ impl Endpoint {
         GET "/api/v1/topics/{topic}/partitions" => topics::partitions, "lists partitions with their offsets";
         GET "/api/v1/topics/{topic}/records" => records::read, "reads, searches or follows records";
         POST "/api/v1/topics/{topic}/records" => produce::native, "appends records";
+        DELETE "/api/v1/topics/{topic}/records" => empty::topic, "[deletes all records](../use/http-admin.md#empty-a-topic) of a topic";
         POST "/topics/{topic}" => produce::confluent, "appends records in the format of Confluent's REST Proxy";
         GET "/api/v1/groups" => groups::list, "lists groups with their lag";
         GET "/api/v1/groups/{group}" => groups::get, "a group with its members";
         DELETE "/api/v1/groups/{group}" => groups::delete, "deletes a group without members";
         GET "/api/v1/groups/{group}/offsets" => offsets::list, "lists committed offsets with their lag";
         POST "/api/v1/groups/{group}/offsets" => offsets::reset, "resets offsets";
+        GET "/api/v1/transactions" => transactions::list, "lists [transactional ids](../use/http-admin.md#transactions)";
+        GET "/api/v1/transactions/{id}" => transactions::get, "the last transaction of an id, with its partitions";
+        POST "/api/v1/transactions/{id}/abort" => transactions::abort, "aborts an open transaction, and fences its producer";
+        GET "/api/v1/open-transactions" => open_transactions::list, "lists the transactions that hold back readers, by partition";
+        DELETE "/api/v1/open-transactions/{topic}/{partition}/{offset}" => open_transactions::abort, "aborts a hanging transaction";
         GET "/api/v1/settings" => settings::list, "the broker's settings";
         PATCH "/api/v1/settings" => settings::change, "changes the broker's settings";
-        DELETE "/api/v1/users/{user}/connections" => operator::disconnect_user, "closes a user's connections to this broker";
+        GET "/api/v1/users" => users::list, "lists [users](../use/http-admin.md#users)";
+        POST "/api/v1/users" => users::add, "adds a user";
+        PATCH "/api/v1/users/{user}" => users::change, "changes a password";
+        DELETE "/api/v1/users/{user}" => users::remove, "removes a user";
+        DELETE "/api/v1/users/{user}/connections" => operator::disconnect_user, "closes a user's connections to this broker, and signs the user out";
+        GET "/api/v1/permissions" => permissions::list, "lists [permissions](../use/http-admin.md#permissions)";
+        POST "/api/v1/permissions" => permissions::add, "adds permissions";
+        DELETE "/api/v1/permissions" => permissions::remove, "removes permissions";
+        GET "/api/v1/permissions/check" => permissions::check, "whether a user may do something, and the rule that decides";
+        GET "/api/v1/quotas" => quotas::list, "lists [quotas](../use/http-admin.md#quotas)";
+        PATCH "/api/v1/quotas" => quotas::change, "sets or removes quotas";
         GET "/api/v1/mqtt/sessions" => operator::sessions, "lists [MQTT sessions](../use/mqtt-devices.md#over-http)";
         GET "/api/v1/mqtt/sessions/{user}/{client}" => operator::session, "a session with its subscriptions";
         DELETE "/api/v1/mqtt/sessions/{user}/{client}" => operator::delete_session, "deletes a session, and closes its connection";
@@ -76,8 +95,9 @@ impl Endpoint {
 
     /// Whether it only reports on the broker itself. An operator needs these reports most during an outage.
     pub(crate) fn is_report(&self) -> bool {
-        self.method == "GET"
-            && !["/api/v1/topics", "/api/v1/groups"].iter().any(|it| self.path.starts_with(it))
+        let shared =
+            ["topics", "groups", "transactions", "open-transactions", "users", "permissions", "quotas"];
+        self.method == "GET" && !self.path.split('/').nth(3).is_some_and(|it| shared.contains(&it))
     }
 
     /// The endpoint of a request, with the names in its path. `None` if no endpoint has the path.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `server`, `connection` | the thread, its listener and its connections |
 //! | `service` | the way of a request: health, admission, endpoint or file |
-//! | `guard`, `login` | the checks of host, origin and password |
+//! | `guard`, `login` | the checks of host, origin and password; the sessions of the console |
 //! | `endpoints` | the table of endpoints |
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `observe` | metrics, memory, history, findings and connections |

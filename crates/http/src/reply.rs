@@ -10,9 +10,8 @@ use bytes::Bytes;
 use hyper::{
     Response, StatusCode,
     body::{Frame, Incoming, SizeHint},
-    header::{self, HeaderValue},
+    header::{self, HeaderName, HeaderValue},
 };
-use ottla_engine::metrics::Listed;
 use ottla_storage::Reservation;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -27,20 +26,28 @@ pub(crate) type Answer = Result<Reply, Error>;
 pub(crate) struct Reply {
     pub(crate) status: StatusCode,
     content_type: HeaderValue,
+    headers: Vec<(HeaderName, HeaderValue)>,
     body: Body,
 }
 
 impl Reply {
     pub(crate) fn text(content_type: &'static str, bytes: impl Into<Bytes>) -> Self {
         let content_type = HeaderValue::from_static(content_type);
-        Self { status: StatusCode::OK, content_type, body: Body::Whole(Some(bytes.into())) }
+        Self {
+            status: StatusCode::OK,
+            content_type,
+            headers: Vec::new(),
+            body: Body::Whole(Some(bytes.into())),
+        }
     }
 
     /// The response of another server of ours. Its other headers are the same as here.
     pub(crate) fn forwarded(response: Response<Incoming>) -> Self {
         let content_type = response.headers().get(header::CONTENT_TYPE).cloned();
         let content_type = content_type.unwrap_or(HeaderValue::from_static("text/plain"));
-        Self { status: response.status(), content_type, body: Body::Forwarded(response.into_body()) }
+        let kept = |name: HeaderName| response.headers().get(&name).map(|value| (name, value.clone()));
+        let headers = [header::SET_COOKIE, header::WWW_AUTHENTICATE].into_iter().filter_map(kept).collect();
+        Self { status: response.status(), content_type, headers, body: Body::Forwarded(response.into_body()) }
     }
 
     pub(crate) fn json(value: &Value) -> Self {
@@ -53,12 +60,18 @@ impl Reply {
         Self {
             status: StatusCode::OK,
             content_type: HeaderValue::from_static("application/jsonl"),
+            headers: Vec::new(),
             body: Body::Lines(Some(Box::pin(write(Lines(sender)))), lines),
         }
     }
 
     pub(crate) fn with_status(self, status: StatusCode) -> Self {
         Self { status, ..self }
+    }
+
+    pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.headers.push((name, value));
+        self
     }
 
     /// The length of a whole response in bytes; 0 for a stream.
@@ -74,16 +87,15 @@ impl Reply {
         self
     }
 
-    /// Ends a stream when the user of its request is removed or disconnected.
-    pub(crate) fn until_revoked(mut self, listed: Option<Listed>) -> Self {
+    /// Ends a stream when `end` completes.
+    pub(crate) fn until(mut self, end: impl Future<Output = ()> + 'static) -> Self {
         if let Body::Lines(writer, _) = &mut self.body
-            && let Some(listed) = listed
             && let Some(writing) = writer.take()
         {
             *writer = Some(Box::pin(async move {
                 tokio::select! {
                     biased;
-                    () = listed.close.notified() => {}
+                    () = end => {}
                     () = writing => {}
                 }
             }));
@@ -100,11 +112,10 @@ impl Reply {
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::CACHE_CONTROL, "no-store"),
         ];
-        let challenge = (self.status == StatusCode::UNAUTHORIZED)
-            .then_some((header::WWW_AUTHENTICATE, r#"Basic realm="Ottla", charset="UTF-8""#));
-        for (name, value) in always.into_iter().chain(challenge) {
+        for (name, value) in always {
             response.headers_mut().insert(name, HeaderValue::from_static(value));
         }
+        response.headers_mut().extend(self.headers);
         response
     }
 }

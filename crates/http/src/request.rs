@@ -3,6 +3,7 @@
 use std::{fmt::Debug, net::SocketAddr, rc::Rc, str::FromStr, sync::Arc};
 
 use bytes::Bytes;
+pub(crate) use ottla_engine::rules::CLUSTER;
 use ottla_engine::{
     AUDIT, Broker,
     rules::{ANONYMOUS, Client, Operation, ResourceKind},
@@ -15,8 +16,6 @@ use crate::{
     services::Services,
 };
 
-/// The name of the cluster in permissions.
-pub(crate) const CLUSTER: &str = "kafka-cluster";
 /// The usual and the greatest number of items in a page of a list.
 const PAGE: (usize, usize) = (50, 1000);
 
@@ -24,15 +23,17 @@ const PAGE: (usize, usize) = (50, 1000);
 pub(crate) struct Caller {
     /// `None` if the request needed no user.
     pub(crate) user: Option<String>,
+    /// Whether the user has signed in, instead of sending a password with the request.
+    pub(crate) has_session: bool,
     peer: SocketAddr,
     principal: String,
     host: String,
 }
 
 impl Caller {
-    pub(crate) fn new(user: Option<String>, peer: SocketAddr) -> Self {
+    pub(crate) fn new(user: Option<String>, has_session: bool, peer: SocketAddr) -> Self {
         let principal = format!("User:{}", user.as_deref().unwrap_or(ANONYMOUS));
-        Self { user, peer, principal, host: peer.ip().to_canonical().to_string() }
+        Self { user, has_session, peer, principal, host: peer.ip().to_canonical().to_string() }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Routes a request: the two health paths, admission, authentication, and then an endpoint or a file of the console.
+//! Routes a request: the two health paths, admission, the files of the console, authentication, and then an endpoint.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -7,6 +7,7 @@ use http_body_util::BodyExt;
 use hyper::{
     Method, StatusCode,
     body::{Body, Incoming},
+    http::request::Parts,
 };
 use ottla_engine::rules::{Operation, ResourceKind};
 use ottla_storage::Budget;
@@ -19,7 +20,7 @@ use crate::{
     console,
     endpoints::Endpoint,
     guard::{Access, header},
-    login,
+    login::{self, User},
     reply::{Answer, Error, Reply, holding},
     request::{Caller, Query, Request},
     services::Services,
@@ -28,6 +29,8 @@ use crate::{
 
 /// The longest body without records, in bytes. The HTTP thread parses such a body itself.
 const SMALL_BODY_BYTES: usize = 64 << 10;
+/// The longest body from a client that has not authenticated. It holds the longest name and password, in escapes.
+const LOGIN_BODY_BYTES: usize = 16 << 10;
 /// A body with records may take this part of the memory for responses: 4 MiB by default.
 const BODY_SHARE: usize = 16;
 /// With a small budget, it may still hold a record of the default size, in Base64.
@@ -50,6 +53,10 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) async fn answer(&self, request: hyper::Request<Incoming>, peer: &Peer) -> Answer {
         let (head, body) = request.into_parts();
+        self.route(&head, body, peer).await.or_else(|error| login::challenge(&head, error))
+    }
+
+    async fn route(&self, head: &Parts, body: Incoming, peer: &Peer) -> Answer {
         let (method, path) =
             (if head.method == Method::HEAD { "GET" } else { head.method.as_str() }, head.uri.path());
         let services = self.services.borrow().clone().map_err(Error::unavailable);
@@ -62,23 +69,28 @@ impl Service {
             _ => {}
         }
 
-        let needs_user = self.access.admit(&head, peer.address.ip(), peer.has_tls.get())?;
+        let needs_user = self.access.admit(head, peer.address.ip(), peer.has_tls.get())?;
         let services = services?;
-        let broker = services.broker();
-        let listed = needs_user
-            .then(|| broker.metrics().http_requests.add(peer.address, "HTTP", "", broker.clock().wall()));
-        let user = match &listed {
-            Some(listed) => Some(
-                login::user(&services, header(&head.headers, "authorization"), listed, &peer.proven).await?,
-            ),
-            None => None,
-        };
+        // The files are the same for all brokers, and the login page is among them.
+        if method == "GET"
+            && let Some(file) = console::file(path)
+        {
+            peer.is_admitted.set(peer.is_admitted.get() || !needs_user);
+            return Ok(file);
+        }
+        if path == login::SESSION_PATH {
+            let body = read(body, LOGIN_BODY_BYTES, Some(services.broker().memory())).await?;
+            return match method {
+                "POST" if needs_user => login::sign_in(&services, head, &body, peer).await,
+                "POST" => Err(Error::invalid("this broker asks you for no user")),
+                "DELETE" => login::sign_out(&services, head, peer),
+                _ => Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "this path takes POST, DELETE")),
+            };
+        }
+        let user = if needs_user { Some(login::user(&services, head, peer).await?) } else { None };
         peer.is_admitted.set(true);
-        let Some((endpoint, names)) = Endpoint::find(method, path)? else {
-            return console::file(path)
-                .filter(|_| method == "GET")
-                .ok_or_else(|| Error::not_found("there is no such path"));
-        };
+        let (endpoint, names) =
+            Endpoint::find(method, path)?.ok_or_else(|| Error::not_found("there is no such path"))?;
 
         // An ignored `?dry_run=true` would do harm.
         if method != "GET" && head.uri.query().is_some_and(|query| !query.is_empty()) {
@@ -86,28 +98,22 @@ impl Service {
         }
         let memory = services.broker().memory().clone();
         let most = if endpoint.takes_records() { body_bytes_max(&memory) } else { SMALL_BODY_BYTES };
-        let too_slow = |_| {
-            Error::new(
-                StatusCode::REQUEST_TIMEOUT,
-                format!("the body did not arrive within {BODY_TIMEOUT:?}"),
-            )
-        };
         let content_type = header(&head.headers, "content-type")
             .and_then(|it| it.split(';').next())
             .unwrap_or_default()
             .trim()
             .to_ascii_lowercase();
-        let (caller, query) =
-            (Caller::new(user, peer.address), Query::parse(head.uri.query().unwrap_or_default()));
+        let name = user.as_ref().map(|user| user.name.clone());
+        let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);
+        let query = Query::parse(head.uri.query().unwrap_or_default());
         let command_flags = self.bootstrap.flags(header(&head.headers, "host").unwrap_or_default());
         let mut request =
             Request { services, caller, command_flags, names, query, content_type, body: Bytes::new() };
         // The handler refuses such a user in the format of its endpoint, before it looks at the body.
         let is_refused = endpoint.takes_records()
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
-        let reading = read(body, most, (!is_refused).then_some(&memory));
-        request.body = timeout(BODY_TIMEOUT, reading).await.map_err(too_slow)??;
-        if listed.as_ref().is_some_and(|listed| listed.is_revoked()) {
+        request.body = read(body, most, (!is_refused).then_some(&memory)).await?;
+        if user.as_ref().is_some_and(User::is_revoked) {
             return Err(Error::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected"));
         }
         // As in the Kafka protocol, outdated topics and permissions must not decide a request.
@@ -128,7 +134,11 @@ impl Service {
         }
         let reply = (endpoint.handler)(request).await?;
         let held = try_reserve(&memory, reply.len().saturating_sub(UNCOUNTED_BYTES))?;
-        Ok(reply.holding(held).until_revoked(listed))
+        let reply = reply.holding(held);
+        Ok(match user {
+            Some(user) => reply.until(user.revoked()),
+            None => reply,
+        })
     }
 }
 
@@ -138,7 +148,14 @@ fn body_bytes_max(memory: &Budget) -> usize {
 }
 
 /// Reads a body. It takes memory as its bytes arrive, and holds it until it is dropped. Without `memory`, the bytes are discarded.
-async fn read(mut body: Incoming, most: usize, memory: Option<&Budget>) -> Result<Bytes, Error> {
+async fn read(body: Incoming, most: usize, memory: Option<&Budget>) -> Result<Bytes, Error> {
+    let too_slow = |_| {
+        Error::new(StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}"))
+    };
+    timeout(BODY_TIMEOUT, read_frames(body, most, memory)).await.map_err(too_slow)?
+}
+
+async fn read_frames(mut body: Incoming, most: usize, memory: Option<&Budget>) -> Result<Bytes, Error> {
     let (mut bytes, mut received) = (Vec::new(), 0);
     let mut held = memory.map(|memory| try_reserve(memory, 0)).transpose()?;
     loop {

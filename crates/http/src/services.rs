@@ -9,6 +9,7 @@ use tokio::{sync::Semaphore, task::spawn_local};
 use crate::{
     api::records::Searches,
     lag::Lag,
+    login::Sessions,
     observe::{self, Observed, Rates},
 };
 
@@ -20,6 +21,7 @@ pub(crate) struct Services {
     pub(crate) handle: BrokerHandle,
     pub(crate) groups: Groups,
     pub(crate) passwords: Arc<Passwords>,
+    pub(crate) sessions: Sessions,
     /// Each request other than GET holds a permit until its work is done.
     pub(crate) changes: Arc<Semaphore>,
     pub(crate) lag: Lag,
@@ -38,6 +40,7 @@ impl Services {
             handle,
             groups,
             passwords,
+            sessions: Sessions::default(),
             changes: Arc::new(Semaphore::new(CHANGES_MAX)),
             lag: Lag::default(),
             searches,

@@ -3,13 +3,12 @@
 //! Handlers check a permission before they look anything up. So the answer about a resource that the client may not
 //! see is the same whether the resource exists or not.
 
+pub(crate) use ottla_engine::rules::CLUSTER;
 use ottla_engine::rules::{Client, Operation, ResourceKind};
 use ottla_protocol::ErrorCode;
 
 use crate::context::Context;
 
-/// The name of the cluster among the resources that permissions name.
-pub(crate) const CLUSTER: &str = "kafka-cluster";
 /// "Not requested", in the fields for the operations that the client is authorized to.
 pub(crate) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 

@@ -13,7 +13,7 @@ use std::{
     net::IpAddr,
 };
 
-use crate::resource::{Operation, Pattern, ResourceKind};
+use crate::resource::{CLUSTER, Operation, Pattern, ResourceKind};
 
 /// Stands for all names, all users after `User:`, or all hosts.
 const ANY: &str = "*";
@@ -69,6 +69,20 @@ impl Acl {
     /// The length of its texts together, in bytes.
     pub fn text_bytes(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len()
+    }
+
+    /// Checks a new permission.
+    ///
+    /// # Errors
+    /// The part that is invalid, as the start of a sentence.
+    pub fn check(&self) -> Result<(), &'static str> {
+        if self.name.is_empty() || (self.kind == ResourceKind::Cluster && self.name != CLUSTER) {
+            Err("the name of the resource")
+        } else if !self.principal.contains(':') || self.host.is_empty() {
+            Err("the host or the principal (such as User:alice)")
+        } else {
+            Ok(())
+        }
     }
 
     /// Its MQTT filter, if its name has [`MQTT_FILTER_PREFIX`].
@@ -163,6 +177,29 @@ pub struct Policy {
     /// Whether an operation on a resource that no permission names is allowed
     /// (`allow.everyone.if.no.acl.found`).
     pub allows_without_acl: bool,
+}
+
+/// Why a client may or may not do something.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Reason {
+    /// Allowed, because the client is a super user.
+    SuperUser,
+    /// This permission allows it, or this prohibition denies it.
+    Acl(Acl),
+    /// Allowed, because no permission names the resource, and [`Policy::allows_without_acl`] is set.
+    Unnamed,
+    /// Denied, because no permission allows it.
+    NoAcl,
+}
+
+impl Reason {
+    pub fn allows(&self) -> bool {
+        match self {
+            Self::SuperUser | Self::Unnamed => true,
+            Self::Acl(acl) => acl.permission == Permission::Allow,
+            Self::NoAcl => false,
+        }
+    }
 }
 
 /// A permission without its resource.
@@ -374,6 +411,28 @@ impl Acls {
         name: &str,
     ) -> bool {
         self.allows_by_any_name(policy, client, operation, kind, &[name])
+    }
+
+    /// The reason for the decision of [`allows`](Self::allows). This looks at all permissions for the kind.
+    pub fn explain(
+        &self,
+        policy: &Policy,
+        client: Client<'_>,
+        operation: Operation,
+        kind: ResourceKind,
+        name: &str,
+    ) -> Reason {
+        if policy.super_users.contains(client.principal) {
+            return Reason::SuperUser;
+        }
+        let (decision, otherwise) = match self.allows(policy, client, operation, kind, name) {
+            true => (Permission::Allow, Reason::Unnamed),
+            false => (Permission::Deny, Reason::NoAcl),
+        };
+        let filter =
+            AclFilter { kind: Some(kind), name: NameFilter::Matches(name.into()), ..AclFilter::default() };
+        let decides = |acl: &Acl| Rule::of(acl).decides(client, operation) == Some(decision);
+        self.list(&filter).into_iter().find(decides).map_or(otherwise, Reason::Acl)
     }
 
     /// Decides for a resource that has several names. The permissions for all of them count together.

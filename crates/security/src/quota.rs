@@ -79,6 +79,33 @@ pub struct QuotaEntity {
 }
 
 impl QuotaEntity {
+    /// Its parts, by their types in Kafka.
+    pub fn parts(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
+        let parts = [("user", &self.user), ("client-id", &self.client_id), ("ip", &self.ip)];
+        parts.into_iter().filter_map(|(entity_type, name)| Some((entity_type, name.as_ref()?.as_deref())))
+    }
+
+    /// Checks that it can have quotas, and writes its address in the canonical form. Names of hosts are refused: the
+    /// broker does not look them up.
+    ///
+    /// # Errors
+    /// A message that explains the error.
+    pub fn checked(mut self) -> Result<Self, String> {
+        if let Some((entity_type, _)) = self.parts().find(|(_, name)| *name == Some("")) {
+            return Err(format!("the {entity_type} is empty"));
+        }
+        if let Some(Some(text)) = &mut self.ip {
+            let address: IpAddr = text.parse().map_err(|_| format!("'{text}' is not an IP address"))?;
+            *text = address.to_canonical().to_string();
+        }
+        match self.parts().count() {
+            0 => return Err("the entity is empty".into()),
+            2.. if self.ip.is_some() => return Err("an ip excludes a user and a client-id".into()),
+            _ => {}
+        }
+        Ok(self)
+    }
+
     /// Whether a quota of this kind can be for this entity.
     pub fn can_have(&self, kind: QuotaKind) -> bool {
         self.ip.is_some() == (kind == QuotaKind::ConnectionCreationRate)

@@ -1,5 +1,8 @@
 //! The operations, resources and patterns of names that permissions refer to.
 
+/// The name of the cluster in permissions.
+pub const CLUSTER: &str = "kafka-cluster";
+
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum ResourceKind {
     Topic,

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use ottla_engine::{
-    Broker, SecurityError, UserChange,
-    rules::{Credential, ITERATIONS_DEFAULT, Mechanism, check_password, text_salt},
+    Broker, SecurityError, UserChange, credentials,
+    rules::{Mechanism, check_password},
     settings::{BrokerSettings, SettingError},
 };
-use ottla_storage::Random;
 
 use crate::config::{Config, ConfigError};
 
@@ -52,18 +51,6 @@ pub async fn create(broker: &Arc<Broker>, password: &str) -> Result<(), Security
     broker.alter_users(changes).await?;
     tracing::info!("created the user {ADMIN}");
     Ok(())
-}
-
-/// The stored form of a password: one credential for each mechanism.
-pub fn credentials(password: &str, random: &dyn Random) -> [Credential; 2] {
-    Mechanism::ALL.map(|it| {
-        Credential::new(
-            it,
-            password,
-            text_salt(&[random.next_16(), random.next_16()].concat()),
-            ITERATIONS_DEFAULT,
-        )
-    })
 }
 
 #[cfg(test)]

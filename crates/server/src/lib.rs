@@ -63,13 +63,13 @@ mod storage;
 mod temporary;
 mod tokens;
 
-#[doc(hidden)]
-pub use admin::credentials;
 pub use builder::Builder;
 pub use error::Error;
 pub use http::Http;
 pub use listener_security::Secured;
 pub use mqtt::MqttAddress;
+#[doc(hidden)]
+pub use ottla_engine::credentials;
 pub use ottla_faults::{InvalidRule, Rule, RuleState};
 pub use ottla_storage_local::handle_bus_errors;
 pub use parts::{Listeners, Parts};

@@ -1,10 +1,10 @@
 //! Lets operators list and describe transactions, and end those that hang.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::{collections::HashSet, ops::ControlFlow, sync::Arc};
 
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
-use ottla_records::{Marker, Outcome, ProducerId, TimestampMs};
+use ottla_records::{Marker, Outcome, TimestampMs};
 use ottla_storage::{AppendError, Log};
 use tokio::task::spawn_blocking;
 
@@ -120,9 +120,10 @@ impl Broker {
             return Err(Refusal::Fenced.into());
         }
         // The transaction may end by itself meanwhile. The producer's next one must then stay.
-        let Some(id) = self.owner_of(open.producer.id).await else {
+        let producer = HashSet::from([open.producer.id]);
+        let Some(id) = self.owners_in_memory(&producer).await.into_values().next() else {
             // A marker in one partition would tear a transaction that another broker coordinates.
-            if self.cluster().is_some() && self.is_stored_producer(open.producer.id).await? {
+            if !self.owners_in_cluster(&producer).await?.is_empty() {
                 return Err(Refusal::InvalidState.into());
             }
             // The view must agree with its partitions.
@@ -150,24 +151,8 @@ impl Broker {
         .await
     }
 
-    /// The id that has an unfinished transaction of this producer.
-    async fn owner_of(&self, producer: ProducerId) -> Option<Arc<str>> {
-        let owns = |it: &Transaction| {
-            it.record().producer.id == producer
-                || it.markers().iter().any(|(_, marker)| marker.producer.id == producer)
-        };
-        let candidates =
-            self.transactions.ids(|slot| slot.is_none_or(|slot| slot.transaction.as_ref().is_some_and(owns)));
-        for id in candidates {
-            if self.look_at(&id, owns).await == Some(true) {
-                return Some(id);
-            }
-        }
-        None
-    }
-
     /// Reads the state of an id that is in memory.
-    async fn look_at<T>(&self, id: &str, read: impl FnOnce(&Transaction) -> T) -> Option<T> {
+    pub(super) async fn look_at<T>(&self, id: &str, read: impl FnOnce(&Transaction) -> T) -> Option<T> {
         self.transactions.get(id)?.lock().await.transaction.as_ref().map(read)
     }
 }

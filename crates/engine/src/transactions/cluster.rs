@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::State;
-use ottla_records::{ProducerId, ProducerInstance};
+use ottla_records::ProducerInstance;
 use ottla_storage::{GroupStore, OffsetKey, PendingOffsets};
 use tokio::time::{Instant, sleep};
 
@@ -85,19 +85,6 @@ impl Broker {
         };
         let stored = groups.begin_commit(&group, claim, rows, store).await?.ok_or(TransactionError::Moved)?;
         Ok(admitted(stored.await?)?)
-    }
-
-    /// Whether a stored transactional id has or had this producer. Its coordinator may be another broker.
-    pub(super) async fn is_stored_producer(&self, producer: ProducerId) -> Result<bool, TransactionError> {
-        let mut pages = Pages::default();
-        while let Some(page) = pages.next(self.storage().groups()).await? {
-            let mut producers =
-                page.iter().flat_map(|(_, it)| [Some(it.producer), it.previous.map(|it| it.producer)]);
-            if producers.any(|it| it.is_some_and(|it| it.id == producer)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 }
 

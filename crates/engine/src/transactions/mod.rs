@@ -7,6 +7,7 @@
 //! | `requests` | the requests of producers |
 //! | `batches` | admits the batches of a transaction |
 //! | `admin` | the requests of operators |
+//! | `open` | the open transactions of partitions, and the ids that they belong to |
 //! | `upkeep` | time-outs, missing markers and expired ids |
 //! | `cluster` | the steps that differ when other brokers lead the partitions |
 //! | `rows` | records as rows of the store, and back |
@@ -21,6 +22,7 @@ mod admin;
 mod batches;
 mod cluster;
 mod lock;
+mod open;
 mod requests;
 mod rows;
 mod table;
@@ -41,6 +43,7 @@ pub use self::{
     admin::{TransactionMetrics, TransactionOverview},
     batches::BatchesError,
     lock::TransactionLock,
+    open::OpenInPartition,
     requests::TransactionalOffsets,
 };
 use crate::{Topic, groups::GroupError, internal::OFFSETS_TOPIC};

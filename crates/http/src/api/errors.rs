@@ -2,8 +2,11 @@
 
 use hyper::StatusCode;
 use ottla_engine::{
-    AddPartitionsError, AlterError, CreateError, DeleteError, coordinator::classic::Refusal,
-    groups::GroupError, operator::OperatorError,
+    AddPartitionsError, AlterError, CreateError, DeleteError, SecurityError, TrimError,
+    coordinator::{classic::Refusal, transaction},
+    groups::GroupError,
+    operator::OperatorError,
+    transactions::TransactionError,
 };
 use ottla_storage::{AppendError, ReadError};
 use tokio::task::JoinError;
@@ -46,6 +49,19 @@ statuses! {
         GroupError::Classic(_) | GroupError::Consumer(_) | GroupError::Offset(_) => CONFLICT,
         GroupError::Unreadable(_) => INTERNAL_SERVER_ERROR,
         _ => SERVICE_UNAVAILABLE,
+    }
+    TransactionError {
+        TransactionError::Refused(transaction::Refusal::Ending) => SERVICE_UNAVAILABLE,
+        TransactionError::Refused(_) => CONFLICT,
+        TransactionError::EmptyId => BAD_REQUEST,
+        _ => SERVICE_UNAVAILABLE,
+    }
+    SecurityError {
+        SecurityError::Limit(_) => BAD_REQUEST,
+        SecurityError::Store(_) => SERVICE_UNAVAILABLE,
+    }
+    TrimError {
+        TrimError::Internal | TrimError::OnlyCompacted => BAD_REQUEST,
     }
     OperatorError {
         OperatorError::Invalid(_) => BAD_REQUEST,

@@ -1,16 +1,22 @@
-//! The JSON API of topics, records, groups and settings. Each handler asks for the same permissions, and writes the same
-//! audit lines, as the matching Kafka request.
+//! The JSON API of topics, records, groups, transactions, users and settings. Each handler asks for the same permissions, and
+//! writes the same audit lines, as the matching Kafka request.
 
+pub(crate) mod empty;
 mod errors;
 pub(crate) mod groups;
 pub(crate) mod offsets;
+pub(crate) mod open_transactions;
 pub(crate) mod operator;
 mod partitions;
 mod peers;
+pub(crate) mod permissions;
 pub(crate) mod produce;
+pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod settings;
 pub(crate) mod topics;
+pub(crate) mod transactions;
+pub(crate) mod users;
 
 use std::{pin::Pin, time::Duration};
 

@@ -47,6 +47,10 @@ impl Peers {
         self.misdirected(Shard::of_name(group), &format!("coordinates the group {group:?}"))
     }
 
+    pub(super) fn not_transaction_coordinator(&self, id: &str) -> Error {
+        self.misdirected(Shard::of_name(id), &format!("coordinates the transactional id {id:?}"))
+    }
+
     fn misdirected(&self, shard: Shard, does: &str) -> Error {
         let Some(id) = self.leader(shard).filter(|id| *id != self.me) else {
             return Error::unavailable(format!(

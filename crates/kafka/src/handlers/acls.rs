@@ -18,7 +18,7 @@ use super::config_resource::Refusal;
 use crate::{
     context::{Call, Context},
     errors,
-    permissions::{CLUSTER, DENIED},
+    permissions::DENIED,
     reply::{Frame, Reply, frame},
 };
 
@@ -166,12 +166,7 @@ fn acl(creation: &AclCreation) -> Result<Acl, Refusal> {
         permission: Permission::from_code(creation.permission_type)
             .ok_or_else(|| invalid("the type of the permission"))?,
     };
-    if acl.name.is_empty() || (kind == ResourceKind::Cluster && acl.name != CLUSTER) {
-        return Err(invalid("the name of the resource"));
-    }
-    if !acl.principal.contains(':') || acl.host.is_empty() {
-        return Err(invalid("the host or the principal (such as User:alice)"));
-    }
+    acl.check().map_err(invalid)?;
     Ok(acl)
 }
 

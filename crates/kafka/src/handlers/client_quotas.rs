@@ -49,12 +49,6 @@ fn part<'a>(entity: &'a mut QuotaEntity, entity_type: &str) -> Option<&'a mut Op
     }
 }
 
-/// One way to write an address. Names of hosts are refused: the broker does not look them up.
-fn address(text: &str) -> Result<String, Refusal> {
-    let address: IpAddr = text.parse().map_err(|_| invalid(format!("'{text}' is not an IP address")))?;
-    Ok(address.to_canonical().to_string())
-}
-
 /// A filter's condition for one part of an entity.
 enum Wanted {
     /// This name, or the default.
@@ -100,7 +94,8 @@ fn filter(components: &[ComponentData]) -> Result<HashMap<&str, Wanted>, Refusal
         let wanted = match (match_type, match_) {
             // An address that no quota can have selects nothing.
             (0, Some(ip)) if **entity_type == *IP => {
-                Wanted::Name(Some(address(ip).unwrap_or_else(|_| ip.to_string())))
+                let canonical = ip.parse::<IpAddr>().map(|ip| ip.to_canonical().to_string());
+                Wanted::Name(Some(canonical.unwrap_or_else(|_| ip.to_string())))
             }
             (0, Some(name)) => Wanted::Name(Some(name.to_string())),
             (1, None) => Wanted::Name(None),
@@ -213,22 +208,14 @@ async fn answer_alter(
 fn entity(parts: &[alter_client_quotas::EntityData]) -> Result<QuotaEntity, Refusal> {
     let mut entity = QuotaEntity::default();
     for alter_client_quotas::EntityData { entity_type, entity_name, .. } in parts {
-        let name: Option<String> = match entity_name {
-            Some(name) if name.is_empty() => return Err(invalid(format!("the {entity_type} is empty"))),
-            Some(ip) if **entity_type == *IP => Some(address(ip)?),
-            name => name.as_ref().map(Str::to_string),
-        };
+        let name = entity_name.as_ref().map(Str::to_string);
         let part = part(&mut entity, entity_type)
             .ok_or_else(|| invalid(format!("the entity type '{entity_type}' is unknown")))?;
         if part.replace(name).is_some() {
             return Err(invalid(format!("the entity type '{entity_type}' is given twice")));
         }
     }
-    match &entity {
-        QuotaEntity { user: None, client_id: None, ip: None } => Err(invalid("the entity is empty")),
-        QuotaEntity { user: None, client_id: None, ip: Some(_) } | QuotaEntity { ip: None, .. } => Ok(entity),
-        _ => Err(invalid("an ip excludes a user and a client-id")),
-    }
+    entity.checked().map_err(invalid)
 }
 
 fn changes_of(entity: &QuotaEntity, ops: &[OpData]) -> Result<Vec<QuotaChange>, Refusal> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_engine::{
-    Topic,
+    Topic, TrimError,
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
@@ -87,12 +87,10 @@ fn log_and_offset<'a>(
     asked: &DeleteRecordsPartition,
 ) -> Result<(&'a Arc<dyn Log>, Offset), ErrorCode> {
     let log = topic.partition(asked.partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    if topic.is_internal {
-        return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
-    }
-    if !topic.settings.deletes_old_records {
-        return Err(ErrorCode::POLICY_VIOLATION);
-    }
+    topic.check_trimmable().map_err(|error| match error {
+        TrimError::Internal => ErrorCode::INVALID_TOPIC_EXCEPTION,
+        TrimError::OnlyCompacted => ErrorCode::POLICY_VIOLATION,
+    })?;
     let high_watermark = log.bounds().high_watermark;
     match asked.offset {
         _ if high_watermark < Offset::ZERO => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),

@@ -1,16 +1,12 @@
 //! DescribeTransactions (65), version 0: the state of transactional ids, with the partitions that the client may see.
 
-use ottla_engine::{
-    coordinator::assignor::TopicPartition,
-    rules::{Operation, ResourceKind},
-};
+use ottla_engine::rules::{Operation, ResourceKind};
 use ottla_protocol::{
     ErrorCode,
     messages::describe_transactions::{
         DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
     },
 };
-use ottla_records::PartitionIndex;
 
 use super::groups::each_once;
 use crate::{
@@ -39,14 +35,7 @@ async fn describe(context: &Context, id: &str) -> Result<TransactionState, Error
         context.broker().describe_transaction(id).await.map_err(|error| errors::transaction(&error))?;
     let transaction = found.ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
     let (known, record) = (context.broker().topics(), transaction.record());
-    // Tools take an open transaction for hanging if its partition is not listed. So the list includes views.
-    let in_view = |it: TopicPartition| {
-        Some(TopicPartition::new(known.view_of(known.with_id(it.topic)?)?.id, PartitionIndex(0)))
-    };
-    let mut partitions =
-        Vec::from_iter(transaction.partitions().chain(transaction.partitions().filter_map(in_view)));
-    partitions.sort_unstable();
-    partitions.dedup();
+    let partitions = known.in_transaction(&transaction);
     let topics = partitions.chunk_by(|one, other| one.topic == other.topic).filter_map(|partitions| {
         let name = &*known.with_id(partitions[0].topic)?.name;
         context.allows_silently(Operation::Describe, ResourceKind::Topic, name).then(|| TopicData {

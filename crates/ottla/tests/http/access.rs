@@ -83,7 +83,7 @@ fn other_names_and_origins_are_refused() {
 }
 
 #[test]
-fn with_authentication_everything_but_health_needs_a_user() {
+fn with_authentication_everything_but_health_and_files_needs_a_user() {
     let (dir, signed) = (dir(), rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap());
     fs::write(dir.path().join("broker.pem"), signed.cert.pem() + &signed.signing_key.serialize_pem())
         .unwrap();
@@ -92,7 +92,7 @@ fn with_authentication_everything_but_health_needs_a_user() {
     let mut web = Web::start_in(dir, &Vec::from_iter(args.split(' ')));
     assert_eq!(
         ["/healthz", "/readyz", "/", "/metrics", BROKER].map(|path| web.status(path)),
-        [200, 200, 401, 401, 401]
+        [200, 200, 200, 401, 401]
     );
     for (user, password, status) in [
         ("admin", "se:crét", 200),
@@ -113,6 +113,10 @@ fn with_authentication_everything_but_health_needs_a_user() {
         Agent::config_builder().http_status_as_error(false).proxy(None).tls_config(tls).build().into();
     web.url = web.url.replace("http", "https");
     assert_eq!(web.get(BROKER)["user"], "admin");
+    let signed_in =
+        web.request("POST", "/api/v1/session", &[], r#"{"user":"admin","password":"se:crét"}"#.as_bytes());
+    let cookie = signed_in.headers()["set-cookie"].to_str().unwrap();
+    assert!(cookie.starts_with("__Secure-ottla-") && cookie.ends_with("; Secure"), "{cookie}");
 
     let deleted = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .current_dir(&web.dir)

@@ -1,9 +1,11 @@
 //! Tests HTTP against `ottla serve` as a process.
 
 mod access;
+mod admin;
 mod api;
 mod certificates;
 mod memory;
 mod metrics;
+mod sessions;
 mod traffic;
 pub(crate) mod web;

@@ -3,5 +3,6 @@
 
 mod changes;
 mod http;
+mod http_admin;
 mod kafka;
 mod site;

@@ -1,0 +1,191 @@
+//! Lists, adds and removes permissions (ACLs), and explains their decisions.
+
+use std::net::IpAddr;
+
+use hyper::StatusCode;
+use ottla_engine::rules::{
+    Acl, AclFilter, Client, MQTT_FILTER_PREFIX, NameFilter, Operation, Pattern, Permission, Reason,
+    ResourceKind,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{complete, done, ranked_list};
+use crate::{
+    reply::{Answer, Error, Reply},
+    request::{CLUSTER, Request, parse_json},
+};
+
+/// The prefixes of the names of MQTT topics. The MQTT server decides about them by further rules.
+const MQTT_PREFIXES: [&str; 2] = ["mqtt:", MQTT_FILTER_PREFIX];
+
+pub(crate) async fn list(request: Request) -> Answer {
+    check_access(&request, Operation::Describe)?;
+    let query = &request.query;
+    query.allow_only(&["principal", "search", "sort", "order", "offset", "limit"])?;
+    let by_principal = query.choice("sort", &["principal", "resource"])? == "principal";
+    let filter = AclFilter { principal: query.text("principal").map(Into::into), ..AclFilter::default() };
+    let acls = request.broker().acls(&filter);
+    let found = acls.iter().enumerate().filter(|(_, it)| query.finds(&it.principal) || query.finds(&it.name));
+    let ranks = found.map(|(at, it)| (0, if by_principal { it.principal.as_str() } else { "" }, at));
+    ranked_list(query, ranks.collect(), &|at| item(&acls[at]))
+}
+
+pub(crate) async fn add(request: Request) -> Answer {
+    check_access(&request, Operation::Alter)?;
+    let acls = parse(&request.body)?;
+    for acl in &acls {
+        acl.check().map_err(|part| Error::invalid(format!("{part} is invalid")))?;
+        // No client has such a host, so a prohibition would have no effect.
+        if acl.host != "*" {
+            address(&acl.host)?;
+        }
+    }
+    complete(Box::pin(async move {
+        request.broker().add_acls(acls.clone()).await?;
+        acls.iter().for_each(|acl| request.audit("added a permission", acl));
+        done()
+    }))
+    .await?
+}
+
+pub(crate) async fn remove(request: Request) -> Answer {
+    check_access(&request, Operation::Alter)?;
+    let exactly = |acl: Acl| AclFilter {
+        kind: Some(acl.kind),
+        name: NameFilter::Is(Some(acl.pattern), Some(acl.name)),
+        principal: Some(acl.principal),
+        host: Some(acl.host),
+        operation: Some(acl.operation),
+        permission: Some(acl.permission),
+    };
+    let filters = parse(&request.body)?.into_iter().map(exactly).collect();
+    complete(Box::pin(async move {
+        let removed = request.broker().remove_acls(filters).await?.concat();
+        removed.iter().for_each(|acl| request.audit("removed a permission", acl));
+        Ok(Reply::json(&json!({ "removed": removed.len() })))
+    }))
+    .await?
+}
+
+/// Whether a user may do something. Without `host`, only the permissions for all hosts count.
+pub(crate) async fn check(request: Request) -> Answer {
+    request.check(Operation::Describe, ResourceKind::Cluster, CLUSTER)?;
+    let query = &request.query;
+    query.allow_only(&["user", "host", "operation", "resource_type", "name"])?;
+    let needed = |name: &str| {
+        query.text(name).ok_or_else(|| Error::invalid(format!("the parameter {name} is missing")))
+    };
+    let kind = named("resource_type", needed("resource_type")?, &ResourceKind::ALL, ResourceKind::name)?;
+    let operation = named("operation", needed("operation")?, kind.operations(), Operation::name)?;
+    let name = if kind == ResourceKind::Cluster { CLUSTER } else { needed("name")? };
+    if kind == ResourceKind::Topic && MQTT_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+        return Err(Error::invalid("this check covers the topics of Kafka, not those of MQTT"));
+    }
+    let principal = format!("User:{}", needed("user")?);
+    let host = query.text("host").map(address).transpose()?.unwrap_or_default();
+    let client = Client { principal: &principal, host: &host };
+    let explain = |kind, name: &str| {
+        request.broker().explain(client, operation, kind, name).map(|(reason, name)| (reason, kind, name))
+    };
+    // The permission to create on the cluster covers all topics.
+    let for_all = (operation == Operation::Create).then(|| explain(ResourceKind::Cluster, CLUSTER)).flatten();
+    let Some((reason, kind, name)) = for_all.filter(|it| it.0.allows()).or_else(|| explain(kind, name))
+    else {
+        return Ok(Reply::json(&json!({ "allowed": true, "reason": "unchecked" })));
+    };
+    let (word, rule) = match &reason {
+        Reason::SuperUser => ("super_user", None),
+        Reason::Acl(acl) => ("rule", Some(item(acl))),
+        Reason::Unnamed => ("unnamed", None),
+        Reason::NoAcl => ("no_rule", None),
+    };
+    Ok(Reply::json(&json!({
+        "allowed": reason.allows(),
+        "reason": word,
+        "rule": rule,
+        "resource_type": kind.name(),
+        "name": name,
+    })))
+}
+
+/// A permission in JSON, with Kafka's words.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct AclItem {
+    principal: String,
+    host: Option<String>,
+    permission: Option<String>,
+    operation: String,
+    resource_type: String,
+    pattern: Option<String>,
+    name: Option<String>,
+}
+
+fn item(acl: &Acl) -> Value {
+    json!(AclItem {
+        principal: acl.principal.clone(),
+        host: Some(acl.host.clone()),
+        permission: Some(acl.permission.name().into()),
+        operation: acl.operation.name().into(),
+        resource_type: acl.kind.name().into(),
+        pattern: Some(acl.pattern.name().into()),
+        name: Some(acl.name.clone()),
+    })
+}
+
+fn parse(body: &[u8]) -> Result<Vec<Acl>, Error> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Body {
+        permissions: Vec<AclItem>,
+    }
+    let acl = |it: AclItem| -> Result<Acl, Error> {
+        let kind = named("resource_type", &it.resource_type, &ResourceKind::ALL, ResourceKind::name)?;
+        let (pattern, permission) = (it.pattern.as_deref(), it.permission.as_deref());
+        Ok(Acl {
+            kind,
+            pattern: named("pattern", pattern.unwrap_or("LITERAL"), &Pattern::ALL, Pattern::name)?,
+            name: it
+                .name
+                .or_else(|| (kind == ResourceKind::Cluster).then(|| CLUSTER.into()))
+                .unwrap_or_default(),
+            principal: it.principal,
+            host: it.host.unwrap_or_else(|| "*".into()),
+            operation: named("operation", &it.operation, &Operation::ALL, Operation::name)?,
+            permission: named(
+                "permission",
+                permission.unwrap_or("ALLOW"),
+                &Permission::ALL,
+                Permission::name,
+            )?,
+        })
+    };
+    parse_json::<Body>(body)?.permissions.into_iter().map(acl).collect()
+}
+
+/// Checks that the user may do this with permissions, and that the broker has any.
+fn check_access(request: &Request, operation: Operation) -> Result<(), Error> {
+    request.check(operation, ResourceKind::Cluster, CLUSTER)?;
+    if request.broker().checks_permissions() {
+        return Ok(());
+    }
+    let why = "this broker checks no permissions: set authorizer.class.name, or let clients authenticate";
+    Err(Error::new(StatusCode::CONFLICT, why))
+}
+
+/// The value with this name, in any case.
+fn named<T: Copy>(field: &str, text: &str, all: &[T], name: fn(T) -> &'static str) -> Result<T, Error> {
+    all.iter().copied().find(|it| name(*it).eq_ignore_ascii_case(text)).ok_or_else(|| {
+        let names = Vec::from_iter(all.iter().copied().map(name));
+        Error::invalid(format!("{field} must be one of: {}", names.join(", ")))
+    })
+}
+
+/// An address in the form of [`Client::host`].
+fn address(text: &str) -> Result<String, Error> {
+    let parsed = text
+        .parse::<IpAddr>()
+        .map_err(|_| Error::invalid(format!("the host {text:?} is not an IP address")))?;
+    Ok(parsed.to_canonical().to_string())
+}

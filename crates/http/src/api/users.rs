@@ -1,0 +1,92 @@
+//! Lists, adds and removes users, and changes their passwords.
+
+use hyper::StatusCode;
+use ottla_engine::{
+    UserChange, credentials,
+    rules::{Mechanism, Operation, ResourceKind, check_password},
+};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::task::spawn_blocking;
+
+use super::{complete, done, ranked_list};
+use crate::{
+    reply::{Answer, Error},
+    request::{CLUSTER, Request, parse_json},
+};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UserBody {
+    name: Option<String>,
+    password: String,
+}
+
+pub(crate) async fn list(request: Request) -> Answer {
+    request.check(Operation::Describe, ResourceKind::Cluster, CLUSTER)?;
+    request.query.allow_only(&["search", "sort", "order", "offset", "limit"])?;
+    request.query.choice("sort", &["name"])?;
+    let (passwords, settings) = (request.broker().users(), request.broker().settings());
+    let by_user = passwords.chunk_by(|one, other| one.0 == other.0);
+    let users = Vec::from_iter(by_user.filter(|passwords| request.query.finds(&passwords[0].0)));
+    ranked_list(&request.query, (0..users.len()).map(|at| (0, "", at)).collect(), &|at| {
+        let name = &users[at][0].0;
+        json!({
+            "name": name,
+            "mechanisms": Vec::from_iter(users[at].iter().map(|(_, mechanism, _)| mechanism.name())),
+            "super_user": settings.super_users.contains(&format!("User:{name}")),
+        })
+    })
+}
+
+pub(crate) async fn add(request: Request) -> Answer {
+    request.check(Operation::Alter, ResourceKind::Cluster, CLUSTER)?;
+    let UserBody { name, password } = parse_json(&request.body)?;
+    let name = name.filter(|name| !name.is_empty()).ok_or_else(|| Error::invalid("the user needs a name"))?;
+    if !mechanisms(&request, &name).is_empty() {
+        return Err(Error::new(StatusCode::CONFLICT, format!("the user {name:?} exists")));
+    }
+    let reply = complete(Box::pin(set_password(request, name, password))).await??;
+    Ok(reply.with_status(StatusCode::CREATED))
+}
+
+pub(crate) async fn change(request: Request) -> Answer {
+    let name = find(&request)?;
+    let UserBody { name: None, password } = parse_json(&request.body)? else {
+        return Err(Error::invalid("the name of a user cannot change"));
+    };
+    complete(Box::pin(set_password(request, name, password))).await?
+}
+
+pub(crate) async fn remove(request: Request) -> Answer {
+    let name = find(&request)?;
+    let changes = mechanisms(&request, &name).into_iter().map(UserChange::Remove).collect();
+    complete(Box::pin(alter(request, name, changes))).await?
+}
+
+/// The user in the path, if the caller may change users.
+fn find(request: &Request) -> Result<String, Error> {
+    request.check(Operation::Alter, ResourceKind::Cluster, CLUSTER)?;
+    let name = &request.names[0];
+    if mechanisms(request, name).is_empty() {
+        return Err(Error::not_found(format!("there is no user {name:?}")));
+    }
+    Ok(name.clone())
+}
+
+fn mechanisms(request: &Request, name: &str) -> Vec<Mechanism> {
+    Mechanism::ALL.into_iter().filter(|it| request.broker().has_password(name, *it)).collect()
+}
+
+async fn set_password(request: Request, name: String, password: String) -> Answer {
+    check_password(&password).map_err(|why| Error::invalid(format!("the password {why}")))?;
+    let random = request.broker().random().clone();
+    let stored = spawn_blocking(move || credentials(&password, &*random)).await?;
+    alter(request, name, stored.map(UserChange::Set).into()).await
+}
+
+async fn alter(request: Request, name: String, changes: Vec<UserChange>) -> Answer {
+    request.broker().alter_users(changes.into_iter().map(|change| (name.clone(), change)).collect()).await?;
+    request.audit("changed or removed the password of a user", &name);
+    done()
+}
