@@ -1,29 +1,40 @@
 // The frame around the pages, and the table of routes.
 
+import { SIGNED_OUT } from "./lib/api.js";
 import { usePoll } from "./lib/poll.js";
-import { h, html, render, useErrorBoundary, useLayoutEffect, useRef } from "./lib/preact.js";
+import { h, html, render, useErrorBoundary, useLayoutEffect, useRef, useState } from "./lib/preact.js";
 import { useRoute } from "./lib/route.js";
 import { ConnectionsPage } from "./pages/connections.js";
 import { GroupPage } from "./pages/group.js";
 import { GroupsPage } from "./pages/groups.js";
+import { LoginPage, SignOut } from "./pages/login.js";
 import { MemoryPage } from "./pages/memory.js";
+import { MqttPage } from "./pages/mqtt/index.js";
 import { OverviewPage } from "./pages/overview.js";
+import { SecurityPage } from "./pages/security/index.js";
 import { SettingsPage } from "./pages/settings.js";
 import { TopicPage } from "./pages/topic.js";
 import { TopicsPage } from "./pages/topics.js";
+import { TransactionsPage } from "./pages/transactions.js";
 import { Heading, problem } from "./widgets/page.js";
+
+/** @typedef {Broker & {session: boolean, mqtt: boolean, checks_permissions: boolean}} BrokerStatus */
 
 const SECTIONS = {
   "": "Overview",
   topics: "Topics",
   groups: "Groups",
+  transactions: "Transactions",
+  mqtt: "MQTT",
   connections: "Connections",
+  security: "Security",
   memory: "Memory",
   settings: "Settings",
 };
 
-/** @param {ReturnType<typeof useRoute> & {broker?: Broker}} props */
-function Page({ parts: [section, name, tab], query, broker }) {
+/** @param {ReturnType<typeof useRoute> & {broker?: BrokerStatus}} props */
+function Page({ parts: [section, ...parts], query, broker }) {
+  const [name, tab] = parts;
   const [error] = useErrorBoundary((error) => console.error(error));
   if (error) return problem(`The console cannot show this page. Try to reload it. ${error}`);
   switch (section) {
@@ -33,8 +44,14 @@ function Page({ parts: [section, name, tab], query, broker }) {
       return name ? h(TopicPage, { name, tab, query }) : h(TopicsPage, {});
     case "groups":
       return name ? h(GroupPage, { id: name }) : h(GroupsPage, { broker });
+    case "transactions":
+      return h(TransactionsPage, { parts, broker });
+    case "mqtt":
+      return h(MqttPage, { parts, query, broker });
     case "connections":
       return h(ConnectionsPage, { broker });
+    case "security":
+      return h(SecurityPage, { tab: name, query, broker });
     case "memory":
       return h(MemoryPage, {});
     case "settings":
@@ -44,10 +61,9 @@ function Page({ parts: [section, name, tab], query, broker }) {
   }
 }
 
-function Console() {
+/** @param {{broker?: BrokerStatus, error?: string}} props */
+function Frame({ broker, error }) {
   const route = useRoute();
-  /** @type {import("./lib/poll.js").Polled<Broker>} */
-  const { data: broker, error } = usePoll("broker");
   const main = useRef(/** @type {HTMLElement | null} */ (null));
   const page = route.parts.slice(0, 2).join("/");
   // Keyboards and screen readers continue at the start of the new page.
@@ -55,7 +71,8 @@ function Console() {
     main.current?.focus();
     scrollTo(0, 0);
   }, [page]);
-  const links = Object.entries(SECTIONS).map(
+  const sections = Object.entries(SECTIONS).filter(([section]) => section !== "mqtt" || broker?.mqtt);
+  const links = sections.map(
     ([section, title]) => html`
       <a href="#/${section}" aria-current=${section === route.parts[0] && "page"}>${title}</a>`,
   );
@@ -63,12 +80,30 @@ function Console() {
     <header>
       <span class="brand"><img src="icon.svg" alt="" width="24" height="24" />Ottla</span>
       <nav class="tabs" aria-label="Sections">${links}</nav>
-      <small class="push">${[broker?.user, broker?.version].filter(Boolean).join(" · ")}</small>
+      <div class="row push account">
+        <small>${[broker?.user, broker?.version].filter(Boolean).join(" · ")}</small>
+        ${broker?.session && h(SignOut, {})}
+      </div>
     </header>
     <div class="outage" role="alert">
       ${error && html`<b>${error}</b> This page may be out of date. The console keeps trying.`}
     </div>
     <main class="stack" tabindex="-1" ref=${main}>${h(Page, { key: page, ...route, broker })}</main>`;
+}
+
+/** Waits for the first answer, which tells whether the broker asks for a user. */
+function Admitted() {
+  /** @type {import("./lib/poll.js").Polled<BrokerStatus>} */
+  const { data: broker, error } = usePoll("broker");
+  // Another tab can sign in as another user, who must not get the data of this one.
+  return broker || error ? h(Frame, { key: broker?.user ?? "", broker, error }) : html`<p class="loading">Loading…</p>`;
+}
+
+/** The login page replaces all others, so that their data leaves the screen. The URL stays. */
+function Console() {
+  const [needsUser, setNeedsUser] = useState(false);
+  useLayoutEffect(() => document.addEventListener(SIGNED_OUT, () => setNeedsUser(true)), []);
+  return needsUser ? h(LoginPage, { onSignIn: () => setNeedsUser(false) }) : h(Admitted, {});
 }
 
 render(h(Console, {}), document.getElementById("console") ?? document.body);

@@ -11,8 +11,20 @@ import { createInterface } from "node:readline";
 const BINARY = process.env.OTTLA ?? join(import.meta.dirname, "../../../../target/debug/ottla");
 const env = { OTTLA_CONSOLE_DIR: join(import.meta.dirname, "../../console") };
 
+/** The password of all users. */
+export const PASSWORD = "correct horse";
+/** Settings with which HTTP and MQTT need a user. The command line may still do everything. */
+export const SECURED = [
+  "mqtt.listen=SASL_PLAINTEXT://127.0.0.1:0",
+  `admin.password=${PASSWORD}`,
+  "super.users=User:ANONYMOUS",
+];
+/** A broker that needs no user ignores it. */
+const AS_ADMIN = { Authorization: `Basic ${btoa(`admin:${PASSWORD}`)}` };
+
 export class TestBroker {
   url = "http://127.0.0.1:0";
+  mqttPort = 0;
   #kafka = "";
   #data = "";
   /** @type {import("node:child_process").ChildProcess[]} */
@@ -32,6 +44,7 @@ export class TestBroker {
     });
     for await (const line of createInterface(broker.stdout)) {
       this.#kafka = line.match(/listening on (\S+)/)?.[1] ?? this.#kafka;
+      this.mqttPort = Number(line.match(/^ +mqtt +\S+:(\d+)/)?.[1] ?? this.mqttPort);
       const url = line.match(/console +(http\S+)/)?.[1];
       if (!url) continue;
       this.url = url;
@@ -56,9 +69,9 @@ export class TestBroker {
    * @param {string} path
    * @param {unknown} [body]
    */
-  async api(path, body) {
-    const post = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
-    const response = await fetch(`${this.url}/api/v1/${path}`, body ? post : {});
+  async api(path, body, method = body ? "POST" : "GET") {
+    const headers = { ...AS_ADMIN, "Content-Type": "application/json" };
+    const response = await fetch(`${this.url}/api/v1/${path}`, { method, headers, body: JSON.stringify(body) });
     const text = await response.text();
     assert(response.ok, `${path}: ${text}`);
     return JSON.parse(text);
@@ -75,12 +88,28 @@ export class TestBroker {
   }
 
   /**
+   * Adds a user with permissions such as "READ TOPIC orders" or "DESCRIBE CLUSTER". A star ends a prefix.
+   * @param {string} user
+   * @param {string[]} rules
+   */
+  async user(user, ...rules) {
+    const permissions = rules.map((rule) => {
+      const [operation, resource_type, name] = rule.split(" ");
+      const naming = name?.endsWith("*") ? { pattern: "PREFIXED", name: name.slice(0, -1) } : { name };
+      return { principal: `User:${user}`, operation, resource_type, ...naming };
+    });
+    await this.api("users", { name: user, password: PASSWORD });
+    await this.api("permissions", { permissions });
+  }
+
+  /**
    * The first messages of a topic.
    * @param {string} topic
    * @returns {Promise<Message[]>}
    */
   async messages(topic) {
-    const response = await fetch(`${this.url}/api/v1/topics/${topic}/records?order=oldest&full=true`);
+    const url = `${this.url}/api/v1/topics/${topic}/records?order=oldest&full=true`;
+    const response = await fetch(url, { headers: AS_ADMIN });
     const lines = (await response.text()).trim().split("\n");
     return lines.map((line) => JSON.parse(line)).filter((line) => line.type === "record");
   }

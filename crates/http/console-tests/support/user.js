@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import axe from "axe-core";
 import puppeteer from "puppeteer-core";
-import { TestBroker } from "./broker.js";
+import { PASSWORD, TestBroker } from "./broker.js";
 
 const PICTURES = process.env.OTTLA_PICTURES ?? join(import.meta.dirname, "../../../../target/console-pictures");
 const WINDOW = { width: 1280, height: 800 };
@@ -53,6 +53,7 @@ export function setUp(...settings) {
         throw error;
       } finally {
         await user.page.close();
+        await browser.deleteCookie(...(await browser.cookies()));
       }
     });
   return { broker, scenario };
@@ -85,6 +86,19 @@ class User {
   /** @param {string} route */
   async opens(route) {
     await this.page.goto(`${this.url}/#/${route}`);
+  }
+
+  /**
+   * Opens a page, and signs in when the console asks.
+   * @param {string} name
+   * @param {string} route
+   */
+  async signsIn(name, route) {
+    await this.opens(route);
+    await this.fills({ User: name, Password: PASSWORD });
+    await this.clicks("Sign in");
+    await this.sees("Sign out");
+    this.expectedErrors(/status of 401/);
   }
 
   /**

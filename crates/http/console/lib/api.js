@@ -1,8 +1,10 @@
-// Requests to the broker. A failure is an Error with a sentence for people.
+// Requests to the broker. A failure is an Error with a sentence for people, and the status as its cause.
 
 /** @typedef {Record<string, string | number | boolean | null | undefined>} Query */
 
 export const UNREACHABLE = "The broker does not answer.";
+/** The document gets this event when the broker asks for a user. */
+export const SIGNED_OUT = "signedout";
 
 /**
  * A template tag that percent-encodes the interpolated names.
@@ -19,7 +21,7 @@ export const path = (text, ...names) => String.raw(text, ...names.map(encodeURIC
 export function withQuery(base, query) {
   const given = Object.entries(query).filter(([, value]) => value || value === 0);
   const pairs = given.map(([name, value]) => path`${name}=${String(value)}`);
-  return pairs.length ? `${base}?${pairs.join("&")}` : base;
+  return pairs.length ? base + (base.includes("?") ? "&" : "?") + pairs.join("&") : base;
 }
 
 /**
@@ -96,10 +98,15 @@ async function send(url, options) {
   }
   // The page's own URL may contain a password, which fetch refuses.
   const address = new URL(`api/v1/${url}`, location.origin + location.pathname);
-  const response = await fetch(address, options).catch(unreachable);
+  // With this header, status 401 does not make the browser ask for a password itself.
+  const headers = { ...options.headers, "Ottla-Console": "1" };
+  const response = await fetch(address, { ...options, headers }).catch(unreachable);
   if (response.ok) return response;
+  if (response.status === 401) document.dispatchEvent(new Event(SIGNED_OUT));
   const answer = await response.json().catch(() => null);
-  throw new Error(sentence(answer?.error ?? `the request failed with status ${response.status}`));
+  throw new Error(sentence(answer?.error ?? `the request failed with status ${response.status}`), {
+    cause: response.status,
+  });
 }
 
 /** @returns {never} */

@@ -4,6 +4,8 @@ import { call, explain } from "./api.js";
 import { useEffect, useState } from "./preact.js";
 
 const TIMEOUT_MS = 10_000;
+/** Each refused request writes a line to the audit log. */
+const FORBIDDEN_PAUSE_MS = 60_000;
 
 /**
  * @template T
@@ -34,13 +36,13 @@ export function usePoll(url, intervalMs = 2000) {
       request = new AbortController();
       const { signal } = request;
       const limited = AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
-      const outcome = await call("GET", url, undefined, limited).then(
-        (data) => ({ data, error: undefined }),
-        (error) => ({ error: explain(error) }),
+      const { pauseMs, ...outcome } = await call("GET", url, undefined, limited).then(
+        (data) => ({ data, error: undefined, pauseMs: intervalMs }),
+        (error) => ({ error: explain(error), pauseMs: error.cause === 403 ? FORBIDDEN_PAUSE_MS : intervalMs }),
       );
       if (signal.aborted) return;
       setPolled((last) => ({ ...last, ...outcome }));
-      timer = window.setTimeout(poll, intervalMs);
+      timer = window.setTimeout(poll, pauseMs);
     }
     const events = ["visibilitychange", "refresh"];
     for (const event of events) document.addEventListener(event, poll);

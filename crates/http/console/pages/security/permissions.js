@@ -1,0 +1,85 @@
+// The permissions (ACLs) of all users or of one, and the dialogs that add and remove them.
+
+import { call, withQuery } from "../../lib/api.js";
+import { refresh } from "../../lib/poll.js";
+import { h, html, useState } from "../../lib/preact.js";
+import { DialogForm, useDialog } from "../../widgets/dialog.js";
+import { select, useFields } from "../../widgets/form.js";
+import { Empty } from "../../widgets/page.js";
+import { confirming, rowButton, withActions } from "../../widgets/section.js";
+import { PagedTable } from "../../widgets/table.js";
+import { OPERATIONS, RESOURCE_TYPES, RULES, resource } from "./rules.js";
+
+/** @param {import("./index.js").ViewProps} props */
+export function Permissions({ query: { user = "" }, broker }) {
+  const dialog = useDialog();
+  if (broker?.checks_permissions === false) {
+    return html`
+      <${Empty} title="This broker checks no permissions">
+        <p>Every client may do everything. <code>ottla init --secure</code> sets up users and permissions.</p>
+      <//>`;
+  }
+  /** @param {import("./rules.js").Rule} rule */
+  function remover(rule) {
+    const { principal, permission, operation, name } = rule;
+    const ask = confirming(dialog, {
+      title: "Remove this permission?",
+      text: html`It ${permission === "DENY" ? "denies" : "allows"} <b>${principal}</b> ${operation} on ${resource(rule)}.`,
+      submit: "Remove",
+      action: () => call("DELETE", "permissions", { permissions: [rule] }),
+    });
+    return rowButton("Remove", `${operation} of ${principal} on ${name}`, ask);
+  }
+  const scope = html`
+    Only the permissions that name <b>${user}</b>. Those for User:* apply too. <a href="#/security/permissions">Show all</a>`;
+  const url = withQuery("permissions", { principal: user && `User:${user}` });
+  return html`
+    <div class="heading">
+      <p class="muted">${user ? scope : "DENY wins over ALLOW. Super users may do everything."}</p>
+      <button onClick=${() => dialog.open("New permission", h(AddPermission, { user }))}>Add permission</button>
+    </div>
+    <${PagedTable} key=${url} url=${url} layout=${withActions(RULES, remover)} searchLabel="Search users and resources">
+      <${Empty} title="No permissions yet"><p>A permission lets a user read a topic, for example.</p><//>
+    <//>
+    ${dialog.view}`;
+}
+
+/** @param {{user: string}} props */
+function AddPermission({ user }) {
+  const initial = { user, permission: "ALLOW", resource_type: "TOPIC", pattern: "LITERAL", name: "", host: "" };
+  const { values, bind } = useFields(initial);
+  const [checked, setChecked] = useState(/** @type {Record<string, boolean>} */ ({}));
+  const { permission, resource_type, pattern, name } = values;
+  const offered = [...(OPERATIONS[resource_type] ?? []), "ALL"];
+  const hasName = resource_type !== "CLUSTER";
+  async function add() {
+    // Otherwise the permission would cover only the names that start with a star.
+    if (hasName && pattern === "PREFIXED" && name.endsWith("*")) throw new Error("Give the prefix without a star.");
+    const principal = `User:${values.user.replace(/^User:/, "")}`;
+    const rule = { principal, permission, resource_type, host: values.host || "*", ...(hasName && { pattern, name }) };
+    const permissions = offered.filter((it) => checked[it]).map((operation) => ({ ...rule, operation }));
+    if (!permissions.length) throw new Error("Choose at least one operation.");
+    await call("POST", "permissions", { permissions });
+    refresh();
+  }
+  const boxes = offered.map(
+    (it) => html`
+      <label class="check" key=${it}>
+        <input type="checkbox" checked=${Boolean(checked[it])}
+          onChange=${() => setChecked((last) => ({ ...last, [it]: !last[it] }))} />${it}
+      </label>`,
+  );
+  const naming = html`
+    ${select("Match", bind("pattern"), { LITERAL: "Whole name", PREFIXED: "Prefix" })}
+    <label class="grow">Name<input required placeholder=${pattern === "LITERAL" ? "* for all" : ""} ...${bind("name")} /></label>`;
+  return html`
+    <${DialogForm} submit="Add" action=${add}>
+      <div class="row fields">
+        <label class="grow">User<input required placeholder="* for all" ...${bind("user")} /></label>
+        ${select("Effect", bind("permission"), { ALLOW: "Allow", DENY: "Deny" })}
+      </div>
+      <div class="row fields">${select("Resource", bind("resource_type"), RESOURCE_TYPES)}${hasName && naming}</div>
+      <fieldset class="row"><legend>Operations</legend>${boxes}</fieldset>
+      <label>From IP address<input placeholder="any" ...${bind("host")} /></label>
+    <//>`;
+}

@@ -1,0 +1,185 @@
+// Transactions: the open ones, the partitions that they hold back, all transactional ids, and one id.
+
+import { call, path } from "../lib/api.js";
+import { count, dateTime, duration } from "../lib/format.js";
+import { usePoll } from "../lib/poll.js";
+import { h, html } from "../lib/preact.js";
+import { useDialog } from "../widgets/dialog.js";
+import { Empty, figures, Heading, loaded } from "../widgets/page.js";
+import { confirming, rowButton, viewTabs, withActions } from "../widgets/section.js";
+import { PagedTable, Table } from "../widgets/table.js";
+import { topicLink } from "./topics.js";
+
+/**
+ * @typedef {{id: string, state: string, producer_id: number, epoch: number, timeout_ms: number,
+ *   started: number | null, open_ms: number | null}} Transaction
+ * @typedef {{topic: string, partitions: number[]}} TransactionTopic
+ * @typedef {{topic: string, partition: number, first_offset: number, held: number | null, producer_id: number,
+ *   id: string | null, hanging: boolean}} OpenTransaction
+ * @typedef {ReturnType<typeof useDialog>} Dialog
+ */
+
+const VIEWS = { open: "Open", partitions: "Blocked partitions", all: "All ids" };
+/** In a cluster, the search for hanging transactions reads all transactional ids. */
+const HANGING_POLL_MS = 15_000;
+
+/** @type {import("../widgets/table.js").Layout<Transaction>} */
+const IDS = {
+  label: "Transactions",
+  key: (it) => it.id,
+  columns: [
+    { title: "Transactional id", sort: "id", kind: "name", cell: (it) => idLink(it.id) },
+    { title: "State", sort: "state", cell: stateBadge },
+    { title: "Started", sort: "started", cell: started },
+    { title: "Open for", sort: "open_ms", kind: "number", cell: (it) => duration(it.open_ms) },
+    { title: "Timeout", kind: "number", cell: (it) => duration(it.timeout_ms) },
+    { title: "Producer", kind: "number", cell: (it) => it.producer_id },
+  ],
+};
+
+/** @type {import("../widgets/table.js").Layout<OpenTransaction>} */
+const PARTITIONS = {
+  label: "Blocked partitions",
+  key: (it) => `${it.topic}/${it.partition}/${it.first_offset}`,
+  columns: [
+    { title: "Topic", sort: "topic", kind: "name", cell: (it) => topicLink(it.topic) },
+    { title: "Transactional id", kind: "name", cell: owner },
+    { title: "Partition", kind: "number", cell: (it) => it.partition },
+    { title: "From offset", kind: "number", cell: hiddenLink },
+    { title: "Held back", sort: "held", kind: "number", cell: (it) => count(it.held) },
+    { title: "Producer", kind: "number", cell: (it) => it.producer_id },
+  ],
+};
+
+/** @type {import("../widgets/table.js").Layout<TransactionTopic>} */
+const TOPICS = {
+  label: "Partitions",
+  key: (it) => it.topic,
+  columns: [
+    { title: "Topic", kind: "name", cell: (it) => topicLink(it.topic) },
+    { title: "Partitions", kind: "prose", cell: (it) => it.partitions.join(", ") },
+  ],
+};
+
+/** @param {{parts: string[], broker?: Broker}} props */
+export function TransactionsPage({ parts: [view, id], broker }) {
+  if (view === "id" && id) return h(OneId, { key: id, id });
+  return h(Lists, { view: view === "partitions" || view === "all" ? view : "open", broker });
+}
+
+/** @param {{view: keyof VIEWS, broker?: Broker}} props */
+function Lists({ view, broker }) {
+  const dialog = useDialog();
+  /** @type {import("../lib/poll.js").Polled<List<OpenTransaction>>} */
+  const { data: hanging } = usePoll("open-transactions?hanging=true&limit=1", HANGING_POLL_MS);
+  const warning = html`
+    <p class="notice warning">
+      A hanging transaction never ends by itself, and blocks its readers. <a href="#/transactions/partitions">Show it</a>
+    </p>`;
+  const ids = withActions(IDS, (it) => it.state === "Ongoing" && rowButton("Abort", it.id, abort(dialog, it.id)));
+  const partitions = withActions(PARTITIONS, (it) => {
+    const ask = it.hanging ? abortHanging(dialog, it) : it.id !== null && abort(dialog, it.id);
+    return ask && rowButton("Abort", `in ${it.topic}, partition ${it.partition}`, ask);
+  });
+  const lists = {
+    open: html`
+      <${PagedTable} url="transactions?state=Ongoing" layout=${ids} searchLabel="Search ids">
+        <${Empty} title="No open transactions">
+          <p>A transaction is listed here until its producer commits or aborts it, if you may describe its id.</p>
+        <//>
+      <//>`,
+    partitions: html`
+      <p class="muted">Consumers with read_committed stop at the first offset of an open transaction.</p>
+      <${PagedTable} url="open-transactions" layout=${partitions} searchLabel="Search topics">
+        <${Empty} title="No partition is blocked"><p>No topic that you may read has an open transaction.</p><//>
+      <//>`,
+    all: html`
+      <${PagedTable} url="transactions" layout=${ids} searchLabel="Search ids">
+        <${Empty} title="No transactional ids">
+          <p>An id is listed here once a producer has used it, if you may describe it.</p>
+        <//>
+      <//>`,
+  };
+  return html`
+    <${Heading} title="Transactions" />
+    ${viewTabs("transactions", VIEWS, view)}
+    ${broker?.brokers !== undefined && html`<p class="notice">Only the ids and partitions of this broker are listed.</p>`}
+    ${view !== "partitions" && Boolean(hanging?.total) && warning}
+    ${lists[view]}
+    ${dialog.view}`;
+}
+
+/** @param {{id: string}} props */
+function OneId({ id }) {
+  /** @type {import("../lib/poll.js").Polled<Transaction & {topics: TransactionTopic[]}>} */
+  const polled = usePoll(path`transactions/${id}`);
+  const dialog = useDialog();
+  const details = loaded(
+    polled,
+    (it) => html`
+      ${figures({
+        State: stateBadge(it),
+        Started: started(it),
+        "Open for": duration(it.open_ms),
+        Timeout: duration(it.timeout_ms),
+        Producer: it.producer_id,
+        Epoch: it.epoch,
+      })}
+      ${it.topics.length > 0 && html`<h2>Partitions</h2><${Table} layout=${TOPICS} rows=${it.topics} />`}`,
+  );
+  return html`
+    <${Heading} title=${id}>
+      <button disabled=${polled.data?.state !== "Ongoing"} onClick=${abort(dialog, id)}>Abort transaction</button>
+    <//>
+    ${details}
+    ${dialog.view}`;
+}
+
+/**
+ * @param {Dialog} dialog
+ * @param {string} id
+ */
+const abort = (dialog, id) =>
+  confirming(dialog, {
+    title: `Abort the transaction of ${id}?`,
+    text: "Consumers with read_committed skip its messages in all partitions. Its producer is fenced, and must start again.",
+    submit: "Abort",
+    action: () => call("POST", path`transactions/${id}/abort`),
+  });
+
+/**
+ * @param {Dialog} dialog
+ * @param {OpenTransaction} transaction
+ */
+const abortHanging = (dialog, { topic, partition, first_offset }) =>
+  confirming(dialog, {
+    title: `Abort the hanging transaction in ${topic}?`,
+    text: `Consumers with read_committed skip its messages in partition ${partition}, and read on.`,
+    submit: "Abort",
+    action: () => call("DELETE", path`open-transactions/${topic}/${partition}/${first_offset}`),
+  });
+
+/** @param {string} id */
+const idLink = (id) => html`<a href=${path`#/transactions/id/${id}`}>${id}</a>`;
+
+/** @param {Transaction} transaction */
+function stateBadge({ state }) {
+  return html`<span class="badge ${{ Ongoing: "warning", CompleteCommit: "good" }[state] ?? ""}">${state}</span>`;
+}
+
+/** @param {Transaction} transaction */
+function started({ started }) {
+  return dateTime(started ?? -1).slice(0, 19);
+}
+
+/** @param {OpenTransaction} transaction */
+function owner({ id, hanging }) {
+  if (hanging) return html`<span class="badge error">Hanging</span>`;
+  return id === null ? html`<em>hidden from you</em>` : idLink(id);
+}
+
+/** @param {OpenTransaction} transaction */
+function hiddenLink({ topic, partition, first_offset }) {
+  const url = path`#/topics/${topic}/messages?partition=${partition}&order=oldest&offset=${first_offset}&uncommitted=true`;
+  return html`<a href=${url} title="Show the messages that are held back">${first_offset}</a>`;
+}
