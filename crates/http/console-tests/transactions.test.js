@@ -14,7 +14,7 @@ const { broker, scenario } = setUp("durability=os", ...SECURED);
  * @param {string} topic
  */
 function begin(id, topic) {
-  const producer = broker.client("produce", topic, "--transactional-id", id);
+  const producer = broker.client("produce", topic, "--transactional-id", id, "-X", "transaction.timeout.ms=600000");
   for (const { value } of orders(3)) producer.stdin.write(`${value}\n`);
   return producer;
 }
