@@ -115,7 +115,6 @@ scenario("a user with few permissions learns which one is missing, until the ses
     await user.sees("User:intern lacks the permission DESCRIBE on CLUSTER");
   }
   await broker.api("users/intern/connections", undefined, "DELETE");
-  await user.clicks("Topics");
   await user.sees("Sign in");
   user.expectedErrors(/401|403/);
 });
