@@ -43,6 +43,7 @@ pub struct Pattern {
     loose: Option<Matcher>,
     /// Whether JSON needs the spaces that the console shows.
     is_spaced: bool,
+    pub(crate) is_highlighted: bool,
 }
 
 #[derive(Debug)]
@@ -66,6 +67,7 @@ impl Pattern {
             exact,
             loose: loose.and_then(|it| Matcher::regex(&it, ignores_case).ok()),
             is_spaced: false,
+            is_highlighted: true,
         })
     }
 
@@ -75,7 +77,17 @@ impl Pattern {
             return Self::text(source, case);
         }
         let exact = Matcher::regex(source, case.is_ignored(has_capital(source)))?;
-        Ok(Self { exact, loose: None, is_spaced: source.contains(' ') || source.contains(r"\s") })
+        Ok(Self {
+            exact,
+            loose: None,
+            is_spaced: source.contains(' ') || source.contains(r"\s"),
+            is_highlighted: true,
+        })
+    }
+
+    /// The same pattern, whose matches are not highlighted.
+    pub fn without_highlights(self) -> Self {
+        Self { is_highlighted: false, ..self }
     }
 
     /// The most memory that it holds.

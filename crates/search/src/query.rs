@@ -43,7 +43,8 @@ impl Query {
 
     /// The ranges to highlight in a key, a value or a header. They are in order, and do not overlap.
     pub fn highlights(&mut self, place: Place, shown: &[u8], host: &mut impl Host) -> Vec<Range<usize>> {
-        let patterns = self.patterns.iter_mut().filter(|(wanted, _)| wanted.includes(place));
+        let patterns =
+            self.patterns.iter_mut().filter(|(wanted, it)| it.is_highlighted && wanted.includes(place));
         let mut ranges = Vec::from_iter(patterns.flat_map(|(_, pattern)| pattern.matches(shown, host)));
         ranges.sort_by_key(|it| it.start);
         ranges.dedup_by(|next, kept| {

@@ -87,6 +87,7 @@ fn a_filter_sees_all_parts_of_a_record() {
         "value.at > '2026-01-01' && matches(value.at, '^\\d{4}-01')",
         "value.items[?n < -2] && value.items[-1].n == -2.5 && sum(value.items[*].n) == -1.5",
         "length(value.missing) > 0 || !value.paid",
+        "!value.items[?n > 5] && !!value.items[0].n",
     ];
     for filter in fitting {
         assert!(passes(filter, value, host()), "{filter}");

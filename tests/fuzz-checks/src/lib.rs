@@ -16,3 +16,5 @@ pub mod keystores;
 pub mod messages;
 #[cfg(feature = "mqtt")]
 pub mod mqtt;
+#[cfg(feature = "search")]
+pub mod search;

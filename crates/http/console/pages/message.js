@@ -40,7 +40,7 @@ export const transactionBadge = ({ transaction }) =>
   transaction && html`<span class="badge warning">${transaction}</span> `;
 
 /** @param {Piece[]} pieces */
-function drawn(pieces) {
+export function drawn(pieces) {
   /** @type {{text: string, kind?: string, isMatch?: boolean}[]} */
   const runs = [];
   for (const { text, isMatch, ...piece } of pieces) {

@@ -107,6 +107,7 @@ impl Checker {
                 );
             }
         }
+        widen_negation(node);
         Ok(())
     }
 
@@ -163,6 +164,21 @@ impl Checker {
         };
         self.filter.runtime.register_function(&name, Box::new(or_null));
         name
+    }
+}
+
+/// JMESPath reads `!value.paid` as a field of `!value`, which is always null. People mean `!(value.paid)`.
+fn widen_negation(node: &mut Ast) {
+    if let Ast::Subexpr { lhs: start, .. }
+    | Ast::Projection { lhs: start, .. }
+    | Ast::Flatten { node: start, .. }
+    | Ast::ObjectValues { node: start, .. } = node
+        && let Ast::Not { offset, node: negated } = &**start
+    {
+        let offset = *offset;
+        *start = negated.clone();
+        widen_negation(node);
+        *node = Ast::Not { offset, node: Box::new(node.clone()) };
     }
 }
 

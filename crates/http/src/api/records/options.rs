@@ -183,8 +183,12 @@ fn conditions(query: &Query) -> Result<ottla_search::Query, Error> {
         (parsed(query, "in")?.unwrap_or_default(), parsed(query, "case")?.unwrap_or_default());
     let exact =
         [("key", Place::Key), ("header", Place::Header), ("value", Place::Value), ("any", Place::Any)];
-    let exact =
-        exact.map(|(name, place)| (place, query.text(name).map(|it| Pattern::text(it, Case::Sensitive))));
+    let exact = exact.map(|(name, place)| {
+        (
+            place,
+            query.text(name).map(|it| Pattern::text(it, Case::Sensitive).map(Pattern::without_highlights)),
+        )
+    });
     let smart = [
         (place, query.text("text").map(|it| Pattern::text(it, case))),
         (place, query.text("grep").map(|it| Pattern::regex(it, case))),

@@ -43,12 +43,12 @@ fn a_search_matches_what_people_see() {
         ("filter=value.amount+%3E+8", json!([0])),
         ("filter=value.amount+%3E+8&value_as=msgpack", json!([2, 0])),
         ("filter=headers.source+==+%27web%27&text=meyer", json!([])),
-        ("text=7&in=key&key_as=int", json!([2])),
+        ("grep=%5E7$&in=key&key_as=int", json!([2])),
     ];
     for (query, offsets) in cases {
         assert_eq!(column(&read(&web, "t", query).0, "/offset"), offsets, "{query}");
     }
-    let found = &read(&web, "t", "text=m%C3%BCller&header=our").0[0];
+    let found = &read(&web, "t", "text=m%C3%BCller&grep=our").0[0];
     assert_eq!(
         json!([found["value"]["matches"], found["headers"][0]["matches"]]),
         json!([[[9, 20]], [[1, 4]]])
