@@ -1,6 +1,7 @@
 """The few Kafka requests that the measurements send, in versions without tagged fields."""
 
 import os
+import random
 import selectors
 import socket
 import struct
@@ -60,12 +61,25 @@ def crc32c(data: bytes) -> int:
     return crc ^ 0xFFFFFFFF
 
 
-def batch(count: int, size: int) -> bytes:
-    """A record batch whose values are hexadecimal digits."""
+def digits(size: int) -> bytes:
+    return os.urandom(size).hex()[:size].encode()
+
+
+def order(size: int) -> bytes:
+    """JSON with many short fields."""
+    words = ["green tea", "espresso beans", "oat biscuits", "teapot", "Lisbon", "Osaka", "PAID", "shipped"]
+    text = '{"amount":5'
+    while len(text) < size - 30:
+        text += f',"{random.choice(words)[:4]}{len(text)}":"{random.choice(words)}"'
+    return (text + "}").ljust(size).encode()
+
+
+def batch(count: int, size: int, value: Callable[[int], bytes] = digits) -> bytes:
+    """A record batch without keys."""
     now = int(time.time() * 1000)
     body = struct.pack(">hiqqqhii", 0, count - 1, now, now, -1, -1, -1, count)
     for index in range(count):
-        record = b"\0\0" + varint(index) + b"\1" + varint(size) + os.urandom(size).hex()[:size].encode() + b"\0"
+        record = b"\0\0" + varint(index) + b"\1" + varint(size) + value(size) + b"\0"
         body += varint(len(record)) + record
     return struct.pack(">qiibI", 0, len(body) + 9, -1, 2, crc32c(body)) + body
 

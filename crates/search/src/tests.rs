@@ -99,7 +99,7 @@ fn a_filter_sees_all_parts_of_a_record() {
     }
     assert!(passes("value == '{broken'", b"{broken", host()));
     assert!(passes("value.a == 1", b"\x81\xa1a\x01", TestHost(Some(Encoding::MessagePack), usize::MAX)));
-    assert!(!passes("value.at", value, TestHost(None, 1000)));
+    assert!(!passes("value", value, TestHost(None, 1000)) && passes("value.at", value, TestHost(None, 1000)));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use jmespath::{Context, DEFAULT_RUNTIME, Rcvar, Runtime, Variable, ast::Ast};
 
 use super::{
-    FIELDS, Filter, VALUE_BYTES,
+    FIELDS, Field, Filter, VALUE_BYTES,
     compare::{compare, is_equal},
     source,
 };
@@ -40,7 +40,13 @@ const FUNCTIONS: [(&str, RangeInclusive<usize>); 17] = [
 
 pub(super) fn checked(mut condition: Ast) -> Result<Filter, String> {
     let (runtime, memory) = (Runtime::new(), source::BYTES_MAX * VALUE_BYTES);
-    let filter = Filter { condition: Ast::Identity { offset: 0 }, runtime, fields: Vec::new(), memory };
+    let filter = Filter {
+        condition: Ast::Identity { offset: 0 },
+        runtime,
+        fields: Vec::new(),
+        members: Some(Vec::new()),
+        memory,
+    };
     let mut checker = Checker { filter, functions: 0, regexes: 0 };
     checker.check(&mut condition, true, 0)?;
     Ok(Filter { condition, ..checker.filter })
@@ -67,6 +73,17 @@ impl Checker {
                     format!("a record has no field {name:?}; write value.{name}, or '{name}' for a text, or {words}")
                 })?;
                 self.filter.fields.push(field);
+                self.filter.members.take_if(|_| field == Field::Value);
+            }
+            Ast::Subexpr { lhs, rhs, .. }
+                if is_of_record
+                    && first_name(lhs) == Some("value")
+                    && matches!(**lhs, Ast::Field { .. })
+                    && let Some(name) = first_name(rhs) =>
+            {
+                self.filter.fields.push(Field::Value);
+                self.filter.members.iter_mut().for_each(|names| names.push(name.into()));
+                self.check(rhs, false, depth)?;
             }
             Ast::Identity { .. } if is_of_record => return Err("start with a field, such as value".into()),
             Ast::Field { .. } | Ast::Identity { .. } | Ast::Index { .. } => {}
@@ -179,6 +196,17 @@ fn widen_negation(node: &mut Ast) {
         *start = negated.clone();
         widen_negation(node);
         *node = Ast::Not { offset, node: Box::new(node.clone()) };
+    }
+}
+
+/// The name with which a path starts.
+fn first_name(path: &Ast) -> Option<&str> {
+    match path {
+        Ast::Field { name, .. } => Some(name),
+        Ast::Subexpr { lhs: start, .. }
+        | Ast::Projection { lhs: start, .. }
+        | Ast::Flatten { node: start, .. } => first_name(start),
+        _ => None,
     }
 }
 

@@ -5,9 +5,11 @@
 //! | `source` | lets people write numbers and truth values without backticks |
 //! | `check` | refuses what could take more than linear time or memory, and mistakes that would match nothing |
 //! | `compare` | compares exactly, and numbers with their texts |
+//! | `members` | finds some members of an object without parsing the others |
 
 mod check;
 mod compare;
+mod members;
 mod source;
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
@@ -26,6 +28,8 @@ pub struct Filter {
     runtime: Runtime,
     /// The fields of the record that the condition names.
     fields: Vec<Field>,
+    /// The members of the value that it names, unless it needs the whole value. Skipping the others saves most of the time.
+    members: Option<Vec<String>>,
     memory: usize,
 }
 
@@ -68,7 +72,7 @@ impl Filter {
     }
 
     pub(crate) fn matches<'a>(&self, record: &Record<'a, impl Headers<'a>>, host: &mut impl Host) -> bool {
-        let mut tree = Tree { host, bytes: 0 };
+        let mut tree = Tree { host, bytes: 0, members: self.members.as_deref() };
         let used = FIELDS.iter().filter(|(_, field)| self.fields.contains(field));
         let fields = used.map(|(name, field)| Some(((*name).into(), tree.field(*field, record)?.into())));
         fields.collect::<Option<_>>().is_some_and(|fields| {
@@ -82,6 +86,7 @@ impl Filter {
 struct Tree<'a, H> {
     host: &'a mut H,
     bytes: usize,
+    members: Option<&'a [String]>,
 }
 
 impl<H: Host> Tree<'_, H> {
@@ -109,17 +114,29 @@ impl<H: Host> Tree<'_, H> {
         let Some(bytes) = bytes else { return Some(Variable::Null) };
         let decoded = (place != Place::Header).then(|| self.host.decode(place, bytes)).flatten();
         let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
-        self.take(4 * bytes.len())?;
-        if looks_like_json(bytes) {
-            let count = |wanted| memchr::memchr_iter(wanted, bytes).count();
-            self.take(
-                VALUE_BYTES * (count(b',') + count(b'[')) + (VALUE_BYTES + OBJECT_BYTES) * count(b'{'),
-            )?;
-            if let Ok(json) = serde_json::from_slice(without_mark(bytes)) {
-                return Some(json);
+        if let (Place::Value, Some(names)) = (place, self.members) {
+            self.take(bytes.len())?;
+            let mut object = BTreeMap::new();
+            for (name, json) in members::find(without_mark(bytes), names) {
+                object
+                    .insert(name.clone(), self.json(json.get().as_bytes())?.unwrap_or(Variable::Null).into());
             }
+            return Some(Variable::Object(object));
         }
+        if looks_like_json(bytes)
+            && let Ok(json) = self.json(without_mark(bytes))?
+        {
+            return Some(json);
+        }
+        self.take(3 * bytes.len())?;
         Some(Variable::String(String::from_utf8_lossy(bytes).into()))
+    }
+
+    fn json(&mut self, bytes: &[u8]) -> Option<serde_json::Result<Variable>> {
+        let count = |wanted| memchr::memchr_iter(wanted, bytes).count();
+        let (values, objects) = (count(b',') + count(b'['), count(b'{'));
+        self.take(2 * bytes.len() + VALUE_BYTES * values + (VALUE_BYTES + OBJECT_BYTES) * objects)?;
+        Some(serde_json::from_slice(bytes))
     }
 
     fn take(&mut self, bytes: usize) -> Option<()> {

@@ -21,7 +21,7 @@ mod scan;
 mod search;
 mod sender;
 
-use std::{sync::Arc, time::Duration};
+use std::{panic::resume_unwind, sync::Arc, thread, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{Topic, rules::Operation, settings::BrokerSettings};
@@ -29,6 +29,7 @@ use ottla_search::Analysis;
 use ottla_storage::Budget;
 use serde_json::Value;
 use tokio::{
+    runtime::Handle,
     sync::Semaphore,
     task::{JoinSet, spawn_blocking},
     time::{sleep, timeout},
@@ -53,6 +54,9 @@ const SEARCHES_MAX: usize = 16;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a search that follows looks for new records.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A search gets about a tenth of a core that another thread wants too.
+const NICENESS: i32 = 10;
 
 /// Finds the topic again, and checks that the user may still read it.
 type FindTopic = Box<dyn Fn() -> Result<Arc<Topic>, Error>>;
@@ -119,6 +123,22 @@ fn foreign_among(topic: &Topic, selected: &[usize]) -> Vec<usize> {
     existing.filter(|partition| partitions::led_bounds(topic, *partition).is_none()).collect()
 }
 
+/// Lets producers and consumers have the cores first. This needs a new thread, because a thread cannot raise its priority again.
+fn with_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Error> {
+    let runtime = Handle::current();
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().name("search".into()).spawn_scoped(scope, || {
+            // Only on Linux does each thread have its own priority.
+            if cfg!(target_os = "linux") {
+                let _ = rustix::process::nice(NICENESS);
+            }
+            let _entered = runtime.enter();
+            work()
+        });
+        Ok(thread.map_err(Error::unavailable)?.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
+}
+
 impl Searches {
     pub(crate) fn new(settings: &BrokerSettings, memory: &Budget) -> Self {
         let (places, turn) = (Arc::new(Semaphore::new(SEARCHES_MAX)), Arc::new(Semaphore::new(1)));
@@ -168,7 +188,7 @@ impl Searches {
                 let turn = turn.acquire_owned().await;
                 spawn_blocking(move || {
                     let _turn = turn;
-                    (search.step(&topic), search)
+                    (with_low_priority(|| search.step(&topic)).and_then(|found| found), search)
                 })
                 .await
             });
