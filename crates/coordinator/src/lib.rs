@@ -7,6 +7,7 @@
 //! | [`assignor`] | which member of a group gets which partitions |
 //! | [`consumer`] | consumer groups of the new protocol (KIP-848) |
 //! | [`classic`] | classic groups, in which a member assigns the partitions: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
+//! | [`share`] | share groups: their members, and the state of their records |
 //! | [`transaction`] | a transactional id: its producer, its transaction, and fencing |
 //!
 //! Architecture invariants:
@@ -22,6 +23,7 @@ pub mod consumer;
 pub mod effects;
 pub mod ids;
 mod memory;
+pub mod share;
 pub mod transaction;
 
 pub use effects::{Effects, Token};

@@ -40,6 +40,8 @@ pub enum ProduceError {
     TooLargeForTwin { bytes: usize, limit: usize },
     #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
+    #[error("the scheduled records and dead letters that wait have reached queue.waiting.bytes")]
+    SchedulesFull,
     /// The batch belongs to no open transaction.
     #[error(transparent)]
     Transaction(#[from] Refusal),
@@ -78,6 +80,9 @@ impl BrokerHandle {
         mut lock: Option<&mut TransactionLock>,
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
+        if topic.settings.schedule_target.is_some() && self.broker.queues.are_lanes_full() {
+            return Err(ProduceError::SchedulesFull);
+        }
         let checked =
             check_produced(bytes, limits).map_err(|error| self.explained(topic, bytes.len(), error))?;
         if checked.header.is_transactional() && !self.broker.capabilities().admits_transactions {

@@ -18,7 +18,8 @@ use crate::{
     alter_settings::AlterError,
     broker::Broker,
     settings::{
-        BrokerSettings, Brokers, ClientMetricsSettings, OwnGroupSettings, SettingChanges, SettingError,
+        BrokerSettings, Brokers, ClientMetricsSettings, OwnGroupSettings, QueueSettings, SettingChanges,
+        SettingError,
     },
     topics::{Topic, Topics},
 };
@@ -107,6 +108,11 @@ impl Broker {
     /// The settings that clients gave to a group.
     pub fn group_settings(&self, group: &str) -> OwnGroupSettings {
         self.client_settings.groups.read().get(group).cloned().unwrap_or_default()
+    }
+
+    /// The settings in effect for a share group.
+    pub fn queue_settings(&self, group: &str) -> QueueSettings {
+        QueueSettings::of(&self.group_settings(group), &self.settings())
     }
 
     /// The groups that have settings of their own.

@@ -1,5 +1,5 @@
 //! The broker without its network protocols: topics and partitions, appending, reading, waiting for new
-//! records, groups and transactions. It uses domain types. A protocol adapter translates requests into calls of a
+//! records, groups, queues and transactions. It uses domain types. A protocol adapter translates requests into calls of a
 //! [`Broker`] and a [`BrokerHandle`].
 //!
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O of
@@ -23,6 +23,7 @@ mod notices;
 pub mod operator;
 mod ordered;
 mod partitioner;
+pub mod queues;
 pub mod read;
 mod security;
 pub mod settings;

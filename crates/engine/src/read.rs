@@ -49,12 +49,12 @@ impl AbortedList {
         Ok(Self { end: search.range().end, transactions: search.into_found() })
     }
 
-    fn empty(end: Offset) -> Self {
+    pub(crate) fn empty(end: Offset) -> Self {
         Self { end, transactions: Vec::new() }
     }
 
     /// Whether a consumer sees records of this batch. Call it for each batch, in order.
-    fn is_visible(&mut self, header: &BatchHeader) -> bool {
+    pub(crate) fn is_visible(&mut self, header: &BatchHeader) -> bool {
         let includes_batch =
             |&(first, id): &(Offset, _)| id == header.producer_id && first <= header.last_offset();
         if header.is_control() {

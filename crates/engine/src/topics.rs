@@ -124,6 +124,11 @@ impl Topic {
     pub fn partition(&self, index: i32) -> Option<&Arc<dyn Log>> {
         self.partitions.get(usize::try_from(index).ok()?)
     }
+
+    /// A partition as the stores name it.
+    pub fn offset_key(&self, index: i32) -> ottla_storage::OffsetKey {
+        ottla_storage::OffsetKey { topic: self.id, partition: ottla_records::PartitionIndex(index) }
+    }
 }
 
 impl fmt::Debug for Topic {

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::{
     conversion::Conversions, fetch_session::FetchSessions, memory::Memory, session::Session,
-    throttle::Throttle,
+    share_session::ShareSessions, throttle::Throttle,
 };
 
 /// How this broker identifies itself to clients.
@@ -31,6 +31,7 @@ pub(crate) struct Context {
     pub(crate) session: Rc<Session>,
     pub(crate) authentication: Arc<Passwords>,
     pub(crate) sessions: Arc<FetchSessions>,
+    pub(crate) share_sessions: Arc<ShareSessions>,
     pub(crate) memory: Memory,
     pub(crate) conversions: Conversions,
     /// Becomes true when the broker stops.

@@ -19,8 +19,8 @@ use crate::{
         end_txn, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group,
         list_config_resources, list_groups, list_offsets, list_partition_reassignments, list_transactions,
         metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
-        sasl_authenticate, sasl_handshake, sync_group, telemetry, txn_offset_commit, update_features, users,
-        write_txn_markers,
+        sasl_authenticate, sasl_handshake, share, sync_group, telemetry, txn_offset_commit, update_features,
+        users, write_txn_markers,
     },
     memory::{ResponseRoom, own_bytes},
     reply::{Answer, Frame, Reply, RequestError, frame},
@@ -228,12 +228,34 @@ impl Api {
                 frame.request()?,
             ))))
         }),
+        Self::new(ApiKey::SHARE_GROUP_HEARTBEAT, 1, 1, |context, call, frame| {
+            let request = (frame.header.client_id.clone().unwrap_or_default(), frame.request()?);
+            Ok(later(context, call, request, share::members::heartbeat))
+        }),
+        Self::new(ApiKey::SHARE_GROUP_DESCRIBE, 1, 1, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, share::members::describe))
+        }),
+        Self::new(ApiKey::SHARE_FETCH, 1, 2, |context, call, frame| {
+            Ok(Reply::Later(Box::pin(share::fetch::answer(context.clone(), call, frame.request()?))))
+        }),
+        Self::new(ApiKey::SHARE_ACKNOWLEDGE, 1, 2, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, share::acknowledge::answer))
+        }),
+        Self::new(ApiKey::DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, share::offsets::describe))
+        }),
+        Self::new(ApiKey::ALTER_SHARE_GROUP_OFFSETS, 0, 0, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, share::offsets::alter))
+        }),
+        Self::new(ApiKey::DELETE_SHARE_GROUP_OFFSETS, 0, 0, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, share::offsets::delete))
+        }),
     ];
 }
 
 /// The APIs that change nothing, and whose responses can be far larger than their requests. Metadata and OffsetFetch are
 /// such APIs too, but know the size of a response in advance.
-const LISTINGS: [ApiKey; 13] = [
+const LISTINGS: [ApiKey; 15] = [
     ApiKey::CONSUMER_GROUP_DESCRIBE,
     ApiKey::DESCRIBE_ACLS,
     ApiKey::DESCRIBE_CLIENT_QUOTAS,
@@ -241,12 +263,14 @@ const LISTINGS: [ApiKey; 13] = [
     ApiKey::DESCRIBE_GROUPS,
     ApiKey::DESCRIBE_LOG_DIRS,
     ApiKey::DESCRIBE_PRODUCERS,
+    ApiKey::DESCRIBE_SHARE_GROUP_OFFSETS,
     ApiKey::DESCRIBE_TOPIC_PARTITIONS,
     ApiKey::DESCRIBE_TRANSACTIONS,
     ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
     ApiKey::LIST_CONFIG_RESOURCES,
     ApiKey::LIST_GROUPS,
     ApiKey::LIST_TRANSACTIONS,
+    ApiKey::SHARE_GROUP_DESCRIBE,
 ];
 /// The memory with which such a response begins.
 const LISTING_BYTES: usize = 64 << 10;

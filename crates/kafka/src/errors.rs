@@ -2,7 +2,7 @@
 
 use ottla_engine::{
     AddPartitionsError, AlterError, CreateError, DeleteError, ProduceError, SecurityError,
-    coordinator::{classic, consumer, transaction::Refusal},
+    coordinator::{classic, consumer, share, transaction::Refusal},
     groups::GroupError,
     transactions::TransactionError,
 };
@@ -23,6 +23,7 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
         | ProduceError::CopyToOrdered => ErrorCode::INVALID_TOPIC_EXCEPTION,
         ProduceError::TooLargeForTwin { .. } => ErrorCode::MESSAGE_TOO_LARGE,
         ProduceError::UnknownPartition(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ProduceError::SchedulesFull => ErrorCode::POLICY_VIOLATION,
         ProduceError::Batch(error) => batch(error),
         ProduceError::Transaction(refusal) => transaction(&(*refusal).into()),
     }
@@ -190,7 +191,11 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
         GroupError::Consumer(refusal) => consumer(refusal),
         GroupError::Offset(refusal) => offset(refusal),
         GroupError::OtherProtocol => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
-        GroupError::NotFound => ErrorCode::GROUP_ID_NOT_FOUND,
+        GroupError::Share(share::Refusal::Invalid(_)) => ErrorCode::INVALID_REQUEST,
+        GroupError::Share(share::Refusal::GroupFull(_)) => ErrorCode::GROUP_MAX_SIZE_REACHED,
+        GroupError::Share(share::Refusal::UnknownMember(_)) => ErrorCode::UNKNOWN_MEMBER_ID,
+        GroupError::Share(share::Refusal::FencedEpoch(_)) => ErrorCode::FENCED_MEMBER_EPOCH,
+        GroupError::NotFound | GroupError::OtherKind => ErrorCode::GROUP_ID_NOT_FOUND,
         GroupError::NoMemory => ErrorCode::GROUP_MAX_SIZE_REACHED,
         // Clients retry after a short wait, without looking for another coordinator.
         GroupError::Busy => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

@@ -25,6 +25,7 @@ mod reply;
 mod sasl;
 mod server;
 mod session;
+mod share_session;
 mod subscription;
 mod throttle;
 

@@ -48,6 +48,12 @@ impl Context {
         if self.allows(operation, kind, name) { Ok(()) } else { Err(denied(kind)) }
     }
 
+    /// Whether the client may make the broker pass the records of a topic on to this target, if there is one.
+    pub(crate) fn may_schedule(&self, topic: &str, target: Option<&str>) -> bool {
+        let allows = |operation, name| self.allows(operation, ResourceKind::Topic, name);
+        target.is_none_or(|target| allows(Operation::Write, target) && allows(Operation::Read, topic))
+    }
+
     /// Checks that the client may do something with the cluster.
     pub(crate) fn check_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
         self.check(operation, ResourceKind::Cluster, CLUSTER)
@@ -89,6 +95,10 @@ fn denied(kind: ResourceKind) -> ErrorCode {
         }
     }
 }
+
+/// The message for a client that may not set `schedule.target`.
+pub(crate) const MAY_NOT_SCHEDULE: &str =
+    "authorization failed: the client must be allowed to read the topic, and to write to its schedule.target";
 
 /// The message for a client that lacks a permission.
 pub(crate) const DENIED: &str = "authorization failed: the client does not have the permission for this";

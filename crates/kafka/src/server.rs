@@ -18,6 +18,7 @@ use crate::{
     memory::{Memory, OVERSIZED_TOKEN},
     metrics,
     session::{ListenerSecurity, Session},
+    share_session::ShareSessions,
     throttle::Throttle,
 };
 
@@ -74,9 +75,10 @@ pub fn serve(
     };
     let _ = broker.metrics().adapter_memory.set(Box::new(measure));
     let (groups, identity) = (groups.clone(), config.identity.clone());
+    let share_sessions = Arc::new(ShareSessions::default());
     network.add(listeners, Threads::All, move |network, incoming| {
         let (groups, identity, limits) = (Rc::new(groups), Arc::new(identity), Rc::new(limits));
-        KafkaThread { network, groups, identity, limits, sessions }.serve(incoming)
+        KafkaThread { network, groups, identity, limits, sessions, share_sessions }.serve(incoming)
     })
 }
 
@@ -87,6 +89,7 @@ struct KafkaThread {
     identity: Arc<Identity>,
     limits: Rc<Limits>,
     sessions: Arc<FetchSessions>,
+    share_sessions: Arc<ShareSessions>,
 }
 
 impl KafkaThread {
@@ -104,6 +107,9 @@ impl KafkaThread {
                     let _ = stopping.wait_for(|stop| *stop).await;
                 });
                 connection::serve(socket, tls.as_deref(), &context, &limits, stopped).await;
+                if context.session.has_share_sessions.get() {
+                    context.share_sessions.close_of(context.peer);
+                }
                 drop((context, open, listed, alive));
             });
         }
@@ -131,6 +137,7 @@ impl KafkaThread {
             session: Rc::new(Session::new(security.clone(), listed.clone(), probation)),
             authentication: network.passwords.clone(),
             sessions: self.sessions.clone(),
+            share_sessions: self.share_sessions.clone(),
             memory: self.limits.memory.clone(),
             conversions: self.limits.conversions.clone(),
             stopping: network.stopping.clone(),

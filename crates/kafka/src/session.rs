@@ -89,6 +89,8 @@ pub(crate) struct Session {
     /// The number of requests without a valid session.
     early_requests: Cell<u8>,
     probation: Option<Arc<Probation>>,
+    /// Whether the connection may have opened a session of a share group.
+    pub(crate) has_share_sessions: Cell<bool>,
 }
 
 /// The outcome of a message of the client.
@@ -136,6 +138,7 @@ impl Session {
             state: RefCell::new(SaslState::Idle),
             mechanism: Cell::new(None),
             ends_at: Cell::new(None),
+            has_share_sessions: Cell::new(false),
             early_requests: Cell::new(0),
             probation: probation.map(Arc::new),
         }

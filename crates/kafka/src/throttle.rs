@@ -192,7 +192,7 @@ impl Metered {
         let Self { context, quota, key, version, .. } = self;
         let busy = context.use_quota(&quota, QuotaKind::RequestPercentage, self.busy.as_secs_f64());
         let mut wait = self.wait.max(busy).max(quota.wait.get());
-        if key == ApiKey::FETCH {
+        if key == ApiKey::FETCH || key == ApiKey::SHARE_FETCH {
             let bytes: usize = frame.iter().map(Part::len).sum();
             wait = wait.max(context.use_quota(&quota, QuotaKind::ConsumerByteRate, bytes as f64));
         }

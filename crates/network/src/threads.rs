@@ -189,6 +189,9 @@ impl Network {
                     let (handle, advances) = BrokerHandle::open(broker);
                     spawn_local(advances.run());
                     let handle = Rc::new(handle);
+                    if number == 0 {
+                        spawn_local(handle.clone().keep_queues());
+                    }
                     tasks.run(NetworkThread { handle, frames, spool, probations, passwords, stopping }).await;
                 });
             };

@@ -3,6 +3,7 @@
 //! Each method does its work when it is called. So calls take effect in order, no matter when the returned
 //! futures are polled.
 
+mod queues;
 mod transactions;
 
 use std::{
@@ -26,6 +27,7 @@ use parking_lot::Mutex;
 pub struct MemoryGroups {
     groups: Arc<Mutex<Groups>>,
     transactions: Arc<Mutex<transactions::Transactions>>,
+    queues: Arc<Mutex<queues::Queues>>,
     failure: Arc<Mutex<Option<Failure>>>,
 }
 

@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, future::ready, sync::Arc};
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
-use ottla_records::{LogId, ProducerId, TopicId};
+use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing,
-    GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic,
-    ProducerIdBlock, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner,
-    StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow,
-    TransactionStore,
+    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, Forward, GroupChange,
+    GroupListing, GroupStore, Lane, LaneSummary, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
+    OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SecurityChange, SecurityRows,
+    SecurityStore, SettingStore, SettingsOwner, ShareKey, ShareRow, StateStoreError, StoredGroup,
+    StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
 };
 use parking_lot::Mutex;
 
@@ -137,6 +137,38 @@ impl GroupStore for SimStores {
 
     async fn list_groups(&self, after: Option<&str>, max: usize) -> Stored<Vec<GroupListing>> {
         self.read(async |tables| tables.groups.list_groups(after, max).await)
+    }
+}
+
+#[async_trait]
+impl QueueStore for SimStores {
+    fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Stored<()>> {
+        Box::pin(ready(self.change(|tables| at_once(tables.groups.change_queues(changes)))))
+    }
+
+    fn claim_share(
+        &self,
+        key: ShareKey,
+        version: i64,
+        new: Option<ShareRow>,
+    ) -> BoxFuture<Stored<Option<ShareRow>>> {
+        Box::pin(ready(self.change(|tables| at_once(tables.groups.claim_share(key, version, new)))))
+    }
+
+    async fn shares(&self, group: &str, partition: Option<OffsetKey>) -> Stored<Vec<ShareRow>> {
+        self.read(async |tables| tables.groups.shares(group, partition).await)
+    }
+
+    async fn shared_topics(&self) -> Stored<Vec<TopicId>> {
+        self.read(async |tables| tables.groups.shared_topics().await)
+    }
+
+    async fn lanes(&self) -> Stored<Vec<LaneSummary>> {
+        self.read(async |tables| tables.groups.lanes().await)
+    }
+
+    async fn forwards(&self, lane: &Lane, time: TimestampMs, bytes: usize) -> Stored<Vec<(i64, Forward)>> {
+        self.read(async |tables| tables.groups.forwards(lane, time, bytes).await)
     }
 }
 

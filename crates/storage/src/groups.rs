@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_records::TimestampMs;
 
-use crate::{BoxFuture, OffsetStore, StateStoreError, TransactionStore};
+use crate::{BoxFuture, OffsetStore, QueueStore, StateStoreError, TransactionStore};
 
 /// The protocol that coordinates a group's members.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,17 +21,20 @@ pub enum GroupKind {
     Classic,
     /// ConsumerGroupHeartbeat (KIP-848). The broker assigns the partitions.
     Consumer,
+    /// ShareGroupHeartbeat (KIP-932). Its protocol type is `share`.
+    Share,
 }
 
 impl GroupKind {
-    /// Both kinds.
-    pub const ALL: [Self; 2] = [Self::Classic, Self::Consumer];
+    /// All kinds.
+    pub const ALL: [Self; 3] = [Self::Classic, Self::Consumer, Self::Share];
 
     /// Its name in stored rows and in output for people.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 
@@ -110,11 +113,11 @@ pub enum GroupChange {
     },
 }
 
-/// The store of groups. It also holds their offsets, and the transactions that commit offsets.
+/// The store of groups. It also holds their offsets, the transactions that commit offsets, and the state of queues.
 ///
 /// A read sees all changes that returned before it was called. It need not wait for pending changes.
 #[async_trait]
-pub trait GroupStore: OffsetStore + TransactionStore {
+pub trait GroupStore: OffsetStore + TransactionStore + QueueStore {
     /// The groups that have members, sorted by id. Returns at most `max` groups that follow `after`, or fewer
     /// if they are large. An empty result is the end.
     async fn load_groups(&self, after: Option<&str>, max: usize)

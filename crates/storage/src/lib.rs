@@ -1,7 +1,7 @@
 //! The storage interfaces of the broker.
 //!
 //! This crate contains the traits ([`Storage`], [`Log`], [`Appender`], [`TopicStore`], [`GroupStore`],
-//! [`OffsetStore`], [`TransactionStore`], [`SettingStore`], [`SecurityStore`]), their types, the byte [`Budget`], the rules of [`compaction`], and the abstractions for time, randomness and the disk
+//! [`OffsetStore`], [`TransactionStore`], [`QueueStore`], [`SettingStore`], [`SecurityStore`]), their types, the byte [`Budget`], the rules of [`compaction`], and the abstractions for time, randomness and the disk
 //! ([`Clock`], [`Random`], [`Disk`]). The implementation on local disk is in `ottla-storage-local`, the one for a
 //! [`Cluster`] in `ottla-storage-cluster`, and the one in memory, for tests, in `ottla-storage-memory`.
 //!
@@ -23,6 +23,7 @@ mod log_transactions;
 mod metrics;
 mod offsets;
 mod producers;
+mod queues;
 mod random;
 mod security;
 mod settings;
@@ -61,6 +62,7 @@ pub use producers::{
     PRODUCER_BYTES, PRODUCER_ENTRY_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES,
     Refusals, Sender, Sequenced, UndoProducer, follows,
 };
+pub use queues::{FORWARDS_MAX, Forward, Lane, LaneSummary, QueueChange, QueueStore, ShareKey, ShareRow};
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use security::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow};
 pub use settings::{SettingStore, SettingsOwner, StoredSettings, settings_from_text, settings_to_text};

@@ -284,6 +284,26 @@ impl ReadPiece {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+
+    /// Fills a buffer with the bytes of consecutive pieces, after the first `skip`. This blocks while it reads from files.
+    pub fn copy(pieces: &[Self], mut skip: usize, mut buffer: &mut [u8]) -> Result<(), ReadError> {
+        for piece in pieces {
+            let at = skip.min(piece.len());
+            let len = (piece.len() - at).min(buffer.len());
+            let part;
+            ((part, buffer), skip) = (buffer.split_at_mut(len), skip - at);
+            match piece {
+                _ if len == 0 => {}
+                Self::Memory(piece) => part.copy_from_slice(&piece[at..at + len]),
+                Self::File(range) => match range.file.read_at(part, range.at + at as u64) {
+                    Ok(read) if read == len => {}
+                    Ok(_) => return Err(ReadError::Failed("a segment ends too early".into())),
+                    Err(error) => return Err(ReadError::Failed(error.to_string().into())),
+                },
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Where a read began, for [`Log::read_again`].
@@ -326,20 +346,8 @@ impl Read {
         if let [ReadPiece::Memory(only)] = &self.pieces[..] {
             return Ok(only.slice(..only.len().min(most)));
         }
-        let (mut bytes, mut filled) = (vec![0; self.bytes().min(most)], 0);
-        for piece in &self.pieces {
-            let len = piece.len().min(bytes.len() - filled);
-            let part = &mut bytes[filled..filled + len];
-            match piece {
-                ReadPiece::Memory(piece) => part.copy_from_slice(&piece[..len]),
-                ReadPiece::File(range) => match range.file.read_at(part, range.at) {
-                    Ok(read) if read == len => {}
-                    Ok(_) => return Err(ReadError::Failed("a segment ends too early".into())),
-                    Err(error) => return Err(ReadError::Failed(error.to_string().into())),
-                },
-            }
-            filled += len;
-        }
+        let mut bytes = vec![0; self.bytes().min(most)];
+        ReadPiece::copy(&self.pieces, 0, &mut bytes)?;
         Ok(bytes.into())
     }
 }

@@ -67,6 +67,20 @@ macro_rules! with_messages {
              ConsumerGroupDescribeResponse)
             (DESCRIBE_TOPIC_PARTITIONS, describe_topic_partitions, DescribeTopicPartitionsRequest,
              DescribeTopicPartitionsResponse)
+            (SHARE_GROUP_HEARTBEAT, share_group_heartbeat, ShareGroupHeartbeatRequest,
+             ShareGroupHeartbeatResponse)
+            (SHARE_GROUP_DESCRIBE, share_group_describe, ShareGroupDescribeRequest,
+             ShareGroupDescribeResponse)
+            (SHARE_FETCH, share_fetch, ShareFetchRequest,
+             ShareFetchResponse)
+            (SHARE_ACKNOWLEDGE, share_acknowledge, ShareAcknowledgeRequest,
+             ShareAcknowledgeResponse)
+            (DESCRIBE_SHARE_GROUP_OFFSETS, describe_share_group_offsets, DescribeShareGroupOffsetsRequest,
+             DescribeShareGroupOffsetsResponse)
+            (ALTER_SHARE_GROUP_OFFSETS, alter_share_group_offsets, AlterShareGroupOffsetsRequest,
+             AlterShareGroupOffsetsResponse)
+            (DELETE_SHARE_GROUP_OFFSETS, delete_share_group_offsets, DeleteShareGroupOffsetsRequest,
+             DeleteShareGroupOffsetsResponse)
             (DESCRIBE_QUORUM, describe_quorum, DescribeQuorumRequest, DescribeQuorumResponse)
             (UPDATE_FEATURES, update_features, UpdateFeaturesRequest, UpdateFeaturesResponse)
             (DESCRIBE_PRODUCERS, describe_producers, DescribeProducersRequest, DescribeProducersResponse)

@@ -295,7 +295,7 @@ fn run_as_classic(
 ) -> Result<(), GroupError> {
     if let Some(classic) = group.machine_as::<ClassicGroup>() {
         record(request(classic, step.now), step);
-    } else if group.has_members() {
+    } else if group.has_members() || group.is_share_group() {
         return Err(GroupError::OtherProtocol);
     } else {
         let mut classic = ClassicGroup::new(step.context.settings.classic.clone());

@@ -42,9 +42,12 @@ impl Groups {
         heartbeat: Heartbeat,
     ) -> Result<Accepted, GroupError> {
         let sent = heartbeat.member_epoch;
-        let answer = self.run(group, move |group, step| match group.machine_as::<Consumers>() {
-            Some(consumers) => consumers.heartbeat(&heartbeat, sender, step),
-            None => convert(group, &heartbeat, sender, step),
+        let answer = self.run(group, move |group, step| {
+            match (group.is_share_group(), group.machine_as::<Consumers>()) {
+                (_, Some(consumers)) => consumers.heartbeat(&heartbeat, sender, step),
+                (true, None) => Err(GroupError::OtherKind),
+                (false, None) => convert(group, &heartbeat, sender, step),
+            }
         });
         let accepted = answer.await?;
         let member = &accepted.member_id;

@@ -12,6 +12,7 @@ use ottla_coordinator::{
     Generation, GroupEpoch, InstanceId, MemberEpoch, MemberId,
     assignor::{Assignment, Assignor, Partitions, TopicPartition},
     classic, consumer,
+    share::MemberProfile,
 };
 use ottla_records::{PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{GroupKind, GroupRow, MemberRow, StoredGroup};
@@ -308,6 +309,53 @@ pub(super) fn read_consumer(group: &StoredGroup) -> Result<consumer::Stored, Unr
         stored.members.insert(id, member);
     }
     Ok(stored)
+}
+
+#[derive(Serialize, Deserialize)]
+struct ShareDocument {}
+
+#[derive(Serialize, Deserialize)]
+struct ShareMemberDocument {
+    rack: Option<Arc<str>>,
+    topics: Vec<Arc<str>>,
+}
+
+pub(super) fn share_row(id: &Arc<str>, epoch: GroupEpoch) -> GroupRow {
+    let (kind, state) = (GroupKind::Share, write(FIRST_VERSION, ShareDocument {}));
+    GroupRow {
+        id: id.clone(),
+        kind,
+        epoch: epoch.0,
+        protocol_type: kind.name().into(),
+        state,
+        empty_since: None,
+    }
+}
+
+pub(super) fn share_member_row(id: &MemberId, profile: &MemberProfile) -> MemberRow {
+    MemberRow {
+        member_id: id.as_str().into(),
+        instance_id: None,
+        client_id: (*profile.client_id).into(),
+        client_host: (*profile.client_host).into(),
+        state: write(
+            FIRST_VERSION,
+            ShareMemberDocument { rack: profile.rack.clone(), topics: profile.topics.clone() },
+        ),
+    }
+}
+
+pub(super) fn read_share_members(
+    group: &StoredGroup,
+) -> Result<Vec<(MemberId, MemberProfile)>, UnreadableGroup> {
+    let unreadable = |what| UnreadableGroup { group: group.row.id.clone(), what };
+    let ShareDocument {} = read(&group.row.state).map_err(unreadable)?;
+    let member = |row: &MemberRow| {
+        let ShareMemberDocument { rack, topics } = read(&row.state).map_err(unreadable)?;
+        let (client_id, client_host) = (row.client_id.as_str().into(), row.client_host.as_str().into());
+        Ok((row.member_id.clone().into(), MemberProfile { rack, client_id, client_host, topics }))
+    };
+    group.members.iter().map(member).collect()
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -1,6 +1,6 @@
 //! Errors of requests to groups.
 
-use ottla_coordinator::{classic, consumer};
+use ottla_coordinator::{classic, consumer, share};
 use ottla_storage::StateStoreError;
 use thiserror::Error;
 
@@ -19,6 +19,11 @@ pub enum GroupError {
     Offset(#[from] consumer::OffsetRefusal),
     #[error("the group has members that use the other group protocol")]
     OtherProtocol,
+    /// A share group refuses the request.
+    #[error(transparent)]
+    Share(#[from] share::Refusal),
+    #[error("share groups and consumer groups cannot have the same id, and the group is of the other kind")]
+    OtherKind,
     #[error("there is no such group")]
     NotFound,
     #[error(

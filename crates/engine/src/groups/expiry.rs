@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_coordinator::consumer::Topics as _;
 use ottla_records::TopicId;
-use ottla_storage::{Expirable, Expiry, StateStoreError};
+use ottla_storage::{Expirable, Expiry, GroupKind, StateStoreError};
 
 use super::{error::GroupError, group::EMPTY, handle::Groups};
 use crate::broker::Broker;
@@ -103,7 +103,7 @@ async fn expire(groups: &Groups, group: &str, which: Expirable, expiry: Expiry) 
     }
 }
 
-/// Deletes the groups that have neither members nor offsets.
+/// Deletes the groups that have neither members nor offsets. As in Kafka, share groups stay until somebody deletes them.
 async fn forget_empty(groups: &Groups) -> Result<(), GroupError> {
     let store = groups.store();
     let mut last: Option<Arc<str>> = None;
@@ -111,11 +111,14 @@ async fn forget_empty(groups: &Groups) -> Result<(), GroupError> {
         let page = store.list_groups(last.as_deref(), PAGE).await?;
         let Some(end) = page.last() else { return Ok(()) };
         last = Some(end.id.clone());
-        for group in page.into_iter().filter(|group| group.kind.is_some() && !group.has_members) {
+        for group in page
+            .into_iter()
+            .filter(|it| it.kind.is_some_and(|kind| kind != GroupKind::Share) && !it.has_members)
+        {
             if groups.broker().coordinates(&group.id) && !store.has_offsets(&group.id).await? {
                 let forget = groups.ask(&group.id, |group, step, requester| {
                     // Offsets that were committed since the check are kept.
-                    if !group.has_members() {
+                    if !group.has_members() && !group.is_share_group() {
                         let _ = group.delete(step);
                     }
                     // The sweep does not wait for the write, so that many deletions share one sync.

@@ -9,6 +9,7 @@ use ottla_coordinator::{
     Token,
     classic::{self, ClassicGroup},
     consumer::{self, Topics},
+    share,
 };
 use ottla_storage::{GroupChange, GroupKind, GroupListing, OffsetRow, StoredGroup};
 
@@ -20,6 +21,7 @@ use super::{
     offsets::{CommitClaim, FetchClaim},
     patterns::{Resolved, SubscribedPattern},
     settings::GroupSettings,
+    share_group,
     step::{Outcome, Step, StepContext},
 };
 
@@ -59,6 +61,7 @@ pub enum GroupDescription {
     Classic(classic::Description),
     /// A group of KIP-848.
     Consumer(consumer::GroupDescription),
+    Share(share::Description),
 }
 
 impl GroupDescription {
@@ -187,6 +190,7 @@ impl Group {
             None => Box::new(ClassicGroup::new(settings.classic.clone())),
             Some(stored) => match stored.row.kind {
                 GroupKind::Classic => Box::new(classic_group::restore(stored, settings, now)?),
+                GroupKind::Share => Box::new(share_group::restore(stored, settings, now)?),
                 GroupKind::Consumer => Box::new(consumer_group::restore(stored, settings, now)?),
             },
         };

@@ -16,6 +16,7 @@ use super::{
     error::GroupError,
     group::{Group, GroupDescription, GroupOverview},
     patterns::Resolver,
+    share_group::forget_all,
     step::{Requester, Step, StepContext},
     table::{Message, Table, Work},
 };
@@ -85,7 +86,11 @@ impl Groups {
         self.run(group, |group, step| {
             group.delete(step)?;
             // The offsets are deleted first. If a crash leaves a group without offsets, it can be deleted again.
-            let offsets = step.context.broker.storage().groups().delete_offsets_of_group(&group.id);
+            let store = step.context.broker.storage().groups();
+            let offsets = match group.is_share_group() {
+                true => store.change_queues(vec![forget_all(&group.id)]),
+                false => store.delete_offsets_of_group(&group.id),
+            };
             step.outcome.earlier_write = Some(offsets);
             Ok(())
         })

@@ -5,9 +5,13 @@ use std::{sync::Arc, time::Duration};
 use ottla_coordinator::{
     classic::ClassicSettings,
     consumer::{ConsumerSettings, EmbeddedProtocol},
+    share::MemberSettings,
 };
 
-use crate::{client_settings::OwnSettingsOfGroups, settings::BrokerSettings};
+use crate::{
+    client_settings::OwnSettingsOfGroups,
+    settings::{BrokerSettings, QueueSettings},
+};
 
 /// Reads the topic names from the metadata of a member of a classic consumer group. Returns `None` if the
 /// metadata is invalid. The protocol adapter knows the format.
@@ -27,6 +31,7 @@ pub struct GroupSettings {
     pub subscription_topics: SubscriptionTopics,
     /// Reads and writes the data that consumers of classic groups exchange.
     pub embedded: EmbeddedProtocol,
+    pub(super) broker: Arc<BrokerSettings>,
     /// The settings that clients gave to single groups.
     pub(super) own: OwnSettingsOfGroups,
 }
@@ -60,6 +65,7 @@ impl GroupSettings {
             expiry_interval: settings.offsets_retention_check_interval,
             subscription_topics,
             embedded,
+            broker: Arc::new(settings.clone()),
             own: OwnSettingsOfGroups::default(),
         }
     }
@@ -74,6 +80,12 @@ impl GroupSettings {
     pub(super) fn with_lowest_epoch(mut self, epoch: i32) -> Self {
         (Arc::make_mut(&mut self.classic).generation_min, self.consumer.epoch_min) = (epoch, epoch);
         self
+    }
+
+    /// The settings for the members of a share group.
+    pub(super) fn share(&self, group: &str) -> MemberSettings {
+        let own = self.own.read().get(group).cloned().unwrap_or_default();
+        MemberSettings { epoch_min: self.consumer.epoch_min, ..QueueSettings::of(&own, &self.broker).members }
     }
 
     /// The settings of a KIP-848 group.

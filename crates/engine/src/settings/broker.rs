@@ -9,7 +9,7 @@ use ottla_coordinator::assignor::Assignor;
 use ottla_storage::CleanerPace;
 
 use super::{
-    ClusterSettings, DiskThreads, HttpSettings, MqttSettings,
+    ClusterSettings, DiskThreads, HttpSettings, MqttSettings, QueueLimits,
     change::{Given, SettingChange, SettingChanges, to_stored},
     describe::Source,
     error::{Scope, SettingError},
@@ -111,6 +111,7 @@ pub struct BrokerSettings {
     pub http: HttpSettings,
     /// The settings that begin with `mqtt.`.
     pub mqtt: MqttSettings,
+    pub queues: QueueLimits,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration: Duration,
     /// `quota.window.num` and `quota.window.size.seconds`.
@@ -433,6 +434,7 @@ impl BrokerSettings {
             cluster: ClusterSettings::of(&values),
             http: HttpSettings::of(&values),
             mqtt,
+            queues: QueueLimits::of(&values),
             producer_id_expiration: millis("producer.id.expiration.ms"),
             quota_windows: QuotaWindows {
                 count: values.number("quota.window.num"),
@@ -508,7 +510,11 @@ mod tests {
                 Valid::Between(min, max) => vec![min, max],
                 Valid::Any if setting.kind == Kind::Boolean => continue,
                 Valid::Any => vec![i64::MIN],
-                Valid::OneOf(_) | Valid::ThrottledReplicas | Valid::CountByAddress => continue,
+                Valid::OneOf(_)
+                | Valid::ThrottledReplicas
+                | Valid::CountByAddress
+                | Valid::TopicName
+                | Valid::Start => continue,
             };
             let largest = match setting.kind {
                 Kind::Int => i64::from(i32::MAX),

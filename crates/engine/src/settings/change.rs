@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
+    SCHEDULE_TARGET,
     error::{Scope, SettingError},
     table::Setting,
     value::{Kind, Value},
@@ -30,6 +31,32 @@ pub enum SettingChanges {
     Some(Vec<(String, SettingChange)>),
     /// Sets these, and resets all others.
     All(Vec<(String, Option<String>)>),
+}
+
+impl SettingChanges {
+    /// The topic to which these settings make the broker write for the client. That needs the client's permission.
+    pub fn schedule_target(&self) -> Option<&str> {
+        match self {
+            Self::All(settings) => schedule_target(settings),
+            Self::Some(changes) => changes.iter().rev().find_map(|(name, change)| match change {
+                SettingChange::Set(target) if name == SCHEDULE_TARGET => {
+                    Some(target.trim()).filter(|it| !it.is_empty())
+                }
+                _ => None,
+            }),
+        }
+    }
+}
+
+/// The same for the settings of a new topic.
+pub fn schedule_target(settings: &[(String, Option<String>)]) -> Option<&str> {
+    settings
+        .iter()
+        .rfind(|(name, _)| name == SCHEDULE_TARGET)?
+        .1
+        .as_deref()
+        .map(str::trim)
+        .filter(|it| !it.is_empty())
 }
 
 /// Checked settings by name.

@@ -8,6 +8,7 @@ use super::{
     broker::BrokerSettings,
     change::{Given, SettingChanges, check_stored, held_bytes, to_stored},
     error::{Scope, SettingError},
+    queues::{DEAD_LETTERS_TOPIC, text},
     table::Setting,
     topic::from_broker,
     value::{Value, Values},
@@ -19,7 +20,28 @@ const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 
 /// The settings with the broker settings that limit them.
-const BOUNDS: [(&str, &str, &str); 3] = [
+const BOUNDS: [(&str, &str, &str); 8] = [
+    (
+        "share.delivery.count.limit",
+        "group.share.min.delivery.count.limit",
+        "group.share.max.delivery.count.limit",
+    ),
+    (
+        "share.heartbeat.interval.ms",
+        "group.share.min.heartbeat.interval.ms",
+        "group.share.max.heartbeat.interval.ms",
+    ),
+    (
+        "share.partition.max.record.locks",
+        "group.share.min.partition.max.record.locks",
+        "group.share.max.partition.max.record.locks",
+    ),
+    (
+        "share.record.lock.duration.ms",
+        "group.share.min.record.lock.duration.ms",
+        "group.share.max.record.lock.duration.ms",
+    ),
+    ("share.session.timeout.ms", "group.share.min.session.timeout.ms", "group.share.max.session.timeout.ms"),
     (SESSION_TIMEOUT, "group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
     (
         HEARTBEAT_INTERVAL,
@@ -63,15 +85,20 @@ impl OwnGroupSettings {
             }
         }
         let values = Resolved { group: &changed, broker };
-        let (lesser_value, greater_value) =
-            (values.number::<i64>(HEARTBEAT_INTERVAL), values.number::<i64>(SESSION_TIMEOUT));
-        if lesser_value >= greater_value {
-            return Err(SettingError::NotLess {
-                lesser: HEARTBEAT_INTERVAL,
-                lesser_value,
-                greater: SESSION_TIMEOUT,
-                greater_value,
-            });
+        let pairs = [
+            (HEARTBEAT_INTERVAL, SESSION_TIMEOUT),
+            ("share.heartbeat.interval.ms", "share.session.timeout.ms"),
+        ];
+        for (lesser, greater) in pairs {
+            let (lesser_value, greater_value) = (values.number::<i64>(lesser), values.number::<i64>(greater));
+            if lesser_value >= greater_value {
+                return Err(SettingError::NotLess { lesser, lesser_value, greater, greater_value });
+            }
+        }
+        let prefix = &broker.queues.dead_letter_prefix;
+        if let Some(topic) = text(&values, DEAD_LETTERS_TOPIC).filter(|it| !it.starts_with(&**prefix)) {
+            let demand = format!("must begin with {prefix} (errors.deadletterqueue.topic.name.prefix)");
+            return Err(SettingError::Invalid { name: DEAD_LETTERS_TOPIC, value: topic.to_string(), demand });
         }
         Ok(changed)
     }

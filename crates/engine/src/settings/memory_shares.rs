@@ -28,7 +28,7 @@ pub struct MemoryShares {
     /// budget.
     pub session_partitions: usize,
     /// The limit for each of these kinds of stored state: permissions, passwords, quotas, settings of groups, lists
-    /// of throttled replicas, and transactions.
+    /// of throttled replicas, transactions, and queues.
     pub stored: usize,
 }
 

@@ -22,13 +22,14 @@ mod memory_shares;
 mod mqtt;
 #[cfg(test)]
 mod page;
+mod queues;
 mod remembered;
 mod table;
 mod topic;
 mod value;
 
 pub use broker::{BrokerSettings, Brokers, Durability, QuotaWindows, Reduced};
-pub use change::{SettingChange, SettingChanges};
+pub use change::{SettingChange, SettingChanges, schedule_target};
 pub use client_metrics::ClientMetricsSettings;
 pub use cluster::ClusterSettings;
 pub use describe::{
@@ -41,6 +42,9 @@ pub use group::OwnGroupSettings;
 pub use http::HttpSettings;
 pub use memory_shares::MemoryShares;
 pub use mqtt::MqttSettings;
+pub use queues::{
+    DEAD_LETTERS_ENABLE, DEAD_LETTERS_TOPIC, QueueLimits, QueueSettings, SCHEDULE_TARGET, StartRule,
+};
 pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC};
 pub use topic::{EffectiveTopicSettings, TopicSettings, topic_default};
 pub use value::{Kind, Secret, Valid, Value};

@@ -53,6 +53,10 @@ pub struct EffectiveTopicSettings {
     pub deletes_old_records: bool,
     /// Set if `cleanup.policy` has `compact`. Records must then have keys.
     pub compaction: Option<Compaction>,
+    /// `errors.deadletterqueue.group.enable`.
+    pub takes_dead_letters: bool,
+    /// `schedule.target`.
+    pub schedule_target: Option<std::sync::Arc<str>>,
 }
 
 impl TopicSettings {
@@ -178,6 +182,8 @@ impl TopicSettings {
             retention_bytes: limit("retention.bytes"),
             retention_age: limit("retention.ms").map(Duration::from_millis),
             deletes_old_records,
+            takes_dead_letters: values.boolean(super::DEAD_LETTERS_ENABLE),
+            schedule_target: super::queues::text(&values, super::SCHEDULE_TARGET),
         }
     }
 

@@ -10,6 +10,9 @@ use std::{
     num::IntErrorKind,
 };
 
+use super::StartRule;
+use crate::validate;
+
 const MIB: i64 = 1 << 20;
 
 /// The type of a setting. All but one are Kafka's (`ConfigDef.Type`).
@@ -101,6 +104,10 @@ pub enum Valid {
     ThrottledReplicas,
     /// `address:number` pairs, separated by commas.
     CountByAddress,
+    /// The name of a topic that is not internal, or nothing.
+    TopicName,
+    /// Where a share group starts.
+    Start,
 }
 
 impl Valid {
@@ -117,6 +124,10 @@ impl Valid {
                 list.iter().all(|text| is_replica(text)) || list.as_slice() == ["*"]
             }
             (Self::CountByAddress, Value::Text(text)) => count_by_address(text).is_some(),
+            (Self::TopicName, Value::Text(name)) => {
+                name.is_empty() || validate(name).is_ok() && !name.starts_with("__")
+            }
+            (Self::Start, Value::Text(text)) => StartRule::parse(text).is_some(),
             (_, Value::Number(number)) => self.has(|bound| *number >= bound, |bound| *number <= bound),
             (_, Value::Double(number)) => {
                 self.has(|bound| *number >= bound as f64, |bound| *number <= bound as f64)
@@ -135,7 +146,11 @@ impl Valid {
             Self::BetweenOr(min, max, other) => {
                 (at_least(min) && at_most(max)) || (at_least(other) && at_most(other))
             }
-            Self::OneOf(_) | Self::ThrottledReplicas | Self::CountByAddress => false,
+            Self::OneOf(_)
+            | Self::ThrottledReplicas
+            | Self::CountByAddress
+            | Self::TopicName
+            | Self::Start => false,
         }
     }
 
@@ -157,6 +172,8 @@ impl Valid {
             Self::ThrottledReplicas => {
                 "must be * or a list of replicas: partition:broker,partition:broker,...".into()
             }
+            Self::TopicName => "must be the name of a topic, and not begin with two underscores".into(),
+            Self::Start => "must be latest, earliest, or a time such as by_duration:PT1H".into(),
             Self::CountByAddress => {
                 "must be a list of IP addresses with numbers: 10.0.0.1:100,::1:5,...".into()
             }
@@ -174,6 +191,8 @@ impl fmt::Display for Valid {
             Self::BetweenOr(min, max, other) => write!(f, "[{min},...,{max}] or {other}"),
             Self::OneOf(names) => write!(f, "[{}]", names.join(", ")),
             Self::ThrottledReplicas => f.write_str("[partitionId]:[brokerId],[partitionId]:[brokerId],..."),
+            Self::TopicName => Ok(()),
+            Self::Start => f.write_str("[latest, earliest, by_duration:PnDTnHnMn.nS]"),
             Self::CountByAddress => f.write_str("address:number,address:number,..."),
         }
     }

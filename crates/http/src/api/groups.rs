@@ -114,6 +114,10 @@ fn describe(
             "partitions": Value::from_iter(partitions),
         })
     };
+    let assigned = |it: &ottla_engine::coordinator::consumer::MemberDescription| {
+        let assigned = it.assignment.iter().map(|it| (it.name.clone(), it.partitions.clone())).collect();
+        member(&it.member_id, &it.instance_id, &it.client_id, &it.client_host, assigned)
+    };
     let (kind, state, members): (_, _, Vec<_>) = match group {
         GroupDescription::Classic(group) => {
             let is_of_consumers = group.protocol_type.as_deref() == Some("consumer");
@@ -130,12 +134,10 @@ fn describe(
             (GroupKind::Classic, group.state.as_str(), members.collect())
         }
         GroupDescription::Consumer(group) => {
-            let members = group.members.iter().map(|it| {
-                let assigned =
-                    it.assignment.iter().map(|it| (it.name.clone(), it.partitions.clone())).collect();
-                member(&it.member_id, &it.instance_id, &it.client_id, &it.client_host, assigned)
-            });
-            (GroupKind::Consumer, group.state.name(), members.collect())
+            (GroupKind::Consumer, group.state.name(), group.members.iter().map(assigned).collect())
+        }
+        GroupDescription::Share(group) => {
+            (GroupKind::Share, group.state.name(), group.members.iter().map(assigned).collect())
         }
     };
     let mut item = item(id, kind, state, &Counts::of(members.len(), &by_topic(positions), sees));

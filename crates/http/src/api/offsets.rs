@@ -154,6 +154,7 @@ impl Reset {
         let members = match group {
             Some(GroupDescription::Classic(group)) => group.members.len(),
             Some(GroupDescription::Consumer(group)) => group.members.len(),
+            Some(GroupDescription::Share(_)) => return Err(GroupError::OtherKind.into()),
             None if self.topic.is_none() => return Err(GroupError::NotFound.into()),
             None if (1..=ID_BYTES_MAX).contains(&id.len()) => 0,
             None => return Err(Error::invalid(format!("the id of a group has 1 to {ID_BYTES_MAX} bytes"))),

@@ -6,6 +6,7 @@ use hyper::StatusCode;
 use ottla_engine::{
     CreateError, Topic, TopicRequest,
     rules::{Operation, ResourceKind},
+    settings::schedule_target,
     settings::{BrokerSettings, TOPIC, TopicSettings, describe_topic},
 };
 use ottla_records::TopicId;
@@ -61,6 +62,7 @@ pub(crate) async fn create(request: Request) -> Answer {
     check_create(&request, &name)?;
     check_growth(0, partitions.unwrap_or(0))?;
     let new = TopicRequest { name, partitions, replication_factor: None, settings: settings.texts() };
+    check_schedule(&request, &new.name, schedule_target(&new.settings))?;
     new.view_name().map_or(Ok(()), |view| check_create(&request, view))?;
     complete(Box::pin(async move {
         let topic = request.broker().create(new).await.map_err(|error| not_created(&request, error))?;
@@ -68,6 +70,12 @@ pub(crate) async fn create(request: Request) -> Answer {
         Ok(describe(&request, &topic, &LagSnapshot::default()).with_status(StatusCode::CREATED))
     }))
     .await?
+}
+
+fn check_schedule(request: &Request, topic: &str, target: Option<&str>) -> Result<(), Error> {
+    let Some(target) = target else { return Ok(()) };
+    request.check(Operation::Write, ResourceKind::Topic, target)?;
+    request.check(Operation::Read, ResourceKind::Topic, topic)
 }
 
 pub(crate) async fn change(request: Request) -> Answer {
@@ -83,6 +91,7 @@ pub(crate) async fn change(request: Request) -> Answer {
         }
         if partitions.is_none() || !names.is_empty() {
             request.check(Operation::AlterConfigs, ResourceKind::Topic, name)?;
+            check_schedule(&request, name, settings.changes().schedule_target())?;
             broker.alter_topic(name, settings.changes(), false).await?;
             request.audit("changed settings", &(format_args!("Topic({name:?})"), names));
         }

@@ -24,6 +24,7 @@ use super::{
 use crate::{
     context::{Call, Context},
     errors,
+    permissions::MAY_NOT_SCHEDULE,
     reply::{Frame, Reply, frame},
 };
 
@@ -176,6 +177,9 @@ async fn alter(
 ) -> Result<(), Refusal> {
     let broker = context.broker();
     let (altered, invalid) = match resource {
+        ConfigResource::Topic(name) if !context.may_schedule(name, changes.schedule_target()) => {
+            return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, MAY_NOT_SCHEDULE.into()));
+        }
         ConfigResource::Topic(name) => {
             (broker.alter_topic(name, changes, validate_only).await, ErrorCode::INVALID_CONFIG)
         }

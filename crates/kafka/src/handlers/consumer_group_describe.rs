@@ -78,7 +78,7 @@ async fn find(context: &Context, group_id: &str) -> Result<consumer::GroupDescri
             }
             Ok(group)
         }
-        Ok(Some(GroupDescription::Classic(_))) => {
+        Ok(Some(GroupDescription::Classic(_) | GroupDescription::Share(_))) => {
             missing(&format!("group {group_id} is not a consumer group"))
         }
         Ok(None) => missing(&format!("there is no group {group_id}")),

@@ -32,7 +32,7 @@ use crate::{
 const OWN_IDS_FROM: i16 = 1;
 /// librdkafka reads its member id from the response up to the next zero byte, which must be the first byte of the epoch. Our epochs
 /// come from the clock. So from this epoch on, the response leaves out an id that the member has chosen itself.
-const HIGH_EPOCHS_FROM: i32 = 1 << 24;
+pub(super) const HIGH_EPOCHS_FROM: i32 = 1 << 24;
 
 pub(crate) fn handle(
     context: &Context,

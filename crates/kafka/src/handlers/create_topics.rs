@@ -4,6 +4,7 @@
 use ottla_engine::{
     CreateError, TOPICS_PER_BATCH, TopicRequest,
     rules::{Operation, ResourceKind},
+    settings::schedule_target,
     settings::{TopicSettings, describe_topic},
 };
 use ottla_protocol::{
@@ -18,7 +19,7 @@ use super::{count, describe_configs::source_id, topic_batch::audited};
 use crate::{
     context::{Call, Context},
     errors,
-    permissions::{CLUSTER, DENIED},
+    permissions::{CLUSTER, DENIED, MAY_NOT_SCHEDULE},
     reply::{Frame, Reply, frame},
     throttle::QUOTA_EXCEEDED,
 };
@@ -58,6 +59,9 @@ async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> R
                     ErrorCode::TOPIC_AUTHORIZATION_FAILED,
                     "authorization failed: the client may not create the view",
                 ),
+                Ok(new) if !context.may_schedule(&new.name, schedule_target(&new.settings)) => {
+                    failed(topic, ErrorCode::TOPIC_AUTHORIZATION_FAILED, MAY_NOT_SCHEDULE)
+                }
                 Ok(new) if request.validate_only => validate(&context, topic, &new),
                 Ok(new) if !is_in_quota(&context, &new) => {
                     failed(topic, ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED)

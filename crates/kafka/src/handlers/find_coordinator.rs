@@ -1,6 +1,6 @@
 //! FindCoordinator (10), versions 0 to 6: finds the coordinator of a group or a transactional id. Every name has one, even
 //! if it is not in use yet. From version 4 on, a request may have several keys (KIP-699);
-//! repeated keys are answered once. Share groups are not supported: the response is
+//! repeated keys are answered once. Only Kafka's own brokers ask for the coordinator of a share group's state. They get
 //! INVALID_REQUEST, which no client retries.
 
 use ottla_engine::rules::{Operation, ResourceKind};
@@ -86,8 +86,7 @@ fn find(context: &Context, placement: &Placement, call: Call, key_type: i8, key:
             return Coordinator { node_id, host, port, error_message: None, ..Coordinator::default() };
         }
         SHARE => {
-            context.broker().notices().unsupported("a share group coordinator", context.peer);
-            "share groups are not supported by this broker"
+            "the leader of each partition keeps the state of share groups, so there is no coordinator for it"
         }
         _ => "the key type is unknown: request the coordinator of a group (0) or a transaction (1)",
     };

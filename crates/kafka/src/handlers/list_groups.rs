@@ -1,4 +1,4 @@
-//! ListGroups (16), versions 0 to 5: lists the groups of both protocols. Clients can filter them by state
+//! ListGroups (16), versions 0 to 5: lists the groups of all kinds. Clients can filter them by state
 //! from version 4 on (KIP-518), and by type from version 5 on (KIP-848). Both filters ignore case and unknown
 //! values.
 

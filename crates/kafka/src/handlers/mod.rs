@@ -48,6 +48,7 @@ pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
 pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
+pub(crate) mod share;
 pub(crate) mod sync_group;
 pub(crate) mod telemetry;
 mod topic_batch;

@@ -9,7 +9,7 @@ use ottla_testing_internal::TestBroker;
 
 /// What Apache Kafka supports, for the APIs in this broker: the oldest versions are those of 3.9, the newest
 /// those of 4.3.
-const KAFKA: [(ApiKey, i16, i16); 56] = [
+const KAFKA: [(ApiKey, i16, i16); 63] = [
     (ApiKey::PRODUCE, 0, 13),
     (ApiKey::FETCH, 0, 18),
     (ApiKey::LIST_OFFSETS, 0, 11),
@@ -66,6 +66,13 @@ const KAFKA: [(ApiKey, i16, i16); 56] = [
     (ApiKey::PUSH_TELEMETRY, 0, 0),
     (ApiKey::LIST_CONFIG_RESOURCES, 0, 1),
     (ApiKey::DESCRIBE_TOPIC_PARTITIONS, 0, 0),
+    (ApiKey::SHARE_GROUP_HEARTBEAT, 1, 1),
+    (ApiKey::SHARE_GROUP_DESCRIBE, 1, 1),
+    (ApiKey::SHARE_FETCH, 1, 2),
+    (ApiKey::SHARE_ACKNOWLEDGE, 1, 2),
+    (ApiKey::DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1),
+    (ApiKey::ALTER_SHARE_GROUP_OFFSETS, 0, 0),
+    (ApiKey::DELETE_SHARE_GROUP_OFFSETS, 0, 0),
 ];
 
 fn named(name: &str, version: &str) -> ApiVersionsRequest {

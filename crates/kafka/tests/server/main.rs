@@ -52,6 +52,7 @@ mod produce_copies;
 mod quotas;
 mod recompression;
 mod replicas;
+mod share_groups;
 mod support;
 mod sync_group;
 mod tls;

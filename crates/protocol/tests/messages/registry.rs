@@ -97,6 +97,19 @@ pub enum Failure {
 
 /// The messages of Kafka 3, by the names that they have today.
 mod old_messages {
+    // Kafka 3 had no share groups. [`cases`] does not use these stand-ins.
+    pub use kafka_protocol_3::messages::{
+        HeartbeatRequest as ShareGroupHeartbeatRequest, HeartbeatRequest as ShareGroupDescribeRequest,
+        HeartbeatRequest as ShareFetchRequest, HeartbeatRequest as ShareAcknowledgeRequest,
+        HeartbeatRequest as DescribeShareGroupOffsetsRequest,
+        HeartbeatRequest as AlterShareGroupOffsetsRequest,
+        HeartbeatRequest as DeleteShareGroupOffsetsRequest, HeartbeatResponse as ShareGroupHeartbeatResponse,
+        HeartbeatResponse as ShareGroupDescribeResponse, HeartbeatResponse as ShareFetchResponse,
+        HeartbeatResponse as ShareAcknowledgeResponse,
+        HeartbeatResponse as DescribeShareGroupOffsetsResponse,
+        HeartbeatResponse as AlterShareGroupOffsetsResponse,
+        HeartbeatResponse as DeleteShareGroupOffsetsResponse,
+    };
     pub use kafka_protocol_3::messages::{
         ListClientMetricsResourcesRequest as ListConfigResourcesRequest,
         ListClientMetricsResourcesResponse as ListConfigResourcesResponse, *,
@@ -105,12 +118,15 @@ mod old_messages {
 
 pub fn cases() -> Vec<Case> {
     macro_rules! case {
-        ($module:ident, $message:ident, $kind:expr) => {
-            case::<ottla_protocol::messages::$module::$message>(
-                $kind,
-                [kafka_4::<kafka_protocol::messages::$message>(), kafka_3::<old_messages::$message>()],
-            )
-        };
+        ($module:ident, $message:ident, $kind:expr) => {{
+            let new = kafka_4::<kafka_protocol::messages::$message>;
+            let old = if stringify!($module).contains("share") {
+                new()
+            } else {
+                kafka_3::<old_messages::$message>()
+            };
+            case::<ottla_protocol::messages::$module::$message>($kind, [new(), old])
+        }};
     }
     macro_rules! cases {
         ($(($constant:ident, $module:ident, $request:ident, $response:ident))*) => {

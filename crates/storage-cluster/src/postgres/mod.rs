@@ -9,7 +9,7 @@
 //! | `meta` | brokers, shards, logs and objects |
 //! | `turns` | the order of brokers that change settings at the same time |
 //! | `import` | the first and the last change of an import |
-//! | `topics`, `groups`, `offsets`, `transactions`, `settings`, `security` | the stores |
+//! | `topics`, `groups`, `offsets`, `transactions`, `queues`, `settings`, `security` | the stores |
 
 mod connection;
 mod groups;
@@ -17,6 +17,7 @@ mod import;
 mod meta;
 mod offsets;
 mod password_file;
+mod queues;
 mod security;
 mod session;
 mod settings;

@@ -210,7 +210,8 @@ async fn refuse_pooler(connections: &[Connection]) -> Result<(), Lost> {
 /// Creates the tables at the first start of the cluster, and checks their version.
 async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(), Lost> {
     let facts = "SELECT to_regclass('ottla.counter') IS NOT NULL, current_setting('server_version_num')::int,
-                        current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean";
+                        current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean,
+                        to_regclass('ottla.share') IS NOT NULL";
     let facts = connection.client.query_one(facts, &[]).await?;
     if facts.get::<_, i32>(1) < POSTGRES_MIN {
         return Err(Lost("Ottla needs Postgres 14 or later".into()));
@@ -226,10 +227,10 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
     if let Some(risk) = risk.filter(|_| may_create) {
         WARNED.call_once(|| tracing::warn!("{risk}"));
     }
-    if !facts.get::<_, bool>(0) {
-        if !may_create {
-            return Err(Lost("it has no tables of Ottla".into()));
-        }
+    if !may_create && !facts.get::<_, bool>(0) {
+        return Err(Lost("it has no tables of Ottla".into()));
+    }
+    if may_create && !facts.get::<_, bool>(4) {
         // Several brokers may start at once. A lock with two keys is different from each incarnation's.
         let create = format!(
             "BEGIN; SELECT pg_advisory_xact_lock(0, 0);
@@ -238,8 +239,12 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
                  IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'counter') THEN
                      {}
                  END IF;
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'share') THEN
+                     {}
+                 END IF;
              END $create$; COMMIT",
-            include_str!("schema.sql")
+            include_str!("schema.sql"),
+            include_str!("queues.sql")
         );
         connection.client.batch_execute(&create).await?;
     }

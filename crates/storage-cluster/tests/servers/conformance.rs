@@ -23,6 +23,12 @@ async fn topics_settings_security_and_transactions_conform() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn queues_conform() {
+    in_time(conformance::queues(Site::new().open(options(1)).await.groups())).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn groups_conform() {
     let store = Site::new().open(options(1)).await;
     in_time(conformance::groups(store.groups())).await;

@@ -10,7 +10,7 @@ use ottla_records::TimestampMs;
 use ottla_storage::{GroupChange, GroupKind, GroupListing, GroupRow, MemberRow, StoredGroup};
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
-use super::error::RequestError;
+use super::{error::RequestError, schema};
 
 /// A page of groups ends after the group that exceeds this many bytes.
 const PAGE_BYTES: usize = 4 << 20;
@@ -134,11 +134,11 @@ pub(super) fn list(
     let mut rows = select.query(params![after.unwrap_or_default(), limit(max)])?;
     let mut groups = Vec::new();
     while let Some(row) = rows.next()? {
-        let kind: Option<String> = row.get(1)?;
+        let (kind, protocol_type): (Option<String>, String) = (row.get(1)?, row.get(2)?);
         groups.push(GroupListing {
             id: row.get(0)?,
-            kind: kind.as_deref().map(kind_of).transpose()?,
-            protocol_type: row.get(2)?,
+            kind: kind.map(|kind| kind_of(&kind, &protocol_type)).transpose()?,
+            protocol_type,
             has_members: row.get(3)?,
         });
     }
@@ -155,7 +155,7 @@ pub(super) fn group_row(row: &Row<'_>) -> Result<GroupRow, RequestError> {
     let kind: String = row.get(1)?;
     Ok(GroupRow {
         id: row.get(0)?,
-        kind: kind_of(&kind)?,
+        kind: kind_of(&kind, &row.get::<_, String>(3)?)?,
         epoch: row.get(2)?,
         protocol_type: row.get(3)?,
         state: Bytes::from(row.get::<_, Vec<u8>>(4)?),
@@ -174,8 +174,9 @@ pub(super) fn member_row(row: &Row<'_>, at: usize) -> Result<MemberRow, RequestE
     })
 }
 
-fn kind_of(text: &str) -> Result<GroupKind, RequestError> {
-    GroupKind::named(text)
+/// The table's constraint knows only two kinds. So a share group has the kind `consumer`, with its own protocol type.
+fn kind_of(text: &str, protocol_type: &str) -> Result<GroupKind, RequestError> {
+    GroupKind::named(if (text, protocol_type) == ("consumer", "share") { protocol_type } else { text })
         .ok_or_else(|| RequestError::damage(format!("a row of table groups has kind {text:?}")))
 }
 
@@ -186,7 +187,11 @@ fn put_group(db: &Connection, row: &GroupRow) -> Result<(), RequestError> {
          protocol_type = excluded.protocol_type, state = excluded.state, empty_since = excluded.empty_since",
     )?;
     let empty_since = row.empty_since.map(TimestampMs::get);
-    put.execute(params![&*row.id, row.kind.name(), row.epoch, row.protocol_type, &*row.state, empty_since])?;
+    let kind = if row.kind == GroupKind::Share { GroupKind::Consumer } else { row.kind };
+    if kind != row.kind {
+        schema::raise_to_newest(db)?;
+    }
+    put.execute(params![&*row.id, kind.name(), row.epoch, row.protocol_type, &*row.state, empty_since])?;
     Ok(())
 }
 

@@ -1,5 +1,5 @@
 //! The state database, in embedded SQLite: topics with their settings and partitions, groups with their
-//! members and committed offsets, transactions, and counters.
+//! members and committed offsets, transactions, queues, and counters.
 //!
 //! One thread writes. It answers a request after the commit is durable. Another thread reads what groups
 //! need, in parallel. After a disk error or damage, the database stops permanently and reports it to the
@@ -16,6 +16,7 @@ mod error;
 mod expiry;
 mod groups;
 mod offsets;
+mod queues;
 mod read_only;
 mod reader;
 mod schema;

@@ -27,7 +27,7 @@ const WAL_HEADER: i64 = 32;
 /// Length of the header before each page in a -wal file, in bytes.
 const FRAME_HEADER: i64 = 24;
 /// How many prepared statements a connection caches. There are fewer than this.
-const STATEMENTS: usize = 96;
+const STATEMENTS: usize = 128;
 
 /// The migrations from an empty database to the newest format. Each is one transaction.
 const MIGRATIONS: [&str; 6] = [TOPICS, GROUPS, KEEP_RECORDS, SETTINGS, SECURITY, TRANSACTIONS];
@@ -205,9 +205,47 @@ CREATE TABLE pending_offsets (
 CREATE INDEX pending_offsets_by_transaction ON pending_offsets (transaction_number);
 ";
 
-/// The newest format version. It has the tables of version 6, and may have ordered topics. Only the first such topic raises a
-/// database to it, so that Ottla 0.2.0 still opens the others.
-pub(super) const NEWEST: usize = MIGRATIONS.len() + 1;
+/// The tables of queues. A database of version 6 may lack them, and Ottla 0.2.0 ignores them.
+const QUEUES: &str = "
+CREATE TABLE shares (
+    group_id TEXT NOT NULL,
+    topic BLOB NOT NULL CHECK (length(topic) = 16),
+    partition_index INTEGER NOT NULL CHECK (partition_index BETWEEN 0 AND 2147483647),
+    version INTEGER NOT NULL,
+    start INTEGER NOT NULL,
+    finished INTEGER NOT NULL,
+    log_start INTEGER NOT NULL,
+    log_end INTEGER NOT NULL,
+    state BLOB NOT NULL,
+    PRIMARY KEY (group_id, topic, partition_index)
+) STRICT;
+
+CREATE TABLE lanes (
+    number INTEGER PRIMARY KEY,
+    topic TEXT NOT NULL,
+    partition_index INTEGER NOT NULL CHECK (partition_index BETWEEN 0 AND 2147483647),
+    has_dead_letters INTEGER NOT NULL,
+    records INTEGER NOT NULL,
+    bytes INTEGER NOT NULL,
+    UNIQUE (topic, partition_index, has_dead_letters)
+) STRICT;
+
+CREATE TABLE forwards (number INTEGER PRIMARY KEY, lane INTEGER NOT NULL, due INTEGER NOT NULL, batch BLOB NOT NULL) STRICT;
+CREATE INDEX forwards_by_due ON forwards (lane, due);
+";
+
+/// The newest format version. It has the tables of version 6, and may have ordered topics and queues. Only the first of those raises
+/// a database to it, so that Ottla 0.2.0 still opens the others.
+const NEWEST: usize = MIGRATIONS.len() + 1;
+
+pub(super) fn raise_to_newest(db: &Connection) -> rusqlite::Result<()> {
+    let version: i64 = db.prepare_cached("PRAGMA user_version")?.query_row([], |row| row.get(0))?;
+    if version < NEWEST as i64 { db.pragma_update(None, "user_version", NEWEST as i64) } else { Ok(()) }
+}
+
+pub(super) fn has_queues(db: &Connection) -> rusqlite::Result<bool> {
+    db.table_exists(None, "shares")
+}
 
 /// Opens the database for writing. Creates it if it is missing, and migrates an older format. When this
 /// returns, the directory entry of a new file is durable.
@@ -230,6 +268,9 @@ pub(super) fn open(path: &Path) -> Result<Connection, StateError> {
         if *sql == KEEP_RECORDS {
             report_retention(&db, changes).map_err(failed)?;
         }
+    }
+    if !has_queues(&db).map_err(failed)? {
+        db.execute_batch(&format!("BEGIN; {QUEUES} COMMIT")).map_err(failed)?;
     }
     sync_parent(path).map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
     Ok(db)

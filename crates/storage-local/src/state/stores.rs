@@ -1,4 +1,4 @@
-//! Implements the stores of topics, groups, committed offsets, transactions, settings and security for the state database.
+//! Implements the stores of topics, groups, committed offsets, transactions, queues, settings and security for the state database.
 //!
 //! Each change is sent to the writer when the method is called, so changes take effect in the order of the
 //! calls.
@@ -6,17 +6,17 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use ottla_records::{LogId, ProducerId, TopicId};
+use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing,
-    GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic,
-    ProducerIdBlock, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner,
-    StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow,
-    TransactionStore,
+    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, Forward, GroupChange,
+    GroupListing, GroupStore, Lane, LaneSummary, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
+    OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SecurityChange, SecurityRows,
+    SecurityStore, SettingStore, SettingsOwner, ShareKey, ShareRow, StateStoreError, StoredGroup,
+    StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
 };
 use rusqlite::Connection;
 
-use super::{StateDb, expiry, groups, offsets, security, settings, topics, transactions};
+use super::{StateDb, expiry, groups, offsets, queues, security, settings, topics, transactions};
 
 #[async_trait]
 impl TopicStore for StateDb {
@@ -216,6 +216,51 @@ impl TransactionStore for StateDb {
     async fn pending_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, StateStoreError> {
         let group = group.to_owned();
         self.read(move |db| transactions::pending(db, &group)).await
+    }
+}
+
+#[async_trait]
+impl QueueStore for StateDb {
+    fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
+        let adds = changes.iter().any(|it| matches!(it, QueueChange::Add(..)));
+        let change = move |db: &Connection| queues::change(db, &changes);
+        if adds { Box::pin(self.add(change)) } else { Box::pin(self.request(change)) }
+    }
+
+    fn claim_share(
+        &self,
+        key: ShareKey,
+        version: i64,
+        new: Option<ShareRow>,
+    ) -> BoxFuture<Result<Option<ShareRow>, StateStoreError>> {
+        Box::pin(self.request(move |db| queues::claim(db, &key, version, new.as_ref())))
+    }
+
+    async fn shares(
+        &self,
+        group: &str,
+        partition: Option<OffsetKey>,
+    ) -> Result<Vec<ShareRow>, StateStoreError> {
+        let group = group.to_owned();
+        self.read(move |db| queues::shares(db, &group, partition)).await
+    }
+
+    async fn shared_topics(&self) -> Result<Vec<TopicId>, StateStoreError> {
+        self.read(queues::topics).await
+    }
+
+    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
+        self.read(queues::lanes).await
+    }
+
+    async fn forwards(
+        &self,
+        lane: &Lane,
+        time: TimestampMs,
+        bytes: usize,
+    ) -> Result<Vec<(i64, Forward)>, StateStoreError> {
+        let lane = lane.clone();
+        self.read(move |db| queues::forwards(db, &lane, time, bytes)).await
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) fn create_ordered(
             return Ok(Err(name.clone()));
         }
     }
-    db.pragma_update(None, "user_version", schema::NEWEST as i64)?;
+    schema::raise_to_newest(db)?;
     Ok(Ok([insert_new(db, topic)?, insert_new(db, view)?]))
 }
 

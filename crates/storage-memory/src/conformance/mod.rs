@@ -22,6 +22,7 @@ mod idempotence;
 mod logs;
 mod offsets;
 mod ordered;
+mod queues;
 mod reopening;
 mod security;
 mod settings;
@@ -34,6 +35,7 @@ pub use self::{
     harness::{bytes, read, topic},
     logs::logs,
     ordered::create_ordered,
+    queues::queues,
     reopening::reopening,
     security::security,
     settings::settings,

@@ -52,6 +52,7 @@ fn topics_conform() {
 #[test]
 fn groups_conform() {
     run(async { conformance::transactions(&MemoryGroups::default()).await });
+    run(async { conformance::queues(&MemoryGroups::default()).await });
     run(async { conformance::groups(&MemoryGroups::default()).await });
 }
 

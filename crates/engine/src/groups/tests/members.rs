@@ -95,6 +95,7 @@ async fn a_refused_request_neither_creates_nor_converts_a_group() {
     let kind = async |fixture: &Fixture| match fixture.groups.describe(GROUP).await.unwrap() {
         Some(GroupDescription::Classic(_)) => GroupKind::Classic,
         Some(GroupDescription::Consumer(_)) => GroupKind::Consumer,
+        Some(GroupDescription::Share(_)) => GroupKind::Share,
         None => panic!("the group is there"),
     };
     let member = fixture.alone().await;

@@ -88,6 +88,8 @@ pub static BROKER: &[Setting] = &[
          brokers are reduced to that number, unless `strict.replication` is set. In a cluster, the default is 3.",
     ),
     broker("delete.topic.enable", Kind::Boolean, "true").dynamic().doc("Whether topics can be deleted."),
+    broker("errors.deadletterqueue.auto.create.topics.enable", Kind::Boolean, "false").dynamic().doc("Whether the broker creates a missing topic for dead letters."),
+    broker("errors.deadletterqueue.topic.name.prefix", Kind::String, "dlq.").dynamic().doc("The name of a topic for dead letters must begin with this."),
     broker("fetch.max.bytes", Kind::Int, "57671680").valid(Valid::AtLeast(1024)).dynamic().doc(
         "The maximum size of the records in the answer to one fetch, in bytes, whatever the client \
              requests.",
@@ -157,6 +159,23 @@ pub static BROKER: &[Setting] = &[
     broker("group.min.session.timeout.ms", Kind::Int, "6000")
         .valid(Valid::AtLeast(0))
         .dynamic().doc("The minimum session timeout that a member of a classic group can request, in milliseconds."),
+    broker("group.share.delivery.count.limit", Kind::Int, "5").valid(Valid::Between(2, 10)).dynamic().doc("How often a share group gets a record before it gives up."),
+    broker("group.share.heartbeat.interval.ms", Kind::Int, "5000").valid(Valid::AtLeast(1)).dynamic().doc("The interval at which members of share groups send heartbeats."),
+    broker("group.share.max.delivery.count.limit", Kind::Int, "10").valid(Valid::Between(5, 25)).dynamic().doc("The maximum `share.delivery.count.limit` that a client can give to a group."),
+    broker("group.share.max.heartbeat.interval.ms", Kind::Int, "15000").valid(Valid::AtLeast(1)).dynamic().doc("The maximum `share.heartbeat.interval.ms` that a client can give to a group."),
+    broker("group.share.max.partition.max.record.locks", Kind::Int, "4000").valid(Valid::Between(2000, 10_000)).dynamic().doc("The maximum `share.partition.max.record.locks` that a client can give to a group."),
+    broker("group.share.max.record.lock.duration.ms", Kind::Int, "60000").valid(Valid::Between(30_000, 3_600_000)).dynamic().doc("The maximum `share.record.lock.duration.ms` that a client can give to a group."),
+    broker("group.share.max.session.timeout.ms", Kind::Int, "60000").valid(Valid::AtLeast(1)).dynamic().doc("The maximum `share.session.timeout.ms` that a client can give to a group."),
+    broker("group.share.max.share.sessions", Kind::Int, "2000").valid(Valid::AtLeast(1)).dynamic().doc("How many members of share groups may fetch from this broker."),
+    broker("group.share.max.size", Kind::Int, "200").valid(Valid::Between(1, 1000)).dynamic().doc("The maximum number of members of a share group."),
+    broker("group.share.min.delivery.count.limit", Kind::Int, "2").valid(Valid::Between(2, 5)).dynamic().doc("The minimum `share.delivery.count.limit` that a client can give to a group."),
+    broker("group.share.min.heartbeat.interval.ms", Kind::Int, "5000").valid(Valid::AtLeast(1)).dynamic().doc("The minimum `share.heartbeat.interval.ms` that a client can give to a group."),
+    broker("group.share.min.partition.max.record.locks", Kind::Int, "100").valid(Valid::Between(100, 2000)).dynamic().doc("The minimum `share.partition.max.record.locks` that a client can give to a group."),
+    broker("group.share.min.record.lock.duration.ms", Kind::Int, "15000").valid(Valid::Between(1000, 30_000)).dynamic().doc("The minimum `share.record.lock.duration.ms` that a client can give to a group."),
+    broker("group.share.min.session.timeout.ms", Kind::Int, "45000").valid(Valid::AtLeast(1)).dynamic().doc("The minimum `share.session.timeout.ms` that a client can give to a group."),
+    broker("group.share.partition.max.record.locks", Kind::Int, "2000").valid(Valid::Between(100, 10_000)).dynamic().doc("How many unfinished records a share group may have in a partition."),
+    broker("group.share.record.lock.duration.ms", Kind::Int, "30000").valid(Valid::Between(1000, 3_600_000)).dynamic().doc("How long a member of a share group may keep a record."),
+    broker("group.share.session.timeout.ms", Kind::Int, "45000").valid(Valid::AtLeast(1)).dynamic().doc("The time without a heartbeat after which a member of a share group is removed."),
     throttle("leader.replication.throttled.rate"),
     broker("listener.security.protocol.map", Kind::String, "").doc(
         "The protocols of listeners that are not named after one, such as `INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL`.",
@@ -557,4 +576,5 @@ pub static BROKER: &[Setting] = &[
         "The maximum size of the write-ahead log on disk. The default is 1 GiB or 5 % of the file system, \
          whichever is less.",
     ),
+    broker("queue.waiting.bytes", Kind::Size, "4294967296").valid(Valid::AtLeast(1)).dynamic().doc("How much the scheduled records and dead letters may take in the database while they wait."),
 ];

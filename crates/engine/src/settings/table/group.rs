@@ -1,13 +1,16 @@
 //! The settings that a group can have for itself.
 
 use super::Setting;
-use crate::settings::value::{Kind, Valid};
+use crate::settings::{
+    DEAD_LETTERS_TOPIC,
+    value::{Kind, Valid},
+};
 
 const fn group(name: &'static str, kind: Kind, default: &'static str) -> Setting {
     Setting::new(name, kind, Some(default)).dynamic()
 }
 
-/// The settings of groups, sorted by name: all those of Kafka 4.3.1.
+/// The settings of groups, sorted by name: all those of Kafka 4.3.1, those of dead letters, and Ottla's back-off.
 pub static GROUP: &[Setting] = &[
     group("consumer.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))
@@ -21,40 +24,49 @@ pub static GROUP: &[Setting] = &[
         .valid(Valid::AtLeast(1))
         .broker(&["group.consumer.session.timeout.ms"])
         .doc("The `group.consumer.session.timeout.ms` of this KIP-848 group."),
+    group("errors.deadletterqueue.copy.record.enable", Kind::Boolean, "false")
+        .doc("Whether dead letters have the keys and values of their records."),
+    group(DEAD_LETTERS_TOPIC, Kind::String, "")
+        .valid(Valid::TopicName)
+        .doc("The topic for the [dead letters](../use/queues.md#dead-letters) of this share group."),
     group("share.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))
         .stored_only()
-        .doc("Share groups do not exist here."),
+        .doc("Ottla assigns the partitions of a share group at once."),
     group("share.auto.offset.reset", Kind::String, "latest")
-        .stored_only()
-        .doc("Share groups do not exist here."),
+        .valid(Valid::Start)
+        .doc("Where a share group starts in a topic that it has not read before."),
     group("share.delivery.count.limit", Kind::Int, "5")
-        .valid(Valid::Between(2, 10))
-        .stored_only()
-        .doc("Share groups do not exist here."),
+        .valid(Valid::AtLeast(2))
+        .broker(&["group.share.delivery.count.limit"])
+        .doc("The `group.share.delivery.count.limit` of this share group."),
     group("share.heartbeat.interval.ms", Kind::Int, "5000")
         .valid(Valid::AtLeast(1))
-        .stored_only()
-        .doc("Share groups do not exist here."),
+        .broker(&["group.share.heartbeat.interval.ms"])
+        .doc("The `group.share.heartbeat.interval.ms` of this share group."),
     group("share.isolation.level", Kind::String, "read_uncommitted")
         .valid(Valid::OneOf(&["read_committed", "read_uncommitted"]))
-        .stored_only()
-        .doc("Share groups do not exist here."),
+        .doc("Whether a share group gets the records of open and aborted transactions."),
     group("share.partition.max.record.locks", Kind::Int, "2000")
-        .valid(Valid::Between(100, 10_000))
-        .stored_only()
-        .doc("Share groups do not exist here."),
+        .valid(Valid::AtLeast(100))
+        .broker(&["group.share.partition.max.record.locks"])
+        .doc("The `group.share.partition.max.record.locks` of this share group."),
     group("share.record.lock.duration.ms", Kind::Int, "30000")
-        .valid(Valid::Between(1000, 3_600_000))
-        .stored_only()
-        .doc("Share groups do not exist here."),
+        .valid(Valid::AtLeast(1000))
+        .broker(&["group.share.record.lock.duration.ms"])
+        .doc("The `group.share.record.lock.duration.ms` of this share group."),
     group("share.renew.acknowledge.enable", Kind::Boolean, "true")
-        .stored_only()
-        .doc("Share groups do not exist here."),
+        .doc("Whether members may renew the locks of their records."),
+    group("share.retry.backoff.max.ms", Kind::Int, "300000")
+        .valid(Valid::AtLeast(0))
+        .doc("The longest wait of a record between two deliveries."),
+    group("share.retry.backoff.ms", Kind::Int, "0")
+        .valid(Valid::AtLeast(0))
+        .doc("How long a record waits after its first failed delivery. The wait doubles each time."),
     group("share.session.timeout.ms", Kind::Int, "45000")
         .valid(Valid::AtLeast(1))
-        .stored_only()
-        .doc("Share groups do not exist here."),
+        .broker(&["group.share.session.timeout.ms"])
+        .doc("The `group.share.session.timeout.ms` of this share group."),
     group("streams.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))
         .stored_only()

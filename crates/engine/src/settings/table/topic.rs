@@ -5,14 +5,17 @@ use ottla_storage::{ORDER_TOPIC, ORDER_VIEW};
 use super::{
     COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
 };
-use crate::settings::value::{Kind, Valid};
+use crate::settings::{
+    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET,
+    value::{Kind, Valid},
+};
 
 const fn topic(name: &'static str, kind: Kind, default: &'static str) -> Setting {
     Setting::new(name, kind, Some(default)).dynamic()
 }
 
 /// The settings of topics, sorted by name: all those of Kafka 4.3.1, `message.downconversion.enable` of
-/// Kafka 3.9, and the two of ordered topics.
+/// Kafka 3.9, and those of ordered topics and queues.
 pub static TOPIC: &[Setting] = &[
     topic("cleanup.policy", Kind::List, "delete").valid(POLICIES).broker(&["log.cleanup.policy"]).doc(
         "How old records are removed. `delete`: retention deletes whole segments. `compact`: at least the \
@@ -42,6 +45,7 @@ pub static TOPIC: &[Setting] = &[
         .valid(Valid::AtLeast(0))
         .broker(&["log.cleaner.delete.retention.ms"])
         .doc("How long a compacted topic keeps a tombstone after its first cleaning, in milliseconds."),
+    topic(DEAD_LETTERS_ENABLE, Kind::Boolean, "false").doc("Whether share groups may send their [dead letters](../use/queues.md#dead-letters) to this topic."),
     topic("file.delete.delay.ms", Kind::Long, "60000")
         .valid(Valid::AtLeast(0))
         .broker(&["log.segment.delete.delay.ms"])
@@ -189,6 +193,10 @@ pub static TOPIC: &[Setting] = &[
             "How long records are kept, in milliseconds. A segment is deleted when its newest record is older. \
              -1 keeps all records, and so does a `cleanup.policy` without `delete`.",
         ),
+    Setting::new(SCHEDULE_TARGET, Kind::String, None).dynamic().valid(Valid::TopicName).doc(
+        "The broker passes each record on to this topic [at the time](../use/queues.md#deliver-later) in its header \
+         `deliver-at`. Setting it needs the permission to write to that topic, and to read this one.",
+    ),
     topic("segment.bytes", Kind::Int, "1073741824")
         .valid(Valid::AtLeast(MIB))
         .broker(&["log.segment.bytes"])

@@ -340,7 +340,7 @@ async fn read_one(
 
 /// Turns the pieces that were read into parts of the response. Records in memory count against the memory for
 /// responses. If that is full, only their position is kept.
-fn parts(context: &Context, log: &Arc<dyn Log>, read: Read) -> Vec<Part> {
+pub(super) fn parts(context: &Context, log: &Arc<dyn Log>, read: Read) -> Vec<Part> {
     let in_memory = read.pieces.iter().map(|piece| match piece {
         ReadPiece::Memory(bytes) => bytes.len(),
         ReadPiece::File(_) => 0,
@@ -368,6 +368,15 @@ fn parts(context: &Context, log: &Arc<dyn Log>, read: Read) -> Vec<Part> {
         }
     };
     read.pieces.into_iter().map(part).collect()
+}
+
+pub(super) fn first_bytes(mut parts: Vec<Part>, mut len: usize) -> Vec<Part> {
+    parts.retain_mut(|part| {
+        part.truncate(len);
+        len -= part.len();
+        part.len() > 0
+    });
+    parts
 }
 
 fn failed(context: &Context, log: &Arc<dyn Log>, error: &ReadError) -> PartitionResult {
@@ -466,12 +475,7 @@ impl PartitionResult {
 
     /// Drops everything after the first `len` bytes.
     fn truncate(&mut self, len: usize) {
-        let mut left = len;
-        for part in &mut self.parts {
-            part.truncate(left);
-            left -= part.len();
-        }
-        self.parts.retain(|part| part.len() > 0);
+        self.parts = first_bytes(std::mem::take(&mut self.parts), len);
         self.bytes = self.bytes.min(len);
         self.more = true;
     }

@@ -125,6 +125,7 @@ fn it_conforms() {
     run(conformance::topics(&*db));
     run(conformance::settings(&*db));
     run(conformance::security(&*db));
+    run(conformance::queues(&*db));
     run(conformance::transactions(&*db));
     db.close();
     assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);

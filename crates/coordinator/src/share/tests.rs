@@ -1,0 +1,201 @@
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+
+use ottla_records::TopicId;
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    GroupEpoch, MemberEpoch,
+    consumer::{TopicInfo, Topics},
+};
+
+const RULES: Rules = Rules {
+    lock: seconds(30),
+    deliveries_max: 5,
+    unfinished_max: 100,
+    backoff: Duration::ZERO,
+    backoff_max: seconds(3),
+    has_dead_letters: true,
+};
+const ONE: Holder = Holder(1);
+const OTHER: Holder = Holder(2);
+
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+fn window() -> Window {
+    Window::new(0, Vec::new()).unwrap()
+}
+
+/// Fetches from a log of batches with ten records each.
+fn take(window: &mut Window, holder: Holder, wanted: i64, is_exact: bool) -> Vec<(Range<i64>, u16)> {
+    let mut taking = Taking { holder, wanted, is_exact, acquired: Vec::new() };
+    (0..100)
+        .for_each(|batch| window.acquire(batch * 10..batch * 10 + 10, &mut taking, &RULES, Duration::ZERO));
+    taking.acquired.into_iter().map(|it| (it.offsets, it.deliveries)).collect()
+}
+
+fn answer(window: &mut Window, holder: Holder, all: &[(Range<i64>, Outcome)]) -> Result<(), NotHeld> {
+    let all =
+        Vec::from_iter(all.iter().cloned().map(|(offsets, outcome)| Acknowledgement { offsets, outcome }));
+    window.acknowledge(holder, &all, &RULES, seconds(10))
+}
+
+#[test]
+fn a_fetch_takes_whole_batches_unless_its_limit_is_exact() {
+    let mut window = window();
+    assert_eq!(take(&mut window, ONE, 11, false), [(0..20, 1)]);
+    assert_eq!(take(&mut window, OTHER, 3, true), [(20..23, 1)]);
+    assert_eq!(take(&mut window, ONE, 500, false), [(23..100, 1)]);
+    assert_eq!((window.next_available(&RULES), window.held()), (None, 100));
+}
+
+#[test]
+fn a_slow_record_stalls_nothing() {
+    let mut window = window();
+    take(&mut window, ONE, 1, true);
+    for round in 0..5 {
+        let (offsets, _) = take(&mut window, OTHER, 90, true).remove(0);
+        assert_eq!(offsets.start, 1 + 90 * round);
+        answer(&mut window, OTHER, &[(offsets, Outcome::Accept)]).unwrap();
+    }
+    assert_eq!((window.start(), window.finished(), window.runs().count()), (0, 450, 2));
+}
+
+#[test]
+fn a_wrong_acknowledgement_changes_nothing() {
+    let mut window = window();
+    take(&mut window, ONE, 10, false);
+    take(&mut window, OTHER, 10, false);
+    let before = window.clone();
+    assert_eq!(
+        answer(&mut window, ONE, &[(0..5, Outcome::Accept), (8..12, Outcome::Accept)]),
+        Err(NotHeld(10))
+    );
+    assert_eq!(answer(&mut window, OTHER, &[(15..21, Outcome::Accept)]), Err(NotHeld(20)));
+    assert_eq!(window, before);
+}
+
+#[test]
+fn one_bad_record_is_given_up_alone() {
+    let (mut window, mut deliveries) = (window(), Vec::new());
+    while window.next_available(&RULES) < Some(10) {
+        let (offsets, count) = take(&mut window, ONE, 1, false).remove(0);
+        let outcome = if offsets.contains(&2) { Outcome::Release } else { Outcome::Accept };
+        deliveries.extend(offsets.contains(&2).then(|| (offsets.clone(), count)));
+        answer(&mut window, ONE, &[(offsets, outcome)]).unwrap();
+    }
+    assert_eq!(deliveries, [(0..10, 1), (0..10, 2), (0..10, 3), (0..5, 4), (2..3, 5)]);
+    let states = Vec::from_iter(window.runs().map(|(offsets, run)| (offsets, run.state)));
+    assert_eq!(states, [(2..3, State::Dead(Cause::Exhausted)), (3..10, State::Finished)]);
+}
+
+#[test]
+fn locks_expire_unless_they_are_renewed_and_a_closed_session_does_not_count() {
+    let mut window = window();
+    take(&mut window, ONE, 10, false);
+    answer(&mut window, ONE, &[(0..4, Outcome::Renew)]).unwrap();
+    assert!(!window.tick(&RULES, seconds(29)) && window.tick(&RULES, seconds(30)));
+    assert_eq!(window.next_deadline(), Some(seconds(40)));
+    assert!(window.give_back(ONE));
+    assert_eq!(take(&mut window, OTHER, 10, false), [(0..4, 1), (4..10, 2)]);
+}
+
+#[test]
+fn the_back_off_doubles_up_to_its_limit() {
+    let (mut window, rules, mut waits) = (window(), Rules { backoff: seconds(1), ..RULES }, Vec::new());
+    for _ in 0..3 {
+        take(&mut window, ONE, 1, true);
+        let release = [Acknowledgement { offsets: 0..1, outcome: Outcome::Release }];
+        window.acknowledge(ONE, &release, &rules, Duration::ZERO).unwrap();
+        assert_eq!(window.next_available(&rules), Some(1));
+        waits.extend(window.next_deadline());
+        window.tick(&rules, seconds(5));
+    }
+    assert_eq!(waits, [1, 2, 3].map(seconds));
+}
+
+proptest! {
+    /// The model has one entry for each record that a member holds, and one for each finished record.
+    #[test]
+    fn no_record_has_two_holders_and_none_returns_or_vanishes(steps in prop::collection::vec((0..6_u8, 0..3_u64, 1..30_i64), 0..80)) {
+        let (mut window, mut held, mut finished) = (window(), BTreeMap::new(), Vec::new());
+        for (step, holder, number) in steps {
+            let holder = Holder(holder);
+            if step < 2 {
+                for offset in take(&mut window, holder, number, step == 0).into_iter().flat_map(|it| it.0) {
+                    prop_assert!(held.insert(offset, holder).is_none() && !finished.contains(&offset));
+                }
+            } else if step == 2 {
+                window.give_back(holder);
+                held.retain(|_, it| *it != holder);
+            } else {
+                let outcome = if step == 3 { Outcome::Release } else { Outcome::Accept };
+                let own = Vec::from_iter(held.extract_if(.., |offset, it| *it == holder && offset % number % 3 == 0));
+                let all = Vec::from_iter(own.iter().map(|(offset, _)| (*offset..offset + 1, outcome)));
+                prop_assert_eq!(answer(&mut window, holder, &all), Ok(()));
+                finished.extend(own.iter().map(|it| it.0).filter(|_| outcome == Outcome::Accept));
+            }
+            prop_assert_eq!((window.held(), window.start() + window.finished()), (held.len() as i64, finished.len() as i64));
+        }
+    }
+}
+
+/// Each topic has as many partitions as its name has letters.
+struct ByLength;
+
+impl Topics for ByLength {
+    fn topic(&self, name: &str) -> Option<TopicInfo> {
+        Some(TopicInfo { id: TopicId([name.len() as u8; 16]), partitions: name.len() as u32 })
+    }
+
+    fn name(&self, id: TopicId) -> Option<Arc<str>> {
+        Some("t".repeat(id.0[0].into()).into())
+    }
+}
+
+fn heartbeat(member: &str, epoch: i32, topics: Option<&[&str]>) -> Heartbeat {
+    Heartbeat {
+        member_id: member.into(),
+        member_epoch: MemberEpoch(epoch),
+        rack: None,
+        topics: topics.map(|names| names.iter().map(|it| (*it).into()).collect()),
+        client_id: "c".into(),
+        client_host: "h".into(),
+    }
+}
+
+#[test]
+fn members_share_partitions_and_are_fenced_and_expire() {
+    let settings = MemberSettings {
+        session_timeout: seconds(45),
+        heartbeat_interval: seconds(5),
+        max_size: 3,
+        epoch_min: 7,
+    };
+    let mut group = ShareGroup::new(GroupEpoch(0), [], settings, Duration::ZERO);
+    let mut send = |heartbeat, at| group.heartbeat(&heartbeat, &ByLength, seconds(at)).map(|it| it.0);
+    for member in ["a", "b", "c"] {
+        send(heartbeat(member, 0, Some(&["tt", "tttt"])), 0).unwrap();
+    }
+    assert_eq!(send(heartbeat("d", 0, Some(&["t"])), 0), Err(Refusal::GroupFull(3)));
+    assert_eq!(send(heartbeat("a", 8, None), 0), Err(Refusal::FencedEpoch(MemberEpoch(8))));
+    // The first answer is lost.
+    for _ in 0..2 {
+        let accepted = send(heartbeat("a", 7, None), 10).unwrap();
+        assert_eq!((accepted.member_epoch.0, accepted.assignment.map(|it| it.len())), (9, Some(3)));
+    }
+    assert_eq!(send(heartbeat("a", 9, None), 10).unwrap().assignment, None);
+
+    let partitions = |group: &ShareGroup| {
+        let members = group.describe(&ByLength).members.into_iter();
+        Vec::from_iter(
+            members
+                .map(|it| Vec::from_iter(it.assignment.iter().flat_map(|it| &it.partitions).map(|it| it.0))),
+        )
+    };
+    assert_eq!(partitions(&group), [vec![0, 0, 3], vec![1, 1], vec![0, 2]]);
+    assert_eq!(group.tick(&ByLength, seconds(45)).members, ["b".into(), "c".into()]);
+    assert_eq!(partitions(&group), [[0, 1, 0, 1, 2, 3]]);
+}

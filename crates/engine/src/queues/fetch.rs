@@ -1,0 +1,158 @@
+//! Reads the next available records of a queue, and acquires them. Only the headers of their batches are looked at.
+
+use std::ops::Range;
+
+use ottla_coordinator::share::{Acquired, Holder, Taking};
+use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
+use ottla_storage::{Read, ReadError, ReadPiece, ReadRequest};
+
+use super::{Queue, QueueError, queue::Loaded};
+use crate::{
+    Broker,
+    read::{AbortedList, Isolation, read_stored},
+};
+
+/// The least bytes that a read asks for, and the bytes of a file that are copied to find the next headers.
+const READ_BYTES_MIN: usize = 4096;
+/// The most reads in a row that find only markers and aborted records.
+const EMPTY_READS_MAX: usize = 8;
+/// The most batches that one fetch looks at.
+const BATCHES_MAX: usize = 4096;
+
+/// What a session wants from one queue.
+#[derive(Clone, Copy, Debug)]
+pub struct Wish {
+    pub holder: Holder,
+    /// Without `is_exact`, it also takes the rest of the last batch.
+    pub records: i64,
+    pub is_exact: bool,
+    pub bytes: usize,
+    /// Whether it takes a first batch that is larger than `bytes`.
+    pub at_least_one: bool,
+}
+
+/// The records that a session holds now. They are in the first `bytes` of the read.
+#[derive(Debug)]
+pub struct Taken {
+    pub read: Read,
+    pub bytes: usize,
+    pub acquired: Vec<Acquired>,
+}
+
+impl Queue {
+    /// Does not wait for new records.
+    pub async fn fetch(&self, broker: &Broker, wish: Wish) -> Result<Option<Taken>, QueueError> {
+        if let Ok(None) = self.wanted_offsets(broker) {
+            return Ok(None);
+        }
+        let _turn = self.turn.lock().await;
+        self.load(broker).await?;
+        for _ in 0..EMPTY_READS_MAX {
+            let Some((offsets, isolation)) = self.wanted_offsets(broker)? else { return Ok(None) };
+            let max_bytes = self.expected_bytes(wish.records).min(wish.bytes);
+            let request = ReadRequest {
+                at_least_one: wish.at_least_one,
+                ..ReadRequest::new(Offset(offsets.start), max_bytes)
+            };
+            let (read, aborted) = match read_stored(&self.log, request, isolation).await {
+                // Retention has just deleted them.
+                Err(ReadError::OutOfRange { offset, bounds }) if offset < bounds.log_start => continue,
+                read => read?,
+            };
+            let headers = headers(&read)?;
+            if headers.is_empty() && !wish.at_least_one {
+                return Ok(None);
+            }
+            let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
+            let now = broker.clock().monotonic();
+            let (bytes, acquired) = self.with(broker, |it| {
+                if read.pieces.is_empty() {
+                    // Compaction has removed them all.
+                    it.is_dirty |= it.window.skip(offsets.start..offsets.end.min(aborted.end.0));
+                }
+                acquire(it, offsets.start, &headers, aborted, wish, now)
+            })?;
+            if !acquired.is_empty() {
+                return Ok(Some(Taken { read, bytes, acquired }));
+            }
+        }
+        self.wake();
+        Ok(None)
+    }
+
+    /// From the first available record to the end of those that the group may see.
+    fn wanted_offsets(&self, broker: &Broker) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
+        let bounds = self.log.bounds();
+        self.with(broker, |it| {
+            it.is_dirty |= it.window.finish(it.window.start()..bounds.log_start.0);
+            let isolation = it.settings.isolation;
+            let offsets =
+                it.window.next_available(&it.settings.rules).map(|next| next..isolation.end(bounds).0);
+            let Some(offsets) = offsets.filter(|it| !it.is_empty()) else { return Ok(None) };
+            // Records that come again add no run, and finishing them frees memory.
+            it.count_memory(broker)
+                .or_else(|error| if offsets.start < it.window.end() { Ok(()) } else { Err(error) })?;
+            Ok(Some((offsets, isolation)))
+        })?
+    }
+
+    fn expected_bytes(&self, records: i64) -> usize {
+        let bounds = self.log.bounds();
+        let each = self.log.size() / (bounds.high_watermark.0 - bounds.log_start.0).max(1).unsigned_abs() + 1;
+        usize::try_from(each.saturating_mul(records.unsigned_abs()))
+            .unwrap_or(usize::MAX)
+            .saturating_mul(2)
+            .max(READ_BYTES_MIN)
+    }
+}
+
+/// Returns the length of the batches up to the last one with an acquired record, and those records.
+fn acquire(
+    it: &mut Loaded,
+    mut next: i64,
+    headers: &[BatchHeader],
+    mut aborted: AbortedList,
+    wish: Wish,
+    now: std::time::Duration,
+) -> (usize, Vec<Acquired>) {
+    let mut taking =
+        Taking { holder: wish.holder, wanted: wish.records, is_exact: wish.is_exact, acquired: Vec::new() };
+    let (mut passed, mut bytes) = (0, 0);
+    for header in headers {
+        let (offsets, wanted) = (header.base_offset.0..header.next_offset().0, taking.wanted);
+        passed += header.length;
+        let is_visible = aborted.is_visible(header);
+        it.is_dirty |= it.window.skip(next..if is_visible { offsets.start } else { offsets.end });
+        next = offsets.end;
+        if is_visible {
+            let last = taking.acquired.last().cloned();
+            it.window.acquire(offsets, &mut taking, &it.settings.rules, now);
+            if wanted <= 0 || taking.acquired.last() == last.as_ref() {
+                break;
+            }
+            bytes = passed;
+        }
+    }
+    (bytes, taking.acquired)
+}
+
+/// The headers of the whole batches in a read. The pages of its files are in memory, so this does not wait for the disk.
+fn headers(read: &Read) -> Result<Vec<BatchHeader>, ReadError> {
+    let (total, mut at, mut headers) = (read.bytes(), 0, Vec::new());
+    let (mut buffer, mut buffered) = ([0; READ_BYTES_MIN], 0..0);
+    while at + HEADER_SIZE <= total && headers.len() < BATCHES_MAX {
+        if at + HEADER_SIZE > buffered.end {
+            let is_large = headers.last().is_some_and(|it: &BatchHeader| it.length > READ_BYTES_MIN);
+            buffered = at..total.min(at + if is_large { HEADER_SIZE } else { READ_BYTES_MIN });
+            ReadPiece::copy(&read.pieces, at, &mut buffer[..buffered.len()])?;
+        }
+        let header = BatchHeader::parse(&buffer[at - buffered.start..buffered.len()]);
+        let header = header.map_err(|error| ReadError::Damaged {
+            offset: read.origin.offset,
+            detail: error.to_string().into(),
+        })?;
+        at += header.length;
+        headers.extend((at <= total).then_some(header));
+    }
+    Ok(headers)
+}

@@ -1,0 +1,116 @@
+//! Queues: the records of share groups in the partitions that this broker leads, dead letters, and schedules.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `queue` | [`Queue`]: one group in one partition, with its row |
+//! | `fetch` | reads records, and acquires them |
+//! | `rows` | a window as a row, and back |
+//! | `progress` | how far a group has come, for any broker |
+//! | `letters`, `schedules` | put dead letters and scheduled records into lanes; `copies` reads the records for both |
+//! | `lanes` | appends the due records of lanes to their topics |
+//! | `upkeep` | runs all of that in the background, and ends locks |
+//!
+//! The members are in `groups/share_group.rs`. `docs/internals/queues.md` explains the whole.
+
+mod copies;
+mod fetch;
+mod lanes;
+mod letters;
+mod progress;
+mod queue;
+mod rows;
+mod schedules;
+mod upkeep;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
+
+use ottla_coordinator::share::{Holder, NotHeld};
+use ottla_storage::{Budget, ReadError, ShareKey, StateStoreError};
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::sync::Notify;
+
+pub use self::{
+    fetch::{Taken, Wish},
+    lanes::{LaneStatus, Obstacle},
+    progress::Progress,
+    queue::Queue,
+    rows::start_at,
+    schedules::DELIVER_AT,
+};
+use crate::Broker;
+
+#[derive(Clone, Debug, Error)]
+pub enum QueueError {
+    #[error(transparent)]
+    NotHeld(#[from] NotHeld),
+    #[error("there is no such share group")]
+    NoGroup,
+    #[error(
+        "queues have reached their memory limit (a sixteenth of memory.budget); a larger budget raises it"
+    )]
+    NoMemory,
+    #[error("the stored state of the share group cannot be read; reset or delete its offsets")]
+    Unreadable,
+    /// The state in memory was dropped, and will be read again.
+    #[error("the state of the share group has changed meanwhile")]
+    Outdated,
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
+}
+
+/// The state that all queues of a broker share.
+#[derive(Debug)]
+pub(crate) struct Queues {
+    /// Those that sessions use, or that have work left.
+    table: Mutex<BTreeMap<ShareKey, Arc<Queue>>>,
+    memory: Budget,
+    last_holder: AtomicU64,
+    /// Whether the lanes have reached `queue.waiting.bytes`.
+    are_lanes_full: AtomicBool,
+    opened: Notify,
+    has_dead_records: Notify,
+    lanes_changed: Notify,
+}
+
+impl Queues {
+    pub(crate) fn new(memory_bytes: usize) -> Self {
+        Self {
+            table: Mutex::default(),
+            memory: Budget::new(memory_bytes),
+            last_holder: AtomicU64::new(0),
+            are_lanes_full: AtomicBool::new(false),
+            opened: Notify::new(),
+            has_dead_records: Notify::new(),
+            lanes_changed: Notify::new(),
+        }
+    }
+
+    pub(crate) fn are_lanes_full(&self) -> bool {
+        self.are_lanes_full.load(Ordering::Relaxed)
+    }
+
+    fn all(&self) -> Vec<Arc<Queue>> {
+        self.table.lock().values().cloned().collect()
+    }
+}
+
+impl Broker {
+    /// The memory of queues, and of the sessions that use them.
+    pub fn queue_memory(&self) -> &Budget {
+        &self.queues.memory
+    }
+
+    /// A name for a new session.
+    pub fn new_holder(&self) -> Holder {
+        Holder(self.queues.last_holder.fetch_add(1, Ordering::Relaxed))
+    }
+}

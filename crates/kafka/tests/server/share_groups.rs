@@ -1,0 +1,343 @@
+//! Share groups, dead letters and schedules.
+
+use std::ops::RangeInclusive;
+
+use ottla_protocol::{
+    ErrorCode, Records,
+    messages::{
+        alter_share_group_offsets::{
+            AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+            AlterShareGroupOffsetsRequestTopic,
+        },
+        delete_groups::DeleteGroupsRequest,
+        describe_share_group_offsets::{
+            DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+        },
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
+        incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
+        share_fetch::{self, AcknowledgementBatch, PartitionData, ShareFetchRequest},
+        share_group_heartbeat::ShareGroupHeartbeatRequest,
+    },
+};
+use ottla_records::{BatchBuilder, Batches, NewHeader, NewRecord};
+use ottla_storage::{Clock, StateStoreError, SystemClock};
+use ottla_testing_internal::{TestBroker, TestClient, eventually};
+
+use crate::{
+    members::entering,
+    support::{Topic, batch, create, create_with, produce},
+    transactions::producer::Producer,
+};
+
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+
+/// The first offset, the last one, and the count of deliveries.
+type Acquired = Vec<(i64, i64, i16)>;
+
+/// A member of the group `q`, which reads partition 0.
+struct Member {
+    client: TestClient,
+    id: &'static str,
+    topic: Topic,
+    epoch: i32,
+}
+
+fn heartbeat(id: &str, topic: &Topic, member_epoch: i32) -> ShareGroupHeartbeatRequest {
+    let (group_id, subscribed_topic_names) = ("q".into(), Some(vec![topic.name.into()]));
+    ShareGroupHeartbeatRequest {
+        group_id,
+        member_id: id.into(),
+        member_epoch,
+        subscribed_topic_names,
+        ..Default::default()
+    }
+}
+
+impl Member {
+    fn join(broker: &TestBroker, id: &'static str, topic: &Topic) -> Self {
+        let mut client = broker.client();
+        let joined = client.call(1, &heartbeat(id, topic, 0));
+        assert_eq!(joined.assignment.unwrap().topic_partitions[0].topic_id, topic.id);
+        Self { client, id, topic: topic.clone(), epoch: 0 }
+    }
+
+    fn request(
+        &mut self,
+        answers: &[(RangeInclusive<i64>, i8)],
+        max_records: i32,
+        max_wait_ms: i32,
+    ) -> ShareFetchRequest {
+        let batches = answers.iter().map(|(offsets, kind)| AcknowledgementBatch {
+            first_offset: *offsets.start(),
+            last_offset: *offsets.end(),
+            acknowledge_types: vec![*kind],
+            ..Default::default()
+        });
+        let partitions = vec![share_fetch::FetchPartition {
+            acknowledgement_batches: batches.collect(),
+            ..Default::default()
+        }];
+        self.epoch += 1;
+        ShareFetchRequest {
+            group_id: Some("q".into()),
+            member_id: Some(self.id.into()),
+            share_session_epoch: self.epoch - 1,
+            max_records,
+            max_wait_ms,
+            topics: vec![share_fetch::FetchTopic {
+                topic_id: self.topic.id,
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    fn send(
+        &mut self,
+        answers: &[(RangeInclusive<i64>, i8)],
+        max_records: i32,
+        max_wait_ms: i32,
+    ) -> PartitionData {
+        let request = self.request(answers, max_records, max_wait_ms);
+        let mut response = self.client.call(2, &request);
+        assert_eq!(response.error_code, ErrorCode::NONE);
+        response.responses.pop().map(|mut it| it.partitions.remove(0)).unwrap_or_default()
+    }
+
+    /// Waits for records.
+    fn take(&mut self, count: i32) -> Acquired {
+        acquired(&self.send(&[], count, 60_000))
+    }
+
+    fn take_now(&mut self) -> Acquired {
+        acquired(&self.send(&[], 500, 0))
+    }
+
+    fn answer(&mut self, answers: &[(RangeInclusive<i64>, i8)]) -> ErrorCode {
+        self.send(answers, 0, 0).acknowledge_error_code
+    }
+}
+
+fn acquired(partition: &PartitionData) -> Acquired {
+    assert_eq!(partition.error_code, ErrorCode::NONE);
+    partition.acquired_records.iter().map(|it| (it.first_offset, it.last_offset, it.delivery_count)).collect()
+}
+
+/// Gives the group settings, and lets it start at the beginning.
+fn configure(client: &mut TestClient, settings: &[(&str, &str)]) {
+    let config = |(name, value): &(&str, &str)| AlterableConfig {
+        name: (*name).into(),
+        value: Some((*value).into()),
+        ..Default::default()
+    };
+    let configs = [("share.auto.offset.reset", "earliest")].iter().chain(settings).map(config).collect();
+    let resources = vec![AlterConfigsResource {
+        resource_type: 32,
+        resource_name: "q".into(),
+        configs,
+        ..Default::default()
+    }];
+    let answer = client.call(1, &IncrementalAlterConfigsRequest { resources, ..Default::default() });
+    assert_eq!(answer.responses[0].error_message, None);
+}
+
+/// The topic `t` with two batches of three records.
+fn start(broker: &TestBroker, settings: &[(&str, &str)]) -> (TestClient, Topic) {
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);
+    for values in [["a", "b", "c"], ["d", "e", "f"]] {
+        produce(&mut client, 9, &topic, 0, &batch(&values));
+    }
+    configure(&mut client, settings);
+    (client, topic)
+}
+
+/// The start offset and the lag of each partition.
+fn progress(client: &mut TestClient) -> Vec<(i64, i64)> {
+    let groups = vec![DescribeShareGroupOffsetsRequestGroup {
+        group_id: "q".into(),
+        topics: None,
+        ..Default::default()
+    }];
+    let answer = client.call(1, &DescribeShareGroupOffsetsRequest { groups, ..Default::default() });
+    answer.groups[0].topics.iter().flat_map(|it| &it.partitions).map(|it| (it.start_offset, it.lag)).collect()
+}
+
+/// Waits for this many records in partition 0. Returns each as its value and its header values.
+fn records(client: &mut TestClient, topic: &str, count: usize) -> Vec<String> {
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
+    let request = FetchRequest {
+        topics: vec![FetchTopic { topic: topic.into(), partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    let mut found = Vec::new();
+    eventually(|| {
+        found.clear();
+        let Records::Bytes(bytes) =
+            client.call(11, &request).responses.remove(0).partitions.remove(0).records
+        else {
+            return false;
+        };
+        for batch in Batches::new(bytes).map(Result::unwrap) {
+            for record in batch.records().unwrap().map(Result::unwrap) {
+                let parts = record.value.into_iter().chain(record.headers.filter_map(|it| it.value));
+                found.push(Vec::from_iter(parts.map(String::from_utf8_lossy)).join(" "));
+            }
+        }
+        found.len() >= count
+    });
+    found
+}
+
+#[test]
+fn members_share_a_partition_and_get_what_others_give_up() {
+    let broker = TestBroker::start(&[]);
+    let (mut client, topic) = start(&broker, &[]);
+    let [mut one, mut other] = ["one", "other"].map(|id| Member::join(&broker, id, &topic));
+    let first = one.send(&[], 1, 0);
+    assert_eq!((acquired(&first), first.records.len()), (vec![(0, 2, 1)], batch(&["a", "b", "c"]).len()));
+    assert_eq!(other.take(500), [(3, 5, 1)]);
+    assert_eq!(one.answer(&[(0..=0, ACCEPT), (2..=3, ACCEPT)]), ErrorCode::INVALID_RECORD_STATE);
+    assert_eq!(one.answer(&[(1..=1, ACCEPT), (0..=0, ACCEPT)]), ErrorCode::INVALID_REQUEST);
+    assert_eq!(progress(&mut client), [(0, 6)]);
+
+    let request = other.request(&[(3..=5, ACCEPT)], 500, 60_000);
+    let waiting = other.client.send(2, &request);
+    assert_eq!(one.answer(&[(0..=0, ACCEPT), (1..=1, RELEASE)]), ErrorCode::NONE);
+    assert_eq!(acquired(&other.client.receive(waiting).responses[0].partitions[0]), [(1, 1, 2)]);
+    assert_eq!(progress(&mut client), [(1, 2)]);
+    drop(one);
+    assert_eq!(other.take(500), [(2, 2, 1)]);
+    other.epoch += 1;
+    let skipping = other.request(&[], 1, 0);
+    assert_eq!(other.client.call(2, &skipping).error_code, ErrorCode::INVALID_SHARE_SESSION_EPOCH);
+}
+
+#[test]
+fn a_restart_keeps_members_outcomes_and_counts() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let (client, topic) = start(&broker, &[]);
+    let mut member = Member::join(&broker, "m", &topic);
+    let epoch = member.client.call(1, &heartbeat("m", &topic, 0)).member_epoch;
+    assert_eq!(member.take(500), [(0, 5, 1)]);
+    assert_eq!(member.answer(&[(1..=1, RELEASE), (2..=3, ACCEPT), (4..=4, REJECT)]), ErrorCode::NONE);
+    drop((client, member, broker));
+
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut member = Member { client: broker.client(), id: "m", topic: topic.clone(), epoch: 0 };
+    assert_eq!(member.client.call(1, &heartbeat("m", &topic, epoch)).error_code, ErrorCode::NONE);
+    assert_eq!(member.take(500), [(0, 0, 1), (1, 1, 2), (5, 5, 1)]);
+}
+
+#[test]
+fn an_accept_that_cannot_be_stored_is_refused_and_its_record_returns() {
+    let broker = TestBroker::start(&[]);
+    let mut member = Member::join(&broker, "m", &start(&broker, &[]).1);
+    assert_eq!(member.take(1), [(0, 2, 1)]);
+    broker.memory_storage().groups().fail_changes(Some(StateStoreError::DiskFull));
+    assert_eq!(member.answer(&[(0..=2, ACCEPT)]), ErrorCode::KAFKA_STORAGE_ERROR);
+    broker.memory_storage().groups().fail_changes(None);
+    assert_eq!(member.take(1), [(0, 2, 1)]);
+}
+
+#[test]
+fn a_lock_expires_and_the_record_waits_for_its_back_off() {
+    let broker = TestBroker::start(&["group.share.record.lock.duration.ms=1000"]);
+    let mut member = Member::join(&broker, "m", &start(&broker, &[("share.retry.backoff.ms", "300")]).1);
+    let clock = SystemClock::new();
+    assert_eq!((member.take(500), member.take(500)), (vec![(0, 5, 1)], vec![(0, 5, 2)]));
+    assert!(clock.monotonic().as_millis() >= 1300);
+}
+
+#[test]
+fn a_group_of_committed_records_skips_aborted_ones_and_markers() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let topic = create(&mut client, "t", 1);
+    configure(&mut client, &[("share.isolation.level", "read_committed")]);
+    let (mut producer, mut member) = (Producer::start(&mut client, "tx"), Member::join(&broker, "m", &topic));
+    for committed in [false, true] {
+        client.call(12, &producer.sending(12, &topic, 0, 0));
+        assert_eq!(member.take_now(), []);
+        producer = producer.end(&mut client, 5, committed).unwrap();
+    }
+    let [(first, last, 1)] = member.take(500)[..] else { panic!("one range") };
+    assert_eq!((first, member.answer(&[(first..=last, ACCEPT)])), (last - first + 2, ErrorCode::NONE));
+    assert!(eventually(|| member.take_now().is_empty() && progress(&mut client) == [(last + 2, 0)]));
+}
+
+#[test]
+fn offsets_move_only_in_an_empty_group_and_an_id_has_one_kind() {
+    let broker = TestBroker::start(&[]);
+    let (mut client, topic) = start(&broker, &[]);
+    let mut member = Member::join(&broker, "m", &topic);
+    member.take(500);
+    member.answer(&[(0..=5, ACCEPT)]);
+    let partitions = vec![AlterShareGroupOffsetsRequestPartition { start_offset: 4, ..Default::default() }];
+    let topics =
+        vec![AlterShareGroupOffsetsRequestTopic { topic_name: "t".into(), partitions, ..Default::default() }];
+    let reset = AlterShareGroupOffsetsRequest { group_id: "q".into(), topics, ..Default::default() };
+    assert_eq!(client.call(0, &reset).error_code, ErrorCode::NON_EMPTY_GROUP);
+    client.call(1, &heartbeat("m", &topic, -1));
+    assert_eq!(client.call(1, &entering("q", "c", &["t"])).error_code, ErrorCode::GROUP_ID_NOT_FOUND);
+    assert_eq!(client.call(0, &reset).error_code, ErrorCode::NONE);
+    assert_eq!(Member::join(&broker, "next", &topic).take(500), [(4, 5, 1)]);
+
+    client.call(1, &heartbeat("next", &topic, -1));
+    let deleted =
+        client.call(2, &DeleteGroupsRequest { groups_names: vec!["q".into()], ..Default::default() });
+    assert_eq!((deleted.results[0].error_code, progress(&mut client)), (ErrorCode::NONE, vec![]));
+    assert_eq!(client.call(1, &entering("q", "c", &["t"])).error_code, ErrorCode::NONE);
+    assert_eq!(client.call(1, &heartbeat("m", &topic, 0)).error_code, ErrorCode::GROUP_ID_NOT_FOUND);
+}
+
+#[test]
+fn dead_letters_wait_for_their_topic() {
+    let broker = TestBroker::start(&[]);
+    let settings = [
+        ("errors.deadletterqueue.topic.name", "dlq.t"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+        ("share.delivery.count.limit", "2"),
+    ];
+    let (mut client, topic) = start(&broker, &settings);
+    let mut member = Member::join(&broker, "m", &topic);
+    member.take(500);
+    member.answer(&[(0..=0, ACCEPT), (1..=1, REJECT), (2..=4, ACCEPT), (5..=5, RELEASE)]);
+    assert_eq!(member.take(500), [(5, 5, 2)]);
+    member.answer(&[(5..=5, RELEASE)]);
+    assert!(eventually(|| progress(&mut client) == [(6, 0)]));
+    create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    let expected = [
+        "b t 0 1 q 1 Offset rejected by client.",
+        "f t 0 5 q 2 Offset delivery count exceeded the threshold.",
+    ];
+    assert_eq!(records(&mut client, "dlq.t", 2), expected);
+}
+
+#[test]
+fn scheduled_records_arrive_when_they_are_due_also_after_a_restart() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    let later = create_with(&mut client, "later", 1, &[("schedule.target", "now")]);
+    let (now, mut builder) = (clock.wall(), BatchBuilder::new());
+    let times = [3_600_000, 1000, -5].map(|delay| (now.0 + delay).to_string());
+    for (time, value) in times.iter().zip(["never", "soon", "past"]) {
+        let headers = [NewHeader { key: "deliver-at", value: Some(time.as_bytes()) }];
+        builder
+            .push(&NewRecord { timestamp: now, key: None, value: Some(value.as_bytes()), headers: &headers })
+            .unwrap();
+    }
+    produce(&mut client, 9, &later, 0, &builder.build().unwrap());
+    drop((client, broker));
+
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    create(&mut client, "now", 1);
+    assert_eq!(records(&mut client, "now", 2), [format!("past {}", times[2]), format!("soon {}", times[1])]);
+    assert!(clock.wall().0 >= now.0 + 1000);
+}

@@ -1,0 +1,190 @@
+//! The store of queues.
+
+use async_trait::async_trait;
+use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
+use ottla_storage::{
+    BoxFuture, FORWARDS_MAX, Forward, Lane, LaneSummary, OffsetKey, QueueChange, QueueStore, ShareKey,
+    ShareRow, StateStoreError,
+};
+use tokio_postgres::Row;
+
+use super::{
+    Postgres,
+    connection::{Columns, Sql, bytea, column, sql},
+    groups::limit,
+};
+
+#[async_trait]
+impl QueueStore for Postgres {
+    fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(self.change(changes.into_iter().flat_map(statements).collect()))
+    }
+
+    fn claim_share(
+        &self,
+        key: ShareKey,
+        version: i64,
+        new: Option<ShareRow>,
+    ) -> BoxFuture<Result<Option<ShareRow>, StateStoreError>> {
+        let insert = "INSERT INTO share SELECT $1, $2, $3, $4, $5, $6, $7, $8, $9
+            WHERE $1::bytea = '' OR EXISTS (SELECT FROM consumer_group WHERE id = $1 AND kind = 'share') ON CONFLICT DO NOTHING";
+        let claim = sql!(
+            "UPDATE share SET version = $4 WHERE group_id = $1 AND topic = $2 AND partition = $3 RETURNING *",
+            bytea(&key.group),
+            key.partition.topic.0.to_vec(),
+            key.partition.partition.0,
+            version,
+        );
+        let written = self.write(new.map(|row| with_row(insert, row)).into_iter().chain([claim]).collect());
+        Box::pin(async { Ok(written.await?.first().map(share_row)) })
+    }
+
+    async fn shares(
+        &self,
+        group: &str,
+        partition: Option<OffsetKey>,
+    ) -> Result<Vec<ShareRow>, StateStoreError> {
+        let query = match partition {
+            None => sql!("SELECT * FROM share WHERE group_id = $1 ORDER BY topic, partition", bytea(group)),
+            Some(at) => sql!(
+                "SELECT * FROM share WHERE group_id = $1 AND topic = $2 AND partition = $3",
+                bytea(group),
+                at.topic.0.to_vec(),
+                at.partition.0,
+            ),
+        };
+        Ok(column(&self.read(query).await?, share_row))
+    }
+
+    async fn shared_topics(&self) -> Result<Vec<TopicId>, StateStoreError> {
+        Ok(column(&self.read(sql!("SELECT DISTINCT topic FROM share ORDER BY topic")).await?, |row| {
+            row.topic(0)
+        }))
+    }
+
+    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
+        let query = sql!(
+            "SELECT l.*, (SELECT coalesce(min(due), 0) FROM forward f
+                          WHERE (f.topic, f.partition, f.has_dead_letters) = (l.topic, l.partition, l.has_dead_letters))
+             FROM lane l ORDER BY topic COLLATE \"C\", partition, has_dead_letters"
+        );
+        Ok(column(&self.read(query).await?, |row| LaneSummary {
+            lane: Lane {
+                topic: row.get::<_, &str>(0).into(),
+                partition: row.get(1),
+                has_dead_letters: row.get(2),
+            },
+            records: row.get::<_, i64>(3).unsigned_abs(),
+            bytes: row.get::<_, i64>(4).unsigned_abs(),
+            first_due: TimestampMs(row.get(5)),
+        }))
+    }
+
+    async fn forwards(
+        &self,
+        lane: &Lane,
+        time: TimestampMs,
+        bytes: usize,
+    ) -> Result<Vec<(i64, Forward)>, StateStoreError> {
+        let query = sql!(
+            "SELECT number, due, batch FROM (
+                 SELECT *, sum(length(batch)) OVER (ORDER BY due, number) - length(batch) AS bytes_before FROM (
+                     SELECT number, due, batch FROM forward WHERE topic = $1 AND partition = $2 AND has_dead_letters = $3 AND due <= $4
+                     ORDER BY due, number LIMIT $5) earliest) counted
+             WHERE bytes_before <= $6 ORDER BY due, number",
+            lane.topic.to_string(),
+            lane.partition,
+            lane.has_dead_letters,
+            time.0,
+            limit(FORWARDS_MAX),
+            limit(bytes),
+        );
+        let forward =
+            |row: &Row| Forward { due: TimestampMs(row.get(1)), batch: row.bytes(2).unwrap_or_default() };
+        Ok(column(&self.read(query).await?, |row| (row.get(0), forward(row))))
+    }
+}
+
+fn statements(change: QueueChange) -> Vec<Sql> {
+    match change {
+        QueueChange::Reset(row) => vec![with_row(
+            "INSERT INTO share VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9) ON CONFLICT (group_id, topic, partition) DO UPDATE
+             SET version = $4, start = $5, finished = $6, log_start = $7, log_end = $8, state = $9",
+            row,
+        )],
+        // The division refuses the change if no row has the version.
+        QueueChange::Advance(row) => vec![with_row(
+            "WITH changed AS (UPDATE share SET version = $4, start = $5, finished = $6, log_start = $7, log_end = $8, state = $9
+                              WHERE group_id = $1 AND topic = $2 AND partition = $3 AND version = $4::bigint - 1 RETURNING 1)
+             SELECT 1 / count(*) FROM changed",
+            row,
+        )],
+        QueueChange::Forget { group: Some(group), topic } => vec![sql!(
+            "DELETE FROM share WHERE group_id = $1 AND topic = coalesce($2, topic)",
+            bytea(&group),
+            topic.map(|it| it.0.to_vec()),
+        )],
+        QueueChange::Forget { group: None, topic } => {
+            vec![sql!("DELETE FROM share WHERE topic = $1", topic.map(|it| it.0.to_vec()))]
+        }
+        QueueChange::NoteLog(at, (start, end)) => vec![sql!(
+            "UPDATE share SET log_start = $3, log_end = $4 WHERE topic = $1 AND partition = $2 AND (log_start, log_end) <> ($3, $4)",
+            at.topic.0.to_vec(),
+            at.partition.0,
+            start.0,
+            end.0,
+        )],
+        QueueChange::Add(_, forwards) if forwards.is_empty() => Vec::new(),
+        QueueChange::Add(Lane { topic, partition, has_dead_letters }, forwards) => vec![sql!(
+            "WITH added AS (INSERT INTO forward (topic, partition, has_dead_letters, due, batch)
+                            SELECT $1, $2, $3, * FROM unnest($4::bigint[], $5::bytea[]) RETURNING length(batch))
+             INSERT INTO lane SELECT $1, $2, $3, count(*), sum(length) FROM added ON CONFLICT (topic, partition, has_dead_letters)
+             DO UPDATE SET records = lane.records + excluded.records, bytes = lane.bytes + excluded.bytes",
+            topic.to_string(),
+            partition,
+            has_dead_letters,
+            column(&forwards, |it| it.due.0),
+            column(&forwards, |it| it.batch.to_vec()),
+        )],
+        QueueChange::Remove(Lane { topic, partition, has_dead_letters }, numbers) => vec![
+            sql!(
+                "WITH gone AS (DELETE FROM forward WHERE number = ANY($4) RETURNING length(batch))
+                 UPDATE lane SET records = records - (SELECT count(*) FROM gone), bytes = bytes - (SELECT coalesce(sum(length), 0) FROM gone)
+                 WHERE topic = $1 AND partition = $2 AND has_dead_letters = $3",
+                topic.to_string(),
+                partition,
+                has_dead_letters,
+                numbers,
+            ),
+            sql!("DELETE FROM lane WHERE topic = $1 AND records = 0", topic.to_string()),
+        ],
+    }
+}
+
+fn with_row(text: &'static str, row: ShareRow) -> Sql {
+    let ShareRow { key: ShareKey { group, partition: at }, version, start, finished, log, state } = row;
+    sql!(
+        text,
+        bytea(&group),
+        at.topic.0.to_vec(),
+        at.partition.0,
+        version,
+        start.0,
+        finished,
+        log.0.0,
+        log.1.0,
+        state.to_vec()
+    )
+}
+
+fn share_row(row: &Row) -> ShareRow {
+    let partition = OffsetKey { topic: row.topic(1), partition: PartitionIndex(row.get(2)) };
+    ShareRow {
+        key: ShareKey { group: row.text(0).into(), partition },
+        version: row.get(3),
+        start: Offset(row.get(4)),
+        finished: row.get(5),
+        log: (Offset(row.get(6)), Offset(row.get(7))),
+        state: row.bytes(8).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,171 @@
+//! The requests of the queue store in SQL. Each function does one request in the caller's transaction.
+
+use bytes::Bytes;
+use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
+use ottla_storage::{FORWARDS_MAX, Forward, Lane, LaneSummary, OffsetKey, QueueChange, ShareKey, ShareRow};
+use rusqlite::{Connection, Row, params};
+
+use super::{error::RequestError, schema};
+
+pub(super) fn change(db: &Connection, changes: &[QueueChange]) -> Result<(), RequestError> {
+    changes.iter().try_for_each(|change| match change {
+        QueueChange::Reset(row) => put(db, row),
+        QueueChange::Advance(row) => advance(db, row),
+        QueueChange::Forget { group, topic } => {
+            let sql = match group {
+                Some(_) => "DELETE FROM shares WHERE group_id = ?1 AND topic = coalesce(?2, topic)",
+                None => "DELETE FROM shares WHERE ?1 IS NULL AND topic = ?2",
+            };
+            Ok(db.prepare_cached(sql)?.execute(params![group.as_deref(), topic.map(|it| it.0)]).map(drop)?)
+        }
+        QueueChange::NoteLog(at, (start, end)) => {
+            let sql =
+                "UPDATE shares SET log_start = ?3, log_end = ?4 WHERE topic = ?1 AND partition_index = ?2";
+            Ok(db
+                .prepare_cached(sql)?
+                .execute(params![at.topic.0, at.partition.0, start.0, end.0])
+                .map(drop)?)
+        }
+        QueueChange::Add(lane, forwards) => add(db, lane, forwards),
+        QueueChange::Remove(lane, numbers) => remove(db, lane, numbers),
+    })
+}
+
+fn put(db: &Connection, row: &ShareRow) -> Result<(), RequestError> {
+    schema::raise_to_newest(db)?;
+    write(db, "INSERT OR REPLACE INTO shares VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)", row).map(drop)
+}
+
+fn advance(db: &Connection, row: &ShareRow) -> Result<(), RequestError> {
+    let sql =
+        "UPDATE shares SET version = ?4, start = ?5, finished = ?6, log_start = ?7, log_end = ?8, state = ?9
+        WHERE group_id = ?1 AND topic = ?2 AND partition_index = ?3 AND version = ?4 - 1";
+    match write(db, sql, row)? {
+        0 => Err(RequestError::Refused("the state of the share group has changed meanwhile".into())),
+        _ => Ok(()),
+    }
+}
+
+fn write(db: &Connection, sql: &str, row: &ShareRow) -> Result<usize, RequestError> {
+    let ShareRow { key: ShareKey { group, partition: at }, version, start, finished, log, state } = row;
+    let values =
+        params![&**group, at.topic.0, at.partition.0, version, start.0, finished, log.0.0, log.1.0, &**state];
+    Ok(db.prepare_cached(sql)?.execute(values)?)
+}
+
+pub(super) fn claim(
+    db: &Connection,
+    key: &ShareKey,
+    version: i64,
+    new: Option<&ShareRow>,
+) -> Result<Option<ShareRow>, RequestError> {
+    let mut select = db.prepare_cached(
+        "SELECT 1 FROM groups WHERE id = ?1 AND kind = 'consumer' AND protocol_type = 'share'",
+    )?;
+    let has_group = key.group.is_empty() || select.exists([&*key.group])?;
+    let found = shares(db, &key.group, Some(key.partition))?.pop().or(new.filter(|_| has_group).cloned());
+    found.map(|row| ShareRow { version, ..row }).map(|row| put(db, &row).map(|()| row)).transpose()
+}
+
+pub(super) fn shares(
+    db: &Connection,
+    group: &str,
+    at: Option<OffsetKey>,
+) -> Result<Vec<ShareRow>, RequestError> {
+    let (first, last) = at.map_or((([0; 16], 0), ([0xff; 16], i32::MAX)), |it| {
+        ((it.topic.0, it.partition.0), (it.topic.0, it.partition.0))
+    });
+    let mut select = db.prepare_cached(
+        "SELECT * FROM shares WHERE group_id = ?1 AND (topic, partition_index) BETWEEN (?2, ?3) AND (?4, ?5) ORDER BY topic, partition_index",
+    )?;
+    Ok(select
+        .query_map(params![group, first.0, first.1, last.0, last.1], share_row)?
+        .collect::<Result<_, _>>()?)
+}
+
+fn share_row(row: &Row<'_>) -> rusqlite::Result<ShareRow> {
+    let partition = OffsetKey { topic: TopicId(row.get(1)?), partition: PartitionIndex(row.get(2)?) };
+    Ok(ShareRow {
+        key: ShareKey { group: row.get(0)?, partition },
+        version: row.get(3)?,
+        start: Offset(row.get(4)?),
+        finished: row.get(5)?,
+        log: (Offset(row.get(6)?), Offset(row.get(7)?)),
+        state: row.get::<_, Vec<u8>>(8)?.into(),
+    })
+}
+
+pub(super) fn topics(db: &Connection) -> Result<Vec<TopicId>, RequestError> {
+    let mut select = db.prepare_cached("SELECT DISTINCT topic FROM shares ORDER BY topic")?;
+    Ok(select.query_map([], |row| row.get(0).map(TopicId))?.collect::<Result<_, _>>()?)
+}
+
+/// Adds to the totals of a lane, and returns its number. A lane without records has no row.
+fn count(db: &Connection, lane: &Lane, records: i64, bytes: i64) -> Result<i64, RequestError> {
+    let mut add = db.prepare_cached(
+        "INSERT INTO lanes (topic, partition_index, has_dead_letters, records, bytes) VALUES (?1, ?2, ?3, ?4, ?5)
+         ON CONFLICT DO UPDATE SET records = records + ?4, bytes = bytes + ?5 RETURNING number",
+    )?;
+    let values = params![&*lane.topic, lane.partition, lane.has_dead_letters, records, bytes];
+    let number = add.query_row(values, |row| row.get(0))?;
+    db.prepare_cached("DELETE FROM lanes WHERE number = ?1 AND records = 0")?.execute([number])?;
+    Ok(number)
+}
+
+fn add(db: &Connection, lane: &Lane, forwards: &[Forward]) -> Result<(), RequestError> {
+    schema::raise_to_newest(db)?;
+    let number =
+        count(db, lane, forwards.len() as i64, forwards.iter().map(|it| it.batch.len() as i64).sum())?;
+    let mut insert = db.prepare_cached("INSERT INTO forwards (lane, due, batch) VALUES (?1, ?2, ?3)")?;
+    forwards.iter().try_for_each(|it| Ok(insert.execute(params![number, it.due.0, &*it.batch]).map(drop)?))
+}
+
+fn remove(db: &Connection, lane: &Lane, numbers: &[i64]) -> Result<(), RequestError> {
+    let mut delete = db.prepare_cached("DELETE FROM forwards WHERE number = ?1 RETURNING length(batch)")?;
+    let (mut records, mut bytes) = (0, 0);
+    for number in numbers {
+        for length in delete.query_map([number], |row| row.get::<_, i64>(0))? {
+            (records, bytes) = (records - 1, bytes - length?);
+        }
+    }
+    count(db, lane, records, bytes).map(drop)
+}
+
+pub(super) fn lanes(db: &Connection) -> Result<Vec<LaneSummary>, RequestError> {
+    let mut select = db.prepare_cached(
+        "SELECT topic, partition_index, has_dead_letters, records, bytes, (SELECT coalesce(min(due), 0) FROM forwards WHERE lane = lanes.number)
+         FROM lanes ORDER BY 1, 2, 3",
+    )?;
+    let summary = |row: &Row<'_>| {
+        Ok(LaneSummary {
+            lane: Lane { topic: row.get(0)?, partition: row.get(1)?, has_dead_letters: row.get(2)? },
+            records: row.get::<_, i64>(3)?.unsigned_abs(),
+            bytes: row.get::<_, i64>(4)?.unsigned_abs(),
+            first_due: TimestampMs(row.get(5)?),
+        })
+    };
+    Ok(select.query_map([], summary)?.collect::<Result<_, _>>()?)
+}
+
+pub(super) fn forwards(
+    db: &Connection,
+    lane: &Lane,
+    time: TimestampMs,
+    bytes_max: usize,
+) -> Result<Vec<(i64, Forward)>, RequestError> {
+    let mut select = db.prepare_cached(
+        "SELECT number, due, batch FROM forwards WHERE due <= ?4
+         AND lane = (SELECT number FROM lanes WHERE topic = ?1 AND partition_index = ?2 AND has_dead_letters = ?3) ORDER BY due, number",
+    )?;
+    let mut rows = select.query(params![&*lane.topic, lane.partition, lane.has_dead_letters, time.0])?;
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    while found.len() < FORWARDS_MAX
+        && bytes <= bytes_max
+        && let Some(row) = rows.next()?
+    {
+        let batch = Bytes::from(row.get::<_, Vec<u8>>(2)?);
+        bytes += batch.len();
+        found.push((row.get(0)?, Forward { due: TimestampMs(row.get(1)?), batch }));
+    }
+    Ok(found)
+}

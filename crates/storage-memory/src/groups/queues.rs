@@ -1,0 +1,144 @@
+//! The store of queues in memory.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::ready,
+};
+
+use async_trait::async_trait;
+use ottla_records::{TimestampMs, TopicId};
+use ottla_storage::{
+    BoxFuture, FORWARDS_MAX, Forward, GroupKind, Lane, LaneSummary, OffsetKey, QueueChange, QueueStore,
+    ShareKey, ShareRow, StateStoreError,
+};
+
+use super::MemoryGroups;
+
+#[derive(Debug, Default)]
+pub(super) struct Queues {
+    shares: BTreeMap<ShareKey, ShareRow>,
+    /// The records of each lane, by their due times and numbers.
+    lanes: BTreeMap<Lane, BTreeMap<(TimestampMs, i64), Forward>>,
+    dues: BTreeMap<i64, TimestampMs>,
+    last_number: i64,
+}
+
+impl Queues {
+    /// Whether each change that needs a version finds it.
+    fn admits(&self, changes: &[QueueChange]) -> bool {
+        let mut versions = BTreeMap::new();
+        changes.iter().all(|change| {
+            let (QueueChange::Advance(row) | QueueChange::Reset(row)) = change else { return true };
+            let before =
+                versions.insert(&row.key, row.version).or(self.shares.get(&row.key).map(|it| it.version));
+            matches!(change, QueueChange::Reset(_)) || before == Some(row.version - 1)
+        })
+    }
+
+    fn change(&mut self, change: QueueChange) {
+        match change {
+            QueueChange::Reset(row) | QueueChange::Advance(row) => {
+                drop(self.shares.insert(row.key.clone(), row))
+            }
+            QueueChange::Forget { group: None, topic: None } => {}
+            QueueChange::Forget { group, topic } => self.shares.retain(|key, _| {
+                group.as_ref().is_some_and(|it| *it != key.group)
+                    || topic.is_some_and(|it| it != key.partition.topic)
+            }),
+            QueueChange::NoteLog(at, log) => {
+                self.shares.values_mut().filter(|row| row.key.partition == at).for_each(|row| row.log = log);
+            }
+            QueueChange::Add(lane, forwards) => {
+                for forward in forwards {
+                    self.last_number += 1;
+                    self.dues.insert(self.last_number, forward.due);
+                    self.lanes
+                        .entry(lane.clone())
+                        .or_default()
+                        .insert((forward.due, self.last_number), forward);
+                }
+            }
+            QueueChange::Remove(lane, numbers) => {
+                let records = self.lanes.entry(lane).or_default();
+                for number in numbers {
+                    self.dues.remove(&number).and_then(|due| records.remove(&(due, number)));
+                }
+                self.lanes.retain(|_, records| !records.is_empty());
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl QueueStore for MemoryGroups {
+    fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
+        Box::pin(ready(self.change(|_| {
+            let mut queues = self.queues.lock();
+            if !queues.admits(&changes) {
+                return Err(StateStoreError::Refused(
+                    "the state of the share group has changed meanwhile".into(),
+                ));
+            }
+            changes.into_iter().for_each(|change| queues.change(change));
+            Ok(())
+        })))
+    }
+
+    fn claim_share(
+        &self,
+        key: ShareKey,
+        version: i64,
+        new: Option<ShareRow>,
+    ) -> BoxFuture<Result<Option<ShareRow>, StateStoreError>> {
+        Box::pin(ready(self.change(|groups| {
+            let kind = groups.0.get(&key.group).and_then(|it| it.row.as_ref()).map(|row| row.kind);
+            let new = new.filter(|_| key.group.is_empty() || kind == Some(GroupKind::Share));
+            let shares = &mut self.queues.lock().shares;
+            let claimed = shares.remove(&key).or(new).map(|row| ShareRow { version, ..row });
+            shares.extend(claimed.clone().map(|row| (key, row)));
+            Ok(claimed)
+        })))
+    }
+
+    async fn shares(
+        &self,
+        group: &str,
+        partition: Option<OffsetKey>,
+    ) -> Result<Vec<ShareRow>, StateStoreError> {
+        let is_wanted =
+            |row: &&ShareRow| *row.key.group == *group && partition.is_none_or(|it| it == row.key.partition);
+        self.read(|_| self.queues.lock().shares.values().filter(is_wanted).cloned().collect())
+    }
+
+    async fn shared_topics(&self) -> Result<Vec<TopicId>, StateStoreError> {
+        self.read(|_| {
+            Vec::from_iter(BTreeSet::from_iter(self.queues.lock().shares.keys().map(|it| it.partition.topic)))
+        })
+    }
+
+    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
+        let summary = |(lane, records): (&Lane, &BTreeMap<_, Forward>)| {
+            let (first_due, bytes) =
+                (records.values().next()?.due, records.values().map(|it| it.batch.len() as u64).sum());
+            Some(LaneSummary { lane: lane.clone(), records: records.len() as u64, bytes, first_due })
+        };
+        self.read(|_| self.queues.lock().lanes.iter().filter_map(summary).collect())
+    }
+
+    async fn forwards(
+        &self,
+        lane: &Lane,
+        time: TimestampMs,
+        bytes: usize,
+    ) -> Result<Vec<(i64, Forward)>, StateStoreError> {
+        self.read(|_| {
+            let (queues, mut taken) = (self.queues.lock(), 0);
+            let due = queues.lanes.get(lane).into_iter().flat_map(|it| it.range(..=(time, i64::MAX)));
+            let fitting = due.take(FORWARDS_MAX).take_while(|(_, it)| {
+                taken += it.batch.len();
+                taken - it.batch.len() <= bytes
+            });
+            fitting.map(|((_, number), it)| (*number, it.clone())).collect()
+        })
+    }
+}
