@@ -405,7 +405,7 @@ mod tests {
         next.alter_group("g", reset("consumer.session.timeout.ms"), false).await.unwrap();
         next.alter_client_metrics("m", SettingChanges::All(vec![]), false).await.unwrap();
         assert_eq!(next.groups_with_settings().len() + next.client_metrics_names().len(), 0);
-        let long = next.alter_group(&"x".repeat(1001), set("share.session.timeout.ms", "1"), false).await;
+        let long = next.alter_group(&"x".repeat(1001), set("share.session.timeout.ms", "50000"), false).await;
         assert!(matches!(long, Err(AlterError::Limit(_))));
     }
 }

@@ -38,14 +38,6 @@ impl Notices {
         Self { clock, logged: Mutex::default() }
     }
 
-    /// Logs that a client requested an unsupported feature. The error that the client gets explains little,
-    /// so its user is likely to look at this log.
-    pub fn unsupported(&self, what: &'static str, peer: SocketAddr) {
-        if let Some(suppressed) = self.due(what) {
-            tracing::warn!(%peer, suppressed, "a client requested {what}, which this broker does not support");
-        }
-    }
-
     /// Logs which settings of a new topic have no effect yet.
     pub fn without_effect(&self, topic: &str, settings: &TopicSettings) {
         for (setting, value) in settings.without_effect() {

@@ -1,4 +1,4 @@
-//! A window as a row, and back. `docs/internals/formats/state-database.md` describes the bytes.
+//! A window as a row, and back. `docs/internals/formats/state.md` describes the bytes.
 //!
 //! Locks are not stored. After a crash, their records are available with the count of deliveries that they had before.
 

@@ -259,7 +259,8 @@ mod tests {
     fn a_topic_is_described_as_in_apache_kafka() {
         let topic = topic(&[("segment.ms", "1000"), ("cleanup.policy", "compact")]);
         let broker = broker(&[("log.segment.bytes", "2097152"), ("log.retention.bytes", "5000000")]);
-        let in_4_3 = |it: &Described| it.name != "message.downconversion.enable";
+        let of_other_versions = ["message.downconversion.enable", "errors.deadletterqueue.group.enable"];
+        let in_4_3 = |it: &Described| !of_other_versions.contains(&it.name);
         let ours: Vec<String> = describe_topic(&topic, &broker).filter(in_4_3).map(|it| line(&it)).collect();
         assert_eq!(ours, KAFKA.lines().collect::<Vec<_>>());
     }

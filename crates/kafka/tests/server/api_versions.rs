@@ -117,13 +117,22 @@ fn features_are_listed_in_the_form_that_clients_can_parse() {
         assert_eq!(
             supported,
             match version {
-                4.. => vec![("group.version", 0, 1), metadata, ("transaction.version", 0, 2)],
+                4.. => vec![
+                    ("group.version", 0, 1),
+                    metadata,
+                    ("share.version", 0, 2),
+                    ("transaction.version", 0, 2)
+                ],
                 3 => vec![metadata],
                 _ => vec![],
             }
         );
-        let in_use =
-            vec![("group.version", 1, 1), ("metadata.version", 30, 30), ("transaction.version", 2, 2)];
+        let in_use = vec![
+            ("group.version", 1, 1),
+            ("metadata.version", 30, 30),
+            ("share.version", 2, 2),
+            ("transaction.version", 2, 2),
+        ];
         assert_eq!(finalized, if version >= 3 { in_use } else { vec![] });
         assert_eq!(answer.finalized_features_epoch, if version >= 3 { 0 } else { -1 });
     }

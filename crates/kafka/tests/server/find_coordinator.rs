@@ -7,8 +7,6 @@ use ottla_protocol::{
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
-use crate::support::Log;
-
 /// Requests the coordinator for one key, and returns the result in the format of version 4.
 fn find(client: &mut TestClient, version: i16, key_type: i8, key: &str) -> Coordinator {
     let mut request = FindCoordinatorRequest { key_type, ..FindCoordinatorRequest::default() };
@@ -69,7 +67,6 @@ fn repeated_keys_are_answered_once() {
 
 #[test]
 fn other_kinds_of_coordinators_are_refused_with_the_reason() {
-    let log = Log::from_now_on();
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     for version in 1..=6 {
@@ -81,6 +78,4 @@ fn other_kinds_of_coordinators_are_refused_with_the_reason() {
             assert!(found.error_message.unwrap().contains(why), "version {version}");
         }
     }
-    let peer = client.local_address().to_string();
-    assert_eq!(log.lines(&[&peer, "share group coordinator"]).len(), 1);
 }

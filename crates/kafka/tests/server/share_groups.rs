@@ -174,7 +174,7 @@ fn records(client: &mut TestClient, topic: &str, count: usize) -> Vec<String> {
         ..Default::default()
     };
     let mut found = Vec::new();
-    eventually(|| {
+    let are_there = eventually(|| {
         found.clear();
         let Records::Bytes(bytes) =
             client.call(11, &request).responses.remove(0).partitions.remove(0).records
@@ -189,6 +189,7 @@ fn records(client: &mut TestClient, topic: &str, count: usize) -> Vec<String> {
         }
         found.len() >= count
     });
+    assert!(are_there, "{topic} has only {found:?}");
     found
 }
 

@@ -36,14 +36,12 @@ impl<'a> Target<'a> {
 
     /// The broker must be alive: after its death, another program may have the port.
     pub fn connect(self) -> Connection<'a> {
-        let open = || open(self.address).unwrap();
-        Connection {
-            target: self,
-            stream: open(),
-            side: open(),
-            side_is_pending: false,
-            delivery: Delivery::Once,
-        }
+        self.try_connect().unwrap()
+    }
+
+    pub fn try_connect(self) -> Outcome<Connection<'a>> {
+        let (stream, side) = (open(self.address)?, open(self.address)?);
+        Ok(Connection { target: self, stream, side, side_is_pending: false, delivery: Delivery::Once })
     }
 }
 

@@ -13,6 +13,7 @@ mod order;
 mod plan;
 mod planted;
 mod producer;
+mod queues;
 mod requests;
 mod run;
 mod simulated;

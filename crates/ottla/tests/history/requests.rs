@@ -99,9 +99,19 @@ impl Connection<'_> {
     /// Changes a setting of the broker. It survives restarts.
     pub fn set(&mut self, name: &str, value: &str) -> Outcome {
         const BROKER: i8 = 4;
+        self.set_for((BROKER, ""), name, value)
+    }
+
+    /// Changes a setting of the resource with this type and name.
+    pub fn set_for(&mut self, (resource_type, resource): (i8, &str), name: &str, value: &str) -> Outcome {
         let configs =
             vec![AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() }];
-        let resources = vec![AlterConfigsResource { resource_type: BROKER, configs, ..Default::default() }];
+        let resources = vec![AlterConfigsResource {
+            resource_type,
+            resource_name: resource.into(),
+            configs,
+            ..Default::default()
+        }];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
         self.call(1, request, |response| (response.responses[0].error_code, ()))
     }

@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn topic_settings_match_kafka() {
         let in_4_3 = |setting: &&Setting| {
-            setting.name != "message.downconversion.enable" && !setting.name.starts_with("order.")
+            let others = ["message.downconversion.", "order.", "errors.deadletterqueue.", "schedule."];
+            !others.iter().any(|start| setting.name.starts_with(start))
         };
         let ours: Vec<String> = TOPIC.iter().filter(in_4_3).map(line).collect();
         let kafkas: Vec<&str> = KAFKA_TOPIC.lines().collect();
@@ -219,7 +220,7 @@ mod tests {
             // In Ottla the default depends on the machine.
             ("num.network.threads", "num.network.threads INT default=3 valid=[1,...]"),
         ];
-        // The last ones are of Kafka's authorizer, and one is of Kafka 3.9.
+        // The last ones are of Kafka 4.4, of Kafka 3.9 and of Kafka's authorizer.
         let own = [
             "admin.password",
             "ssl.key.location",
@@ -243,11 +244,14 @@ mod tests {
             "mqtt.max.session.expiry.ms",
             "mqtt.topic",
             "mqtt.websocket.origins",
+            "queue.waiting.bytes",
             "schema.registry.url",
             "strict.replication",
             "wal.bypass.bytes",
             "wal.max",
             "log.retention.disk.percent",
+            "errors.deadletterqueue.auto.create.topics.enable",
+            "errors.deadletterqueue.topic.name.prefix",
             "log.message.downconversion.enable",
             "allow.everyone.if.no.acl.found",
             "super.users",
