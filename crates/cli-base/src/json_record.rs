@@ -34,6 +34,12 @@ pub fn read(line: &[u8], topic: Arc<str>) -> Result<Record, String> {
     })
 }
 
+/// The error in the last line of a download that lacks records.
+pub fn incomplete(line: &[u8]) -> Option<String> {
+    let line: serde_json::Value = serde_json::from_slice(line).ok()?;
+    line["error"].as_str().filter(|it| it.starts_with(ottla_search::export::INCOMPLETE)).map(Into::into)
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {

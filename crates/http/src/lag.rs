@@ -167,7 +167,7 @@ impl TopicLag {
 
 impl Position {
     pub(crate) fn lag(&self) -> Option<i64> {
-        self.end.map(|end| (end.0 - self.offset.0).max(0))
+        self.end.filter(|_| self.offset.0 >= 0).map(|end| (end.0 - self.offset.0).max(0))
     }
 
     /// A negative offset stands for none.

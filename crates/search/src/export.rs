@@ -13,6 +13,9 @@ use crate::{Headers, Record};
 /// The first line of a CSV file. Its byte-order mark tells spreadsheets that the file is UTF-8.
 pub const CSV_HEAD: &str = "\u{feff}partition,offset,timestamp,key,value,headers\r\n";
 
+/// The start of the error in the last line of a file that lacks records.
+pub const INCOMPLETE: &str = "the file is incomplete";
+
 /// The key and the value of a record, if they were decoded. For [`json`], they must be JSON.
 #[derive(Debug, Default)]
 pub struct Decoded {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `query` | whether a record matches |
 //! | `pattern`, `unescaped` | a text or a regular expression, which also finds what JSON has escaped |
+//! | `required` | a text without which a regular expression cannot match |
 //! | `filter` | a condition in JMESPath |
 //! | `encoding`, `transcode` | numbers, hex, MessagePack and CBOR as text |
 //! | `key` | the partitions in which a key can be |
@@ -17,6 +18,7 @@ mod filter;
 mod key;
 mod pattern;
 mod query;
+mod required;
 #[cfg(test)]
 mod tests;
 mod transcode;
@@ -56,6 +58,15 @@ pub trait Host {
 
     /// Whether the search may use this much memory for one record. If not, it may miss the record, and the host must say so.
     fn has_room(&mut self, bytes: usize) -> bool;
+
+    /// Reports that the value looks like JSON, but a filter cannot parse it or a member that it names.
+    fn cannot_parse(&mut self) {}
+}
+
+/// The warning about records that did not match after [`Host::cannot_parse`].
+pub fn unparsed_warning(count: u64) -> String {
+    let (records, values) = if count == 1 { ("record", "value looks") } else { ("records", "values look") };
+    format!("the filter skipped {count} {records} whose {values} like JSON but cannot be parsed")
 }
 
 /// Whether the bytes start like an object, an array or a string of JSON.

@@ -14,9 +14,9 @@ use regex_syntax::{
     hir::{Hir, HirKind},
 };
 
-use crate::{Host, choose, looks_like_json, unescaped};
+use crate::{Host, choose, looks_like_json, required, unescaped};
 
-/// The most characters that a pattern may stand for, with its counted repetitions written out. This bounds the work for each byte.
+/// The most characters that a pattern may have, with its counted repetitions written out. This bounds the work for each byte.
 const LETTERS_MAX: usize = 2000;
 /// The longest pattern, and the most memory for its automaton and for each of the two caches of that, in bytes.
 const SOURCE_BYTES_MAX: usize = 8 << 10;
@@ -24,6 +24,8 @@ const AUTOMATON_BYTES_MAX: usize = 4 << 20;
 const CACHE_BYTES: usize = 512 << 10;
 /// The most matches that are reported in one key or value.
 const MATCHES_MAX: usize = 100;
+/// How often escapes are replaced. JSON in a string of other JSON is escaped once more.
+const LAYERS_MAX: usize = 3;
 
 /// Whether upper and lower case differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -47,9 +49,11 @@ pub struct Pattern {
 }
 
 #[derive(Debug)]
-enum Matcher {
+pub(crate) enum Matcher {
     Bytes(Box<Finder<'static>>),
     Regex(Regex, Box<Cache>),
+    /// The second runs only where the first finds the [`required`] text.
+    Guarded(Box<[Matcher; 2]>),
 }
 
 impl Pattern {
@@ -76,7 +80,7 @@ impl Pattern {
         if !source.contains(|letter| r"\.+*?()|[]{}^$".contains(letter)) {
             return Self::text(source, case);
         }
-        let exact = Matcher::regex(source, case.is_ignored(has_capital(source)))?;
+        let exact = Matcher::guarded(source, case.is_ignored(has_capital(source)))?;
         Ok(Self {
             exact,
             loose: None,
@@ -98,49 +102,94 @@ impl Pattern {
     pub(crate) fn is_in(&mut self, bytes: &[u8], host: &mut impl Host) -> bool {
         let is_json = looks_like_json(bytes);
         self.matcher(is_json).is_in(bytes)
-            || is_json && self.unescaped(bytes, host).is_some_and(|text| self.matcher(true).is_in(&text))
+            || self.unescaped(bytes, is_json, host).iter().any(|text| self.matcher(is_json).is_in(text))
     }
 
     /// The first matches, in order.
     pub(crate) fn matches(&mut self, bytes: &[u8], host: &mut impl Host) -> Vec<Range<usize>> {
         let is_json = looks_like_json(bytes);
-        let mut found = Vec::new();
-        if is_json && let Some(text) = self.unescaped(bytes, host) {
-            found = self.matcher(true).matches(&text);
-            let ends = found.iter_mut().flat_map(|it| [&mut it.start, &mut it.end]);
-            unescaped::trace_back(bytes, self.is_spaced, ends);
+        let mut layers = self.unescaped(bytes, is_json, host);
+        while let Some(text) = layers.pop() {
+            let mut found = self.matcher(is_json).matches(&text);
+            if found.is_empty() {
+                continue;
+            }
+            let sources = layers.iter().rev().map(|it| (&it[..], false));
+            for (source, is_spaced) in sources.chain([(bytes, self.is_spaced && is_json)]) {
+                let ends = found.iter_mut().flat_map(|it| [&mut it.start, &mut it.end]);
+                unescaped::trace_back(source, is_spaced, ends);
+            }
+            return found;
         }
-        if found.is_empty() { self.matcher(is_json).matches(bytes) } else { found }
+        self.matcher(is_json).matches(bytes)
     }
 
     fn matcher(&mut self, is_json: bool) -> &mut Matcher {
         self.loose.as_mut().filter(|_| is_json).unwrap_or(&mut self.exact)
     }
 
-    /// The JSON as people read it, if that can differ.
-    fn unescaped(&self, json: &[u8], host: &mut impl Host) -> Option<Vec<u8>> {
-        let differs = self.is_spaced || memchr::memchr(b'\\', json).is_some();
-        (differs && host.has_room(unescaped::memory(json, self.is_spaced)))
-            .then(|| unescaped::of(json, self.is_spaced))
+    /// The bytes as people read them, if that can differ. Each further text has one more layer of escapes replaced.
+    fn unescaped(&self, bytes: &[u8], is_json: bool, host: &mut impl Host) -> Vec<Vec<u8>> {
+        let (mut layers, mut memory) = (Vec::<Vec<u8>>::new(), 0);
+        while layers.len() < LAYERS_MAX {
+            let (source, is_whole) = layers.last().map_or((bytes, is_json), |it| (&it[..], false));
+            let is_spaced = self.is_spaced && is_whole;
+            let has_escape = || memchr::memchr(b'\\', source).is_some();
+            let differs =
+                if is_whole { is_spaced || has_escape() } else { unescaped::is_needed_inside(source) };
+            memory += unescaped::memory(source, is_spaced);
+            if !differs || !host.has_room(memory) {
+                break;
+            }
+            layers.push(unescaped::of(source, is_spaced));
+        }
+        layers
     }
 }
 
 impl Matcher {
+    /// For a regular expression that a user has written.
+    pub(crate) fn guarded(source: &str, ignores_case: bool) -> Result<Self, String> {
+        let parsed = parse(source, ignores_case)?;
+        let whole = Self::compile(&parsed)?;
+        Ok(match required::text(&parsed) {
+            Some(text) => Self::Guarded(Box::new([Self::compile(&text)?, whole])),
+            None => whole,
+        })
+    }
+
     fn regex(source: &str, ignores_case: bool) -> Result<Self, String> {
-        let regex = compile(source, ignores_case)?;
+        Self::compile(&parse(source, ignores_case)?)
+    }
+
+    fn compile(parsed: &Hir) -> Result<Self, String> {
+        let limits = meta::Config::new()
+            .utf8_empty(false)
+            .which_captures(WhichCaptures::Implicit)
+            .onepass(false)
+            .nfa_size_limit(Some(AUTOMATON_BYTES_MAX))
+            .hybrid_cache_capacity(CACHE_BYTES);
+        let built = Regex::builder().configure(limits).build_from_hir(parsed);
+        let regex = built.map_err(|error| match error.size_limit() {
+            Some(_) => r"the pattern is too large; [0-9a-zA-Z_] takes less memory than \w".into(),
+            None => format!("the pattern cannot be used: {}", error.source().unwrap_or(&error)),
+        })?;
         let cache = Box::new(regex.create_cache());
         Ok(Self::Regex(regex, cache))
     }
 
-    fn memory(&self) -> usize {
+    /// The most memory that it holds while it searches.
+    pub(crate) fn memory(&self) -> usize {
         match self {
             Self::Bytes(finder) => finder.needle().len(),
-            Self::Regex(regex, _) => memory_of(regex),
+            Self::Regex(regex, _) => 3 * regex.memory_usage() + 2 * CACHE_BYTES,
+            Self::Guarded(both) => both.iter().map(Self::memory).sum(),
         }
     }
 
-    fn is_in(&mut self, bytes: &[u8]) -> bool {
+    pub(crate) fn is_in(&mut self, bytes: &[u8]) -> bool {
         match self {
+            Self::Guarded(both) => both.iter_mut().all(|it| it.is_in(bytes)),
             Self::Bytes(finder) => finder.find(bytes).is_some(),
             Self::Regex(regex, cache) => {
                 regex.search_half_with(cache, &Input::new(bytes).earliest(true)).is_some()
@@ -150,6 +199,13 @@ impl Matcher {
 
     fn matches(&mut self, bytes: &[u8]) -> Vec<Range<usize>> {
         let mut found = match self {
+            Self::Guarded(both) => {
+                if both[0].is_in(bytes) {
+                    both[1].matches(bytes)
+                } else {
+                    Vec::new()
+                }
+            }
             Self::Bytes(finder) => Vec::from_iter(
                 finder.find_iter(bytes).take(MATCHES_MAX).map(|at| at..at + finder.needle().len()),
             ),
@@ -164,8 +220,12 @@ impl Matcher {
     }
 }
 
-pub(crate) fn compile(source: &str, ignores_case: bool) -> Result<Regex, String> {
-    let too_large = || format!("the pattern is too large; it may stand for at most {LETTERS_MAX} characters");
+fn parse(source: &str, ignores_case: bool) -> Result<Hir, String> {
+    let too_large = || {
+        format!(
+            "the pattern is too large; with its repetitions written out, it may have {LETTERS_MAX} characters"
+        )
+    };
     if source.len() > SOURCE_BYTES_MAX {
         return Err(too_large());
     }
@@ -176,24 +236,7 @@ pub(crate) fn compile(source: &str, ignores_case: bool) -> Result<Regex, String>
         let error = error.to_string();
         format!("the regular expression is wrong: {}", error.rsplit("error: ").next().unwrap_or_default())
     })?;
-    if letters(&parsed) > LETTERS_MAX {
-        return Err(too_large());
-    }
-    let limits = meta::Config::new()
-        .utf8_empty(false)
-        .which_captures(WhichCaptures::Implicit)
-        .onepass(false)
-        .nfa_size_limit(Some(AUTOMATON_BYTES_MAX))
-        .hybrid_cache_capacity(CACHE_BYTES);
-    Regex::builder().configure(limits).build_from_hir(&parsed).map_err(|error| match error.size_limit() {
-        Some(_) => r"the pattern is too large; [0-9a-zA-Z_] takes less memory than \w".into(),
-        None => format!("the pattern cannot be used: {}", error.source().unwrap_or(&error)),
-    })
-}
-
-/// The most memory that a regular expression holds while it searches.
-pub(crate) fn memory_of(regex: &Regex) -> usize {
-    3 * regex.memory_usage() + 2 * CACHE_BYTES
+    if letters(&parsed) > LETTERS_MAX { Err(too_large()) } else { Ok(parsed) }
 }
 
 fn letters(pattern: &Hir) -> usize {

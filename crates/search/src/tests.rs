@@ -34,7 +34,11 @@ fn found(pattern: Result<Pattern, String>, value: &str) -> Vec<&str> {
 
 #[test]
 fn a_text_matches_what_people_see() {
-    let cases: [(&str, &str, &[&str]); 13] = [
+    let cases: [(&str, &str, &[&str]); 17] = [
+        ("müller", r#"{"p":"{\"n\":\"M\\u00fcller\"}"}"#, &[r"M\\u00fcller"]),
+        ("müller", r#"INFO got {"name":"M\u00fcller"}"#, &[r"M\u00fcller"]),
+        ("müller", r#"INFO got {"p":"[\"M\\u00fcller\"]"}"#, &[r"M\\u00fcller"]),
+        ("\n", r#"{"path":"C:\\new"}"#, &[]),
         ("müller", r#"{"name":"M\u00fcller","also":"MÜLLER"}"#, &[r"M\u00fcller", "MÜLLER"]),
         ("Müller", r#"{"name":"m\u00FCller"}"#, &[]),
         ("😀", r#"["a\ud83d\ude00b"]"#, &[r"\ud83d\ude00"]),
@@ -70,6 +74,54 @@ fn a_regular_expression_has_smart_case_and_limits() {
     assert!(Pattern::text(&"\"a\":".repeat(5000), Case::Sensitive).is_ok());
 }
 
+#[test]
+fn a_regular_expression_first_looks_for_a_text_that_it_needs() {
+    let parse = |source| regex_syntax::parse(source).unwrap();
+    let cases = [
+        (r"\d.{0,50}timeout", Some("timeout")),
+        (r"(?i)ab\d+(long)?xyz", Some("(?i)xyz")),
+        (r"\w+(?:one|two)\b", Some("one|two")),
+        (r"one\d|\dtwo", Some("one|two")),
+        (r"one\d|\d", None),
+        (r"\d(?:one)*", None),
+        ("one|two", None),
+    ];
+    for (source, text) in cases {
+        assert_eq!(required::text(&parse(source)), text.map(parse), "{source}");
+    }
+    assert_eq!(found(Pattern::regex(r"\d.{0,50}timeout", Case::Smart), "a 7 s TIMEOUT"), ["7 s TIMEOUT"]);
+}
+
+#[test]
+fn a_filter_reports_json_that_it_cannot_parse() {
+    struct Reported(bool);
+    impl Host for Reported {
+        fn decode(&mut self, _: Place, _: &[u8]) -> Option<String> {
+            None
+        }
+
+        fn has_room(&mut self, _: usize) -> bool {
+            true
+        }
+
+        fn cannot_parse(&mut self) {
+            self.0 = true;
+        }
+    }
+    let outcome = |filter: &str, value: &[u8]| {
+        let (mut query, mut host) =
+            (Query { filter: filter.parse().ok(), ..Query::default() }, Reported(false));
+        (query.matches(&record("", value), &mut host), host.0)
+    };
+    let deep = "[".repeat(500) + &"]".repeat(500);
+    for odd in [&br#""\ud83d""#[..], b"1e400", b"\"M\xfcller\"", deep.as_bytes(), b"NaN"] {
+        let value = [br#"{"odd":"#, odd, br#","a":1}"#].concat();
+        assert_eq!(outcome("value.a == 1", &value), (odd != b"NaN", odd == b"NaN"));
+        assert_eq!([outcome("value.odd", &value), outcome("keys(value)", &value)], [(false, true); 2]);
+    }
+    assert_eq!([outcome("value.a", b"[INFO] a"), outcome("keys(value)", b"[INFO] a")], [(false, false); 2]);
+}
+
 fn passes(filter: &str, value: &[u8], mut host: TestHost) -> bool {
     let filter = filter.parse().unwrap_or_else(|error| panic!("{filter}: {error}"));
     Query { filter: Some(filter), ..Query::default() }.matches(&record("123", value), &mut host)
@@ -87,6 +139,7 @@ fn a_filter_sees_all_parts_of_a_record() {
         "value.at > '2026-01-01' && matches(value.at, '^\\d{4}-01')",
         "value.items[?n < -2] && value.items[-1].n == -2.5 && sum(value.items[*].n) == -1.5",
         "length(value.missing) > 0 || !value.paid",
+        "contains([9007199254740993], value.id) && contains([123], key) && value.items[*].n == [1, -2.5]",
         "!value.items[?n > 5] && !!value.items[0].n",
     ];
     for filter in fitting {
@@ -106,7 +159,10 @@ fn a_filter_sees_all_parts_of_a_record() {
 fn a_filter_that_is_wrong_or_costly_is_refused() {
     let cases = [
         ("status == 'a'", "write value.status"),
-        ("value.status == \"FAILED\"", "or 'FAILED' for a text"),
+        ("value.status == \"FAILED\"", "or 'FAILED' for a string"),
+        ("timestamp > '2020-01-01'", "milliseconds"),
+        ("value.items[*].price > 100", "value.items[?price > 100]"),
+        ("'a' == value.items[].sku", "test its items"),
         ("value.a = 1", "not JMESPath"),
         ("value | [@, @] | [@, @]", "cannot build"),
         ("`[1,2]`[?`[1,2]`[?@]]", "cannot build"),

@@ -13,6 +13,13 @@ enum Replacement {
     Space,
 }
 
+/// Whether a text, such as a line of a log, has JSON with escapes in it. A path of Windows has only backslashes.
+pub(crate) fn is_needed_inside(text: &[u8]) -> bool {
+    let has = |part: &[u8]| memchr::memmem::find(text, part).is_some();
+    memchr::memchr_iter(b'\\', text).any(|at| matches!(text.get(at + 1), Some(b'u' | b'"' | b'/')))
+        && (has(b"\":") || has(b"[\""))
+}
+
 /// The most memory that [`of`] takes.
 pub(crate) fn memory(json: &[u8], is_spaced: bool) -> usize {
     if is_spaced { 2 * json.len() } else { json.len() }

@@ -1,4 +1,8 @@
 //! `ottla get`: the last value of a key. It reads backwards, in windows that grow.
+//!
+//! Producers with different hashes send a key to different partitions. Of the last records in those, the newest counts.
+
+use std::slice;
 
 use ottla_client::consumer::Record;
 use ottla_search::{Encoding, Key};
@@ -24,7 +28,7 @@ pub struct Flags {
     /// The key
     #[arg(allow_negative_numbers = true)]
     key: String,
-    /// Look in this partition [default: the one that the hash of the key chooses]
+    /// Look in this partition [default: those that the usual hashes of the key choose]
     #[arg(long, short)]
     partition: Option<i32>,
     /// How to print the record, as for consume [default: '%s\n']
@@ -68,34 +72,43 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         || Vec::from_iter(key.partitions(description.partitions.len()).into_iter().map(|it| it as i32));
     let numbers = partition.map_or_else(by_hash, |it| vec![it]);
     let interrupt = Interrupt::listen()?;
-    for number in &numbers {
-        let place = lookup::partitions(&description, &[*number])?;
-        let first = Position::Beginning.offsets(&admin, &place).await?[0];
-        let (mut end, mut window) = (Position::End.offsets(&admin, &place).await?[0], FIRST_WINDOW);
-        let mut last = Last { key: &key, record: None };
-        while last.record.is_none() && end > first {
-            let start = end.saturating_sub(window).max(first);
+    let (mut newest, mut window) = (None::<Record>, FIRST_WINDOW);
+    let places = lookup::partitions(&description, &numbers)?;
+    let firsts = Position::Beginning.offsets(&admin, &places).await?;
+    let ends = Position::End.offsets(&admin, &places).await?;
+    let mut unread = Vec::from_iter(firsts.iter().zip(ends).map(|(first, end)| *first..end));
+    // The partitions take turns, so that one without the key is not read to its start.
+    while unread.iter().any(|it| !it.is_empty()) {
+        for ((place, rest), first) in places.iter().zip(&mut unread).zip(&firsts) {
+            if let Some(record) = newest.as_ref().filter(|_| rest.start < rest.end) {
+                let later = Position::Time(record.timestamp().saturating_add(1).max(0));
+                rest.start = rest.start.max(later.offsets(&admin, slice::from_ref(place)).await?[0]);
+            }
+            if rest.start >= rest.end {
+                continue;
+            }
+            let start = rest.end.saturating_sub(window).max(rest.start);
             let range = super::Flags {
                 topics: vec![topic.clone()],
-                partition: vec![*number],
-                from: Some(if start == first { Position::Beginning } else { Position::Offset(start) }),
-                until: Some(Position::Offset(end)),
+                partition: vec![place.1],
+                from: Some(if start == *first { Position::Beginning } else { Position::Offset(start) }),
+                until: Some(Position::Offset(rest.end)),
                 read_committed: true,
                 ..Default::default()
             };
+            let mut last = Last { key: &key, record: None };
             read_all(&range, &mut last, &interrupt, context).await?;
-            (end, window) = (start, window.saturating_mul(GROWTH));
+            rest.end = if last.record.is_some() { rest.start } else { start };
+            newest = last.record.into_iter().chain(newest).max_by_key(Record::timestamp);
         }
-        match last.record {
-            Some(record) if record.value().is_some() => {
-                return output.take(record).and_then(|()| output.flush());
-            }
-            Some(tombstone) => {
-                let place = format!("offset {} of partition {number}", tombstone.offset());
-                return Err(Failure::new(Exit::NotFound, format!("the key {text} was deleted at {place}")));
-            }
-            None => {}
+        window = window.saturating_mul(GROWTH);
+    }
+    if let Some(record) = newest {
+        if record.value().is_some() {
+            return output.take(record).and_then(|()| output.flush());
         }
+        let place = format!("offset {} of partition {}", record.offset(), record.partition());
+        return Err(Failure::new(Exit::NotFound, format!("the key {text} was deleted at {place}")));
     }
     let failure = Failure::new(Exit::NotFound, format!("no record has the key {text}"));
     if numbers.len() == description.partitions.len() {

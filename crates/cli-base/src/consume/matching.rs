@@ -58,22 +58,33 @@ pub fn view(record: &Record) -> ottla_search::Record<'_, impl Headers<'_>> {
     }
 }
 
-pub fn matches(query: &mut Query, record: &Record, decoded: &Decoded) -> bool {
-    query.is_empty() || query.matches(&view(record), &mut AlreadyDecoded(decoded))
+/// Adds 1 to `unparsed` if the filter skips the record because of wrong JSON.
+pub fn matches(query: &mut Query, record: &Record, decoded: &Decoded, unparsed: &mut u64) -> bool {
+    let mut host = AlreadyDecoded { decoded, is_unparsed: false };
+    let matches = query.is_empty() || query.matches(&view(record), &mut host);
+    *unparsed += u64::from(host.is_unparsed && !matches);
+    matches
 }
 
 pub fn highlights(query: &mut Query, place: Place, shown: &[u8]) -> Vec<Range<usize>> {
-    query.highlights(place, shown, &mut AlreadyDecoded(&Decoded::default()))
+    query.highlights(place, shown, &mut AlreadyDecoded { decoded: &Decoded::default(), is_unparsed: false })
 }
 
-struct AlreadyDecoded<'a>(&'a Decoded);
+struct AlreadyDecoded<'a> {
+    decoded: &'a Decoded,
+    is_unparsed: bool,
+}
 
 impl Host for AlreadyDecoded<'_> {
     fn decode(&mut self, place: Place, _: &[u8]) -> Option<String> {
-        if place == Place::Key { self.0.key.clone() } else { self.0.value.clone() }
+        if place == Place::Key { self.decoded.key.clone() } else { self.decoded.value.clone() }
     }
 
     fn has_room(&mut self, _: usize) -> bool {
         true
+    }
+
+    fn cannot_parse(&mut self) {
+        self.is_unparsed = true;
     }
 }

@@ -141,6 +141,10 @@ pub async fn run(mut flags: Flags, context: &Context) -> Result {
     if output.has_read() || context.exit() == Exit::Success {
         context.check(closed);
     }
+    if output.unparsed > 0 {
+        let warning = ottla_search::unparsed_warning(output.unparsed);
+        terminal::note(&format!("Warning: {warning}. --text and --grep search such records too."));
+    }
     if interrupt.has_arrived() && !flags.quiet {
         terminal::note(&format!("{}.", output.summary()));
     }

@@ -46,6 +46,8 @@ pub struct Output<'a> {
     /// How many records were read, and how many printed.
     read: u64,
     count: u64,
+    /// How many records the filter could not parse.
+    pub unparsed: u64,
     /// `None` if there is no progress line.
     shown_at: Option<Instant>,
     /// Whether the output ends with a newline, so that a progress line overwrites nothing.
@@ -83,6 +85,7 @@ impl<'a> Output<'a> {
             query,
             read: 0,
             count: 0,
+            unparsed: 0,
             shown_at: has_progress.then(Instant::now),
             is_at_line_start: true,
         })
@@ -119,7 +122,7 @@ impl Sink for Output<'_> {
             self.flush()?;
         }
         let decoded = self.decoder.decode(&record)?;
-        if matching::matches(&mut self.query, &record, &decoded) {
+        if matching::matches(&mut self.query, &record, &decoded, &mut self.unparsed) {
             let out = &mut self.buffer;
             match &self.template {
                 Some(template) => template.write(out, &record, &decoded, self.appearance, &mut self.query),

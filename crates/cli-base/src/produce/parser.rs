@@ -82,6 +82,9 @@ impl<'a> Parser<'a> {
 
     fn json(&self, line: &[u8]) -> Result<Record> {
         let mut record = json_record::read(line, self.fixed.topic.clone()).map_err(|error| {
+            if let Some(error) = json_record::incomplete(line) {
+                return Failure::usage(error).hint("Remove the cause, and download the file again.");
+            }
             Failure::usage(error)
                 .hint(r#"Write lines like {"key":"k","value":"v"}. Without --json, each line is a value."#)
         })?;

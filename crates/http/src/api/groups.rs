@@ -77,6 +77,12 @@ fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Answer 
         .filter(|(_, it)| it.is_own && query.finds(&it.overview.id) && (sees_all || is_visible(it)))
         .filter(|(_, it)| {
             has_members.is_none_or(|wanted| is_visible(it) && wanted == (it.overview.members > 0))
+        })
+        .filter(|(_, group)| {
+            let reads = |name: &str| group.topics.iter().any(|it| *it.name == *name);
+            query
+                .text("topic")
+                .is_none_or(|it| reads(it) && is_visible(group) && sees(ResourceKind::Topic, it))
         });
     let ranks = found.map(|(at, group)| match sort {
         "state" => (0, group.overview.state, at),

@@ -1,6 +1,7 @@
 //! The JSON API of topics, records, groups, transactions, users and settings. Each handler asks for the same permissions, and
 //! writes the same audit lines, as the matching Kafka request.
 
+mod assigned;
 pub(crate) mod empty;
 mod errors;
 pub(crate) mod groups;

@@ -15,7 +15,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{Rank, UNCOUNTED_BYTES, complete, groups, partitions, peers::Peers, topics, try_reserve};
+use super::{
+    Rank, UNCOUNTED_BYTES, assigned, complete, groups, partitions, peers::Peers, topics, try_reserve,
+};
 use crate::{
     lag::Position,
     reply::{Answer, Error, Reply},
@@ -34,8 +36,11 @@ type Current<'a> = (&'a str, usize, Option<Offset>);
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + 'a>>;
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let (group, positions) = groups::find(&request).await?;
-    group.ok_or(GroupError::NotFound)?;
+    let (group, mut positions) = groups::find(&request).await?;
+    let group = group.ok_or(GroupError::NotFound)?;
+    if request.query.value("assigned")? == Some(true) {
+        assigned::add(&request, &group, &mut positions);
+    }
     let find: FindTopic<'_> = &|name| topics::find(&request, Operation::Describe, name);
     page(&positions, &request.query, find, &Peers::of(request.broker()), request.broker().clock().wall())
         .await
@@ -89,7 +94,7 @@ fn page<'a>(
             let mut item = json!({
                 "topic": position.topic,
                 "partition": position.partition,
-                "offset": position.offset.0,
+                "offset": (position.offset.0 >= 0).then_some(position.offset.0),
                 "end": position.end.map(Offset::get),
                 "lag": position.lag(),
                 "lag_ms": time.map(|time| now.0.saturating_sub(time.0).max(0)),

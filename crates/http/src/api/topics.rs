@@ -1,6 +1,6 @@
 //! Lists, describes, creates, changes and deletes topics.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
 use hyper::StatusCode;
 use ottla_engine::{
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Rank, Sees, complete, done, partitions,
+    Sees, complete, done, partitions,
     peers::Peers,
     ranked_list,
     settings::{self, NewSettings},
@@ -159,10 +159,13 @@ impl TopicBody {
     }
 }
 
+/// Whether a group has members, its lag in the topic, and its id.
+type GroupOfTopic<'a> = (bool, Option<i64>, &'a str);
+
 /// How clients use the topics.
 struct Usage<'a> {
-    /// The lag and the id of each group that the user sees, by topic.
-    groups: HashMap<&'a str, Vec<(Option<i64>, &'a str)>>,
+    /// The groups that the user sees, by topic.
+    groups: HashMap<&'a str, Vec<GroupOfTopic<'a>>>,
     shows_leaders: bool,
     rates: &'a dyn Fn(TopicId) -> (f64, f64),
 }
@@ -177,7 +180,8 @@ impl<'a> Usage<'a> {
         let mut groups = HashMap::<_, Vec<_>>::new();
         for group in lag.groups.iter().filter(|it| sees(ResourceKind::Group, &it.overview.id)) {
             for topic in &group.topics {
-                groups.entry(&*topic.name).or_default().push((topic.whole(), &*group.overview.id));
+                let entry = (group.overview.members > 0, topic.whole(), &*group.overview.id);
+                groups.entry(&*topic.name).or_default().push(entry);
             }
         }
         Self { groups, shows_leaders: peers.shows_leaders, rates }
@@ -212,12 +216,10 @@ impl<'a> Usage<'a> {
     }
 
     fn item(&self, topic: &Topic) -> Value {
-        // An unknown lag ranks last, as -1.
-        let ranks = self.groups(topic).iter().map(|(lag, id)| (-lag.unwrap_or(-1), *id, 0));
-        let mut groups: Vec<Rank<'_>> = ranks.collect();
-        groups.sort_unstable();
-        let group = |(rank, id, _): &Rank<'_>| json!({ "id": id, "lag": (*rank <= 0).then_some(-rank) });
-        let shown = groups.iter().take(GROUPS_SHOWN).map(group);
+        // Running groups come first. An unknown lag ranks last.
+        let mut groups = self.groups(topic).to_vec();
+        groups.sort_unstable_by_key(|(is_running, lag, id)| (Reverse((*is_running, *lag)), *id));
+        let shown = groups.iter().take(GROUPS_SHOWN).map(|(_, lag, id)| json!({ "id": id, "lag": lag }));
         let (bytes_in, bytes_out) = (self.rates)(topic.id);
         let mut item = json!({
             "name": &*topic.name,
@@ -248,12 +250,12 @@ impl<'a> Usage<'a> {
         item
     }
 
-    fn groups(&self, topic: &Topic) -> &[(Option<i64>, &'a str)] {
+    fn groups(&self, topic: &Topic) -> &[GroupOfTopic<'a>] {
         self.groups.get(&*topic.name).map_or(&[], Vec::as_slice)
     }
 
     fn lag(&self, topic: &Topic) -> Option<i64> {
-        self.groups(topic).iter().map(|(lag, _)| *lag).sum()
+        self.groups(topic).iter().map(|(_, lag, _)| *lag).sum()
     }
 }
 

@@ -26,8 +26,8 @@ const RATES: [&str; 9] = [
 const LEVELS: [&str; 5] = ["lag", "connections", "resident", "memory_used", "stored_bytes"];
 /// The place of `stored_bytes` in a point.
 const STORED: usize = RATES.len() + LEVELS.len() - 1;
-/// The growth of the topics is unknown until it has been measured for this many seconds.
-const GROWTH_SECONDS_MIN: u64 = 10;
+/// The growth of the topics is unknown until it has been measured for this many seconds. One burst would dominate a shorter time.
+const GROWTH_SECONDS_MIN: u64 = 3600;
 /// The series of the time for a produce request.
 const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
 
@@ -221,10 +221,10 @@ mod tests {
         let mut seen = Vec::new();
         for second in 1..=100_000 {
             history.record(second, sample(0, 5000 + 3 * second), false);
-            if [10, 11, 601, 100_000].contains(&second) {
+            if [601, 3659, 3660, 100_000].contains(&second) {
                 seen.push(history.growth());
             }
         }
-        assert_eq!(seen, [None, Some((30.0, 10)), Some((1623.0, 541)), Some((259_140.0, 86_380))]);
+        assert_eq!(seen, [None, None, Some((10_800.0, 3600)), Some((259_140.0, 86_380))]);
     }
 }

@@ -52,6 +52,8 @@ fn figures_add_up_over_the_brokers_and_errors_name_the_right_one() {
         let (records, leads) = ("/api/v1/topics/a/records", format!("leads partition {other} of \"a\""));
         check_misdirected("GET", &format!("{records}?partition={other}"), Value::Null, &leads);
         check_misdirected("POST", records, json!({"records": [{"partition": other, "value": "x"}]}), &leads);
+        // The hashes of this key choose both partitions.
+        check_misdirected("GET", "/api/v1/topics/a/last?key=foobar", Value::Null, &leads);
         for query in ["", "?order=oldest&time=1"] {
             let text = web
                 .request("GET", &format!("{records}{query}"), &[], &[])

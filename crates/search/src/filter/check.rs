@@ -3,7 +3,7 @@
 //! Nothing that is allowed here builds a value that is larger than its input. So the work for a record is at most its size times
 //! the size of the filter.
 
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, sync::Mutex};
 
 use jmespath::{Context, DEFAULT_RUNTIME, Rcvar, Runtime, Variable, ast::Ast};
 
@@ -12,7 +12,7 @@ use super::{
     compare::{compare, is_equal},
     source,
 };
-use crate::{choose, pattern};
+use crate::{choose, pattern::Matcher};
 
 const DEPTH_MAX: usize = 128;
 const REGEXES_MAX: usize = 8;
@@ -70,7 +70,7 @@ impl Checker {
         match node {
             Ast::Field { name, .. } if is_of_record => {
                 let field = choose(&FIELDS, name).map_err(|words| {
-                    format!("a record has no field {name:?}; write value.{name}, or '{name}' for a text, or {words}")
+                    format!("a record has no field {name:?}; write value.{name}, or '{name}' for a string, or {words}")
                 })?;
                 self.filter.fields.push(field);
                 self.filter.members.take_if(|_| field == Field::Value);
@@ -104,6 +104,7 @@ impl Checker {
             Ast::Comparison { comparator, lhs, rhs, offset } => {
                 self.check_operand(lhs, is_of_record, depth)?;
                 self.check_operand(rhs, is_of_record, depth)?;
+                check_types(lhs, rhs, is_of_record).and(check_types(rhs, lhs, is_of_record))?;
                 let comparator = comparator.clone();
                 let name = self.add(move |args, _| compare(&args[0], &comparator, &args[1]).map(truth));
                 *node = Ast::Function { offset: *offset, name, args: vec![(**lhs).clone(), (**rhs).clone()] };
@@ -156,9 +157,12 @@ impl Checker {
                     constant(&args[1]).and_then(|it| it.as_string()).filter(|_| self.regexes <= REGEXES_MAX);
                 let source =
                     source.ok_or(format!("write matches(FIELD, 'REGEX'), at most {REGEXES_MAX} times"))?;
-                let regex = pattern::compile(source, false)?;
-                self.filter.memory += pattern::memory_of(&regex);
-                self.add(move |args, _| Some(truth(regex.is_match(args[0].as_string()?.as_str()))))
+                let regex = Matcher::guarded(source, false)?;
+                self.filter.memory += regex.memory();
+                let regex = Mutex::new(regex);
+                self.add(move |args, _| {
+                    Some(truth(regex.lock().ok()?.is_in(args[0].as_string()?.as_bytes())))
+                })
             }
             "contains" => self.add(|args, _| match &*args[0] {
                 Variable::Array(items) => Some(truth(items.iter().any(|it| is_equal(it, &args[1])))),
@@ -181,6 +185,27 @@ impl Checker {
         };
         self.filter.runtime.register_function(&name, Box::new(or_null));
         name
+    }
+}
+
+/// Refuses a comparison with a constant that has the same result for every record.
+fn check_types(node: &Ast, other: &Ast, is_of_record: bool) -> Result<(), String> {
+    let Some(value) = constant(other).filter(|it| !it.is_array() && !it.is_null()) else { return Ok(()) };
+    let is_word = value.as_string().is_some_and(|it| it.parse::<f64>().is_err());
+    match node {
+        Ast::Field { name, .. } if is_of_record && is_word => match name.as_str() {
+            "timestamp" => {
+                Err("timestamp is in milliseconds since 1970; write timestamp > 1577836800000".into())
+            }
+            "partition" | "offset" => Err(format!("{name} is a number, so compare it with a number")),
+            _ => Ok(()),
+        },
+        Ast::Projection { .. } => {
+            Err("a list cannot be compared with one value; test its items, as in value.items[?price > 100]"
+                .into())
+        }
+        Ast::Subexpr { rhs, .. } => check_types(rhs, other, false),
+        _ => Ok(()),
     }
 }
 

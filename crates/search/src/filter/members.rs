@@ -10,9 +10,9 @@ use serde_json::value::RawValue;
 
 type Found<'a, 'de> = Vec<(&'a String, &'de RawValue)>;
 
-/// Finds nothing unless the bytes start with an object. Of members with the same name, the last one counts.
-pub(super) fn find<'a, 'de>(json: &'de [u8], names: &'a [String]) -> Found<'a, 'de> {
-    serde_json::Deserializer::from_slice(json).deserialize_map(Members(names)).unwrap_or_default()
+/// Fails unless the bytes start with an object. Of members with the same name, the last one counts.
+pub(super) fn find<'a, 'de>(json: &'de [u8], names: &'a [String]) -> serde_json::Result<Found<'a, 'de>> {
+    serde_json::Deserializer::from_slice(json).deserialize_map(Members(names))
 }
 
 struct Members<'a>(&'a [String]);

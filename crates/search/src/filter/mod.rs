@@ -117,9 +117,15 @@ impl<H: Host> Tree<'_, H> {
         if let (Place::Value, Some(names)) = (place, self.members) {
             self.take(bytes.len())?;
             let mut object = BTreeMap::new();
-            for (name, json) in members::find(without_mark(bytes), names) {
-                object
-                    .insert(name.clone(), self.json(json.get().as_bytes())?.unwrap_or(Variable::Null).into());
+            let found = members::find(without_mark(bytes), names);
+            let mut is_parsed = found.is_ok() || !without_mark(bytes).trim_ascii_start().starts_with(b"{");
+            for (name, json) in found.unwrap_or_default() {
+                let member = self.json(json.get().as_bytes())?;
+                is_parsed &= member.is_ok();
+                object.insert(name.clone(), member.unwrap_or(Variable::Null).into());
+            }
+            if !is_parsed {
+                self.host.cannot_parse();
             }
             return Some(Variable::Object(object));
         }
@@ -127,6 +133,12 @@ impl<H: Host> Tree<'_, H> {
             && let Ok(json) = self.json(without_mark(bytes))?
         {
             return Some(json);
+        }
+        // Many lines of logs start with a bracket too.
+        if let (Place::Value, [b'{', ..] | [b'[', b'{' | b'[' | b'"', ..]) =
+            (place, without_mark(bytes).trim_ascii_start())
+        {
+            self.host.cannot_parse();
         }
         self.take(3 * bytes.len())?;
         Some(Variable::String(String::from_utf8_lossy(bytes).into()))

@@ -10,7 +10,7 @@ const OPENERS_MAX: usize = 100;
 
 pub(super) fn standard(text: &str) -> Result<String, String> {
     let too_long =
-        || format!("a filter may have {BYTES_MAX} bytes, and {OPENERS_MAX} of the signs ( [ {{ ! & * .");
+        || format!("a filter may have {BYTES_MAX} bytes, and {OPENERS_MAX} of the characters ( [ {{ ! & * .");
     if text.len() > BYTES_MAX {
         return Err(too_long());
     }
@@ -18,8 +18,10 @@ pub(super) fn standard(text: &str) -> Result<String, String> {
     while let Some(first) = rest.chars().next() {
         let (token, after) = rest.split_at(token_len(first, rest));
         let before = standard.trim_end();
-        let is_index =
-            before.ends_with(':') || before.ends_with('[') && after.trim_start().starts_with([']', ':']);
+        // After these characters, a bracket starts a list.
+        let follows_path =
+            before.strip_suffix('[').is_some_and(|it| !it.trim_end().ends_with(['(', ',', '=']));
+        let is_index = before.ends_with(':') || follows_path && after.trim_start().starts_with([']', ':']);
         let is_number = (first == '-' || first.is_ascii_digit()) && !is_index;
         if (is_number || matches!(token, "true" | "false" | "null")) && !before.ends_with('.') {
             standard.extend(["`", token, "`"]);

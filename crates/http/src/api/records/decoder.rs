@@ -15,7 +15,6 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const JSON_SHARE: usize = 16;
 /// The work on one record may take this part of it.
 const WORK_SHARE: usize = 3;
-const TOO_LARGE: &str = "some records were not searched in full, because they need a larger memory.budget";
 
 /// The registry, which all searches share.
 #[derive(Clone)]
@@ -55,6 +54,9 @@ pub(super) struct Decoder {
     for_matching: Option<Reservation>,
     /// Why the search may have missed records.
     pub(super) failure: Option<String>,
+    /// Whether a record has needed too much memory, or could not be parsed. The caller resets them.
+    pub(super) lacks_room: bool,
+    pub(super) is_unparsed: bool,
 }
 
 impl Decoder {
@@ -69,6 +71,8 @@ impl Decoder {
             for_decoding: None,
             for_matching: None,
             failure,
+            lacks_room: false,
+            is_unparsed: false,
         }
     }
 
@@ -94,7 +98,7 @@ impl Decoder {
         Some(match encoding {
             Some(Encoding::Raw) => return None,
             Some(it) if !grow(&mut self.for_decoding, it.memory(bytes), &self.memory) => {
-                self.failure = Some(TOO_LARGE.into());
+                self.lacks_room = true;
                 Err("this needs a larger memory.budget".into())
             }
             Some(it) => it.show(bytes).map(|(text, is_json)| Decoded { text, is_json, schema: None }),
@@ -124,10 +128,12 @@ impl Host for Decoder {
 
     fn has_room(&mut self, bytes: usize) -> bool {
         let has_room = grow(&mut self.for_matching, bytes, &self.memory);
-        if !has_room {
-            self.failure = Some(TOO_LARGE.into());
-        }
+        self.lacks_room |= !has_room;
         has_room
+    }
+
+    fn cannot_parse(&mut self) {
+        self.is_unparsed = true;
     }
 }
 

@@ -14,11 +14,22 @@ const WINDOW_TIME_MAX: Duration = Duration::from_secs(10);
 /// The clock is read after this many bytes.
 const CHECK_BYTES: usize = 16 << 10;
 
+/// The decision about a record.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Verdict {
+    Send,
+    Skip,
+    /// It is skipped, but the filter could not parse it.
+    Unparsed,
+}
+
 pub(super) struct Judge {
     pub(super) query: Query,
     pub(super) decoder: Decoder,
     /// It gets the records in place of the client.
     pub(super) analysis: Option<Analysis>,
+    /// The partition and the offset of the first record that needed too much memory.
+    pub(super) too_large: Option<(usize, i64)>,
     deadline: Instant,
     unchecked_bytes: usize,
     is_late: bool,
@@ -26,7 +37,15 @@ pub(super) struct Judge {
 
 impl Judge {
     pub(super) fn new(query: Query, decoder: Decoder, analysis: Option<Analysis>) -> Self {
-        Self { query, decoder, analysis, deadline: Instant::now(), unchecked_bytes: 0, is_late: false }
+        Self {
+            query,
+            decoder,
+            analysis,
+            too_large: None,
+            deadline: Instant::now(),
+            unchecked_bytes: 0,
+            is_late: false,
+        }
     }
 
     /// The most memory that it holds between steps.
@@ -38,17 +57,27 @@ impl Judge {
         self.deadline = Instant::now() + WINDOW_TIME_MAX;
     }
 
-    /// Whether the client gets the record. The answers count only if [`check_time`](Self::check_time) succeeds afterwards.
-    pub(super) fn matches(&mut self, partition: usize, record: &Record<'_>) -> bool {
+    /// The verdicts count only if [`check_time`](Self::check_time) succeeds afterwards.
+    pub(super) fn verdict(&mut self, partition: usize, record: &Record<'_>) -> Verdict {
         let view = view(partition, record);
         self.unchecked_bytes += 16 + view.key.map_or(0, <[u8]>::len) + view.value.map_or(0, <[u8]>::len);
         if self.unchecked_bytes > CHECK_BYTES {
             (self.unchecked_bytes, self.is_late) = (0, Instant::now() > self.deadline);
         }
-        if self.is_late || !self.query.matches(&view, &mut self.decoder) {
-            return false;
+        (self.decoder.lacks_room, self.decoder.is_unparsed) = (false, false);
+        let matches = !self.is_late && self.query.matches(&view, &mut self.decoder);
+        if self.decoder.lacks_room {
+            self.too_large.get_or_insert((partition, view.offset));
         }
-        self.analysis.as_mut().map(|analysis| analysis.add(&view)).is_none()
+        match &mut self.analysis {
+            _ if !matches && self.decoder.is_unparsed => Verdict::Unparsed,
+            _ if !matches => Verdict::Skip,
+            Some(analysis) => {
+                analysis.add(&view);
+                Verdict::Skip
+            }
+            None => Verdict::Send,
+        }
     }
 
     pub(super) fn check_time(&self) -> Result<(), Error> {

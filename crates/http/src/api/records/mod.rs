@@ -30,7 +30,7 @@ use ottla_storage::Budget;
 use serde_json::Value;
 use tokio::{
     runtime::Handle,
-    sync::Semaphore,
+    sync::{OwnedSemaphorePermit, Semaphore},
     task::{JoinSet, spawn_blocking},
     time::{sleep, timeout},
 };
@@ -50,6 +50,8 @@ use crate::{
 
 /// The most searches at a time, including those that follow.
 const SEARCHES_MAX: usize = 16;
+/// How long the lookup of a key waits for one of them to end. Programs send many lookups, and each is short.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(5);
 /// The longest time without a line of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a search that follows looks for new records.
@@ -72,31 +74,34 @@ pub(crate) struct Searches {
 }
 
 pub(crate) async fn read(request: Request) -> Answer {
-    answer(request, Purpose::Search)
+    answer(request, Purpose::Search, None)
 }
 
 pub(crate) async fn last_value(request: Request) -> Answer {
-    answer(request, Purpose::LastValue)
+    let place = timeout(LOOKUP_PATIENCE, request.services.searches.places.clone().acquire_owned()).await;
+    answer(request, Purpose::LastValue, place.ok().and_then(Result::ok))
 }
 
 pub(crate) async fn analyze(request: Request) -> Answer {
-    answer(request, Purpose::Analysis)
+    answer(request, Purpose::Analysis, None)
 }
 
-fn answer(request: Request, purpose: Purpose) -> Answer {
+fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphorePermit>) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
     let searches = request.services.searches.clone();
     let (mut options, query) = Options::parse(&request.query, &topic, purpose)?;
     let selected = options.partitions(&topic)?;
     let foreign = foreign_among(&topic, &selected);
-    // A file has no place for a warning. And the first candidate for a key decides before the others.
-    let is_needed = |partition: &&usize| {
-        foreign.len() == selected.len()
-            || options.format.is_file()
-            || purpose == Purpose::LastValue && **partition == selected[0]
-    };
-    if let Some(partition) = foreign.first().filter(is_needed) {
-        return Err(Peers::of(request.broker()).not_leader(&topic, *partition));
+    // A file has no place for a warning. And any candidate for a key may have its newest record.
+    let needs_all = options.format.is_file() || purpose == Purpose::LastValue;
+    if let Some(partition) = foreign.first().filter(|_| needs_all || foreign.len() == selected.len()) {
+        let mut error = Peers::of(request.broker()).not_leader(&topic, *partition);
+        if options.candidates.is_some() {
+            error.message += &format!(
+                "; the key can be in the partitions {selected:?}, so name one, or run `ottla get`, which reads them all"
+            );
+        }
+        return Err(error);
     }
     options.warning = (!foreign.is_empty()).then(|| {
         let (led, all) = (selected.len() - foreign.len(), selected.len());
@@ -114,7 +119,7 @@ fn answer(request: Request, purpose: Purpose) -> Answer {
         }
         Ok(topic)
     };
-    searches.start(options, judge, Box::new(find))
+    searches.start(options, judge, Box::new(find), place)
 }
 
 /// The selected partitions that other brokers lead.
@@ -150,8 +155,14 @@ impl Searches {
         let _ = self.turn.acquire().await;
     }
 
-    fn start(self, options: Options, judge: Judge, find: FindTopic) -> Answer {
-        let place = self.places.clone().try_acquire_owned().map_err(|_| {
+    fn start(
+        self,
+        options: Options,
+        judge: Judge,
+        find: FindTopic,
+        place: Option<OwnedSemaphorePermit>,
+    ) -> Answer {
+        let place = place.or_else(|| self.places.clone().try_acquire_owned().ok()).ok_or_else(|| {
             Error::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 format!("{SEARCHES_MAX} searches are running; stop one, or try again later"),

@@ -14,9 +14,11 @@ const USUAL_LIMIT: usize = 50;
 pub(super) struct Options {
     pub(super) topic: TopicId,
     pub(super) partition: Option<usize>,
-    /// For the last value of a key: the partitions to search, one after the other.
+    /// For the last value of a key: the partitions in which it can be.
     pub(super) candidates: Option<Vec<usize>>,
     pub(super) start: Start,
+    /// A search that goes back from a time leaves out later records.
+    pub(super) latest: Option<TimestampMs>,
     pub(super) newest_first: bool,
     pub(super) follows: bool,
     pub(super) isolation: Isolation,
@@ -49,7 +51,7 @@ pub(super) enum Format {
 /// Where a search starts.
 pub(super) enum Start {
     End,
-    /// Before the first record with this time or a later one.
+    /// Before the first record with this time or a later one. For the newest first, after the last one up to this time.
     Time(TimestampMs),
     /// Before these offsets, one for each selected partition. A missing one is 0.
     Offsets(Vec<i64>),
@@ -110,6 +112,7 @@ impl Options {
                 .filter(|_| partition.is_none())
                 .map(|key| key.partitions(partitions)),
             start: Start::End,
+            latest: None,
             newest_first: query.choice("order", &orders)? == "newest" && !follows,
             follows,
             isolation: if flag("uncommitted")? { Isolation::Uncommitted } else { Isolation::Committed },
@@ -122,7 +125,8 @@ impl Options {
             warning: None,
         };
         // The record at the start belongs to the result in both orders.
-        let including = |start: i64| start.saturating_add(options.newest_first.into());
+        let newest_first = options.newest_first;
+        let including = |start: i64| start.saturating_add(newest_first.into());
         options.start = match (query.text("cursor"), query.value("offset")?, query.value("time")?) {
             (Some(cursor), ..) => Start::Offsets(options.read_cursor(cursor).ok_or_else(|| {
                 Error::invalid("the cursor does not belong to this topic, partition and order")
@@ -130,7 +134,10 @@ impl Options {
             (_, Some(_), Some(_)) => return Err(Error::invalid("give an offset or a time, not both")),
             (_, Some(_), _) if partitions > 1 => return Err(Error::invalid("an offset needs a partition")),
             (_, Some(offset), _) => Start::Offsets(vec![including(offset)]),
-            (_, _, Some(time)) => Start::Time(TimestampMs(including(time))),
+            (_, _, Some(time)) => {
+                options.latest = newest_first.then_some(TimestampMs(time));
+                Start::Time(TimestampMs(time))
+            }
             _ if options.newest_first || follows => Start::End,
             _ => Start::Offsets(Vec::new()),
         };
@@ -143,21 +150,33 @@ impl Options {
         Ok(self.candidates.clone().unwrap_or_else(|| selected.collect()))
     }
 
-    /// The cursor for [`Start::Offsets`]. Each offset is relative to the previous one, which keeps URLs short.
+    /// The cursor for [`Start::Offsets`] and `latest`. Each offset is relative to the previous one, which keeps URLs short.
     pub(super) fn cursor(&self, offsets: &[i64]) -> String {
-        let order = if self.newest_first { 'n' } else { 'o' };
-        let mut cursor =
-            format!("{}{}{order}", self.topic, self.partition.map(|it| it.to_string()).unwrap_or_default());
+        let mut cursor = self.cursor_head();
         for (offset, previous) in offsets.iter().zip([&0].into_iter().chain(offsets)) {
             let _ = write!(cursor, ".{}", offset - previous);
+        }
+        if let Some(time) = self.latest {
+            let _ = write!(cursor, "t{}", time.0);
         }
         cursor
     }
 
-    fn read_cursor(&self, cursor: &str) -> Option<Vec<i64>> {
-        let mut offset = 0_i64;
-        let differences = cursor.strip_prefix(&self.cursor(&[]))?.strip_prefix('.')?.split('.');
-        differences.map(|it| offset.checked_add(it.parse().ok()?).inspect(|next| offset = *next)).collect()
+    fn cursor_head(&self) -> String {
+        let order = if self.newest_first { 'n' } else { 'o' };
+        format!("{}{}{order}", self.topic, self.partition.map(|it| it.to_string()).unwrap_or_default())
+    }
+
+    fn read_cursor(&mut self, cursor: &str) -> Option<Vec<i64>> {
+        let (mut offset, mut differences) =
+            (0_i64, cursor.strip_prefix(&self.cursor_head())?.strip_prefix('.')?);
+        if let Some((before, time)) = differences.split_once('t') {
+            (differences, self.latest) = (before, Some(TimestampMs(time.parse().ok()?)));
+        }
+        differences
+            .split('.')
+            .map(|it| offset.checked_add(it.parse().ok()?).inspect(|next| offset = *next))
+            .collect()
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) struct Reader<'a> {
     memory: &'a Budget,
     codecs: BatchFilter,
     codec_memory: Reservation,
+    /// The partition and the offsets of the first records that were too large to decompress.
+    pub(super) skipped: Option<(usize, Range<i64>)>,
 }
 
 /// The offsets and bytes that a read has covered.
@@ -43,6 +45,7 @@ impl<'a> Reader<'a> {
             memory,
             codecs: BatchFilter::new(CODEC_BYTES),
             codec_memory: reserve(memory, CODEC_BYTES)?,
+            skipped: None,
         })
     }
 
@@ -86,8 +89,12 @@ impl<'a> Reader<'a> {
                     each(record, batch.header());
                 }
             });
-            if read != Err(ConvertError::Memory) || self.codec_memory.bytes() > self.memory.total() / 4 {
+            if read != Err(ConvertError::Memory) {
                 return read.map_err(|error| unreadable(partition, next, &error));
+            }
+            if self.codec_memory.bytes() > self.memory.total() / 4 {
+                self.skipped.get_or_insert((partition, next..batch.header().next_offset().0));
+                return Ok(());
             }
             self.codec_memory.merge(reserve(self.memory, self.codec_memory.bytes())?);
             self.codecs = BatchFilter::new(self.codec_memory.bytes());
@@ -112,12 +119,8 @@ pub(super) fn transaction_mark(
 }
 
 fn unreadable(partition: usize, offset: i64, error: &ConvertError) -> Error {
-    let why = match error {
-        ConvertError::Memory => "the record needs a larger memory.budget".into(),
-        error => error.to_string(),
-    };
     Error::new(
         StatusCode::INTERNAL_SERVER_ERROR,
-        format!("cannot read offset {offset} of partition {partition}: {why}"),
+        format!("cannot read offset {offset} of partition {partition}: {error}"),
     )
 }

@@ -7,7 +7,12 @@ use std::{collections::VecDeque, ops::Range};
 
 use ottla_records::Record;
 
-use super::{judge::Judge, line, options::Options, reader::Reader};
+use super::{
+    judge::{Judge, Verdict},
+    line,
+    options::Options,
+    reader::Reader,
+};
 use crate::reply::Error;
 
 /// Windows grow until they have this many bytes.
@@ -19,9 +24,27 @@ const WINDOW_BYTES_MAX: usize = 8 * WINDOW_BYTES;
 #[derive(Clone, Copy)]
 pub(super) struct Hit {
     pub(super) offset: i64,
-    time: i64,
+    pub(super) time: i64,
     /// About the length of its line.
     pub(super) len: usize,
+    /// The records of its window that the search passes before it.
+    before: Counts,
+}
+
+/// How many records there are, and how many of them the filter could not parse.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    records: u32,
+    unparsed: u32,
+}
+
+/// How much a search has passed. A search that continues from its cursor counts none of it again.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Passed {
+    pub(super) records: u64,
+    pub(super) unparsed: u64,
+    /// The stored size.
+    pub(super) bytes: u64,
 }
 
 /// The state of a search in one partition.
@@ -32,8 +55,10 @@ pub(super) struct Scan {
     pub(super) rest: Range<i64>,
     /// The matches that are not sent yet, in the order of the search.
     pub(super) hits: VecDeque<Hit>,
-    /// How many records and stored bytes are searched.
-    pub(super) searched: (u64, u64),
+    /// The windows before the last one.
+    earlier: Passed,
+    /// The records and the stored bytes that the last window has taken from `rest`.
+    last_window: (Counts, u64),
     /// The time of the last record that was searched.
     time: Option<i64>,
     /// The number of offsets in the next window.
@@ -50,7 +75,7 @@ struct Window {
     overflows: bool,
     /// The times of the first and the last record.
     times: Option<(i64, i64)>,
-    records: u64,
+    counts: Counts,
     bytes: usize,
 }
 
@@ -65,6 +90,20 @@ impl Scan {
             Some(hit) if newest_first => self.rest.start..hit.offset + 1,
             Some(hit) => hit.offset..self.rest.end,
             None => self.rest.clone(),
+        }
+    }
+
+    /// Everything before [`unsent`](Self::unsent).
+    pub(super) fn passed(&self) -> Passed {
+        let (all, bytes) = self.last_window;
+        let (counts, bytes) = match self.hits.front() {
+            Some(hit) => (hit.before, bytes * u64::from(hit.before.records) / u64::from(all.records)),
+            None => (all, bytes),
+        };
+        Passed {
+            records: self.earlier.records + u64::from(counts.records),
+            unparsed: self.earlier.unparsed + u64::from(counts.unparsed),
+            bytes: self.earlier.bytes + bytes,
         }
     }
 
@@ -87,10 +126,14 @@ impl Scan {
         let (before, len) = (self.rest.end - self.rest.start, window.offsets.end - window.offsets.start);
         if options.newest_first {
             if window.offsets.end < self.rest.end {
-                self.span = (window.records as i64 / 8).min(self.span / 2).max(1);
+                self.span = (i64::from(window.counts.records) / 8).min(self.span / 2).max(1);
                 return Ok(());
             }
             window.hits.make_contiguous().reverse();
+            for Hit { before, .. } in &mut window.hits {
+                before.records = window.counts.records - before.records - 1;
+                before.unparsed = window.counts.unparsed - before.unparsed;
+            }
         }
         // The next window finds the matches again that had no room.
         let last = window.hits.back().filter(|_| window.overflows);
@@ -103,9 +146,9 @@ impl Scan {
         };
         self.time = last.map(|it| it.time).or(time).or(self.time);
         let done = before - (self.rest.end - self.rest.start);
-        let share = |count: u64| (count as f64 * done as f64 / len as f64).round() as u64;
-        self.searched =
-            (self.searched.0 + share(window.records), self.searched.1 + share(window.bytes as u64));
+        let counts = last.map_or(window.counts, |it| Counts { records: it.before.records + 1, ..it.before });
+        self.earlier = self.passed();
+        self.last_window = (counts, (window.bytes as f64 * done as f64 / len as f64).round() as u64);
         self.span = match window.bytes {
             _ if window.overflows => done,
             ..WINDOW_BYTES => done.saturating_mul(4),
@@ -132,7 +175,10 @@ impl Scan {
             let covered = reader.read(self.partition, window.offsets.end..wanted.end, &mut |record, _| {
                 if record.offset.0 >= next && record.offset.0 < end {
                     next = record.offset.0 + 1;
-                    window.add(record, judge.matches(self.partition, record), options, hits_max);
+                    let is_later = options.latest.is_some_and(|it| record.timestamp > it);
+                    let verdict =
+                        if is_later { Verdict::Skip } else { judge.verdict(self.partition, record) };
+                    window.add(record, verdict, options, hits_max);
                 }
             })?;
             judge.check_time()?;
@@ -148,11 +194,12 @@ impl Scan {
 }
 
 impl Window {
-    fn add(&mut self, record: &Record<'_>, matches: bool, options: &Options, hits_max: usize) {
-        let time = record.timestamp.0;
-        self.records += 1;
+    fn add(&mut self, record: &Record<'_>, verdict: Verdict, options: &Options, hits_max: usize) {
+        let (time, before) = (record.timestamp.0, self.counts);
+        self.counts.records = before.records.saturating_add(1);
+        self.counts.unparsed = before.unparsed.saturating_add((verdict == Verdict::Unparsed).into());
         self.times = Some((self.times.map_or(time, |it| it.0), time));
-        if !matches {
+        if verdict != Verdict::Send {
             return;
         }
         if self.hits.len() == hits_max {
@@ -166,6 +213,7 @@ impl Window {
             offset: record.offset.0,
             time,
             len: line::expected_len(record, options.format),
+            before,
         });
     }
 }

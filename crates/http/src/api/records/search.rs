@@ -7,6 +7,7 @@ use std::{collections::BinaryHeap, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use ottla_engine::{Topic, read::Isolation};
+use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Budget, Reservation, TimeQuery};
 use serde_json::{Value, json};
 use tokio::{runtime::Handle, time::Instant};
@@ -52,6 +53,8 @@ pub(super) struct Search {
     memory: Budget,
     /// The offsets that open transactions hide, and the first partition that has some.
     hidden: (i64, usize),
+    /// See [`Reader::skipped`].
+    skipped: Option<(usize, Range<i64>)>,
     /// For `scans` and `judge`.
     held: Option<Reservation>,
 }
@@ -77,8 +80,18 @@ impl Search {
             ));
         }
         let unplaced = if matches!(options.start, Start::Time(_)) { scans.len() } else { 0 };
-        let mut search =
-            Self { options, judge, scans, unplaced, offsets, sent: 0, memory, hidden: (0, 0), held: None };
+        let mut search = Self {
+            options,
+            judge,
+            scans,
+            unplaced,
+            offsets,
+            sent: 0,
+            memory,
+            hidden: (0, 0),
+            skipped: None,
+            held: None,
+        };
         search.count_hidden(topic);
         Ok(search)
     }
@@ -110,7 +123,8 @@ impl Search {
         let (memory, mut selected) = (self.memory.clone(), Vec::new());
         let _decoding = self.judge.decoder.reserve()?;
         let mut reader = Reader::new(topic, self.options.isolation, &memory)?;
-        let status = self.select(&mut reader, deadline, &mut selected);
+        let status = self.select(topic, &mut reader, deadline, &mut selected);
+        self.skipped = self.skipped.take().or(reader.skipped.take());
         // A line tells by itself why it is not decoded, and that hides no match.
         let failure = self.judge.decoder.failure.take();
         let lines = self.lines(topic, &mut reader, selected);
@@ -127,25 +141,42 @@ impl Search {
         let starts = Vec::from_iter(unsent.map(|it| if newest_first { it.end } else { it.start }));
         let mut line = json!({
             "type": "progress",
-            "records": self.scans.iter().map(|it| it.searched.0).sum::<u64>(),
-            "bytes": self.scans.iter().map(|it| it.searched.1).sum::<u64>(),
+            "records": self.scans.iter().map(|it| it.passed().records).sum::<u64>(),
+            "bytes": self.scans.iter().map(|it| it.passed().bytes).sum::<u64>(),
             "fraction": 1.0 - left as f64 / self.offsets.max(1) as f64,
             "cursor": (self.unplaced == 0).then(|| self.options.cursor(&starts)),
         });
-        let (hidden, partition) = self.hidden;
-        if hidden > 0 {
-            line["hidden"] = hidden.into();
+        if self.hidden.0 > 0 {
+            line["hidden"] = self.hidden.0.into();
         }
-        // A search that follows gets those records as soon as the transaction ends.
-        let hides = (hidden > 0 && !self.options.follows).then(|| {
-            format!("open transactions hide up to {hidden} of the newest records, the first in partition {partition}")
-        });
-        let warnings = [&self.options.warning, &hides, &self.judge.decoder.failure];
-        let warnings = Vec::from_iter(warnings.into_iter().flatten().map(String::as_str));
-        if !warnings.is_empty() {
-            line["warning"] = warnings.join("; ").into();
+        if let Some(warning) = self.warning() {
+            line["warning"] = warning.into();
         }
         line
+    }
+
+    /// All reasons why the search may have missed records.
+    fn warning(&self) -> Option<String> {
+        const LARGER: &str = "because they need a larger memory.budget";
+        let (hidden, partition) = self.hidden;
+        let unparsed = self.scans.iter().map(|it| it.passed().unparsed).sum();
+        let warnings = [
+            self.options.warning.clone(),
+            // A search that follows gets those records as soon as the transaction ends.
+            (hidden > 0 && !self.options.follows).then(|| {
+                format!("open transactions hide up to {hidden} of the newest records, the first in partition {partition}")
+            }),
+            self.judge.decoder.failure.clone(),
+            self.judge.too_large.map(|(partition, offset)| {
+                format!("some records were not searched in full, {LARGER}, the first at offset {offset} of partition {partition}")
+            }),
+            self.skipped.as_ref().map(|(partition, Range { start, end })| {
+                let place = format!("offsets {start} to {} of partition {partition}", end - 1);
+                format!("some compressed batches were skipped, {LARGER}, the first at {place}")
+            }),
+            (unparsed > 0).then(|| ottla_search::unparsed_warning(unparsed)),
+        ];
+        Some(Vec::from_iter(warnings.into_iter().flatten()).join("; ")).filter(|it| !it.is_empty())
     }
 
     /// Adds to the last line what is known only at the end.
@@ -153,9 +184,8 @@ impl Search {
         if let Some(analysis) = &self.judge.analysis {
             line["analysis"] = json!(analysis.report(self.judge.decoder.key_as));
         }
-        if let Some(failure) = self.judge.decoder.failure.as_deref().filter(|_| self.options.format.is_file())
-        {
-            line["error"] = failure.into();
+        if let Some(warning) = self.warning().filter(|_| self.options.format.is_file()) {
+            line["error"] = warning.into();
         }
         if self.judge.query.key.is_some() {
             line["reason"] = "complete".into();
@@ -183,10 +213,14 @@ impl Search {
         {
             // The range of another broker's partition is empty.
             if !scan.rest.is_empty() {
-                let found = Handle::current().block_on(
-                    topic.partitions[scan.partition].clone().find_by_time(TimeQuery::AtOrAfter(time)),
-                )?;
-                scan.rest = starting_at(found.map_or(i64::MAX, |it| it.offset.0), &scan.rest, &self.options);
+                let start = if self.options.newest_first {
+                    let segments =
+                        Handle::current().block_on(topic.partitions[scan.partition].clone().segments())?;
+                    start_of_later_segments(&segments, time)
+                } else {
+                    first_since(topic, scan.partition, time)?
+                };
+                scan.rest = starting_at(start, &scan.rest, &self.options);
             }
             self.unplaced -= 1;
         }
@@ -212,19 +246,20 @@ impl Search {
 
     fn select(
         &mut self,
+        topic: &Topic,
         reader: &mut Reader<'_>,
         deadline: Instant,
         selected: &mut Vec<Selected>,
     ) -> Result<Status, Error> {
         let (newest_first, hits_max, mut bytes) = (self.options.newest_first, self.hits_max(), 0);
-        let is_in_turn = self.options.candidates.is_some();
-        let entry = |(at, scan): (usize, &Scan)| {
-            let (urgency, has_hit) = scan.priority(newest_first)?;
-            Some(((if is_in_turn { -(at as i64) } else { urgency }, has_hit), at))
-        };
+        let entry = |(at, scan): (usize, &Scan)| Some((scan.priority(newest_first)?, at));
         let mut queue = BinaryHeap::from_iter(self.scans.iter().enumerate().filter_map(entry));
         let mut is_late = false;
         while let Some((_, at)) = queue.pop() {
+            if let Some(rival) = self.rival(topic, at)? {
+                self.scans[rival].advance(reader, &self.options, &mut self.judge, hits_max)?;
+                return Ok(Status::Searching);
+            }
             let scan = &mut self.scans[at];
             if self.sent == self.options.limit {
                 return Ok(Status::Limit);
@@ -244,6 +279,21 @@ impl Search {
         }
         self.judge.decoder.renew_patience();
         Ok(Status::Waiting)
+    }
+
+    /// Another candidate that may still have a newer record of the key than this one has found. The merge can overlook it if
+    /// timestamps are out of order.
+    fn rival(&self, topic: &Topic, at: usize) -> Result<Option<usize>, Error> {
+        let is_lookup = self.options.candidates.is_some() && self.sent == 0;
+        let Some(hit) = self.scans[at].hits.front().filter(|_| is_lookup) else { return Ok(None) };
+        let later = TimestampMs(hit.time.saturating_add(1).max(0));
+        for (at, scan) in self.scans.iter().enumerate() {
+            let is_open = scan.hits.is_empty() && !scan.rest.is_empty();
+            if is_open && first_since(topic, scan.partition, later)? < scan.rest.end {
+                return Ok(Some(at));
+            }
+        }
+        Ok(None)
     }
 
     /// Reads the selected records. Retention or compaction may have removed some since they were found.
@@ -296,8 +346,38 @@ fn readable(topic: &Topic, partition: usize, options: &Options) -> Range<i64> {
     bounds.log_start.0..options.isolation.end(bounds).0
 }
 
+/// The first offset with this time or a later one, or else the greatest number.
+fn first_since(topic: &Topic, partition: usize, time: TimestampMs) -> Result<i64, Error> {
+    let found = topic.partitions[partition].clone().find_by_time(TimeQuery::AtOrAfter(time));
+    Ok(Handle::current().block_on(found)?.map_or(i64::MAX, |it| it.offset.0))
+}
+
+/// The start of the last segments that seem to have only records after this time, or else the greatest number.
+///
+/// A log knows only the greatest timestamp of each segment. So those must rise, and be too late in the two segments before as
+/// well: in the first, a single record may be the cause.
+fn start_of_later_segments(segments: &[(Offset, TimestampMs)], time: TimestampMs) -> i64 {
+    let rising = segments.chunk_by(|one, next| one.1 <= next.1).next_back().unwrap_or_default();
+    rising.iter().filter(|it| it.1 > time).nth(2).map_or(i64::MAX, |it| it.0.0)
+}
+
 /// The offsets that remain for a search that starts before this one.
 fn starting_at(offset: i64, all: &Range<i64>, options: &Options) -> Range<i64> {
     let offset = offset.max(all.start).min(all.end);
     if options.newest_first { all.start..offset } else { offset..all.end }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_segments_with_rising_times_are_skipped() {
+        let start = |times: &[i64]| {
+            let segments = times.iter().zip(0..).map(|(time, at)| (Offset(at), TimestampMs(*time)));
+            start_of_later_segments(&Vec::from_iter(segments), TimestampMs(15))
+        };
+        assert_eq!([start(&[10, 20, 30, 40, 50]), start(&[99, 10, 20, 30, 40])], [3, 4]);
+        assert_eq!([start(&[20, 30, 40, 10]), start(&[])], [i64::MAX; 2]);
+    }
 }

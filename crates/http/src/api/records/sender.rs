@@ -26,7 +26,7 @@ impl Sender {
 
     /// A file has a last line only after an error, so that nobody takes it for complete.
     pub(super) async fn end(&self, line: &Value) {
-        let error = line["error"].as_str().map(|it| format!("the file is incomplete: {it}"));
+        let error = line["error"].as_str().map(|it| format!("{}: {it}", export::INCOMPLETE));
         match (self.format, error) {
             (Format::Stream { .. }, _) => self.lines.send(line).await,
             (Format::JsonLines, Some(error)) => self.lines.send(&json!({ "error": error })).await,

@@ -45,6 +45,12 @@ fn resets_show_in_the_lag_at_once() {
 fn members_of_both_protocols_show_and_prevent_changes() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({}));
+    send(&web, "t", json!([{"value": "v"}]));
+    create(&web, "u", 1, json!({}));
+    send(&web, "u", json!([{"value": "v"}]));
+    for (group, to) in [("old", "latest"), ("idle", "earliest")] {
+        web.call("POST", &format!("/api/v1/groups/{group}/offsets"), &json!({"to": to, "topic": "u"}));
+    }
     let mut client = web.broker.client();
     client.call(
         1,
@@ -84,11 +90,17 @@ fn members_of_both_protocols_show_and_prevent_changes() {
     );
     for path in ["/api/v1/groups/new", "/api/v1/groups/old"] {
         assert_eq!(web.get(path)["member_list"][0]["partitions"], json!([{"topic": "t", "partitions": [0]}]));
+        let row =
+            json!({"topic": "t", "partition": 0, "offset": null, "end": 1, "lag": null, "lag_ms": null});
+        let offsets = |query| web.get(&format!("{path}/offsets{query}"))["items"].take();
+        assert_eq!([offsets("?search=t"), offsets("?search=t&assigned=true")], [json!([]), json!([row])]);
         assert_eq!(
             web.call("POST", &format!("{path}/offsets"), &json!({"to": "latest", "topic": "t"})).0,
             409
         );
         assert_eq!(web.call("DELETE", path, &Value::Null).0, 409);
     }
-    assert!(eventually(|| column(&web.get("/api/v1/groups")["items"], "/members") == json!([1, 1])));
+    assert!(eventually(|| column(&web.get("/api/v1/groups")["items"], "/members") == json!([0, 1, 1])));
+    assert_eq!(column(&web.get("/api/v1/topics/u")["groups"], "/id"), json!(["old", "idle"]));
+    assert_eq!(column(&web.get("/api/v1/groups?topic=u")["items"], "/id"), json!(["idle", "old"]));
 }

@@ -14,7 +14,13 @@ use ottla_testing_internal::eventually;
 use super::*;
 
 /// Appends a batch to the topic `t`. The value of each record is its time.
-fn append(web: &Web, index: i32, mut batch: BatchBuilder, transaction: Option<&str>, times: &[i64]) {
+pub(super) fn append(
+    web: &Web,
+    index: i32,
+    mut batch: BatchBuilder,
+    transaction: Option<&str>,
+    times: &[i64],
+) {
     for time in times {
         let value = time.to_string();
         batch
@@ -25,11 +31,11 @@ fn append(web: &Web, index: i32, mut batch: BatchBuilder, transaction: Option<&s
             })
             .unwrap();
     }
-    let partition_data = vec![PartitionProduceData {
-        index,
-        records: Records::Bytes(batch.build().unwrap()),
-        ..Default::default()
-    }];
+    store(web, index, Records::Bytes(batch.build().unwrap()), transaction);
+}
+
+fn store(web: &Web, index: i32, records: Records, transaction: Option<&str>) {
+    let partition_data = vec![PartitionProduceData { index, records, ..Default::default() }];
     let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
     let request = ProduceRequest {
         acks: -1,
@@ -139,6 +145,8 @@ fn only_committed_records_show() {
         end["hidden"] == 3 && end["warning"].as_str().unwrap().contains("open transactions hide"),
         "{end}"
     );
+    let last = lines(&web, "t", "format=jsonl").last().unwrap();
+    assert!(last["error"].as_str().unwrap().starts_with("the file is incomplete: open transactions hide"));
     let (records, end) = read(&web, "t", "uncommitted=true&order=oldest&grep=[12]$");
     let marks = json!(["aborted", null, null, null, "aborted", null, "pending", null]);
     assert_eq!((column(&records, "/transaction"), &end["warning"]), (marks, &Value::Null));
@@ -168,6 +176,29 @@ fn gaps_of_compaction_are_crossed() {
 }
 
 #[test]
+fn a_late_timestamp_hides_no_earlier_one() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({"retention.ms": -1}));
+    append(&web, 0, BatchBuilder::new(), None, &[1, 99, 2, 3, 50, 4, 60]);
+    assert_eq!(paged(&web, "time=4&limit=1", "time"), [4, 3, 2, 1]);
+}
+
+#[test]
+fn a_batch_that_is_too_large_to_decompress_is_skipped() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({"retention.ms": -1}));
+    append(&web, 0, BatchBuilder::new(), None, &[1]);
+    let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; 5 << 20]);
+    batch.push(&NewRecord { timestamp: TimestampMs(2), value: Some(&value), ..Default::default() }).unwrap();
+    let mut zstd = ottla_records::Compressor::new(ottla_records::Compression::Zstd).unwrap();
+    store(&web, 0, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
+    append(&web, 0, BatchBuilder::new(), None, &[3]);
+    let (found, end) = read(&web, "t", "");
+    assert_eq!(column(&found, "/time"), json!([3, 1]));
+    assert!(end["warning"].as_str().unwrap().ends_with("offsets 1 to 1 of partition 0"), "{end}");
+}
+
+#[test]
 fn followers_get_new_records_and_free_their_place() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({}));
@@ -180,7 +211,12 @@ fn followers_get_new_records_and_free_their_place() {
     }
     let others = Vec::from_iter((0..15).map(|_| lines(&web, "t", "follow=true")));
     assert_eq!(web.status("/api/v1/topics/t/records"), 429);
-    drop(others);
+    thread::scope(|scope| {
+        let lookup = scope.spawn(|| web.status("/api/v1/topics/t/last?key=k"));
+        assert_eq!(web.status("/api/v1/topics/t/records"), 429);
+        drop(others);
+        assert_eq!(lookup.join().unwrap(), 200);
+    });
     assert!(eventually(|| web.status("/api/v1/topics/t/records") == 200));
     web.call("DELETE", "/api/v1/topics/t", &Value::Null);
     assert_eq!(tail.next().unwrap()["reason"], "error");

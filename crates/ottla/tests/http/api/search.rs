@@ -1,5 +1,10 @@
 //! Patterns, filters, decodings, last values, downloads and analyses.
 
+use std::time::UNIX_EPOCH;
+
+use ottla_records::BatchBuilder;
+use ottla_testing_internal::eventually;
+
 use super::*;
 
 const PAID: &str = r#"{"name":"M\u00fcller","status":"PAID","amount":12}"#;
@@ -64,8 +69,31 @@ fn a_record_that_is_too_large_for_a_filter_is_reported() {
     create(&web, "t", 1, json!({}));
     send(&web, "t", json!([{"value": format!("[{}0]", "0,".repeat(100_000))}]));
     let (found, end) = read(&web, "t", "filter=value");
-    assert!(found == json!([]) && end["warning"].as_str().unwrap().contains("memory.budget"), "{end}");
+    assert!(
+        found == json!([]) && end["warning"].as_str().unwrap().ends_with("offset 0 of partition 0"),
+        "{end}"
+    );
     assert!(text(&web, "t/records?filter=value&format=jsonl").contains("the file is incomplete"));
+}
+
+#[test]
+fn pages_count_each_record_and_each_unparsed_one_once() {
+    let web = Web::start(&[]);
+    create(&web, "t", 2, json!({}));
+    let value = |at: i32| if at % 3 == 0 { r#"{"a":1,"b":NaN}"# } else { r#"{"a":1}"# };
+    send(&web, "t", (0..90).map(|at| json!({"partition": at % 2, "value": value(at)})).collect());
+    for order in ["newest", "oldest"] {
+        let (mut sums, mut cursor) = ([0; 2], json!(""));
+        while let Some(text) = cursor.as_str() {
+            let (_, mut end) =
+                read(&web, "t", &format!("filter=value.a&order={order}&limit=7&cursor={text}"));
+            let skipped =
+                end["warning"].as_str().map_or(0, |it| it.split(' ').nth(3).unwrap().parse().unwrap());
+            sums = [sums[0] + end["records"].as_u64().unwrap(), sums[1] + skipped];
+            cursor = end["cursor"].take();
+        }
+        assert_eq!(sums, [90, 30], "{order}");
+    }
 }
 
 #[test]
@@ -87,7 +115,7 @@ fn a_download_has_only_records() {
 #[test]
 fn the_last_value_of_a_key_needs_only_its_partition() {
     let web = Web::start(&[]);
-    create(&web, "t", 100, json!({}));
+    create(&web, "t", 100, json!({"retention.ms": -1}));
     // Java's client sends this key to partition 66, and librdkafka to 69.
     let record =
         |partition: i32, key: &str, value: &str| json!({"partition": partition, "key": key, "value": value});
@@ -98,11 +126,19 @@ fn the_last_value_of_a_key_needs_only_its_partition() {
         json!([column(&lines.into(), "/value/text"), end["records"], end["reason"]])
     };
     assert_eq!(last("key=foobar"), json!([["by librdkafka"], 1, "complete"]));
-    for value in ["old", "new"] {
-        send(&web, "t", json!([{"key": "foobar", "value": value}]));
-    }
+    let later = |partition, value| {
+        let now = || UNIX_EPOCH.elapsed().unwrap().as_millis();
+        let before = now();
+        assert!(eventually(|| now() > before));
+        send(&web, "t", json!([record(partition, "foobar", value)]));
+    };
+    later(66, "old");
+    later(66, "new");
     send(&web, "t", json!([record(66, "foobar2", "longer key")]));
     assert_eq!(last("key=foobar")[0], json!(["new"]));
+    later(76, "by sarama");
+    records::append(&web, 76, BatchBuilder::new(), None, &[1]);
+    assert_eq!(last("key=foobar")[0], json!(["by sarama"]));
     assert_eq!(last("key=foobar&partition=3"), json!([["elsewhere"], 1, "complete"]));
     assert_eq!(last("key=foobar&partition=4"), json!([[], 0, "complete"]));
     assert_eq!(results(&web, "t/last?key=foobar")[1]["partitions"], json!([66, 69, 76]));

@@ -1,0 +1,32 @@
+//! The partitions that the members of a group read, but in which it has committed nothing yet.
+
+use ottla_engine::{coordinator::consumer::NamedPartitions, groups::GroupDescription, rules::ResourceKind};
+use ottla_records::Offset;
+
+use super::partitions;
+use crate::{lag::Position, request::Request};
+
+/// Adds those that the user sees, with the offset -1.
+pub(super) fn add(request: &Request, group: &GroupDescription, positions: &mut Vec<Position>) {
+    let (topics, protocol) = (request.broker().topics(), request.services.groups.embedded_protocol());
+    let assigned: NamedPartitions = match group {
+        GroupDescription::Classic(group) => {
+            let members = group.members.iter().filter(|_| group.protocol_type.as_deref() == Some("consumer"));
+            members.filter_map(|it| (protocol.read_assignment)(&it.assignment)).flatten().collect()
+        }
+        GroupDescription::Consumer(group) => {
+            let assignments = group.members.iter().flat_map(|it| &it.assignment);
+            assignments.map(|it| (it.name.clone(), it.partitions.clone())).collect()
+        }
+    };
+    for (name, numbers) in assigned.iter().filter(|(name, _)| request.sees(ResourceKind::Topic, name)) {
+        let Some(topic) = topics.named(name) else { continue };
+        for partition in numbers.iter().map(|it| it.0 as usize).filter(|it| *it < topic.partitions.len()) {
+            let end = partitions::led_bounds(topic, partition).map(|it| it.high_watermark);
+            positions.push(Position { topic: topic.name.clone(), partition, offset: Offset(-1), end });
+        }
+    }
+    // The sort is stable, so a committed offset stays.
+    positions.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    positions.dedup_by(|one, other| one.topic == other.topic && one.partition == other.partition);
+}
