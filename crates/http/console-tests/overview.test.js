@@ -91,13 +91,12 @@ scenario("a name cannot reverse its letters", async (user) => {
   user.expectedErrors(/404/);
 });
 
-scenario("the disk has a forecast", async (user) => {
+scenario("the disk has a forecast only after an hour", async (user) => {
   await user.opens("");
-  await user.sees("The forecast assumes that the topics keep growing");
+  await user.sees("The forecast needs an hour of measurements");
   const { disk } = await broker.api("findings");
   assert.equal(disk.stored_bytes, (await broker.api("topics/orders")).bytes);
-  assert.equal(disk.growth_bytes_per_day, Math.round((disk.stored_bytes * 86_400_000) / disk.growth_measured_ms));
-  assert.equal(disk.days_left, disk.free_bytes / disk.growth_bytes_per_day);
+  assert.deepEqual([disk.growth_bytes_per_day, disk.days_left], [null, null]);
   await user.sees("Lag of all groups Messages 216K");
   await user.page.setViewport({ width: 1280, height: 1500 });
   await user.inspects("overview-disk");

@@ -69,3 +69,36 @@ scenario("a search says what an open transaction hides", async (user) => {
   await user.clicks("Include them");
   await user.sees("pending unpaid");
 });
+
+scenario("each row shows its match or says where it is, and Back closes a message", async (user) => {
+  const near = `{"a": "${"x".repeat(60)}", "b": "needle"}`;
+  const far = JSON.stringify({ list: Array.from({ length: 110_000 }, () => ({ n: 1 })), b: "needle" });
+  const headers = [{ name: "h", value: "needle" }];
+  await broker.topic("rows", [{ value: near }, { value: "v", headers }, { value: far }, { value: { base64: "AP8Q" } }]);
+  await user.opens("topics/rows/messages?text=needle");
+  await user.sees(near);
+  await user.sees("match in a header v");
+  await user.sees("match beyond the preview");
+  await user.clicks("Partition 0, offset 2", "Load all");
+  await user.sees("too long to format");
+  assert(await (await user.page.$("dialog mark"))?.isIntersectingViewport());
+  await user.page.goBack();
+  await user.sees("local time", false);
+  await user.sees("Found 3 in 4");
+  await user.opens("topics/rows/messages?text=00+ff&value_as=hex");
+  await user.sees("Found 1 in 4");
+  await user.opens("topics/rows/messages?text=(&mode=regex");
+  await user.sees("unclosed group");
+  await user.sees("Continue", false);
+  await user.opens("topics/rows/nonsense");
+  await user.sees("No such tab");
+  user.expectedErrors(/400/);
+});
+
+scenario("the last page keeps the focus, and counts each message once", async (user) => {
+  await broker.topic("pages", orders(90), 6);
+  await user.opens("topics/pages/messages?filter=value");
+  await user.tabsTo("Load more");
+  await user.sees("Reached the end. Found 90 in 90 messages");
+  assert.deepEqual(await user.texts(":focus"), ["Reached the end."]);
+});

@@ -118,3 +118,19 @@ scenario("a user with few permissions learns which one is missing, until the ses
   await user.sees("Sign in");
   user.expectedErrors(/401|403/);
 });
+
+scenario("the forms mend or refuse names that would never match", async (user) => {
+  await user.signsIn("admin", "security/permissions");
+  await user.clicks("Add permission");
+  await user.fills({ User: " User:zoe ", Name: "ord*" });
+  await user.clicks("READ", "Add");
+  await user.sees("A star works only alone");
+  await user.fills({ Name: " orders " });
+  await user.clicks("Add");
+  await user.sees("User:zoe");
+  assert.equal((await broker.api("permissions?principal=User:zoe")).items[0].name, "orders");
+  await user.clicks("Quotas", "Set quota");
+  await user.fills({ "For user": "User:zoe ", "Limit in bytes/s": "1000" });
+  await user.clicks("Save");
+  await user.sees("user zoe");
+});

@@ -119,7 +119,7 @@ type Member = {
 type GroupOffset = {
   topic: string;
   partition: number;
-  offset: number;
+  offset: number | null;
   leader?: number | null;
   end: number | null;
   lag: number | null;

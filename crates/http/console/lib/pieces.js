@@ -104,27 +104,43 @@ export function* withMatches(pieces, text, matches) {
 }
 
 /**
- * About `length` characters, which begin shortly before the first match.
+ * About `length` characters. They begin shortly before the first match, if that would end after the `visible` ones.
  * @param {Iterable<Piece>} pieces
  * @param {number} length
+ * @param {number} visible
  * @param {boolean} hasMatch
  */
-export function excerpt(pieces, length, hasMatch) {
-  const context = 30;
+export function excerpt(pieces, length, visible, hasMatch) {
+  const context = Math.floor(visible / 3);
   /** @type {Piece[]} */
-  const shown = [];
-  let [before, left, isSought] = ["", length, hasMatch];
+  let shown = [];
+  let [taken, isSought] = [0, hasMatch];
   for (const piece of pieces) {
     if (isSought && piece.isMatch) {
       isSought = false;
-      if (before.length > 2 * context) shown.splice(0, Infinity, ...plainPieces(`…${before.slice(-context)}`));
+      if (taken > context && taken + piece.text.length > visible) {
+        shown = [...plainPieces("…"), ...slice(shown, taken - context, taken)];
+        taken = context + 1;
+      }
     }
-    if (isSought) before += piece.text;
-    if (!isSought || before.length <= length + piece.text.length) {
-      shown.push({ ...piece, text: piece.text.slice(0, left) });
-    }
-    if (!isSought) left -= piece.text.length;
-    if (left <= 0) break;
+    shown.push(piece);
+    taken += piece.text.length;
+    if (!isSought && taken >= length) break;
   }
-  return shown;
+  return slice(shown, 0, length);
+}
+
+/**
+ * The pieces between two positions in their joined texts.
+ * @param {Piece[]} pieces
+ * @param {number} from
+ * @param {number} to
+ */
+function slice(pieces, from, to) {
+  let end = 0;
+  return pieces.flatMap((piece) => {
+    const start = end;
+    end += piece.text.length;
+    return end > from && start < to ? { ...piece, text: piece.text.slice(Math.max(0, from - start), to - start) } : [];
+  });
 }

@@ -7,7 +7,7 @@ import { undisguised } from "./format.js";
 const LABELS = ["title", "aria-label", "placeholder", "label", "alt", "data-title"];
 
 export const { h, render } = window.preact;
-export const { useEffect, useErrorBoundary, useId, useLayoutEffect, useRef, useState } = window.preactHooks;
+export const { useEffect, useErrorBoundary, useId, useLayoutEffect, useMemo, useRef, useState } = window.preactHooks;
 
 /** Builds elements from a template. Interpolated strings become text, never markup. */
 export const html = window.htm.bind(h);

@@ -8,7 +8,8 @@ export const MESSAGES_MAX = 500;
 
 /**
  * @typedef {"running" | "stopped" | "limit" | "complete" | "error"} Phase
- * @typedef {Progress & {phase: Phase, messages: Message[], found: number, error?: string}} Search
+ * @typedef {Progress & {phase: Phase, messages: Message[], found: number, error?: string,
+ *   isRefused?: boolean}} Search
  */
 
 /** @type {Search} */
@@ -35,7 +36,7 @@ export function useSearch(url, query) {
     request.current = new AbortController();
     const { signal } = request.current;
     /** @type {Search} */
-    let now = { ...before, phase: "running", error: undefined };
+    let now = { ...before, phase: "running", error: undefined, isRefused: false };
     show(now);
     // A busy topic sends lines far more often than the page can be drawn.
     const timer = setInterval(() => signal.aborted || document.hidden || show(now), 100);
@@ -46,6 +47,8 @@ export function useSearch(url, query) {
       if (now.phase === "running") throw new Error(UNREACHABLE);
     } catch (error) {
       now = signal.aborted ? { ...now, phase: "stopped" } : { ...now, phase: "error", error: explain(error) };
+      // The same request would get the same answer.
+      now.isRefused = error instanceof Error && [400, 403, 404, 421].includes(Number(error.cause));
     }
     clearInterval(timer);
     if (request.current.signal === signal) show(now);

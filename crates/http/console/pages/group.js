@@ -21,7 +21,7 @@ const OFFSETS = {
   columns: [
     { title: "Topic", sort: "topic", kind: "name", cell: (it) => topicLink(it.topic) },
     { title: "Partition", kind: "number", cell: (it) => it.partition },
-    { title: "Offset", kind: "number", cell: (it) => (it.lag ? unreadLink(it) : it.offset) },
+    { title: "Offset", kind: "number", cell: (it) => (it.lag ? unreadLink(it) : (it.offset ?? "not committed")) },
     { title: "End offset", kind: "number", cell: (it) => it.end ?? `at broker ${it.leader ?? "–"}` },
     { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.lag) },
     { title: "Lag in time", kind: "number", cell: (it) => duration(it.lag ? it.lag_ms : null) },
@@ -63,12 +63,12 @@ export function GroupPage({ id }) {
       <p>The broker forgets how far this group has read. The messages stay.</p>
     <//>`;
   /** @param {GroupDetail} group */
-  const view = ({ lag, state, members, type, member_list }) => html`
-    ${figures({ Lag: count(lag), State: state, Members: count(members), Type: type })}
+  const view = ({ lag, topics, state, members, type, member_list }) => html`
+    ${figures({ Lag: count(topics ? lag : null), State: state, Members: count(members), Type: type })}
     ${locked && html`<p class="notice">To reset or delete this group, stop its consumers first.</p>`}
     ${h(Plots, { plots: PLOTS, subject: { group: id } })}
     <h2>Offsets</h2>
-    <${PagedTable} url="${url}/offsets" layout=${OFFSETS} searchLabel="Search topics">
+    <${PagedTable} url="${url}/offsets?assigned=true" layout=${OFFSETS} searchLabel="Search topics">
       <p class="card empty">The group has not committed an offset yet.</p>
     <//>
     ${locked && html`<h2>Members</h2><${Table} layout=${MEMBERS} rows=${member_list} />`}`;
@@ -83,5 +83,5 @@ export function GroupPage({ id }) {
 
 /** @param {GroupOffset} it */
 const unreadLink = ({ topic, partition, offset }) => html`
-  <a href=${path`#/topics/${topic}/messages?partition=${partition}&order=oldest&offset=${offset}`}
+  <a href=${path`#/topics/${topic}/messages?partition=${partition}&order=oldest&offset=${offset ?? 0}`}
     title="Show the unread messages">${offset}</a>`;

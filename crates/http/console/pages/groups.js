@@ -29,7 +29,7 @@ export const GROUPS = {
     { title: "Type", cell: (it) => it.type },
     { title: "Members", sort: "members", kind: "number", cell: (it) => count(it.members) },
     { title: "Topics", kind: "number", cell: (it) => count(it.topics) },
-    { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.lag) },
+    { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.topics ? it.lag : null) },
   ],
 };
 
@@ -46,11 +46,15 @@ export function GroupsPage({ broker }) {
     setShow(choice);
     setPage("1");
   }
-  const filter = { query: FILTERS[show], control: switcher("Show", Object.keys(FILTERS), show, choose) };
+  const [topic] = useQueryState("topic", "");
+  const scope = html`
+    <p class="muted">Only the groups with offsets in <b>${topic}</b>. <a href="#/groups">Show all</a></p>`;
+  const filter = { query: { ...FILTERS[show], topic }, control: switcher("Show", Object.keys(FILTERS), show, choose) };
   const create = () => dialog.open("New group", h(CreateGroup, {}));
   return html`
     <${Heading} title="Groups"><button onClick=${create}>Create group</button><//>
     ${broker?.brokers !== undefined && html`<p class="notice">Only the groups that this broker coordinates are listed.</p>`}
+    ${topic && scope}
     <${PagedTable} url="groups" layout=${GROUPS} searchLabel="Search groups" filter=${filter}>
       <${Empty} title="No groups yet">
         <p>A group remembers how far its consumers have read. It appears when a consumer joins it.

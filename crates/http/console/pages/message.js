@@ -4,7 +4,7 @@ import { path, readMessage, withQuery } from "../lib/api.js";
 import { bytesOf, hex, hexDump, readable } from "../lib/data.js";
 import { dateTime, size } from "../lib/format.js";
 import { excerpt, isJson, jsonPieces, plainPieces, withMatches } from "../lib/pieces.js";
-import { h, html, useLayoutEffect, useState } from "../lib/preact.js";
+import { h, html, useLayoutEffect, useMemo, useRef, useState } from "../lib/preact.js";
 import { closeButton, Dialog } from "../widgets/dialog.js";
 import { useAction } from "../widgets/form.js";
 import { Copy, problem, switcher } from "../widgets/page.js";
@@ -13,6 +13,8 @@ import { Copy, problem, switcher } from "../widgets/page.js";
 
 /** More pieces than this have no colours, because the browser would take seconds to draw them. */
 const COLOURS_MAX = 20_000;
+/** Longer data is not formatted, and the dialog shows only this many characters of it. */
+const SHOWN_MAX = 500_000;
 const TRANSACTIONS = {
   aborted: "Its transaction was aborted. Consumers of committed messages skip it.",
   pending: "Its transaction, or an earlier one, is still open. Consumers of committed messages do not get it yet.",
@@ -22,22 +24,40 @@ const TRANSACTIONS = {
  * The start of the data, or the place of its first match.
  * @param {Data | null} data
  * @param {string} absent The word for null.
+ * @param {number} visible How many characters the column shows.
  */
-export function preview(data, absent, length = 240) {
+export function preview(data, absent, visible) {
+  const length = Number.isFinite(visible) ? 240 : SHOWN_MAX;
   if (!data?.size) return html`<em>${data ? "empty" : absent}</em>`;
   const text = data.decoded ?? readable(data);
   if (text == null) {
     return html`<span class="badge">hex</span> <code>${hex(bytesOf(data).subarray(0, length / 3))}</code>`;
   }
-  const isStructured = /^\s*[[{]/.test(text) && isJson(text, data.cut);
+  const isStructured = text.length <= SHOWN_MAX && /^\s*[[{]/.test(text) && isJson(text, data.cut);
   const all = withMatches(isStructured ? jsonPieces(text, false) : plainPieces(text), text, data.matches ?? []);
-  const pieces = Number.isFinite(length) ? excerpt(all, length, Boolean(data.matches)) : [...all];
+  const pieces = excerpt(all, length, visible, Boolean(data.matches));
   return html`${data.schema && html`<span class="badge">${data.schema.format}</span> `}<code>${drawn(pieces)}</code>`;
 }
 
 /** @param {Message} message */
 export const transactionBadge = ({ transaction }) =>
   transaction && html`<span class="badge warning">${transaction}</span> `;
+
+/**
+ * Says where the match is, if the table does not show it.
+ * @param {Message} message
+ */
+export function matchBadge({ key, value, headers }) {
+  /** @param {Data | null} data */
+  function shows(data) {
+    const [text, start] = [data && (data.decoded ?? readable(data)), data?.matches?.[0]?.[0]];
+    return text != null && start !== undefined && start < new TextEncoder().encode(text).length;
+  }
+  if (shows(key) || shows(value)) return null;
+  const header = headers.some((it) => it.matches || it.value?.matches) && "match in a header";
+  const words = key?.matches || value?.matches ? "match beyond the preview" : header;
+  return words && html`<span class="badge">${words}</span> `;
+}
 
 /** @param {Piece[]} pieces */
 export function drawn(pieces) {
@@ -63,11 +83,15 @@ export function MessageDialog({ topic, place, found, query, onClose }) {
   const [message, setMessage] = useState(found);
   const load = useAction(async () => setMessage(await readMessage(topic, { ...query, ...where })));
   useLayoutEffect(() => void (found || load.run()), []);
+  const body = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => body.current?.querySelector("mark")?.scrollIntoView({ block: "center" }), [message]);
+  // The page around the dialog is drawn again at each poll.
+  const contents = useMemo(() => message && details(message, load.run), [message]);
   return html`
     <${Dialog} title=${`Partition ${partition}, offset ${offset}`} onClose=${onClose}>
-      <div class="stack message">
+      <div class="stack message" ref=${body}>
         ${problem(load.error)}
-        ${message ? details(message, load.run) : !load.error && html`<p class="loading">Loading…</p>`}
+        ${contents ?? (!load.error && html`<p class="loading">Loading…</p>`)}
         <div class="row end">
           <a class="button" href=${withQuery(path`#/topics/${topic}/produce`, where)}>Send again…</a>
           ${closeButton("Close")}
@@ -105,15 +129,21 @@ function DataPanel({ title, data }) {
   const [chosen, choose] = useState("");
   const { decoded, text, matches = [] } = data;
   const source = decoded ?? text ?? "";
-  const first = /^\s*[[{"]/.test(source) && isJson(source, data.cut) ? "JSON" : decoded != null && "Decoded";
+  const isLong = source.length > SHOWN_MAX;
+  const isStructured = !isLong && /^\s*[[{"]/.test(source) && isJson(source, data.cut);
+  const first = isStructured ? "JSON" : decoded != null && "Decoded";
   const views = [...(first ? [first] : []), ...(text == null ? [] : ["Text"]), "Hex"];
   const view = views.includes(chosen) ? chosen : first || (readable(data) == null ? "Hex" : "Text");
   function piecesOf() {
-    if (view === "Hex") return plainPieces(hexDump(bytesOf(data)));
+    if (view === "Hex") return plainPieces(hexDump(bytesOf(data).subarray(0, SHOWN_MAX)));
     if (view === "Text" && decoded != null) return plainPieces(text ?? "");
     return [...withMatches(view === "JSON" ? jsonPieces(source, true) : plainPieces(source), source, matches)];
   }
-  const pieces = piecesOf();
+  const all = piecesOf();
+  const isClipped = view === "Hex" ? data.size > SHOWN_MAX && !data.cut : isLong;
+  const hasMatch = all.some((it) => it.isMatch);
+  const pieces = isClipped && view !== "Hex" ? excerpt(all, SHOWN_MAX, SHOWN_MAX / 2, hasMatch) : all;
+  const rest = view === "Hex" ? "A download has all of it." : "Copy takes all of it.";
   return html`
     <section aria-label=${title}>
       <div class="row">
@@ -122,9 +152,10 @@ function DataPanel({ title, data }) {
           ${size(data.size)}${data.schema && ` · ${data.schema.format}, schema ${data.schema.id}`}
         </small>
         ${switcher(`${title} as`, views, view, choose)}
-        ${h(Copy, { text: pieces.map((it) => it.text).join("") })}
+        ${h(Copy, { text: all.map((it) => it.text).join("") })}
       </div>
       ${data.decode_error && html`<p class="notice warning">Not decoded: ${data.decode_error}</p>`}
+      ${isClipped && html`<p class="notice">This is too long to format, and only a part is shown. ${rest}</p>`}
       <pre tabindex="0" class=${view === "Hex" ? "dump" : ""}>${drawn(pieces)}</pre>
     </section>`;
 }

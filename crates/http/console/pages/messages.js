@@ -2,12 +2,12 @@
 
 import { path, withQuery } from "../lib/api.js";
 import { count, dateTime, plural, size } from "../lib/format.js";
-import { h, html } from "../lib/preact.js";
+import { h, html, useLayoutEffect, useRef } from "../lib/preact.js";
 import { go, useQueryState } from "../lib/route.js";
 import { MESSAGES_MAX, placeOf, useSearch } from "../lib/search.js";
 import { Empty, problem } from "../widgets/page.js";
 import { Table } from "../widgets/table.js";
-import { MessageDialog, preview, transactionBadge } from "./message.js";
+import { MessageDialog, matchBadge, preview, transactionBadge } from "./message.js";
 import { SearchForm } from "./search-form.js";
 
 /** @import { RouteQuery } from "../lib/route.js" */
@@ -27,11 +27,26 @@ export function MessagesTab({ topic, query: { message: _, ...query } }) {
   const reading = { key_as, value_as, uncommitted: query.uncommitted };
   const isLast = mode === "last";
   const url = path`topics/${topic.name}/${isLast ? "last" : "records"}`;
+  // The table puts spaces between the bytes, but the broker does not.
+  const isHex = key_as === "hex" || value_as === "hex";
+  const sought = isHex && !mode && /^[\da-f ]+$/i.test(text ?? "") ? text?.replaceAll(" ", "").toLowerCase() : text;
   const wanted = isLast
     ? { ...reading, partition, key: text }
-    : { ...rest, in: field, [mode === "regex" ? "grep" : "text"]: text };
+    : { ...rest, in: field, [mode === "regex" ? "grep" : "text"]: sought };
   const search = useSearch(url, wanted);
   const [opened, setOpened] = useQueryState("message", "");
+  // An open message is an entry in the browser's history, unless a link has led to it.
+  const hasEntry = useRef(false);
+  useLayoutEffect(() => {
+    hasEntry.current &&= Boolean(opened);
+  }, [opened]);
+  const close = () => (hasEntry.current ? history.back() : setOpened(""));
+  // The button disappears at the end of the search, so its focus moves to the status.
+  const status = useRef(/** @type {HTMLElement | null} */ (null));
+  const hadFocus = document.activeElement?.matches(".progress button");
+  useLayoutEffect(() => {
+    if (hadFocus && document.activeElement === document.body) status.current?.focus();
+  });
   const uncommitted = query.uncommitted === "true";
   const here = path`#/topics/${topic.name}/messages`;
   /** @param {RouteQuery} next */
@@ -42,9 +57,17 @@ export function MessagesTab({ topic, query: { message: _, ...query } }) {
   /** @param {Message} message */
   function opener(message) {
     const title = `Partition ${message.partition}, offset ${message.offset}`;
-    const open = () => setOpened(placeOf(message));
+    function open() {
+      history.pushState(null, "", location.hash);
+      hasEntry.current = true;
+      setOpened(placeOf(message));
+    }
     return html`<button class="opener" title=${title} onClick=${open}>${dateTime(message.time)}</button>`;
   }
+  // The other columns take about 560 px, and a character 7.5 px.
+  const visible = Math.max(30, Math.min(120, Math.floor((innerWidth - 560) / 7.5)));
+  /** @param {Message} it */
+  const value = (it) => [transactionBadge(it), matchBadge(it), preview(it.value, "tombstone", visible)];
   /** @type {import("../widgets/table.js").Layout<Message>} */
   const layout = {
     label: "Messages",
@@ -53,8 +76,8 @@ export function MessagesTab({ topic, query: { message: _, ...query } }) {
       { title: "Time", cell: opener },
       { title: "Partition", kind: "number", cell: (it) => it.partition },
       { title: "Offset", kind: "number", cell: (it) => it.offset },
-      { title: "Key", kind: "clipped", cell: (it) => preview(it.key, "none") },
-      { title: "Value", kind: "clipped rest", cell: (it) => [transactionBadge(it), preview(it.value, "tombstone")] },
+      { title: "Key", kind: "clipped", cell: (it) => preview(it.key, "none", 28) },
+      { title: "Value", kind: "clipped rest", cell: value },
     ],
   };
   const rows = query.follow ? search.messages.toReversed() : search.messages;
@@ -63,17 +86,17 @@ export function MessagesTab({ topic, query: { message: _, ...query } }) {
   const empty = isLast ? noKey(topic, search.partitions ?? [], query) : noMatch(here);
   const found = rows.find((it) => placeOf(it) === opened);
   // With the search's pattern, the whole message has its matches too. But a link may name a message that does not match.
-  const pattern = found && !isLast && { [mode === "regex" ? "grep" : "text"]: text, in: field, case: query.case };
+  const pattern = found && !isLast && { [mode === "regex" ? "grep" : "text"]: sought, in: field, case: query.case };
   const dialog = { topic: topic.name, place: opened, found, query: { ...reading, ...pattern } };
   const all = html` <a href=${withQuery(here, { ...query, uncommitted: true })}>Include them</a>`;
   return html`
     ${h(SearchForm, { topic, query, onSearch })}
-    ${progress(search, query, rows.length > 0 && !isLast && !query.follow && downloads(topic.name, url, wanted))}
+    ${!search.isRefused && progress(search, query, status, rows.length > 0 && !isLast && !query.follow && downloads(topic.name, url, wanted))}
     ${problem(search.error)}
     ${search.warning && html`<p class="notice warning" role="alert">Warning: ${search.warning}.${search.hidden && all}</p>`}
     ${rows.length > 0 && html`<${Table} layout=${layout} rows=${rows} />`}
     ${!rows.length && search.phase === "complete" && (filtered || topic.records === null ? empty : unfiltered)}
-    ${opened && h(MessageDialog, { key: opened, ...dialog, onClose: () => setOpened("") })}`;
+    ${opened && h(MessageDialog, { key: opened, ...dialog, onClose: close })}`;
 }
 
 /**
@@ -95,9 +118,10 @@ function downloads(name, url, query) {
  * Says how far the search has come, and why it ended.
  * @param {ReturnType<typeof useSearch>} search
  * @param {RouteQuery} query
+ * @param {{current: HTMLElement | null}} status
  * @param {Children} links
  */
-function progress({ phase, found, records, bytes, fraction, hidden, stop, resume, restart }, query, links) {
+function progress({ phase, found, records, bytes, fraction, hidden, stop, resume, restart }, query, status, links) {
   const { follow: live, text, filter, mode } = query;
   const running = phase === "running";
   const label = running ? "Stop" : phase === "limit" ? "Load more" : mode === "last" ? "Try again" : "Continue";
@@ -106,7 +130,7 @@ function progress({ phase, found, records, bytes, fraction, hidden, stop, resume
   const bar = html`<progress aria-label="Searched" value=${fraction} /><span>${Math.floor(fraction * 100)} %</span>`;
   return html`
     <div class="row progress">
-      <b role="status">${live && running ? "Following new messages…" : PHASES[phase]}</b>
+      <b role="status" tabindex="-1" ref=${status}>${live && running ? "Following new messages…" : PHASES[phase]}</b>
       <span class="grow">
         Found ${text || filter ? `${count(found)} in ${read}` : plural(found, "message")}.
         ${found > MESSAGES_MAX && ` Showing the last ${MESSAGES_MAX}.`}
@@ -122,6 +146,7 @@ function progress({ phase, found, records, bytes, fraction, hidden, stop, resume
 const noMatch = (all) => html`
   <${Empty} title="No message matches">
     <p>With a capital letter, the search distinguishes upper and lower case.</p>
+    <p>To find bytes that the table shows as hex, set Keys as or Values as to Hex, under Filter and decode.</p>
     <a class="button" href=${all}>Show all messages</a>
   <//>`;
 

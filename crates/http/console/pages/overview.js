@@ -53,7 +53,7 @@ export function OverviewPage({ broker }) {
     ${list(true)}
     ${running.data && runningGroups(running.data)}
     ${denial ? restricted(denial) : loaded(findings, ({ items }) => (items.length ? list(false) : !error && well))}
-    ${broker && (broker.topics ? summary(broker) : noTopics(dialog))}
+    ${broker && (broker.topics ? summary(broker) : noTopics(dialog, broker))}
     ${data?.disk && diskUse(data.disk)}
     ${!denial && (data || error) && h(Plots, { plots: PLOTS })}
     ${dialog.view}`;
@@ -117,7 +117,7 @@ function diskUse({ total_bytes, free_bytes, stored_bytes, growth_bytes_per_day, 
       </div>
       <small>
         ${measured && `The forecast assumes that the topics keep growing as in the last ${duration(growth_measured_ms)}.`}
-        ${!measured && "The broker is still measuring the growth."}
+        ${!measured && "The forecast needs an hour of measurements."}
       </small>
     </section>`;
 }

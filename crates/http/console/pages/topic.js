@@ -7,7 +7,7 @@ import { h, html, useState } from "../lib/preact.js";
 import { go } from "../lib/route.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { useFields } from "../widgets/form.js";
-import { figures, Heading, loaded } from "../widgets/page.js";
+import { figures, Heading, loaded, noSuchTab } from "../widgets/page.js";
 import { Plots } from "../widgets/plot.js";
 import { SettingsTable } from "../widgets/settings.js";
 import { AnalysisTab } from "./analysis.js";
@@ -47,8 +47,9 @@ export function TopicPage({ name, tab = "messages", query }) {
   }
   const empty = () => dialog.open(`Empty ${name}?`, h(EmptyTopic, { name, view: polled.data?.view, onChange }));
   const viewed = polled.data?.view_of;
+  const policy = polled.data?.settings.find((it) => it.name === "cleanup.policy")?.value;
   const buttons = html`
-    <button onClick=${empty}>Empty topic</button>
+    ${policy?.includes("delete") && html`<button onClick=${empty}>Empty topic</button>`}
     ${!viewed && html`<button onClick=${remove}>Delete topic</button>`}`;
   const links = Object.entries(TABS)
     .filter(([it]) => !(viewed && it === "produce"))
@@ -57,6 +58,7 @@ export function TopicPage({ name, tab = "messages", query }) {
   const view = (topic) => html`
     ${summary(topic)}
     <nav class="tabs" aria-label="Topic">${links}</nav>
+    ${!Object.hasOwn(TABS, tab) && noSuchTab()}
     ${tab === "messages" && h(MessagesTab, { key: emptyings, topic, query })}
     ${tab === "produce" && h(ProduceTab, { key: JSON.stringify(query), topic, query })}
     ${tab === "partitions" && h(PartitionsTab, { topic })}

@@ -42,21 +42,24 @@ const RETENTIONS = {
   "cleanup.policy=compact": "The last one of each key (compacted)",
 };
 
-export function TopicsPage() {
+/** @param {{broker?: import("../main.js").BrokerStatus}} props */
+export function TopicsPage({ broker }) {
   const dialog = useDialog();
   return html`
     <${Heading} title="Topics">${createButton(dialog)}<//>
-    <${PagedTable} url="topics" layout=${TOPICS} searchLabel="Search topics">${noTopics(dialog)}<//>
+    <${PagedTable} url="topics" layout=${TOPICS} searchLabel="Search topics">${noTopics(dialog, broker)}<//>
     ${dialog.view}`;
 }
 
 /**
  * Leads to the first topic.
  * @param {ReturnType<typeof useDialog>} dialog
+ * @param {Broker & {checks_permissions?: boolean}} [broker]
  */
-export const noTopics = (dialog) => html`
+export const noTopics = (dialog, broker) => html`
   <${Empty} title="No topics yet">
     <p>A topic stores messages. Create one, then send it a message.</p>
+    ${broker?.checks_permissions && html`<p>You see only the topics that your permissions let you describe.</p>`}
     ${createButton(dialog)}
   <//>`;
 
@@ -70,15 +73,16 @@ const badges = ({ compacted, view, view_of }) =>
 export const topicLink = (name) => html`<a href=${path`#/topics/${name}`}>${name}</a>`;
 
 /**
- * The groups of a topic that lag most.
+ * Some groups of a topic: first the running ones, and of those the ones that lag most.
  * @param {Topic} topic
  */
-export function groupLinks({ groups, group_count }) {
+export function groupLinks({ name, groups, group_count }) {
   const links = groups.map(
     ({ id, lag }) => html`<span><a href=${path`#/groups/${id}`}>${id}</a> (${count(lag)})</span>`,
   );
   const more = group_count - groups.length;
-  return html`<span class="links">${group_count ? links : "–"}${more > 0 && `and ${count(more)} more`}</span>`;
+  const all = html`<a href=${path`#/groups?topic=${name}`}>${`and ${count(more)} more`}</a>`;
+  return html`<span class="links">${group_count ? links : "–"}${more > 0 && all}</span>`;
 }
 
 /** @param {ReturnType<typeof useDialog>} dialog */

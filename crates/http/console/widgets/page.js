@@ -39,6 +39,8 @@ export function loaded({ data, error }, view) {
  */
 export const Empty = ({ title, children }) => html`<div class="card empty"><h2>${title}</h2>${children}</div>`;
 
+export const noSuchTab = () => html`<${Empty} title="No such tab"><p>Choose one of the tabs above.</p><//>`;
+
 /**
  * A row of figures, by their labels.
  * @param {Record<string, Children>} values

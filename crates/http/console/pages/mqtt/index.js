@@ -1,7 +1,7 @@
 // The section for MQTT: devices and retained values.
 
 import { h, html } from "../../lib/preact.js";
-import { command, Empty, Heading } from "../../widgets/page.js";
+import { command, Empty, Heading, noSuchTab } from "../../widgets/page.js";
 import { viewTabs } from "../../widgets/section.js";
 import { Device, Devices } from "./devices.js";
 import { RetainedValue, RetainedValues } from "./retained.js";
@@ -24,6 +24,6 @@ export function MqttPage({ parts, query, broker }) {
   if (view === "value") return h(RetainedValue, { key, topic: first });
   return html`
     <${Heading} title="MQTT" />
-    ${viewTabs("mqtt", VIEWS, view === "retained" ? view : "devices")}
-    ${h(view === "retained" ? RetainedValues : Devices, { query })}`;
+    ${viewTabs("mqtt", VIEWS, view || "devices")}
+    ${view && !Object.hasOwn(VIEWS, view) ? noSuchTab() : h(view === "retained" ? RetainedValues : Devices, { query })}`;
 }

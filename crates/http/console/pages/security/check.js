@@ -28,6 +28,7 @@ const RULE = { ...RULES, label: "Deciding permission", columns: RULES.columns.ma
 /** @param {import("./index.js").ViewProps} props */
 export function Check({ query }) {
   const { values, bind, setValues, given, submit } = useUrlFields("#/security/check", query, EMPTY);
+  for (const field of /** @type {const} */ (["user", "name", "host"])) given[field] = given[field].trim();
   const offered = OPERATIONS[values.resource_type] ?? [];
   useLayoutEffect(() => {
     if (!offered.includes(values.operation)) setValues({ ...values, operation: offered[0] ?? "" });
@@ -51,7 +52,7 @@ export function Check({ query }) {
 
 /** @param {{question: typeof EMPTY}} props */
 function Answer({ question }) {
-  const user = question.user.replace(/^User:/, "");
+  const user = question.user.replace(/^User:\s*/, "");
   /** @type {import("../../lib/poll.js").Polled<Decision>} */
   const polled = usePoll(withQuery("permissions/check", { ...question, user }));
   return loaded(polled, ({ allowed, reason, rule, resource_type, name }) => {

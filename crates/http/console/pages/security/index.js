@@ -1,7 +1,7 @@
 // The section for users, permissions and quotas.
 
 import { h, html } from "../../lib/preact.js";
-import { Heading } from "../../widgets/page.js";
+import { Heading, noSuchTab } from "../../widgets/page.js";
 import { viewTabs } from "../../widgets/section.js";
 import { Check } from "./check.js";
 import { Permissions } from "./permissions.js";
@@ -18,6 +18,6 @@ const VIEWS = new Map(Object.entries({ users: Users, permissions: Permissions, q
 export function SecurityPage({ tab = "", ...props }) {
   return html`
     <${Heading} title="Security" />
-    ${viewTabs("security", TITLES, VIEWS.has(tab) ? tab : "users")}
-    ${h(VIEWS.get(tab) ?? Users, props)}`;
+    ${viewTabs("security", TITLES, tab || "users")}
+    ${h(VIEWS.get(tab || "users") ?? noSuchTab, props)}`;
 }

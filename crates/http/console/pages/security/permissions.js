@@ -8,7 +8,7 @@ import { select, useFields } from "../../widgets/form.js";
 import { Empty } from "../../widgets/page.js";
 import { confirming, rowButton, withActions } from "../../widgets/section.js";
 import { PagedTable } from "../../widgets/table.js";
-import { OPERATIONS, RESOURCE_TYPES, RULES, resource } from "./rules.js";
+import { filled, OPERATIONS, RESOURCE_TYPES, RULES, resource, userName } from "./rules.js";
 
 /** @param {import("./index.js").ViewProps} props */
 export function Permissions({ query: { user = "" }, broker }) {
@@ -49,14 +49,23 @@ function AddPermission({ user }) {
   const initial = { user, permission: "ALLOW", resource_type: "TOPIC", pattern: "LITERAL", name: "", host: "" };
   const { values, bind } = useFields(initial);
   const [checked, setChecked] = useState(/** @type {Record<string, boolean>} */ ({}));
-  const { permission, resource_type, pattern, name } = values;
+  const { permission, resource_type, pattern } = values;
   const offered = [...(OPERATIONS[resource_type] ?? []), "ALL"];
   const hasName = resource_type !== "CLUSTER";
   async function add() {
+    const [name, who] = [hasName ? filled(values.name) : "", userName(values.user)];
     // Otherwise the permission would cover only the names that start with a star.
     if (hasName && pattern === "PREFIXED" && name.endsWith("*")) throw new Error("Give the prefix without a star.");
-    const principal = `User:${values.user.replace(/^User:/, "")}`;
-    const rule = { principal, permission, resource_type, host: values.host || "*", ...(hasName && { pattern, name }) };
+    if (/.\*|\*./.test(name)) throw new Error("A star works only alone. For the start of a name, choose Prefix.");
+    if (/.\*|\*./.test(who)) throw new Error("A star works only alone. Name one user, or give * for all.");
+    const principal = `User:${who}`;
+    const rule = {
+      principal,
+      permission,
+      resource_type,
+      host: values.host.trim() || "*",
+      ...(hasName && { pattern, name }),
+    };
     const permissions = offered.filter((it) => checked[it]).map((operation) => ({ ...rule, operation }));
     if (!permissions.length) throw new Error("Choose at least one operation.");
     await call("POST", "permissions", { permissions });

@@ -9,6 +9,7 @@ import { select, useFields } from "../../widgets/form.js";
 import { Empty } from "../../widgets/page.js";
 import { confirming, rowButton, withActions } from "../../widgets/section.js";
 import { PagedTable } from "../../widgets/table.js";
+import { userName } from "./rules.js";
 
 /**
  * @typedef {Record<string, string | boolean>} Clients
@@ -76,9 +77,12 @@ function QuotaForm({ given }) {
   /** @type {(keyof PARTS)[]} */
   const parts = values.quota === "connection_creation_rate" ? ["ip"] : ["user", "client_id"];
   async function save() {
-    const filled = parts.filter((part) => values[part]);
+    const filled = parts.filter((part) => values[part].trim());
     if (!given && !filled.length) throw new Error("Say which clients the quota applies to.");
-    const fields = filled.map((part) => (values[part] === "*" ? [`default_${part}`, true] : [part, values[part]]));
+    const fields = filled.map((part) => {
+      const name = part === "user" ? userName(values.user) : values[part].trim();
+      return name === "*" ? [`default_${part}`, true] : [part, name];
+    });
     await set(given?.clients ?? Object.fromEntries(fields), values.quota, Number(values.value));
     refresh();
   }

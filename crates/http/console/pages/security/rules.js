@@ -26,6 +26,21 @@ export const OPERATIONS = {
 };
 
 /**
+ * The name of a user, as people type or paste it.
+ * @param {string} text
+ */
+export const userName = (text) => filled(text.trim().replace(/^User:/, ""));
+
+/**
+ * A name without spaces at its ends, which nobody would see later.
+ * @param {string} text
+ */
+export function filled(text) {
+  if (!text.trim()) throw new Error("A name cannot be empty.");
+  return text.trim();
+}
+
+/**
  * "topics that start with shop-"
  * @param {Resource} resource
  */

@@ -8,6 +8,7 @@ import { useFields } from "../../widgets/form.js";
 import { Empty } from "../../widgets/page.js";
 import { confirming, rowButton, withActions } from "../../widgets/section.js";
 import { PagedTable } from "../../widgets/table.js";
+import { userName } from "./rules.js";
 
 /** @typedef {{name: string, mechanisms: string[], super_user: boolean}} User */
 
@@ -77,7 +78,7 @@ function PasswordForm({ name }) {
     const { password, again } = values;
     if (password !== again) throw new Error("The two passwords differ.");
     if (name) await call("PATCH", path`users/${name}`, { password });
-    else await call("POST", "users", { name: values.name, password });
+    else await call("POST", "users", { name: userName(values.name), password });
     refresh();
   }
   const secret = { type: "password", required: true, autocomplete: "new-password" };
