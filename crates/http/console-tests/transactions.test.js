@@ -51,7 +51,9 @@ scenario("an open transaction is found and aborted, but only with the permission
   await user.tabsTo("Abort transaction");
   await user.tabsTo("Abort");
   await user.sees("Ongoing", false);
-  await user.clicks("Transactions", "Abort billing-7", "Abort");
+  await user.clicks("Transactions", "Blocked partitions", "Abort in payments, partition 0", "Abort");
+  await user.sees("No partition is blocked");
+  await user.clicks("Open");
   await user.sees("No open transactions");
   assert.equal((await broker.api("open-transactions")).total, 0);
   assert.equal((await broker.messages("orders")).length, 20);

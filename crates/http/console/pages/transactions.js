@@ -1,11 +1,11 @@
 // Transactions: the open ones, the partitions that they hold back, all transactional ids, and one id.
 
-import { call, path } from "../lib/api.js";
+import { call, path, withQuery } from "../lib/api.js";
 import { count, dateTime, duration } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { useDialog } from "../widgets/dialog.js";
-import { Empty, figures, Heading, loaded } from "../widgets/page.js";
+import { Empty, figures, Heading, loaded, noSuchTab } from "../widgets/page.js";
 import { confirming, rowButton, viewTabs, withActions } from "../widgets/section.js";
 import { PagedTable, Table } from "../widgets/table.js";
 import { topicLink } from "./topics.js";
@@ -64,6 +64,9 @@ const TOPICS = {
 /** @param {{parts: string[], broker?: Broker}} props */
 export function TransactionsPage({ parts: [view, id], broker }) {
   if (view === "id" && id) return h(OneId, { key: id, id });
+  if (view && !Object.hasOwn(VIEWS, view)) {
+    return html`<${Heading} title="Transactions" />${viewTabs("transactions", VIEWS, view)}${noSuchTab()}`;
+  }
   return h(Lists, { view: view === "partitions" || view === "all" ? view : "open", broker });
 }
 
@@ -76,9 +79,18 @@ function Lists({ view, broker }) {
     <p class="notice warning">
       A hanging transaction never ends by itself, and blocks its readers. <a href="#/transactions/partitions">Show it</a>
     </p>`;
-  const ids = withActions(IDS, (it) => it.state === "Ongoing" && rowButton("Abort", it.id, abort(dialog, it.id)));
+  const ids = withActions(
+    IDS,
+    (it) =>
+      it.state === "Ongoing" &&
+      rowButton(
+        "Abort",
+        it.id,
+        abort(dialog, it.id, async () => it.started),
+      ),
+  );
   const partitions = withActions(PARTITIONS, (it) => {
-    const ask = it.hanging ? abortHanging(dialog, it) : it.id !== null && abort(dialog, it.id);
+    const ask = it.hanging ? abortHanging(dialog, it) : it.id !== null && abort(dialog, it.id, () => startOf(it));
     return ask && rowButton("Abort", `in ${it.topic}, partition ${it.partition}`, ask);
   });
   const lists = {
@@ -129,7 +141,7 @@ function OneId({ id }) {
   );
   return html`
     <${Heading} title=${id}>
-      <button disabled=${polled.data?.state !== "Ongoing"} onClick=${abort(dialog, id)}>Abort transaction</button>
+      <button disabled=${polled.data?.state !== "Ongoing"} onClick=${abort(dialog, id, async () => polled.data?.started)}>Abort transaction</button>
     <//>
     ${details}
     ${dialog.view}`;
@@ -138,14 +150,31 @@ function OneId({ id }) {
 /**
  * @param {Dialog} dialog
  * @param {string} id
+ * @param {() => Promise<number | null | undefined>} start Tells the shown transaction from later ones of this id.
  */
-const abort = (dialog, id) =>
+const abort = (dialog, id, start) =>
   confirming(dialog, {
     title: `Abort the transaction of ${id}?`,
     text: "Consumers with read_committed skip its messages in all partitions. Its producer is fenced, and must start again.",
     submit: "Abort",
-    action: () => call("POST", path`transactions/${id}/abort`),
+    action: async () => call("POST", path`transactions/${id}/abort`, { started: await start() }),
   });
+
+/**
+ * When the transaction of an id began. It is the shown one if that is still open afterwards.
+ * @param {OpenTransaction} shown
+ */
+async function startOf({ id, topic, partition, first_offset }) {
+  /** @type {Transaction} */
+  const { started } = await call("GET", path`transactions/${id ?? ""}`);
+  for (let offset = 0; ; ) {
+    /** @type {List<OpenTransaction>} */
+    const { items } = await call("GET", withQuery("open-transactions", { topic, offset }));
+    if (items.some((it) => it.partition === partition && it.first_offset === first_offset)) return started;
+    if (!items.length) throw new Error("This transaction has ended.");
+    offset += items.length;
+  }
+}
 
 /**
  * @param {Dialog} dialog

@@ -9,16 +9,24 @@ use ottla_engine::{
     transactions::{TransactionError, TransactionOverview},
 };
 use ottla_records::TimestampMs;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{UNCOUNTED_BYTES, complete, done, peers::Peers, ranked_list, try_reserve};
 use crate::{
     reply::{Answer, Error, Reply},
-    request::Request,
+    request::{Request, parse_json},
 };
 
 /// The memory for an id in a list, besides its text. It includes the room by which the list grows.
 const ID_BYTES: usize = 320;
+
+/// The optional body of an abort.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Abort {
+    started: i64,
+}
 
 pub(crate) async fn list(request: Request) -> Answer {
     let (broker, query) = (request.broker(), &request.query);
@@ -76,13 +84,19 @@ pub(crate) async fn get(request: Request) -> Answer {
     Ok(Reply::json(&item))
 }
 
-/// Takes the id away from its producer, like InitProducerId.
+/// Takes the id away from its producer, like InitProducerId. With `started`, it spares a later transaction of that id.
 pub(crate) async fn abort(request: Request) -> Answer {
     request.check(Operation::Write, ResourceKind::TransactionalId, &request.names[0])?;
+    let body = (!request.body.is_empty()).then(|| parse_json::<Abort>(&request.body)).transpose()?;
+    let started = body.map(|it| TimestampMs(it.started));
     complete(Box::pin(async move {
         let (transaction, broker, id) = (find(&request).await?, request.broker(), &request.names[0]);
         if transaction.state() != State::Ongoing {
             let why = format!("{id:?} has no open transaction: its state is {}", transaction.state().name());
+            return Err(Error::new(StatusCode::CONFLICT, why));
+        }
+        if started.is_some() && started != transaction.record().started_at() {
+            let why = format!("that transaction of {id:?} has ended, and a later one is open");
             return Err(Error::new(StatusCode::CONFLICT, why));
         }
         let timeout = transaction.record().timeout.min(broker.settings().transaction_max_timeout);

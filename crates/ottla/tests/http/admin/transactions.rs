@@ -57,6 +57,7 @@ fn an_open_transaction_is_shown_to_those_who_may_see_it_and_is_aborted() {
     assert_eq!(items(&web, "open-transactions"), open(Value::Null));
 
     web.log_in("admin", "secret");
+    assert_eq!(api(&web, "POST", "transactions/shop%2F1/abort", json!({"started": 1})).0, 409);
     let abort = |id: &str| api(&web, "POST", &format!("transactions/{id}/abort"), Value::Null).0;
     assert_eq!(["done", "shop%2F1", "shop%2F1"].map(abort), [409, 200, 409]);
     assert_eq!(items(&web, "open-transactions"), json!([]));
